@@ -25,8 +25,8 @@ impl Client {
     /// # Errors
     /// Fails if the node is unreachable or does not respond within `request_timeout_ms`.
     pub async fn status(&self, address: &str, include_digests: bool) -> Result<GetStatusResponse, Error> {
-        let mut node = self.inner.cluster_client_at(address);
-        self.with_request_timeout(node.get_status(GetStatusRequest { include_digests })).await
+        let mut node = self.inner.cluster_client_for_address(address);
+        self.await_with_request_timeout(node.get_status(GetStatusRequest { include_digests })).await
     }
 
     /// Changes the log filter of the node at `address` until it restarts, and returns the filter now in
@@ -35,9 +35,9 @@ impl Client {
     /// # Errors
     /// Fails if the filter is malformed or the node is unreachable.
     pub async fn set_log_filter(&self, address: &str, filter: &str) -> Result<String, Error> {
-        let mut node = self.inner.cluster_client_at(address);
+        let mut node = self.inner.cluster_client_for_address(address);
         let request = SetLogFilterRequest { log_filter: filter.to_owned() };
-        Ok(self.with_request_timeout(node.set_log_filter(request)).await?.log_filter)
+        Ok(self.await_with_request_timeout(node.set_log_filter(request)).await?.log_filter)
     }
 
     /// Lists the cluster's nodes, as known to the node that responds.
@@ -46,11 +46,11 @@ impl Client {
     /// Fails if no node responds within `request_timeout_ms`.
     pub async fn members(&self) -> Result<ListMembersResponse, Error> {
         let send = |mut node: ClusterRpcClient| async move {
-            self.with_request_timeout(node.list_members(ListMembersRequest {}))
+            self.await_with_request_timeout(node.list_members(ListMembersRequest {}))
                 .await
-                .map_err(AttemptError::classify_safe_to_repeat)
+                .map_err(AttemptError::classify_repeatable_request_error)
         };
-        try_each_node(self.inner.cluster_clients(), None, send).await
+        try_each_node(self.inner.cluster_service_clients(), None, send).await
     }
 
     /// Returns the assignment of partitions to nodes, as known to the node that responds.
@@ -59,11 +59,11 @@ impl Client {
     /// Fails if no node responds within `request_timeout_ms`.
     pub async fn layout(&self) -> Result<Layout, Error> {
         let send = |mut node: ClusterRpcClient| async move {
-            self.with_request_timeout(node.get_layout(GetLayoutRequest {}))
+            self.await_with_request_timeout(node.get_layout(GetLayoutRequest {}))
                 .await
-                .map_err(AttemptError::classify_safe_to_repeat)
+                .map_err(AttemptError::classify_repeatable_request_error)
         };
-        try_each_node(self.inner.cluster_clients(), None, send).await
+        try_each_node(self.inner.cluster_service_clients(), None, send).await
     }
 
     /// Previews a membership change without applying it. The plan shows which partitions would move and which
@@ -73,7 +73,7 @@ impl Client {
     /// Fails if no node is reachable, or if the change is invalid or not allowed.
     pub async fn plan_node_change(&self, change: &NodeChange) -> Result<NodeChangePlan, Error> {
         let rpc = |mut node: ClusterRpcClient, request| async move { node.plan_node_change(request).await };
-        self.send_node_change_request(change, rpc).await
+        self.send_membership_change_request(change, rpc).await
     }
 
     /// Changes the membership: drains nodes, returns them to service, changes their weights or removes them.
@@ -85,12 +85,12 @@ impl Client {
     /// reachable. The change may still be applied in that case, so retry it.
     pub async fn change_nodes(&self, change: &NodeChange) -> Result<ChangeNodesResponse, Error> {
         let rpc = |mut node: ClusterRpcClient, request| async move { node.change_nodes(request).await };
-        self.send_node_change_request(change, rpc).await
+        self.send_membership_change_request(change, rpc).await
     }
 
     /// Sends a request that plans or applies a membership change. Tries each node in turn, until one succeeds
     /// or returns an error that is not retryable.
-    async fn send_node_change_request<T, F>(
+    async fn send_membership_change_request<T, F>(
         &self,
         change: &NodeChange,
         rpc: impl Fn(ClusterRpcClient, Request<NodeChange>) -> F,
@@ -107,13 +107,18 @@ impl Client {
             let response = await_with_timeout(timeout, rpc(node, message));
             // Membership changes are idempotent, so classify errors as for a read. An unknown outcome would
             // otherwise outrank a node's report that it lacks a Raft majority.
-            async { response.await.map(Response::into_inner).map_err(AttemptError::classify_safe_to_repeat) }
+            async {
+                response
+                    .await
+                    .map(Response::into_inner)
+                    .map_err(AttemptError::classify_repeatable_request_error)
+            }
         };
-        try_each_node(self.inner.cluster_clients(), Some(deadline), send).await
+        try_each_node(self.inner.cluster_service_clients(), Some(deadline), send).await
     }
 
     /// Waits up to `request_timeout_ms` for the response to a unary request.
-    pub(crate) async fn with_request_timeout<T>(
+    pub(crate) async fn await_with_request_timeout<T>(
         &self,
         response: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Error> {

@@ -117,7 +117,7 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
-        self.send_unary_with_failover(self.inner.directory_clients(), request, settings, rpc).await
+        self.send_unary_with_failover(self.inner.directory_service_clients(), request, settings, rpc).await
     }
 
     /// Sends a unary gRPC request to each of `nodes` in turn, until one succeeds, one returns an error that
@@ -144,7 +144,7 @@ impl Client {
                 response
                     .await
                     .map(Response::into_inner)
-                    .map_err(|error| AttemptError::classify_write(error, None))
+                    .map_err(|error| AttemptError::classify_write_error(error, None))
             }
         };
         try_each_node(nodes, Some(deadline), send).await

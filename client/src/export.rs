@@ -154,7 +154,9 @@ impl Client {
         let mut send = |attempt| {
             let response = self.inner.export_client_for_attempt(partition, attempt).map(&rpc);
             async {
-                self.with_request_timeout(response?).await.map_err(AttemptError::classify_safe_to_repeat)
+                self.await_with_request_timeout(response?)
+                    .await
+                    .map_err(AttemptError::classify_repeatable_request_error)
             }
         };
         run_with_retries(self.inner.export_retry_limits(), &mut send).await
@@ -220,7 +222,7 @@ impl Export {
                 empty_slot.insert(
                     await_with_timeout(timeout, node.export(request))
                         .await
-                        .map_err(AttemptError::classify_safe_to_repeat)?
+                        .map_err(AttemptError::classify_repeatable_request_error)?
                         .into_inner(),
                 )
             }
@@ -229,7 +231,9 @@ impl Export {
         // shutting down.
         let ended_early = || Error::unavailable("the export stream ended before its last chunk");
         let chunk = await_with_timeout(timeout, stream.message()).await;
-        chunk.and_then(|chunk| chunk.ok_or_else(ended_early)).map_err(AttemptError::classify_safe_to_repeat)
+        chunk
+            .and_then(|chunk| chunk.ok_or_else(ended_early))
+            .map_err(AttemptError::classify_repeatable_request_error)
     }
 }
 
@@ -269,7 +273,7 @@ impl ClientInner {
     ) -> Result<ExportServiceClient<Channel>, AttemptError> {
         let no_replica = || Error::unavailable("the layout has no replica for the partition");
         self.export_client(partition, attempt)
-            .ok_or_else(|| AttemptError::classify_safe_to_repeat(no_replica()))
+            .ok_or_else(|| AttemptError::classify_repeatable_request_error(no_replica()))
     }
 }
 

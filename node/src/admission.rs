@@ -11,14 +11,14 @@ use sojourn_service::access::AccessControl;
 
 /// How many bytes each gRPC connection may buffer on its own. Anything beyond this counts against a buffer
 /// limit that all clients share. It is enough for the streams that the client library normally opens.
-const UNMETERED_BUFFER_BYTES_PER_CONNECTION: usize = 1 << 20;
+const BASE_BUFFER_BYTES_PER_CONNECTION: usize = 1 << 20;
 
 /// Decides who may use the gRPC port. Other nodes are checked against the cluster membership, and clients
 /// against the grants file.
 pub(crate) struct GrpcAdmissionControl {
     pub(crate) membership: MembershipWatch,
     pub(crate) access_control: Arc<AccessControl>,
-    pub(crate) client_buffers: Arc<ClientBufferBudget>,
+    pub(crate) client_buffer_budget: Arc<ClientBufferBudget>,
 }
 
 impl AdmissionPolicy for GrpcAdmissionControl {
@@ -42,6 +42,6 @@ impl AdmissionPolicy for GrpcAdmissionControl {
 
     fn open_buffer_account(&self, caller: &PeerIdentity) -> Option<BufferAccount> {
         matches!(caller, PeerIdentity::Client { .. })
-            .then(|| self.client_buffers.open_account(UNMETERED_BUFFER_BYTES_PER_CONNECTION))
+            .then(|| self.client_buffer_budget.open_account(BASE_BUFFER_BYTES_PER_CONNECTION))
     }
 }

@@ -10,7 +10,7 @@ use clap::{CommandFactory, Parser};
 use sojourn_base::env::Environment;
 use sojourn_base::security::ClusterKey;
 use sojourn_base::telemetry::{
-    Logs, available_cpu_cores, default_record_cache_bytes, record_cache_bytes_for_budget,
+    Logs, available_cpu_cores, cache_bytes_for_process_budget, default_record_cache_bytes,
 };
 use sojourn_config::Config;
 use sojourn_model::tokens::TokenIssuer;
@@ -102,7 +102,7 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
     // that is available for cached records.
     config.engine.cache_bytes_max = match config.engine.cache_bytes_max {
         0 => default_record_cache_bytes(),
-        process_bytes => record_cache_bytes_for_budget(process_bytes),
+        process_bytes => cache_bytes_for_process_budget(process_bytes),
     };
     let env = Environment::real();
     let runtime = build_runtime()?;

@@ -50,7 +50,7 @@ pub(crate) fn spawn_readiness_task(
 
 /// Spawns the task that keeps the replication layer informed of whether this node is ready and has a writable
 /// disk. Replication needs this because only such a node may be chosen to commit a partition's Redis writes.
-pub(crate) fn spawn_serving_state_reporter(
+pub(crate) fn start_sending_health_to_replication(
     readiness: &Readiness,
     engine: Arc<Engine>,
     replication: Arc<Replication>,

@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use sojourn_base::env::Environment;
 use sojourn_base::security::NodeTls;
-use sojourn_base::transport::{PeerChannels, PeerExpectation, TlsChannels};
+use sojourn_base::transport::{ExpectedPeerIdentity, PeerChannels, TlsChannels};
 use sojourn_config::Config;
-use sojourn_membership::recovery::{RecoveryError, RecoveryLosses, RecoveryPeerStatus, Survivor};
+use sojourn_membership::recovery::{RecoveryError, RecoveryLosses, RecoveryPeerStatus, SurvivorRaftState};
 use sojourn_membership::{Disk, MembershipError, Node};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
@@ -37,22 +37,24 @@ pub async fn recover_majority(
     let tls = NodeTls::load(&config.tls, cluster_id, &identity, env.clock.clone())?;
     let channels = TlsChannels::new(env.clone(), tls, config.transport.clone(), config.node.routes.clone());
     let disk = Disk::new(store, env.spawn.clone());
-    let survivor = Survivor::read(&disk).await?;
+    let survivor = SurvivorRaftState::read(&disk).await?;
     let timeout = Duration::from_millis(config.membership.call_timeout_ms);
     let others = survivor.other_nodes();
     let queries = others.iter().map(|node| {
-        let query =
-            tokio::time::timeout(timeout, query_peer_recovery_status(&channels, node, survivor.log_end()));
+        let query = tokio::time::timeout(
+            timeout,
+            query_peer_recovery_status(&channels, node, survivor.last_log_term_and_index()),
+        );
         async move { Some((node.replica, query.await.ok()??)) }
     });
     let reports: BTreeMap<ReplicaId, RecoveryPeerStatus> =
         join_all(queries).await.into_iter().flatten().collect();
     if let Err(RecoveryError::Silent(names)) = survivor.check_can_recover(&reports, lost) {
         let all_lost: Vec<String> = lost.iter().chain(&names).cloned().collect();
-        let losses = survivor.losses(&all_lost);
+        let losses = survivor.predict_losses(&all_lost);
         tracing::warn!(
             "result of recovering without the unresponsive nodes: {}",
-            describe_recovery_losses(&losses)
+            describe_data_lost_in_recovery(&losses)
         );
         return Err(MembershipError::Unfit(RecoveryError::Silent(names)).into());
     }
@@ -61,7 +63,7 @@ pub async fn recover_majority(
         "{}\nStart this node now; the other surviving nodes will follow it automatically. Never start a lost \
          node with its old data directory, because the cluster will reject it. With an empty data directory \
          it joins as a new node, and it can keep its old name.",
-        describe_recovery_losses(&losses)
+        describe_data_lost_in_recovery(&losses)
     ))
 }
 
@@ -72,7 +74,7 @@ async fn query_peer_recovery_status(
     node: &Node,
     local_log_end: (u64, u64),
 ) -> Option<RecoveryPeerStatus> {
-    let expected = PeerExpectation::Node { name: node.name.clone(), region: node.region.clone() };
+    let expected = ExpectedPeerIdentity::Node { name: node.name.clone(), region: node.region.clone() };
     let mut client = ClusterServiceClient::new(channels.channel(&node.address, expected));
     let status = client.get_status(GetStatusRequest::default()).await.ok()?.into_inner();
     // Check the replica ID, because another node may have taken over this name and address.
@@ -89,7 +91,7 @@ async fn query_peer_recovery_status(
     Some(RecoveryPeerStatus { log_end, linked })
 }
 
-fn describe_recovery_losses(losses: &RecoveryLosses) -> String {
+fn describe_data_lost_in_recovery(losses: &RecoveryLosses) -> String {
     let mut text = format!(
         "Nodes removed: {}. Writes that had not reached any other node are lost, as are membership changes \
          known only to these nodes.",

@@ -52,7 +52,7 @@ pub(crate) struct CredentialReloader {
     pub(crate) env: Environment,
     pub(crate) tls: NodeTls,
     pub(crate) access_control: Arc<AccessControl>,
-    pub(crate) password_sets: Vec<Arc<PasswordStore>>,
+    pub(crate) password_stores: Vec<Arc<PasswordStore>>,
     /// Notified to request an immediate reload, without waiting for the next poll.
     pub(crate) reload_notify: Arc<Notify>,
 }
@@ -87,7 +87,7 @@ impl CredentialReloader {
                 if current.grants_file_hash != loaded.grants_file_hash {
                     this.reload_grants();
                 }
-                this.password_sets.iter().for_each(|passwords| passwords.reload());
+                this.password_stores.iter().for_each(|passwords| passwords.reload());
             };
             reloader.run_on_blocking_thread(reload).await?;
             // Update the hashes even if a reload failed, so that the same invalid file is not reported on
@@ -108,7 +108,7 @@ impl CredentialReloader {
         let node = &self.config.node;
         match NodeTls::load(&self.config.tls, &node.cluster_id, &node.identity(), self.env.clock.clone()) {
             Ok(renewed) => {
-                self.tls.renew(&renewed);
+                self.tls.replace_certificates(&renewed);
                 tracing::info!(
                     days_left = self.tls.days_until_certificate_expiry(),
                     "reloaded the TLS certificates; new connections will use them"

@@ -10,7 +10,7 @@ use sojourn_base::env::Environment;
 use sojourn_base::security::{ClusterKey, NodeTls, PasswordStore};
 use sojourn_base::telemetry::{Counters, Logs, Readiness};
 use sojourn_base::transport::{
-    ClientBufferBudget, PeerChannels, SharedListener, TlsChannels, TransportError, serve_while,
+    ClientBufferBudget, PeerChannels, SharedListener, TlsChannels, TransportError, serve_until_complete,
     serve_with_admission, startup_routes,
 };
 use sojourn_config::Config;
@@ -30,7 +30,7 @@ use tonic::service::Routes;
 use crate::admission::GrpcAdmissionControl;
 use crate::console::{Console, ConsoleParts};
 use crate::old_snapshot;
-use crate::readiness::{spawn_readiness_task, spawn_serving_state_reporter};
+use crate::readiness::{spawn_readiness_task, start_sending_health_to_replication};
 use crate::reload::{CredentialReloader, WatchedFileHashes};
 pub use crate::run_error::RunError;
 
@@ -108,7 +108,7 @@ pub async fn run_in_process(
             "problem with this node's certificate: {problem}"
         );
     }
-    let mut redis = RedisPort::bind(&config, &tls, &env).await?;
+    let mut redis = BoundRedisListener::bind(&config, &tls, &env).await?;
     let token_clients = Arc::new(PasswordStore::from_files(config.token_client_password_files()));
     if let Some(problem) = token_clients.load_error() {
         return Err(RunError::TokenClients(problem));
@@ -131,14 +131,14 @@ pub async fn run_in_process(
     ));
     let start = async {
         match &mut redis {
-            Some(redis) => redis.listener.reply_loading_until(start).await,
+            Some(redis) => redis.listener.reply_with_loading_error_until(start).await,
             None => start.await,
         }
     };
     let routes = startup_routes(Routes::new(startup_service.service()), env.spawn.clone());
     tokio::pin!(shutdown);
     let node = tokio::select! {
-        started = serve_while(&listener, tls.clone(), routes, &config.transport, &env, start) => started?,
+        started = serve_until_complete(&listener, tls.clone(), routes, &config.transport, &env, start) => started?,
         // Allow a shutdown during startup, which may wait a long time for other nodes.
         () = &mut shutdown => return Ok(()),
     };
@@ -176,33 +176,33 @@ pub async fn run_in_process(
         // acknowledging buffered writes until its own next disk access.
         tokio::select! {
             () = engine.wait_for_failure() => {}
-            failure = members.disk_failed() => engine.mark_disk_failed(&failure),
+            failure = members.wait_for_disk_error() => engine.mark_disk_failed(&failure),
         }
         disk_failed.cancel();
     };
     env.spawn.spawn("run.disk", Box::pin(watch_disk));
-    let mut password_sets = vec![token_clients, console_password];
-    password_sets.extend(redis.as_ref().map(|redis| redis.passwords.clone()));
+    let mut password_stores = vec![token_clients, console_password];
+    password_stores.extend(redis.as_ref().map(|redis| redis.passwords.clone()));
     let reloader = CredentialReloader {
         config: config.clone(),
         env: env.clone(),
         tls: tls.clone(),
         access_control: access_control.clone(),
-        password_sets,
+        password_stores,
         reload_notify: process.reload_notify.clone(),
     };
     let reload = node.stream_shutdown.stopping.clone().run_until_cancelled_owned(reloader.run(file_hashes));
     env.spawn.spawn("run.reload", Box::pin(reload.map(drop)));
-    let client_buffers = ClientBufferBudget::new(config.transport.client_buffer_bytes_max);
+    let client_buffer_budget = ClientBufferBudget::new(config.transport.client_buffer_bytes_max);
     if let Some(redis) = redis {
-        redis.spawn_server(&node, &config, &env, client_buffers.clone());
+        redis.spawn_server(&node, &config, &env, client_buffer_budget.clone());
     }
     let close = node.stream_shutdown.closing.clone().cancelled_owned();
     let limits = &config.transport;
     let admission = Arc::new(GrpcAdmissionControl {
         membership: node.membership_handle.watch(),
         access_control,
-        client_buffers,
+        client_buffer_budget,
     });
     let server =
         serve_with_admission(Box::new(listener), tls, node.grpc_routes(), limits, &env, admission, close);
@@ -236,12 +236,12 @@ fn init_access_control(
 }
 
 /// The listener for the Redis protocol port, and the passwords of the Redis users.
-struct RedisPort {
+struct BoundRedisListener {
     listener: RedisListener,
     passwords: Arc<PasswordStore>,
 }
 
-impl RedisPort {
+impl BoundRedisListener {
     /// Binds the Redis port and reads its passwords. Returns `None` if the port is disabled.
     ///
     /// Call this before starting the rest of the node, which can take long, so that a wrong setting is
@@ -342,7 +342,7 @@ impl RunningNode {
             &stream_shutdown.stopping,
             env,
         );
-        spawn_serving_state_reporter(
+        start_sending_health_to_replication(
             &readiness,
             engine.clone(),
             replication.clone(),
@@ -404,7 +404,7 @@ impl RunningNode {
         tokio::pin!(server);
         let outcome = tokio::select! {
             server_result = &mut server => return Ok(server_result?),
-            outcome = self.membership_handle.stopped() => Err(RunError::Membership(outcome)),
+            outcome = self.membership_handle.wait_for_fatal_error() => Err(RunError::Membership(outcome)),
             error = old_snapshot::watch_for_disk_rollback(&self.engine, &self.membership_handle) => Err(error),
             () = shutdown => Ok(()),
         };

@@ -34,7 +34,7 @@ struct TokenRequestForm {
 }
 
 impl TokenRequestForm {
-    fn candidate_credentials(&self, headers: &HeaderMap) -> Vec<ClientCredentials> {
+    fn credentials_to_try(&self, headers: &HeaderMap) -> Vec<ClientCredentials> {
         match (parse_basic_auth(headers), self.client_id.clone().zip(self.client_secret.clone())) {
             (None, Some((client_name, password))) => vec![ClientCredentials { client_name, password }],
             (basic, _) => basic.unwrap_or_default(),
@@ -63,7 +63,7 @@ async fn handle_introspect(
     let Some(endpoints) = endpoints.get() else { return node_starting_response() };
     let Ok(Form(form)) = form_result else { return oauth_error_response("invalid_request") };
     let introspected = async {
-        let caller = endpoints.authenticate(from, &form.candidate_credentials(&headers)).await?;
+        let caller = endpoints.authenticate(from, &form.credentials_to_try(&headers)).await?;
         endpoints.introspect(&caller, &form.token).await
     };
     match introspected.await {
@@ -81,7 +81,7 @@ async fn handle_revoke(
     let Some(endpoints) = endpoints.get() else { return node_starting_response() };
     let Ok(Form(form)) = form_result else { return oauth_error_response("invalid_request") };
     let revoked = async {
-        let caller = endpoints.authenticate(from, &form.candidate_credentials(&headers)).await?;
+        let caller = endpoints.authenticate(from, &form.credentials_to_try(&headers)).await?;
         endpoints.revoke(&caller, &form.token, form.namespace.as_deref()).await
     };
     revoked.await.map_or_else(|error| endpoint_error_response(&error), |()| StatusCode::OK.into_response())

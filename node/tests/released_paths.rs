@@ -26,8 +26,8 @@ mod audit {
 
 mod config {
     use sojourn_node::config::{
-        AccessConfig, AfterDelete, ApiConfig, Config, ConfigError, KeyFiles, NodeConfig, PrefixConfig,
-        RedisConfig,
+        AccessConfig, ApiConfig, Config, ConfigError, KeyFiles, NodeConfig, PrefixConfig, RedisConfig,
+        WriteAfterDeleteRule,
     };
 }
 
@@ -38,10 +38,10 @@ mod console {
 mod coordinator {
     use sojourn_node::coordinator::{
         CausalToken, Coordinator, CoordinatorParts, CreateSession, Deadline, ListedSession, LiveSession,
-        Place, PolicyPage, PrincipalName, ReadAnswer, ReadOptions, Receipt, ReceiptWait, RegionStaleness,
-        Replicas, RevokeSession, Revoked, RotateSession, Router, SessionChanges, Target, TouchSession,
-        UpdateSession, WriteOptions, Written, check_namespace, check_principal, check_reason, consistency,
-        durability,
+        Place, PolicyPage, PrincipalName, ReadAnswer, ReadOptions, RegionStaleness, Replicas,
+        RevocationReceipt, RevocationWaitOptions, RevokeSession, Revoked, RotateSession, Router,
+        SessionChanges, Target, TouchSession, UpdateSession, WriteOptions, Written, check_namespace,
+        check_principal, check_reason, consistency, durability,
     };
 }
 
@@ -51,7 +51,7 @@ mod daemon {
 
 mod directory {
     use sojourn_node::directory::{
-        Ended, Ends, Entry, OnSessionsMax, Policy, Principal, ends, entry, period, policy, principal,
+        Ended, Ends, Entry, Policy, Principal, SessionLimitAction, ends, entry, period, policy, principal,
     };
 }
 
@@ -64,11 +64,11 @@ mod directory_entry {
 }
 
 mod directory_period {
-    use sojourn_node::directory::period::{PERIOD_MS, Place};
+    use sojourn_node::directory::period::{PRINCIPAL_RECORD_PERIOD_MS, Place};
 }
 
 mod directory_policy {
-    use sojourn_node::directory::policy::{OnSessionsMax, Policy, PolicyError};
+    use sojourn_node::directory::policy::{Policy, PolicyError, SessionLimitAction};
 }
 
 mod directory_principal {
@@ -77,38 +77,39 @@ mod directory_principal {
 
 mod engine {
     use sojourn_node::engine::{
-        Applied, Beyond, Changes, ClockError, ClockState, ClockVerdict, Command, CommitFeed, Committed,
-        Covered, Create, Durability, Engine, EngineConfig, EngineError, EngineStats, ExecuteOptions,
-        Expectation, Gap, KeyFeed, LogEntry, LogPlace, NotYet, PartitionDigest, Record, Refused, Reply,
+        Applied, AttributePrecondition, Beyond, Changes, ClockError, ClockState, ClockVerdict, Command,
+        CommitFeed, Committed, Covered, Create, Durability, Engine, EngineConfig, EngineError, EngineStats,
+        ExecuteOptions, Gap, KeyFeed, LogEntry, LogPlace, NotYet, PartitionDigest, Record, Refused, Reply,
         Rotate, SetChange, Step, StepContext, StepError, Tally, Update, step,
     };
 }
 
 mod env {
     use sojourn_node::env::{
-        Clock, Connection, Environment, Listener, Network, Now, Rng, SeedableRng, SharedRng, Spawn, StdRng,
-        SystemClock, TcpNetwork, TokioSpawn, process_cpu_us,
+        Clock, ClockReading, Connection, Environment, Listener, Network, Rng, SeedableRng, SharedRng, Spawn,
+        StdRng, SystemClock, TcpNetwork, TokioSpawn, process_cpu_us,
     };
 }
 
 mod feed {
     use sojourn_node::feed::{
-        Changed, Due, Frontier, Happened, KnownWrite, Offer, Progress, SetChange, Told, Verdict, WriteKind,
-        additions, due, end_by_principal, explain, explain_ended, journal, judge, sort,
+        Changed, Due, ExplainedWrite, Frontier, Happened, Offer, Progress, SetChange, Told, WriteKind,
+        WriteResolution, additions, due, end_by_principal, explain, explain_ended_session, journal, judge,
+        sort,
     };
 }
 
 mod membership {
     use sojourn_node::membership::{
-        AddressBook, Announcement, Candidate, Change, ChangeOutcome, ChangePlan, ClusterState, Disk,
-        DiskIdentity, Lineage, Lobby, LocalNode, Members, Membership, MembershipConfig, MembershipError,
-        MembershipRpc, MembershipWatch, Node, NodeState, REPLICA_ID_MAX, Refusal, Serving, WEIGHT_MAX,
-        desired_voters, keys_at, recovery,
+        AddressAnnouncement, AddressBook, Candidate, Change, ChangeOutcome, ChangePlan, ChangeRejection,
+        ClusterState, Disk, DiskIdentity, Lineage, Lobby, LocalNode, Members, Membership, MembershipConfig,
+        MembershipError, MembershipRpc, MembershipWatch, Node, NodeState, REPLICA_ID_MAX, Serving,
+        WEIGHT_MAX, desired_voters, keys_at, recovery,
     };
 }
 
 mod membership_recovery {
-    use sojourn_node::membership::recovery::{GivenUp, Heard, Survivor, Unfit};
+    use sojourn_node::membership::recovery::{GivenUp, Heard, SurvivorRaftState, Unfit};
 }
 
 mod placement {
@@ -170,7 +171,7 @@ mod run {
 
 mod security {
     use sojourn_node::security::{
-        ClusterKey, IdKeys, IdentityError, KeyFingerprint, NodeTls, PeerIdentity, TlsError, TlsFiles,
+        ClusterKey, IdentityError, KeyFingerprint, NodeTls, PeerIdentity, SessionIdKeys, TlsError, TlsFiles,
         WARNING_DAYS, identity, keys, password_in, read_password, tls,
     };
 }
@@ -189,12 +190,12 @@ mod security_tls {
 
 mod session {
     use sojourn_node::session::{
-        AuthBlock, Birth, Body, Counter, DecodeError, DecodeLimits, Dot, Hlc, IdVerdict, Key, Liveness,
-        Members, Name, Origin, Partition, Presence, PrincipalEpoch, Register, Replaced, Replay, Replays,
-        ReplicaId, Revocation, Root, Rotation, SecretHash, Session, SessionLimits, SessionView, Stamp,
-        Unread, Value, ValueKind, VersionVector, Write, auth, birth, body, codec, counter, dot, epoch, hlc,
-        key, limits, presence, register, rename, replays, revocation, rotation, secret, stamp, state, value,
-        view,
+        AuthBlock, Birth, Body, Counter, DecodeError, DecodeLimits, Dot, GlobalLogoutVector, Hlc, Key,
+        Liveness, MemberPresence, Members, Name, Origin, Partition, Register, Replaced, ReplayAttempt,
+        ReplayAttempts, ReplicaId, Revocation, Root, Rotation, SecretHash, Session, SessionIdStatus,
+        SessionLimits, SessionView, Stamp, Unread, Value, ValueKind, VersionVector, Write, auth, birth, body,
+        codec, counter, dot, epoch, hlc, key, limits, presence, register, rename, replays, revocation,
+        rotation, secret, stamp, state, value, view,
     };
 }
 
@@ -215,7 +216,7 @@ mod session_codec {
 }
 
 mod session_counter {
-    use sojourn_node::session::counter::{AMOUNT_MAX, Counter, CounterFull, Share};
+    use sojourn_node::session::counter::{AMOUNT_MAX, Counter, CounterContribution, CounterFull};
 }
 
 mod session_dot {
@@ -223,11 +224,11 @@ mod session_dot {
 }
 
 mod session_epoch {
-    use sojourn_node::session::epoch::{PrincipalEpoch, covers};
+    use sojourn_node::session::epoch::{GlobalLogoutVector, covers};
 }
 
 mod session_hlc {
-    use sojourn_node::session::hlc::{Hlc, TooFarAhead, from_wall_ms};
+    use sojourn_node::session::hlc::{Hlc, TimestampTooFarAhead, from_wall_ms};
 }
 
 mod session_key {
@@ -239,7 +240,7 @@ mod session_limits {
 }
 
 mod session_presence {
-    use sojourn_node::session::presence::{Members, Presence};
+    use sojourn_node::session::presence::{MemberPresence, Members};
 }
 
 mod session_register {
@@ -251,7 +252,7 @@ mod session_rename {
 }
 
 mod session_replays {
-    use sojourn_node::session::replays::{REPLAY_INTERVAL_MS, REPLAYS_MAX, Replay, Replays};
+    use sojourn_node::session::replays::{REPLAY_INTERVAL_MS, REPLAYS_MAX, ReplayAttempt, ReplayAttempts};
 }
 
 mod session_revocation {
@@ -259,7 +260,7 @@ mod session_revocation {
 }
 
 mod session_rotation {
-    use sojourn_node::session::rotation::{GRACE_MS_MAX, IdVerdict, REPLACED_MAX, Replaced, Rotation};
+    use sojourn_node::session::rotation::{GRACE_MS_MAX, REPLACED_MAX, Replaced, Rotation, SessionIdStatus};
 }
 
 mod session_secret {
@@ -283,7 +284,7 @@ mod session_view {
 }
 
 mod status {
-    use sojourn_node::status::{DOMAIN, Failure, Reason, status};
+    use sojourn_node::status::{ERROR_INFO_DOMAIN, Failure, Reason, status};
 }
 
 mod store {
@@ -318,7 +319,8 @@ mod tokens {
 
 mod transport {
     use sojourn_node::transport::{
-        Admission, PeerChannels, PeerConnection, PeerExpectation, PeerIdentity, PeerRoutes, SharedListener,
-        TlsChannels, TransportError, TransportLimits, serve, serve_members, serve_while, while_starting,
+        Admission, ExpectedPeerIdentity, PeerAddressOverrides, PeerChannels, PeerConnection, PeerIdentity,
+        SharedListener, TlsChannels, TransportError, TransportLimits, serve, serve_members,
+        serve_until_complete, while_starting,
     };
 }

@@ -49,16 +49,16 @@ fn to_single_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{Level, generate_plan};
+    use crate::plan::{SimulationLevel, generate_plan};
     use crate::record::{RequestCounts, Violation};
 
     #[test]
     fn substitutes_node_names_in_violations_but_not_in_panics() {
-        let plan = generate_plan(7, Level::Core);
+        let plan = generate_plan(7, SimulationLevel::Core);
         let detail = "node 0 differs\nfrom node 900".to_owned();
         let outcome = RunOutcome {
             violation: Some(Violation { invariant: "I17", at_us: 1_500_000, detail }),
-            has_deferred_writes: false,
+            ended_early_with_deferred_writes: false,
             trace_hash: 0,
             event_count: 0,
             simulated_duration_us: 0,

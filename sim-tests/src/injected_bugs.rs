@@ -3,7 +3,7 @@
 use sojourn_node::injected_bugs::InjectedBug;
 
 use crate::name_lookup::{UnknownNameError, find_by_name};
-use crate::plan::{Level, Plan, generate_plan};
+use crate::plan::{Plan, SimulationLevel, generate_plan};
 use crate::scenarios::{self, Scenario};
 use crate::{RunFailure, run, run_with_injected_bug};
 
@@ -13,7 +13,7 @@ pub struct BugDetection {
     /// The number of seeds that were tried, including the one that exposed the bug.
     pub seeds_tried: u64,
     /// The seed that exposed the bug.
-    pub exposing_seed: u64,
+    pub seed_that_exposed_bug: u64,
     /// The ID of the violated invariant, or `panic` if the run did not finish.
     pub invariant_id: String,
 }
@@ -21,8 +21,8 @@ pub struct BugDetection {
 /// Returns the simulation level that can expose `bug`: `Core` if the bug is in the core logic, and otherwise
 /// `Full`, which simulates whole nodes.
 #[must_use]
-pub fn level_for_bug(bug: InjectedBug) -> Level {
-    if bug.is_in_core() { Level::Core } else { Level::Full }
+pub fn simulation_level_for_bug(bug: InjectedBug) -> SimulationLevel {
+    if bug.is_in_core() { SimulationLevel::Core } else { SimulationLevel::Full }
 }
 
 /// Returns the injected bug that is called `name`.
@@ -38,15 +38,15 @@ pub fn find_bug(name: &str) -> Result<InjectedBug, UnknownNameError> {
 ///
 /// If `scenario` is set, every run follows that scenario.
 pub fn search_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seeds_max: u64) -> Option<BugDetection> {
-    (0..seeds_max).find_map(|exposing_seed| {
-        let plan = plan_for_bug(bug, scenario, exposing_seed);
+    (0..seeds_max).find_map(|seed_that_exposed_bug| {
+        let plan = generate_plan_to_expose_bug(bug, scenario, seed_that_exposed_bug);
         let failure = RunFailure::from_result(&plan, &run_with_injected_bug(&plan, bug))?;
         // A plan that also fails without the bug has found a real problem, and says nothing about the
         // injected one.
         let passes_without_bug = RunFailure::from_result(&plan, &run(&plan, false)).is_none();
         passes_without_bug.then_some(BugDetection {
-            seeds_tried: exposing_seed + 1,
-            exposing_seed,
+            seeds_tried: seed_that_exposed_bug + 1,
+            seed_that_exposed_bug,
             invariant_id: failure.invariant_id,
         })
     })
@@ -55,8 +55,8 @@ pub fn search_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seeds_max: 
 /// Generates a simulation plan from `seed` that may expose the injected `bug`. The plan follows `scenario` if
 /// one is given. Otherwise, the plan is random, unless random plans rarely expose this bug: then it follows a
 /// scenario chosen for the bug.
-fn plan_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seed: u64) -> Plan {
-    let level = level_for_bug(bug);
+fn generate_plan_to_expose_bug(bug: InjectedBug, scenario: Option<&Scenario>, seed: u64) -> Plan {
+    let level = simulation_level_for_bug(bug);
     let default_scenario = match bug {
         InjectedBug::QuorumReadIsNotMerged => Some("reads-of-all-replicas"),
         InjectedBug::NamespaceEndIsNotJudged => Some("end-of-a-namespace"),

@@ -128,11 +128,11 @@ fn fault_targets_mut(fault: &mut Fault) -> FaultTargets<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{Level, NetworkPartitionMode, PlannedFault};
+    use crate::plan::{NetworkPartitionMode, PlannedFault, SimulationLevel};
     use crate::scenarios;
 
     fn example_plan() -> Plan {
-        scenarios::find_scenario("region-cut").unwrap().plan_for_seed(1, Level::Core).unwrap()
+        scenarios::find_scenario("region-cut").unwrap().plan_for_seed(1, SimulationLevel::Core).unwrap()
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use std::any::Any;
 use std::cell::RefCell;
 
-use crate::plan::{Level, Plan};
+use crate::plan::{Plan, SimulationLevel};
 use crate::record::RunOutcome;
 use crate::recorder::Recorder;
 use crate::run_error::RunError;
@@ -64,8 +64,8 @@ fn run_on_new_thread(
         CURRENT_RUN_DESCRIPTION.replace(Some(describe_run(&plan)));
         prepare();
         match plan.level {
-            Level::Core => core_level::run(&plan, recorder),
-            Level::Full => full_level::run(&plan, recorder),
+            SimulationLevel::Core => core_level::run(&plan, recorder),
+            SimulationLevel::Full => full_level::run(&plan, recorder),
         }
     };
     let thread = std::thread::Builder::new().name(SIMULATION_THREAD_NAME.into()).spawn(run);

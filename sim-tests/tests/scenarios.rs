@@ -2,13 +2,13 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use sojourn_sim::plan::Level;
+use sojourn_sim::plan::SimulationLevel;
 use sojourn_sim::scenarios::{GENERATED_SCENARIOS, REGRESSIONS, Scenario, default_simulation_level};
 use sojourn_sim::{RunFailure, run};
 
 const SEEDS_PER_SCENARIO: u64 = 2;
 
-fn assert_scenario_passes(scenario: &Scenario, seed: u64, level: Level) {
+fn assert_scenario_passes(scenario: &Scenario, seed: u64, level: SimulationLevel) {
     let plan = scenario.plan_for_seed(seed, level).unwrap();
     let failure = RunFailure::from_result(&plan, &run(&plan, false));
     assert_eq!(failure, None, "{} with seed {seed}", scenario.name);

@@ -189,8 +189,8 @@ impl BenchArgs {
 
     /// Returns true if the user selected at least one of `benchmarks` with `--only`, or did not pass
     /// `--only`.
-    pub fn selects_any(&self, benchmarks: &[BenchmarkKind]) -> bool {
-        self.only.is_empty() || benchmarks.iter().any(|part| self.only.contains(part))
+    pub fn is_any_benchmark_selected(&self, benchmarks: &[BenchmarkKind]) -> bool {
+        self.only.is_empty() || benchmarks.iter().any(|benchmark| self.only.contains(benchmark))
     }
 }
 

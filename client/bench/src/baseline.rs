@@ -12,17 +12,21 @@ use super::report::{BenchReport, MetricComparison};
 #[serde(default)]
 pub(crate) struct BaselineReport {
     /// The throughput and CPU cost of each workload in the earlier run.
-    loads: Vec<BaselineWorkload>,
+    #[serde(rename = "loads")]
+    workload_results: Vec<BaselineWorkload>,
     /// The individual metrics of the earlier run, such as memory usage and ratios between workloads.
-    figures: Vec<BaselineMetric>,
+    #[serde(rename = "figures")]
+    metrics: Vec<BaselineMetric>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct BaselineWorkload {
     name: String,
-    rate_per_s: f64,
-    server_cpu_us: Option<f64>,
+    #[serde(rename = "rate_per_s")]
+    requests_per_s: f64,
+    #[serde(rename = "server_cpu_us")]
+    server_cpu_us_per_request: Option<f64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -46,7 +50,7 @@ impl BaselineReport {
         // Some editors and shells add a byte order mark.
         let text = text.trim_start_matches('\u{feff}');
         let baseline: Self = serde_json::from_str(text).map_err(|error| invalid_file(error.to_string()))?;
-        if baseline.loads.is_empty() && baseline.figures.is_empty() {
+        if baseline.workload_results.is_empty() && baseline.metrics.is_empty() {
             return Err(invalid_file("it contains no results".into()));
         }
         Ok(baseline)
@@ -55,17 +59,19 @@ impl BaselineReport {
     /// Returns a comparison for each metric that appears both in this baseline and in `report`.
     pub(crate) fn compare_with_report(&self, report: &BenchReport) -> Vec<MetricComparison> {
         let mut comparisons = Vec::new();
-        for load in &report.loads {
-            let Some(before) = self.loads.iter().find(|before| before.name == load.name) else { continue };
-            let rate = (before.rate_per_s, load.rate_per_s);
+        for load in &report.workload_results {
+            let Some(before) = self.workload_results.iter().find(|before| before.name == load.name) else {
+                continue;
+            };
+            let rate = (before.requests_per_s, load.requests_per_s);
             comparisons.push(metric_comparison(format!("{}: calls/s", load.name), rate));
-            let cpu_us = before.server_cpu_us.zip(load.server_cpu_us);
+            let cpu_us = before.server_cpu_us_per_request.zip(load.server_cpu_us_per_request);
             comparisons.extend(
                 cpu_us.map(|cpu_us| metric_comparison(format!("{}: server CPU, µs", load.name), cpu_us)),
             );
         }
-        for metric in &report.figures {
-            let before = self.figures.iter().find(|before| before.name == metric.name);
+        for metric in &report.metrics {
+            let before = self.metrics.iter().find(|before| before.name == metric.name);
             comparisons.extend(
                 before.map(|before| metric_comparison(metric.name.clone(), (before.value, metric.value))),
             );
@@ -74,8 +80,8 @@ impl BaselineReport {
     }
 }
 
-fn metric_comparison(name: String, (before, now): (f64, f64)) -> MetricComparison {
-    MetricComparison { name, before, now }
+fn metric_comparison(name: String, (baseline_value, current_value): (f64, f64)) -> MetricComparison {
+    MetricComparison { name, baseline_value, current_value }
 }
 
 #[cfg(test)]
@@ -97,7 +103,10 @@ mod tests {
         report.add_metric("read", 2.0, "µs", "");
         report.add_metric("new", 1.0, "µs", "");
         let compared = earlier.compare_with_report(&report);
-        assert_eq!(compared, [MetricComparison { name: "read".into(), before: 8.0, now: 2.0 }]);
+        assert_eq!(
+            compared,
+            [MetricComparison { name: "read".into(), baseline_value: 8.0, current_value: 2.0 }]
+        );
         assert!(format_comparison_table(&compared).render()[1].ends_with("0.250"));
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sojourn_client::Client;
 use sojourn_client::cluster_types::GetStatusResponse;
-use sojourn_toolkit::args::shared::ClusterShape;
+use sojourn_toolkit::args::shared::ClusterTopologyArgs;
 use sojourn_toolkit::cluster::{
     ClusterState, EngineSection, LocalCluster, LocalClusterSpec, NodeEntry, connect_to_region,
     find_free_base_port,
@@ -25,7 +25,7 @@ pub(crate) struct BenchCluster {
     state: ClusterState,
     /// The handle to the node processes that the benchmark started. `None` if the cluster was already
     /// running.
-    local_cluster: Option<LocalCluster>,
+    owned_node_processes: Option<LocalCluster>,
     /// The address at which the first node serves Prometheus metrics. `None` unless the benchmark created the
     /// cluster in a temporary directory.
     metrics_address: Option<String>,
@@ -87,7 +87,7 @@ impl BenchCluster {
             if connect_to_region(&state, None, RUNNING_CLUSTER_PROBE_TIMEOUT).await.is_ok() {
                 return Ok(Self {
                     state,
-                    local_cluster: None,
+                    owned_node_processes: None,
                     metrics_address: None,
                     redis_port: None,
                     _temp_dir: None,
@@ -111,7 +111,13 @@ impl BenchCluster {
         let redis_port = plan.redis_base_port;
         let cluster = LocalCluster::start(plan).await?;
         cluster.wait_until_ready(|_| ()).await?;
-        Ok(Self { state, local_cluster: Some(cluster), metrics_address, redis_port, _temp_dir: temp_dir })
+        Ok(Self {
+            state,
+            owned_node_processes: Some(cluster),
+            metrics_address,
+            redis_port,
+            _temp_dir: temp_dir,
+        })
     }
 
     /// Returns the cluster's regions, node addresses and certificate paths.
@@ -148,13 +154,13 @@ impl BenchCluster {
         self.state
             .nodes
             .iter()
-            .filter_map(|node| self.local_cluster.as_ref()?.spec().operations_address(node))
+            .filter_map(|node| self.owned_node_processes.as_ref()?.spec().operations_address(node))
             .collect()
     }
 
     /// Returns the handle for stopping and starting nodes. Fails if the benchmark did not start the cluster.
     pub(crate) fn local_cluster(&self) -> Result<&LocalCluster, CliError> {
-        self.local_cluster
+        self.owned_node_processes
             .as_ref()
             .ok_or_else(|| CliError::Other("the cluster was not started by the benchmark".into()))
     }
@@ -191,10 +197,10 @@ impl BenchCluster {
         user_count: usize,
     ) -> Result<bool, CliError> {
         // A cluster also keeps a few records for itself, such as the marker of the Redis key format.
-        const INTERNAL_RECORDS_MAX: u64 = 16;
+        const SYSTEM_RECORD_COUNT_MAX: u64 = 16;
         let records: u64 =
             self.fetch_node_statuses(client, None).await?.iter().map(|status| status.sessions).sum();
-        Ok(records <= user_count as u64 + INTERNAL_RECORDS_MAX)
+        Ok(records <= user_count as u64 + SYSTEM_RECORD_COUNT_MAX)
     }
 
     /// Returns the total CPU time that all nodes have used, in microseconds, or `None` if any node does not
@@ -208,26 +214,26 @@ impl BenchCluster {
     /// Returns the total resident memory (RSS) of all node processes in bytes, or `None` if the benchmark did
     /// not start them.
     pub(crate) async fn total_resident_bytes(&self) -> Option<u64> {
-        self.sum_process_stat(procfs::resident_memory_bytes).await
+        self.sum_procfs_stat_over_nodes(procfs::resident_memory_bytes).await
     }
 
     /// Calls `read_stat` with the process ID of each node and sums the results. Returns `None` if the
     /// benchmark did not start the nodes, or if any value is unavailable.
-    pub(crate) async fn sum_process_stat(&self, read_stat: fn(u32) -> Option<u64>) -> Option<u64> {
-        let reports = self.local_cluster.as_ref()?.process_reports().await;
+    pub(crate) async fn sum_procfs_stat_over_nodes(&self, read_stat: fn(u32) -> Option<u64>) -> Option<u64> {
+        let reports = self.owned_node_processes.as_ref()?.list_node_processes().await;
         reports.iter().map(|node| read_stat(node.pid?)).sum()
     }
 
     /// Returns the total bytes that all node processes have written to disk, or `None` if the benchmark did
     /// not start them.
     pub(crate) async fn total_disk_written_bytes(&self) -> Option<u64> {
-        self.sum_process_stat(procfs::disk_written_bytes).await
+        self.sum_procfs_stat_over_nodes(procfs::disk_written_bytes).await
     }
 
     /// Restarts the first node with its existing data and waits until it is ready. Does nothing if the
     /// benchmark did not start the cluster.
     pub(crate) async fn restart_first_node(&self) -> Result<(), CliError> {
-        let Some(cluster) = &self.local_cluster else { return Ok(()) };
+        let Some(cluster) = &self.owned_node_processes else { return Ok(()) };
         let name = &self.first_node()?.name;
         cluster.restart_node(name).await?;
         cluster.wait_until_node_ready(name).await
@@ -235,14 +241,14 @@ impl BenchCluster {
 
     /// Stops the cluster if the benchmark started it.
     pub(crate) async fn stop(self) -> Result<(), CliError> {
-        match &self.local_cluster {
+        match &self.owned_node_processes {
             Some(cluster) => cluster.stop().await,
             None => Ok(()),
         }
     }
 }
 
-fn cluster_shape_from_args(args: &BenchArgs, regions: Option<Vec<String>>) -> ClusterShape {
+fn cluster_shape_from_args(args: &BenchArgs, regions: Option<Vec<String>>) -> ClusterTopologyArgs {
     let nodes = regions.is_some().then_some(args.nodes);
-    ClusterShape { regions, nodes, wan: args.wan, wan_jitter: Duration::ZERO, wan_bandwidth: None }
+    ClusterTopologyArgs { regions, nodes, wan: args.wan, wan_jitter: Duration::ZERO, wan_bandwidth: None }
 }

@@ -67,7 +67,9 @@ async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Outp
     let mut report = BenchReport::default();
     let progress = ProgressSpinner::new(output);
     let mut multi_region_cluster = None;
-    if args.selects_any(&throughput::THROUGHPUT_BENCHMARKS) || args.selects_any(&[BenchmarkKind::Memory]) {
+    if args.is_any_benchmark_selected(&throughput::THROUGHPUT_BENCHMARKS)
+        || args.is_any_benchmark_selected(&[BenchmarkKind::Memory])
+    {
         progress.set_message("starting a cluster");
         let cluster = open_or_start_cluster(data_dir, args, &DEFAULT_SINGLE_REGION).await?;
         run_single_region_benchmarks(&cluster, args, &progress, &mut report).await;
@@ -78,7 +80,7 @@ async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Outp
             cluster.stop().await?
         }
     }
-    if args.selects_any(&cross_region::CROSS_REGION_BENCHMARKS) {
+    if args.is_any_benchmark_selected(&cross_region::CROSS_REGION_BENCHMARKS) {
         progress.set_message("starting a multi-region cluster");
         let cluster = match multi_region_cluster.take() {
             Some(cluster) => cluster,
@@ -87,7 +89,7 @@ async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Outp
         let benchmark = async |report: &mut BenchReport| {
             let benchmarks = cross_region::CrossRegionBenchmarks::prepare(&cluster, args).await?;
             benchmarks.run(&progress, report).await;
-            if args.selects_any(&[BenchmarkKind::Touches]) {
+            if args.is_any_benchmark_selected(&[BenchmarkKind::Touches]) {
                 let title = "cross-region traffic per touch";
                 report
                     .run_benchmark(&progress, title, async |report| touches::run(&benchmarks, report).await)
@@ -98,33 +100,33 @@ async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Outp
         report.run_benchmark(&progress, "cross-region replication", benchmark).await;
         multi_region_cluster = Some(cluster);
     }
-    if args.selects_any(&[BenchmarkKind::Redis]) {
+    if args.is_any_benchmark_selected(&[BenchmarkKind::Redis]) {
         let title = "Redis protocol performance compared with Redis";
         report.run_benchmark(&progress, title, async |report| redis_clients::run(args, report).await).await;
     }
-    if args.selects_any(&[BenchmarkKind::Footprint]) {
+    if args.is_any_benchmark_selected(&[BenchmarkKind::Footprint]) {
         let title = "process memory compared with Redis";
         report.run_benchmark(&progress, title, async |report| footprint::run(args, report).await).await;
     }
-    if args.selects_any(&[BenchmarkKind::Growth]) {
+    if args.is_any_benchmark_selected(&[BenchmarkKind::Growth]) {
         let title = "request cost for large sessions";
         report.run_benchmark(&progress, title, async |report| large_sessions::run(args, report).await).await;
     }
-    if args.selects_any(&[BenchmarkKind::BeyondMemory]) {
+    if args.is_any_benchmark_selected(&[BenchmarkKind::BeyondMemory]) {
         let title = "sessions that exceed the cache";
         report.run_benchmark(&progress, title, async |report| beyond_memory::run(args, report).await).await;
     }
-    if args.selects_any(&[BenchmarkKind::Guards]) {
+    if args.is_any_benchmark_selected(&[BenchmarkKind::Guards]) {
         let title = "access control, audit log and encryption overhead";
         report
             .run_benchmark(&progress, title, async |report| security_overhead::run(args, report).await)
             .await;
     }
-    if args.selects_any(&[BenchmarkKind::Replicas]) {
+    if args.is_any_benchmark_selected(&[BenchmarkKind::Replicas]) {
         let title = "write cost per additional replica";
         report.run_benchmark(&progress, title, async |report| replicas::run(args, report).await).await;
     }
-    if args.selects_any(&[BenchmarkKind::Turnover]) {
+    if args.is_any_benchmark_selected(&[BenchmarkKind::Turnover]) {
         let title = "memory under session churn";
         report
             .run_benchmark(&progress, title, async |report| churn::run(args, &progress, report).await)
@@ -145,7 +147,7 @@ async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Outp
     }
     drop(progress);
     if let Some(baseline) = baseline {
-        report.compared = baseline.compare_with_report(&report);
+        report.baseline_comparisons = baseline.compare_with_report(&report);
     }
     report.print(output);
     if let Some(cluster) = multi_region_cluster {
@@ -162,13 +164,13 @@ async fn run_single_region_benchmarks(
 ) {
     let shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
     // Measure memory first, before other benchmarks have created sessions.
-    if args.selects_any(&[BenchmarkKind::Memory]) {
+    if args.is_any_benchmark_selected(&[BenchmarkKind::Memory]) {
         let benchmark = async |report: &mut BenchReport| {
             memory::run(cluster, &cluster.connect_client(cluster.first_region()).await?, shape, report).await
         };
         report.run_benchmark(progress, "memory per session", benchmark).await;
     }
-    if args.selects_any(&throughput::THROUGHPUT_BENCHMARKS) {
+    if args.is_any_benchmark_selected(&throughput::THROUGHPUT_BENCHMARKS) {
         let benchmark = async |report: &mut BenchReport| {
             let client = cluster.connect_client(cluster.first_region()).await?;
             throughput::ThroughputBenchmarks::prepare(cluster, client, args, shape)
@@ -200,8 +202,8 @@ async fn start_multi_region_cluster(
     data_dir: Option<&Path>,
     args: &BenchArgs,
 ) -> Result<BenchCluster, CliError> {
-    let is_cross_region_only =
-        !args.selects_any(&throughput::THROUGHPUT_BENCHMARKS) && !args.selects_any(&[BenchmarkKind::Memory]);
+    let is_cross_region_only = !args.is_any_benchmark_selected(&throughput::THROUGHPUT_BENCHMARKS)
+        && !args.is_any_benchmark_selected(&[BenchmarkKind::Memory]);
     if is_cross_region_only && data_dir.is_some() {
         return open_or_start_cluster(data_dir, args, &DEFAULT_TWO_REGIONS).await;
     }

@@ -12,24 +12,29 @@ use super::workload::WorkloadMeasurement;
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct BenchReport {
     /// The throughput and latency of each workload.
-    pub(crate) loads: Vec<WorkloadResult>,
+    #[serde(rename = "loads")]
+    pub(crate) workload_results: Vec<WorkloadResult>,
     /// The measured values other than workload throughput and latency, such as memory usage or the ratio
     /// between two workloads' results.
-    pub(crate) figures: Vec<Metric>,
+    #[serde(rename = "figures")]
+    pub(crate) metrics: Vec<Metric>,
     /// Messages for the user, such as why a benchmark was skipped.
     pub(crate) notes: Vec<String>,
     /// The benchmarks that failed.
-    pub(crate) failed: Vec<FailedBenchmark>,
+    #[serde(rename = "failed")]
+    pub(crate) failed_benchmarks: Vec<FailedBenchmark>,
     /// The comparison of each metric with an earlier run. Empty unless `--against` was given.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) compared: Vec<MetricComparison>,
+    #[serde(rename = "compared")]
+    pub(crate) baseline_comparisons: Vec<MetricComparison>,
 }
 
 /// A benchmark that failed, with its error.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct FailedBenchmark {
     /// The title of the benchmark.
-    pub(crate) part: String,
+    #[serde(rename = "part")]
+    pub(crate) benchmark_title: String,
     /// The error message that explains the failure.
     pub(crate) error: String,
 }
@@ -40,18 +45,22 @@ pub(crate) struct WorkloadResult {
     /// The workload's name. The `--against` option uses it to find the same workload in an earlier run.
     pub(crate) name: String,
     /// The number of requests that succeeded during the measurement.
-    pub(crate) calls: u64,
+    #[serde(rename = "calls")]
+    pub(crate) successful_request_count: u64,
     /// The number of requests that failed during the measurement.
     pub(crate) errors: u64,
     /// The error message of the first failed request.
     pub(crate) first_error: Option<String>,
     /// The throughput, in successful requests per second.
-    pub(crate) rate_per_s: f64,
+    #[serde(rename = "rate_per_s")]
+    pub(crate) requests_per_s: f64,
     /// Server CPU time per request, in microseconds.
-    pub(crate) server_cpu_us: Option<f64>,
+    #[serde(rename = "server_cpu_us")]
+    pub(crate) server_cpu_us_per_request: Option<f64>,
     /// The requests per second that one server core could handle, derived from the server's CPU time per
     /// request.
-    pub(crate) rate_per_core_per_s: Option<f64>,
+    #[serde(rename = "rate_per_core_per_s")]
+    pub(crate) requests_per_core_per_s: Option<f64>,
     /// The median latency, in microseconds.
     pub(crate) p50_us: u64,
     /// The 90th percentile latency, in microseconds.
@@ -61,7 +70,8 @@ pub(crate) struct WorkloadResult {
     /// The 99.9th percentile latency, in microseconds.
     pub(crate) p999_us: u64,
     /// The maximum latency, in microseconds.
-    pub(crate) max_us: u64,
+    #[serde(rename = "max_us")]
+    pub(crate) latency_us_max: u64,
 }
 
 /// A single measured value, with its unit and the goal that it should meet.
@@ -74,27 +84,30 @@ pub(crate) struct Metric {
     /// The unit of `value`. Empty for ratios and counts.
     pub(crate) unit: String,
     /// The goal that `value` should meet, as display text such as `≤ 2.5`. Empty if there is none.
-    pub(crate) target: String,
+    #[serde(rename = "target")]
+    pub(crate) goal_text: String,
 }
 
 impl WorkloadResult {
     /// Summarizes a workload's measurement as throughput, CPU cost and latency percentiles.
     pub(crate) fn new(name: &str, measurement: &WorkloadMeasurement) -> Self {
         let latency_at = |quantile| measurement.latency_histogram_us.value_at_quantile(quantile);
-        let server_cpu_us = measurement.cpu_us_per_request();
+        let server_cpu_us_per_request = measurement.cpu_us_per_request();
         Self {
             name: name.to_owned(),
-            calls: measurement.latency_histogram_us.len(),
+            successful_request_count: measurement.latency_histogram_us.len(),
             errors: measurement.error_count,
             first_error: measurement.first_error.clone(),
-            rate_per_s: measurement.throughput_per_s(),
-            server_cpu_us,
-            rate_per_core_per_s: server_cpu_us.filter(|cpu_us| *cpu_us > 0.0).map(|cpu_us| 1e6 / cpu_us),
+            requests_per_s: measurement.throughput_per_s(),
+            server_cpu_us_per_request,
+            requests_per_core_per_s: server_cpu_us_per_request
+                .filter(|cpu_us| *cpu_us > 0.0)
+                .map(|cpu_us| 1e6 / cpu_us),
             p50_us: latency_at(0.5),
             p90_us: latency_at(0.9),
             p99_us: latency_at(0.99),
             p999_us: latency_at(0.999),
-            max_us: measurement.latency_histogram_us.max(),
+            latency_us_max: measurement.latency_histogram_us.max(),
         }
     }
 }
@@ -102,11 +115,11 @@ impl WorkloadResult {
 impl BenchReport {
     /// Adds a metric to the report. `target` is the goal that the value should meet, such as `≤ 2.5`. `unit`
     /// and `target` may be empty.
-    pub(crate) fn add_metric(&mut self, name: &str, value: f64, unit: &str, target: &str) {
+    pub(crate) fn add_metric(&mut self, name: &str, value: f64, unit: &str, goal_text: &str) {
         let name = name.to_owned();
         let unit = unit.to_owned();
-        let target = target.to_owned();
-        self.figures.push(Metric { name, value, unit, target });
+        let goal_text = goal_text.to_owned();
+        self.metrics.push(Metric { name, value, unit, goal_text });
     }
 
     /// Runs one benchmark. A failure is recorded in the report instead of being returned, so that later
@@ -119,7 +132,8 @@ impl BenchReport {
     ) {
         progress.set_message(title);
         if let Err(error) = measure(self).await {
-            self.failed.push(FailedBenchmark { part: title.to_owned(), error: error.to_string() });
+            self.failed_benchmarks
+                .push(FailedBenchmark { benchmark_title: title.to_owned(), error: error.to_string() });
         }
     }
 
@@ -128,7 +142,7 @@ impl BenchReport {
     /// # Errors
     /// Fails if at least one benchmark failed.
     pub(crate) fn ensure_no_failures(&self) -> Result<(), CliError> {
-        match self.failed.len() {
+        match self.failed_benchmarks.len() {
             0 => Ok(()),
             failed => Err(CliError::Other(format!("{failed} benchmarks failed; see the errors above"))),
         }
@@ -137,21 +151,21 @@ impl BenchReport {
     /// Prints the results as tables or JSON, followed by any notes and errors.
     pub(crate) fn print(&self, output: &Output) {
         output.print_json(self);
-        if !self.loads.is_empty() {
+        if !self.workload_results.is_empty() {
             output.print_table(&self.workload_table());
             output.print_line("Latencies are in µs. CPU is server CPU time per request, in µs.");
             output.print_line("");
         }
         output.print_table(&self.metric_table());
-        if !self.compared.is_empty() {
+        if !self.baseline_comparisons.is_empty() {
             output.print_line("");
-            output.print_table(&format_comparison_table(&self.compared));
+            output.print_table(&format_comparison_table(&self.baseline_comparisons));
         }
         self.notes.iter().for_each(|note| output.print_note(note));
-        for FailedBenchmark { part, error } in &self.failed {
-            output.print_note(format!("could not measure {part}: {error}"));
+        for FailedBenchmark { benchmark_title, error } in &self.failed_benchmarks {
+            output.print_note(format!("could not measure {benchmark_title}: {error}"));
         }
-        for load in self.loads.iter().filter(|load| load.errors > 0) {
+        for load in self.workload_results.iter().filter(|load| load.errors > 0) {
             let reason = load.first_error.as_deref().unwrap_or_default();
             let workload = display_label(&load.name);
             output
@@ -162,16 +176,16 @@ impl BenchReport {
     fn workload_table(&self) -> Table {
         let mut table =
             Table::new(["WORKLOAD", "REQUESTS/S", "CPU", "P50", "P90", "P99", "P99.9", "MAX", "ERRORS"]);
-        for load in &self.loads {
+        for load in &self.workload_results {
             table.add_row([
                 display_label(&load.name),
-                format_number(load.rate_per_s),
-                load.server_cpu_us.map_or_else(|| "-".to_owned(), format_number),
+                format_number(load.requests_per_s),
+                load.server_cpu_us_per_request.map_or_else(|| "-".to_owned(), format_number),
                 load.p50_us.to_string(),
                 load.p90_us.to_string(),
                 load.p99_us.to_string(),
                 load.p999_us.to_string(),
-                load.max_us.to_string(),
+                load.latency_us_max.to_string(),
                 load.errors.to_string(),
             ]);
         }
@@ -180,8 +194,8 @@ impl BenchReport {
 
     fn metric_table(&self) -> Table {
         let mut table = Table::new(["METRIC", "RESULT", "", "TARGET"]);
-        for metric in &self.figures {
-            let target = metric.target.clone();
+        for metric in &self.metrics {
+            let target = metric.goal_text.clone();
             table.add_row([
                 display_label(&metric.name),
                 format_number(metric.value),
@@ -208,16 +222,27 @@ pub(crate) fn format_number(value: f64) -> String {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct MetricComparison {
     pub(super) name: String,
-    pub(super) before: f64,
-    pub(super) now: f64,
+    #[serde(rename = "before")]
+    pub(super) baseline_value: f64,
+    #[serde(rename = "now")]
+    pub(super) current_value: f64,
 }
 
 /// Formats the comparisons as a table that includes the ratio of each current value to its baseline.
 pub(crate) fn format_comparison_table(comparisons: &[MetricComparison]) -> Table {
     let mut table = Table::new(["METRIC", "BEFORE", "NOW", "NOW / BEFORE"]);
-    for MetricComparison { name, before, now } in comparisons {
-        let ratio = if *before == 0.0 { "-".to_owned() } else { format_number(now / before) };
-        table.add_row([display_label(name), format_number(*before), format_number(*now), ratio]);
+    for MetricComparison { name, baseline_value, current_value } in comparisons {
+        let ratio = if *baseline_value == 0.0 {
+            "-".to_owned()
+        } else {
+            format_number(current_value / baseline_value)
+        };
+        table.add_row([
+            display_label(name),
+            format_number(*baseline_value),
+            format_number(*current_value),
+            ratio,
+        ]);
     }
     table
 }

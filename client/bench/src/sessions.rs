@@ -36,7 +36,7 @@ impl SessionShape {
     }
 
     /// Returns a `Changes` value that sets every attribute of a session with this shape.
-    pub(crate) fn changes_for_all_attributes(self) -> Changes {
+    pub(crate) fn changes_setting_all_attributes(self) -> Changes {
         (0..u64::from(self.attribute_count)).fold(Changes::new(), |changes, field| {
             changes.set(self.attribute_name(field), self.attribute_value(field))
         })
@@ -49,7 +49,7 @@ pub(crate) enum LoginMode {
     /// The sessions have no login.
     Anonymous,
     /// Each session is logged in as a different user.
-    UserPerSession,
+    DistinctUserPerSession,
 }
 
 /// The request timeout for creating one session during bulk creation, in milliseconds.
@@ -65,7 +65,7 @@ pub(crate) async fn create_expiring_sessions(
 ) -> Result<Arc<[SessionId]>, CliError> {
     let lifetime_ms = u64::try_from(absolute_timeout.as_millis()).unwrap_or(u64::MAX);
     let create = |number| async move {
-        let changes = shape.changes_for_all_attributes().auth(Auth::new(format!("user-{number}")));
+        let changes = shape.changes_setting_all_attributes().auth(Auth::new(format!("user-{number}")));
         let request = client.create(BENCH_NAMESPACE).changes(changes).absolute_timeout_ms(lifetime_ms);
         // Use a long timeout, because the node delays writes when its disk falls behind.
         let request = request.timeout_ms(CREATE_TIMEOUT_MS);
@@ -86,9 +86,9 @@ pub(crate) async fn create_sessions(
 ) -> Result<Arc<[SessionId]>, CliError> {
     let create = |number| async move {
         let changes = match login_mode {
-            LoginMode::Anonymous => shape.changes_for_all_attributes(),
-            LoginMode::UserPerSession => {
-                shape.changes_for_all_attributes().auth(Auth::new(format!("user-{number}")))
+            LoginMode::Anonymous => shape.changes_setting_all_attributes(),
+            LoginMode::DistinctUserPerSession => {
+                shape.changes_setting_all_attributes().auth(Auth::new(format!("user-{number}")))
             }
         };
         let created = client.create(BENCH_NAMESPACE).changes(changes).await?;

@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 
 use super::echo::MessageSizes;
 use super::sessions::{BENCH_NAMESPACE, SessionShape};
-use super::workload::{Operation, OperationKind, WorkloadTarget};
+use super::workload::{OperationKind, WorkloadOperation, WorkloadTarget};
 
 /// The session IDs and settings from which a benchmark builds each request.
 #[derive(Clone)]
@@ -26,16 +26,16 @@ pub(crate) struct RequestTemplate {
 }
 
 impl RequestTemplate {
-    fn session_id_for(&self, operation: Operation) -> &SessionId {
+    fn session_id_for(&self, operation: WorkloadOperation) -> &SessionId {
         &self.session_ids[operation.session_index % self.session_ids.len()]
     }
 
-    fn build_get_request(&self, operation: Operation) -> GetRequest {
+    fn build_get_request(&self, operation: WorkloadOperation) -> GetRequest {
         let session_id = self.session_id_for(operation).reveal().to_owned();
         GetRequest { namespace: BENCH_NAMESPACE.to_owned(), session_id, options: None }
     }
 
-    fn build_update_request(&self, operation: Operation) -> UpdateRequest {
+    fn build_update_request(&self, operation: WorkloadOperation) -> UpdateRequest {
         let value = v1::Value {
             kind: Some(v1::value::Kind::Data(self.session_shape.attribute_value(operation.sequence_number))),
         };
@@ -49,7 +49,7 @@ impl RequestTemplate {
         }
     }
 
-    fn build_touch_request(&self, operation: Operation) -> TouchRequest {
+    fn build_touch_request(&self, operation: WorkloadOperation) -> TouchRequest {
         let session_id = self.session_id_for(operation).reveal().to_owned();
         TouchRequest {
             namespace: BENCH_NAMESPACE.to_owned(),
@@ -77,7 +77,7 @@ pub(crate) struct ClientLibraryTarget {
 }
 
 impl WorkloadTarget for ClientLibraryTarget {
-    async fn execute(&self, operation: Operation) -> Result<(), String> {
+    async fn execute(&self, operation: WorkloadOperation) -> Result<(), String> {
         let client = &self.client;
         let request_template = &self.template;
         let id = request_template.session_id_for(operation);
@@ -112,7 +112,7 @@ impl UnaryGrpcTarget {
         let mut client = SessionServiceClient::new(self.channel.clone());
         let request_failed =
             |status: tonic::Status| CliError::Other(format!("a request failed: {}", status.message()));
-        let operation = Operation { kind: OperationKind::Read, session_index: 0, sequence_number: 0 };
+        let operation = WorkloadOperation { kind: OperationKind::Read, session_index: 0, sequence_number: 0 };
         let get = self.template.build_get_request(operation);
         let update = self.template.build_update_request(operation);
         let get_bytes = get.encoded_len();
@@ -127,7 +127,7 @@ impl UnaryGrpcTarget {
 }
 
 impl WorkloadTarget for UnaryGrpcTarget {
-    async fn execute(&self, operation: Operation) -> Result<(), String> {
+    async fn execute(&self, operation: WorkloadOperation) -> Result<(), String> {
         let mut client = SessionServiceClient::new(self.channel.clone());
         let outcome = match operation.kind {
             OperationKind::Read => client.get(self.template.build_get_request(operation)).await.map(drop),

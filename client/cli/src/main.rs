@@ -26,7 +26,7 @@ use std::process::ExitCode;
 use clap::FromArgMatches;
 use clap::error::{ContextKind, ContextValue};
 use sojourn_bench::soak;
-use sojourn_toolkit::args::access::Named;
+use sojourn_toolkit::args::access::ClusterSelector;
 use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
@@ -46,16 +46,17 @@ fn main() -> ExitCode {
     if Path::new(&invoked_as).file_name().is_some_and(|name| name == NODE_BINARY_NAME) {
         return sojourn_node::daemon::main();
     }
-    let matches = args::command().try_get_matches().unwrap_or_else(|error| redact_credentials(error).exit());
+    let matches =
+        args::build_cli_parser().try_get_matches().unwrap_or_else(|error| redact_credentials(error).exit());
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let output = Output::new(cli.format());
+    let output = Output::new(cli.output_format());
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
             return report_error(&output, &CliError::from_io_error("cannot start the runtime", error));
         }
     };
-    let selector = cli.access.named(&matches).map_err(CliError::Usage);
+    let selector = cli.access.find_cluster_selector(&matches).map_err(CliError::Usage);
     let outcome = selector.and_then(|selector| runtime.block_on(run_command(cli, selector, &output)));
     // Do not wait for background work: a proxy or a stream may be blocked on input that never arrives.
     runtime.shutdown_background();
@@ -81,17 +82,17 @@ fn report_error(output: &Output, error: &CliError) -> ExitCode {
     ExitCode::from(error.exit_code())
 }
 
-async fn run_command(cli: Cli, selector: Option<Named>, output: &Output) -> Result<(), CliError> {
-    let access = cli.access;
+async fn run_command(cli: Cli, selector: Option<ClusterSelector>, output: &Output) -> Result<(), CliError> {
+    let cluster_selection = cli.access;
     // Resolve the cluster lazily, so that offline commands work even if the selected context is invalid.
-    let resolve_target = || ClusterLocation::resolve(&access, selector);
+    let resolve_target = || ClusterLocation::resolve(&cluster_selection, selector);
     match cli.command {
-        Command::Up(args) => commands::up::run(&access.data_dir(), args, output).await,
+        Command::Up(args) => commands::up::run(&cluster_selection.data_dir(), args, output).await,
         Command::Prepare(args) => prepare::run(&args, output),
         Command::Link(command) => commands::link::run(&resolve_target()?, command, output).await,
         Command::Node(command) => commands::node::run(&resolve_target()?, command, output).await,
         Command::Region(command) => commands::region::run(&resolve_target()?, command, output).await,
-        Command::Context(command) => commands::context::run(&access, command, output),
+        Command::Context(command) => commands::context::run(&cluster_selection, command, output),
         Command::Session(args) => commands::session::run(&resolve_target()?, args, output).await,
         Command::Principal(args) => commands::principal::run(&resolve_target()?, args, output).await,
         Command::Policy(args) => commands::policy::run(&resolve_target()?, args, output).await,
@@ -113,7 +114,7 @@ async fn run_command(cli: Cli, selector: Option<Named>, output: &Output) -> Resu
         Command::Layout(args) => commands::layout::run(&resolve_target()?, &args, output).await,
         Command::Demo(args) => demo::run(args, output).await,
         Command::Soak(args) => soak::run(&resolve_target()?, args, output).await,
-        Command::Bench(args) => sojourn_bench::run(access.data.as_deref(), args, output).await,
+        Command::Bench(args) => sojourn_bench::run(cluster_selection.data.as_deref(), args, output).await,
         Command::BenchEcho(args) => sojourn_bench::echo::run(args, output).await,
         Command::Completions(args) => commands::completions::run(&args, output),
         Command::Manual(args) => commands::manual::run(&args),

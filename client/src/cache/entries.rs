@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::{CacheKey, FeedSessionKey};
+use super::{CacheKey, ChangeFeedSessionKey};
 use crate::model::{Read, Session};
 
 /// The approximate memory that an entry uses in addition to the session's content, in bytes.
@@ -32,7 +32,7 @@ pub(super) struct CacheEntries {
     /// The cached sessions by insertion sequence number, so that the oldest can be evicted first.
     sessions_by_insertion_order: BTreeMap<u64, SessionHash>,
     /// The cached sessions by the key that identifies them in change feed events.
-    sessions_by_feed_key: HashMap<FeedSessionKey, SessionHash>,
+    sessions_by_change_feed_key: HashMap<ChangeFeedSessionKey, SessionHash>,
     next_insertion_sequence: u64,
     total_bytes: usize,
 }
@@ -41,26 +41,26 @@ impl CacheEntries {
     pub(super) fn new(entries_max: usize, bytes_max: usize) -> Self {
         let entries_by_session = HashMap::new();
         let sessions_by_insertion_order = BTreeMap::new();
-        let sessions_by_feed_key = HashMap::new();
+        let sessions_by_change_feed_key = HashMap::new();
         Self {
             entries_max,
             bytes_max,
             entries_by_session,
             sessions_by_insertion_order,
-            sessions_by_feed_key,
+            sessions_by_change_feed_key,
             next_insertion_sequence: 0,
             total_bytes: 0,
         }
     }
 
     pub(super) fn get(&mut self, key: &CacheKey, token: &[u8], now: Instant) -> Option<Read> {
-        let (_, _, entry) = self.entries_by_session.get(&key.original_id_hash)?;
+        let (_, _, entry) = self.entries_by_session.get(&key.pre_rotation_session_id_hash)?;
         // Another ID of the same session may have been rotated away or forged, so only a node can accept it.
-        if entry.session_id_hash != key.presented_id_hash {
+        if entry.session_id_hash != key.requested_session_id_hash {
             return None;
         }
         if entry.expires_at <= now {
-            self.remove(&key.original_id_hash);
+            self.remove(&key.pre_rotation_session_id_hash);
             return None;
         }
         // Causal tokens are opaque to the client, so the entry is known to cover only the tokens that its
@@ -80,7 +80,7 @@ impl CacheEntries {
             return;
         }
         self.sessions_by_insertion_order.insert(self.next_insertion_sequence, session);
-        self.sessions_by_feed_key.insert(entry.read_result.session.feed_key, session);
+        self.sessions_by_change_feed_key.insert(entry.read_result.session.feed_key, session);
         self.entries_by_session.insert(session, (self.next_insertion_sequence, bytes, entry));
         self.total_bytes += bytes;
         self.next_insertion_sequence += 1;
@@ -91,8 +91,8 @@ impl CacheEntries {
         }
     }
 
-    pub(super) fn remove_by_feed_key(&mut self, feed_key: &FeedSessionKey) {
-        if let Some(session) = self.sessions_by_feed_key.get(feed_key).copied() {
+    pub(super) fn remove_by_change_feed_key(&mut self, feed_key: &ChangeFeedSessionKey) {
+        if let Some(session) = self.sessions_by_change_feed_key.get(feed_key).copied() {
             self.remove(&session);
         }
     }
@@ -102,13 +102,13 @@ impl CacheEntries {
         let has_principal = |(_, _, entry): &&(u64, usize, CacheEntry)| {
             entry.read_result.session.principal() == Some(principal)
         };
-        let sessions: Vec<FeedSessionKey> = self
+        let sessions: Vec<ChangeFeedSessionKey> = self
             .entries_by_session
             .values()
             .filter(has_principal)
             .map(|(_, _, entry)| entry.read_result.session.feed_key)
             .collect();
-        sessions.iter().for_each(|feed_key| self.remove_by_feed_key(feed_key));
+        sessions.iter().for_each(|feed_key| self.remove_by_change_feed_key(feed_key));
     }
 
     /// Removes a session's cache entry, if there is one. `session` is the same for all IDs that rotations
@@ -116,7 +116,7 @@ impl CacheEntries {
     pub(super) fn remove(&mut self, session: &SessionHash) {
         if let Some((sequence, bytes, entry)) = self.entries_by_session.remove(session) {
             self.sessions_by_insertion_order.remove(&sequence);
-            self.sessions_by_feed_key.remove(&entry.read_result.session.feed_key);
+            self.sessions_by_change_feed_key.remove(&entry.read_result.session.feed_key);
             self.total_bytes -= bytes;
         }
     }
@@ -156,7 +156,7 @@ mod tests {
             revocations_staleness_ms: BTreeMap::new(),
         };
         CacheEntry {
-            session_id_hash: cache_key(number).presented_id_hash,
+            session_id_hash: cache_key(number).requested_session_id_hash,
             read_result,
             request_causal_token: "shown".into(),
             expires_at: runtime::now() + Duration::from_secs(1),
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn serves_entry_until_it_expires() {
         let mut entries = CacheEntries::new(10, 10_000);
-        entries.put(cache_key(1).original_id_hash, sample_entry(1, 1));
+        entries.put(cache_key(1).pre_rotation_session_id_hash, sample_entry(1, 1));
         let now = runtime::now();
         assert!(entries.get(&cache_key(1), b"", now).is_some());
         assert!(entries.get(&cache_key(1), b"", now + Duration::from_secs(2)).is_none());
@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn serves_entry_only_for_causal_tokens_it_covers() {
         let mut entries = CacheEntries::new(10, 10_000);
-        entries.put(cache_key(1).original_id_hash, sample_entry(1, 1));
+        entries.put(cache_key(1).pre_rotation_session_id_hash, sample_entry(1, 1));
         let served = |entries: &mut CacheEntries, token: &[u8]| {
             entries.get(&cache_key(1), token, runtime::now()).is_some()
         };
@@ -190,35 +190,40 @@ mod tests {
         let first = CacheKey::new("shop", "1");
         let rotated = CacheKey::new("shop", "1~secret");
         let mut entries = CacheEntries::new(10, 10_000);
-        let rotated_entry = CacheEntry { session_id_hash: rotated.presented_id_hash, ..sample_entry(1, 1) };
-        entries.put(rotated.original_id_hash, rotated_entry);
+        let rotated_entry =
+            CacheEntry { session_id_hash: rotated.requested_session_id_hash, ..sample_entry(1, 1) };
+        entries.put(rotated.pre_rotation_session_id_hash, rotated_entry);
         assert!(entries.get(&first, b"", runtime::now()).is_none());
         assert!(entries.get(&rotated, b"", runtime::now()).is_some());
-        entries.remove(&first.original_id_hash);
+        entries.remove(&first.pre_rotation_session_id_hash);
         assert!(entries.get(&rotated, b"", runtime::now()).is_none());
     }
 
     #[test]
     fn evicts_oldest_entries_when_full() {
         let mut entries = CacheEntries::new(3, 1 << 20);
-        (0..5).for_each(|number| entries.put(cache_key(number).original_id_hash, sample_entry(number, 1)));
+        (0..5).for_each(|number| {
+            entries.put(cache_key(number).pre_rotation_session_id_hash, sample_entry(number, 1))
+        });
         let remaining: Vec<usize> =
             (0..5).filter(|number| entries.get(&cache_key(*number), b"", runtime::now()).is_some()).collect();
         assert_eq!(remaining, [2, 3, 4]);
 
         let mut entries = CacheEntries::new(100, 3 * (ENTRY_OVERHEAD_BYTES + 100));
-        (0..5).for_each(|number| entries.put(cache_key(number).original_id_hash, sample_entry(number, 80)));
+        (0..5).for_each(|number| {
+            entries.put(cache_key(number).pre_rotation_session_id_hash, sample_entry(number, 80))
+        });
         assert_eq!(entries.entries_by_session.len(), 3);
-        entries.put(cache_key(9).original_id_hash, sample_entry(9, 5_000));
+        entries.put(cache_key(9).pre_rotation_session_id_hash, sample_entry(9, 5_000));
         assert_eq!(entries.entries_by_session.len(), 3, "an entry larger than the cache must not be stored");
     }
 
     #[test]
     fn replacing_entry_counts_its_size_once() {
         let mut entries = CacheEntries::new(10, 10_000);
-        (0..50).for_each(|_| entries.put(cache_key(1).original_id_hash, sample_entry(1, 100)));
+        (0..50).for_each(|_| entries.put(cache_key(1).pre_rotation_session_id_hash, sample_entry(1, 100)));
         assert_eq!(entries.entries_by_session.len(), 1);
-        entries.remove(&cache_key(1).original_id_hash);
+        entries.remove(&cache_key(1).pre_rotation_session_id_hash);
         assert_eq!((entries.total_bytes, entries.sessions_by_insertion_order.len()), (0, 0));
     }
 }

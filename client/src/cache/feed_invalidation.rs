@@ -83,6 +83,6 @@ fn invalidate_for_event(cache: &ReadCache, event: &WatchEvent) {
         (WatchKind::LoggedOut { .. }, Some(principal)) => cache.invalidate_principal(principal),
         // A logout without a principal covers the whole namespace.
         (WatchKind::LoggedOut { .. }, None) => cache.invalidate_all(),
-        _ => cache.invalidate_by_feed_key(event.key),
+        _ => cache.invalidate_by_change_feed_key(event.key),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::FeedSessionKey;
+use super::ChangeFeedSessionKey;
 
 /// The maximum number of cache invalidations that the log remembers. If more than this happen while a read is
 /// in flight, the read's result is not cached, because its session may be among the forgotten ones.
@@ -11,7 +11,7 @@ const LOGGED_INVALIDATIONS_MAX: usize = 4_096;
 /// The most recently invalidated session keys, and the total number of invalidations.
 #[derive(Default)]
 pub(super) struct InvalidationLog {
-    recently_invalidated_keys: VecDeque<FeedSessionKey>,
+    recently_invalidated_keys: VecDeque<ChangeFeedSessionKey>,
     total_invalidations: u64,
 }
 
@@ -20,7 +20,7 @@ impl InvalidationLog {
         self.total_invalidations
     }
 
-    pub(super) fn push(&mut self, key: FeedSessionKey) {
+    pub(super) fn push(&mut self, key: ChangeFeedSessionKey) {
         if self.recently_invalidated_keys.len() == LOGGED_INVALIDATIONS_MAX {
             self.recently_invalidated_keys.pop_front();
         }
@@ -31,7 +31,11 @@ impl InvalidationLog {
     /// Returns true if the session `key` may have been invalidated since `earlier_total` was read from
     /// `total_invalidations`. The result is also true if the log is too short to tell, because it has dropped
     /// some of the newer entries.
-    pub(super) fn may_have_invalidated_since(&self, earlier_total: u64, key: &FeedSessionKey) -> bool {
+    pub(super) fn may_have_been_invalidated_since(
+        &self,
+        earlier_total: u64,
+        key: &ChangeFeedSessionKey,
+    ) -> bool {
         let newer_count = usize::try_from(self.total_invalidations - earlier_total).unwrap_or(usize::MAX);
         newer_count > self.recently_invalidated_keys.len()
             || self.recently_invalidated_keys.iter().rev().take(newer_count).any(|recent| recent == key)
@@ -49,12 +53,12 @@ mod tests {
         let count_at_start = log.total_invalidations();
         log.push([2; 16]);
         assert!(
-            log.may_have_invalidated_since(count_at_start, &[2; 16])
-                && !log.may_have_invalidated_since(count_at_start, &[1; 16])
+            log.may_have_been_invalidated_since(count_at_start, &[2; 16])
+                && !log.may_have_been_invalidated_since(count_at_start, &[1; 16])
         );
         assert!(
-            log.may_have_invalidated_since(0, &[1; 16])
-                && !log.may_have_invalidated_since(log.total_invalidations(), &[2; 16])
+            log.may_have_been_invalidated_since(0, &[1; 16])
+                && !log.may_have_been_invalidated_since(log.total_invalidations(), &[2; 16])
         );
     }
 
@@ -64,7 +68,10 @@ mod tests {
         for _ in 0..=LOGGED_INVALIDATIONS_MAX {
             log.push([1; 16]);
         }
-        assert!(log.may_have_invalidated_since(0, &[2; 16]) && !log.may_have_invalidated_since(1, &[2; 16]));
+        assert!(
+            log.may_have_been_invalidated_since(0, &[2; 16])
+                && !log.may_have_been_invalidated_since(1, &[2; 16])
+        );
         assert_eq!(log.recently_invalidated_keys.len(), LOGGED_INVALIDATIONS_MAX);
     }
 }

@@ -1,6 +1,6 @@
 //! The key of a read cache entry.
 
-use crate::routing::original_session_id;
+use crate::routing::pre_rotation_session_id;
 
 const NAMESPACE_SEPARATOR: &[u8] = &[0];
 
@@ -10,10 +10,10 @@ const NAMESPACE_SEPARATOR: &[u8] = &[0];
 pub(crate) struct CacheKey {
     /// The hash of the namespace and the ID that the session was created with. Rotating the session's ID does
     /// not change this hash.
-    pub(super) original_id_hash: [u8; blake3::OUT_LEN],
+    pub(super) pre_rotation_session_id_hash: [u8; blake3::OUT_LEN],
     /// The hash of the namespace and the exact session ID that the caller passed. Unlike
     /// `pre_rotation_session_id_hash`, it changes each time the session's ID is rotated.
-    pub(super) presented_id_hash: [u8; blake3::OUT_LEN],
+    pub(super) requested_session_id_hash: [u8; blake3::OUT_LEN],
 }
 
 impl CacheKey {
@@ -23,12 +23,15 @@ impl CacheKey {
             hasher.update(namespace.as_bytes()).update(NAMESPACE_SEPARATOR).update(id.as_bytes());
             *hasher.finalize().as_bytes()
         };
-        Self { original_id_hash: hash(original_session_id(id)), presented_id_hash: hash(id) }
+        Self {
+            pre_rotation_session_id_hash: hash(pre_rotation_session_id(id)),
+            requested_session_id_hash: hash(id),
+        }
     }
 
     /// Returns the index of the counter that the read cache increments when this session is written. The
     /// cache uses the counter to detect a write that overlaps a read.
-    pub(super) fn write_counter_index(&self) -> usize {
-        self.original_id_hash[0].into()
+    pub(super) fn write_counter_stripe_index(&self) -> usize {
+        self.pre_rotation_session_id_hash[0].into()
     }
 }

@@ -24,7 +24,7 @@ use invalidation_log::InvalidationLog;
 pub(crate) use key::CacheKey;
 
 /// The 16-byte hash that identifies a session in change feed events, in place of its secret ID.
-type FeedSessionKey = [u8; 16];
+type ChangeFeedSessionKey = [u8; 16];
 
 /// The number of counters that the read cache uses to detect a write that overlaps a read. Sessions are
 /// spread over the counters by hash, so many sessions share each counter.
@@ -41,7 +41,7 @@ struct CacheState {
     /// Counters that detect whether this client wrote a session while a read of it was in flight, in which
     /// case the read is not cached. Each session hashes to one counter, which is incremented at the start and
     /// at the end of each write.
-    write_counters: [u64; WRITE_COUNTER_STRIPES],
+    striped_write_counters: [u64; WRITE_COUNTER_STRIPES],
     /// The sessions that the change feed invalidated most recently.
     feed_invalidations: InvalidationLog,
 }
@@ -52,10 +52,10 @@ pub(crate) struct PendingRead {
     sent_at: Instant,
     /// The value of the session's write counter at the start of the read. If the counter has changed since, a
     /// write may have overlapped the read and made its result stale.
-    write_counter_at_start: u64,
+    write_count_at_read_start: u64,
     /// The total number of invalidations from the change feed when the read started. Any later invalidation
     /// may have made the read's result stale.
-    invalidation_count_at_start: u64,
+    invalidation_count_at_read_start: u64,
 }
 
 impl ReadCache {
@@ -65,7 +65,7 @@ impl ReadCache {
             config,
             state: Mutex::new(CacheState {
                 entries,
-                write_counters: [0; WRITE_COUNTER_STRIPES],
+                striped_write_counters: [0; WRITE_COUNTER_STRIPES],
                 feed_invalidations: InvalidationLog::default(),
             }),
         }
@@ -81,25 +81,25 @@ impl ReadCache {
     /// Records the start of a read. Call this before sending the request, because the cache entry's age is
     /// measured from this call.
     pub(crate) fn begin_read(&self, cache_key: CacheKey) -> PendingRead {
-        let (write_counter_at_start, invalidation_count_at_start) = {
+        let (write_count_at_read_start, invalidation_count_at_read_start) = {
             let state = self.state.lock();
             (
-                state.write_counters[cache_key.write_counter_index()],
+                state.striped_write_counters[cache_key.write_counter_stripe_index()],
                 state.feed_invalidations.total_invalidations(),
             )
         };
         PendingRead {
             cache_key,
             sent_at: runtime::now(),
-            write_counter_at_start,
-            invalidation_count_at_start,
+            write_count_at_read_start,
+            invalidation_count_at_read_start,
         }
     }
 
     /// Caches the result of a completed read, unless the session was written or invalidated while the read
     /// was in flight. The entry lasts for `age_max_ms`, or until the session expires according to `clock`.
     /// `request_causal_token` is the causal token that was sent with the read.
-    pub(crate) fn finish_read(
+    pub(crate) fn cache_read_result_if_fresh(
         &self,
         pending: PendingRead,
         request_causal_token: Bytes,
@@ -109,7 +109,7 @@ impl ReadCache {
         let session_ttl_ms = read.session.expires_at_ms.saturating_sub(clock.time_at_ms(pending.sent_at));
         let ttl = Duration::from_millis(session_ttl_ms.min(self.config.age_max_ms.into()));
         let entry = CacheEntry {
-            session_id_hash: pending.cache_key.presented_id_hash,
+            session_id_hash: pending.cache_key.requested_session_id_hash,
             read_result: read.clone(),
             request_causal_token,
             expires_at: pending.sent_at + ttl,
@@ -117,30 +117,32 @@ impl ReadCache {
         let mut state = self.state.lock();
         // A response can arrive after the write or feed event that made it stale. Caching it then would undo
         // the invalidation.
-        let was_invalidated = state
-            .feed_invalidations
-            .may_have_invalidated_since(pending.invalidation_count_at_start, &read.session.feed_key);
-        if state.write_counters[pending.cache_key.write_counter_index()] == pending.write_counter_at_start
+        let was_invalidated = state.feed_invalidations.may_have_been_invalidated_since(
+            pending.invalidation_count_at_read_start,
+            &read.session.feed_key,
+        );
+        if state.striped_write_counters[pending.cache_key.write_counter_stripe_index()]
+            == pending.write_count_at_read_start
             && !was_invalidated
         {
-            state.entries.put(pending.cache_key.original_id_hash, entry);
+            state.entries.put(pending.cache_key.pre_rotation_session_id_hash, entry);
         }
     }
 
     /// Evicts a session, and prevents reads in flight from caching it again.
     pub(crate) fn invalidate_session(&self, key: &CacheKey) {
         let mut state = self.state.lock();
-        let write_counter = &mut state.write_counters[key.write_counter_index()];
+        let write_counter = &mut state.striped_write_counters[key.write_counter_stripe_index()];
         *write_counter = write_counter.wrapping_add(1);
-        state.entries.remove(&key.original_id_hash);
+        state.entries.remove(&key.pre_rotation_session_id_hash);
     }
 
     /// Evicts a session that the change feed reports as changed, and prevents reads in flight from caching it
     /// again.
-    fn invalidate_by_feed_key(&self, feed_key: FeedSessionKey) {
+    fn invalidate_by_change_feed_key(&self, feed_key: ChangeFeedSessionKey) {
         let mut state = self.state.lock();
         state.feed_invalidations.push(feed_key);
-        state.entries.remove_by_feed_key(&feed_key);
+        state.entries.remove_by_change_feed_key(&feed_key);
     }
 
     /// Evicts all sessions of a principal. Called when the change feed reports that the principal was logged
@@ -154,16 +156,19 @@ impl ReadCache {
 
     /// Invalidates a session now, and again when the returned guard is dropped after the write. The cache
     /// therefore never serves a read that started before the write ended, even if the write failed.
-    pub(crate) fn begin_write(&self, cache_key: CacheKey) -> CacheWriteGuard<'_> {
+    pub(crate) fn invalidate_before_and_after_write(
+        &self,
+        cache_key: CacheKey,
+    ) -> InvalidateSessionOnDrop<'_> {
         self.invalidate_session(&cache_key);
-        CacheWriteGuard { cache: self, cache_key }
+        InvalidateSessionOnDrop { cache: self, cache_key }
     }
 
     /// Clears the cache now, and again when the returned guard is dropped. Used for logouts by principal or
     /// namespace, where the client does not know which session IDs are affected.
-    pub(crate) fn begin_logout(&self) -> CacheLogoutGuard<'_> {
+    pub(crate) fn clear_before_and_after_logout(&self) -> ClearCacheOnDrop<'_> {
         self.invalidate_all();
-        CacheLogoutGuard { cache: self }
+        ClearCacheOnDrop { cache: self }
     }
 
     fn invalidate_all(&self) {
@@ -175,17 +180,17 @@ impl ReadCache {
 
 impl CacheState {
     fn invalidate_reads_in_flight(&mut self) {
-        self.write_counters.iter_mut().for_each(|counter| *counter = counter.wrapping_add(1));
+        self.striped_write_counters.iter_mut().for_each(|counter| *counter = counter.wrapping_add(1));
     }
 }
 
 /// A guard that clears the read cache when it is dropped. The client holds it while it logs out all sessions
 /// of a user or namespace.
-pub(crate) struct CacheLogoutGuard<'c> {
+pub(crate) struct ClearCacheOnDrop<'c> {
     cache: &'c ReadCache,
 }
 
-impl Drop for CacheLogoutGuard<'_> {
+impl Drop for ClearCacheOnDrop<'_> {
     fn drop(&mut self) {
         self.cache.invalidate_all();
     }
@@ -193,12 +198,12 @@ impl Drop for CacheLogoutGuard<'_> {
 
 /// A guard that removes one session from the read cache when it is dropped. The client holds it while it
 /// writes that session.
-pub(crate) struct CacheWriteGuard<'c> {
+pub(crate) struct InvalidateSessionOnDrop<'c> {
     cache: &'c ReadCache,
     cache_key: CacheKey,
 }
 
-impl Drop for CacheWriteGuard<'_> {
+impl Drop for InvalidateSessionOnDrop<'_> {
     fn drop(&mut self) {
         self.cache.invalidate_session(&self.cache_key);
     }

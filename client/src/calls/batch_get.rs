@@ -8,7 +8,7 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::{BatchGetRequest, BatchGetResult};
 
 use super::builder_macros::{read_settings, send_by_await};
-use super::get::read_from_response;
+use super::get::decode_get_response;
 use super::unexpected_response_error;
 use crate::client::Client;
 use crate::error::{Error, from_wire};
@@ -42,16 +42,16 @@ impl<'c> BatchGetCall<'c> {
             Reply::BatchGet(response) if response.results.len() == id_count => Ok(response
                 .results
                 .into_iter()
-                .map(|result| read_from_batch_result(result, &attributes))
+                .map(|result| decode_batch_get_result(result, &attributes))
                 .collect()),
             _ => unexpected_response_error("BatchGet"),
         }
     }
 }
 
-fn read_from_batch_result(result: BatchGetResult, attributes: &[String]) -> Result<Read, Error> {
+fn decode_batch_get_result(result: BatchGetResult, attributes: &[String]) -> Result<Read, Error> {
     match result.outcome {
-        Some(Outcome::Found(response)) => read_from_response(response, attributes),
+        Some(Outcome::Found(response)) => decode_get_response(response, attributes),
         Some(Outcome::Error(error)) => Err(from_wire(error)),
         None => Err(Error::protocol("a BatchGet result has no outcome")),
     }

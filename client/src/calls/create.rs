@@ -75,7 +75,7 @@ impl<'c> CreateCall<'c> {
         loop {
             let request = self.request.clone();
             match self.client.send_request(target, Call::Create(request), settings).await {
-                Ok(Reply::Create(response)) => return created_from_response(response),
+                Ok(Reply::Create(response)) => return decode_create_response(response),
                 Ok(_) => return unexpected_response_error("Create"),
                 // Nodes of the first release ignore `clamp_timeouts`, but their error states the allowed
                 // range. Clamp here and retry.
@@ -90,7 +90,7 @@ impl<'c> CreateCall<'c> {
     }
 }
 
-fn created_from_response(response: CreateResponse) -> Result<Created, Error> {
+fn decode_create_response(response: CreateResponse) -> Result<Created, Error> {
     let session = response.session.ok_or_else(|| Error::protocol("the Create response has no session"))?;
     Ok(Created {
         id: response.session_id.into(),

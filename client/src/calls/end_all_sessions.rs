@@ -41,8 +41,8 @@ impl<'c> EndAllSessionsCall<'c> {
     }
 
     async fn send(mut self) -> Result<LoggedOut, Error> {
-        let settings = self.prepare().with_region_wait(self.request.wait.is_some());
-        let _cache_guard = self.client.read_cache().map(ReadCache::begin_logout);
+        let settings = self.prepare().with_wait_for_regions(self.request.wait.is_some());
+        let _cache_guard = self.client.read_cache().map(ReadCache::clear_before_and_after_logout);
         let rpc = |mut node: DirectoryRpcClient, request| async move { node.end_all_sessions(request).await };
         let response = self.client.send_directory_request(self.request, settings, rpc).await?;
         Ok(LoggedOut { replica_id: response.replica_id, receipt: Receipt::from_wire(response.receipt) })

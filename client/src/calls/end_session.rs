@@ -44,8 +44,8 @@ impl<'c> EndSessionCall<'c> {
     }
 
     async fn send(mut self) -> Result<Receipt, Error> {
-        let settings = self.prepare().with_region_wait(self.request.wait.is_some());
-        let _cache_guard = self.client.read_cache().map(ReadCache::begin_logout);
+        let settings = self.prepare().with_wait_for_regions(self.request.wait.is_some());
+        let _cache_guard = self.client.read_cache().map(ReadCache::clear_before_and_after_logout);
         let rpc = |mut node: DirectoryRpcClient, request| async move { node.end_session(request).await };
         Ok(Receipt::from_wire(self.client.send_directory_request(self.request, settings, rpc).await?.receipt))
     }

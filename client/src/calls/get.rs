@@ -69,7 +69,7 @@ impl<'c> GetCall<'c> {
         let pending = cache.begin_read(key);
         let outcome = self.read_from_node().await;
         match &outcome {
-            Ok(read) => cache.finish_read(pending, request_token, read, clock),
+            Ok(read) => cache.cache_read_result_if_fresh(pending, request_token, read, clock),
             Err(error) if error.is_gone() => cache.invalidate_session(&key),
             Err(_) => {}
         }
@@ -84,7 +84,7 @@ impl<'c> GetCall<'c> {
         match self.client.send_request(target, Call::Get(self.request), settings).await? {
             Reply::Get(response) => {
                 self.client.cluster_clock().sync_to_node_time(response.answered_at_ms, sent_at);
-                read_from_response(response, &attributes)
+                decode_get_response(response, &attributes)
             }
             _ => unexpected_response_error("Get"),
         }
@@ -93,7 +93,7 @@ impl<'c> GetCall<'c> {
 
 /// Converts a `Get` response into a `Read`. A response without a session is a protocol error, never an empty
 /// session.
-pub(super) fn read_from_response(response: GetResponse, attributes: &[String]) -> Result<Read, Error> {
+pub(super) fn decode_get_response(response: GetResponse, attributes: &[String]) -> Result<Read, Error> {
     let lags = response.revocations_staleness.into_iter();
     let session = response.session.ok_or_else(|| Error::protocol("the Get response has no session"))?;
     let mut session = Session::from_wire(session);

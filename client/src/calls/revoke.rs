@@ -38,8 +38,9 @@ impl<'c> RevokeCall<'c> {
     }
 
     async fn send(mut self) -> Result<Revoked, Error> {
-        let settings = self.prepare().with_region_wait(self.request.wait.is_some());
-        let _cache_guard = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
+        let settings = self.prepare().with_wait_for_regions(self.request.wait.is_some());
+        let _cache_guard =
+            self.client.invalidate_cache_during_write(&self.request.namespace, &self.request.session_id);
         let target = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
         match self.client.send_request(target, Call::Revoke(self.request), settings).await? {
             Reply::Revoke(response) => Ok(Revoked {

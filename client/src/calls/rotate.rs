@@ -63,7 +63,8 @@ impl<'c> RotateCall<'c> {
 
     async fn send(mut self) -> Result<Rotated, Error> {
         let settings = self.prepare();
-        let _cache_guard = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
+        let _cache_guard =
+            self.client.invalidate_cache_during_write(&self.request.namespace, &self.request.session_id);
         let target = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
         match self.client.send_request(target, Call::Rotate(self.request), settings).await? {
             Reply::Rotate(response) => Ok(Rotated {

@@ -40,7 +40,7 @@ impl<'c> TouchCall<'c> {
     }
 
     async fn send(self) -> Result<Touched, Error> {
-        let response = self.send_for_wire_response().await?;
+        let response = self.send_and_return_raw_response().await?;
         Ok(Touched {
             expires_at_ms: response.expires_at_ms,
             token: CausalToken::from_bytes(response.causal_token),
@@ -49,9 +49,10 @@ impl<'c> TouchCall<'c> {
     }
 
     /// Sends the request and returns the node's protobuf response.
-    pub(crate) async fn send_for_wire_response(mut self) -> Result<TouchResponse, Error> {
+    pub(crate) async fn send_and_return_raw_response(mut self) -> Result<TouchResponse, Error> {
         let settings = self.prepare();
-        let _cache_guard = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
+        let _cache_guard =
+            self.client.invalidate_cache_during_write(&self.request.namespace, &self.request.session_id);
         let target = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
         match self.client.send_request(target, Call::Touch(self.request), settings).await? {
             Reply::Touch(response) => Ok(response),

@@ -88,7 +88,7 @@ impl<'c> UpdateCall<'c> {
     }
 
     async fn send(self) -> Result<Updated, Error> {
-        let response = self.send_for_wire_response().await?;
+        let response = self.send_and_return_raw_response().await?;
         Ok(Updated {
             session: response.session.map(Session::from_wire),
             token: CausalToken::from_bytes(response.causal_token),
@@ -97,9 +97,10 @@ impl<'c> UpdateCall<'c> {
     }
 
     /// Sends the request and returns the node's protobuf response.
-    pub(crate) async fn send_for_wire_response(mut self) -> Result<UpdateResponse, Error> {
+    pub(crate) async fn send_and_return_raw_response(mut self) -> Result<UpdateResponse, Error> {
         let settings = self.prepare();
-        let _cache_guard = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
+        let _cache_guard =
+            self.client.invalidate_cache_during_write(&self.request.namespace, &self.request.session_id);
         let target = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
         match self.client.send_request(target, Call::Update(self.request), settings).await? {
             Reply::Update(response) => Ok(response),

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tonic::transport::Channel;
 
 use super::ClientInner;
-use super::routes::Routes;
+use super::routes::RoutingSnapshot;
 use crate::config::ClientConfig;
 use crate::error::{Error, from_unary_failure};
 use crate::retry::{AttemptError, Backoff, RetryLimits, run_with_retries, try_each_node};
@@ -174,12 +174,18 @@ impl LayoutWatcher {
 /// one. If `all_nodes_unreachable` is true, the current table is useless, so any layout replaces it. A layout
 /// without nodes is always ignored.
 fn install_layout(inner: &ClientInner, layout: &Layout, all_nodes_unreachable: bool) {
-    let current: Arc<Routes> = inner.routes();
+    let current: Arc<RoutingSnapshot> = inner.routes();
     let is_newer =
         (layout.version, layout.epoch) > (current.table.layout_version, current.table.layout_raft_index);
     if layout.nodes.is_empty() || !is_newer && !all_nodes_unreachable {
         return;
     }
     tracing::debug!(version = layout.version, nodes = layout.nodes.len(), "layout changed");
-    inner.set_routes(Routes::new(layout, &inner.preferred_region, &current, &inner.dialer, &inner.config));
+    inner.set_routes(RoutingSnapshot::new(
+        layout,
+        &inner.preferred_region,
+        &current,
+        &inner.dialer,
+        &inner.config,
+    ));
 }

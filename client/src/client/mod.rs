@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
-use crate::cache::{CacheKey, CacheWriteGuard, ReadCache};
+use crate::cache::{CacheKey, InvalidateSessionOnDrop, ReadCache};
 use crate::calls::{
     BatchGetCall, CreateCall, GetCall, PrincipalReceiptCall, ReceiptCall, RevokeCall, RotateCall, TouchCall,
     UpdateCall,
@@ -36,7 +36,7 @@ use crate::retry::Backoff;
 use crate::routing::RouteTarget;
 use crate::runtime::{self, Environment};
 use crate::transport::Dialer;
-use routes::Routes;
+use routes::RoutingSnapshot;
 
 /// A client for a Sojourn cluster. See the [crate documentation](crate) for an example.
 ///
@@ -54,7 +54,7 @@ pub(crate) struct ClientInner {
     environment: Environment,
     dialer: Dialer,
     pub(crate) preferred_region: String,
-    routes: RwLock<Arc<Routes>>,
+    routes: RwLock<Arc<RoutingSnapshot>>,
     /// Spreads requests over equally preferred nodes. It starts at a random value, so that clients start at
     /// different nodes.
     round_robin_counter: AtomicUsize,
@@ -73,17 +73,17 @@ pub(crate) struct RequestSettings {
     pub(crate) waits_for_replicas: bool,
     /// True if the request does not require replicas in other regions. Only such requests may be hedged (sent
     /// to a second node when the first is unresponsive).
-    pub(crate) is_region_local: bool,
+    pub(crate) needs_only_local_region: bool,
 }
 
 impl RequestSettings {
     /// Returns these settings, adjusted for a request that waits until regions have applied a revocation.
     /// Such a request has no per-attempt timeout, and is never sent to two nodes concurrently. Changes
     /// nothing if `waits_for_regions` is false.
-    pub(crate) fn with_region_wait(self, waits_for_regions: bool) -> Self {
+    pub(crate) fn with_wait_for_regions(self, waits_for_regions: bool) -> Self {
         Self {
             waits_for_replicas: self.waits_for_replicas || waits_for_regions,
-            is_region_local: self.is_region_local && !waits_for_regions,
+            needs_only_local_region: self.needs_only_local_region && !waits_for_regions,
             ..self
         }
     }
@@ -107,8 +107,13 @@ impl Client {
         config.validate()?;
         let dialer = Dialer::new(&config, environment.connector.clone())?;
         let bootstrap = layout_watch::fetch_initial_layout(&config, &environment, &dialer).await?;
-        let routes =
-            Routes::new(&bootstrap.layout, &bootstrap.preferred_region, &Routes::default(), &dialer, &config);
+        let routes = RoutingSnapshot::new(
+            &bootstrap.layout,
+            &bootstrap.preferred_region,
+            &RoutingSnapshot::default(),
+            &dialer,
+            &config,
+        );
         let (shutdown_tx, shutdown_rx) = oneshot::channel();
         let inner = Arc::new(ClientInner {
             round_robin_counter: AtomicUsize::new(usize::from(environment.random_16_bytes()[0])),
@@ -225,7 +230,7 @@ impl Client {
         let level = options.map_or(Consistency::Unspecified, ReadOptions::consistency);
         let waits = options.is_some_and(|options| must_wait_for_replicas(level, &options.causal_token));
         RequestSettings {
-            is_region_local: is_region_local(level),
+            needs_only_local_region: is_single_region_consistency(level),
             ..self.request_settings(timeout_ms, waits)
         }
     }
@@ -243,7 +248,7 @@ impl Client {
         let level = options.consistency();
         let settings =
             self.request_settings(timeout_ms, must_wait_for_replicas(level, &options.causal_token));
-        RequestSettings { is_region_local: is_region_local(level), ..settings }
+        RequestSettings { needs_only_local_region: is_single_region_consistency(level), ..settings }
     }
 
     pub(crate) fn read_cache(&self) -> Option<&ReadCache> {
@@ -252,7 +257,7 @@ impl Client {
 
     /// Returns a token service client for each node, starting with the nodes in the client's region.
     #[cfg(feature = "tokens")]
-    pub(crate) fn token_clients(&self) -> Vec<TokenServiceClient<Channel>> {
+    pub(crate) fn token_service_clients(&self) -> Vec<TokenServiceClient<Channel>> {
         self.inner
             .channels_by_preference(RouteTarget::AnyNode)
             .into_iter()
@@ -279,8 +284,12 @@ impl Client {
 
     /// Invalidates a session in the read cache, if the cache is enabled. Hold the returned guard until the
     /// write completes.
-    pub(crate) fn cache_write_guard(&self, namespace: &str, id: &str) -> Option<CacheWriteGuard<'_>> {
-        self.read_cache().map(|cache| cache.begin_write(CacheKey::new(namespace, id)))
+    pub(crate) fn invalidate_cache_during_write(
+        &self,
+        namespace: &str,
+        id: &str,
+    ) -> Option<InvalidateSessionOnDrop<'_>> {
+        self.read_cache().map(|cache| cache.invalidate_before_and_after_write(CacheKey::new(namespace, id)))
     }
 
     pub(crate) fn request_settings(
@@ -290,11 +299,11 @@ impl Client {
     ) -> RequestSettings {
         let timeout_ms = timeout_ms.unwrap_or(self.inner.config.request_timeout_ms).max(1);
         let deadline = runtime::now() + Duration::from_millis(timeout_ms.into());
-        RequestSettings { deadline, waits_for_replicas, is_region_local: false }
+        RequestSettings { deadline, waits_for_replicas, needs_only_local_region: false }
     }
 }
 
-fn is_region_local(level: Consistency) -> bool {
+fn is_single_region_consistency(level: Consistency) -> bool {
     !matches!(level, Consistency::EachQuorum | Consistency::All)
 }
 
@@ -303,13 +312,13 @@ fn must_wait_for_replicas(level: Consistency, token: &Bytes) -> bool {
 }
 
 impl ClientInner {
-    fn routes(&self) -> Arc<Routes> {
+    fn routes(&self) -> Arc<RoutingSnapshot> {
         self.routes.read().clone()
     }
 
     /// Returns a cluster service client for the node at `address`, even if that node is not in the client's
     /// routing table.
-    pub(crate) fn cluster_client_at(&self, address: &str) -> ClusterServiceClient<Channel> {
+    pub(crate) fn cluster_client_for_address(&self, address: &str) -> ClusterServiceClient<Channel> {
         let routes = self.routes();
         let known = routes.node_pools.iter().find(|node| node.identity.address == address);
         let channel = match known.and_then(|node| node.unary_channel()) {
@@ -324,7 +333,7 @@ impl ClientInner {
     }
 
     /// Returns a cluster service client for each node, starting with the nodes in the client's region.
-    pub(crate) fn cluster_clients(&self) -> Vec<ClusterServiceClient<Channel>> {
+    pub(crate) fn cluster_service_clients(&self) -> Vec<ClusterServiceClient<Channel>> {
         self.channels_by_preference(RouteTarget::AnyNode)
             .into_iter()
             .map(|channel| self.cluster_client_from_channel(channel))
@@ -333,7 +342,7 @@ impl ClientInner {
 
     /// Returns one gRPC client per node for the directory service, which manages users' session lists and
     /// namespace policies. Nodes in the client's region come first.
-    pub(crate) fn directory_clients(&self) -> Vec<DirectoryServiceClient<Channel>> {
+    pub(crate) fn directory_service_clients(&self) -> Vec<DirectoryServiceClient<Channel>> {
         let bytes_max = self.config.message_bytes_max;
         let client = |channel| DirectoryServiceClient::new(channel).max_decoding_message_size(bytes_max);
         self.channels_by_preference(RouteTarget::AnyNode).into_iter().map(client).collect()
@@ -347,7 +356,7 @@ impl ClientInner {
         order.filter_map(|index| routes.node_pools.get(index)?.unary_channel()).collect()
     }
 
-    fn set_routes(&self, routes: Routes) {
+    fn set_routes(&self, routes: RoutingSnapshot) {
         *self.routes.write() = Arc::new(routes);
     }
 

@@ -50,7 +50,10 @@ impl ClientInner {
     }
 
     /// Returns the `region/name` label and a change feed client for the node at `index` in the routing table.
-    pub(crate) fn feed_client_at(&self, index: usize) -> Option<(String, FeedServiceClient<Channel>)> {
+    pub(crate) fn change_feed_client_for_node(
+        &self,
+        index: usize,
+    ) -> Option<(String, FeedServiceClient<Channel>)> {
         let routes = self.routes();
         let node = routes.node_pools.get(index)?;
         let client = FeedServiceClient::new(node.unary_channel()?);
@@ -84,7 +87,7 @@ impl ClientInner {
 
     /// Returns one gRPC client per node for the explain service, which reports a session's write history. The
     /// clients are in the order in which a request for `target` should try them.
-    pub(crate) fn explain_clients(&self, target: RouteTarget) -> Vec<ExplainServiceClient<Channel>> {
+    pub(crate) fn explain_service_clients(&self, target: RouteTarget) -> Vec<ExplainServiceClient<Channel>> {
         let bytes_max = self.config.message_bytes_max;
         let client = |channel| ExplainServiceClient::new(channel).max_decoding_message_size(bytes_max);
         self.channels_by_preference(target).into_iter().map(client).collect()

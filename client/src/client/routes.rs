@@ -12,12 +12,12 @@ use crate::transport::Dialer;
 
 /// A routing table and its nodes' connection pools. `node_pools[i]` belongs to node `i` of the table.
 #[derive(Default)]
-pub(super) struct Routes {
+pub(super) struct RoutingSnapshot {
     pub(super) table: RoutingTable,
     pub(super) node_pools: Vec<Arc<NodeConnectionPool>>,
 }
 
-impl Routes {
+impl RoutingSnapshot {
     /// Builds the routes for a partition layout. Reuses the connection pools in `previous` for unchanged
     /// nodes. New pools connect on first use.
     pub(super) fn new(

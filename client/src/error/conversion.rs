@@ -14,12 +14,12 @@ pub(crate) fn from_wire(error: v1::Error) -> Error {
         metadata: error.metadata,
         retry_after_ms: error.retry_after_ms,
     };
-    classify_by_reason(Code::from_i32(error.code), details)
+    error_from_reason_code(Code::from_i32(error.code), details)
 }
 
 /// Converts a gRPC status that a node returned into an `Error`.
 fn from_status(status: &Status) -> Error {
-    classify_by_reason(status.code(), details::from_status(status))
+    error_from_reason_code(status.code(), details::from_status(status))
 }
 
 /// Converts the failure of a connection or a whole stream into an `Error`. The result is retryable, unless
@@ -54,7 +54,7 @@ fn root_cause_message(status: &Status) -> Option<String> {
 
 /// Chooses the `Error` variant from the node's reason code in `details`. Falls back to the gRPC status code
 /// if the reason has no variant of its own.
-fn classify_by_reason(code: Code, details: Details) -> Error {
+fn error_from_reason_code(code: Code, details: Details) -> Error {
     let details = Box::new(details);
     match details.reason.as_str() {
         "SESSION_NOT_FOUND" => Error::NotFound,
@@ -71,11 +71,11 @@ fn classify_by_reason(code: Code, details: Details) -> Error {
         "LIMIT_EXCEEDED" => Error::LimitExceeded(details),
         "ADOPTED_ID_REFUSED" => Error::InvalidArgument(details),
         "OVERLOADED" => Error::Overloaded(details),
-        _ => classify_by_code(code, details),
+        _ => error_from_grpc_code(code, details),
     }
 }
 
-fn classify_by_code(code: Code, details: Box<Details>) -> Error {
+fn error_from_grpc_code(code: Code, details: Box<Details>) -> Error {
     match code {
         Code::InvalidArgument => Error::InvalidArgument(details),
         Code::OutOfRange => Error::LimitExceeded(details),

@@ -73,7 +73,7 @@ impl Changes {
     /// Removes the changes that would have no effect on `session`.
     pub(crate) fn without_no_ops(mut self, session: &Session) -> Self {
         self.attribute_changes.retain(|name, value| match (session.attributes.get(name), value) {
-            (Some(current), Some(value)) => !is_equivalent(current, value),
+            (Some(current), Some(value)) => !are_attribute_values_equal(current, value),
             (None, None) => false,
             _ => true,
         });
@@ -88,12 +88,12 @@ impl Changes {
 
 /// Returns true if two attribute values are equal. JSON documents are compared regardless of key order and
 /// whitespace.
-fn is_equivalent(left: &Value, right: &Value) -> bool {
+fn are_attribute_values_equal(left: &Value, right: &Value) -> bool {
     let (Value::Json(left_text), Value::Json(right_text)) = (left, right) else { return left == right };
     let parsed = |text: &str| serde_json::from_str::<serde_json::Value>(text).ok();
     left_text == right_text
         || parsed(left_text).is_some_and(|left| parsed(right_text) == Some(left))
-            && has_identical_numbers(left_text, right_text)
+            && have_identical_json_numbers(left_text, right_text)
 }
 
 /// Returns true if the numbers in two JSON documents match digit for digit. Comparing parsed documents is not
@@ -101,7 +101,7 @@ fn is_equivalent(left: &Value, right: &Value) -> bool {
 ///
 /// Call this only for documents that `serde_json` has parsed and found equal. Its nesting limit then bounds
 /// the recursion depth here.
-fn has_identical_numbers(left: &str, right: &str) -> bool {
+fn have_identical_json_numbers(left: &str, right: &str) -> bool {
     fn object_members(text: &str) -> BTreeMap<String, &RawValue> {
         serde_json::from_str(text).unwrap_or_default()
     }
@@ -113,7 +113,7 @@ fn has_identical_numbers(left: &str, right: &str) -> bool {
         right: impl ExactSizeIterator<Item = &'a &'a RawValue>,
     ) -> bool {
         left.len() == right.len()
-            && left.zip(right).all(|(left, right)| has_identical_numbers(left.get(), right.get()))
+            && left.zip(right).all(|(left, right)| have_identical_json_numbers(left.get(), right.get()))
     }
     let left = left.trim();
     let right = right.trim();
@@ -151,7 +151,8 @@ mod tests {
 
     #[test]
     fn compares_json_numbers_exactly() {
-        let same = |left: &str, right: &str| is_equivalent(&Value::json(left), &Value::json(right));
+        let same =
+            |left: &str, right: &str| are_attribute_values_equal(&Value::json(left), &Value::json(right));
         assert!(same(r#" {"a":[1,{"b":1e-7}],"c":"\u00e4"}"#, r#"{"c":"ä", "a":[1, {"b":1e-7}]}"#));
         for (left, right) in [
             ("12345678901234567890123", "12345678901234567890124"),

@@ -10,7 +10,7 @@ use futures::Stream;
 use sojourn_proto::session::v1::PipelineRequest;
 use tokio::sync::oneshot;
 
-use super::stream::{Pipeline, WriterAction};
+use super::stream::{Pipeline, StreamWriterAction};
 
 /// The stream of request batches that tonic polls and sends to the node.
 pub(crate) struct OutgoingBatches {
@@ -19,7 +19,7 @@ pub(crate) struct OutgoingBatches {
     stream_accepted_rx: Option<oneshot::Receiver<()>>,
     /// True if the send queue was empty at the last poll. The next poll then yields once, so that more
     /// requests can join the batch.
-    was_queue_empty: bool,
+    was_queue_empty_at_last_poll: bool,
 }
 
 impl OutgoingBatches {
@@ -29,7 +29,10 @@ impl OutgoingBatches {
     /// not tell whether the requests already sent had been executed.
     pub(crate) fn new(pipeline: Arc<Pipeline>) -> (Self, oneshot::Sender<()>) {
         let (opened_tx, opened_rx) = oneshot::channel();
-        (Self { pipeline, stream_accepted_rx: Some(opened_rx), was_queue_empty: false }, opened_tx)
+        (
+            Self { pipeline, stream_accepted_rx: Some(opened_rx), was_queue_empty_at_last_poll: false },
+            opened_tx,
+        )
     }
 }
 
@@ -43,7 +46,7 @@ impl Stream for OutgoingBatches {
             }
             self.stream_accepted_rx = None;
         }
-        if std::mem::take(&mut self.was_queue_empty) {
+        if std::mem::take(&mut self.was_queue_empty_at_last_poll) {
             // Yield once before sending. One response message wakes many callers, and yielding lets them
             // queue their next requests into the same batch. That pays off, because one message costs as much
             // as many requests.
@@ -51,12 +54,12 @@ impl Stream for OutgoingBatches {
             return Poll::Pending;
         }
         match self.pipeline.next_writer_action(cx.waker()) {
-            WriterAction::SendBatch(batch) => Poll::Ready(Some(PipelineRequest { calls: batch })),
-            WriterAction::WaitForRequest => {
-                self.was_queue_empty = true;
+            StreamWriterAction::SendBatch(batch) => Poll::Ready(Some(PipelineRequest { calls: batch })),
+            StreamWriterAction::WaitForRequest => {
+                self.was_queue_empty_at_last_poll = true;
                 Poll::Pending
             }
-            WriterAction::EndStream => Poll::Ready(None),
+            StreamWriterAction::EndStream => Poll::Ready(None),
         }
     }
 }

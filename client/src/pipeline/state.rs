@@ -83,7 +83,7 @@ impl PipelineState {
 
     /// Cancels the queued retries of writes that were first sent before the node restarted. Returns their
     /// response senders, so that the caller can report the failure.
-    pub(super) fn release_requests_for_old_incarnation(&mut self) -> Vec<oneshot::Sender<PipelineResult>> {
+    pub(super) fn cancel_requests_for_restarted_node(&mut self) -> Vec<oneshot::Sender<PipelineResult>> {
         let stale = self
             .send_queue
             .iter()

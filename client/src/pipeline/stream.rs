@@ -32,7 +32,7 @@ pub(crate) struct Pipeline {
 }
 
 /// The next action for the task that writes to the stream.
-pub(super) enum WriterAction {
+pub(super) enum StreamWriterAction {
     SendBatch(Vec<PipelineCall>),
     WaitForRequest,
     EndStream,
@@ -87,7 +87,7 @@ impl Pipeline {
     pub(crate) fn set_node_incarnation(&self, incarnation: Option<u32>) {
         let mut state = self.state.lock();
         state.node_incarnation = incarnation;
-        let stale = state.release_requests_for_old_incarnation();
+        let stale = state.cancel_requests_for_restarted_node();
         drop(state);
         for response_tx in stale {
             // Sending fails only if the caller has just canceled the request.
@@ -166,17 +166,17 @@ impl Pipeline {
 
     /// Returns the next action for the task that writes to the stream. If the send queue is empty, registers
     /// `waker` to be woken by the next request.
-    pub(super) fn next_writer_action(&self, waker: &Waker) -> WriterAction {
+    pub(super) fn next_writer_action(&self, waker: &Waker) -> StreamWriterAction {
         let mut state = self.state.lock();
         if state.close_error.is_some() {
-            return WriterAction::EndStream;
+            return StreamWriterAction::EndStream;
         }
         let calls = state.take_batch(&self.limits);
         if calls.is_empty() {
             state.writer_waker = Some(waker.clone());
-            return WriterAction::WaitForRequest;
+            return StreamWriterAction::WaitForRequest;
         }
-        WriterAction::SendBatch(calls)
+        StreamWriterAction::SendBatch(calls)
     }
 
     fn enqueue_request(

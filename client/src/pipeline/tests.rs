@@ -8,7 +8,7 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::{GetRequest, GetResponse, PipelineCall, PipelineReply};
 
-use super::stream::WriterAction;
+use super::stream::StreamWriterAction;
 use super::{Pipeline, PipelineError, PipelineLimits};
 use crate::error::Error;
 use crate::runtime;
@@ -31,8 +31,8 @@ async fn send(pipeline: &Pipeline, call: Call) -> Result<Reply, PipelineError> {
 
 fn next_batch(pipeline: &Pipeline) -> Option<Vec<PipelineCall>> {
     match pipeline.next_writer_action(Waker::noop()) {
-        WriterAction::SendBatch(calls) => Some(calls),
-        WriterAction::WaitForRequest | WriterAction::EndStream => None,
+        StreamWriterAction::SendBatch(calls) => Some(calls),
+        StreamWriterAction::WaitForRequest | StreamWriterAction::EndStream => None,
     }
 }
 
@@ -105,7 +105,7 @@ async fn broken_stream_distinguishes_sent_from_unsent_requests() {
         matches!(send(&pipeline, get_request(1)).await, Err(PipelineError::NotExecuted(_))),
         "the pipeline must stay closed"
     );
-    assert!(matches!(pipeline.next_writer_action(Waker::noop()), WriterAction::EndStream));
+    assert!(matches!(pipeline.next_writer_action(Waker::noop()), StreamWriterAction::EndStream));
 }
 
 #[tokio::test]

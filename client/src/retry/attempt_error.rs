@@ -17,7 +17,7 @@ pub(crate) enum AttemptError {
 /// Ranks attempt errors from least to most informative. When all attempts of a request fail, the caller gets
 /// the error with the highest rank.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ErrorPriority {
+pub(super) enum ErrorReportingPriority {
     /// No response arrived in time.
     Timeout,
     /// The attempt failed without a reason from the node, usually because the connection broke.
@@ -33,24 +33,24 @@ pub(super) enum ErrorPriority {
 
 impl AttemptError {
     /// Classifies an error from a request that is always safe to repeat, such as a read.
-    pub(crate) fn classify_safe_to_repeat(error: Error) -> Self {
+    pub(crate) fn classify_repeatable_request_error(error: Error) -> Self {
         if is_node_failure(&error) { Self::Retryable(error) } else { Self::NonRetryable(error) }
     }
 
     /// Classifies the error from a write. Returns `OutcomeUnknown` if the node failed and the write may have
     /// been applied. `incarnation` is the restart counter of the node that received the write.
-    pub(crate) fn classify_write(error: Error, incarnation: Option<u32>) -> Self {
+    pub(crate) fn classify_write_error(error: Error, incarnation: Option<u32>) -> Self {
         if may_have_been_applied(&error) {
-            Self::classify_unanswered_write(error, incarnation)
+            Self::classify_possibly_applied_write(error, incarnation)
         } else {
-            Self::classify_safe_to_repeat(error)
+            Self::classify_repeatable_request_error(error)
         }
     }
 
     /// Classifies the error from a write that may have been applied, for example because no response arrived.
     /// A failure of the node or its connection becomes `OutcomeUnknown`.
-    pub(crate) fn classify_unanswered_write(error: Error, incarnation: Option<u32>) -> Self {
-        match Self::classify_safe_to_repeat(error) {
+    pub(crate) fn classify_possibly_applied_write(error: Error, incarnation: Option<u32>) -> Self {
+        match Self::classify_repeatable_request_error(error) {
             Self::Retryable(error) => Self::OutcomeUnknown(error, incarnation),
             other => other,
         }
@@ -74,13 +74,13 @@ impl AttemptError {
         error
     }
 
-    pub(super) fn priority(&self) -> ErrorPriority {
+    pub(super) fn reporting_priority(&self) -> ErrorReportingPriority {
         match self {
-            Self::NonRetryable(_) => ErrorPriority::NonRetryable,
-            Self::OutcomeUnknown(..) => ErrorPriority::OutcomeUnknown,
-            Self::Retryable(Error::DeadlineExceeded) => ErrorPriority::Timeout,
-            Self::Retryable(error) if has_reason_code(error) => ErrorPriority::RejectedWithReason,
-            Self::Retryable(_) => ErrorPriority::ConnectionFailed,
+            Self::NonRetryable(_) => ErrorReportingPriority::NonRetryable,
+            Self::OutcomeUnknown(..) => ErrorReportingPriority::OutcomeUnknown,
+            Self::Retryable(Error::DeadlineExceeded) => ErrorReportingPriority::Timeout,
+            Self::Retryable(error) if has_reason_code(error) => ErrorReportingPriority::RejectedWithReason,
+            Self::Retryable(_) => ErrorReportingPriority::ConnectionFailed,
         }
     }
 }

@@ -63,7 +63,7 @@ pub(crate) async fn run_with_retries<A: RetryableRequest>(
             Err(failure) => failure,
         };
         let most_informative = match best_error.take() {
-            Some(earlier) if earlier.priority() > failure.priority() => earlier,
+            Some(earlier) if earlier.reporting_priority() > failure.reporting_priority() => earlier,
             _ => failure,
         };
         if !limits.wait_for_retry(number).await {

@@ -6,19 +6,19 @@ use std::sync::LazyLock;
 use blake3::hazmat::{ContextKey, HasherExt, hash_derive_key_context};
 
 /// The separator in a rotated session ID, which has the form `<original ID>~<new secret>`.
-const ROTATION_SECRET_SEPARATOR: char = '~';
+const ROTATED_ID_SUFFIX_SEPARATOR: char = '~';
 
-const LOCATOR_HASH_CONTEXT: &str = "sojourn 2026-11 session locator v1";
+const PARTITIONING_HASH_CONTEXT: &str = "sojourn 2026-11 session locator v1";
 
-/// The BLAKE3 key for the hash that maps sessions to partitions. It is derived from `LOCATOR_HASH_CONTEXT`
+/// The BLAKE3 key for the hash that maps sessions to partitions. It is derived from `PARTITIONING_HASH_CONTEXT`
 /// and is the same for all sessions, so it is computed only once.
-static LOCATOR_HASH_KEY: LazyLock<ContextKey> =
-    LazyLock::new(|| hash_derive_key_context(LOCATOR_HASH_CONTEXT));
+static PARTITIONING_HASH_KEY: LazyLock<ContextKey> =
+    LazyLock::new(|| hash_derive_key_context(PARTITIONING_HASH_CONTEXT));
 
 /// Returns the ID that the session was created with, by stripping any secret that a rotation appended. This
 /// part determines the session's partition, so a rotation never moves a session.
-pub(crate) fn original_session_id(id: &str) -> &str {
-    id.split_once(ROTATION_SECRET_SEPARATOR).map_or(id, |(first, _)| first)
+pub(crate) fn pre_rotation_session_id(id: &str) -> &str {
+    id.split_once(ROTATED_ID_SUFFIX_SEPARATOR).map_or(id, |(first, _)| first)
 }
 
 /// Determines which nodes a request should be routed to.
@@ -37,8 +37,11 @@ impl RouteTarget {
     /// The key prefix is the first two bytes of a BLAKE3 hash in key derivation mode. The input is the
     /// namespace, a zero byte and the session's original ID.
     pub(crate) fn for_session(namespace: &str, session_id: &str) -> Self {
-        let mut hasher = blake3::Hasher::new_from_context_key(&LOCATOR_HASH_KEY);
-        hasher.update(namespace.as_bytes()).update(&[0]).update(original_session_id(session_id).as_bytes());
+        let mut hasher = blake3::Hasher::new_from_context_key(&PARTITIONING_HASH_KEY);
+        hasher
+            .update(namespace.as_bytes())
+            .update(&[0])
+            .update(pre_rotation_session_id(session_id).as_bytes());
         let hash = hasher.finalize();
         Self::SessionKeyPrefix(u16::from_be_bytes([hash.as_bytes()[0], hash.as_bytes()[1]]))
     }

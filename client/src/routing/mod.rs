@@ -5,7 +5,7 @@ mod locator;
 mod table;
 
 pub(crate) use health::NodeHealth;
-pub(crate) use locator::{RouteTarget, original_session_id};
+pub(crate) use locator::{RouteTarget, pre_rotation_session_id};
 pub(crate) use table::{NodeIdentity, RoutingTable};
 
 #[cfg(test)]

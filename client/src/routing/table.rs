@@ -27,8 +27,8 @@ pub(crate) struct RoutingTable {
     /// For each partition, the indexes of the nodes in all regions that store it. Within each region, the
     /// most preferred node comes first.
     replicas_by_partition: Vec<Box<[usize]>>,
-    local_node_indexes: Vec<usize>,
-    remote_node_indexes: Vec<usize>,
+    local_region_node_indexes: Vec<usize>,
+    remote_region_node_indexes: Vec<usize>,
 }
 
 impl RoutingTable {
@@ -50,7 +50,7 @@ impl RoutingTable {
             .iter()
             .map(|entry| entry.replica_ids.iter().filter_map(|id| indexes.get(id).copied()).collect())
             .collect();
-        let (local_node_indexes, remote_node_indexes) =
+        let (local_region_node_indexes, remote_region_node_indexes) =
             (0..nodes.len()).partition(|&index| nodes[index].region == region);
         let layout_version = layout.version;
         let layout_raft_index = layout.epoch;
@@ -61,8 +61,8 @@ impl RoutingTable {
             nodes,
             partition_count,
             replicas_by_partition,
-            local_node_indexes,
-            remote_node_indexes,
+            local_region_node_indexes,
+            remote_region_node_indexes,
         }
     }
 
@@ -85,14 +85,14 @@ impl RoutingTable {
         round_robin_offset: usize,
     ) -> impl Iterator<Item = usize> + '_ {
         let replicas = self.replicas_for_target(target);
-        let is_local = move |index: &usize| self.local_node_indexes.contains(index);
+        let is_local = move |index: &usize| self.local_region_node_indexes.contains(index);
         let is_non_replica = move |index: &usize| !replicas.contains(index);
         let local_replicas = replicas.iter().copied().filter(is_local);
-        let local_others =
-            nodes_in_round_robin_order(&self.local_node_indexes, round_robin_offset).filter(is_non_replica);
+        let local_others = nodes_in_round_robin_order(&self.local_region_node_indexes, round_robin_offset)
+            .filter(is_non_replica);
         let remote_replicas = replicas.iter().copied().filter(move |index| !is_local(index));
-        let remote_others =
-            nodes_in_round_robin_order(&self.remote_node_indexes, round_robin_offset).filter(is_non_replica);
+        let remote_others = nodes_in_round_robin_order(&self.remote_region_node_indexes, round_robin_offset)
+            .filter(is_non_replica);
         local_replicas.chain(local_others).chain(remote_replicas).chain(remote_others)
     }
 
@@ -117,7 +117,7 @@ impl RoutingTable {
         let entry =
             usize::try_from(partition).ok().and_then(|partition| self.replicas_by_partition.get(partition));
         let replicas = entry.map_or(&[][..], AsRef::as_ref);
-        let is_local = |index: &usize| self.local_node_indexes.contains(index);
+        let is_local = |index: &usize| self.local_region_node_indexes.contains(index);
         replicas
             .iter()
             .copied()

@@ -118,9 +118,14 @@ impl Client {
             ..binding
         };
         let rpc = |mut node: TokenRpcClient, request| async move { node.mint(request).await };
-        self.send_unary_with_failover(self.token_clients(), request, self.settings_for_read(None, None), rpc)
-            .await
-            .map(Into::into)
+        self.send_unary_with_failover(
+            self.token_service_clients(),
+            request,
+            self.settings_for_read(None, None),
+            rpc,
+        )
+        .await
+        .map(Into::into)
     }
 
     /// Exchanges a session ID, used as a refresh token, for a new access token and a new session ID. Also
@@ -147,7 +152,7 @@ impl Client {
         let rpc = |mut node: TokenRpcClient, request| async move { node.refresh(request).await };
         let settings = self.settings_for_read(None, None);
         let minted: MintResponse =
-            self.send_unary_with_failover(self.token_clients(), request, settings, rpc).await?;
+            self.send_unary_with_failover(self.token_service_clients(), request, settings, rpc).await?;
         let id = SessionId::new(&minted.session_id);
         Ok((minted.into(), id))
     }
@@ -163,7 +168,7 @@ impl Client {
     async fn fetch_verification_keys(&self) -> Result<GetKeysResponse, Error> {
         let rpc = |mut node: TokenRpcClient, request| async move { node.get_keys(request).await };
         self.send_unary_with_failover(
-            self.token_clients(),
+            self.token_service_clients(),
             GetKeysRequest {},
             self.settings_for_read(None, None),
             rpc,
@@ -175,7 +180,12 @@ impl Client {
         let request = IntrospectRequest { namespace: namespace.to_owned(), access_token: token.to_owned() };
         let rpc = |mut node: TokenRpcClient, request| async move { node.introspect(request).await };
         Ok(self
-            .send_unary_with_failover(self.token_clients(), request, self.settings_for_read(None, None), rpc)
+            .send_unary_with_failover(
+                self.token_service_clients(),
+                request,
+                self.settings_for_read(None, None),
+                rpc,
+            )
             .await?
             .active)
     }

@@ -71,7 +71,7 @@ pub(super) struct VerifiedProof {
     /// The thumbprint of the sender's public key (RFC 7638).
     pub(super) key_thumbprint: String,
     /// A hash of the key thumbprint and the `jti` claim, which identifies the proof for replay detection.
-    replay_id: [u8; 32],
+    proof_id: [u8; 32],
     issued_at_s: u64,
 }
 
@@ -112,11 +112,11 @@ impl KeyProof<'_> {
             && normalize_url(&claims.htu)? == normalize_url(self.url)?
             && claims.iat.abs_diff(now_s) <= PROOF_CLOCK_SKEW_S_MAX;
         let key_thumbprint = jwk_thumbprint(&jwk)?;
-        let replay_id = digest(&SHA256, format!("{key_thumbprint} {}", claims.jti).as_bytes())
+        let proof_id = digest(&SHA256, format!("{key_thumbprint} {}", claims.jti).as_bytes())
             .as_ref()
             .try_into()
             .ok()?;
-        is_valid.then_some(VerifiedProof { key_thumbprint, replay_id, issued_at_s: claims.iat })
+        is_valid.then_some(VerifiedProof { key_thumbprint, proof_id, issued_at_s: claims.iat })
     }
 }
 
@@ -126,24 +126,23 @@ impl KeyProof<'_> {
 pub(super) struct ReplayCache {
     /// The creation time of each proof that was already used, in seconds since the Unix epoch, keyed by the
     /// proof's unique ID.
-    issued_at_s_by_replay_id: HashMap<[u8; 32], u64>,
+    issued_at_s_by_proof_id: HashMap<[u8; 32], u64>,
     /// The number of entries at which expired proofs are next removed. After each removal, it is set to twice
     /// the remaining number, which keeps the amortized cost constant.
-    next_prune_len: usize,
+    entry_count_to_trigger_prune: usize,
 }
 
 impl ReplayCache {
     /// Records a proof, and returns true if this is its first use. Returns false for a replay. Also returns
     /// false if the cache is full, because a later replay could then go undetected.
-    pub(super) fn record_first_use(&mut self, proof: &VerifiedProof, now_s: u64) -> bool {
-        if self.issued_at_s_by_replay_id.len() >= self.next_prune_len {
-            self.issued_at_s_by_replay_id
-                .retain(|_, iat| iat.saturating_add(PROOF_CLOCK_SKEW_S_MAX) >= now_s);
-            self.next_prune_len =
-                (2 * self.issued_at_s_by_replay_id.len()).clamp(1_024, REPLAY_CACHE_ENTRIES_MAX);
+    pub(super) fn try_mark_proof_used(&mut self, proof: &VerifiedProof, now_s: u64) -> bool {
+        if self.issued_at_s_by_proof_id.len() >= self.entry_count_to_trigger_prune {
+            self.issued_at_s_by_proof_id.retain(|_, iat| iat.saturating_add(PROOF_CLOCK_SKEW_S_MAX) >= now_s);
+            self.entry_count_to_trigger_prune =
+                (2 * self.issued_at_s_by_proof_id.len()).clamp(1_024, REPLAY_CACHE_ENTRIES_MAX);
         }
-        self.issued_at_s_by_replay_id.len() < REPLAY_CACHE_ENTRIES_MAX
-            && self.issued_at_s_by_replay_id.insert(proof.replay_id, proof.issued_at_s).is_none()
+        self.issued_at_s_by_proof_id.len() < REPLAY_CACHE_ENTRIES_MAX
+            && self.issued_at_s_by_proof_id.insert(proof.proof_id, proof.issued_at_s).is_none()
     }
 }
 
@@ -247,11 +246,11 @@ mod tests {
         let second =
             verify_proof(&sender.sign_proof("dpop+jwt", claims_with(&|claims| claims["jti"] = json!("2"))))
                 .unwrap();
-        assert!(cache.record_first_use(&first, NOW_S) && !cache.record_first_use(&first, NOW_S));
-        assert!(cache.record_first_use(&second, NOW_S));
-        cache.next_prune_len = 0;
+        assert!(cache.try_mark_proof_used(&first, NOW_S) && !cache.try_mark_proof_used(&first, NOW_S));
+        assert!(cache.try_mark_proof_used(&second, NOW_S));
+        cache.entry_count_to_trigger_prune = 0;
         assert!(
-            cache.record_first_use(&second, NOW_S + 2 * PROOF_CLOCK_SKEW_S_MAX),
+            cache.try_mark_proof_used(&second, NOW_S + 2 * PROOF_CLOCK_SKEW_S_MAX),
             "an expired proof must be pruned from the cache"
         );
     }

@@ -20,7 +20,7 @@ pub(super) struct RevocationList {
     /// The time from which this list is known to contain every revocation, in milliseconds since the Unix
     /// epoch. It starts as the time of the change feed subscription, and moves forward whenever the feed
     /// misses events.
-    pub(super) complete_since_ms: u64,
+    pub(super) all_revocations_known_since_ms: u64,
     /// The sessions that a node has confirmed as live, identified by their `sid` claim. The set is cleared
     /// whenever the change feed misses events.
     confirmed_live_sids: HashSet<String>,
@@ -33,8 +33,8 @@ fn format_sid_claim(key: [u8; 16]) -> String {
 }
 
 impl RevocationList {
-    pub(super) fn new(complete_since_ms: u64) -> Self {
-        Self { complete_since_ms, ..Self::default() }
+    pub(super) fn new(all_revocations_known_since_ms: u64) -> Self {
+        Self { all_revocations_known_since_ms, ..Self::default() }
     }
 
     pub(super) fn apply_feed_event(&mut self, event: &WatchEvent, now_ms: u64) {
@@ -51,7 +51,7 @@ impl RevocationList {
             (WatchKind::Missed { .. }, _) => {
                 // Always advance the time, so that `mark_session_live` discards any response that was
                 // requested before this gap.
-                self.complete_since_ms = now_ms.max(self.complete_since_ms + 1);
+                self.all_revocations_known_since_ms = now_ms.max(self.all_revocations_known_since_ms + 1);
                 self.confirmed_live_sids.clear();
             }
             _ => {}
@@ -64,7 +64,7 @@ impl RevocationList {
     /// different value now means that the change feed has missed events, possibly a revocation. The
     /// confirmation is then ignored.
     pub(super) fn mark_session_live(&mut self, sid: String, complete_since_ms: u64) {
-        if complete_since_ms == self.complete_since_ms {
+        if complete_since_ms == self.all_revocations_known_since_ms {
             self.confirmed_live_sids.insert(sid);
         }
     }
@@ -75,7 +75,7 @@ impl RevocationList {
         if self.is_revoked(claims) {
             return Err(TokenRefused::Ended);
         }
-        let is_covered = claims.iat.saturating_mul(1_000) > self.complete_since_ms
+        let is_covered = claims.iat.saturating_mul(1_000) > self.all_revocations_known_since_ms
             || self.confirmed_live_sids.contains(&claims.sid);
         if is_covered { Ok(()) } else { Err(TokenRefused::Unconfirmed) }
     }
@@ -84,7 +84,7 @@ impl RevocationList {
         let is_recent = |at_ms: u64| at_ms.saturating_add(REVOCATION_RETENTION_MS) > now_ms;
         // All tokens from before `complete_since_ms` have expired by now, so the confirmations are no longer
         // needed.
-        if !is_recent(self.complete_since_ms) {
+        if !is_recent(self.all_revocations_known_since_ms) {
             self.confirmed_live_sids = HashSet::new();
         }
         self.revoked_at_ms_by_sid.retain(|_, at_ms| is_recent(*at_ms));

@@ -199,7 +199,7 @@ impl TokenVerifier {
         let VerifierState { client, namespace, revocations, .. } = &*self.state;
         // Read this before sending the request, so that a feed gap during the request invalidates the
         // confirmation.
-        let complete_since_before_request_ms = revocations.read().complete_since_ms;
+        let complete_since_before_request_ms = revocations.read().all_revocations_known_since_ms;
         let is_unconfirmed =
             |claims: &Claims| revocations.read().check_not_revoked(claims) == Err(TokenRefused::Unconfirmed);
         if let Some(claims) = self.decode_and_validate(token).ok().filter(is_unconfirmed)
@@ -254,7 +254,7 @@ impl TokenVerifier {
         let is_bound_to_key = claims.cnf.get("jkt") == Some(&verified.key_thumbprint);
         // Record the proof only if the token is bound to its key, so that other senders cannot fill the
         // replay cache.
-        if is_bound_to_key && self.state.replay_cache.lock().record_first_use(&verified, now_s) {
+        if is_bound_to_key && self.state.replay_cache.lock().try_mark_proof_used(&verified, now_s) {
             return Ok(claims);
         }
         Err(TokenRefused::Unproven)

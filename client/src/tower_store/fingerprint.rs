@@ -39,7 +39,7 @@ impl SessionFingerprint {
     ///
     /// # Errors
     /// Fails if `data` contains the reserved key `BASELINE_KEY`.
-    pub(super) fn changes_to(&self, data: &RecordData) -> Result<Changes, Error> {
+    pub(super) fn changes_needed_to_match(&self, data: &RecordData) -> Result<Changes, Error> {
         let mut changes = Changes::new();
         for name in self.value_hashes.keys().filter(|name| !data.contains_key(*name)) {
             changes = changes.remove(name.as_str());

@@ -20,8 +20,8 @@ use crate::error::Error;
 use crate::model::SessionId;
 use fingerprint::SessionFingerprint;
 use logout_retries::LogoutRetrier;
-use record::{SessionBaseline, changes_for_new_session, record_from_session, take_baseline};
-use save_history::SaveHistory;
+use record::{SessionDiffBaseline, changes_for_new_session, extract_embedded_baseline, record_from_session};
+use save_history::LastSaveCache;
 
 pub use cookie_age::CookieAge;
 
@@ -71,7 +71,7 @@ pub struct SojournStore {
     client: Client,
     namespace: String,
     absolute_timeout_ms: Option<u64>,
-    save_history: Arc<SaveHistory>,
+    last_save_cache: Arc<LastSaveCache>,
     logout_retries: Arc<LogoutRetrier>,
 }
 
@@ -83,7 +83,7 @@ impl SojournStore {
             client,
             namespace: namespace.into(),
             absolute_timeout_ms: None,
-            save_history: Arc::default(),
+            last_save_cache: Arc::default(),
             logout_retries: Arc::default(),
         }
     }
@@ -99,7 +99,7 @@ impl SojournStore {
         self
     }
 
-    async fn try_create_session(&self, record: &Record, loaded: &SessionBaseline) -> Result<(), Error> {
+    async fn try_create_session(&self, record: &Record, loaded: &SessionDiffBaseline) -> Result<(), Error> {
         let idle_ms = ms_until_expiry(record.expiry_date);
         let created = self
             .client
@@ -124,17 +124,17 @@ impl SojournStore {
 
     async fn save_changes(&self, record: &Record) -> Result<(), Error> {
         let mut data = record.data.clone();
-        let loaded = take_baseline(&mut data);
+        let loaded = extract_embedded_baseline(&mut data);
         // Compare against this request's previous save if there was one, and otherwise against what it
         // loaded.
-        let fingerprint = match (self.save_history.last_saved_fingerprint(record), loaded) {
+        let fingerprint = match (self.last_save_cache.last_saved_fingerprint(record), loaded) {
             (Some(saved), _) => saved,
             (None, Some(base)) => Arc::new(SessionFingerprint::new(&base.attributes, base.idle_timeout_ms)),
             // The application cleared the record, which also removed the baseline. Compare against the stored
             // session instead.
-            (None, None) => Arc::new(self.fetch_fingerprint(&record.id).await?),
+            (None, None) => Arc::new(self.read_and_fingerprint_session(&record.id).await?),
         };
-        let changes = fingerprint.changes_to(&data)?;
+        let changes = fingerprint.changes_needed_to_match(&data)?;
         let id = to_session_id(&record.id);
         let idle_timeout_ms = ms_until_expiry(record.expiry_date);
         // Send the idle timeout only if this request changed it, so that a concurrent request's change is not
@@ -144,15 +144,16 @@ impl SojournStore {
         let saved = if changes.is_empty() {
             let touch = self.client.touch(&self.namespace, &id);
             let touch = if timeout_changed { touch.idle_timeout_ms(idle_timeout_ms) } else { touch };
-            touch.send_for_wire_response().await.map(|touched| touched.expires_after_ms)
+            touch.send_and_return_raw_response().await.map(|touched| touched.expires_after_ms)
         } else {
             let update = self.client.update(&self.namespace, &id, changes).touch();
             let update = if timeout_changed { update.idle_timeout_ms(idle_timeout_ms) } else { update };
-            update.send_for_wire_response().await.map(|updated| updated.expires_after_ms)
+            update.send_and_return_raw_response().await.map(|updated| updated.expires_after_ms)
         };
         // A partial success was still applied, so the next save must not write these changes again.
         if should_record && matches!(saved, Ok(_) | Err(Error::Partial(_))) {
-            self.save_history.record_save(record, SessionFingerprint::new(&data, idle_timeout_ms));
+            self.last_save_cache
+                .store_last_saved_fingerprint(record, SessionFingerprint::new(&data, idle_timeout_ms));
         }
         // Nodes of the first release report 0, which means unknown.
         if let expires_after_ms @ 1.. = saved? {
@@ -161,9 +162,9 @@ impl SojournStore {
         Ok(())
     }
 
-    async fn fetch_fingerprint(&self, id: &Id) -> Result<SessionFingerprint, Error> {
+    async fn read_and_fingerprint_session(&self, id: &Id) -> Result<SessionFingerprint, Error> {
         let read = self.client.get(&self.namespace, &to_session_id(id)).await?;
-        let baseline = SessionBaseline::from_session(&read.session);
+        let baseline = SessionDiffBaseline::from_session(&read.session);
         Ok(SessionFingerprint::new(&baseline.attributes, baseline.idle_timeout_ms))
     }
 }
@@ -173,14 +174,14 @@ impl SessionStore for SojournStore {
     async fn create(&self, record: &mut Record) -> session_store::Result<()> {
         // After an ID change, the new session needs all of the data. The old baseline is used only to
         // preserve the original encoding of unchanged values.
-        let loaded = take_baseline(&mut record.data).unwrap_or_default();
-        self.save_history.remove(record);
+        let loaded = extract_embedded_baseline(&mut record.data).unwrap_or_default();
+        self.last_save_cache.remove(record);
         for _ in 0..CREATE_ATTEMPTS_MAX {
             match self.try_create_session(record, &loaded).await {
                 Err(Error::AlreadyExists) => record.id = Id::default(),
                 Err(error) => return Err(to_store_error(&error)),
                 Ok(()) => {
-                    let baseline = SessionBaseline::for_created_session(
+                    let baseline = SessionDiffBaseline::for_created_session(
                         &loaded,
                         &record.data,
                         ms_until_expiry(record.expiry_date),

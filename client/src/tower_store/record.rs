@@ -13,22 +13,22 @@ use crate::error::Error;
 use crate::model::{Changes, Session, Value, json};
 
 const BASELINE_DATA_FIELD: &str = "data";
-const BASELINE_ORIGINAL_ENCODINGS_FIELD: &str = "originals";
+const BASELINE_ORIGINAL_JSON_FIELD: &str = "originals";
 const BASELINE_IDLE_TIMEOUT_FIELD: &str = "idle_timeout_ms";
 
 /// The session's content at the time a request loaded it. A save compares against this content to find what
 /// the request changed.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct SessionBaseline {
+pub(super) struct SessionDiffBaseline {
     pub(super) attributes: BTreeMap<String, Json>,
     /// The original stored form of each attribute that parsing and serializing with `serde_json` would alter,
     /// by attribute name. `Some` contains the original JSON text. `None` means that the attribute was stored
     /// as plain text instead of JSON.
-    original_encodings: BTreeMap<String, Option<String>>,
+    original_json_by_attribute: BTreeMap<String, Option<String>>,
     pub(super) idle_timeout_ms: u64,
 }
 
-impl SessionBaseline {
+impl SessionDiffBaseline {
     /// Takes a snapshot of a loaded session's attributes, for a later save to compare against. Skips
     /// attributes that contain raw bytes or use the reserved name `BASELINE_KEY`, because only another
     /// application can have written them.
@@ -42,7 +42,7 @@ impl SessionBaseline {
                 Value::Json(document) => Some(Some(document.clone())),
                 Value::Text(_) | Value::Data(_) => Some(None),
             };
-            baseline.original_encodings.extend(original.map(|original| (name.clone(), original)));
+            baseline.original_json_by_attribute.extend(original.map(|original| (name.clone(), original)));
             baseline.attributes.insert(name.clone(), read);
         }
         baseline
@@ -52,22 +52,22 @@ impl SessionBaseline {
     /// against. `loaded` is the snapshot of the session that the new one replaces, if any. It supplies the
     /// original JSON text of unchanged values.
     pub(super) fn for_created_session(loaded: &Self, attributes: &RecordData, idle_timeout_ms: u64) -> Self {
-        let original_encodings = loaded
-            .unchanged_original_encodings(attributes)
+        let original_json_by_attribute = loaded
+            .original_json_for_unchanged_values(attributes)
             .map(|(name, _, original)| (name.clone(), original.clone()));
-        let original_encodings = original_encodings.collect();
+        let original_json_by_attribute = original_json_by_attribute.collect();
         let attributes = attributes.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
-        Self { attributes, original_encodings, idle_timeout_ms }
+        Self { attributes, original_json_by_attribute, idle_timeout_ms }
     }
 
     /// Returns the original stored form of each attribute that has the same value in `data` as when it was
     /// loaded. Includes only attributes that `serde_json` would serialize differently. Each item is (name,
     /// parsed value, original JSON text or `None` for plain text).
-    fn unchanged_original_encodings(
+    fn original_json_for_unchanged_values(
         &self,
         data: &RecordData,
     ) -> impl Iterator<Item = (&String, &Json, &Option<String>)> {
-        self.original_encodings.iter().filter_map(|(name, original)| {
+        self.original_json_by_attribute.iter().filter_map(|(name, original)| {
             let parsed = self.attributes.get(name)?;
             (data.get(name) == Some(parsed)).then_some((name, parsed, original))
         })
@@ -85,7 +85,7 @@ impl SessionBaseline {
         let loaded: serde_json::Map<String, Json> =
             self.attributes.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
         let baseline = serde_json::json!({
-            BASELINE_DATA_FIELD: loaded, BASELINE_ORIGINAL_ENCODINGS_FIELD: self.original_encodings, BASELINE_IDLE_TIMEOUT_FIELD: self.idle_timeout_ms,
+            BASELINE_DATA_FIELD: loaded, BASELINE_ORIGINAL_JSON_FIELD: self.original_json_by_attribute, BASELINE_IDLE_TIMEOUT_FIELD: self.idle_timeout_ms,
         });
         data.insert(BASELINE_KEY.to_owned(), baseline);
         Ok(())
@@ -95,14 +95,18 @@ impl SessionBaseline {
 /// Removes and returns the snapshot of the loaded session (the baseline) that the store embedded in a
 /// `tower-sessions` record's `data`. Returns `None` if there is none, for example because the application
 /// cleared the record.
-pub(super) fn take_baseline(data: &mut RecordData) -> Option<SessionBaseline> {
+pub(super) fn extract_embedded_baseline(data: &mut RecordData) -> Option<SessionDiffBaseline> {
     let Json::Object(mut baseline) = data.remove(BASELINE_KEY)? else { return None };
     let idle_timeout_ms =
         baseline.get(BASELINE_IDLE_TIMEOUT_FIELD).and_then(Json::as_u64).unwrap_or_default();
     let Json::Object(data) = baseline.remove(BASELINE_DATA_FIELD)? else { return None };
-    let original_encodings =
-        serde_json::from_value(baseline.remove(BASELINE_ORIGINAL_ENCODINGS_FIELD)?).ok()?;
-    Some(SessionBaseline { attributes: data.into_iter().collect(), original_encodings, idle_timeout_ms })
+    let original_json_by_attribute =
+        serde_json::from_value(baseline.remove(BASELINE_ORIGINAL_JSON_FIELD)?).ok()?;
+    Some(SessionDiffBaseline {
+        attributes: data.into_iter().collect(),
+        original_json_by_attribute,
+        idle_timeout_ms,
+    })
 }
 
 /// Returns the changes that write all of `data` to a new session.
@@ -113,9 +117,12 @@ pub(super) fn take_baseline(data: &mut RecordData) -> Option<SessionBaseline> {
 ///
 /// # Errors
 /// Fails if `data` contains the reserved key `BASELINE_KEY`.
-pub(super) fn changes_for_new_session(loaded: &SessionBaseline, data: &RecordData) -> Result<Changes, Error> {
-    let mut changes = SessionFingerprint::default().changes_to(data)?;
-    for (name, parsed, original) in loaded.unchanged_original_encodings(data) {
+pub(super) fn changes_for_new_session(
+    loaded: &SessionDiffBaseline,
+    data: &RecordData,
+) -> Result<Changes, Error> {
+    let mut changes = SessionFingerprint::default().changes_needed_to_match(data)?;
+    for (name, parsed, original) in loaded.original_json_for_unchanged_values(data) {
         let text = || Value::Text(parsed.as_str().unwrap_or_default().to_owned());
         changes = changes.set(name.as_str(), original.clone().map_or_else(text, Value::Json));
     }
@@ -126,9 +133,9 @@ pub(super) fn changes_for_new_session(loaded: &SessionBaseline, data: &RecordDat
 /// that a save can detect changes.
 ///
 /// # Errors
-/// Fails only if the data contains `BASELINE_KEY`, which `SessionBaseline::from_session` rules out.
+/// Fails only if the data contains `BASELINE_KEY`, which `SessionDiffBaseline::from_session` rules out.
 pub(super) fn record_from_session(id: Id, session: &Session) -> Result<Record, Error> {
-    let baseline = SessionBaseline::from_session(session);
+    let baseline = SessionDiffBaseline::from_session(session);
     let mut data: RecordData =
         baseline.attributes.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
     baseline.embed_in_record_data(&mut data)?;
@@ -157,8 +164,10 @@ mod tests {
 
     fn changes_on_save(record: &Record) -> Changes {
         let mut data = record.data.clone();
-        let base = take_baseline(&mut data).unwrap();
-        SessionFingerprint::new(&base.attributes, base.idle_timeout_ms).changes_to(&data).unwrap()
+        let base = extract_embedded_baseline(&mut data).unwrap();
+        SessionFingerprint::new(&base.attributes, base.idle_timeout_ms)
+            .changes_needed_to_match(&data)
+            .unwrap()
     }
 
     #[test]
@@ -201,7 +210,7 @@ mod tests {
     #[test]
     fn rejects_reserved_key() {
         let mut data = RecordData::from([(BASELINE_KEY.to_owned(), json!(1))]);
-        assert!(SessionFingerprint::default().changes_to(&data).is_err());
-        assert!(SessionBaseline::default().embed_in_record_data(&mut data).is_err());
+        assert!(SessionFingerprint::default().changes_needed_to_match(&data).is_err());
+        assert!(SessionDiffBaseline::default().embed_in_record_data(&mut data).is_err());
     }
 }

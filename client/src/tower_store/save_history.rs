@@ -20,55 +20,58 @@ use super::fingerprint::SessionFingerprint;
 
 /// The capacity of one cache generation, counted in attribute names. When the current generation exceeds it,
 /// the previous generation is dropped and a new one starts. The two generations take about 20 MB in total.
-const ATTRIBUTE_NAMES_PER_GENERATION_MAX: usize = 65_536;
+const ATTRIBUTES_PER_CACHE_GENERATION_MAX: usize = 65_536;
 
 /// A bounded cache of the value hashes that each `tower-sessions` record had at its last save. If a request
 /// saves its record again, the store uses them to write only what has changed since.
 #[derive(Default)]
-pub(super) struct SaveHistory(Mutex<SaveHistoryGenerations>);
+pub(super) struct LastSaveCache(Mutex<LastSaveCacheGenerations>);
 
 /// The last saved state of each record, keyed by the record's memory address. Entries are split into a
 /// current and a previous generation, so that old entries can be dropped in bulk.
 #[derive(Default)]
-struct SaveHistoryGenerations {
-    current_generation: HashMap<usize, SaveHistoryEntry>,
+struct LastSaveCacheGenerations {
+    current_generation: HashMap<usize, LastSaveCacheEntry>,
     /// Older cache entries, keyed by each record's memory address. They are all dropped when
     /// `current_generation` fills up and replaces them.
-    previous_generation: HashMap<usize, SaveHistoryEntry>,
+    previous_generation: HashMap<usize, LastSaveCacheEntry>,
     /// The size of `current_generation`: the number of attribute names in its entries, plus one for each
     /// entry.
     current_generation_size: usize,
 }
 
-struct SaveHistoryEntry {
+struct LastSaveCacheEntry {
     /// Identifies the `tower-sessions` record that this entry belongs to. Entries are keyed by memory
     /// address, which a later record may reuse. That record's `HashMap` has a different random seed, from
     /// which this value is derived.
-    hasher_seed: u64,
+    record_hash_map_seed: u64,
     fingerprint: Arc<SessionFingerprint>,
 }
 
-impl SaveHistory {
+impl LastSaveCache {
     /// Returns the hashes of the values that `record` had when it was last saved. Returns `None` if the cache
     /// has no entry for the record.
     pub(super) fn last_saved_fingerprint(&self, record: &Record) -> Option<Arc<SessionFingerprint>> {
         let generations = self.0.lock();
-        let address = record_address(record);
-        let seed = hasher_seed(record);
+        let address = record_memory_address(record);
+        let seed = record_hash_map_seed(record);
         let mut entries = [&generations.current_generation, &generations.previous_generation]
             .into_iter()
             .filter_map(|generations| generations.get(&address));
-        entries.find(|entry| entry.hasher_seed == seed).map(|entry| Arc::clone(&entry.fingerprint))
+        entries.find(|entry| entry.record_hash_map_seed == seed).map(|entry| Arc::clone(&entry.fingerprint))
     }
 
     /// Remembers the value hashes of a record that was just saved, for comparison at its next save.
-    pub(super) fn record_save(&self, record: &Record, fingerprint: SessionFingerprint) {
+    pub(super) fn store_last_saved_fingerprint(&self, record: &Record, fingerprint: SessionFingerprint) {
         let mut generations = self.0.lock();
         generations.current_generation_size += 1 + fingerprint.len();
-        let entry = SaveHistoryEntry { hasher_seed: hasher_seed(record), fingerprint: Arc::new(fingerprint) };
-        generations.remove(record_address(record));
-        generations.current_generation.insert(record_address(record), entry);
-        if generations.current_generation_size > ATTRIBUTE_NAMES_PER_GENERATION_MAX {
+        let entry = LastSaveCacheEntry {
+            record_hash_map_seed: record_hash_map_seed(record),
+            fingerprint: Arc::new(fingerprint),
+        };
+        generations.remove(record_memory_address(record));
+        generations.current_generation.insert(record_memory_address(record), entry);
+        if generations.current_generation_size > ATTRIBUTES_PER_CACHE_GENERATION_MAX {
             generations.previous_generation = std::mem::take(&mut generations.current_generation);
             generations.current_generation_size = 0;
         }
@@ -77,11 +80,11 @@ impl SaveHistory {
     /// Removes the cache entry for `record`. Call this when a new session is created from the record. The
     /// next save must then compare against the new session's content, instead of an earlier save.
     pub(super) fn remove(&self, record: &Record) {
-        self.0.lock().remove(record_address(record));
+        self.0.lock().remove(record_memory_address(record));
     }
 }
 
-impl SaveHistoryGenerations {
+impl LastSaveCacheGenerations {
     fn remove(&mut self, address: usize) {
         if let Some(entry) = self.current_generation.remove(&address) {
             self.current_generation_size -= 1 + entry.fingerprint.len();
@@ -90,13 +93,13 @@ impl SaveHistoryGenerations {
     }
 }
 
-fn record_address(record: &Record) -> usize {
+fn record_memory_address(record: &Record) -> usize {
     std::ptr::from_ref(record).addr()
 }
 
 /// Returns a value derived from the random seed of the record's `HashMap`. It tells apart two records that
 /// occupied the same memory address at different times.
-fn hasher_seed(record: &Record) -> u64 {
+fn record_hash_map_seed(record: &Record) -> u64 {
     record.data.hasher().hash_one(0)
 }
 
@@ -114,18 +117,18 @@ mod tests {
         Record { id: Id(1), data, expiry_date: OffsetDateTime::UNIX_EPOCH }
     }
 
-    fn entry_count(history: &SaveHistory) -> usize {
+    fn entry_count(history: &LastSaveCache) -> usize {
         let generations = history.0.lock();
         generations.current_generation.len() + generations.previous_generation.len()
     }
 
     #[test]
     fn entry_does_not_match_new_record_at_same_address() {
-        let history = SaveHistory::default();
+        let history = LastSaveCache::default();
         let mut slot = Box::new(record_with_keys(1));
         assert_eq!(history.last_saved_fingerprint(&slot), None);
         for _ in 0..3 {
-            history.record_save(&slot, SessionFingerprint::new(&slot.data, 1));
+            history.store_last_saved_fingerprint(&slot, SessionFingerprint::new(&slot.data, 1));
             assert_eq!(
                 history.last_saved_fingerprint(&slot).as_deref(),
                 Some(&SessionFingerprint::new(&slot.data, 1))
@@ -149,17 +152,21 @@ mod tests {
 
     #[test]
     fn history_is_bounded_and_keeps_active_requests() {
-        let history = SaveHistory::default();
+        let history = LastSaveCache::default();
         let slow: Box<Record> = Box::new(record_with_keys(3));
         let others: Vec<Record> =
-            (0..ATTRIBUTE_NAMES_PER_GENERATION_MAX).map(|_| record_with_keys(1)).collect();
-        for other in others.chunks(ATTRIBUTE_NAMES_PER_GENERATION_MAX / 4) {
-            history.record_save(&slow, SessionFingerprint::new(&slow.data, 1));
-            other
-                .iter()
-                .for_each(|other| history.record_save(other, SessionFingerprint::new(&other.data, 1)));
+            (0..ATTRIBUTES_PER_CACHE_GENERATION_MAX).map(|_| record_with_keys(1)).collect();
+        for other in others.chunks(ATTRIBUTES_PER_CACHE_GENERATION_MAX / 4) {
+            history.store_last_saved_fingerprint(&slow, SessionFingerprint::new(&slow.data, 1));
+            other.iter().for_each(|other| {
+                history.store_last_saved_fingerprint(other, SessionFingerprint::new(&other.data, 1))
+            });
             assert!(history.last_saved_fingerprint(&slow).is_some());
-            assert!(entry_count(&history) <= ATTRIBUTE_NAMES_PER_GENERATION_MAX, "{}", entry_count(&history));
+            assert!(
+                entry_count(&history) <= ATTRIBUTES_PER_CACHE_GENERATION_MAX,
+                "{}",
+                entry_count(&history)
+            );
         }
     }
 }

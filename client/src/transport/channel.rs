@@ -70,7 +70,7 @@ impl Dialer {
         let connector = self.connector.clone();
         let timeout = self.connect_timeout;
         let credentials = self.credentials.clone();
-        base_endpoint().connect_with_connector_lazy(service_fn(move |_: Uri| {
+        endpoint_with_http2_settings().connect_with_connector_lazy(service_fn(move |_: Uri| {
             let connector = connector.clone();
             let target = target.clone();
             // Read the credentials for each connection, so that a reconnection uses reloaded certificates.
@@ -93,10 +93,10 @@ async fn connect_tls(
     target: &str,
 ) -> io::Result<TlsConnection> {
     let stream = connector.connect(target).await?;
-    tls.connect(server_name(target), stream).await
+    tls.connect(tls_server_name(target), stream).await
 }
 
-fn base_endpoint() -> Endpoint {
+fn endpoint_with_http2_settings() -> Endpoint {
     // This URL only sets the authority of requests. The custom connector dials the real address and adds TLS.
     Endpoint::from_static("http://node.sojourn.internal")
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -109,7 +109,7 @@ fn base_endpoint() -> Endpoint {
 
 /// Returns the TLS server name (SNI) for `target`. It is only a hint, because a node is identified by the URI
 /// in its certificate.
-fn server_name(target: &str) -> ServerName<'static> {
+fn tls_server_name(target: &str) -> ServerName<'static> {
     let host = sojourn_net::split_address(target).map_or(target, |(host, _)| host);
     ServerName::try_from(host.to_owned())
         .unwrap_or(ServerName::IpAddress(std::net::Ipv4Addr::LOCALHOST.into()))

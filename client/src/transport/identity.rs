@@ -26,7 +26,10 @@ impl ExpectedNodeIdentity {
         if self.matches_uri(uri) {
             return Ok(());
         }
-        Err(format!("the node certificate is for {uri}, expected {}", self.uri_pattern()))
+        Err(format!(
+            "the node certificate is for {uri}, expected {}",
+            self.expected_certificate_uri_pattern()
+        ))
     }
 
     fn matches_uri(&self, uri: &str) -> bool {
@@ -38,7 +41,7 @@ impl ExpectedNodeIdentity {
         is_expected_node && !region.is_empty() && !name.is_empty() && !name.contains('/')
     }
 
-    fn uri_pattern(&self) -> String {
+    fn expected_certificate_uri_pattern(&self) -> String {
         let (region, name) =
             self.region_and_name.as_ref().map_or(("*", "*"), |(region, name)| (region, name));
         format!("sojourn://{}/node/{region}/{name}", self.cluster_id)

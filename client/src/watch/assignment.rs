@@ -13,15 +13,15 @@ impl Watch {
     pub(super) fn open_missing_streams(&mut self) {
         let mut by_node: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
         for partition in &self.partitions_without_stream {
-            if let Some(node) = self.client.choose_feed_node(
-                self.partition_for_node_selection(*partition),
-                &self.stream_failures_by_node,
-            ) {
+            if let Some(node) = self
+                .client
+                .choose_feed_node(self.partition_to_route_by(*partition), &self.stream_failures_by_node)
+            {
                 by_node.entry(node).or_default().push(*partition);
             }
         }
         for (node, partitions) in by_node {
-            let Some((name, client)) = self.client.feed_client_at(node) else { continue };
+            let Some((name, client)) = self.client.change_feed_client_for_node(node) else { continue };
             self.partitions_without_stream.retain(|partition| !partitions.contains(partition));
             let request = self.build_watch_request(&partitions);
             self.node_streams.push(open_node_stream(name, client, request));
@@ -39,7 +39,7 @@ impl Watch {
     /// The exception is a watch on a single session, which always uses the session's partition. Logouts of a
     /// whole user are stored in a separate, global partition. Only a replica of the session knows the
     /// session's user, and can therefore report which of those logouts affect the session.
-    fn partition_for_node_selection(&self, partition: u32) -> u32 {
+    fn partition_to_route_by(&self, partition: u32) -> u32 {
         if self.request_template.session_id.is_empty() {
             return partition;
         }
@@ -49,7 +49,7 @@ impl Watch {
 
     fn build_watch_request(&self, partitions: &[u32]) -> pb::WatchRequest {
         let resume_cursor = |partition: &u32| {
-            let cursor = self.received_cursors.get(partition)?.clone();
+            let cursor = self.received_cursors_by_partition.get(partition)?.clone();
             Some(pb::PartitionCursor { partition: *partition, cursor })
         };
         pb::WatchRequest {

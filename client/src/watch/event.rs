@@ -134,7 +134,7 @@ pub struct SetChange {
 impl WatchEvent {
     /// Converts a protobuf event. Returns `None` for a kind of event that this version does not know.
     pub(super) fn from_wire(event: pb::WatchEvent) -> Option<Self> {
-        let kind = kind_from_wire(event.event?);
+        let kind = decode_event_kind(event.event?);
         let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
         Some(Self {
             partition: event.partition,
@@ -150,12 +150,12 @@ impl WatchEvent {
     }
 }
 
-fn kind_from_wire(event: Event) -> WatchKind {
+fn decode_event_kind(event: Event) -> WatchKind {
     match event {
-        Event::Created(changed) => WatchKind::Created(changed_from_wire(changed)),
-        Event::Changed(changed) => WatchKind::Changed(changed_from_wire(changed)),
+        Event::Created(changed) => WatchKind::Created(decode_session_changes(changed)),
+        Event::Changed(changed) => WatchKind::Changed(decode_session_changes(changed)),
         Event::Rotated(pb::Rotated { without_grace, changed }) => {
-            WatchKind::Rotated { without_grace, changed: changed_from_wire(changed.unwrap_or_default()) }
+            WatchKind::Rotated { without_grace, changed: decode_session_changes(changed.unwrap_or_default()) }
         }
         Event::Replayed(pb::Replayed {}) => WatchKind::Replayed,
         Event::LoggedOut(pb::LoggedOut { kept_key }) => {
@@ -171,7 +171,7 @@ fn kind_from_wire(event: Event) -> WatchKind {
     }
 }
 
-fn changed_from_wire(changed: pb::Changed) -> Changed {
+fn decode_session_changes(changed: pb::Changed) -> Changed {
     let attribute = |change: pb::AttributeChange| AttributeChange {
         name: change.name,
         removed: change.removed,

@@ -42,12 +42,12 @@ pub struct Watch {
     /// For each partition, the latest change feed position received from a node. A reopened stream resumes
     /// from here. The position can be ahead of what the caller has seen, because some events may still be in
     /// `buffered_messages`.
-    received_cursors: BTreeMap<u32, Bytes>,
+    received_cursors_by_partition: BTreeMap<u32, Bytes>,
     /// For each partition, the feed position after the last event that was returned to the caller.
-    delivered_cursors: BTreeMap<u32, Bytes>,
+    delivered_cursors_by_partition: BTreeMap<u32, Bytes>,
     /// The partitions for which the subscription has started. A node acknowledges the start by sending the
     /// partition's first feed position.
-    confirmed_partitions: BTreeSet<u32>,
+    partitions_with_acked_subscription: BTreeSet<u32>,
     node_streams: SelectAll<BoxStream<'static, NodeStreamEvent>>,
     /// The partitions that have no open stream. They are resubscribed at `resubscribe_at`.
     partitions_without_stream: BTreeSet<u32>,
@@ -91,7 +91,7 @@ impl Watch {
     /// you have processed those events, and resume with [`WatchCall::from_cursor`].
     #[must_use]
     pub fn cursor(&self) -> WatchCursor {
-        WatchCursor::new(self.delivered_cursors.clone())
+        WatchCursor::new(self.delivered_cursors_by_partition.clone())
     }
 
     /// Converts the feed into a `Stream` of event batches.
@@ -104,7 +104,7 @@ impl Watch {
 
     /// Waits until a node has confirmed the subscription for every partition.
     async fn wait_until_subscribed(&mut self) -> Result<(), Error> {
-        while !self.confirmed_partitions.is_superset(&self.watched_partitions) {
+        while !self.partitions_with_acked_subscription.is_superset(&self.watched_partitions) {
             self.process_next_stream_event().await?;
         }
         Ok(())
@@ -128,9 +128,11 @@ impl Watch {
         match event {
             NodeStreamEvent::Message { node_label: node, message } => {
                 self.stream_failures_by_node.remove(&node);
-                self.confirmed_partitions.extend(message.cursors.iter().map(|cursor| cursor.partition));
+                self.partitions_with_acked_subscription
+                    .extend(message.cursors.iter().map(|cursor| cursor.partition));
                 let cursors = message.cursors.iter();
-                self.received_cursors.extend(cursors.map(|cursor| (cursor.partition, cursor.cursor.clone())));
+                self.received_cursors_by_partition
+                    .extend(cursors.map(|cursor| (cursor.partition, cursor.cursor.clone())));
                 self.buffered_messages.push_back(message);
                 Ok(())
             }
@@ -150,7 +152,8 @@ impl Watch {
     }
 
     fn advance_delivered_cursors(&mut self, cursors: Vec<pb::PartitionCursor>) {
-        self.delivered_cursors.extend(cursors.into_iter().map(|entry| (entry.partition, entry.cursor)));
+        self.delivered_cursors_by_partition
+            .extend(cursors.into_iter().map(|entry| (entry.partition, entry.cursor)));
     }
 }
 

@@ -18,7 +18,7 @@ const REVOCATION_REASON_LOGOUT: &str = "logout";
 
 /// The longest time that an HTTP request is assumed to be in flight, in milliseconds. If a session ended more
 /// recently than this, the request may have been sent while the session was still valid.
-const REQUEST_IN_FLIGHT_MS_MAX: u64 = 60_000;
+const HTTP_REQUEST_IN_FLIGHT_MS_MAX: u64 = 60_000;
 
 /// The result of looking up the session ID from a cookie.
 pub(super) enum SessionLookupResult {
@@ -36,9 +36,9 @@ pub(super) enum InvalidSessionReason {
     EndedBeforeRequest,
     /// The session was revoked, or its ID was rotated, so recently that the ID may still have been valid when
     /// the browser sent the request.
-    EndedRecently,
+    PossiblyEndedDuringRequest,
     /// The session ID was just replaced, and the new ID may not have reached the browser yet.
-    IdJustReplaced,
+    IdReplacedWithinGracePeriod,
 }
 
 /// Sets the consistency level and durability from a `WriteLevel` on a request builder. A setting that is
@@ -89,17 +89,18 @@ impl SessionBackend {
     fn classify_read_result(&self, outcome: Result<Read, Error>) -> Result<SessionLookupResult, Error> {
         match outcome {
             Ok(read) => Ok(SessionLookupResult::Live(Box::new(read))),
-            Err(error) if self.was_id_just_replaced(&error) => {
-                Ok(SessionLookupResult::Invalid(InvalidSessionReason::IdJustReplaced))
+            Err(error) if self.was_session_id_recently_replaced(&error) => {
+                Ok(SessionLookupResult::Invalid(InvalidSessionReason::IdReplacedWithinGracePeriod))
             }
             Err(Error::NotFound | Error::InvalidArgument(_)) => {
                 Ok(SessionLookupResult::Invalid(InvalidSessionReason::NotFound))
             }
             Err(error @ (Error::Revoked(_) | Error::Rotated(_))) => {
-                let is_recent =
-                    self.ms_since_invalidation(&error).is_none_or(|ago_ms| ago_ms < REQUEST_IN_FLIGHT_MS_MAX);
+                let is_recent = self
+                    .ms_since_revocation_or_rotation(&error)
+                    .is_none_or(|ago_ms| ago_ms < HTTP_REQUEST_IN_FLIGHT_MS_MAX);
                 Ok(SessionLookupResult::Invalid(if is_recent {
-                    InvalidSessionReason::EndedRecently
+                    InvalidSessionReason::PossiblyEndedDuringRequest
                 } else {
                     InvalidSessionReason::EndedBeforeRequest
                 }))
@@ -110,7 +111,7 @@ impl SessionBackend {
 
     /// Returns true if `error` shows that the session ID was replaced so recently that the new ID may not
     /// have reached the browser.
-    pub(super) fn was_id_just_replaced(&self, error: &Error) -> bool {
+    pub(super) fn was_session_id_recently_replaced(&self, error: &Error) -> bool {
         let is_replaced = match error {
             Error::AlreadyRotated(_) => return true,
             Error::Rotated(_) => true,
@@ -121,12 +122,12 @@ impl SessionBackend {
             _ => false,
         };
         let grace_ms = u64::from(self.config.rotation_grace_ms);
-        is_replaced && self.ms_since_invalidation(error).is_some_and(|ago_ms| ago_ms < grace_ms)
+        is_replaced && self.ms_since_revocation_or_rotation(error).is_some_and(|ago_ms| ago_ms < grace_ms)
     }
 
     /// Returns how many milliseconds ago the session was revoked or its ID rotated, by the responding node's
     /// clock. Returns `None` if the error has no timestamp.
-    fn ms_since_invalidation(&self, error: &Error) -> Option<u64> {
+    fn ms_since_revocation_or_rotation(&self, error: &Error) -> Option<u64> {
         let metadata = &error.details()?.metadata;
         let timestamp = |name: &str| metadata.get(name)?.parse::<u64>().ok();
         let ended_at_ms = timestamp("rotated_at_ms").or_else(|| timestamp("revoked_at_ms"))?;
@@ -151,7 +152,7 @@ impl SessionBackend {
             None => call,
         };
         let Created { id, session, token: causal_token, .. } = call.await?;
-        Ok(LiveSession { id, causal_token, session, is_id_replaced: false })
+        Ok(LiveSession { id, causal_token, session, was_id_rotated_by_other_request: false })
     }
 
     /// Applies `changes` to the session in `cookie`, and restarts its idle timeout. The write carries the

@@ -13,10 +13,10 @@ pub(super) enum CookieSelection {
         session: Box<LiveSession>,
         /// True if the selected cookie was signed or encrypted with a key other than the newest, so it should
         /// be reissued.
-        uses_old_key: bool,
+        uses_old_secret_key: bool,
         /// The other session cookies that the browser sent (same name, but a different domain or path),
         /// excluding those known to be invalid.
-        other_cookies: Vec<CookiePayload>,
+        other_session_cookies: Vec<CookiePayload>,
     },
     /// None of the cookies contains the ID of a live session.
     NoLiveSession(InvalidSessionReason),
@@ -28,31 +28,39 @@ impl SessionBackend {
     ///
     /// # Errors
     /// Fails if no session is known to be live and at least one lookup failed.
-    pub(super) async fn select_cookie(&self, cookies: Vec<RequestCookie>) -> Result<CookieSelection, Error> {
+    pub(super) async fn select_cookie_with_live_session(
+        &self,
+        cookies: Vec<RequestCookie>,
+    ) -> Result<CookieSelection, Error> {
         let mut reason = InvalidSessionReason::NotFound;
         let mut failure = None;
-        let mut other_cookies = Vec::new();
+        let mut other_session_cookies = Vec::new();
         let mut cookies = cookies.into_iter();
-        while let Some(RequestCookie { payload, uses_old_key }) = cookies.next() {
+        while let Some(RequestCookie { payload, uses_old_secret_key }) = cookies.next() {
             match self.look_up_session(&payload).await {
                 Ok(SessionLookupResult::Live(read)) => {
-                    other_cookies.extend(cookies.map(|cookies| cookies.payload));
-                    let Read { session, token: causal_token, id_replaced: is_id_replaced, .. } = *read;
+                    other_session_cookies.extend(cookies.map(|cookies| cookies.payload));
+                    let Read {
+                        session,
+                        token: causal_token,
+                        id_replaced: was_id_rotated_by_other_request,
+                        ..
+                    } = *read;
                     let live = Box::new(LiveSession {
                         id: payload.session_id,
                         causal_token,
                         session,
-                        is_id_replaced,
+                        was_id_rotated_by_other_request,
                     });
                     return Ok(CookieSelection::LiveSessionFound {
                         session: live,
-                        uses_old_key,
-                        other_cookies,
+                        uses_old_secret_key,
+                        other_session_cookies,
                     });
                 }
                 Ok(SessionLookupResult::Invalid(this_reason)) => reason = reason.max(this_reason),
                 Err(error) => {
-                    other_cookies.push(payload);
+                    other_session_cookies.push(payload);
                     failure.get_or_insert(error);
                 }
             }

@@ -12,7 +12,7 @@ use tokio::time::Sleep;
 
 /// The longest time for which a browser's disconnect is hidden from the HTTP server, so that the handler of a
 /// pending request can finish.
-const DISCONNECT_DELAY_MAX: Duration = Duration::from_secs(10);
+const DISCONNECT_REPORT_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// A listener for [`axum::serve`](axum::serve()) that lets a handler finish, for up to 10 seconds, after the
 /// browser disconnects.
@@ -70,8 +70,8 @@ pub struct HalfCloseStream<I> {
 /// An EOF or read error on a browser's connection that has not been reported to the HTTP server yet.
 #[derive(Debug)]
 struct DeferredDisconnect {
-    read_result: io::Result<()>,
-    report_timer: Pin<Box<Sleep>>,
+    eof_or_read_error: io::Result<()>,
+    delay_timer: Pin<Box<Sleep>>,
     reader_waker: Waker,
 }
 
@@ -80,26 +80,26 @@ impl<I: AsyncRead + Unpin> AsyncRead for HalfCloseStream<I> {
         let this = self.get_mut();
         if this.deferred_disconnect.is_none() {
             let before = buf.filled().len();
-            let read_result = ready!(Pin::new(&mut this.io).poll_read(cx, buf));
-            if read_result.is_ok() && buf.filled().len() > before {
+            let eof_or_read_error = ready!(Pin::new(&mut this.io).poll_read(cx, buf));
+            if eof_or_read_error.is_ok() && buf.filled().len() > before {
                 this.has_pending_request = true;
-                return Poll::Ready(read_result);
+                return Poll::Ready(eof_or_read_error);
             }
             // The read returned EOF or an error. Hold it back until the response is written or the timer
             // fires.
-            let report_timer = Box::pin(tokio::time::sleep(DISCONNECT_DELAY_MAX));
+            let delay_timer = Box::pin(tokio::time::sleep(DISCONNECT_REPORT_DELAY_MAX));
             this.deferred_disconnect =
-                Some(DeferredDisconnect { read_result, report_timer, reader_waker: cx.waker().clone() });
+                Some(DeferredDisconnect { eof_or_read_error, delay_timer, reader_waker: cx.waker().clone() });
         }
         if let Some(disconnect) = &mut this.deferred_disconnect
             && this.has_pending_request
-            && disconnect.report_timer.as_mut().poll(cx).is_pending()
+            && disconnect.delay_timer.as_mut().poll(cx).is_pending()
         {
             disconnect.reader_waker.clone_from(cx.waker());
             return Poll::Pending;
         }
         this.has_pending_request = false;
-        Poll::Ready(this.deferred_disconnect.take().map_or(Ok(()), |disconnect| disconnect.read_result))
+        Poll::Ready(this.deferred_disconnect.take().map_or(Ok(()), |disconnect| disconnect.eof_or_read_error))
     }
 }
 
@@ -107,7 +107,10 @@ impl<I> HalfCloseStream<I> {
     /// Clears `has_pending_request` once a write to the socket completes, because the server has then started
     /// its response. Also wakes the reading task, so that it reports any disconnect that was held back.
     /// Returns `written` unchanged.
-    fn mark_answered_if_written(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn clear_pending_request_on_write(
+        &mut self,
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
         if written.is_ready() {
             self.has_pending_request = false;
             if let Some(disconnect) = &self.deferred_disconnect {
@@ -122,7 +125,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for HalfCloseStream<I> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.io).poll_write(cx, buf);
-        this.mark_answered_if_written(written)
+        this.clear_pending_request_on_write(written)
     }
 
     fn poll_write_vectored(
@@ -132,7 +135,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for HalfCloseStream<I> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.io).poll_write_vectored(cx, bufs);
-        this.mark_answered_if_written(written)
+        this.clear_pending_request_on_write(written)
     }
 
     fn is_write_vectored(&self) -> bool {

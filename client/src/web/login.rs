@@ -11,7 +11,7 @@ impl RequestSession {
     /// Logs a principal in and gives the session a new ID. Implements
     /// [`WebSession::log_in`](super::WebSession::log_in).
     pub(super) async fn log_in(&self, auth: Auth, device: &str) -> Result<(), WebError> {
-        let _operation_guard = self.operation_lock.lock().await;
+        let _operation_guard = self.load_and_write_lock.lock().await;
         self.begin_login_or_logout()?;
         self.load_while_locked().await?;
         let plan = self.state().plan_login(auth, device);
@@ -40,7 +40,7 @@ impl RequestSession {
     }
 
     async fn execute_login(&self, plan: LoginPlan) -> Result<LiveSession, Error> {
-        let (current_cookie, login_changes, fallback_session_changes) = match plan {
+        let (current_cookie, login_changes, new_session_content_on_conflict) = match plan {
             LoginPlan::CreateSession(None, login_changes) => {
                 let created = self.backend.create_login_session(None, login_changes).await;
                 return self.use_new_id_on_partial_success(created).await;
@@ -48,20 +48,20 @@ impl RequestSession {
             LoginPlan::CreateSession(old, login_changes) => {
                 return self.backend.create_login_session(old.as_ref(), login_changes).await;
             }
-            LoginPlan::RotateSession { current_cookie, login_changes, fallback_session_changes } => {
-                (current_cookie, login_changes, fallback_session_changes)
+            LoginPlan::RotateSession { current_cookie, login_changes, new_session_content_on_conflict } => {
+                (current_cookie, login_changes, new_session_content_on_conflict)
             }
         };
         let rotated = self.backend.rotate_at_login(&current_cookie, login_changes).await;
         match self.use_new_id_on_partial_success(rotated).await {
             Ok(Rotated { id, session, token: causal_token, .. }) => {
                 let session = session.ok_or_else(|| Error::protocol("the Rotate response has no session"))?;
-                Ok(LiveSession { id, causal_token, session, is_id_replaced: false })
+                Ok(LiveSession { id, causal_token, session, was_id_rotated_by_other_request: false })
             }
             // A concurrent request has already rotated the session. This request authenticated too, so it
             // gets its own copy.
             Err(Error::Rotated(_) | Error::AlreadyRotated(_)) => {
-                self.backend.create_login_session(None, *fallback_session_changes).await
+                self.backend.create_login_session(None, *new_session_content_on_conflict).await
             }
             // Do not copy the session after any other error. If it ended during the request, its content must
             // not survive.
@@ -72,7 +72,7 @@ impl RequestSession {
     /// Revokes the session and removes the cookie. Implements
     /// [`WebSession::log_out`](super::WebSession::log_out).
     pub(super) async fn log_out(&self) -> Result<(), WebError> {
-        let _operation_guard = self.operation_lock.lock().await;
+        let _operation_guard = self.load_and_write_lock.lock().await;
         self.begin_login_or_logout()?;
         let outcome = self.revoke_request_sessions().await;
         let mut state = self.state();
@@ -97,17 +97,19 @@ impl RequestSession {
         drop(std::mem::take(&mut self.state().pending_changes));
         self.load_while_locked().await?;
         let cookie = match &self.state().status {
-            SessionStatus::IdJustReplaced => return Err(WebError::Superseded),
+            SessionStatus::IdReplacedByRecentLogin => return Err(WebError::Superseded),
             SessionStatus::Live(live) => live.cookie_payload(),
             SessionStatus::NoSession | SessionStatus::NotLoaded(_) => return Ok(()),
         };
         match self.backend.log_out(&cookie).await {
-            Err(error) if self.backend.was_id_just_replaced(&error) => return Err(WebError::Superseded),
+            Err(error) if self.backend.was_session_id_recently_replaced(&error) => {
+                return Err(WebError::Superseded);
+            }
             outcome => outcome?,
         }
         // Also revoke the sessions of the other cookies. The next request would send them, and one might be
         // logged in.
-        let other_cookies = std::mem::take(&mut self.state().other_cookies);
+        let other_cookies = std::mem::take(&mut self.state().other_session_cookies);
         for other in &other_cookies {
             self.backend.log_out_if_live(other).await?;
         }

@@ -19,7 +19,7 @@ pub(super) struct RequestSession {
     pub(super) backend: SessionBackend,
     /// Ensures that only one load or write of this session runs at a time. The lock is held while waiting for
     /// a node's response.
-    pub(super) operation_lock: tokio::sync::Mutex<()>,
+    pub(super) load_and_write_lock: tokio::sync::Mutex<()>,
     state: Mutex<RequestSessionState>,
 }
 
@@ -27,7 +27,7 @@ impl RequestSession {
     pub(super) fn new(backend: SessionBackend, cookies: Vec<RequestCookie>) -> Self {
         Self {
             backend,
-            operation_lock: tokio::sync::Mutex::default(),
+            load_and_write_lock: tokio::sync::Mutex::default(),
             state: Mutex::new(RequestSessionState::new(cookies)),
         }
     }
@@ -63,7 +63,7 @@ impl RequestSession {
     /// keeps the response out of shared caches.
     pub(super) async fn load(&self) -> Result<(), WebError> {
         self.state().is_used_by_handler = true;
-        let _operation_guard = self.operation_lock.lock().await;
+        let _operation_guard = self.load_and_write_lock.lock().await;
         self.load_while_locked().await.map(drop)
     }
 
@@ -73,12 +73,13 @@ impl RequestSession {
     /// browser sent this request. Returns false in all other cases.
     pub(super) async fn load_while_locked(&self) -> Result<bool, WebError> {
         let Some(cookies) = self.state().cookies_to_look_up() else { return Ok(false) };
-        let selection = self.backend.select_cookie(cookies).await?;
+        let selection = self.backend.select_cookie_with_live_session(cookies).await?;
         let mut state = self.state();
         match selection {
-            CookieSelection::LiveSessionFound { session, uses_old_key, other_cookies } => {
-                (state.status, state.other_cookies) = (SessionStatus::Live(session), other_cookies);
-                if uses_old_key {
+            CookieSelection::LiveSessionFound { session, uses_old_secret_key, other_session_cookies } => {
+                (state.status, state.other_session_cookies) =
+                    (SessionStatus::Live(session), other_session_cookies);
+                if uses_old_secret_key {
                     state.cookie_change = CookieChange::Set;
                 }
             }
@@ -88,18 +89,20 @@ impl RequestSession {
             CookieSelection::NoLiveSession(InvalidSessionReason::EndedBeforeRequest) => {
                 state.mark_session_ended()
             }
-            CookieSelection::NoLiveSession(InvalidSessionReason::EndedRecently) => {
+            CookieSelection::NoLiveSession(InvalidSessionReason::PossiblyEndedDuringRequest) => {
                 state.mark_session_ended();
                 return Ok(true);
             }
-            CookieSelection::NoLiveSession(InvalidSessionReason::IdJustReplaced) => state.mark_id_replaced(),
+            CookieSelection::NoLiveSession(InvalidSessionReason::IdReplacedWithinGracePeriod) => {
+                state.mark_id_replaced_by_login()
+            }
         }
         Ok(false)
     }
 
     /// Writes the handler's buffered session changes to a node now.
     pub(super) async fn save(&self) -> Result<(), WebError> {
-        let _operation_guard = self.operation_lock.lock().await;
+        let _operation_guard = self.load_and_write_lock.lock().await;
         self.save_while_locked().await
     }
 
@@ -114,10 +117,10 @@ impl RequestSession {
         let now_ms = self.backend.client.cluster_clock().now_ms();
         // With nothing to write, there is no need to spawn a background task.
         if handler_failed || !self.state().needs_save(&self.backend.config, now_ms) {
-            return self.save_and_close(handler_failed).await;
+            return self.save_and_reject_further_changes(handler_failed).await;
         }
         let finishing = |shared: Arc<Self>| async move {
-            shared.save_and_close(false).await;
+            shared.save_and_reject_further_changes(false).await;
             Ok(())
         };
         if let Err(error) = self.run_write_to_completion(finishing).await {
@@ -125,8 +128,8 @@ impl RequestSession {
         }
     }
 
-    async fn save_and_close(&self, failed: bool) {
-        let _operation_guard = self.operation_lock.lock().await;
+    async fn save_and_reject_further_changes(&self, failed: bool) {
+        let _operation_guard = self.load_and_write_lock.lock().await;
         let failed = failed || self.state().save_failure.is_some();
         if failed {
             // Discard the buffered changes, so that a failed request does not modify the session.
@@ -161,7 +164,7 @@ impl RequestSession {
             return Err(WebError::Ended);
         }
         let now_ms = self.backend.client.cluster_clock().now_ms();
-        let action = self.state().take_save_action(&self.backend.config, now_ms)?;
+        let action = self.state().take_changes_and_plan_save(&self.backend.config, now_ms)?;
         match action {
             SaveAction::NoWrite => Ok(()),
             SaveAction::Create(changes) => {
@@ -170,10 +173,10 @@ impl RequestSession {
                 self.state().switch_to_session(live);
                 Ok(())
             }
-            SaveAction::Update(content, changes) => self.update_session(content, changes).await,
-            SaveAction::Rotate(content, changes) => self.rotate_session_id(content, changes).await,
-            SaveAction::Touch(content) => {
-                self.touch_session(content).await;
+            SaveAction::Update(cookie, changes) => self.update_session(cookie, changes).await,
+            SaveAction::Rotate(cookie, changes) => self.rotate_session_id(cookie, changes).await,
+            SaveAction::Touch(cookie) => {
+                self.touch_session(cookie).await;
                 Ok(())
             }
         }
@@ -216,7 +219,7 @@ impl RequestSession {
             // still valid for a plain update.
             Err(Error::AlreadyRotated(_)) => {
                 if let SessionStatus::Live(live) = &mut self.state().status {
-                    live.is_id_replaced = true;
+                    live.was_id_rotated_by_other_request = true;
                 }
                 if changes.is_empty() { Ok(()) } else { self.update_session(payload, changes).await }
             }
@@ -242,12 +245,14 @@ impl RequestSession {
         {
             let payload = CookiePayload { session_id, causal_token: partial.token.clone() };
             if let Ok(SessionLookupResult::Live(read)) = self.backend.look_up_session(&payload).await {
-                let Read { session, token: causal_token, id_replaced: is_id_replaced, .. } = *read;
+                let Read {
+                    session, token: causal_token, id_replaced: was_id_rotated_by_other_request, ..
+                } = *read;
                 self.state().switch_to_session(LiveSession {
                     id: payload.session_id,
                     causal_token,
                     session,
-                    is_id_replaced,
+                    was_id_rotated_by_other_request,
                 });
             }
         }
@@ -259,8 +264,8 @@ impl RequestSession {
     /// that would undo a logout.
     fn handle_session_gone(&self, error: &Error) -> WebError {
         let mut state = self.state();
-        if self.backend.was_id_just_replaced(error) {
-            state.mark_id_replaced();
+        if self.backend.was_session_id_recently_replaced(error) {
+            state.mark_id_replaced_by_login();
             return WebError::Superseded;
         }
         state.mark_session_ended();

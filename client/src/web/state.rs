@@ -16,7 +16,7 @@ pub(super) struct LiveSession {
     /// True if another HTTP request has already given this session a new ID, so `id` is valid only for a
     /// grace period. This request must then not set the cookie, which would overwrite the new ID in the
     /// browser.
-    pub(super) is_id_replaced: bool,
+    pub(super) was_id_rotated_by_other_request: bool,
 }
 
 impl LiveSession {
@@ -35,7 +35,7 @@ pub(super) enum SessionStatus {
     Live(Box<LiveSession>),
     /// A login in another request has just replaced the session ID. This request must not overwrite the new
     /// cookie that the login's response carries.
-    IdJustReplaced,
+    IdReplacedByRecentLogin,
 }
 
 /// The change that the response makes to the session cookie.
@@ -53,7 +53,7 @@ pub(super) struct RequestSessionState {
     ///
     /// While there are any, an ended session's cookie is not removed. The server cannot tell which cookie a
     /// removal would affect, and it might be one of these.
-    pub(super) other_cookies: Vec<CookiePayload>,
+    pub(super) other_session_cookies: Vec<CookiePayload>,
     /// The buffered changes that have not been written yet.
     pub(super) pending_changes: Changes,
     pub(super) cookie_change: CookieChange,
@@ -71,14 +71,14 @@ impl RequestSessionState {
     pub(super) fn new(cookies: Vec<RequestCookie>) -> Self {
         // A single cookie with an old key can be reissued without a lookup. With several cookies, only the
         // lookup shows which one to reissue.
-        let outdated = matches!(&cookies[..], [only] if only.uses_old_key);
+        let outdated = matches!(&cookies[..], [only] if only.uses_old_secret_key);
         Self {
             status: if cookies.is_empty() {
                 SessionStatus::NoSession
             } else {
                 SessionStatus::NotLoaded(cookies)
             },
-            other_cookies: Vec::new(),
+            other_session_cookies: Vec::new(),
             pending_changes: Changes::new(),
             cookie_change: if outdated { CookieChange::Set } else { CookieChange::Keep },
             save_failure: None,
@@ -140,7 +140,7 @@ impl RequestSessionState {
                 _ => None,
             },
             SessionStatus::Live(live) => Some(live.cookie_payload()),
-            SessionStatus::NoSession | SessionStatus::IdJustReplaced => None,
+            SessionStatus::NoSession | SessionStatus::IdReplacedByRecentLogin => None,
         }
     }
 
@@ -153,20 +153,20 @@ impl RequestSessionState {
     /// Returns true if the response may set the session cookie. It must not if another request has rotated
     /// the session ID, because the old ID would overwrite the new one in the browser.
     pub(super) fn may_set_cookie(&self) -> bool {
-        !matches!(&self.status, SessionStatus::Live(live) if live.is_id_replaced)
+        !matches!(&self.status, SessionStatus::Live(live) if live.was_id_rotated_by_other_request)
     }
 
     /// Records that the session has ended. The response then removes the cookie, unless the request has
     /// another cookie whose session may still be live.
     pub(super) fn mark_session_ended(&mut self) {
         let cookie_change =
-            if self.other_cookies.is_empty() { CookieChange::Remove } else { CookieChange::Keep };
+            if self.other_session_cookies.is_empty() { CookieChange::Remove } else { CookieChange::Keep };
         (self.status, self.cookie_change) = (SessionStatus::NoSession, cookie_change);
     }
 
     /// Records that a login in another request has replaced the session ID. The response leaves the cookie
     /// unchanged.
-    pub(super) fn mark_id_replaced(&mut self) {
-        (self.status, self.cookie_change) = (SessionStatus::IdJustReplaced, CookieChange::Keep);
+    pub(super) fn mark_id_replaced_by_login(&mut self) {
+        (self.status, self.cookie_change) = (SessionStatus::IdReplacedByRecentLogin, CookieChange::Keep);
     }
 }

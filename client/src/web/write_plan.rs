@@ -29,7 +29,7 @@ pub(super) enum LoginPlan {
         /// The content for a separate new session: the login, plus a copy of everything in the current
         /// session. It is used only if the rotation fails because a concurrent request has rotated the ID
         /// first.
-        fallback_session_changes: Box<Changes>,
+        new_session_content_on_conflict: Box<Changes>,
     },
 }
 
@@ -51,7 +51,7 @@ impl RequestSessionState {
     /// idle timeout. `now_ms` is the cluster's time.
     pub(super) fn needs_save(&self, config: &SessionConfig, now_ms: u64) -> bool {
         let is_due = |live: &LiveSession| {
-            live.is_rotation_due(config.rotate_after_ms, now_ms)
+            live.is_id_rotation_due(config.rotate_after_ms, now_ms)
                 || live.is_touch_due(config.touch_after_percent, now_ms)
         };
         !self.pending_changes.is_empty() || matches!(&self.status, SessionStatus::Live(live) if is_due(live))
@@ -59,15 +59,15 @@ impl RequestSessionState {
 
     /// Decides which write saves the session, and moves the handler's unsaved changes into it. `now_ms` is
     /// the cluster's time, in milliseconds since the Unix epoch.
-    pub(super) fn take_save_action(
+    pub(super) fn take_changes_and_plan_save(
         &mut self,
         config: &SessionConfig,
         now_ms: u64,
     ) -> Result<SaveAction, WebError> {
         let pending = std::mem::take(&mut self.pending_changes);
         match &self.status {
-            SessionStatus::IdJustReplaced if pending.is_empty() => Ok(SaveAction::NoWrite),
-            SessionStatus::IdJustReplaced => Err(WebError::Superseded),
+            SessionStatus::IdReplacedByRecentLogin if pending.is_empty() => Ok(SaveAction::NoWrite),
+            SessionStatus::IdReplacedByRecentLogin => Err(WebError::Superseded),
             // Buffered changes always trigger a load first, so an unloaded session has nothing to save.
             SessionStatus::NotLoaded(_) => Ok(SaveAction::NoWrite),
             SessionStatus::NoSession => {
@@ -78,7 +78,7 @@ impl RequestSessionState {
                 let cookie = live.cookie_payload();
                 let changes = pending.without_no_ops(&live.session);
                 Ok(match changes.is_empty() {
-                    _ if live.is_rotation_due(config.rotate_after_ms, now_ms) => {
+                    _ if live.is_id_rotation_due(config.rotate_after_ms, now_ms) => {
                         SaveAction::Rotate(cookie, changes)
                     }
                     false => SaveAction::Update(cookie, changes),
@@ -113,11 +113,11 @@ impl RequestSessionState {
         }
         let mut session = live.session.clone();
         pending.apply_to(&mut session);
-        let fallback_session_changes = Box::new(with_login(Changes::from_session_content(&session)));
+        let new_session_content_on_conflict = Box::new(with_login(Changes::from_session_content(&session)));
         LoginPlan::RotateSession {
             current_cookie,
             login_changes: with_login(pending.without_no_ops(&live.session)),
-            fallback_session_changes,
+            new_session_content_on_conflict,
         }
     }
 }
@@ -125,10 +125,10 @@ impl RequestSessionState {
 impl LiveSession {
     /// Returns true if the session ID is at least `after_ms` old and no other request has rotated it already.
     /// Returns false if `after_ms` is `None`, which disables periodic rotation.
-    fn is_rotation_due(&self, after_ms: Option<u64>, now_ms: u64) -> bool {
+    fn is_id_rotation_due(&self, after_ms: Option<u64>, now_ms: u64) -> bool {
         let since_ms = self.session.rotated_at_ms.max(self.session.created_at_ms);
         let age_ms = now_ms.saturating_sub(since_ms);
-        !self.is_id_replaced && after_ms.is_some_and(|after_ms| age_ms >= after_ms)
+        !self.was_id_rotated_by_other_request && after_ms.is_some_and(|after_ms| age_ms >= after_ms)
     }
 
     /// Returns true if it is time to restart the session's idle timeout. That is the case once the session

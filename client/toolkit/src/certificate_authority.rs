@@ -47,16 +47,16 @@ impl CertificateAuthority {
         // A path length of 0 forbids intermediate CAs.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().map_err(rcgen_to_cli_error)?;
-        let cert_pem = params.self_signed(&key).map_err(rcgen_to_cli_error)?.pem();
+        let key = KeyPair::generate().map_err(rcgen_error_to_cli_error)?;
+        let cert_pem = params.self_signed(&key).map_err(rcgen_error_to_cli_error)?.pem();
         let cert_and_key = CertAndKey { cert_pem, key_pem: key.serialize_pem() };
         Ok(Self { issuer: Issuer::new(params, key), cert_and_key })
     }
 
     /// Loads an existing CA from its PEM-encoded certificate and private key.
     pub fn from_pem(cert_pem: String, key_pem: String) -> Result<Self, CliError> {
-        let key = KeyPair::from_pem(&key_pem).map_err(rcgen_to_cli_error)?;
-        let issuer = Issuer::from_ca_cert_pem(&cert_pem, key).map_err(rcgen_to_cli_error)?;
+        let key = KeyPair::from_pem(&key_pem).map_err(rcgen_error_to_cli_error)?;
+        let issuer = Issuer::from_ca_cert_pem(&cert_pem, key).map_err(rcgen_error_to_cli_error)?;
         Ok(Self { issuer, cert_and_key: CertAndKey { cert_pem, key_pem } })
     }
 
@@ -83,11 +83,11 @@ impl CertificateAuthority {
     ) -> Result<CertAndKey, CliError> {
         let mut params = base_cert_params(name, validity);
         let uri = format!("sojourn://{cluster_id}/node/{region}/{name}");
-        params.subject_alt_names = vec![SanType::URI(uri.try_into().map_err(rcgen_to_cli_error)?)];
+        params.subject_alt_names = vec![SanType::URI(uri.try_into().map_err(rcgen_error_to_cli_error)?)];
         for host in hosts {
             params.subject_alt_names.push(match host.parse() {
                 Ok(address) => SanType::IpAddress(address),
-                Err(_) => SanType::DnsName((*host).try_into().map_err(rcgen_to_cli_error)?),
+                Err(_) => SanType::DnsName((*host).try_into().map_err(rcgen_error_to_cli_error)?),
             });
         }
         // Nodes both accept and open TLS connections, so the certificate must be valid for both roles.
@@ -105,7 +105,7 @@ impl CertificateAuthority {
     ) -> Result<CertAndKey, CliError> {
         let mut params = base_cert_params(name, validity);
         let uri = format!("sojourn://{cluster_id}/client/{name}");
-        params.subject_alt_names = vec![SanType::URI(uri.try_into().map_err(rcgen_to_cli_error)?)];
+        params.subject_alt_names = vec![SanType::URI(uri.try_into().map_err(rcgen_error_to_cli_error)?)];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         self.generate_key_and_sign(params)
     }
@@ -113,13 +113,13 @@ impl CertificateAuthority {
     fn generate_key_and_sign(&self, mut params: CertificateParams) -> Result<CertAndKey, CliError> {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate().map_err(rcgen_to_cli_error)?;
-        let cert_pem = params.signed_by(&key, &self.issuer).map_err(rcgen_to_cli_error)?.pem();
+        let key = KeyPair::generate().map_err(rcgen_error_to_cli_error)?;
+        let cert_pem = params.signed_by(&key, &self.issuer).map_err(rcgen_error_to_cli_error)?.pem();
         Ok(CertAndKey { cert_pem, key_pem: key.serialize_pem() })
     }
 }
 
-fn rcgen_to_cli_error(error: rcgen::Error) -> CliError {
+fn rcgen_error_to_cli_error(error: rcgen::Error) -> CliError {
     CliError::Other(format!("cannot generate a certificate: {error}"))
 }
 

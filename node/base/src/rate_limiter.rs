@@ -24,8 +24,8 @@ impl RateLimiter {
     /// # Errors
     /// Returns how long to wait until an event would be admitted.
     pub fn try_acquire(&self, now: Duration, per_second: u32, burst_s: u64) -> Result<(), Duration> {
-        let full_ns = full_bucket_drain_time_ns(now, burst_s);
-        let with_event = |empty_at_ns| drain_time_after_events_ns(empty_at_ns, now, per_second, 1);
+        let full_ns = burst_window_end_ns(now, burst_s);
+        let with_event = |empty_at_ns| bucket_empty_at_ns_after_adding(empty_at_ns, now, per_second, 1);
         let add_if_room = |empty_at_ns| Some(with_event(empty_at_ns)).filter(|later_ns| *later_ns <= full_ns);
         self.bucket_empty_at_ns
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add_if_room)
@@ -36,27 +36,27 @@ impl RateLimiter {
     /// Returns whether [`Self::try_acquire`] would admit an event, without counting one.
     pub fn has_capacity(&self, now: Duration, per_second: u32, burst_s: u64) -> bool {
         let empty_at_ns = self.bucket_empty_at_ns.load(Ordering::Relaxed);
-        drain_time_after_events_ns(empty_at_ns, now, per_second, 1) <= full_bucket_drain_time_ns(now, burst_s)
+        bucket_empty_at_ns_after_adding(empty_at_ns, now, per_second, 1) <= burst_window_end_ns(now, burst_s)
     }
 
     /// Counts events that have already happened, even if they exceed the rate limit. Any excess delays later
     /// events.
     pub fn record_past_events(&self, now: Duration, per_second: u32, events: u64) {
-        let add = |empty_at_ns| Some(drain_time_after_events_ns(empty_at_ns, now, per_second, events));
+        let add = |empty_at_ns| Some(bucket_empty_at_ns_after_adding(empty_at_ns, now, per_second, events));
         let _ = self.bucket_empty_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 }
 
 /// Returns when the rate limiter's leaky bucket will be empty, after adding `events` events to it at `now`.
 /// The result is in nanoseconds of the monotonic clock.
-fn drain_time_after_events_ns(empty_at_ns: u64, now: Duration, per_second: u32, events: u64) -> u64 {
+fn bucket_empty_at_ns_after_adding(empty_at_ns: u64, now: Duration, per_second: u32, events: u64) -> u64 {
     let interval_ns = NANOSECONDS_PER_SECOND / u64::from(per_second.max(1));
     empty_at_ns.max(to_nanoseconds(now)).saturating_add(interval_ns.saturating_mul(events))
 }
 
 /// Returns the time `burst_s` seconds after `now`, in nanoseconds. The rate limiter admits an event only if
 /// its leaky bucket would still drain by that time.
-fn full_bucket_drain_time_ns(now: Duration, burst_s: u64) -> u64 {
+fn burst_window_end_ns(now: Duration, burst_s: u64) -> u64 {
     to_nanoseconds(now).saturating_add(burst_s * NANOSECONDS_PER_SECOND)
 }
 

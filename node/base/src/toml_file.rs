@@ -29,7 +29,7 @@ pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
         let offset = error_offset(&error);
         match settings.iter().find(|setting| setting.value_span.contains(&offset)) {
             Some(setting) => setting.to_config_error(&text, error.message()),
-            None => malformed_error_at(&text, offset, error.message()),
+            None => parse_error_at_offset(&text, offset, error.message()),
         }
     })
 }
@@ -55,7 +55,7 @@ fn replace_quantities_with_numbers(text: &str) -> Result<String, ConfigError> {
 /// Returns the settings of all sections, ordered by their position in `text`.
 fn parse_settings(text: &str) -> Result<Vec<Setting>, ConfigError> {
     let file = DeTable::parse(text)
-        .map_err(|error| malformed_error_at(text, error_offset(&error), error.message()))?;
+        .map_err(|error| parse_error_at_offset(text, error_offset(&error), error.message()))?;
     let mut settings = Vec::new();
     for (section, value) in file.get_ref() {
         let tables: Vec<&DeTable<'_>> = match value.get_ref() {
@@ -95,7 +95,11 @@ impl Setting {
     }
 
     fn to_config_error(&self, text: &str, problem: &str) -> ConfigError {
-        malformed_error_at(text, self.value_span.start, &format!("{}.{}: {problem}", self.section, self.key))
+        parse_error_at_offset(
+            text,
+            self.value_span.start,
+            &format!("{}.{}: {problem}", self.section, self.key),
+        )
     }
 }
 
@@ -105,7 +109,7 @@ fn error_offset(error: &toml::de::Error) -> usize {
 
 /// Builds a one-line parse error with the number of the line that contains byte `offset` of `text`. The error
 /// does not quote that line, because it could contain a secret.
-fn malformed_error_at(text: &str, offset: usize, detail: &str) -> ConfigError {
+fn parse_error_at_offset(text: &str, offset: usize, detail: &str) -> ConfigError {
     let line = text.get(..offset).map_or(1, |before| 1 + before.matches('\n').count());
     ConfigError::Malformed { line, detail: detail.replace('\n', " ") }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 /// The highest allowed value of `audit.files_max`.
-pub const AUDIT_FILES_MAX_CEILING: u32 = 10_000;
+pub const AUDIT_FILE_COUNT_UPPER_BOUND: u32 = 10_000;
 
 /// What happens to audited requests while the audit log cannot be written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -26,15 +26,20 @@ use sojourn_storage::store::StoreConfig;
 
 pub use access::AccessConfig;
 pub use api::ApiConfig;
-pub use audit::{AUDIT_FILES_MAX_CEILING, AuditConfig, AuditFailureAction};
+pub use audit::{AUDIT_FILE_COUNT_UPPER_BOUND, AuditConfig, AuditFailureAction};
 pub use node::{KeyFiles, NodeConfig};
-pub use redis::{AfterDelete, PrefixConfig, RedisConfig};
+pub use redis::{PrefixConfig, RedisConfig, WriteAfterDeleteRule};
 pub use sojourn_base::config_error::ConfigError;
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use self::audit::OnFailure;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::redis::AfterDelete;
 
 /// A node's complete configuration. A file may omit any setting that has a default.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -118,14 +123,14 @@ impl Config {
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.node.validate()?;
         self.transport.validate()?;
-        attribute_error_to_section("session", self.session.validate())?;
-        attribute_error_to_section("engine", self.engine.validate())?;
-        attribute_error_to_section("store", self.store.validate())?;
-        attribute_error_to_section("replication", self.replication.validate())?;
-        attribute_error_to_section("membership", self.membership.validate())?;
+        add_section_name_to_error("session", self.session.validate())?;
+        add_section_name_to_error("engine", self.engine.validate())?;
+        add_section_name_to_error("store", self.store.validate())?;
+        add_section_name_to_error("replication", self.replication.validate())?;
+        add_section_name_to_error("membership", self.membership.validate())?;
         self.api.validate()?;
         ConfigError::check_range("audit.file_bytes_max", self.audit.file_bytes_max, 1 << 20, 1 << 40)?;
-        ConfigError::check_range("audit.files_max", self.audit.files_max, 1, AUDIT_FILES_MAX_CEILING)?;
+        ConfigError::check_range("audit.files_max", self.audit.files_max, 1, AUDIT_FILE_COUNT_UPPER_BOUND)?;
         self.redis.validate()?;
         self.telemetry.validate()
     }
@@ -159,7 +164,7 @@ impl Config {
     }
 }
 
-fn attribute_error_to_section<E: std::fmt::Display>(
+fn add_section_name_to_error<E: std::fmt::Display>(
     section: &'static str,
     outcome: Result<(), E>,
 ) -> Result<(), ConfigError> {

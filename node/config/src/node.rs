@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use sojourn_base::config_error::ConfigError;
 use sojourn_base::security::identity::is_valid_name;
 use sojourn_base::security::keys::{ClusterKey, KeyError};
-use sojourn_base::security::{IdKeys, PeerIdentity};
-use sojourn_base::transport::PeerRoutes;
+use sojourn_base::security::{PeerIdentity, SessionIdKeys};
+use sojourn_base::transport::PeerAddressOverrides;
 use sojourn_net::{check_address, split_address};
 use sojourn_storage::store::DiskKeys;
 
@@ -64,7 +64,7 @@ pub struct NodeConfig {
     pub seeds: Vec<String>,
     /// Addresses to use instead of other nodes' advertised addresses, by region and node name.
     #[serde(default)]
-    pub routes: PeerRoutes,
+    pub routes: PeerAddressOverrides,
 }
 
 /// The paths of the key files. Each file contains 32 bytes as 64 hexadecimal digits.
@@ -111,13 +111,13 @@ impl KeyFiles {
     ///
     /// # Errors
     /// Fails if a file is unreadable or does not contain a valid key.
-    pub fn id_keys(&self) -> Result<IdKeys, KeyError> {
+    pub fn id_keys(&self) -> Result<SessionIdKeys, KeyError> {
         let cluster_key = ClusterKey::read(&self.cluster_key_file)?;
         let fingerprint = cluster_key.fingerprint();
         let has_id_key = !self.id_key_file.as_os_str().is_empty();
         let current = if has_id_key { ClusterKey::read(&self.id_key_file)? } else { cluster_key };
         let others = self.other_id_key_files.iter().map(|file| ClusterKey::read(file));
-        Ok(IdKeys::new(current, others.collect::<Result<_, _>>()?, fingerprint))
+        Ok(SessionIdKeys::new(current, others.collect::<Result<_, _>>()?, fingerprint))
     }
 }
 
@@ -212,7 +212,7 @@ impl NodeConfig {
             bootstrap: false,
             bootstrap_wait_ms: default_bootstrap_wait_ms(),
             seeds: vec!["127.0.0.1:7002".into()],
-            routes: PeerRoutes::new(),
+            routes: PeerAddressOverrides::new(),
         }
     }
 

@@ -46,7 +46,7 @@ pub struct PrefixConfig {
     /// The key prefix to which this entry applies.
     pub starts_with: String,
     /// Whether a key with this prefix can be written again after it was deleted, for example by a logout.
-    pub after_delete: Option<AfterDelete>,
+    pub after_delete: Option<WriteAfterDeleteRule>,
     /// Whether the values of these keys are JSON objects. If so, concurrent writes are merged for each
     /// top-level field separately.
     pub json: Option<bool>,
@@ -62,7 +62,7 @@ pub struct PrefixConfig {
 /// because it keeps a late write from restoring a session after a logout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum AfterDelete {
+pub enum WriteAfterDeleteRule {
     /// A write always recreates the key, as in Redis.
     #[default]
     Always,
@@ -145,3 +145,7 @@ fn is_loopback_address(address: &str) -> bool {
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
+
+#[deprecated(note = "renamed to `WriteAfterDeleteRule`")]
+#[doc(hidden)]
+pub type AfterDelete = WriteAfterDeleteRule;

@@ -15,7 +15,7 @@ pub(super) trait RequiresGrant {
     ///
     /// # Errors
     /// Fails if the client lacks the required access right, or exceeds its rate limit.
-    fn permit(&self, caller: &Caller) -> Result<Permit<'static>, Failure>;
+    fn authorize(&self, caller: &Caller) -> Result<Permit<'static>, Failure>;
 }
 
 /// Wraps the response stream `messages` so that it ends with a `NOT_GRANTED` error as soon as the client
@@ -42,7 +42,7 @@ pub(super) fn end_stream_when_grant_removed<T>(
 pub(super) trait FilterNamespacesByGrants: Sized {
     /// Removes from this response the namespaces for which the caller has no grant. The default
     /// implementation removes nothing.
-    fn filter_for_caller(self, _: &Caller) -> Self {
+    fn remove_unauthorized_namespaces(self, _: &Caller) -> Self {
         self
     }
 }
@@ -50,7 +50,7 @@ pub(super) trait FilterNamespacesByGrants: Sized {
 macro_rules! with_role {
     ($($method:literal: $request:ty;)*) => {$(
         impl RequiresGrant for $request {
-            fn permit(&self, caller: &Caller) -> Result<Permit<'static>, Failure> {
+            fn authorize(&self, caller: &Caller) -> Result<Permit<'static>, Failure> {
                 let role = const { required_role($method) };
                 Permit::acquire(caller, $method, role, &self.namespace).map(Permit::into_owned)
             }
@@ -81,7 +81,7 @@ with_role! {
 macro_rules! without_role {
     ($($method:literal: $request:ty;)*) => {$(
         impl RequiresGrant for $request {
-            fn permit(&self, caller: &Caller) -> Result<Permit<'static>, Failure> {
+            fn authorize(&self, caller: &Caller) -> Result<Permit<'static>, Failure> {
                 Permit::without_role(caller, $method).map(Permit::into_owned)
             }
         }
@@ -104,14 +104,14 @@ impl FilterNamespacesByGrants for directory::v1::GetPolicyResponse {}
 impl FilterNamespacesByGrants for directory::v1::SetPolicyResponse {}
 
 impl FilterNamespacesByGrants for directory::v1::ListPoliciesResponse {
-    fn filter_for_caller(mut self, caller: &Caller) -> Self {
+    fn remove_unauthorized_namespaces(mut self, caller: &Caller) -> Self {
         self.policies.retain(|policy| caller.can_see_namespace(&policy.namespace));
         self
     }
 }
 
 impl FilterNamespacesByGrants for export::v1::ListNamespacesResponse {
-    fn filter_for_caller(mut self, caller: &Caller) -> Self {
+    fn remove_unauthorized_namespaces(mut self, caller: &Caller) -> Self {
         self.live_records.retain(|namespace, _| caller.can_see_namespace(namespace));
         self.ended_records.retain(|namespace, _| caller.can_see_namespace(namespace));
         self

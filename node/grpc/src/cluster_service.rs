@@ -39,9 +39,9 @@ pub(super) struct CryptoKeySummary {
 pub(super) struct ClusterServiceImpl {
     pub(super) handler: Arc<RequestHandler>,
     pub(super) membership_handle: MembershipHandle,
-    store: Arc<dyn Store>,
+    disk_store: Arc<dyn Store>,
     tls: NodeTls,
-    log_control: Option<Arc<Logs>>,
+    log_filter_handle: Option<Arc<Logs>>,
     shutdown_token: CancellationToken,
     crypto_key_summary: CryptoKeySummary,
     /// When the service was created, on the monotonic clock.
@@ -54,9 +54,9 @@ impl ClusterServiceImpl {
     pub(super) fn new(
         handler: Arc<RequestHandler>,
         membership_handle: MembershipHandle,
-        store: Arc<dyn Store>,
+        disk_store: Arc<dyn Store>,
         tls: NodeTls,
-        log_control: Option<Arc<Logs>>,
+        log_filter_handle: Option<Arc<Logs>>,
         shutdown_token: CancellationToken,
         crypto_key_summary: CryptoKeySummary,
     ) -> Self {
@@ -64,9 +64,9 @@ impl ClusterServiceImpl {
         Self {
             handler,
             membership_handle,
-            store,
+            disk_store,
             tls,
-            log_control,
+            log_filter_handle,
             shutdown_token,
             crypto_key_summary,
             started_at,
@@ -164,8 +164,9 @@ impl ClusterService for ClusterServiceImpl {
         let key = membership.keys.get(&handler.coordinator.router.local_replica());
         let digests = if include_digests { self.partition_digests(&membership) } else { Vec::new() };
         // If the Raft log cannot be read from disk, report zeros instead of failing the request.
-        let (raft_log_term, raft_log_index) = self.membership_handle.log_end().await.unwrap_or_default();
-        let (disk_bytes, disk_free_bytes) = handler.disk_usage(&self.store).await;
+        let (raft_log_term, raft_log_index) =
+            self.membership_handle.last_log_term_and_index().await.unwrap_or_default();
+        let (disk_bytes, disk_free_bytes) = handler.used_and_free_disk_bytes(&self.disk_store).await;
         Ok(Response::new(pb::GetStatusResponse {
             node: local_node.map(|node| encode_member(node, &membership)),
             cluster_id: membership.cluster_id.clone(),
@@ -176,7 +177,7 @@ impl ClusterService for ClusterServiceImpl {
             raft_term: membership.term,
             layout_version: membership.layout.version,
             next_layout_version: next_layout_version(&membership),
-            unsynced_replica_ids: unsynced_replica_ids(&membership),
+            unsynced_replica_ids: replica_ids_still_copying_data(&membership),
             sessions: engine_stats.records,
             live_sessions: handler.estimate_live_sessions().await.ok(),
             uptime_ms: Some(self.uptime_ms()),
@@ -195,19 +196,19 @@ impl ClusterService for ClusterServiceImpl {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             reads_total: handler.coordinator.counters.reads(),
             writes_total: handler.coordinator.counters.writes(),
-            replays_total: handler.coordinator.counters.replays(),
+            replays_total: handler.coordinator.counters.session_id_replay_count(),
             cpu_us_total: handler.coordinator.env.clock.cpu_us(),
             gossip_sent_bytes_total: handler.replication.sent_bytes().gossip_bytes(),
             wan_sent_bytes_total: handler.replication.wan_sent_bytes_total(),
-            exported_records_total: handler.coordinator.counters.exported(),
-            imported_records_total: handler.coordinator.counters.imported(),
+            exported_records_total: handler.coordinator.counters.exported_record_count(),
+            imported_records_total: handler.coordinator.counters.imported_record_count(),
             clock_offset_ms: handler.coordinator.engine.clock_offset_ms(),
             key_fingerprint: key.map(ToString::to_string).unwrap_or_default(),
             warnings: diagnostics::status_warnings(handler, &membership, &self.tls),
-            certificate_expires_at_ms: self.tls.expires_at_ms(),
+            certificate_expires_at_ms: self.tls.certificate_expires_at_ms(),
             calls: handler.encode_request_latencies(),
             duration_bounds_us: LATENCY_BUCKET_BOUNDS_US.to_vec(),
-            ends: Some(handler.encode_ended_session_counts(&engine_stats)),
+            ends: Some(handler.encode_expiry_and_logout_counts(&engine_stats)),
             revocations_ages: handler.encode_revocation_lags(),
             cache_bytes_max: handler.coordinator.engine.config().cache_bytes_max() as u64,
             cores: handler.cpu_cores,
@@ -277,9 +278,9 @@ impl ClusterService for ClusterServiceImpl {
         request: Request<pb::NodeChange>,
     ) -> Result<Response<pb::ChangeNodesResponse>, Status> {
         let timeout = timeout::request_timeout(request.metadata())?;
-        let caller = self.handler.caller(request.extensions());
+        let caller = self.handler.identify_caller(request.extensions());
         let entry = caller.begin_audit("ChangeNodes", "").map_err(Failure::into_status)?;
-        let result = ClusterServiceImpl::change_nodes(self, request.get_ref(), timeout).await;
+        let result = ClusterServiceImpl::propose_node_change(self, request.get_ref(), timeout).await;
         caller.finish_audit(entry, result.as_ref().err().map(|failure| failure.reason().as_str()));
         result.map(Response::new).map_err(Failure::into_status)
     }
@@ -295,8 +296,8 @@ impl ClusterService for ClusterServiceImpl {
                 has not set up Sojourn's logging",
             )
         };
-        let logs = self.log_control.as_ref().ok_or_else(|| logging_unavailable().into_status())?;
-        let caller = self.handler.caller(request.extensions());
+        let logs = self.log_filter_handle.as_ref().ok_or_else(|| logging_unavailable().into_status())?;
+        let caller = self.handler.identify_caller(request.extensions());
         let entry = caller.begin_audit("SetLogFilter", "").map_err(Failure::into_status)?;
         let result = logs.set_filter(&request.into_inner().log_filter);
         caller.finish_audit(entry, result.as_ref().err().map(|_| Reason::InvalidField.as_str()));
@@ -330,7 +331,7 @@ fn next_layout_version(membership: &Membership) -> u64 {
     membership.layout.next.as_ref().map_or(0, |next| next.version)
 }
 
-fn unsynced_replica_ids(membership: &Membership) -> Vec<u32> {
+fn replica_ids_still_copying_data(membership: &Membership) -> Vec<u32> {
     let next = membership.layout.next.iter();
     next.flat_map(|next| &next.unsynced).map(|replica| replica.0.into()).collect()
 }
@@ -354,7 +355,7 @@ fn encode_layout(membership: &Membership) -> pb::Layout {
             .collect(),
         partitions: membership.layout.session_partitions().map(replicas).collect(),
         next_version: next_layout_version(membership),
-        unsynced_replica_ids: unsynced_replica_ids(membership),
+        unsynced_replica_ids: replica_ids_still_copying_data(membership),
         epoch: membership.epoch,
         replicas_per_region: membership.layout.replicas_per_region,
     }

@@ -86,7 +86,7 @@ pub(super) fn status_warnings(
                 .coordinator
                 .counters
                 .redis()
-                .prefixes_without_logout_rule()
+                .unprotected_session_prefixes()
                 .into_iter()
                 .map(logout_rule_warning),
         )

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use sojourn_base::status::REVOKE_REASON_KEY;
 use sojourn_membership::Membership;
 use sojourn_model::feed::{
-    KnownWrite, Verdict, WriteKind, counter_and_set_writes, explain, explain_ended, sort_by_time,
-    synthetic_principal_logout, writes_from_log,
+    ExplainedWrite, WriteKind, WriteResolution, explain, explain_counter_and_set_writes,
+    explain_ended_session, explain_principal_logout, explain_writes_from_log, sort_by_time,
 };
 use sojourn_model::session::{Dot, Liveness, ReplicaId, Session};
 use sojourn_proto::feed::v1 as pb;
@@ -48,7 +48,7 @@ impl ExplainServiceImpl {
     ) -> Result<pb::ExplainResponse, Failure> {
         let handler = &self.handler;
         let (target, responses) = handler.locate_and_fetch_session(permit, session_id).await?;
-        let not_found = handler.classify_lookup_miss(target, &responses);
+        let not_found = handler.choose_missing_session_error(target, &responses);
         let merged = handler.merge_replica_states(&responses, &not_found)?;
         // A session that has ended no longer stores its IDs, so the presented ID cannot be checked.
         if let Some(body) = merged.body().filter(|_| !merged.has_ended()) {
@@ -59,7 +59,7 @@ impl ExplainServiceImpl {
             let is_denied = |failure: &Failure| failure.reason() == Reason::SessionNotFound;
             checked.map_err(|failure| if is_denied(&failure) { not_found.into() } else { failure })?;
         }
-        let (session_liveness, logout_write) = handler.effective_liveness(target, &merged).await?;
+        let (session_liveness, logout_write) = handler.determine_session_liveness(target, &merged).await?;
         let mut writes = handler.reconstruct_write_history(target, &merged).await;
         writes.extend(logout_write);
         let state = merged.encode();
@@ -82,8 +82,8 @@ impl ExplainServiceImpl {
             created_at_ms: merged.birth.created.wall_ms(),
             absolute_deadline_ms: merged.birth.absolute_deadline_ms,
             expires_at_ms: merged.expires_at_ms(),
-            liveness: encode_liveness(session_liveness).into(),
-            writes: writes.iter().map(|it| encode_known_write(it, &membership)).collect(),
+            liveness: encode_session_liveness(session_liveness).into(),
+            writes: writes.iter().map(|it| encode_write_history_entry(it, &membership)).collect(),
             replicas: responses.iter().map(to_replica_state).collect(),
         })
     }
@@ -96,11 +96,11 @@ impl RequestHandler {
     /// A logout of a user or a namespace is not stored in the session's own record. If such a logout revoked
     /// the session, the second value describes it, so that the caller can add it to the session's write
     /// history.
-    async fn effective_liveness(
+    async fn determine_session_liveness(
         &self,
         target: SessionTarget,
         session: &Session,
-    ) -> Result<(Liveness, Option<KnownWrite>), Failure> {
+    ) -> Result<(Liveness, Option<ExplainedWrite>), Failure> {
         let now_ms = self.coordinator.engine.trusted_wall_ms()?;
         let liveness = session.liveness(now_ms);
         if liveness != Liveness::Live {
@@ -111,7 +111,7 @@ impl RequestHandler {
             return Ok((liveness, None));
         };
         Ok(match denial.to_failure(now_ms).metadata_value(REVOKE_REASON_KEY) {
-            Some(reason) => (Liveness::Revoked, Some(synthetic_principal_logout(reason))),
+            Some(reason) => (Liveness::Revoked, Some(explain_principal_logout(reason))),
             None => (Liveness::Expired, None),
         })
     }
@@ -124,7 +124,7 @@ impl RequestHandler {
     ) -> Result<(SessionTarget, Vec<(ReplicaId, ReplicaFetchResult)>), Failure> {
         let mut first_candidate = None;
         // The session may have been created under any of the ID keys, so try each candidate.
-        for target in self.request_service.find_candidate_targets(permit, id).await? {
+        for target in self.request_service.list_possible_targets_for_id(permit, id).await? {
             let responses = self.fetch_from_all_replicas(target).await;
             if responses.iter().any(|(_, response)| matches!(response, ReplicaFetchResult::Found(_))) {
                 return Ok((target, responses));
@@ -162,25 +162,29 @@ impl RequestHandler {
     /// - The session's current state, `session`.
     /// - If the session has ended, its cached state from just before it ended.
     /// - This node's replication log, which also contains writes that were later overwritten.
-    async fn reconstruct_write_history(&self, target: SessionTarget, session: &Session) -> Vec<KnownWrite> {
+    async fn reconstruct_write_history(
+        &self,
+        target: SessionTarget,
+        session: &Session,
+    ) -> Vec<ExplainedWrite> {
         let decode = |state: &Bytes| Session::decode(state, &self.coordinator.decode_limits).ok();
         let before = self.coordinator.engine.final_state(&target.key).as_ref().and_then(decode);
         let mut writes = match &before {
-            Some(before) => explain_ended(session, before),
+            Some(before) => explain_ended_session(session, before),
             None => explain(session),
         };
         let entries = self.coordinator.engine.recent_log_entries_for_key(target.key).await;
         let entries: Vec<(Dot, Session)> =
             entries.iter().filter_map(|entry| Some((entry.dot(), decode(&entry.fragment)?))).collect();
-        writes.extend(writes_from_log(session, before.as_ref(), &entries, &writes));
-        writes.extend(counter_and_set_writes(session, entries));
+        writes.extend(explain_writes_from_log(session, before.as_ref(), &entries, &writes));
+        writes.extend(explain_counter_and_set_writes(session, entries));
         sort_by_time(&mut writes);
         writes
     }
 
     /// Chooses the error to report if none of the `responses` contains the session. The error is "not found"
     /// only if enough replicas responded to rule out that the session exists.
-    fn classify_lookup_miss(
+    fn choose_missing_session_error(
         &self,
         target: SessionTarget,
         responses: &[(ReplicaId, ReplicaFetchResult)],
@@ -225,7 +229,7 @@ fn node_name_and_region(membership: &Membership, replica: ReplicaId) -> (String,
     node.map(|node| (node.name.clone(), node.region.clone())).unwrap_or_default()
 }
 
-fn encode_known_write(write: &KnownWrite, membership: &Membership) -> pb::KnownWrite {
+fn encode_write_history_entry(write: &ExplainedWrite, membership: &Membership) -> pb::KnownWrite {
     let (replica_name, region) =
         write.origin.map(|it| node_name_and_region(membership, it.replica)).unwrap_or_default();
     pb::KnownWrite {
@@ -237,13 +241,13 @@ fn encode_known_write(write: &KnownWrite, membership: &Membership) -> pb::KnownW
         incarnation: write.origin.map_or(0, |origin| origin.incarnation),
         seq: write.seq,
         at_ms: write.at_ms,
-        verdict: encode_write_verdict(write.verdict).into(),
+        verdict: encode_write_resolution(write.verdict).into(),
         size: write.size,
         amount: write.amount,
     }
 }
 
-fn encode_liveness(liveness: Liveness) -> pb::Liveness {
+fn encode_session_liveness(liveness: Liveness) -> pb::Liveness {
     match liveness {
         Liveness::Live => pb::Liveness::Live,
         Liveness::Partial => pb::Liveness::Partial,
@@ -270,22 +274,22 @@ fn encode_write_kind(kind: WriteKind) -> pb::WriteKind {
     }
 }
 
-fn encode_write_verdict(verdict: Verdict) -> pb::Verdict {
+fn encode_write_resolution(verdict: WriteResolution) -> pb::Verdict {
     match verdict {
-        Verdict::Holds => pb::Verdict::Holds,
-        Verdict::HoldsHigherStamp => pb::Verdict::HoldsHigherStamp,
-        Verdict::HoldsOverRemoval => pb::Verdict::HoldsOverRemoval,
-        Verdict::HoldsLowerPrivilege => pb::Verdict::HoldsLowerPrivilege,
-        Verdict::HoldsFirstLogin => pb::Verdict::HoldsFirstLogin,
-        Verdict::HoldsWithoutGrace => pb::Verdict::HoldsWithoutGrace,
-        Verdict::LostToRotationWithoutGrace => pb::Verdict::LostToRotationWithoutGrace,
-        Verdict::LostLowerStamp => pb::Verdict::LostLowerStamp,
-        Verdict::LostRemoval => pb::Verdict::LostRemoval,
-        Verdict::LostHigherPrivilege => pb::Verdict::LostHigherPrivilege,
-        Verdict::LostLaterLogin => pb::Verdict::LostLaterLogin,
-        Verdict::Counts => pb::Verdict::Counts,
-        Verdict::LostToEnd => pb::Verdict::LostToEnd,
-        Verdict::Replaced => pb::Verdict::Replaced,
+        WriteResolution::Holds => pb::Verdict::Holds,
+        WriteResolution::HoldsHigherStamp => pb::Verdict::HoldsHigherStamp,
+        WriteResolution::HoldsOverRemoval => pb::Verdict::HoldsOverRemoval,
+        WriteResolution::HoldsLowerPrivilege => pb::Verdict::HoldsLowerPrivilege,
+        WriteResolution::HoldsFirstLogin => pb::Verdict::HoldsFirstLogin,
+        WriteResolution::HoldsWithoutGrace => pb::Verdict::HoldsWithoutGrace,
+        WriteResolution::LostToRotationWithoutGrace => pb::Verdict::LostToRotationWithoutGrace,
+        WriteResolution::LostLowerStamp => pb::Verdict::LostLowerStamp,
+        WriteResolution::LostRemoval => pb::Verdict::LostRemoval,
+        WriteResolution::LostHigherPrivilege => pb::Verdict::LostHigherPrivilege,
+        WriteResolution::LostLaterLogin => pb::Verdict::LostLaterLogin,
+        WriteResolution::Counts => pb::Verdict::Counts,
+        WriteResolution::LostToEnd => pb::Verdict::LostToEnd,
+        WriteResolution::Replaced => pb::Verdict::Replaced,
     }
 }
 
@@ -296,12 +300,15 @@ impl ExplainService for ExplainServiceImpl {
         request: Request<pb::ExplainRequest>,
     ) -> Result<Response<pb::ExplainResponse>, Status> {
         let (metadata, extensions, message) = request.into_parts();
-        let permit = message.permit(&self.handler.caller(&extensions)).map_err(Failure::into_status)?;
+        let permit =
+            message.authorize(&self.handler.identify_caller(&extensions)).map_err(Failure::into_status)?;
         let timeout = timeout::request_timeout(&metadata)?;
         let explained = self
             .handler
             .request_service
-            .execute_request(&permit, timeout, |_| Self::explain_session(self, &permit, &message.session_id))
+            .run_with_admission_and_audit(&permit, timeout, |_| {
+                Self::explain_session(self, &permit, &message.session_id)
+            })
             .await;
         explained.map(Response::new).map_err(Failure::into_status)
     }

@@ -9,7 +9,7 @@ use sojourn_service::service::RequestSource;
 use tonic::Status;
 
 use super::handler::RequestHandler;
-use super::pipeline::{PipelineResponseStream, ProtobufResponseBatch};
+use super::pipeline::{PipelineResponseStream, UnencodedResponseBatch};
 use super::stream_shutdown::StreamShutdown;
 
 /// Serves the requests that other nodes have forwarded to this node. A request is never forwarded a second
@@ -33,7 +33,7 @@ impl ForwardHandler for ForwardedRequestHandler {
             calls.for_each(|call| handler.request_service.id_cipher().decrypt_request(call));
             message
         });
-        let responses = PipelineResponseStream::<_, ProtobufResponseBatch>::new(
+        let responses = PipelineResponseStream::<_, UnencodedResponseBatch>::new(
             self.handler.clone(),
             RequestSource::Peer,
             caller,

@@ -41,8 +41,8 @@ pub(super) enum FirstAttemptOutcome<R> {
     /// The request was a read that was served from memory. Contains the value that the `encode_read` callback
     /// of `start_request` returned.
     CompletedRead(R),
-    Completed(Reply),
-    MustWait(PendingRequest),
+    CompletedWithReply(Reply),
+    NeedsAsyncCompletion(PendingRequest),
 }
 
 /// A request that could not complete synchronously.
@@ -54,7 +54,7 @@ pub(super) enum PendingRequest {
 
 impl RequestHandler {
     /// Returns the sender of a request, as identified by its TLS certificate.
-    pub(super) fn caller(&self, extensions: &Extensions) -> Caller {
+    pub(super) fn identify_caller(&self, extensions: &Extensions) -> Caller {
         self.access_control.caller(extensions.get::<PeerIdentity>())
     }
 
@@ -73,7 +73,7 @@ impl RequestHandler {
     /// Creates the tracing span for a request. The span joins the client's trace if `traceparent` identifies
     /// one.
     pub(super) fn request_span(&self, method: Method, traceparent: &str) -> Span {
-        self.trace_sampler.request_span(method.name(), traceparent, &self.coordinator.env.rng)
+        self.trace_sampler.create_request_span(method.name(), traceparent, &self.coordinator.env.rng)
     }
 
     /// Decodes a request and tries to complete it without waiting. If it must wait, the caller passes it to
@@ -88,20 +88,20 @@ impl RequestHandler {
         let request = match convert::decode_request(call, origin) {
             DecodedRequest::SingleSession(request) => request,
             DecodedRequest::BatchRead(batch) => {
-                return FirstAttemptOutcome::MustWait(PendingRequest::BatchRead(batch));
+                return FirstAttemptOutcome::NeedsAsyncCompletion(PendingRequest::BatchRead(batch));
             }
         };
         match self.request_service.attempt_request(permit, &request, encode_read) {
-            Ok(response) => convert::encode_reply_unless_read(
+            Ok(response) => convert::dispatch_read_or_encoded_reply(
                 response,
                 FirstAttemptOutcome::CompletedRead,
-                FirstAttemptOutcome::Completed,
+                FirstAttemptOutcome::CompletedWithReply,
             ),
             Err(AttemptError::Failed(failure)) => {
-                FirstAttemptOutcome::Completed(convert::error_reply(failure))
+                FirstAttemptOutcome::CompletedWithReply(convert::error_reply(failure))
             }
             Err(AttemptError::MustWait(wait)) => {
-                FirstAttemptOutcome::MustWait(PendingRequest::SingleSession(request, wait))
+                FirstAttemptOutcome::NeedsAsyncCompletion(PendingRequest::SingleSession(request, wait))
             }
         }
     }

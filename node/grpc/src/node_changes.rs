@@ -13,7 +13,7 @@ use super::status::{Failure, Reason};
 /// How long before the client's timeout the node stops waiting for a membership change, so that its error
 /// response still arrives in time. It is also the longest that the node waits to apply a committed change
 /// locally.
-const RESPONSE_TIME_MARGIN: Duration = Duration::from_millis(500);
+const CLIENT_TIMEOUT_SAFETY_MARGIN: Duration = Duration::from_millis(500);
 
 impl ClusterServiceImpl {
     /// Performs a dry run of a request to drain, reactivate, remove or reweight nodes. Returns what the
@@ -41,7 +41,7 @@ impl ClusterServiceImpl {
         Ok(pb::NodeChangePlan {
             moves: plan.moves.iter().map(partition_move).collect(),
             lost_partitions: plan.lost.iter().map(|partition| partition.0.into()).collect(),
-            missing_entries: self.count_missing_writes(&nodes),
+            missing_entries: self.count_unreceived_writes_from(&nodes),
             voter_replica_ids: ids(&plan.voters),
             regions: plan.replicas.into_iter().map(encode_region).collect(),
             nodes: nodes.iter().map(|node| encode_member(node, &membership)).collect(),
@@ -50,7 +50,7 @@ impl ClusterServiceImpl {
 
     /// Drains, reactivates, removes or reweights nodes by proposing the change through Raft, and returns the
     /// updated nodes. `timeout` is the client's request timeout.
-    pub(super) async fn change_nodes(
+    pub(super) async fn propose_node_change(
         &self,
         request: &pb::NodeChange,
         timeout: Option<Duration>,
@@ -65,11 +65,11 @@ impl ClusterServiceImpl {
                 "{count} partitions would have no replica left that this node can reach, so their sessions \
                  would be lost; bring another replica back online, or accept the data loss"
             );
-            return Err(Failure::new(Reason::LastReplica, message).with("partitions", count));
+            return Err(Failure::new(Reason::LastReplica, message).with_metadata("partitions", count));
         }
         let timeout = timeout.unwrap_or(self.membership_handle.propose_timeout());
         let timeout = timeout
-            .saturating_sub(RESPONSE_TIME_MARGIN.min(timeout / 4))
+            .saturating_sub(CLIENT_TIMEOUT_SAFETY_MARGIN.min(timeout / 4))
             .min(self.membership_handle.propose_timeout());
         let started_at = self.handler.coordinator.env.clock.monotonic();
         for change in &changes {
@@ -83,7 +83,7 @@ impl ClusterServiceImpl {
         let is_applied_locally =
             |current: &Membership| nodes.iter().all(|node| is_change_applied(current, node, request));
         let applied = watch.wait_for(|current| is_applied_locally(current));
-        let current = match tokio::time::timeout(RESPONSE_TIME_MARGIN, applied).await {
+        let current = match tokio::time::timeout(CLIENT_TIMEOUT_SAFETY_MARGIN, applied).await {
             Ok(Ok(current)) => current.clone(),
             Ok(Err(_)) | Err(_) => self.membership_handle.current(),
         };
@@ -100,8 +100,8 @@ impl ClusterServiceImpl {
         changes: &[Change],
     ) -> Result<ChangePlan, Failure> {
         let reachable = self.reachable_nodes();
-        let plan =
-            membership.plan(changes, self.membership_handle.voters_max(), |id| reachable.contains(&id));
+        let plan = membership
+            .preview_changes(changes, self.membership_handle.voters_max(), |id| reachable.contains(&id));
         plan.map_err(Failure::from)
     }
 
@@ -117,7 +117,7 @@ impl ClusterServiceImpl {
 
     /// Counts the writes that `nodes` accepted and that this node has not received, based on the gaps in
     /// their sequence numbers.
-    fn count_missing_writes(&self, nodes: &[Node]) -> u64 {
+    fn count_unreceived_writes_from(&self, nodes: &[Node]) -> u64 {
         let gaps = self.handler.coordinator.engine.gaps().into_iter();
         let matching_gaps = gaps.filter(|gap| nodes.iter().any(|node| node.replica == gap.origin.replica));
         matching_gaps.map(|gap| gap.last - gap.first + 1).sum()
@@ -152,7 +152,7 @@ impl ClusterServiceImpl {
                 unreachable_voters.join(", ")
             },
         );
-        Failure::new(Reason::NoMajority, message).with("silent", unreachable_voters.join(","))
+        Failure::new(Reason::NoMajority, message).with_metadata("silent", unreachable_voters.join(","))
     }
 }
 
@@ -162,7 +162,7 @@ fn resolve_target_nodes(membership: &Membership, request: &pb::NodeChange) -> Re
     let known = |names: BTreeSet<&str>| names.into_iter().collect::<Vec<_>>().join(", ");
     let unknown = |message: String, known: String| {
         Err(Failure::new(Reason::UnknownNode, format!("{message}; choose one of: {known}"))
-            .with("known", known))
+            .with_metadata("known", known))
     };
     match (request.node.as_str(), request.region.as_str()) {
         ("", "") => Err(Failure::invalid_field("node", "a node name unless region is set")),

@@ -12,7 +12,7 @@ use super::handler::RequestHandler;
 use super::status::Failure;
 
 /// The maximum number of records that one call to `count_records` or `estimate_live_sessions` scans.
-const RECORDS_SCANNED_PER_COUNT_MAX: usize = 4_096;
+const RECORDS_TO_SCAN_MAX: usize = 4_096;
 
 /// The number of records to read from the storage engine in one batch while counting.
 const RECORDS_PER_SCAN_BATCH: usize = 256;
@@ -26,9 +26,9 @@ const SESSION_COUNT_TIME_BUDGET: Duration = Duration::from_millis(50);
 pub(super) struct RecordCounts {
     /// The number of live sessions in each namespace. For the global partition, which stores no sessions, it
     /// counts the user (principal) and policy records instead.
-    pub(super) live_by_namespace: BTreeMap<String, u64>,
+    pub(super) live_count_by_namespace: BTreeMap<String, u64>,
     /// The number of records in each namespace that are not live, such as expired and revoked sessions.
-    pub(super) ended_by_namespace: BTreeMap<String, u64>,
+    pub(super) expired_or_revoked_by_namespace: BTreeMap<String, u64>,
     /// The key after which the next scan continues, or `None` if the scan reached the end of the partition.
     pub(super) resume_after_key: Option<Key>,
     scanned_record_count: usize,
@@ -37,13 +37,13 @@ pub(super) struct RecordCounts {
 impl RequestHandler {
     /// Returns the node's used and free disk space, in bytes. If unavailable, the used space is 0 and the
     /// free space is `None`. The query runs on a blocking thread, so it does not stall other tasks.
-    pub(super) async fn disk_usage(&self, store: &Arc<dyn Store>) -> (u64, Option<u64>) {
+    pub(super) async fn used_and_free_disk_bytes(&self, store: &Arc<dyn Store>) -> (u64, Option<u64>) {
         let store = store.clone();
         let query = move || (store.disk_bytes().unwrap_or_default(), store.free_bytes().unwrap_or_default());
         self.coordinator.env.spawn.run_blocking(query).await.unwrap_or_default()
     }
 
-    /// Counts up to `RECORDS_SCANNED_PER_COUNT_MAX` records in `partition` by namespace, starting after the
+    /// Counts up to `RECORDS_TO_SCAN_MAX` records in `partition` by namespace, starting after the
     /// key `after`.
     ///
     /// # Errors
@@ -53,12 +53,12 @@ impl RequestHandler {
         partition: Partition,
         after: Option<Key>,
     ) -> Result<RecordCounts, Failure> {
-        self.count_records_up_to(partition, after, RECORDS_SCANNED_PER_COUNT_MAX).await
+        self.count_records_with_limit(partition, after, RECORDS_TO_SCAN_MAX).await
     }
 
     /// Returns the number of live sessions in the partitions that this node serves.
     ///
-    /// If there are more than [`RECORDS_SCANNED_PER_COUNT_MAX`] records, or the scan takes longer than
+    /// If there are more than [`RECORDS_TO_SCAN_MAX`] records, or the scan takes longer than
     /// [`SESSION_COUNT_TIME_BUDGET`], the result is extrapolated from the scanned records. Those records are
     /// an unbiased sample, because keys are hashes.
     ///
@@ -75,13 +75,11 @@ impl RequestHandler {
             // Keep scanning past the deadline while the sample is empty, because there would be nothing to
             // extrapolate from.
             if scanned == 0
-                || scanned < RECORDS_SCANNED_PER_COUNT_MAX
-                    && self.coordinator.env.clock.monotonic() < deadline
+                || scanned < RECORDS_TO_SCAN_MAX && self.coordinator.env.clock.monotonic() < deadline
             {
-                let counts = self
-                    .count_records_up_to(partition, None, RECORDS_SCANNED_PER_COUNT_MAX - scanned)
-                    .await?;
-                live += counts.live_by_namespace.values().sum::<u64>();
+                let counts =
+                    self.count_records_with_limit(partition, None, RECORDS_TO_SCAN_MAX - scanned).await?;
+                live += counts.live_count_by_namespace.values().sum::<u64>();
                 scanned += counts.scanned_record_count;
             }
         }
@@ -93,7 +91,7 @@ impl RequestHandler {
         Ok(u64::try_from(estimate).unwrap_or(u64::MAX))
     }
 
-    async fn count_records_up_to(
+    async fn count_records_with_limit(
         &self,
         partition: Partition,
         after: Option<Key>,
@@ -107,8 +105,11 @@ impl RequestHandler {
             for (key, state) in &page {
                 let target = SessionTarget { key: *key, partition, shown: SecretHash::ORIGINAL_ID };
                 let is_live = self.coordinator.is_live(target, state, now_ms).await?;
-                let counts =
-                    if is_live { &mut totals.live_by_namespace } else { &mut totals.ended_by_namespace };
+                let counts = if is_live {
+                    &mut totals.live_count_by_namespace
+                } else {
+                    &mut totals.expired_or_revoked_by_namespace
+                };
                 let view = SessionView::open(state, &self.coordinator.decode_limits)?;
                 *counts.entry(view.namespace().to_owned()).or_default() += 1;
             }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use sojourn_base::env::Environment;
-use sojourn_base::security::{IdKeys, NodeTls, PasswordStore};
+use sojourn_base::security::{NodeTls, PasswordStore, SessionIdKeys};
 use sojourn_base::telemetry::{Counters, Logs, Readiness, TraceSampler};
 use sojourn_config::{Config, KeyFiles};
 use sojourn_membership::{MembershipHandle, MembershipWatch};
@@ -69,7 +69,7 @@ pub struct ApiParts<'a> {
     /// every node stores, such as policies. The secret is derived from the cluster key.
     pub key_secret: [u8; 32],
     /// The keys that are used to hash session IDs.
-    pub id_keys: IdKeys,
+    pub id_keys: SessionIdKeys,
     /// The node's TLS configuration, for reporting when its certificate expires.
     pub tls: NodeTls,
     /// The node's configuration, which provides the request limits.
@@ -89,11 +89,11 @@ pub struct ApiParts<'a> {
 pub struct Api {
     handler: Arc<RequestHandler>,
     membership_handle: MembershipHandle,
-    store: Arc<dyn Store>,
+    disk_store: Arc<dyn Store>,
     stream_shutdown: StreamShutdown,
-    health_status: Arc<Readiness>,
+    health_check_flag: Arc<Readiness>,
     tls: NodeTls,
-    log_control: Option<Arc<Logs>>,
+    log_filter_handle: Option<Arc<Logs>>,
     token_issuer: Arc<TokenIssuer>,
     crypto_key_summary: CryptoKeySummary,
 }
@@ -146,11 +146,11 @@ impl Api {
         Self {
             handler,
             membership_handle: parts.members,
-            store: parts.store,
+            disk_store: parts.store,
             stream_shutdown: parts.endings,
-            health_status: parts.serving,
+            health_check_flag: parts.serving,
             tls: parts.tls,
-            log_control: parts.logs,
+            log_filter_handle: parts.logs,
             token_issuer: parts.tokens,
             crypto_key_summary: CryptoKeySummary {
                 disk_key_kind: disk_key_kind(&parts.config.keys),
@@ -175,9 +175,9 @@ impl Api {
     #[must_use]
     pub fn metrics(&self) -> Metrics {
         let handler = self.handler.clone();
-        let store = self.store.clone();
+        let disk_store = self.disk_store.clone();
         let tls = self.tls.clone();
-        Metrics { handler, store, tls }
+        Metrics { handler, disk_store, tls }
     }
 
     /// Returns the request service, which the gRPC and Redis front ends share.
@@ -204,9 +204,9 @@ impl Api {
 
     fn cluster_service(&self) -> ClusterServiceServer<ClusterServiceImpl> {
         let members = self.membership_handle.clone();
-        let store = self.store.clone();
+        let store = self.disk_store.clone();
         let tls = self.tls.clone();
-        let logs = self.log_control.clone();
+        let logs = self.log_filter_handle.clone();
         let stopping = self.stream_shutdown.stopping.clone();
         let keys = self.crypto_key_summary.clone();
         let handler = self.handler.clone();
@@ -246,7 +246,7 @@ impl Api {
             TokenServiceServer::new(TokenServiceImpl::new(self.handler.clone(), self.token_issuer.clone()))
                 .max_decoding_message_size(bytes_max)
                 .max_encoding_message_size(bytes_max);
-        let health = health::start_health_service(&self.handler, &self.health_status);
+        let health = health::start_health_service(&self.handler, &self.health_check_flag);
         let routes = Routes::new(sessions)
             .add_service(cluster)
             .add_service(directory)

@@ -17,7 +17,7 @@ use tracing::Instrument;
 
 use super::convert;
 use super::handler::{FirstAttemptOutcome, RequestHandler};
-use super::pipeline::{PipelineResponseStream, ProtobufResponseBatch, ResponseBatch};
+use super::pipeline::{PipelineResponseStream, ResponseBatch, UnencodedResponseBatch};
 use super::status::{self, Failure, Reason};
 use super::stream_shutdown::StreamShutdown;
 use super::timeout::request_timeout;
@@ -40,7 +40,7 @@ impl SessionServiceImpl {
         &self,
         request: Request<Streaming<pb::PipelineRequest>>,
     ) -> Response<PipelineResponseStream<Streaming<pb::PipelineRequest>, R>> {
-        let caller = self.handler.caller(request.extensions());
+        let caller = self.handler.identify_caller(request.extensions());
         let meter = request.extensions().get().cloned();
         let handler = self.handler.clone();
         let requests = request.into_inner();
@@ -82,8 +82,8 @@ impl SessionServiceImpl {
             .in_scope(|| handler.start_request(&permit, call, RequestSource::Client, encode_read))
         {
             FirstAttemptOutcome::CompletedRead(response) => Reply::Get(response),
-            FirstAttemptOutcome::Completed(reply) => reply,
-            FirstAttemptOutcome::MustWait(pending) => {
+            FirstAttemptOutcome::CompletedWithReply(reply) => reply,
+            FirstAttemptOutcome::NeedsAsyncCompletion(pending) => {
                 Box::pin(handler.finish_request(&permit, pending, timeout).instrument(span)).await
             }
         };
@@ -99,14 +99,14 @@ macro_rules! unary {
     ($($method:ident: $request:ident -> $response:ident as $variant:ident;)*) => {
         #[tonic::async_trait]
         impl SessionService for SessionServiceImpl {
-            type PipelineStream = PipelineResponseStream<Streaming<pb::PipelineRequest>, ProtobufResponseBatch>;
+            type PipelineStream = PipelineResponseStream<Streaming<pb::PipelineRequest>, UnencodedResponseBatch>;
 
             $(async fn $method(
                 &self,
                 request: Request<pb::$request>,
             ) -> Result<Response<pb::$response>, Status> {
                 let (metadata, extensions, message) = request.into_parts();
-                let caller = self.handler.caller(&extensions);
+                let caller = self.handler.identify_caller(&extensions);
                 match self.serve_unary_request(&metadata, &caller, Call::$variant(message)).await? {
                     Reply::$variant(response) => Ok(Response::new(response)),
                     _ => Err(Failure::new(Reason::Internal, "unexpected response type").into_status()),

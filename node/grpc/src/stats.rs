@@ -51,7 +51,7 @@ impl RequestHandler {
         self.coordinator.counters.latencies().snapshots().into_iter().map(encode).collect()
     }
 
-    pub(super) fn encode_ended_session_counts(&self, stats: &EngineStats) -> pb::SessionEnds {
+    pub(super) fn encode_expiry_and_logout_counts(&self, stats: &EngineStats) -> pb::SessionEnds {
         pb::SessionEnds {
             idle: stats.lapsed_sessions,
             absolute: stats.expired_sessions,

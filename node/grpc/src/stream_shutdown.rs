@@ -36,7 +36,7 @@ impl StreamShutdown {
             shutdown_started_signal: Box::pin(self.stopping.clone().cancelled_owned()),
             close_now_signal: Box::pin(self.closing.clone().cancelled_owned()),
             idle_timer: None,
-            _open_stream_token: self.open_stream_tracker.token(),
+            _open_stream_guard: self.open_stream_tracker.token(),
         }
     }
 
@@ -52,7 +52,7 @@ pub(super) struct ShutdownListener {
     shutdown_started_signal: Pin<Box<WaitForCancellationFutureOwned>>,
     close_now_signal: Pin<Box<WaitForCancellationFutureOwned>>,
     idle_timer: Option<Pin<Box<Sleep>>>,
-    _open_stream_token: TaskTrackerToken,
+    _open_stream_guard: TaskTrackerToken,
 }
 
 impl ShutdownListener {

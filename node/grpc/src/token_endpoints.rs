@@ -23,7 +23,7 @@ use super::token_service::TokenServiceImpl;
 const TOKEN_REVOCATION_REASON: &str = "token_revoked";
 /// The maximum number of namespaces to search for the session to revoke, when a revocation request gives a
 /// refresh token but no namespace.
-const SEARCHED_NAMESPACES_MAX: usize = 64;
+const REVOKE_SEARCH_NAMESPACES_MAX: usize = 64;
 
 /// The name and password with which an HTTP client authenticates.
 pub struct ClientCredentials {
@@ -92,7 +92,7 @@ impl TokenEndpoints {
         // to a certificate remains a bearer token (RFC 8705).
         let token_type = if claims.cnf.contains_key("jkt") { "DPoP" } else { "Bearer" };
         let request = IntrospectRequest { namespace: claims.namespace, access_token: token.to_owned() };
-        let permit = match request.permit(caller).map_err(TokenEndpointError::from) {
+        let permit = match request.authorize(caller).map_err(TokenEndpointError::from) {
             Err(TokenEndpointError::NotGranted) => return Ok(inactive()),
             permit => permit?,
         };
@@ -149,16 +149,16 @@ impl TokenEndpoints {
         // namespace, because otherwise the session could still be live.
         let mut outcome = match namespaces.len() {
             0 if is_complete => Err(TokenEndpointError::NotGranted),
-            ..=SEARCHED_NAMESPACES_MAX if is_complete => Ok(()),
+            ..=REVOKE_SEARCH_NAMESPACES_MAX if is_complete => Ok(()),
             _ => Err(TokenEndpointError::NamespaceRequired),
         };
-        for namespace in namespaces.iter().take(SEARCHED_NAMESPACES_MAX) {
+        for namespace in namespaces.iter().take(REVOKE_SEARCH_NAMESPACES_MAX) {
             let permit = acquire_revoke_permit(caller, namespace)?;
             let read = SessionRequest::new(id.to_owned(), SessionOperation::Read(ReadOptions::default()));
             let Err(failure) = self
                 .handler
                 .request_service
-                .resume_request(&permit, read, RequestWaitReason::SlowPath, None)
+                .resume_request(&permit, read, RequestWaitReason::NeedsSlowPath, None)
                 .await
             else {
                 return Ok(self.revoke_session_by_id(&permit, id).await?);
@@ -181,9 +181,9 @@ impl TokenEndpoints {
             reason: TOKEN_REVOCATION_REASON.to_owned(),
             ..Default::default()
         };
-        let permit = request.permit(caller)?;
+        let permit = request.authorize(caller)?;
         let revoke = |deadline| self.handler.revoke_principal_session(request, deadline);
-        self.handler.request_service.execute_request(&permit, None, revoke).await.map(drop)
+        self.handler.request_service.run_with_admission_and_audit(&permit, None, revoke).await.map(drop)
     }
 
     async fn revoke_session_by_id(&self, permit: &Permit<'_>, id: &str) -> Result<(), Failure> {
@@ -194,7 +194,7 @@ impl TokenEndpoints {
         let request = SessionRequest::new(id.to_owned(), SessionOperation::Revoke(revoke));
         self.handler
             .request_service
-            .resume_request(permit, request, RequestWaitReason::SlowPath, None)
+            .resume_request(permit, request, RequestWaitReason::NeedsSlowPath, None)
             .await
             .map(drop)
     }
@@ -241,7 +241,7 @@ impl TokenEndpoints {
 }
 
 fn acquire_revoke_permit(caller: &Caller, namespace: &str) -> Result<Permit<'static>, Failure> {
-    RevokeRequest { namespace: namespace.to_owned(), ..Default::default() }.permit(caller)
+    RevokeRequest { namespace: namespace.to_owned(), ..Default::default() }.authorize(caller)
 }
 
 #[deprecated(note = "renamed to `TokenEndpointError`")]

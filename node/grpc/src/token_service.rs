@@ -22,7 +22,7 @@ use super::{convert, timeout};
 
 const TOKEN_LIFETIME_MS_DEFAULT: u64 = 300_000;
 const TOKEN_LIFETIME_MS_MAX: u64 = 3_600_000;
-const AUDIENCE_BYTES_MAX: usize = 256;
+const TOKEN_AUDIENCE_BYTES_MAX: usize = 256;
 /// The length of a key or certificate thumbprint, which is a SHA-256 hash in unpadded base64url.
 const THUMBPRINT_BASE64_LEN: usize = 43;
 
@@ -38,7 +38,7 @@ impl TokenServiceImpl {
         Self { handler, token_issuer }
     }
 
-    async fn mint(
+    async fn issue_access_token(
         &self,
         permit: &Permit<'_>,
         request: pb::MintRequest,
@@ -51,10 +51,10 @@ impl TokenServiceImpl {
             login_level_min: 1,
             ..ReadOptions::default()
         };
-        self.run_operation_and_sign_token(permit, &request, SessionOperation::Read(options), timeout).await
+        self.run_session_op_and_sign_token(permit, &request, SessionOperation::Read(options), timeout).await
     }
 
-    async fn refresh(
+    async fn refresh_access_token(
         &self,
         permit: &Permit<'_>,
         request: pb::RefreshRequest,
@@ -83,12 +83,12 @@ impl TokenServiceImpl {
             revoke_if_id_replaced: true,
             options: WriteOptions { idempotency_key, causal_token, ..WriteOptions::default() },
         };
-        self.run_operation_and_sign_token(permit, &mint, SessionOperation::Rotate(rotate), timeout).await
+        self.run_session_op_and_sign_token(permit, &mint, SessionOperation::Rotate(rotate), timeout).await
     }
 
     /// Reads the session or rotates its ID, as `operation` specifies, and then signs an access token for the
     /// session's logged-in user.
-    async fn run_operation_and_sign_token(
+    async fn run_session_op_and_sign_token(
         &self,
         permit: &Permit<'_>,
         request: &pb::MintRequest,
@@ -99,7 +99,7 @@ impl TokenServiceImpl {
         let response = self
             .handler
             .request_service
-            .resume_request(permit, session_request, RequestWaitReason::SlowPath, timeout)
+            .resume_request(permit, session_request, RequestWaitReason::NeedsSlowPath, timeout)
             .await?;
         let service::SessionResponse { outcome, session_key, new_session_id, .. } = response;
         let (OperationOutcome::Read(ReadResult { session, causal_token, .. })
@@ -109,7 +109,10 @@ impl TokenServiceImpl {
         };
         let auth =
             session.auth.map(convert::encode_auth).filter(|auth| !auth.principal.is_empty()).ok_or_else(
-                || Failure::new(Reason::LoginNeeded, "the session is not logged in").with("missing", "login"),
+                || {
+                    Failure::new(Reason::LoginNeeded, "the session is not logged in")
+                        .with_metadata("missing", "login")
+                },
             )?;
         let now_ms = self.handler.coordinator.env.clock.wall_ms();
         // Released verifiers require the `auth_time` claim. If the login has no time, use its time in the
@@ -145,7 +148,9 @@ impl TokenServiceImpl {
             amr: auth.methods,
             auth_time: auth_time_ms / 1_000,
             roles: auth.roles,
-            cnf: token_bindings(request).map(|(_, claim, it)| (claim.to_owned(), it.clone())).collect(),
+            cnf: requested_thumbprint_bindings(request)
+                .map(|(_, claim, it)| (claim.to_owned(), it.clone()))
+                .collect(),
         };
         let signing_error = |_| Failure::new(Reason::Internal, "cannot sign the token");
         let access_token = self.token_issuer.sign(&claims).map_err(signing_error)?;
@@ -172,7 +177,9 @@ impl TokenServiceImpl {
         let live = self
             .handler
             .request_service
-            .execute_request(permit, timeout, |deadline| coordinator.is_live_by_key(key, deadline))
+            .run_with_admission_and_audit(permit, timeout, |deadline| {
+                coordinator.is_live_by_key(key, deadline)
+            })
             .await?;
         let claims = serde_json::to_string(&claims).unwrap_or_default();
         Ok(if live { pb::IntrospectResponse { active: true, claims } } else { Default::default() })
@@ -181,7 +188,9 @@ impl TokenServiceImpl {
 
 /// Returns the thumbprints of the client key and certificate to which the request wants its access token
 /// bound, if any. Each item is (request field name, key in the token's `cnf` claim, thumbprint).
-fn token_bindings(request: &pb::MintRequest) -> impl Iterator<Item = (&'static str, &'static str, &String)> {
+fn requested_thumbprint_bindings(
+    request: &pb::MintRequest,
+) -> impl Iterator<Item = (&'static str, &'static str, &String)> {
     let all = [
         ("key_thumbprint", "jkt", &request.key_thumbprint),
         ("certificate_thumbprint", "x5t#S256", &request.certificate_thumbprint),
@@ -190,7 +199,7 @@ fn token_bindings(request: &pb::MintRequest) -> impl Iterator<Item = (&'static s
 }
 
 fn validate_mint_request(request: &pb::MintRequest) -> Result<(), Failure> {
-    if !(1..=AUDIENCE_BYTES_MAX).contains(&request.audience.len()) {
+    if !(1..=TOKEN_AUDIENCE_BYTES_MAX).contains(&request.audience.len()) {
         return Err(Failure::invalid_field("audience", "1 to 256 bytes long"));
     }
     if request.lifetime_ms > TOKEN_LIFETIME_MS_MAX || (1..1_000).contains(&request.lifetime_ms) {
@@ -200,7 +209,7 @@ fn validate_mint_request(request: &pb::MintRequest) -> Result<(), Failure> {
         text.len() == THUMBPRINT_BASE64_LEN
             && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
     };
-    if let Some((field, ..)) = token_bindings(request).find(|(.., it)| !is_thumbprint(it)) {
+    if let Some((field, ..)) = requested_thumbprint_bindings(request).find(|(.., it)| !is_thumbprint(it)) {
         return Err(Failure::invalid_field(field, "empty, or 43 base64url characters"));
     }
     Ok(())
@@ -218,7 +227,7 @@ macro_rules! unary {
             ) -> Result<Response<pb::$response>, Status> {
                 let (metadata, extensions, $message) = request.into_parts();
                 let $self = self;
-                let $permit = $message.permit(&self.handler.caller(&extensions)).map_err(Failure::into_status)?;
+                let $permit = $message.authorize(&self.handler.identify_caller(&extensions)).map_err(Failure::into_status)?;
                 let $timeout = timeout::request_timeout(&metadata)?;
                 $call.await.map(Response::new).map_err(Failure::into_status)
             })*
@@ -227,8 +236,8 @@ macro_rules! unary {
 }
 
 unary! {
-    mint: MintRequest -> MintResponse by |this, permit, message, timeout| Self::mint(this, &permit, message, timeout);
-    refresh: RefreshRequest -> MintResponse by |this, permit, message, timeout| Self::refresh(this, &permit, message, timeout);
+    mint: MintRequest -> MintResponse by |this, permit, message, timeout| Self::issue_access_token(this, &permit, message, timeout);
+    refresh: RefreshRequest -> MintResponse by |this, permit, message, timeout| Self::refresh_access_token(this, &permit, message, timeout);
     introspect: IntrospectRequest -> IntrospectResponse by |this, permit, message, timeout| Self::introspect(this, &permit, message, timeout);
     get_keys: GetKeysRequest -> GetKeysResponse by |this, _permit, _message, _timeout| async {
         let answered_at_ms = this.handler.coordinator.env.clock.wall_ms();

@@ -18,9 +18,9 @@ impl MembershipHandle {
     /// Keeps this node out of Raft elections until its log has all committed entries, or for at most one
     /// minute. A node that was restored from an old disk snapshot needs this, because its vote could elect a
     /// leader that lacks a committed change.
-    pub fn abstain_until_caught_up(&self) {
+    pub fn avoid_elections_until_caught_up(&self) {
         let core = &self.core;
-        *core.election_abstention_ends_at.lock() =
+        *core.abstain_from_elections_until.lock() =
             core.env.clock.monotonic() + ELECTION_ABSTENTION_DURATION_MAX;
         core.raft.runtime_config().elect(false);
         let core = core.clone();
@@ -33,17 +33,17 @@ impl MembershipHandle {
 
 impl MembershipCore {
     pub(super) fn is_abstaining_from_elections(&self) -> bool {
-        self.env.clock.monotonic() < *self.election_abstention_ends_at.lock()
+        self.env.clock.monotonic() < *self.abstain_from_elections_until.lock()
     }
 
     /// Lets this node take part in Raft elections again if it has applied the log up to `committed`, which is
     /// the leader's commit index.
-    pub(super) fn end_abstention_if_caught_up(&self, committed: Option<LogId>) {
+    pub(super) fn resume_elections_if_caught_up(&self, committed: Option<LogId>) {
         if self.is_abstaining_from_elections()
             && committed.is_some()
             && self.raft.metrics().borrow().last_applied >= committed
         {
-            *self.election_abstention_ends_at.lock() = Duration::ZERO;
+            *self.abstain_from_elections_until.lock() = Duration::ZERO;
             self.raft.runtime_config().elect(true);
         }
     }

@@ -9,7 +9,7 @@ impl Membership {
     /// Returns whether the node with this name and region was removed from the cluster. If the name was
     /// reused, only the node that joined last counts. Returns `false` if no such node has ever joined.
     #[must_use]
-    pub fn is_name_removed(&self, name: &str, region: &str) -> bool {
+    pub fn is_node_removed(&self, name: &str, region: &str) -> bool {
         let mut matching = self.nodes.values().filter(|node| node.name == name && node.region == region);
         // Nodes are ordered by replica ID, so the last match is the newest. A removed node's name can be
         // reused.
@@ -20,8 +20,16 @@ impl Membership {
 impl NodeRemovalCheck for Membership {
     fn is_removed(&self, caller: &PeerIdentity) -> bool {
         match caller {
-            PeerIdentity::Node { name, region } => self.is_name_removed(name, region),
+            PeerIdentity::Node { name, region } => self.is_node_removed(name, region),
             PeerIdentity::Client { .. } => false,
         }
+    }
+}
+
+impl Membership {
+    #[deprecated(note = "renamed to `is_node_removed`")]
+    #[doc(hidden)]
+    pub fn is_name_removed(&self, name: &str, region: &str) -> bool {
+        self.is_node_removed(name, region)
     }
 }

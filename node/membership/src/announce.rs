@@ -9,7 +9,7 @@ use crate::core::{Backoff, MembershipCore};
 use crate::disk::Disk;
 use crate::identity::DiskIdentity;
 use crate::peers::is_transient_error;
-use crate::{Change, ChangeOutcome, JoinCandidate, MembershipError, Refusal, join};
+use crate::{Change, ChangeOutcome, ChangeRejection, JoinCandidate, MembershipError, join};
 
 /// How long a node waits for its availability zone to appear in the committed membership, before it submits
 /// the zone again.
@@ -17,14 +17,14 @@ const ZONE_ANNOUNCEMENT_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Submits this node's address, weight and availability zone to the cluster, and retries until Raft has
 /// committed them. Stops the node if the cluster rejects it, for example because it was removed.
-pub(super) async fn announce_until_committed(
+pub(super) async fn register_node_until_committed(
     core: Arc<MembershipCore>,
     mut candidate: JoinCandidate,
     disk: Disk,
 ) {
     let mut backoff = Backoff::new(&core.config);
     loop {
-        let outcome = announce_local_node_once(&core, &candidate).await;
+        let outcome = register_local_node_once(&core, &candidate).await;
         match outcome {
             Ok(_) => {
                 if let Err(error) = DiskIdentity::save_announced_weight(&disk, &core.local_node).await {
@@ -33,11 +33,11 @@ pub(super) async fn announce_until_committed(
                 // Further attempts only repeat the zone. They must not undo a weight that an operator sets in
                 // the meantime.
                 candidate.keeps_weight = true;
-                if wait_for_zone_commit(&core).await {
+                if wait_until_local_zone_committed(&core).await {
                     return;
                 }
             }
-            Err(MembershipError::Refused(Refusal::Removed { replica })) => {
+            Err(MembershipError::Refused(ChangeRejection::Removed { replica })) => {
                 core.fatal_error_sender.send_replace(Some(MembershipError::Removed { replica }));
                 return;
             }
@@ -57,7 +57,7 @@ pub(super) async fn announce_until_committed(
 /// Waits up to [`ZONE_ANNOUNCEMENT_RETRY_INTERVAL`] for Raft to commit this node's availability zone, and
 /// returns whether it was committed. The leader does not commit zones while any member runs a release that
 /// does not support them.
-async fn wait_for_zone_commit(core: &MembershipCore) -> bool {
+async fn wait_until_local_zone_committed(core: &MembershipCore) -> bool {
     let mut view = core.membership_watch.clone();
     let committed = view.wait_for(|view| {
         view.nodes.get(&core.local_replica_id).is_some_and(|node| node.zone == core.local_node.zone)
@@ -71,7 +71,7 @@ async fn wait_for_zone_commit(core: &MembershipCore) -> bool {
 
 /// Submits this node's current address, weight and availability zone to the cluster, by sending its join
 /// request again. Tries the Raft leader first, and then the other known nodes.
-pub(super) async fn announce_local_node_once(
+pub(super) async fn register_local_node_once(
     core: &MembershipCore,
     candidate: &JoinCandidate,
 ) -> Result<ReplicaId, MembershipError> {

@@ -78,7 +78,7 @@ pub enum Change {
         /// The node whose state changes.
         replica: ReplicaId,
         /// The node's new state: draining, active or removed. An invalid transition is rejected with
-        /// [`Refusal::NotAllowed`].
+        /// [`ChangeRejection::NotAllowed`].
         state: NodeState,
     },
     /// Reports that a node has finished copying the data of the partitions that a rebalancing assigns to it.
@@ -98,7 +98,7 @@ impl Change {
     /// `nodes`, and the flag is cleared. Older releases do not know the flag, so they would otherwise apply
     /// the change differently.
     #[must_use]
-    pub fn with_resolved_weight(&self, nodes: &BTreeMap<ReplicaId, Node>) -> Self {
+    pub fn with_stored_weight_if_requested(&self, nodes: &BTreeMap<ReplicaId, Node>) -> Self {
         let Self::Join(candidate) = self else { return self.clone() };
         let mut candidate = candidate.clone();
         if std::mem::take(&mut candidate.keeps_weight)
@@ -122,13 +122,13 @@ pub enum ChangeOutcome {
     /// The change was applied, or was already in effect.
     Done,
     /// The change was rejected, and the state is unchanged.
-    Refused(Refusal),
+    Refused(ChangeRejection),
 }
 
 /// The reason that a membership change was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-pub enum Refusal {
+pub enum ChangeRejection {
     /// A node tried to bootstrap a cluster that already exists.
     #[error("the cluster has already been bootstrapped as {cluster_id:?}")]
     AlreadyFounded {
@@ -230,9 +230,13 @@ pub enum Refusal {
 pub type Candidate = JoinCandidate;
 
 impl Change {
-    #[deprecated(note = "renamed to `with_resolved_weight`")]
+    #[deprecated(note = "renamed to `with_stored_weight_if_requested`")]
     #[doc(hidden)]
     pub fn settled(&self, nodes: &BTreeMap<ReplicaId, Node>) -> Self {
-        self.with_resolved_weight(nodes)
+        self.with_stored_weight_if_requested(nodes)
     }
 }
+
+#[deprecated(note = "renamed to `ChangeRejection`")]
+#[doc(hidden)]
+pub type Refusal = ChangeRejection;

@@ -15,7 +15,7 @@ impl Membership {
     /// Returns the fingerprint of the cluster key (shared secret) that a majority of the active nodes report
     /// using. Returns `None` if no key has a majority.
     #[must_use]
-    pub fn cluster_key(&self) -> Option<KeyFingerprint> {
+    pub fn majority_key_fingerprint(&self) -> Option<KeyFingerprint> {
         let active = self.nodes.values().filter(|node| node.state == NodeState::Active);
         let mut announced = Vec::new();
         let mut active_count = 0;
@@ -33,7 +33,7 @@ impl Membership {
     #[must_use]
     pub fn key_mismatch(&self, replica: ReplicaId) -> Option<(KeyFingerprint, KeyFingerprint)> {
         let node_key = *self.keys.get(&replica)?;
-        let cluster = self.cluster_key()?;
+        let cluster = self.majority_key_fingerprint()?;
         (node_key != cluster).then_some((node_key, cluster))
     }
 
@@ -54,7 +54,7 @@ impl Membership {
     /// Returns an error if the local node is still joining, and its cluster key (shared secret) differs from
     /// the key of most active nodes. Such a node must not be assigned partitions, because sessions are stored
     /// under hashes that depend on that key.
-    pub(super) fn wrong_key_error_if_joining(
+    pub(super) fn joining_node_key_mismatch_error(
         &self,
         local_replica: ReplicaId,
         key_file: &str,
@@ -76,6 +76,14 @@ impl Membership {
     #[doc(hidden)]
     pub fn other_keys(&self, local_replica: ReplicaId) -> impl Iterator<Item = (&Node, KeyFingerprint)> {
         self.nodes_with_different_key(local_replica)
+    }
+}
+
+impl Membership {
+    #[deprecated(note = "renamed to `majority_key_fingerprint`")]
+    #[doc(hidden)]
+    pub fn cluster_key(&self) -> Option<KeyFingerprint> {
+        self.majority_key_fingerprint()
     }
 }
 
@@ -117,7 +125,7 @@ mod tests {
     #[test]
     fn cluster_key_is_majority_key_of_active_nodes() {
         use NodeState::{Active, Joining};
-        let clusters = |nodes: &[_]| membership(nodes).cluster_key();
+        let clusters = |nodes: &[_]| membership(nodes).majority_key_fingerprint();
         assert_eq!(clusters(&[(Active, Some(1))]), Some(fingerprint(1)));
         assert_eq!(
             clusters(&[(Active, Some(2)), (Active, Some(1)), (Active, Some(1))]),
@@ -151,11 +159,11 @@ mod tests {
             seen.nodes_with_different_key(ReplicaId(1)).map(|(node, _)| node.replica.0).collect();
         assert_eq!(others, [3, 4]);
         assert!(
-            seen.wrong_key_error_if_joining(ReplicaId(3), "f").is_none(),
+            seen.joining_node_key_mismatch_error(ReplicaId(3), "f").is_none(),
             "a node already in the layout must not be rejected"
         );
         assert!(matches!(
-            seen.wrong_key_error_if_joining(ReplicaId(4), "f"),
+            seen.joining_node_key_mismatch_error(ReplicaId(4), "f"),
             Some(MembershipError::WrongClusterKey { .. })
         ));
     }

@@ -41,7 +41,7 @@ pub(super) struct MembershipCore {
     pub(super) last_leader_contact_at: Mutex<Duration>,
     /// The monotonic time until which this node stays out of Raft elections, because it was restored from an
     /// old disk snapshot. Zero if the node has not been restored or has caught up.
-    pub(super) election_abstention_ends_at: Mutex<Duration>,
+    pub(super) abstain_from_elections_until: Mutex<Duration>,
 }
 
 /// The result of submitting a change to the local Raft instance.
@@ -121,8 +121,8 @@ impl MembershipCore {
         timeout: Duration,
     ) -> Result<LocalProposalResult, MembershipError> {
         let view = self.membership_watch.borrow().clone();
-        let mut change = change.with_resolved_weight(&view.nodes);
-        super::zones::strip_unsupported_zone(
+        let mut change = change.with_stored_weight_if_requested(&view.nodes);
+        super::zones::clear_zone_unless_all_support_it(
             &mut change,
             &view.nodes,
             &self.address_exchange.address_book.borrow(),

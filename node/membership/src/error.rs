@@ -4,7 +4,7 @@ use sojourn_base::security::KeyFingerprint;
 use sojourn_model::session::ReplicaId;
 use sojourn_storage::store::StoreError;
 
-use super::{NodeState, Refusal};
+use super::{ChangeRejection, NodeState};
 
 /// An error in starting the node, joining the cluster or changing the membership. Session requests are
 /// unaffected, unless the error forces the node to stop.
@@ -108,7 +108,7 @@ pub enum MembershipError {
     },
     /// The cluster rejected a membership change, for the contained reason.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] ChangeRejection),
     /// Another node rejected the request, and a retry will not help.
     #[error("{peer} rejected the request: {detail}")]
     RefusedByPeer {

@@ -2,13 +2,15 @@
 
 use sojourn_base::status::{Failure, Reason};
 
-use super::{MembershipError, Refusal};
+use super::{ChangeRejection, MembershipError};
 
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Self {
+impl From<ChangeRejection> for Failure {
+    fn from(refusal: ChangeRejection) -> Self {
         match &refusal {
-            Refusal::UnknownReplica { .. } => Self::new(Reason::UnknownNode, refusal.to_string()),
-            Refusal::Invalid { what, rule } => Self::invalid_field(what, rule.trim_start_matches("must be ")),
+            ChangeRejection::UnknownReplica { .. } => Self::new(Reason::UnknownNode, refusal.to_string()),
+            ChangeRejection::Invalid { what, rule } => {
+                Self::invalid_field(what, rule.trim_start_matches("must be "))
+            }
             _ => Self::new(Reason::NodeChangeRefused, refusal.to_string()),
         }
     }

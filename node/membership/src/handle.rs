@@ -112,7 +112,7 @@ impl MembershipHandle {
     ///
     /// # Errors
     /// Fails if the disk read fails.
-    pub async fn log_end(&self) -> Result<(u64, u64), MembershipError> {
+    pub async fn last_log_term_and_index(&self) -> Result<(u64, u64), MembershipError> {
         self.core.log_store.last_term_and_index().await
     }
 
@@ -126,13 +126,13 @@ impl MembershipHandle {
     ///
     /// This includes Raft's own disk operations, whose failure also stops Raft. It also includes the read in
     /// [`Self::last_log_term_and_index`] and the writes that save peer addresses.
-    pub async fn disk_failed(&self) -> StoreError {
+    pub async fn wait_for_disk_error(&self) -> StoreError {
         self.core.disk.wait_for_failure().await
     }
 
     /// Waits until this node must stop, for example because it was removed or its disk failed, and returns
     /// the reason.
-    pub async fn stopped(&self) -> MembershipError {
+    pub async fn wait_for_fatal_error(&self) -> MembershipError {
         let mut receiver = self.fatal_error_receiver.clone();
         let reason = receiver.wait_for(Option::is_some).await.ok().and_then(|receiver| receiver.clone());
         reason.unwrap_or(MembershipError::Stopped { detail: "the node is shutting down".to_owned() })
@@ -141,7 +141,7 @@ impl MembershipHandle {
     /// Returns the replication lag of each Raft member, as the number of log entries by which it is behind
     /// the leader. The map is empty unless this node is the leader.
     #[must_use]
-    pub fn lag_entries(&self) -> BTreeMap<ReplicaId, u64> {
+    pub fn log_entry_lag_by_member(&self) -> BTreeMap<ReplicaId, u64> {
         let metrics = self.core.raft.metrics().borrow().clone();
         let last = metrics.last_log_index.unwrap_or(0);
         let lag = |(id, matched): (u64, Option<super::raft_types::LogId>)| {
@@ -180,5 +180,31 @@ impl MembershipHandle {
     #[doc(hidden)]
     pub fn meet_again(&self, replica: ReplicaId) {
         self.rediscover_peer(replica)
+    }
+}
+
+impl MembershipHandle {
+    #[deprecated(note = "renamed to `last_log_term_and_index`")]
+    #[doc(hidden)]
+    pub async fn log_end(&self) -> Result<(u64, u64), MembershipError> {
+        self.last_log_term_and_index().await
+    }
+
+    #[deprecated(note = "renamed to `log_entry_lag_by_member`")]
+    #[doc(hidden)]
+    pub fn lag_entries(&self) -> BTreeMap<ReplicaId, u64> {
+        self.log_entry_lag_by_member()
+    }
+
+    #[deprecated(note = "renamed to `wait_for_fatal_error`")]
+    #[doc(hidden)]
+    pub async fn stopped(&self) -> MembershipError {
+        self.wait_for_fatal_error().await
+    }
+
+    #[deprecated(note = "renamed to `wait_for_disk_error`")]
+    #[doc(hidden)]
+    pub async fn disk_failed(&self) -> StoreError {
+        self.wait_for_disk_error().await
     }
 }

@@ -97,7 +97,7 @@ impl DiskIdentity {
 
     /// Builds the description of this node that is sent in join requests.
     #[must_use]
-    pub fn candidate(&self, local: &LocalNode) -> JoinCandidate {
+    pub fn build_join_candidate(&self, local: &LocalNode) -> JoinCandidate {
         JoinCandidate {
             name: local.name.clone(),
             region: local.region.clone(),
@@ -151,5 +151,13 @@ impl DiskIdentity {
     #[doc(hidden)]
     pub async fn weight_told(disk: &Disk, local: &LocalNode) -> Result<(), StoreError> {
         Self::save_announced_weight(disk, local).await
+    }
+}
+
+impl DiskIdentity {
+    #[deprecated(note = "renamed to `build_join_candidate`")]
+    #[doc(hidden)]
+    pub fn candidate(&self, local: &LocalNode) -> JoinCandidate {
+        self.build_join_candidate(local)
     }
 }

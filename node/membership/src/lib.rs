@@ -49,9 +49,9 @@ mod view;
 mod voters;
 mod zones;
 
-pub use addresses::{AddressBook, Announcement};
+pub use addresses::{AddressAnnouncement, AddressBook};
 pub use bootstrap::StartupService;
-pub use change::{Change, ChangeOutcome, JoinCandidate, REPLICA_ID_MAX, Refusal};
+pub use change::{Change, ChangeOutcome, ChangeRejection, JoinCandidate, REPLICA_ID_MAX};
 pub use config::{LocalNode, MembershipConfig, WEIGHT_MAX};
 pub use disk::Disk;
 pub use error::MembershipError;
@@ -60,7 +60,7 @@ pub use identity::DiskIdentity;
 pub use peers::fetch_key_fingerprints;
 pub use plan::ChangePlan;
 pub use service::MembershipRpc;
-pub use state::{ClusterState, RecoveryGeneration, ServingLayout};
+pub use state::{ClusterState, PreRebalanceLayout, RecoveryGeneration};
 pub use view::{Membership, MembershipWatch, Node, NodeState};
 pub use voters::desired_voters;
 
@@ -68,8 +68,9 @@ pub use voters::desired_voters;
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use {
+    self::addresses::Announcement,
     self::bootstrap::Lobby,
-    self::change::Candidate,
+    self::change::{Candidate, Refusal},
     self::handle::Members,
     self::peers::keys_at,
     self::state::{Lineage, Serving},

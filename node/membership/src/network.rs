@@ -19,7 +19,7 @@ use tonic::Status;
 use super::peers::{PeerClients, await_response_with_timeout};
 use super::publish::FatalErrorSender;
 use super::raft_types::{RaftPeer, TypeConfig, to_replica_id};
-use super::{MembershipError, MembershipWatch, Refusal, disk};
+use super::{ChangeRejection, MembershipError, MembershipWatch, disk};
 
 /// Creates a [`RaftClient`] for each Raft member.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ pub(super) struct RaftClient {
     target_raft_id: u64,
     /// The address and identity that the destination node had when it was added to Raft. They are a fallback,
     /// in case this node's current membership does not list the destination.
-    fallback_target: RaftPeer,
+    target_at_join_time: RaftPeer,
 }
 
 #[derive(Clone, Copy)]
@@ -53,7 +53,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
     type Network = RaftClient;
 
     async fn new_client(&mut self, target_raft_id: u64, node: &RaftPeer) -> RaftClient {
-        RaftClient { factory: self.clone(), target_raft_id, fallback_target: node.clone() }
+        RaftClient { factory: self.clone(), target_raft_id, target_at_join_time: node.clone() }
     }
 }
 
@@ -64,7 +64,7 @@ impl RaftClient {
     fn current_target(&self) -> RaftPeer {
         let view = self.factory.membership_watch.borrow();
         let node = view.nodes.get(&to_replica_id(self.target_raft_id));
-        node.map_or_else(|| self.fallback_target.clone(), RaftPeer::from_node)
+        node.map_or_else(|| self.target_at_join_time.clone(), RaftPeer::from_node)
     }
 
     /// Encodes and sends a Raft request, and decodes the response. An error from the peer's Raft instance is
@@ -128,7 +128,7 @@ impl RaftClientFactory {
     /// Removal is permanent, so a report from any member can be trusted. This is the only way for a former
     /// leader to learn that it was removed during a network partition.
     fn stop_if_removed(&self, status: &Status) {
-        if let Ok(Refusal::Removed { replica }) = disk::decode_json(status.details())
+        if let Ok(ChangeRejection::Removed { replica }) = disk::decode_json(status.details())
             && replica == self.local_replica_id
         {
             self.fatal_error_sender.send_replace(Some(MembershipError::Removed { replica }));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use sojourn_base::security::KeyFingerprint;
-use sojourn_base::transport::{PeerChannels, PeerExpectation};
+use sojourn_base::transport::{ExpectedPeerIdentity, PeerChannels};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::membership::v1::membership_service_client::MembershipServiceClient;
 use sojourn_proto::membership::v1::{Announcement, JoinRequest, MeetRequest, MeetResponse, ProposeRequest};
@@ -17,7 +17,8 @@ use tonic::{Code, Response, Status};
 use super::bootstrap::NODE_STARTING_STATUS_DETAILS;
 use super::identity::decode_hex;
 use super::{
-    Change, ChangeOutcome, ClusterState, JoinCandidate, MembershipError, MembershipWatch, Refusal, disk,
+    Change, ChangeOutcome, ChangeRejection, ClusterState, JoinCandidate, MembershipError, MembershipWatch,
+    disk,
 };
 
 /// Sends requests to the membership service of other nodes.
@@ -37,7 +38,7 @@ impl PeerClients {
     pub(super) fn client_for_address(
         &self,
         address: &str,
-        expect: PeerExpectation,
+        expect: ExpectedPeerIdentity,
     ) -> MembershipServiceClient<Channel> {
         MembershipServiceClient::new(self.grpc_channels.channel(address, expect))
             .max_decoding_message_size(self.message_bytes_max)
@@ -72,7 +73,7 @@ impl PeerClients {
             key_fingerprint: self.key_fingerprint.map(KeyFingerprint::to_bytes).unwrap_or_default().into(),
             founds: may_bootstrap,
         };
-        let mut client = self.client_for_address(address, PeerExpectation::AnyNode);
+        let mut client = self.client_for_address(address, ExpectedPeerIdentity::AnyNode);
         let response = await_response_with_timeout(self.request_timeout, client.join(request)).await;
         let response = response.map_err(|status| error_from_status(address, &status))?;
         let invalid_id = || Status::data_loss("the response has no valid replica ID");
@@ -87,7 +88,7 @@ impl PeerClients {
     pub(super) async fn exchange_addresses(
         &self,
         address: &str,
-        expect: PeerExpectation,
+        expect: ExpectedPeerIdentity,
         local_replica: ReplicaId,
         announcements: Vec<Announcement>,
     ) -> Result<Option<MeetResponse>, MembershipError> {
@@ -117,7 +118,7 @@ impl PeerClients {
     pub(super) async fn forward_proposal(
         &self,
         address: &str,
-        expect: PeerExpectation,
+        expect: ExpectedPeerIdentity,
         change: &Change,
         timeout: Duration,
     ) -> Result<ChangeOutcome, MembershipError> {
@@ -152,7 +153,7 @@ pub async fn fetch_key_fingerprints(
     let anonymous = ReplicaId(0);
     let keys = addresses.map(|address| async {
         let response = peers
-            .exchange_addresses(address, PeerExpectation::AnyNode, anonymous, Vec::new())
+            .exchange_addresses(address, ExpectedPeerIdentity::AnyNode, anonymous, Vec::new())
             .await
             .ok()??;
         Some((address.clone(), KeyFingerprint::from_bytes(&response.key_fingerprint)?))
@@ -175,12 +176,12 @@ pub(super) async fn await_response_with_timeout<T>(
 /// another.
 pub(super) fn is_transient_error(error: &MembershipError) -> bool {
     use MembershipError::{NoLeader, Refused, Unreachable};
-    matches!(error, NoLeader { .. } | Unreachable { .. } | Refused(Refusal::NotFounded))
+    matches!(error, NoLeader { .. } | Unreachable { .. } | Refused(ChangeRejection::NotFounded))
 }
 
 /// Converts the gRPC status of a failed request to `peer` into a membership error.
 fn error_from_status(peer: &str, status: &Status) -> MembershipError {
-    if let Ok(refusal) = disk::decode_json::<Refusal>(status.details()) {
+    if let Ok(refusal) = disk::decode_json::<ChangeRejection>(status.details()) {
         return MembershipError::Refused(refusal);
     }
     let detail = status.message().to_owned();

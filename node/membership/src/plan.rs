@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sojourn_model::placement::{Move, lowest_replica_count_by_region};
 use sojourn_model::session::{Partition, ReplicaId};
 
-use super::{Change, ChangeOutcome, ClusterState, Membership, NodeState, Refusal, desired_voters};
+use super::{Change, ChangeOutcome, ChangeRejection, ClusterState, Membership, NodeState, desired_voters};
 
 /// The predicted effect of a list of membership changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,12 +33,12 @@ impl Membership {
     ///
     /// # Errors
     /// Fails if the cluster would reject one of the changes.
-    pub fn plan(
+    pub fn preview_changes(
         &self,
         changes: &[Change],
         voters_max: u32,
         is_reachable: impl Fn(ReplicaId) -> bool,
-    ) -> Result<ChangePlan, Refusal> {
+    ) -> Result<ChangePlan, ChangeRejection> {
         let mut state = ClusterState::from_view(self);
         for change in changes {
             let (next, outcome) = state.apply(change);
@@ -97,6 +97,19 @@ impl Membership {
     }
 }
 
+impl Membership {
+    #[deprecated(note = "renamed to `preview_changes`")]
+    #[doc(hidden)]
+    pub fn plan(
+        &self,
+        changes: &[Change],
+        voters_max: u32,
+        is_reachable: impl Fn(ReplicaId) -> bool,
+    ) -> Result<ChangePlan, ChangeRejection> {
+        self.preview_changes(changes, voters_max, is_reachable)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -150,7 +163,7 @@ mod tests {
     #[test]
     fn drain_plan_lists_moves_and_loses_no_partitions() {
         let membership = membership();
-        let plan = membership.plan(&[set_state(2, NodeState::Draining)], 5, |_| true).unwrap();
+        let plan = membership.preview_changes(&[set_state(2, NodeState::Draining)], 5, |_| true).unwrap();
         assert!(plan.lost.is_empty() && !plan.moves.is_empty());
         assert!(plan.moves.iter().all(|moved| moved.leaving == BTreeSet::from([ReplicaId(2)])));
         assert_eq!(plan.voters, BTreeSet::from([ReplicaId(1)]));
@@ -161,7 +174,7 @@ mod tests {
     fn removal_loses_partitions_without_another_reachable_replica() {
         let membership = membership();
         let lost = |is_there: &dyn Fn(ReplicaId) -> bool| {
-            membership.plan(&[set_state(2, NodeState::Removed)], 5, is_there).unwrap().lost.len()
+            membership.preview_changes(&[set_state(2, NodeState::Removed)], 5, is_there).unwrap().lost.len()
         };
         assert_eq!(lost(&|_| true), 0, "no partition must be lost while us-1 is reachable");
         let held =
@@ -171,7 +184,7 @@ mod tests {
             held.count() - 1,
             "all its partitions except the global one must be lost"
         );
-        let gone = membership.plan(&[set_state(3, NodeState::Removed)], 5, |_| true).unwrap();
+        let gone = membership.preview_changes(&[set_state(3, NodeState::Removed)], 5, |_| true).unwrap();
         assert_eq!(gone.replicas["us"], (1, 0));
     }
 
@@ -182,7 +195,7 @@ mod tests {
             set_state(2, NodeState::Draining),
             set_state(3, NodeState::Draining),
         ];
-        let refused = membership().plan(&all, 5, |_| true).unwrap_err();
-        assert_eq!(refused, Refusal::LastActive { replica: ReplicaId(3) });
+        let refused = membership().preview_changes(&all, 5, |_| true).unwrap_err();
+        assert_eq!(refused, ChangeRejection::LastActive { replica: ReplicaId(3) });
     }
 }

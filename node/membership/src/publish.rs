@@ -65,7 +65,7 @@ impl MembershipPublisher {
         self.membership_sender.send_if_modified(|view| {
             let Some(next) = build_membership_if_changed(view, &state, &metrics, &book) else { return false };
             if next.keys != view.keys {
-                self.check_cluster_keys(view, &next);
+                self.handle_cluster_key_mismatches(view, &next);
             }
             *view = Arc::new(next);
             true
@@ -74,7 +74,7 @@ impl MembershipPublisher {
 
     /// Logs a warning for each peer that has just reported a cluster key that differs from this node's key.
     /// Stops this node if it is still joining and its key differs from the majority's key.
-    fn check_cluster_keys(&self, before: &Membership, view: &Membership) {
+    fn handle_cluster_key_mismatches(&self, before: &Membership, view: &Membership) {
         let mismatches = view.nodes_with_different_key(self.local_replica_id);
         for (node, theirs) in
             mismatches.filter(|(node, theirs)| before.keys.get(&node.replica) != Some(theirs))
@@ -85,7 +85,9 @@ impl MembershipPublisher {
                  on both nodes (on this node: {})", self.cluster_key_path
             );
         }
-        if let Some(error) = view.wrong_key_error_if_joining(self.local_replica_id, &self.cluster_key_path) {
+        if let Some(error) =
+            view.joining_node_key_mismatch_error(self.local_replica_id, &self.cluster_key_path)
+        {
             self.fatal_error_sender.send_replace(Some(error));
         }
     }
@@ -95,7 +97,7 @@ impl MembershipPublisher {
 /// `state`, and their latest addresses and key fingerprints come from `book`.
 pub(super) fn build_initial_membership(state: &ClusterState, book: &AddressBook) -> Membership {
     let mut membership = Membership::from(state);
-    book.apply_addresses(&mut membership.nodes);
+    book.copy_addresses_into(&mut membership.nodes);
     membership.keys = book.key_fingerprints(&membership.nodes);
     membership
 }
@@ -132,7 +134,7 @@ fn build_membership_if_changed(
     // The view may be ahead of the applied state, because it starts from the state in the seed's join
     // response.
     let mut nodes = if is_state_newer { state.nodes.clone() } else { view.nodes.clone() };
-    book.apply_addresses(&mut nodes);
+    book.copy_addresses_into(&mut nodes);
     let keys = book.key_fingerprints(&nodes);
     let is_raft_unchanged = (&view.voters, view.leader, view.term) == (&voters, leader, metrics.current_term);
     if is_raft_unchanged && !is_state_newer && (&view.nodes, &view.keys) == (&nodes, &keys) {
@@ -159,7 +161,7 @@ fn reuse_or_compute_layout(view: &Membership, state: &ClusterState) -> Arc<Layou
 }
 
 /// Returns all Raft members, mapped to `true` for voters and `false` for learners.
-pub(super) fn is_voter_by_raft_member(metrics: &RaftMetrics) -> BTreeMap<ReplicaId, bool> {
+pub(super) fn voter_status_by_member(metrics: &RaftMetrics) -> BTreeMap<ReplicaId, bool> {
     let membership = metrics.membership_config.membership();
     let voters: Vec<u64> = membership.voter_ids().collect();
     let member = |(id, _): (&u64, _)| (to_replica_id(*id), voters.contains(id));

@@ -3,7 +3,7 @@
 use std::io::Cursor;
 
 use serde::{Deserialize, Serialize};
-use sojourn_base::transport::PeerExpectation;
+use sojourn_base::transport::ExpectedPeerIdentity;
 use sojourn_model::session::ReplicaId;
 
 use super::{Change, ChangeOutcome, Node};
@@ -43,8 +43,8 @@ impl RaftPeer {
         Self { address: node.address.clone(), name: node.name.clone(), region: node.region.clone() }
     }
 
-    pub(super) fn expected_identity(&self) -> PeerExpectation {
-        PeerExpectation::Node { name: self.name.clone(), region: self.region.clone() }
+    pub(super) fn expected_identity(&self) -> ExpectedPeerIdentity {
+        ExpectedPeerIdentity::Node { name: self.name.clone(), region: self.region.clone() }
     }
 }
 

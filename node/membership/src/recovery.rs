@@ -5,7 +5,7 @@
 //! nodes. The other survivors adopt the new log when the node contacts them, because it is newer than theirs.
 //! Sessions keep working throughout.
 //!
-//! [`Survivor::recover`] fails if a majority is still available, if another node has a newer log, if an
+//! [`SurvivorRaftState::recover`] fails if a majority is still available, if another node has a newer log, if an
 //! unresponsive node was not declared lost, or if a node that was declared lost is alive. If the old majority
 //! was only unreachable and returns, its nodes learn that they were removed, and stop (see
 //! [`super::state::RecoveryGeneration`]).
@@ -22,7 +22,7 @@ use super::disk::{self, Disk};
 use super::log_store::RaftLogStore;
 use super::raft_types::{LogId, RaftPeer, SnapshotMeta, StoredMembership, to_raft_id, to_replica_id};
 use super::state_machine::{AppliedState, StoredSnapshot};
-use super::{ClusterState, MembershipError, Node, NodeState, Refusal};
+use super::{ChangeRejection, ClusterState, MembershipError, Node, NodeState};
 
 /// The status that a reachable peer reports while an operator recovers the cluster from the permanent loss of
 /// its Raft majority.
@@ -89,7 +89,7 @@ pub struct RecoveryLosses {
 
 /// The Raft state of a surviving node, read from its disk in order to recover the cluster after most voters
 /// were permanently lost.
-pub struct Survivor {
+pub struct SurvivorRaftState {
     local_replica_id: ReplicaId,
     cluster_state: ClusterState,
     /// The sets of Raft voters. There is normally one set, but there are two while Raft changes its voters
@@ -99,7 +99,7 @@ pub struct Survivor {
     last_vote_term: u64,
 }
 
-impl Survivor {
+impl SurvivorRaftState {
     /// Reads the Raft state from the disk of a stopped node. All log entries are treated as committed,
     /// because the lost voters may have committed them without informing this node.
     ///
@@ -112,13 +112,14 @@ impl Survivor {
         let mut log = RaftLogStore::new(disk.clone());
         let to_membership_error =
             |error: super::raft_types::StorageError| MembershipError::Stopped { detail: error.to_string() };
-        let next_index = applied.last.map_or(0, |last| last.index + 1);
+        let next_index = applied.last_applied_log_id.map_or(0, |last| last.index + 1);
         for entry in log.try_get_log_entries(next_index..).await.map_err(to_membership_error)? {
             applied.apply_log_entry(entry);
         }
         let last_vote_term =
             log.read_vote().await.map_err(to_membership_error)?.map_or(0, |vote| vote.leader_id().term);
-        let (Some(local_replica_id), Some(last_log_id)) = (local_replica_id, applied.last) else {
+        let (Some(local_replica_id), Some(last_log_id)) = (local_replica_id, applied.last_applied_log_id)
+        else {
             return Err(RecoveryError::NoMember.into());
         };
         match applied.state.nodes.get(&local_replica_id).map(|node| node.state) {
@@ -174,7 +175,7 @@ impl Survivor {
             self.cluster_state.nodes.get(replica).map_or_else(String::new, |node| node.name.clone())
         };
         if let Some((newer_replica, _)) =
-            responses.iter().find(|(_, responses)| responses.log_end > self.log_end())
+            responses.iter().find(|(_, responses)| responses.log_end > self.last_log_term_and_index())
         {
             return Err(RecoveryError::NewerElsewhere(name(newer_replica)));
         }
@@ -198,18 +199,18 @@ impl Survivor {
         if !undeclared.is_empty() {
             return Err(RecoveryError::Silent(undeclared));
         }
-        Ok(self.losses(lost))
+        Ok(self.predict_losses(lost))
     }
 
     /// Returns the term and index of the last entry in this node's Raft log.
     #[must_use]
-    pub fn log_end(&self) -> (u64, u64) {
+    pub fn last_log_term_and_index(&self) -> (u64, u64) {
         (self.last_log_id.leader_id.term, self.last_log_id.index)
     }
 
     /// Returns the nodes and partitions that would be lost by removing the nodes with these names.
     #[must_use]
-    pub fn losses(&self, names: &[String]) -> RecoveryLosses {
+    pub fn predict_losses(&self, names: &[String]) -> RecoveryLosses {
         let lost = self.replica_ids_by_name(names);
         let layout = self.cluster_state.layout();
         let partitions = (0..=u16::MAX).map(Partition).zip(&layout.partitions);
@@ -242,11 +243,11 @@ impl Survivor {
         let state = self
             .cluster_state
             .clone()
-            .recover_majority(self.local_replica_id, &self.replica_ids_by_name(lost))?;
+            .recover_from_lost_majority(self.local_replica_id, &self.replica_ids_by_name(lost))?;
         let local_node = state
             .nodes
             .get(&self.local_replica_id)
-            .ok_or(Refusal::UnknownReplica { replica: self.local_replica_id })?;
+            .ok_or(ChangeRejection::UnknownReplica { replica: self.local_replica_id })?;
         let id = to_raft_id(self.local_replica_id);
         // The new epoch is far beyond any term or index that the lost voters can reach, so their messages
         // always look stale. Other survivors replace their state with this one, as with any snapshot from a
@@ -264,7 +265,7 @@ impl Survivor {
             snapshot_id: last.to_string(),
         };
         let snapshot = StoredSnapshot { meta, state: state.clone() };
-        let applied = AppliedState { last: Some(last), membership, state };
+        let applied = AppliedState { last_applied_log_id: Some(last), membership, state };
         let write = move |store: &dyn Store| -> Result<(), StoreError> {
             let mut batch = Batch::default();
             for (key, _) in
@@ -297,21 +298,21 @@ pub type Unfit = RecoveryError;
 #[doc(hidden)]
 pub type GivenUp = RecoveryLosses;
 
-impl Survivor {
+impl SurvivorRaftState {
     #[deprecated(note = "renamed to `other_nodes`")]
     #[doc(hidden)]
     pub fn others(&self) -> Vec<Node> {
         self.other_nodes()
     }
 
-    #[deprecated(note = "renamed to `losses`")]
+    #[deprecated(note = "renamed to `predict_losses`")]
     #[doc(hidden)]
     pub fn given_up(&self, names: &[String]) -> RecoveryLosses {
-        self.losses(names)
+        self.predict_losses(names)
     }
 }
 
-impl Survivor {
+impl SurvivorRaftState {
     #[deprecated(note = "renamed to `check_can_recover`")]
     #[doc(hidden)]
     pub fn check(
@@ -320,5 +321,17 @@ impl Survivor {
         lost: &[String],
     ) -> Result<RecoveryLosses, RecoveryError> {
         self.check_can_recover(responses, lost)
+    }
+}
+
+#[deprecated(note = "renamed to `SurvivorRaftState`")]
+#[doc(hidden)]
+pub type Survivor = SurvivorRaftState;
+
+impl SurvivorRaftState {
+    #[deprecated(note = "renamed to `last_log_term_and_index`")]
+    #[doc(hidden)]
+    pub fn log_end(&self) -> (u64, u64) {
+        self.last_log_term_and_index()
     }
 }

@@ -10,13 +10,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::announce::announce_local_node_once;
+use super::announce::register_local_node_once;
 use super::core::MembershipCore;
-use super::{JoinCandidate, MembershipError, NodeState, RecoveryGeneration, Refusal, join};
+use super::{ChangeRejection, JoinCandidate, MembershipError, NodeState, RecoveryGeneration, join};
 
 /// How often a node checks whether it was removed from the cluster without being notified, as a multiple of
 /// the maximum Raft election timeout.
-const ELECTION_TIMEOUTS_PER_REMOVAL_CHECK: u32 = 4;
+const CHECK_INTERVAL_IN_ELECTION_TIMEOUTS: u32 = 4;
 
 impl MembershipCore {
     /// Records the current time as the last contact with a Raft leader.
@@ -33,7 +33,7 @@ impl MembershipCore {
     /// that a current member now uses are omitted.
     fn removed_node_addresses(&self) -> Vec<String> {
         let view = self.membership_watch.borrow();
-        if RecoveryGeneration::of_epoch(view.epoch) == RecoveryGeneration::default() {
+        if RecoveryGeneration::from_epoch(view.epoch) == RecoveryGeneration::default() {
             return Vec::new();
         }
         let (removed, members): (Vec<_>, Vec<_>) =
@@ -50,9 +50,9 @@ impl MembershipCore {
 
 /// Periodically asks other nodes whether this node was removed from the cluster, and stops the node if it
 /// was. Runs until then, or until the node shuts down.
-pub(super) async fn run_removal_check(core: Arc<MembershipCore>, candidate: JoinCandidate) {
+pub(super) async fn watch_for_local_node_removal(core: Arc<MembershipCore>, candidate: JoinCandidate) {
     let check_interval =
-        Duration::from_millis(core.config.election_timeout_ms_max) * ELECTION_TIMEOUTS_PER_REMOVAL_CHECK;
+        Duration::from_millis(core.config.election_timeout_ms_max) * CHECK_INTERVAL_IN_ELECTION_TIMEOUTS;
     loop {
         tokio::time::sleep(check_interval).await;
         // A join request doubles as the check: it is idempotent for a member, and is rejected for a removed
@@ -64,9 +64,9 @@ pub(super) async fn run_removal_check(core: Arc<MembershipCore>, candidate: Join
         } else if core.has_recent_leader_contact(check_interval) {
             continue;
         } else {
-            announce_local_node_once(&core, &candidate).await.map(drop)
+            register_local_node_once(&core, &candidate).await.map(drop)
         };
-        if let Err(MembershipError::Refused(Refusal::Removed { replica })) = outcome {
+        if let Err(MembershipError::Refused(ChangeRejection::Removed { replica })) = outcome {
             core.fatal_error_sender.send_replace(Some(MembershipError::Removed { replica }));
             return;
         }

@@ -22,11 +22,11 @@ use super::core::MembershipCore;
 use super::identity::encode_hex;
 use super::state::RecoveryGeneration;
 use super::{
-    Change, ChangeOutcome, ClusterState, JoinCandidate, Membership, MembershipError, Node, NodeState,
-    REPLICA_ID_MAX, Refusal, disk, zones,
+    Change, ChangeOutcome, ChangeRejection, ClusterState, JoinCandidate, Membership, MembershipError, Node,
+    NodeState, REPLICA_ID_MAX, disk, zones,
 };
 
-const STORE_ID_BYTES: usize = 16;
+const DATA_DIRECTORY_ID_BYTES: usize = 16;
 
 /// The server side of the membership gRPC service. It handles other nodes' join requests, membership changes,
 /// address exchanges and Raft messages.
@@ -45,7 +45,7 @@ impl MembershipService for MembershipRpc {
                 "a node can join only with the name and region in its certificate",
             ));
         }
-        if request.store_id.len() != STORE_ID_BYTES {
+        if request.store_id.len() != DATA_DIRECTORY_ID_BYTES {
             return Err(Status::invalid_argument("store_id must be 16 bytes long"));
         }
         let candidate = JoinCandidate {
@@ -99,7 +99,7 @@ impl MembershipService for MembershipRpc {
             return Ok(Response::new(MeetResponse { key_fingerprint, ..MeetResponse::default() }));
         }
         let caller = CallerIdentity { claimed_replica_id: parse_replica_id(replica_id)?, name, region };
-        self.check_not_duplicate_cluster(&caller)?;
+        self.stop_if_bootstrapped_twice(&caller)?;
         // A valid certificate is not enough to announce other nodes' addresses. A caller that is not a known
         // member may announce only its own address.
         let is_member = is_known_member(&core.membership_watch.borrow(), &caller, epoch)?;
@@ -114,7 +114,7 @@ impl MembershipService for MembershipRpc {
 
     async fn append_entries(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
         let append = |rpc: openraft::raft::AppendEntriesRequest<_>| {
-            self.core.end_abstention_if_caught_up(rpc.leader_commit);
+            self.core.resume_elections_if_caught_up(rpc.leader_commit);
             self.core.raft.append_entries(rpc)
         };
         let response = self.handle_raft_request(&request, append).await?;
@@ -164,7 +164,7 @@ impl MembershipRpc {
         let is_known =
             is_known_member(&self.core.membership_watch.borrow(), &caller, request.get_ref().epoch)?;
         self.check_recipient_replica_id(request.get_ref().to_replica_id)?;
-        self.check_not_duplicate_cluster(&caller)?;
+        self.stop_if_bootstrapped_twice(&caller)?;
         if !is_known && !self.core.is_confirmed_member(&caller) {
             let message = format!(
                 "replica {} is unknown to this node, which is checking with other members",
@@ -210,7 +210,7 @@ impl MembershipRpc {
     ) -> Result<(), Status> {
         let view = self.core.membership_watch.borrow();
         let known = view.nodes.values().find(|node| node.store_id == candidate.store_id);
-        let cluster = view.cluster_key().or(self.core.local_node.key_fingerprint);
+        let cluster = view.majority_key_fingerprint().or(self.core.local_node.key_fingerprint);
         match (known, candidate_key, cluster) {
             // A member that sends no fingerprint runs an earlier release, which does not announce its
             // address. Take the address from its join request, so that an old announcement does not override
@@ -218,12 +218,12 @@ impl MembershipRpc {
             (Some(known), None, _) => {
                 let book = &self.core.address_exchange.address_book;
                 book.send_if_modified(|book| {
-                    book.merge_unversioned_address(known.replica, &candidate.address)
+                    book.record_downgraded_node_address(known.replica, &candidate.address)
                 });
                 Ok(())
             }
             (None, Some(node), Some(cluster)) if node != cluster => {
-                let refusal = Refusal::WrongClusterKey { node, cluster };
+                let refusal = ChangeRejection::WrongClusterKey { node, cluster };
                 sojourn_base::warn!(name = candidate.name, region = candidate.region, %refusal, "rejected a node");
                 Err(refusal_to_status(&refusal))
             }
@@ -237,7 +237,7 @@ impl MembershipRpc {
     /// If this node is the only node that has ever joined its cluster, no other node can have a replica ID. A
     /// caller with another replica ID must therefore belong to an older cluster, which this node forgot when
     /// it lost its disk.
-    fn check_not_duplicate_cluster(&self, caller: &CallerIdentity) -> Result<(), Status> {
+    fn stop_if_bootstrapped_twice(&self, caller: &CallerIdentity) -> Result<(), Status> {
         let core = &self.core;
         // Read the committed state, because the view may not yet include a node that has just joined.
         let state = core.committed_state.borrow();
@@ -284,7 +284,7 @@ fn check_caller_is_member(view: &Membership, name: &str, region: &str) -> Result
     // Check only the newest node with this name, because a removed node's name can be reused.
     match matching.next_back() {
         Some(node) if node.state == NodeState::Removed => {
-            Err(refusal_to_status(&Refusal::Removed { replica: node.replica }))
+            Err(refusal_to_status(&ChangeRejection::Removed { replica: node.replica }))
         }
         Some(_) => Ok(()),
         None => Err(Status::permission_denied("only cluster members may propose changes")),
@@ -309,12 +309,12 @@ fn check_joining_node_not_removed(view: &Membership, store_id: &str, epoch: u64)
 /// recovery from a lost Raft majority that this node missed. The caller's membership is then the valid one,
 /// so the error is `UNAVAILABLE` instead, and this node will later learn that it was removed itself.
 fn status_for_removed_caller(view: &Membership, replica: ReplicaId, epoch: u64) -> Status {
-    if RecoveryGeneration::of_epoch(epoch) > RecoveryGeneration::of_epoch(view.epoch) {
+    if RecoveryGeneration::from_epoch(epoch) > RecoveryGeneration::from_epoch(view.epoch) {
         return Status::unavailable(
             "the caller has been through a majority recovery that this node was not part of",
         );
     }
-    refusal_to_status(&Refusal::Removed { replica })
+    refusal_to_status(&ChangeRejection::Removed { replica })
 }
 
 fn parse_replica_id(id: u32) -> Result<ReplicaId, Status> {
@@ -350,11 +350,11 @@ fn encode_payload(value: &impl Serialize) -> Result<Bytes, Status> {
 
 /// Converts the rejection of a membership change to a gRPC status. The status details contain `refusal` as
 /// JSON, so that the calling node can recover the exact reason.
-pub(super) fn refusal_to_status(refusal: &Refusal) -> Status {
+pub(super) fn refusal_to_status(refusal: &ChangeRejection) -> Status {
     let code = match refusal {
-        Refusal::NotFounded => Code::Unavailable,
-        Refusal::NameTaken { .. } | Refusal::DiskTaken { .. } => Code::AlreadyExists,
-        Refusal::Invalid { .. } => Code::InvalidArgument,
+        ChangeRejection::NotFounded => Code::Unavailable,
+        ChangeRejection::NameTaken { .. } | ChangeRejection::DiskTaken { .. } => Code::AlreadyExists,
+        ChangeRejection::Invalid { .. } => Code::InvalidArgument,
         _ => Code::PermissionDenied,
     };
     let details = disk::encode_json(refusal).unwrap_or_default();

@@ -15,8 +15,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::addresses::{AddressExchange, SavedPeerAddresses};
-use super::announce::announce_until_committed;
-use super::bootstrap::{EnrollmentContext, obtain_replica_id};
+use super::announce::register_node_until_committed;
+use super::bootstrap::{BootstrapOrJoinContext, obtain_replica_id};
 use super::core::MembershipCore;
 use super::disk::Disk;
 use super::error::ensure_not_removed;
@@ -48,8 +48,8 @@ pub(super) async fn start_membership_service(
     let disk = Disk::new(store, env.spawn.clone());
     let mut identity = DiskIdentity::load(&disk, &local_node, &env.rng).await?;
     let mut contacts = SavedPeerAddresses::load(&disk).await?;
-    grpc_channels.recall(&contacts.resolved);
-    let join_candidate = identity.candidate(&local_node);
+    grpc_channels.recall(&contacts.dns_cache);
+    let join_candidate = identity.build_join_candidate(&local_node);
     let peer_clients = PeerClients {
         grpc_channels,
         cluster_id: local_node.cluster_id.clone(),
@@ -74,7 +74,7 @@ pub(super) async fn start_membership_service(
             let env = &env;
             let disk = &disk;
             let has_joined_before = is_restart;
-            let enrollment = EnrollmentContext {
+            let enrollment = BootstrapOrJoinContext {
                 local_node,
                 join_candidate,
                 peer_clients,
@@ -92,8 +92,16 @@ pub(super) async fn start_membership_service(
     // Save after a restart too, because a disk from an earlier release has no key fingerprint. The configured
     // key is known to be correct, since the membership state was just read with it.
     identity.save_replica_id(&disk, local_replica_id).await?;
-    contacts = SavedPeerAddresses { cluster_exists: true, callers: BTreeSet::new(), ..contacts };
-    contacts.book.announce(local_replica_id, &local_node.advertise, local_node.key_fingerprint);
+    contacts = SavedPeerAddresses {
+        cluster_exists: true,
+        addresses_from_incoming_requests: BTreeSet::new(),
+        ..contacts
+    };
+    contacts.address_book.record_local_address(
+        local_replica_id,
+        &local_node.advertise,
+        local_node.key_fingerprint,
+    );
     // Save before any peer receives the announcement, so that the next start always uses a higher version
     // number.
     contacts.save(&disk).await?;
@@ -188,7 +196,7 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
         membership_sender: view_sender,
         fatal_error_sender: fatal_error_sender.clone(),
     };
-    let (peer_verifier, last_leader_contact_at, election_abstention_ends_at) = Default::default();
+    let (peer_verifier, last_leader_contact_at, abstain_from_elections_until) = Default::default();
     let core = Arc::new(MembershipCore {
         raft,
         local_replica_id,
@@ -204,7 +212,7 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
         log_store,
         peer_verifier,
         last_leader_contact_at,
-        election_abstention_ends_at,
+        abstain_from_elections_until,
     });
     // Count the start as contact with a leader, so that the removal check measures from now.
     core.record_leader_contact();
@@ -222,7 +230,7 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
         .spawn_background_task("membership elections", election_backoff::run_election_backoff(core.clone()));
     handle.spawn_background_task(
         "membership silence",
-        removal_check::run_removal_check(core.clone(), join_candidate.clone()),
+        removal_check::watch_for_local_node_removal(core.clone(), join_candidate.clone()),
     );
     if local_replica_id == BOOTSTRAP_REPLICA_ID && stored_state.nodes.is_empty() {
         bootstrap_cluster(&core).await?;
@@ -233,7 +241,7 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
     if is_restart || !join_candidate.zone.is_empty() {
         handle.spawn_background_task(
             "membership announcement",
-            announce_until_committed(core, join_candidate, disk),
+            register_node_until_committed(core, join_candidate, disk),
         );
     }
     Ok(handle)

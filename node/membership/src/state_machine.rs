@@ -21,7 +21,8 @@ use super::{ChangeOutcome, ClusterState};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct AppliedState {
     /// The ID of the last applied log entry.
-    pub(super) last: Option<LogId>,
+    #[serde(rename = "last")]
+    pub(super) last_applied_log_id: Option<LogId>,
     /// Raft's configuration of voters and learners.
     pub(super) membership: StoredMembership,
     pub(super) state: ClusterState,
@@ -107,7 +108,7 @@ async fn write_snapshot(
 
 impl AppliedState {
     pub(super) fn apply_log_entry(&mut self, entry: Entry) -> ChangeOutcome {
-        self.last = Some(entry.log_id);
+        self.last_applied_log_id = Some(entry.log_id);
         let outcome = match entry.payload {
             EntryPayload::Blank => ChangeOutcome::Done,
             EntryPayload::Membership(membership) => {
@@ -129,7 +130,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
-        Ok((self.applied_state.last, self.applied_state.membership.clone()))
+        Ok((self.applied_state.last_applied_log_id, self.applied_state.membership.clone()))
     }
 
     async fn apply<I>(&mut self, entries: I) -> Result<Vec<ChangeOutcome>, StorageError>
@@ -162,8 +163,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             |error| StorageIoError::write_snapshot(Some(meta.signature()), AnyError::new(&error));
         let state: ClusterState = disk::decode_json(snapshot.get_ref()).map_err(to_storage_error)?;
         let stored = StoredSnapshot { meta: meta.clone(), state: state.clone() };
-        self.applied_state =
-            AppliedState { last: meta.last_log_id, membership: meta.last_membership.clone(), state };
+        self.applied_state = AppliedState {
+            last_applied_log_id: meta.last_log_id,
+            membership: meta.last_membership.clone(),
+            state,
+        };
         self.persist_and_publish_state(Some(&stored)).await.map_err(to_storage_error)?;
         Ok(())
     }
@@ -184,9 +188,12 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
         let to_storage_error =
             |error: StoreError| StorageIoError::write_snapshot(None, AnyError::new(&error));
-        let snapshot_id = self.applied_state.last.map_or_else(|| "empty".to_owned(), |last| last.to_string());
+        let snapshot_id = self
+            .applied_state
+            .last_applied_log_id
+            .map_or_else(|| "empty".to_owned(), |last| last.to_string());
         let meta = SnapshotMeta {
-            last_log_id: self.applied_state.last,
+            last_log_id: self.applied_state.last_applied_log_id,
             last_membership: self.applied_state.membership.clone(),
             snapshot_id,
         };
@@ -216,7 +223,7 @@ mod tests {
         let store: Arc<dyn Store> = Arc::new(SimDisk::default().open());
         let disk = || Disk::new(store.clone(), Environment::real().spawn);
         let (mut machine, _states) = StateMachine::open(disk()).await.unwrap();
-        machine.applied_state.last = Some(log_id(3));
+        machine.applied_state.last_applied_log_id = Some(log_id(3));
         let mut stale_builder = machine.get_snapshot_builder().await;
         let last_log_id = Some(log_id(9));
         let meta = SnapshotMeta { last_log_id, snapshot_id: "9".into(), ..SnapshotMeta::default() };

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use sojourn_model::session::ReplicaId;
 
-use super::{AddressBook, Change, Node, NodeState, Refusal};
+use super::{AddressBook, Change, ChangeRejection, Node, NodeState};
 
 fn current_members(nodes: &BTreeMap<ReplicaId, Node>) -> impl Iterator<Item = &Node> {
     nodes.values().filter(|node| node.state != NodeState::Removed)
@@ -21,7 +21,7 @@ fn are_zones_in_use(nodes: &BTreeMap<ReplicaId, Node>) -> bool {
 
 /// Clears the availability zone in a join request if some member runs a release that does not support zones.
 /// The joining node keeps repeating its request, so its zone is committed once all members are upgraded.
-pub(super) fn strip_unsupported_zone(
+pub(super) fn clear_zone_unless_all_support_it(
     change: &mut Change,
     nodes: &BTreeMap<ReplicaId, Node>,
     book: &AddressBook,
@@ -39,19 +39,19 @@ pub(super) fn strip_unsupported_zone(
 pub(super) fn check_zone_support(
     nodes: &BTreeMap<ReplicaId, Node>,
     supports_zones: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), ChangeRejection> {
     if supports_zones || !are_zones_in_use(nodes) {
         return Ok(());
     }
     let rule =
         "must be upgraded: it does not support the availability zones that this cluster uses".to_owned();
-    Err(Refusal::Invalid { what: "the node's release".to_owned(), rule })
+    Err(ChangeRejection::Invalid { what: "the node's release".to_owned(), rule })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Announcement, ClusterState, JoinCandidate};
+    use crate::{AddressAnnouncement, ClusterState, JoinCandidate};
 
     fn candidate(name: &str, zone: &str) -> JoinCandidate {
         let region = "eu".into();
@@ -67,11 +67,15 @@ mod tests {
             Change::Found { cluster_id: "c".into(), partition_count: 4, replicas_per_region: 3, node };
         let (state, _) = ClusterState::default().apply(&bootstrap);
         let mut book = AddressBook::default();
-        let announced =
-            |supports_zones| Announcement { address: "a:1".into(), number: 1, key: None, supports_zones };
+        let announced = |supports_zones| AddressAnnouncement {
+            address: "a:1".into(),
+            number: 1,
+            key: None,
+            supports_zones,
+        };
         let joined = |book: &AddressBook| {
             let mut join = Change::Join(candidate("b", "z1"));
-            strip_unsupported_zone(&mut join, &state.nodes, book);
+            clear_zone_unless_all_support_it(&mut join, &state.nodes, book);
             state.clone().apply(&join).0.nodes
         };
 

@@ -38,7 +38,7 @@ pub enum Command {
     /// that has ended.
     Merge(Box<Session>),
     /// Writes a Redis key.
-    Key(KeyWrite),
+    WriteRedisKey(RedisKeyWrite),
 }
 
 impl Command {
@@ -58,7 +58,9 @@ impl Command {
         match self {
             Self::Touch => Some(EntrySelection::default()),
             Self::Update(update) => update.changes.accessed_entries(&update.expected),
-            Self::Key(KeyWrite { action: KeyAction::Update, changes, .. }) => changes.accessed_entries(&[]),
+            Self::WriteRedisKey(RedisKeyWrite { action: RedisKeyAction::Update, changes, .. }) => {
+                changes.accessed_entries(&[])
+            }
             _ => None,
         }
     }
@@ -67,7 +69,7 @@ impl Command {
 impl Changes {
     /// Returns the attributes, counters and sets that these changes and the preconditions in `expected`
     /// access. Returns `None` if the changes replace the login, which requires the whole session.
-    fn accessed_entries<'c>(&'c self, expected: &'c [Expectation]) -> Option<EntrySelection<'c>> {
+    fn accessed_entries<'c>(&'c self, expected: &'c [AttributePrecondition]) -> Option<EntrySelection<'c>> {
         let Changes { set_attributes, remove_attributes, add_counters, change_sets, set_auth } = self;
         let attributes = (set_attributes.iter().map(|(name, _)| name))
             .chain(remove_attributes)
@@ -98,9 +100,9 @@ fn sorted_unique_names<'c>(names: impl Iterator<Item = &'c Name>) -> Vec<&'c str
 
 /// A write to one Redis key.
 #[derive(Debug, Clone)]
-pub struct KeyWrite {
+pub struct RedisKeyWrite {
     /// Whether the write changes, creates or deletes the key.
-    pub action: KeyAction,
+    pub action: RedisKeyAction,
     /// The key's generation when the writer read the key. The generation is a version that increases when the
     /// key is deleted or recreated.
     pub observed_generation: Generation,
@@ -113,9 +115,9 @@ pub struct KeyWrite {
     pub ttl_change: TtlChange,
 }
 
-/// Whether a [`KeyWrite`] updates, creates or deletes its Redis key.
+/// Whether a [`RedisKeyWrite`] updates, creates or deletes its Redis key.
 #[derive(Debug, Clone)]
-pub enum KeyAction {
+pub enum RedisKeyAction {
     /// Updates the key's content, provided that the key was not deleted or replaced since the writer read it.
     Update,
     /// Creates the key or replaces all of its content, which starts a new generation (version) of the key.
@@ -129,7 +131,7 @@ pub enum KeyAction {
         ///
         /// This is `false` while nodes of the previous release, which cannot decode generations, may read the
         /// tombstone.
-        assigns_generation: bool,
+        should_assign_generation: bool,
     },
 }
 
@@ -147,7 +149,7 @@ pub struct NewGeneration {
     pub absolute_timeout_ms: u64,
     /// The two-bit code of the Redis key's logout rule, which decides whether the key may be written again
     /// after a delete. It is stored as [`crate::session::CreationMetadata::redis_logout_rule_code`].
-    pub logout_rule_tag: u8,
+    pub redis_logout_rule_code: u8,
 }
 
 /// Why a Redis key is being created or replaced. This determines the key's new generation (version).
@@ -155,16 +157,16 @@ pub struct NewGeneration {
 pub enum GenerationCause {
     /// The key is created without a generation (version), so that nodes of the previous release can read its
     /// record.
-    UnversionedCreation,
+    CreationWithoutGeneration,
     /// The write creates a key that does not currently exist.
-    Recreation,
+    WriteToAbsentKey,
     /// The key is rewritten with the same content, to drop the tombstones of removed fields.
     Compaction,
     /// The key is deleted and written again in one step.
     DeleteAndRecreate,
 }
 
-/// The effect of a [`KeyWrite`] on the key's TTL.
+/// The effect of a [`RedisKeyWrite`] on the key's TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TtlChange {
     /// Leaves the TTL unchanged.
@@ -206,12 +208,12 @@ pub struct Update {
     /// extended only after 5% of the idle timeout has passed, which saves writes.
     pub exact_deadline: bool,
     /// Preconditions for the update. If any of them is not met on this replica, nothing is changed.
-    pub expected: Vec<Expectation>,
+    pub expected: Vec<AttributePrecondition>,
 }
 
 /// A compare-and-set precondition on one attribute.
 #[derive(Debug, Clone)]
-pub struct Expectation {
+pub struct AttributePrecondition {
     /// The attribute's name.
     pub name: Name,
     /// The value that the attribute must have, or `None` if the attribute must be absent.
@@ -316,3 +318,7 @@ pub enum Reply {
         dot: Dot,
     },
 }
+
+#[deprecated(note = "renamed to `AttributePrecondition`")]
+#[doc(hidden)]
+pub type Expectation = AttributePrecondition;

@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt};
 
 /// How often a timer checks that a connection attempt is still being polled. If the timer fires more than one
 /// interval late, the caller must have stopped polling the attempt for a while.
-const SUSPENSION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const POLLING_GAP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Opens a connection by calling `attempt` with a timeout, and tries again if the attempt went stale.
 ///
@@ -35,7 +35,7 @@ where
 {
     loop {
         let (outcome, was_suspended) =
-            await_detecting_suspension(tokio::time::timeout(timeout, attempt())).await;
+            await_and_detect_polling_gap(tokio::time::timeout(timeout, attempt())).await;
         let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out"));
         let mut outcome = outcome.unwrap_or_else(timed_out);
         if !was_suspended || outcome.as_mut().is_ok_and(is_open) {
@@ -50,13 +50,13 @@ where
     clippy::disallowed_methods,
     reason = "the delay of a timer, by the timers' clock, which a simulation controls"
 )]
-async fn await_detecting_suspension<T>(future: impl Future<Output = T>) -> (T, bool) {
+async fn await_and_detect_polling_gap<T>(future: impl Future<Output = T>) -> (T, bool) {
     let mut future = pin!(future);
     let mut was_suspended = false;
     loop {
-        let wakeup_at = tokio::time::Instant::now() + SUSPENSION_CHECK_INTERVAL;
+        let wakeup_at = tokio::time::Instant::now() + POLLING_GAP_CHECK_INTERVAL;
         let output = tokio::time::timeout_at(wakeup_at, &mut future).await;
-        was_suspended |= wakeup_at.elapsed() > SUSPENSION_CHECK_INTERVAL;
+        was_suspended |= wakeup_at.elapsed() > POLLING_GAP_CHECK_INTERVAL;
         if let Ok(output) = output {
             return (output, was_suspended);
         }

@@ -14,19 +14,20 @@ use sojourn_config::RedisConfig;
 use sojourn_service::access::{Caller, Role};
 use sojourn_service::service::Permit;
 use sojourn_service::service::keys::{
-    HandlerOutcome, KeyAccess, KeyRequestContext, KeyService, KeyView, SlowPathReason,
+    CommandHandlerOutcome, KeyRequestContext, RedisKeyAccessMode, RedisKeyService, RedisKeyView,
+    SlowPathReason,
 };
 
 use super::channels::PubSubBroker;
 use super::commands::Command;
-use super::discards::DiscardedWriteLog;
+use super::discards::DiscardedWriteReporter;
 use super::error::{CommandResult, LOADING_ERROR, error};
 use super::events::KeyEventNotifier;
 use super::keyspace::{CommitEffects, ReadHistory, Transaction, WritePlanner};
 use super::protocol::{CommandLimits, Reply};
-use super::rules::{KeyFamilyCounter, KeyRules};
+use super::rules::{KeyPrefixCounter, KeyRules};
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
-use super::stats::InfoStats;
+use super::stats::InfoCommandStats;
 
 /// The number of logical databases. `SELECT` numbers them from 0.
 pub(super) const DATABASE_COUNT: u32 = 16;
@@ -36,11 +37,11 @@ const BUFFER_BYTES_EXEMPT_FROM_BUDGET: usize = 128 << 10;
 
 /// The state that all Redis connections of a node share.
 pub(super) struct SharedServerState {
-    pub(super) key_service: Arc<KeyService>,
+    pub(super) key_service: Arc<RedisKeyService>,
     pub(super) env: Environment,
     pub(super) key_rules: KeyRules,
-    pub(super) key_family_counter: Mutex<KeyFamilyCounter>,
-    pub(super) discarded_write_log: DiscardedWriteLog,
+    pub(super) key_prefix_counter: Mutex<KeyPrefixCounter>,
+    pub(super) discarded_write_reporter: DiscardedWriteReporter,
     /// The namespace of each database, indexed by database number.
     pub(super) namespace_by_database: Vec<String>,
     pub(super) pubsub_broker: Arc<PubSubBroker>,
@@ -50,11 +51,11 @@ pub(super) struct SharedServerState {
     /// The passwords by user name. The default user's password (`redis.password_file`) is stored under the
     /// empty name.
     pub(super) passwords: Arc<PasswordStore>,
-    pub(super) client_buffers: Arc<ClientBufferBudget>,
+    pub(super) client_buffer_budget: Arc<ClientBufferBudget>,
     pub(super) command_limits: CommandLimits,
     pub(super) config: RedisConfig,
-    pub(super) info_stats: InfoStats,
-    pub(super) http_request_count: AtomicU64,
+    pub(super) info_command_stats: InfoCommandStats,
+    pub(super) rejected_http_request_count: AtomicU64,
 }
 
 impl SharedServerState {
@@ -65,8 +66,8 @@ impl SharedServerState {
     }
 
     /// Counts an HTTP request that arrived on the Redis port, and logs a warning each time the total doubles.
-    pub(super) fn report_http_request(&self, from: &str) {
-        let total = self.http_request_count.fetch_add(1, Ordering::Relaxed) + 1;
+    pub(super) fn report_rejected_http_request(&self, from: &str) {
+        let total = self.rejected_http_request_count.fetch_add(1, Ordering::Relaxed) + 1;
         if total.is_power_of_two() {
             sojourn_base::warn!(
                 from,
@@ -99,16 +100,23 @@ pub(super) struct ClientContext {
     pub(super) caller: Caller,
     pub(super) selected_database: u32,
     pub(super) read_history: Arc<Mutex<ReadHistory>>,
-    pub(super) buffer_account: BufferAccount,
+    pub(super) buffer_memory_account: BufferAccount,
 }
 
 /// The version of each watched key at the time of `WATCH`, by key name.
-pub(super) type WatchedVersions = BTreeMap<Bytes, u64>;
+pub(super) type WatchedKeyVersions = BTreeMap<Bytes, u64>;
 
 impl ClientContext {
     pub(super) fn new(server_state: Arc<SharedServerState>, caller: Caller) -> Self {
-        let buffer_account = server_state.client_buffers.open_account(BUFFER_BYTES_EXEMPT_FROM_BUDGET);
-        Self { server_state, caller, selected_database: 0, read_history: Arc::default(), buffer_account }
+        let buffer_memory_account =
+            server_state.client_buffer_budget.open_account(BUFFER_BYTES_EXEMPT_FROM_BUDGET);
+        Self {
+            server_state,
+            caller,
+            selected_database: 0,
+            read_history: Arc::default(),
+            buffer_memory_account,
+        }
     }
 
     pub(super) fn user_name(&self) -> &str {
@@ -138,10 +146,10 @@ impl ClientContext {
     pub(super) fn new_write_planner(&self) -> WritePlanner<'_> {
         WritePlanner {
             key_rules: &self.server_state.key_rules,
-            key_family_counter: &self.server_state.key_family_counter,
+            key_prefix_counter: &self.server_state.key_prefix_counter,
             read_history: &self.read_history,
             selected_database: self.selected_database,
-            collects_key_events: self.server_state.key_event_notifier.has_subscribers(),
+            collects_keyspace_events: self.server_state.key_event_notifier.has_subscribers(),
             commit_effects: CommitEffects::default(),
         }
     }
@@ -161,8 +169,8 @@ impl ClientContext {
     #[inline]
     pub(super) fn apply_commit_effects(&self, effects: CommitEffects) {
         let shared = &self.server_state;
-        for rule in effects.rules_of_discarded_writes {
-            shared.discarded_write_log.record_discarded_write(
+        for rule in effects.discarded_write_reasons {
+            shared.discarded_write_reporter.record_discarded_write(
                 rule,
                 shared.key_service.counters(),
                 shared.env.clock.monotonic(),
@@ -185,27 +193,27 @@ impl ClientContext {
         &self,
         permit: &Permit<'_>,
         names: impl IntoIterator<Item = Bytes>,
-        (access, wait): (KeyAccess, Option<SlowPathReason>),
-        watched: &WatchedVersions,
+        (access, wait): (RedisKeyAccessMode, Option<SlowPathReason>),
+        watched: &WatchedKeyVersions,
         mut run: impl FnMut(&mut Transaction<'_>) -> CommandResult<T> + Send,
     ) -> CommandResult<Option<T>> {
         let names: BTreeSet<Bytes> = names.into_iter().chain(watched.keys().cloned()).collect();
         let mut result = Ok(None);
         let mut effects = CommitEffects::default();
-        let mut charge = self.buffer_account.charge(0);
+        let mut charge = self.buffer_memory_account.track_memory(0);
         // Stop early if the connection was evicted for using too much memory, because nobody will read the
         // reply.
         let check_open = || {
-            if self.buffer_account.eviction_token().is_cancelled() {
+            if self.buffer_memory_account.eviction_token().is_cancelled() {
                 error("OOM the connection exceeded its buffer limit")
             } else {
                 Ok(())
             }
         };
-        let decide = |keys: Vec<(&[u8], KeyView<'_>)>, context: &KeyRequestContext<'_>| {
+        let decide = |keys: Vec<(&[u8], RedisKeyView<'_>)>, context: &KeyRequestContext<'_>| {
             let mut planner = self.new_write_planner();
-            let mut decision = HandlerOutcome::Commit(Vec::new());
-            let has_changed = |(name, key_view): &(&[u8], KeyView<'_>)| {
+            let mut decision = CommandHandlerOutcome::Commit(Vec::new());
+            let has_changed = |(name, key_view): &(&[u8], RedisKeyView<'_>)| {
                 watched.get(*name).is_some_and(|watched_version| {
                     *watched_version != key_view.version() && !sojourn_model::injected_bug!(WatchIsIgnored)
                 })
@@ -215,11 +223,11 @@ impl ClientContext {
                 false => Transaction::from_key_views(keys, context).and_then(|mut transaction| {
                     check_open()?;
                     let outcome = run(&mut transaction)?;
-                    charge.resize(transaction.charged_bytes());
+                    charge.resize(transaction.total_input_and_reply_bytes());
                     // The charge above can exceed the buffer budget and evict this connection, so check again
                     // before the commit.
                     check_open()?;
-                    decision = transaction.finish(&mut planner);
+                    decision = transaction.plan_writes_to_commit(&mut planner);
                     Ok(Some(outcome))
                 }),
             };
@@ -242,19 +250,20 @@ impl ClientContext {
         &self,
         permit: &Permit<'_>,
         names: BTreeSet<Bytes>,
-    ) -> CommandResult<WatchedVersions> {
-        let mut versions = WatchedVersions::new();
-        let read = |keys: Vec<(&[u8], KeyView<'_>)>, _: &KeyRequestContext<'_>| {
+    ) -> CommandResult<WatchedKeyVersions> {
+        let mut versions = WatchedKeyVersions::new();
+        let read = |keys: Vec<(&[u8], RedisKeyView<'_>)>, _: &KeyRequestContext<'_>| {
             versions = keys
                 .iter()
                 .map(|(name, key_view)| (Bytes::copy_from_slice(name), key_view.version()))
                 .collect();
-            HandlerOutcome::Commit(Vec::new())
+            CommandHandlerOutcome::Commit(Vec::new())
         };
         // Use an empty write, because it waits until the versions that it read are acknowledged. After a
         // plain read, the next `GET` could still return an older value from another replica, and `EXEC` would
         // not detect that.
-        let access = KeyAccess { may_write: true, needs_cross_region_lookup: false, needs_locks: false };
+        let access =
+            RedisKeyAccessMode { may_write: true, needs_cross_region_lookup: false, needs_locks: false };
         self.server_state
             .key_service
             .execute_transaction(permit, names.into_iter().collect(), access, None, read)

@@ -4,25 +4,33 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sojourn_base::telemetry::{Counters, WriteDiscardReason};
-use sojourn_config::AfterDelete;
+use sojourn_config::WriteAfterDeleteRule;
 
 const LOG_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// Counts the stale writes that were discarded because their session had been logged out, and logs them at a
 /// bounded rate.
 #[derive(Default)]
-pub(super) struct DiscardedWriteLog {
+pub(super) struct DiscardedWriteReporter {
     /// The monotonic time at which a discarded write was last logged, for rate-limiting the log. There is one
     /// entry per `after_delete` setting that can discard writes: index 0 is for `if_seen_absent`, and index 1
     /// is for `never`.
     last_logged_at: Mutex<[Option<Duration>; 2]>,
 }
 
-impl DiscardedWriteLog {
-    pub(super) fn record_discarded_write(&self, rule: AfterDelete, counters: &Counters, now: Duration) {
-        let is_never = rule == AfterDelete::Never;
-        let rule =
-            if is_never { WriteDiscardReason::KeyNeverReused } else { WriteDiscardReason::DeletedSinceRead };
+impl DiscardedWriteReporter {
+    pub(super) fn record_discarded_write(
+        &self,
+        rule: WriteAfterDeleteRule,
+        counters: &Counters,
+        now: Duration,
+    ) {
+        let is_never = rule == WriteAfterDeleteRule::Never;
+        let rule = if is_never {
+            WriteDiscardReason::KeyPermanentlyDeleted
+        } else {
+            WriteDiscardReason::DeletedSinceRead
+        };
         counters.redis().record_discarded_write(rule);
         let logged_at = &mut self.last_logged_at.lock()[usize::from(is_never)];
         if logged_at.is_none_or(|at| now.saturating_sub(at) >= LOG_INTERVAL_MIN) {

@@ -1,10 +1,10 @@
 //! Checks whether the keys in the expiry queue have really expired, and emits their `expired` notifications.
 
 use sojourn_service::access::Role;
-use sojourn_service::service::keys::KeyAccess;
+use sojourn_service::service::keys::RedisKeyAccessMode;
 
 use crate::channels::EXPIRED_EVENT;
-use crate::client::{ClientContext, WatchedVersions};
+use crate::client::{ClientContext, WatchedKeyVersions};
 use crate::events::KeyEventNotifier;
 use crate::keyspace::Transaction;
 
@@ -23,12 +23,13 @@ impl KeyEventNotifier {
                 let key = keys.key_mut(&name);
                 Ok(key.exists().then(|| key.effective_expiry_ms()))
             };
-            let access = KeyAccess { may_write: false, needs_cross_region_lookup: false, needs_locks: false };
+            let access =
+                RedisKeyAccessMode { may_write: false, needs_cross_region_lookup: false, needs_locks: false };
             let Ok(permit) = client.acquire_permit("PTTL", Role::Read) else { continue };
             // The closure returns `None` if the key is gone, and `Some(None)` if it no longer has a TTL. A
             // key with an extended TTL is tracked again.
             match client
-                .run_transaction(&permit, [name.clone()], (access, None), &WatchedVersions::new(), read)
+                .run_transaction(&permit, [name.clone()], (access, None), &WatchedKeyVersions::new(), read)
                 .await
             {
                 Ok(Some(None)) => self.publish_key_event(client.namespace(), database, &name, EXPIRED_EVENT),

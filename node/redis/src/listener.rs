@@ -30,7 +30,7 @@ pub struct RedisListener {
     /// The TLS configuration, or `None` if the port accepts plaintext connections.
     tls: Option<NodeTls>,
     connection_slots: Arc<Semaphore>,
-    rejection_reply_slots: Arc<Semaphore>,
+    concurrent_rejection_limiter: Arc<Semaphore>,
     /// Limits the number of connections that have not authenticated yet. `None` if no passwords are
     /// configured.
     unauthenticated_connection_slots: Option<Arc<LruConnectionSlots>>,
@@ -39,7 +39,7 @@ pub struct RedisListener {
 /// An accepted connection before its TLS handshake.
 pub(super) struct IncomingConnection {
     stream: Box<dyn Connection>,
-    endpoints: ConnectionAddresses,
+    addresses: ConnectionAddresses,
     tls: Option<NodeTls>,
     connection_slot: OwnedSemaphorePermit,
     unauthenticated_connection_slots: Option<Arc<LruConnectionSlots>>,
@@ -53,7 +53,7 @@ pub(super) struct EstablishedConnection {
     pub(super) peer_address: String,
     /// The permit that counts this connection against the limit on unauthenticated connections. It is
     /// released when the client authenticates. `None` if that limit does not apply.
-    pub(super) unauthenticated_slot: Option<ConnectionSlot>,
+    pub(super) unauthenticated_connection_slot: Option<ConnectionSlot>,
     /// Counts the connection against `redis.connections_max` until the permit is dropped.
     pub(super) _connection_slot: OwnedSemaphorePermit,
 }
@@ -67,7 +67,7 @@ impl RedisListener {
             env: env.clone(),
             tls: config.tls.then(|| tls.clone()),
             connection_slots: Arc::new(Semaphore::new(config.connections_max)),
-            rejection_reply_slots: Arc::new(Semaphore::new(
+            concurrent_rejection_limiter: Arc::new(Semaphore::new(
                 (config.connections_max / 8).clamp(8, CONCURRENT_REJECTIONS_MAX),
             )),
             unauthenticated_connection_slots: config
@@ -78,7 +78,7 @@ impl RedisListener {
 
     /// Waits for the next connection. Returns `None` if it was rejected because of the connection limit.
     pub(super) async fn accept(&mut self) -> Option<IncomingConnection> {
-        let (stream, endpoints) = loop {
+        let (stream, addresses) = loop {
             match self.listener.accept().await {
                 Ok(accepted) => break accepted,
                 Err(error) => {
@@ -89,7 +89,7 @@ impl RedisListener {
         };
         let incoming = |connection_slot, unauthenticated_connection_slots| IncomingConnection {
             stream,
-            endpoints,
+            addresses,
             tls: self.tls.clone(),
             connection_slot,
             unauthenticated_connection_slots,
@@ -98,7 +98,7 @@ impl RedisListener {
             return Some(incoming(connection_slot, self.unauthenticated_connection_slots.clone()));
         }
         // Send the error from a separate task, so that a slow client cannot block the accept loop.
-        let rejection = incoming(self.rejection_reply_slots.clone().try_acquire_owned().ok()?, None)
+        let rejection = incoming(self.concurrent_rejection_limiter.clone().try_acquire_owned().ok()?, None)
             .reject_with_too_many_clients();
         let rejection = async { _ = tokio::time::timeout(REJECTION_REPLY_TIMEOUT, rejection).await };
         self.env.spawn.spawn("redis.rejection", Box::pin(rejection));
@@ -112,13 +112,13 @@ impl IncomingConnection {
     pub(super) async fn establish(self) -> Option<EstablishedConnection> {
         let Self {
             stream,
-            endpoints: ConnectionAddresses { peer_address, local_address: local },
+            addresses: ConnectionAddresses { peer_address, local_address: local },
             tls,
             connection_slot,
             unauthenticated_connection_slots,
         } = self;
         let mut local_address = HostPort::parse(&local)?;
-        let unauthenticated_slot = match unauthenticated_connection_slots {
+        let unauthenticated_connection_slot = match unauthenticated_connection_slots {
             Some(slots) => Some(slots.acquire().await),
             None => None,
         };
@@ -127,12 +127,12 @@ impl IncomingConnection {
                 stream,
                 local_address,
                 peer_address,
-                unauthenticated_slot,
+                unauthenticated_connection_slot,
                 _connection_slot: connection_slot,
             });
         };
-        let handshake = TlsAcceptor::from(tls.server_without_client_auth()).accept(stream);
-        let evicted = unauthenticated_slot
+        let handshake = TlsAcceptor::from(tls.server_config_without_client_auth()).accept(stream);
+        let evicted = unauthenticated_connection_slot
             .as_ref()
             .map(|connection_slot| connection_slot.eviction_token.clone())
             .unwrap_or_default();
@@ -152,7 +152,7 @@ impl IncomingConnection {
             stream: Box::new(stream),
             local_address,
             peer_address,
-            unauthenticated_slot,
+            unauthenticated_connection_slot,
             _connection_slot: connection_slot,
         })
     }

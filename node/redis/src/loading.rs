@@ -25,7 +25,7 @@ impl RedisListener {
     /// Replies to clients with a `LOADING` error until the future `start` completes, and returns its output.
     /// The connections that were accepted meanwhile are then closed, so that clients reconnect and repeat
     /// their `AUTH` and `SELECT` commands.
-    pub async fn reply_loading_until<T>(&mut self, start: impl Future<Output = T>) -> T {
+    pub async fn reply_with_loading_error_until<T>(&mut self, start: impl Future<Output = T>) -> T {
         let started = CancellationToken::new();
         let _close_connections = started.clone().drop_guard();
         let mut start = pin!(start);

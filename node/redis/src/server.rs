@@ -7,7 +7,7 @@ use sojourn_base::env::Environment;
 use sojourn_base::security::PasswordStore;
 use sojourn_base::transport::ClientBufferBudget;
 use sojourn_config::RedisConfig;
-use sojourn_service::service::keys::KeyService;
+use sojourn_service::service::keys::RedisKeyService;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
@@ -16,13 +16,13 @@ use super::channels::PubSubBroker;
 use super::client::{ClientContext, DATABASE_COUNT, SharedServerState};
 use super::commands::COMMANDS;
 use super::connection::Connection;
-use super::discards::DiscardedWriteLog;
+use super::discards::DiscardedWriteReporter;
 use super::events::KeyEventNotifier;
 use super::listener::{IncomingConnection, RedisListener};
 use super::protocol::CommandLimits;
 use super::rules::KeyRules;
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
-use super::stats::InfoStats;
+use super::stats::InfoCommandStats;
 
 /// How often the server checks whether the node has stopped being ready.
 const READINESS_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -40,7 +40,7 @@ const AUTHENTICATED_COMMAND_LIMITS: CommandLimits = CommandLimits {
 /// The dependencies and configuration that the Redis server is created from.
 pub struct RedisParts<'a> {
     /// The request service that reads and writes Redis keys.
-    pub key_service: Arc<KeyService>,
+    pub key_service: Arc<RedisKeyService>,
     /// The clock and the task spawner.
     pub env: Environment,
     /// The `[redis]` section of the node's configuration.
@@ -62,7 +62,7 @@ impl RedisServer {
     /// Creates the server and the state that all of its connections share.
     #[must_use]
     pub fn new(parts: RedisParts<'_>) -> Self {
-        let RedisParts { key_service, env, config, passwords, client_buffers } = parts;
+        let RedisParts { key_service, env, config, passwords, client_buffers: client_buffer_budget } = parts;
         key_service.counters().redis().register_commands(COMMANDS.iter().map(|command| command.name));
         let pubsub_broker = Arc::new(PubSubBroker::new(key_service.replication().clone()));
         let namespace = |database| match database {
@@ -73,19 +73,19 @@ impl RedisServer {
             key_service,
             env: env.clone(),
             key_rules: KeyRules::new(&config.prefixes),
-            key_family_counter: parking_lot::Mutex::default(),
-            discarded_write_log: DiscardedWriteLog::default(),
+            key_prefix_counter: parking_lot::Mutex::default(),
+            discarded_write_reporter: DiscardedWriteReporter::default(),
             namespace_by_database: (0..DATABASE_COUNT).map(namespace).collect(),
             key_event_notifier: KeyEventNotifier::new(pubsub_broker.clone()),
             pubsub_broker,
             script_cache: ScriptCache::default(),
             script_limiter: ScriptConcurrencyLimiter::default(),
             passwords,
-            client_buffers,
+            client_buffer_budget,
             command_limits: AUTHENTICATED_COMMAND_LIMITS,
-            http_request_count: 0.into(),
+            rejected_http_request_count: 0.into(),
             config: config.clone(),
-            info_stats: InfoStats::new(env.clock.monotonic()),
+            info_command_stats: InfoCommandStats::new(env.clock.monotonic()),
         };
         Self { server_state: Arc::new(shared), env }
     }
@@ -171,8 +171,8 @@ async fn run_maintenance_loop(shared: Arc<SharedServerState>, stopping: Cancella
     let internal_client = ClientContext::new(shared.clone(), shared.key_service.internal_caller());
     while stopping.run_until_cancelled(tokio::time::sleep(MAINTENANCE_INTERVAL)).await.is_some() {
         shared.pubsub_broker.advance_timers();
-        let families = shared.key_family_counter.lock().largest_families();
-        shared.key_service.counters().redis().set_prefixes_without_logout_rule(families);
+        let families = shared.key_prefix_counter.lock().most_common_prefixes();
+        shared.key_service.counters().redis().set_unprotected_session_prefixes(families);
         shared.key_event_notifier.emit_expired_events(&internal_client).await;
     }
 }

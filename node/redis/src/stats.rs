@@ -8,19 +8,19 @@ use sojourn_base::env::Clock;
 use sojourn_base::status::Failure;
 use sojourn_service::access::Role;
 use sojourn_service::service::Permit;
-use sojourn_service::service::keys::{KeyCount, KeyService};
+use sojourn_service::service::keys::{KeyCount, RedisKeyService};
 
 /// The minimum time for which the key counts in the `INFO` reply are cached. Caching avoids frequent
 /// recounts, because many clients send `INFO` each time they connect.
 const KEY_COUNT_CACHE_TTL_MIN: Duration = Duration::from_millis(900);
 /// The multiplier for how long key counts are cached: the cache TTL is at least this many times as long as
 /// counting the keys took. With a multiplier of 20, the node spends at most 5% of its time counting.
-const CACHE_TTL_TO_COUNT_TIME_RATIO: u32 = 20;
+const KEY_COUNT_CACHE_TTL_MULTIPLIER: u32 = 20;
 
 /// The key counts by database number.
 type KeyCounts = BTreeMap<usize, KeyCount>;
 
-pub(super) struct InfoStats {
+pub(super) struct InfoCommandStats {
     /// The server's start time on the monotonic clock.
     pub(super) started_at: Duration,
     cached_key_counts: Mutex<KeyCounts>,
@@ -29,7 +29,7 @@ pub(super) struct InfoStats {
     next_refresh_at: tokio::sync::Mutex<Duration>,
 }
 
-impl InfoStats {
+impl InfoCommandStats {
     pub(super) fn new(started_at: Duration) -> Self {
         Self {
             started_at,
@@ -43,7 +43,7 @@ impl InfoStats {
     pub(super) async fn key_counts(
         &self,
         clock: &dyn Clock,
-        key_service: &KeyService,
+        key_service: &RedisKeyService,
         namespace_by_database: &[String],
     ) -> KeyCounts {
         let start = clock.monotonic();
@@ -55,14 +55,14 @@ impl InfoStats {
             }
             *refresh_at = start
                 + KEY_COUNT_CACHE_TTL_MIN
-                    .max(clock.monotonic().saturating_sub(start) * CACHE_TTL_TO_COUNT_TIME_RATIO);
+                    .max(clock.monotonic().saturating_sub(start) * KEY_COUNT_CACHE_TTL_MULTIPLIER);
         }
         self.cached_key_counts.lock().clone()
     }
 }
 
 async fn count_keys(
-    key_service: &KeyService,
+    key_service: &RedisKeyService,
     namespace_by_database: &[String],
 ) -> Result<KeyCounts, Failure> {
     let caller = key_service.internal_caller();

@@ -61,7 +61,7 @@ struct WriteConfirmations {
 impl ConfirmationTracker {
     /// Records the write confirmations or the layout version in a peer's message, and ignores other messages.
     /// Also ignores confirmations of writes that this node made before its last restart.
-    pub fn record_message(&self, me: Origin, from: ReplicaId, message: &Message) {
+    pub fn record_peer_message(&self, me: Origin, from: ReplicaId, message: &Message) {
         match message {
             Message::Applied(applied) if applied.incarnation == me.incarnation => {
                 self.record_confirmations(from, me, &applied.dots);
@@ -250,10 +250,10 @@ impl Drop for WaiterGuard<'_> {
 }
 
 impl ConfirmationTracker {
-    #[deprecated(note = "renamed to `record_message`")]
+    #[deprecated(note = "renamed to `record_peer_message`")]
     #[doc(hidden)]
     pub fn hear(&self, me: Origin, from: ReplicaId, message: &Message) {
-        self.record_message(me, from, message)
+        self.record_peer_message(me, from, message)
     }
 }
 

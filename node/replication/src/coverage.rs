@@ -31,14 +31,14 @@ impl Replication {
     /// Returns, for each region, how many replicas are known to have all writes in `vector`. A replica counts
     /// if it has confirmed syncing them, or has reported having them on a link that is still open.
     #[must_use]
-    pub fn replica_coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
+    pub fn replication_status_by_region(&self, partition: Partition, vector: &VersionVector) -> Coverage {
         let membership = self.context.membership();
-        self.context.replica_coverage_under_membership(&membership, partition, vector)
+        self.context.count_replicas_with_writes(&membership, partition, vector)
     }
 
     /// Waits until the writes in `vector` have reached enough replicas for `is_wanted` to return `true`, or
     /// until `timeout` expires. In both cases, returns how many replicas in each region have the writes.
-    pub async fn wait_for_replica_coverage(
+    pub async fn wait_until_writes_are_replicated(
         &self,
         partition: Partition,
         vector: &VersionVector,
@@ -53,7 +53,7 @@ impl Replication {
                 // Register for the notification before checking, so that no update is missed in between.
                 changed.as_mut().enable();
                 let current = membership.borrow_and_update().clone();
-                if is_wanted(&self.context.replica_coverage_under_membership(&current, partition, vector)) {
+                if is_wanted(&self.context.count_replicas_with_writes(&current, partition, vector)) {
                     return;
                 }
                 tokio::select! {
@@ -64,7 +64,7 @@ impl Replication {
         };
         // A timeout is not an error: the caller gets the partial coverage.
         let _ = tokio::time::timeout(timeout, coverage_reached).await;
-        self.replica_coverage(partition, vector)
+        self.replication_status_by_region(partition, vector)
     }
 
     /// Returns how recent this node's copy of `partition` is, by region. Each value is the last monotonic
@@ -78,7 +78,7 @@ impl Replication {
 }
 
 impl ReplicationContext {
-    fn replica_coverage_under_membership(
+    fn count_replicas_with_writes(
         &self,
         membership: &Membership,
         partition: Partition,
@@ -86,7 +86,7 @@ impl ReplicationContext {
     ) -> Coverage {
         let is_stored_locally = covers(&self.local_replica.vector(partition), vector);
         let state = self.state.lock();
-        compute_replica_coverage(
+        compute_replication_status_by_region(
             self.local_origin,
             membership,
             partition,
@@ -106,7 +106,7 @@ impl ReplicationContext {
 /// Computes, for each region, how many replicas have all writes in `vector`. A replica counts if `acks` has
 /// its confirmation, or if `is_known_to_hold` returns `true` for it.
 #[must_use]
-pub fn compute_replica_coverage(
+pub fn compute_replication_status_by_region(
     me: Origin,
     membership: &Membership,
     partition: Partition,
@@ -137,7 +137,7 @@ fn as_single_local_write_id(me: Origin, partition: Partition, vector: &VersionVe
     (dots.next().is_none() && *origin == me).then_some((partition, *origin, *seq))
 }
 
-#[deprecated(note = "renamed to `compute_replica_coverage`")]
+#[deprecated(note = "renamed to `compute_replication_status_by_region`")]
 #[doc(hidden)]
 pub fn coverage(
     me: Origin,
@@ -147,17 +147,17 @@ pub fn coverage(
     acks: &ConfirmationTracker,
     is_known_to_hold: impl Fn(ReplicaId) -> bool,
 ) -> Coverage {
-    compute_replica_coverage(me, membership, partition, vector, acks, is_known_to_hold)
+    compute_replication_status_by_region(me, membership, partition, vector, acks, is_known_to_hold)
 }
 
 impl Replication {
-    #[deprecated(note = "renamed to `replica_coverage`")]
+    #[deprecated(note = "renamed to `replication_status_by_region`")]
     #[doc(hidden)]
     pub fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
-        self.replica_coverage(partition, vector)
+        self.replication_status_by_region(partition, vector)
     }
 
-    #[deprecated(note = "renamed to `wait_for_replica_coverage`")]
+    #[deprecated(note = "renamed to `wait_until_writes_are_replicated`")]
     #[doc(hidden)]
     pub async fn wait_coverage(
         &self,
@@ -166,6 +166,6 @@ impl Replication {
         is_wanted: &(dyn Fn(&Coverage) -> bool + Sync),
         timeout: Duration,
     ) -> Coverage {
-        self.wait_for_replica_coverage(partition, vector, is_wanted, timeout).await
+        self.wait_until_writes_are_replicated(partition, vector, is_wanted, timeout).await
     }
 }

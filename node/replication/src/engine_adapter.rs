@@ -22,8 +22,8 @@ use super::config::ReplicationConfig;
 use super::core::{ClockBounds, LocalState};
 use super::driver::Replication;
 use super::replica::{
-    AppliedBatch, CommittedEntries, FullState, KeySubscription, LocalWriteSubscription, MembershipReporter,
-    Replica, ReplicaError,
+    AppliedBatch, CommittedEntries, FullState, LocalWriteSubscription, MembershipReporter,
+    RecordKeySubscription, Replica, ReplicaError,
 };
 
 impl Replication {
@@ -64,12 +64,12 @@ impl LocalWriteSubscription for CommitFeedAdapter {
     }
 
     async fn urgent(&mut self) {
-        self.feed.wait_for_urgent_entry().await;
+        self.feed.wait_for_write_needing_confirmation().await;
     }
 }
 
 #[async_trait]
-impl KeySubscription for KeyFeed {
+impl RecordKeySubscription for KeyFeed {
     async fn next(&mut self) -> Vec<Key> {
         Self::next(self).await
     }
@@ -80,7 +80,7 @@ impl LocalState for Engine {
         Self::advertised_vector(self, partition)
     }
 
-    fn count_missing(&self, partition: Partition, wanted: &VersionVector) -> u64 {
+    fn count_missing_entries(&self, partition: Partition, wanted: &VersionVector) -> u64 {
         Self::count_missing_entries(self, partition, wanted)
     }
 
@@ -88,11 +88,11 @@ impl LocalState for Engine {
         Self::retired_origins(self, partition)
     }
 
-    fn first_unsynced_block(&self) -> u64 {
+    fn first_unsynced_log_block(&self) -> u64 {
         self.disk_watermark().first_unsynced_block
     }
 
-    fn deferred_origins(&self) -> BTreeSet<Origin> {
+    fn origins_with_deferred_writes(&self) -> BTreeSet<Origin> {
         Self::origins_with_deferred_writes(self)
     }
 
@@ -134,7 +134,7 @@ impl Replica for Engine {
     fn clock_bounds(&self) -> ClockBounds {
         ClockBounds {
             offset_max_ms: self.config().clock_offset_max_ms,
-            wall_ms_min: self.previous_run_wall_ms(),
+            wall_ms_min: self.latest_wall_ms_before_startup(),
         }
     }
 
@@ -146,11 +146,11 @@ impl Replica for Engine {
         Box::new(CommitFeedAdapter { feed: Self::subscribe_commits(self), last_skipped_entry_count: 0 })
     }
 
-    fn partial_keys(&self) -> Box<dyn KeySubscription> {
+    fn partial_keys(&self) -> Box<dyn RecordKeySubscription> {
         Box::new(Self::subscribe_partial_record_keys(self))
     }
 
-    fn idle_keys(&self) -> Box<dyn KeySubscription> {
+    fn idle_keys(&self) -> Box<dyn RecordKeySubscription> {
         Box::new(Self::subscribe_idle_session_keys(self))
     }
 

@@ -37,7 +37,7 @@ impl IncomingBatch {
     /// Combines the batch's metadata with the result of applying it. Returns the event for the replication
     /// core, and the IDs of the writes to confirm once the log is synced to disk.
     #[must_use]
-    pub fn into_event_and_confirmations(
+    pub fn into_event_and_writes_to_confirm(
         self,
         from: ReplicaId,
         link: u64,
@@ -54,9 +54,9 @@ impl IncomingBatch {
 }
 
 impl IncomingBatch {
-    #[deprecated(note = "renamed to `into_event_and_confirmations`")]
+    #[deprecated(note = "renamed to `into_event_and_writes_to_confirm`")]
     #[doc(hidden)]
     pub fn done(self, from: ReplicaId, link: u64, applied: AppliedBatch) -> (Event, Vec<(Partition, Dot)>) {
-        self.into_event_and_confirmations(from, link, applied)
+        self.into_event_and_writes_to_confirm(from, link, applied)
     }
 }

@@ -41,7 +41,7 @@ pub use broadcast::{Broadcast, QueuedBroadcast};
 pub use config::{ReplicationConfig, ReplicationConfigError};
 pub use consistency::Consistency;
 pub use core::{HandoverProgress, PeerState, RegionConnectivity};
-pub use coverage::{Coverage, RegionCoverage, compute_replica_coverage};
+pub use coverage::{Coverage, RegionCoverage, compute_replication_status_by_region};
 pub use driver::{
     LinkIdentity, PROTOCOL_VERSION, PeerRejection, Replication, ReplicationServer, SentBytes,
     build_caller_identity, build_hello_frame, check_caller, check_hello, repair_partial_records_in_partition,
@@ -55,16 +55,16 @@ pub use forward::{ForwardError, ForwardHandler};
 pub use idle_expiry::expire_idle_sessions;
 pub use incoming_batch::IncomingBatch;
 pub use lookup::{
-    LookupMiss, LookupService, PeerAccess, PossiblyStaleDenial, ReplicaResponseTracker,
+    LookupMiss, LookupPeerClient, LookupService, PossiblyStaleDenial, ReplicaResponseTracker,
     detect_possibly_stale_denial,
 };
 pub use quorum::required_replica_counts;
-pub use reachability::{timeout_if_unlinked, wait_for_confirmations};
+pub use reachability::{await_with_timeout_if_disconnected, wait_for_confirmations};
 pub use record_comparison::compare_records_with_nearest_replica;
 pub use region::{PartitionOwner, RegionOwnershipView};
 pub use replica::{
-    AppliedBatch, CommittedEntries, FullState, KeySubscription, LocalWriteSubscription, MembershipReporter,
-    Replica, ReplicaError,
+    AppliedBatch, CommittedEntries, FullState, LocalWriteSubscription, MembershipReporter,
+    RecordKeySubscription, Replica, ReplicaError,
 };
 pub use transfer::{IncomingTransfer, OutgoingTransfer, TransferError};
 

@@ -53,17 +53,20 @@ pub async fn wait_for_confirmations(
 
 /// Awaits a replica's `response`. If `is_linked` is `false`, the replica may be down, so the wait has a short
 /// timeout. Returns `None` if that timeout expires.
-pub async fn timeout_if_unlinked<T>(is_linked: bool, response: impl Future<Output = Option<T>>) -> Option<T> {
+pub async fn await_with_timeout_if_disconnected<T>(
+    is_linked: bool,
+    response: impl Future<Output = Option<T>>,
+) -> Option<T> {
     if is_linked {
         return response.await;
     }
     tokio::time::timeout(UNRESPONSIVE_PEER_WAIT_MAX, response).await.ok().flatten()
 }
 
-#[deprecated(note = "renamed to `timeout_if_unlinked`")]
+#[deprecated(note = "renamed to `await_with_timeout_if_disconnected`")]
 #[doc(hidden)]
 pub async fn unless_silent<T>(is_linked: bool, response: impl Future<Output = Option<T>>) -> Option<T> {
-    timeout_if_unlinked(is_linked, response).await
+    await_with_timeout_if_disconnected(is_linked, response).await
 }
 
 #[deprecated(note = "renamed to `wait_for_confirmations`")]

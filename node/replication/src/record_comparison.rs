@@ -12,7 +12,7 @@ use sojourn_membership::MembershipWatch;
 use sojourn_model::session::epoch::covers;
 use sojourn_model::session::{DecodeLimits, Key, Partition, ReplicaId, Session, VersionVector};
 
-use super::core::RecordComparison;
+use super::core::RecordComparisonOutcome;
 use super::fetch::{PeerRecord, replicas_nearest_first};
 use super::replica::Replica;
 
@@ -29,7 +29,7 @@ pub async fn compare_records_with_nearest_replica<
     me: ReplicaId,
     partitions: Vec<Partition>,
     fetch_from: impl Fn(ReplicaId, Vec<Key>) -> FetchFuture,
-) -> Vec<(Partition, RecordComparison)> {
+) -> Vec<(Partition, RecordComparisonOutcome)> {
     let mut compared = Vec::with_capacity(partitions.len());
     for partition in partitions {
         let replicas = replicas_nearest_first(&membership.borrow(), me, partition);
@@ -37,7 +37,7 @@ pub async fn compare_records_with_nearest_replica<
             Some(other) => {
                 compare_partition_records(replica, partition, |keys| fetch_from(other, keys), other).await
             }
-            None => RecordComparison::Unknown,
+            None => RecordComparisonOutcome::Unknown,
         };
         compared.push((partition, comparison));
     }
@@ -49,14 +49,14 @@ async fn compare_partition_records<FetchFuture: Future<Output = Option<(u64, Vec
     partition: Partition,
     fetch: impl Fn(Vec<Key>) -> FetchFuture,
     other: ReplicaId,
-) -> RecordComparison {
+) -> RecordComparisonOutcome {
     let local_writes = replica.seen(partition);
     let mut after = None;
     loop {
         let Ok(page) = replica.scan(partition, after, RECORDS_PER_BATCH_MAX).await else {
-            return RecordComparison::Unknown;
+            return RecordComparisonOutcome::Unknown;
         };
-        let Some((last, _)) = page.last() else { return RecordComparison::Whole };
+        let Some((last, _)) = page.last() else { return RecordComparisonOutcome::Whole };
         after = Some(*last);
         // A response omits the states that exceed its size limit, so a mismatch in a batch is not conclusive.
         // Split the mismatches in half and fetch them again. A mismatch counts only when its record was
@@ -64,14 +64,14 @@ async fn compare_partition_records<FetchFuture: Future<Output = Option<(u64, Vec
         let mut pending_batches = vec![page];
         while let Some(records) = pending_batches.pop() {
             let keys = records.iter().map(|(key, _)| *key).collect();
-            let Some((_, fetched)) = fetch(keys).await else { return RecordComparison::Unknown };
+            let Some((_, fetched)) = fetch(keys).await else { return RecordComparisonOutcome::Unknown };
             let mismatches = records.into_iter().zip(&fetched).filter(|((_, local), remote)| {
                 !is_local_record_contained_in_remote(local, remote, &local_writes)
             });
             let mut mismatches: Vec<_> = mismatches.map(|(record, _)| record).collect();
             match mismatches.len() {
                 0 => {}
-                1 if fetched.len() == 1 => return RecordComparison::Not(other),
+                1 if fetched.len() == 1 => return RecordComparisonOutcome::Not(other),
                 mismatch_count => {
                     let rest = mismatches.split_off(mismatch_count / 2);
                     pending_batches.extend([mismatches, rest].into_iter().filter(|half| !half.is_empty()));
@@ -114,7 +114,7 @@ pub async fn compare_records<FetchFuture: Future<Output = Option<(u64, Vec<PeerR
     me: ReplicaId,
     partitions: Vec<Partition>,
     fetch_from: impl Fn(ReplicaId, Vec<Key>) -> FetchFuture,
-) -> Vec<(Partition, RecordComparison)> {
+) -> Vec<(Partition, RecordComparisonOutcome)> {
     compare_records_with_nearest_replica(replica, membership, me, partitions, fetch_from).await
 }
 

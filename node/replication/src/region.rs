@@ -42,7 +42,7 @@ pub struct RegionOwnershipView {
     pub(super) leases: LeaseState,
     partition_routes: Vec<PartitionRoute>,
     has_other_regions: bool,
-    all_neighbors_claim_ownership: bool,
+    all_region_peers_accept_redis_writes: bool,
 }
 
 impl RegionOwnershipView {
@@ -77,13 +77,14 @@ impl RegionOwnershipView {
 
     /// Returns whether `replica` still claims the right to commit Redis writes in this region, as far as this
     /// node knows.
-    pub fn claims_ownership(&self, replica: ReplicaId) -> bool {
-        self.leases.ownership_claimants.contains(&replica)
+    pub fn claims_partition_ownership(&self, replica: ReplicaId) -> bool {
+        self.leases.nodes_claiming_partition_ownership.contains(&replica)
     }
 
     /// Returns whether any node in this region accepts Redis writes.
     pub fn has_partition_owners(&self) -> bool {
-        !self.leases.ownership_claimants.is_empty() || !self.leases.nodes_without_lease_support.is_empty()
+        !self.leases.nodes_claiming_partition_ownership.is_empty()
+            || !self.leases.nodes_without_lease_support.is_empty()
     }
 
     /// Returns whether the cluster has more than one region.
@@ -94,8 +95,8 @@ impl RegionOwnershipView {
     /// Returns whether a Redis key that is missing on its partition's owner may still exist on another node.
     /// That is possible if there are other regions, or if a node of this region currently accepts no Redis
     /// writes.
-    pub fn keys_may_exist_elsewhere(&self) -> bool {
-        self.has_other_regions || !self.all_neighbors_claim_ownership
+    pub fn redis_keys_may_exist_on_other_nodes(&self) -> bool {
+        self.has_other_regions || !self.all_region_peers_accept_redis_writes
     }
 }
 
@@ -127,15 +128,18 @@ impl RegionOwnershipState {
             return;
         }
         let mut view = self.view.write();
-        let owners_changed = view.leases.ownership_claimants != leases.ownership_claimants
+        let owners_changed = view.leases.nodes_claiming_partition_ownership
+            != leases.nodes_claiming_partition_ownership
             || view.leases.nodes_without_lease_support != leases.nodes_without_lease_support;
         if owners_changed || is_new_topology {
             view.partition_routes = compute_partition_routes(&leases, &topology.layout(), topology);
             let peers = topology.peers();
             let is_local = |peer: &&ReplicaId| topology.region_of(**peer) == Some(topology.region());
             view.has_other_regions = !peers.iter().all(|peer| is_local(&peer));
-            view.all_neighbors_claim_ownership =
-                peers.iter().filter(is_local).all(|peer| leases.ownership_claimants.contains(peer));
+            view.all_region_peers_accept_redis_writes = peers
+                .iter()
+                .filter(is_local)
+                .all(|peer| leases.nodes_claiming_partition_ownership.contains(peer));
         }
         view.leases = leases;
         drop(view);
@@ -152,7 +156,7 @@ fn compute_partition_routes(
     topology: &Topology,
 ) -> Vec<PartitionRoute> {
     let me = topology.local_origin().replica;
-    let owner = |replica: &ReplicaId| match leases.ownership_claimants.contains(replica) {
+    let owner = |replica: &ReplicaId| match leases.nodes_claiming_partition_ownership.contains(replica) {
         true if *replica == me => Some(PartitionOwner::ThisNode),
         true => Some(PartitionOwner::Peer(*replica)),
         false => leases

@@ -66,7 +66,7 @@ pub trait LocalWriteSubscription: Send {
 /// A subscription to the keys of records that must be checked with other replicas, such as incomplete records
 /// or sessions that appear to be idle.
 #[async_trait]
-pub trait KeySubscription: Send {
+pub trait RecordKeySubscription: Send {
     /// Waits until at least one key is available, and returns the next batch of keys. Each key is delivered
     /// at least once.
     async fn next(&mut self) -> Vec<Key>;
@@ -100,10 +100,10 @@ pub trait Replica: LocalState + Send + Sync + 'static {
 
     /// Subscribes to the keys of partial records, of which this node has only some writes. Their full state
     /// must be fetched from other replicas.
-    fn partial_keys(&self) -> Box<dyn KeySubscription>;
+    fn partial_keys(&self) -> Box<dyn RecordKeySubscription>;
 
     /// Subscribes to the keys of sessions that appear to have exceeded their idle timeout.
-    fn idle_keys(&self) -> Box<dyn KeySubscription>;
+    fn idle_keys(&self) -> Box<dyn RecordKeySubscription>;
 
     /// Returns the encoded metadata of a record, without its content. This works even if this node has only
     /// some of the record's writes.
@@ -142,7 +142,7 @@ pub trait Replica: LocalState + Send + Sync + 'static {
 
     /// Removes old node incarnations from a partition's version vector, so that the vector does not grow with
     /// each restart. The records must already contain all writes of those incarnations.
-    fn retire_origins(&self, partition: Partition, floors: RetiredOrigins);
+    fn retire_origins(&self, partition: Partition, origins: RetiredOrigins);
 
     /// Checks whether the disk was restored from an old snapshot. `remembered` is how far this node had
     /// written its disk before it restarted, according to a peer.
@@ -199,7 +199,7 @@ pub trait MembershipReporter: Send + Sync + 'static {
 
 // Deprecated. A type alias cannot stand in for a trait or a constructor.
 #[doc(hidden)]
-pub use self::KeySubscription as KeysToAsk;
+pub use self::RecordKeySubscription as KeysToAsk;
 
 #[deprecated(note = "renamed to `CommittedEntries`")]
 #[doc(hidden)]

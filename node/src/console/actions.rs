@@ -28,10 +28,11 @@ pub(super) struct ExplainSessionParams {
 
 /// A session's write history and replica states, as JSON for the console.
 #[derive(Serialize)]
-pub(super) struct SessionExplanationView {
+pub(super) struct SessionHistoryView {
     partition: u32,
     /// Whether the session is still valid, as display text.
-    liveness: String,
+    #[serde(rename = "liveness")]
+    validity_status: String,
     created_at_ms: u64,
     expires_at_ms: u64,
     absolute_deadline_ms: u64,
@@ -43,18 +44,23 @@ pub(super) struct SessionExplanationView {
 struct SessionWriteView {
     /// When the write was made, in milliseconds since the Unix epoch, or 0 if that is not recorded.
     at_ms: u64,
-    kind: String,
+    #[serde(rename = "kind")]
+    write_kind: String,
     /// The name of the attribute, counter or set that was written, or the reason for a revocation.
-    name: String,
+    #[serde(rename = "name")]
+    field_name_or_revocation_reason: String,
     /// The name of the node that accepted the write.
     node: String,
     region: String,
     /// Whether the write is still in effect or lost to another write, and why, as display text.
-    verdict: String,
+    #[serde(rename = "verdict")]
+    conflict_resolution: String,
     /// The size of the written value in bytes or, for a set, the number of members.
-    size: u64,
+    #[serde(rename = "size")]
+    value_bytes_or_member_count: u64,
     /// The amount that was added, if the write changed a counter.
-    amount: Option<i64>,
+    #[serde(rename = "amount")]
+    counter_increment: Option<i64>,
 }
 
 #[derive(Serialize)]
@@ -63,7 +69,8 @@ struct SessionReplicaView {
     region: String,
     /// How this replica's copy of the session compares with the merged state of all replicas, as display
     /// text.
-    comparison: String,
+    #[serde(rename = "comparison")]
+    comparison_with_merged_state: String,
 }
 
 /// The JSON body of a request to drain, return to service, remove or reweight one node, or to preview that
@@ -76,7 +83,8 @@ pub(super) struct NodeChangeParams {
     weight: u32,
     /// Whether to remove the node even if some partitions would be left without a reachable replica.
     #[serde(default)]
-    accept_loss: bool,
+    #[serde(rename = "accept_loss")]
+    accept_data_loss: bool,
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -84,7 +92,8 @@ pub(super) struct NodeChangeParams {
 enum NodeChangeAction {
     Drain,
     /// Cancels a drain, and returns the node to service.
-    Return,
+    #[serde(rename = "return")]
+    ReturnToService,
     Remove,
     Reweight,
 }
@@ -97,7 +106,8 @@ pub(super) struct NodeChangePlanView {
     lost_partitions: usize,
     /// The number of writes that the node being changed has accepted, but that the responding node has not
     /// received. It counts only writes that the responding node knows about.
-    missing_entries: u64,
+    #[serde(rename = "missing_entries")]
+    unreplicated_write_count: u64,
     regions: Vec<RegionReplicaCountsView>,
 }
 
@@ -105,7 +115,8 @@ pub(super) struct NodeChangePlanView {
 struct RegionReplicaCountsView {
     region: String,
     /// The lowest replica count of any partition in the region before the change.
-    replicas: u32,
+    #[serde(rename = "replicas")]
+    replicas_before: u32,
     /// The lowest replica count of any partition in the region after the change.
     replicas_after: u32,
 }
@@ -118,7 +129,7 @@ pub(super) struct LogFilterBody {
 impl Console {
     /// Returns the shared console for handling a request. Fails if the node is still starting, or if the
     /// request does not come from a logged-in operator.
-    fn require_operator<'c>(
+    fn require_operator_login<'c>(
         console: &'c SharedConsole,
         headers: &HeaderMap,
     ) -> Result<&'c Self, ConsoleError> {
@@ -136,8 +147,8 @@ pub(super) async fn explain_session(
     State(console): State<SharedConsole>,
     headers: HeaderMap,
     Json(ExplainSessionParams { namespace, session_id }): Json<ExplainSessionParams>,
-) -> Result<Json<SessionExplanationView>, ConsoleError> {
-    let console = Console::require_operator(&console, &headers)?;
+) -> Result<Json<SessionHistoryView>, ConsoleError> {
+    let console = Console::require_operator_login(&console, &headers)?;
     let request = feed::ExplainRequest { namespace, session_id: session_id.trim().to_owned() };
     let response = ExplainServiceClient::new(console.local_grpc_services.clone())
         .explain(request_with_timeout(request))
@@ -150,7 +161,7 @@ pub(super) async fn plan_node_change(
     headers: HeaderMap,
     Json(change): Json<NodeChangeParams>,
 ) -> Result<Json<NodeChangePlanView>, ConsoleError> {
-    let console = Console::require_operator(&console, &headers)?;
+    let console = Console::require_operator_login(&console, &headers)?;
     let plan = console
         .cluster_client()
         .plan_node_change(request_with_timeout(change.into()))
@@ -159,13 +170,13 @@ pub(super) async fn plan_node_change(
         .into_inner();
     let region = |it: cluster::RegionReplicas| RegionReplicaCountsView {
         region: it.region,
-        replicas: it.replicas,
+        replicas_before: it.replicas,
         replicas_after: it.replicas_after,
     };
     Ok(Json(NodeChangePlanView {
         moved_partitions: plan.moves.len(),
         lost_partitions: plan.lost_partitions.len(),
-        missing_entries: plan.missing_entries,
+        unreplicated_write_count: plan.missing_entries,
         regions: plan.regions.into_iter().map(region).collect(),
     }))
 }
@@ -175,7 +186,7 @@ pub(super) async fn apply_node_change(
     headers: HeaderMap,
     Json(change): Json<NodeChangeParams>,
 ) -> Result<StatusCode, ConsoleError> {
-    let console = Console::require_operator(&console, &headers)?;
+    let console = Console::require_operator_login(&console, &headers)?;
     tracing::info!(
         node = change.node,
         action = change.action.as_str(),
@@ -194,7 +205,7 @@ pub(super) async fn set_log_filter(
     headers: HeaderMap,
     Json(LogFilterBody { log_filter }): Json<LogFilterBody>,
 ) -> Result<Json<LogFilterBody>, ConsoleError> {
-    let console = Console::require_operator(&console, &headers)?;
+    let console = Console::require_operator_login(&console, &headers)?;
     let request = cluster::SetLogFilterRequest { log_filter };
     let response =
         console.cluster_client().set_log_filter(request).await.map_err(to_console_error)?.into_inner();
@@ -222,7 +233,7 @@ impl NodeChangeAction {
     fn as_str(self) -> &'static str {
         match self {
             Self::Drain => "drain",
-            Self::Return => "return",
+            Self::ReturnToService => "return",
             Self::Remove => "remove",
             Self::Reweight => "reweight",
         }
@@ -233,7 +244,7 @@ impl From<NodeChangeParams> for cluster::NodeChange {
     fn from(change: NodeChangeParams) -> Self {
         let action = match change.action {
             NodeChangeAction::Drain => cluster::NodeAction::Drain,
-            NodeChangeAction::Return => cluster::NodeAction::Return,
+            NodeChangeAction::ReturnToService => cluster::NodeAction::Return,
             NodeChangeAction::Remove => cluster::NodeAction::Remove,
             NodeChangeAction::Reweight => cluster::NodeAction::Reweight,
         };
@@ -241,32 +252,32 @@ impl From<NodeChangeParams> for cluster::NodeChange {
             node: change.node,
             action: action.into(),
             weight: change.weight,
-            accept_loss: change.accept_loss,
+            accept_loss: change.accept_data_loss,
             ..Self::default()
         }
     }
 }
 
-impl From<feed::ExplainResponse> for SessionExplanationView {
+impl From<feed::ExplainResponse> for SessionHistoryView {
     fn from(explained: feed::ExplainResponse) -> Self {
         let write = |it: &feed::KnownWrite| SessionWriteView {
             at_ms: it.at_ms,
-            kind: humanize_enum_name(it.kind().as_str_name(), "WRITE_KIND_"),
-            name: it.name.clone(),
+            write_kind: humanize_enum_name(it.kind().as_str_name(), "WRITE_KIND_"),
+            field_name_or_revocation_reason: it.name.clone(),
             node: it.replica_name.clone(),
             region: it.region.clone(),
-            verdict: humanize_enum_name(it.verdict().as_str_name(), "VERDICT_"),
-            size: it.size,
-            amount: it.amount,
+            conflict_resolution: humanize_enum_name(it.verdict().as_str_name(), "VERDICT_"),
+            value_bytes_or_member_count: it.size,
+            counter_increment: it.amount,
         };
         let replica = |it: &feed::ReplicaState| SessionReplicaView {
             name: it.name.clone(),
             region: it.region.clone(),
-            comparison: humanize_enum_name(it.comparison().as_str_name(), "COMPARISON_"),
+            comparison_with_merged_state: humanize_enum_name(it.comparison().as_str_name(), "COMPARISON_"),
         };
         Self {
             partition: explained.partition,
-            liveness: humanize_enum_name(explained.liveness().as_str_name(), "LIVENESS_"),
+            validity_status: humanize_enum_name(explained.liveness().as_str_name(), "LIVENESS_"),
             created_at_ms: explained.created_at_ms,
             expires_at_ms: explained.expires_at_ms,
             absolute_deadline_ms: explained.absolute_deadline_ms,

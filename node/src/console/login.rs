@@ -69,7 +69,7 @@ pub(super) struct LoginRegistry {
 struct OperatorLogin {
     last_used_at: Duration,
     /// A token that is canceled when the console password changes, which invalidates this login.
-    password_change_token: CancellationToken,
+    canceled_on_password_change: CancellationToken,
 }
 
 #[derive(Deserialize)]
@@ -109,7 +109,7 @@ impl LoginRegistry {
         let mut active = self.logins_by_cookie_hash.lock();
         active.retain(|_, login| {
             now.saturating_sub(login.last_used_at) < LOGIN_IDLE_TIMEOUT
-                && !login.password_change_token.is_cancelled()
+                && !login.canceled_on_password_change.is_cancelled()
         });
         active.get_mut(&hash_cookie(login_cookie(headers)?)).map(action)
     }
@@ -126,11 +126,11 @@ impl LoginRegistry {
             return Err(ConsoleError::new(StatusCode::SERVICE_UNAVAILABLE, problem));
         }
         let source = LoginSource::new("console login", &from.to_string(), "");
-        let password_change_token = self
+        let canceled_on_password_change = self
             .access_control
             .run_password_check(source, || self.console_password.verify("", submitted_password.as_bytes()))
             .await;
-        let password_change_token = password_change_token
+        let canceled_on_password_change = canceled_on_password_change
             .ok_or_else(|| ConsoleError::new(StatusCode::UNAUTHORIZED, "incorrect password"))?;
         let cookie = URL_SAFE_NO_PAD.encode(self.env.rng.with(|rng| rng.random::<[u8; 32]>()));
         let mut active = self.logins_by_cookie_hash.lock();
@@ -142,7 +142,7 @@ impl LoginRegistry {
         }
         active.insert(
             hash_cookie(&cookie),
-            OperatorLogin { last_used_at: self.env.clock.monotonic(), password_change_token },
+            OperatorLogin { last_used_at: self.env.clock.monotonic(), canceled_on_password_change },
         );
         Ok(cookie)
     }

@@ -62,8 +62,8 @@ pub struct Console {
     logs: Option<Arc<Logs>>,
     /// Limits the concurrent event streams of viewers who are not logged in. It is `None` if viewing requires
     /// a login.
-    anonymous_stream_slots: Option<Arc<LruConnectionSlots>>,
-    operator_stream_slots: Arc<LruConnectionSlots>,
+    anonymous_event_stream_limiter: Option<Arc<LruConnectionSlots>>,
+    operator_event_stream_limiter: Arc<LruConnectionSlots>,
 }
 
 impl Console {
@@ -86,9 +86,9 @@ impl Console {
             status_poller: StatusPoller::new(local_grpc_services.clone(), own, membership, channels, env),
             local_grpc_services,
             logs,
-            anonymous_stream_slots: (!requires_login_to_view)
+            anonymous_event_stream_limiter: (!requires_login_to_view)
                 .then(|| LruConnectionSlots::new(CONCURRENT_EVENT_STREAMS_MAX)),
-            operator_stream_slots: LruConnectionSlots::new(CONCURRENT_EVENT_STREAMS_MAX),
+            operator_event_stream_limiter: LruConnectionSlots::new(CONCURRENT_EVENT_STREAMS_MAX),
         }
     }
 }

@@ -12,7 +12,8 @@ pub(super) struct ClusterState {
     at_ms: u64,
     pub cluster_id: String,
     /// The name of the node that serves the console.
-    here: String,
+    #[serde(rename = "here")]
+    local_node_name: String,
     layout_version: u64,
     /// The version of the partition layout that the cluster is rebalancing to, or 0 if no rebalancing is in
     /// progress.
@@ -20,7 +21,8 @@ pub(super) struct ClusterState {
     partition_count: u32,
     replicas_per_region: u32,
     /// The names of the nodes that must finish copying their new partitions before the rebalancing completes.
-    unsynced: Vec<String>,
+    #[serde(rename = "unsynced")]
+    nodes_still_copying_partitions: Vec<String>,
     pub nodes: Vec<NodeView>,
 }
 
@@ -55,31 +57,40 @@ pub(super) struct NodeStatusView {
     cpu_us_total: u64,
     cores: u32,
     /// The total number of requests that used a session ID after a rotation had invalidated it.
-    replays_total: u64,
+    #[serde(rename = "replays_total")]
+    rotated_session_id_reuses_total: u64,
     wan_sent_bytes_total: u64,
     clock_offset_ms: i64,
     certificate_expires_at_ms: u64,
     /// The node's rebalancing progress, as `(partitions to copy from other nodes, partitions copied so far)`.
-    sync: Option<(u32, u32)>,
+    #[serde(rename = "sync")]
+    partitions_to_copy_and_copied: Option<(u32, u32)>,
     /// The number of partitions that have moved to other nodes, but that this node still stores.
-    handed_over_partitions: u32,
+    #[serde(rename = "handed_over_partitions")]
+    moved_partitions_still_stored: u32,
     /// The number of sessions that have expired or were revoked, by cause.
-    ends: SessionEndCountsView,
+    #[serde(rename = "ends")]
+    ended_session_counts: EndedSessionCountsView,
     /// The node's replication lag for logouts, with one entry per region.
-    revocations_ages: Vec<RevocationLagView>,
+    #[serde(rename = "revocations_ages")]
+    revocation_lags: Vec<RevocationLagView>,
     /// The upper bounds of the histogram buckets in `request_latencies`, in microseconds.
-    duration_bounds_us: Vec<u64>,
+    #[serde(rename = "duration_bounds_us")]
+    latency_bucket_bounds_us: Vec<u64>,
     /// The request latency histograms, by method and outcome.
-    calls: Vec<RequestLatencyView>,
+    #[serde(rename = "calls")]
+    request_latencies: Vec<RequestLatencyView>,
     peers: Vec<PeerView>,
 }
 
 #[derive(Debug, Default, Serialize)]
-struct SessionEndCountsView {
+struct EndedSessionCountsView {
     /// The number of sessions that exceeded their idle timeout.
-    idle: u64,
+    #[serde(rename = "idle")]
+    idle_timeouts: u64,
     /// The number of sessions that reached their absolute timeout.
-    absolute: u64,
+    #[serde(rename = "absolute")]
+    absolute_timeouts: u64,
     revoked: u64,
 }
 
@@ -87,7 +98,8 @@ struct SessionEndCountsView {
 struct RevocationLagView {
     region: String,
     /// The node's replication lag for logouts from this region, in milliseconds, or `None` if it is unknown.
-    age_ms: Option<u64>,
+    #[serde(rename = "age_ms")]
+    lag_ms: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -95,7 +107,8 @@ struct RequestLatencyView {
     method: String,
     succeeded: bool,
     /// The number of requests in each latency bucket. The counts are not cumulative.
-    counts: Vec<u64>,
+    #[serde(rename = "counts")]
+    bucket_counts: Vec<u64>,
     /// The sum of all request latencies, in microseconds.
     sum_us: u64,
 }
@@ -121,12 +134,15 @@ impl ClusterState {
         Self {
             at_ms,
             cluster_id: membership.cluster_id.clone(),
-            here: node_name(&local_id).unwrap_or_default(),
+            local_node_name: node_name(&local_id).unwrap_or_default(),
             layout_version: membership.layout.version,
             next_layout_version: next.map_or(0, |next| next.version),
             partition_count: membership.layout.partition_count,
             replicas_per_region: membership.layout.replicas_per_region,
-            unsynced: next.iter().flat_map(|next| next.unsynced.iter().filter_map(node_name)).collect(),
+            nodes_still_copying_partitions: next
+                .iter()
+                .flat_map(|next| next.unsynced.iter().filter_map(node_name))
+                .collect(),
             nodes: statuses
                 .into_iter()
                 .map(|(node, status)| build_node_view(membership, node, status))
@@ -167,12 +183,12 @@ impl From<GetStatusResponse> for NodeStatusView {
         let ends = status.ends.unwrap_or_default();
         let to_lag_view = |message: sojourn_proto::cluster::v1::RevocationsAge| RevocationLagView {
             region: message.region,
-            age_ms: message.age_ms,
+            lag_ms: message.age_ms,
         };
         let to_latency_view = |message: sojourn_proto::cluster::v1::CallDurations| RequestLatencyView {
             method: message.method,
             succeeded: message.succeeded,
-            counts: message.counts,
+            bucket_counts: message.counts,
             sum_us: message.sum_us,
         };
         let peer = |peer: PeerStatus| PeerView {
@@ -194,16 +210,20 @@ impl From<GetStatusResponse> for NodeStatusView {
             disk_bytes: status.disk_bytes,
             cpu_us_total: status.cpu_us_total,
             cores: status.cores,
-            replays_total: status.replays_total,
+            rotated_session_id_reuses_total: status.replays_total,
             wan_sent_bytes_total: status.wan_sent_bytes_total,
             clock_offset_ms: status.clock_offset_ms,
             certificate_expires_at_ms: status.certificate_expires_at_ms,
-            sync: status.sync.map(|sync| (sync.partitions, sync.synced_partitions)),
-            handed_over_partitions: status.handover.map_or(0, |handover| handover.partitions),
-            ends: SessionEndCountsView { idle: ends.idle, absolute: ends.absolute, revoked: ends.revoked },
-            revocations_ages: status.revocations_ages.into_iter().map(to_lag_view).collect(),
-            duration_bounds_us: status.duration_bounds_us,
-            calls: status.calls.into_iter().map(to_latency_view).collect(),
+            partitions_to_copy_and_copied: status.sync.map(|sync| (sync.partitions, sync.synced_partitions)),
+            moved_partitions_still_stored: status.handover.map_or(0, |handover| handover.partitions),
+            ended_session_counts: EndedSessionCountsView {
+                idle_timeouts: ends.idle,
+                absolute_timeouts: ends.absolute,
+                revoked: ends.revoked,
+            },
+            revocation_lags: status.revocations_ages.into_iter().map(to_lag_view).collect(),
+            latency_bucket_bounds_us: status.duration_bounds_us,
+            request_latencies: status.calls.into_iter().map(to_latency_view).collect(),
             peers: status.peers.into_iter().map(peer).collect(),
         }
     }

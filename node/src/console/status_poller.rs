@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use sojourn_base::env::Environment;
-use sojourn_base::transport::{PeerChannels, PeerExpectation};
+use sojourn_base::transport::{ExpectedPeerIdentity, PeerChannels};
 use sojourn_membership::{MembershipWatch, Node, NodeState};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
@@ -78,7 +78,7 @@ impl StatusPoller {
             if node.replica == self.local_replica_id {
                 return ClusterServiceClient::new(self.local_grpc_services.clone()).get_status(request).await;
             }
-            let expect = PeerExpectation::Node { name: node.name.clone(), region: node.region.clone() };
+            let expect = ExpectedPeerIdentity::Node { name: node.name.clone(), region: node.region.clone() };
             ClusterServiceClient::new(self.peer_channels.channel(&node.address, expect))
                 .get_status(request)
                 .await

@@ -19,7 +19,7 @@ const CONSOLE_UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The JSON payload of one server-sent event.
 #[derive(Serialize)]
-struct EventPayload<'a> {
+struct ConsoleUpdatePayload<'a> {
     cluster: &'a super::state::ClusterState,
     /// The log lines that this node has written since the previous event was sent.
     log: Vec<LogEvent>,
@@ -46,9 +46,9 @@ pub(super) async fn stream_events(
     let started_console = console.get().ok_or_else(node_starting_error)?;
     let login_headers = started_console.login_registry.has_valid_login(&headers).then_some(headers);
     let slots = if login_headers.is_some() {
-        Some(&started_console.operator_stream_slots)
+        Some(&started_console.operator_event_stream_limiter)
     } else {
-        started_console.anonymous_stream_slots.as_ref()
+        started_console.anonymous_event_stream_limiter.as_ref()
     };
     let connection_slot = slots.ok_or_else(login_required_error)?.acquire().await;
     let stream_state = EventStreamState {
@@ -81,7 +81,7 @@ impl Console {
         let log =
             self.logs.as_ref().map_or_else(Vec::new, |logs| logs.events().events_after(*last_log_number));
         *last_log_number = log.last().map_or(*last_log_number, |event| event.number);
-        let payload = EventPayload {
+        let payload = ConsoleUpdatePayload {
             cluster: &*self.status_poller.cluster_state().await,
             log,
             log_filter: self.logs.as_ref().map(|logs| logs.filter()),

@@ -8,7 +8,8 @@ use futures::future::join_all;
 use sojourn_node::env::Environment;
 use sojourn_node::security::{NodeTls, PeerIdentity, TlsError, TlsFiles};
 use sojourn_node::transport::{
-    PeerChannels, PeerExpectation, PeerRoutes, TlsChannels, TransportLimits, serve, startup_routes,
+    ExpectedPeerIdentity, PeerAddressOverrides, PeerChannels, TlsChannels, TransportLimits, serve,
+    startup_routes,
 };
 use sojourn_proto::membership::v1::RaftRequest;
 use sojourn_proto::membership::v1::membership_service_client::MembershipServiceClient;
@@ -62,18 +63,18 @@ impl TestServer {
 
     fn client_channels(&self, files: &TlsFiles, cluster: &str, identity: &PeerIdentity) -> TlsChannels {
         let tls = NodeTls::load(files, cluster, identity, self.env.clock.clone()).unwrap();
-        TlsChannels::new(self.env.clone(), tls, TransportLimits::default(), PeerRoutes::new())
+        TlsChannels::new(self.env.clone(), tls, TransportLimits::default(), PeerAddressOverrides::new())
     }
 
-    async fn check_health(&self, channels: &TlsChannels, expect: PeerExpectation) -> Result<(), Status> {
+    async fn check_health(&self, channels: &TlsChannels, expect: ExpectedPeerIdentity) -> Result<(), Status> {
         let channel = channels.channel(&self.address, expect);
         let call = HealthClient::new(channel).check(HealthCheckRequest::default()).await;
         call.map(drop)
     }
 }
 
-fn expect_eu_node(name: &str) -> PeerExpectation {
-    PeerExpectation::Node { name: name.into(), region: "eu".into() }
+fn expect_eu_node(name: &str) -> ExpectedPeerIdentity {
+    ExpectedPeerIdentity::Node { name: name.into(), region: "eu".into() }
 }
 
 #[tokio::test]
@@ -81,7 +82,7 @@ async fn nodes_and_clients_of_the_cluster_are_served() {
     let server = TestServer::new(TransportLimits::default()).await;
     let files = server.authority.issue("client", &["sojourn://dev/client/shop"]);
     let channels = server.client_channels(&files, "dev", &client_identity());
-    server.check_health(&channels, PeerExpectation::AnyNode).await.unwrap();
+    server.check_health(&channels, ExpectedPeerIdentity::AnyNode).await.unwrap();
     server.check_health(&channels, expect_eu_node("eu-1")).await.unwrap();
 }
 
@@ -166,7 +167,7 @@ async fn clients_cannot_call_node_to_node_rpcs() {
     let server = TestServer::new(TransportLimits::default()).await;
     let files = server.authority.issue("client", &["sojourn://dev/client/shop"]);
     let channels = server.client_channels(&files, "dev", &client_identity());
-    let channel = channels.channel(&server.address, PeerExpectation::AnyNode);
+    let channel = channels.channel(&server.address, ExpectedPeerIdentity::AnyNode);
     let error = MembershipServiceClient::new(channel).vote(RaftRequest::default()).await.unwrap_err();
     assert_eq!(error.code(), Code::PermissionDenied);
     assert_eq!(error.get_error_details().error_info().unwrap().reason, "NODE_CERTIFICATE_REQUIRED");
@@ -216,18 +217,19 @@ async fn connection_limit_rejects_clients_but_not_nodes_or_operators() {
         server.client_channels(&files, "dev", &identity)
     };
     let first = connect("first", "client/shop", client_identity());
-    server.check_health(&first, PeerExpectation::AnyNode).await.unwrap();
+    server.check_health(&first, ExpectedPeerIdentity::AnyNode).await.unwrap();
     let second = connect("second", "client/shop", client_identity());
     assert!(
-        server.check_health(&second, PeerExpectation::AnyNode).await.is_err(),
+        server.check_health(&second, ExpectedPeerIdentity::AnyNode).await.is_err(),
         "a connection over the limit must be rejected"
     );
     let operator = connect("operator", "client/operator", PeerIdentity::Client { name: "operator".into() });
-    server.check_health(&operator, PeerExpectation::AnyNode).await.unwrap();
+    server.check_health(&operator, ExpectedPeerIdentity::AnyNode).await.unwrap();
     let other_node = connect("node", "node/eu/eu-2", node_identity("eu-2"));
-    server.check_health(&other_node, PeerExpectation::AnyNode).await.unwrap();
+    server.check_health(&other_node, ExpectedPeerIdentity::AnyNode).await.unwrap();
     drop(first);
-    let slot_freed = async { while server.check_health(&second, PeerExpectation::AnyNode).await.is_err() {} };
+    let slot_freed =
+        async { while server.check_health(&second, ExpectedPeerIdentity::AnyNode).await.is_err() {} };
     tokio::time::timeout(Duration::from_secs(20), slot_freed).await.unwrap();
 }
 

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use sojourn_sim::plan::{Level, PLAN_VERSION, Plan, generate_plan};
+use sojourn_sim::plan::{PLAN_VERSION, Plan, SimulationLevel, generate_plan};
 use sojourn_sim::{plan_validation, scenarios};
 
 use super::args::{self, PlanArgs};
@@ -15,7 +15,7 @@ pub(crate) fn plan_from_args(args: &PlanArgs) -> Result<Plan, CliError> {
     ensure_plan_version_matches(args.plan_version.unwrap_or(PLAN_VERSION), "the seed is for")?;
     if let Some(path) = &args.plan {
         let plan = load_plan_file(path)?;
-        let level = args.level.map_or(plan.level, Level::from);
+        let level = args.level.map_or(plan.level, SimulationLevel::from);
         return Ok(Plan { level, ..plan });
     }
     let scenario = args.scenario.as_deref();
@@ -24,14 +24,21 @@ pub(crate) fn plan_from_args(args: &PlanArgs) -> Result<Plan, CliError> {
 
 /// Returns the simulation level given by `--level`. If that flag is absent, returns the scenario's default
 /// level, or `Level::Core` if there is no scenario.
-pub(crate) fn resolve_simulation_level(requested: Option<args::Level>, scenario: Option<&str>) -> Level {
-    let default_for_scenario = || scenario.map_or(Level::Core, scenarios::default_simulation_level);
-    requested.map_or_else(default_for_scenario, Level::from)
+pub(crate) fn resolve_simulation_level(
+    requested: Option<args::Level>,
+    scenario: Option<&str>,
+) -> SimulationLevel {
+    let default_for_scenario = || scenario.map_or(SimulationLevel::Core, scenarios::default_simulation_level);
+    requested.map_or_else(default_for_scenario, SimulationLevel::from)
 }
 
 /// Generates the simulation plan for a seed. The plan follows the named scenario, or is random if `scenario`
 /// is `None`.
-pub(crate) fn plan_from_seed(seed: u64, level: Level, scenario: Option<&str>) -> Result<Plan, CliError> {
+pub(crate) fn plan_from_seed(
+    seed: u64,
+    level: SimulationLevel,
+    scenario: Option<&str>,
+) -> Result<Plan, CliError> {
     let Some(name) = scenario else { return Ok(generate_plan(seed, level)) };
     scenarios::find_scenario(name)?
         .plan_for_seed(seed, level)
@@ -62,20 +69,20 @@ fn ensure_plan_version_matches(version: u32, message_prefix: &str) -> Result<(),
 /// Returns the `sojourn-sim replay` command line that repeats the run selected by `args`.
 pub(crate) fn replay_command_for_args(args: &PlanArgs, plan: &Plan) -> String {
     match &args.plan {
-        Some(path) => replay_command_for_file(path, args.level.map(Level::from)),
+        Some(path) => replay_command_for_file(path, args.level.map(SimulationLevel::from)),
         None => replay_command_for_seed(plan.seed, plan.level, args.scenario.as_deref()),
     }
 }
 
 /// Returns the `sojourn-sim replay` command line for the plan file at `path`. If `level` is `None`, the
 /// replay uses the simulation level stored in the file.
-pub(crate) fn replay_command_for_file(path: &Path, level: Option<Level>) -> String {
+pub(crate) fn replay_command_for_file(path: &Path, level: Option<SimulationLevel>) -> String {
     let level = level.map(|level| format!(" --level {}", level.name())).unwrap_or_default();
     format!("sojourn-sim replay --plan {}{level}", path.display())
 }
 
 /// Returns the `sojourn-sim replay` command line that repeats the run with this seed.
-pub(crate) fn replay_command_for_seed(seed: u64, level: Level, scenario: Option<&str>) -> String {
+pub(crate) fn replay_command_for_seed(seed: u64, level: SimulationLevel, scenario: Option<&str>) -> String {
     let level = level.name();
     let scenario = scenario.map(|name| format!(" --scenario {name}")).unwrap_or_default();
     format!("sojourn-sim replay {seed} --level {level}{scenario} --plan-version {PLAN_VERSION}")
@@ -87,7 +94,7 @@ mod tests {
 
     #[test]
     fn replay_command_includes_level_scenario_and_plan_version() {
-        let command = replay_command_for_seed(7, Level::Full, Some("disk-full"));
+        let command = replay_command_for_seed(7, SimulationLevel::Full, Some("disk-full"));
         assert_eq!(
             command,
             format!("sojourn-sim replay 7 --level full --scenario disk-full --plan-version {PLAN_VERSION}")
@@ -109,14 +116,14 @@ mod tests {
         let replay_for = |words: &[&str]| {
             let args = parse_args(words);
             let plan = args.plan.is_none().then(|| plan_from_args(&args).unwrap());
-            replay_command_for_args(&args, &plan.unwrap_or_else(|| generate_plan(1, Level::Core)))
+            replay_command_for_args(&args, &plan.unwrap_or_else(|| generate_plan(1, SimulationLevel::Core)))
         };
         let command = replay_for(&["3", "--scenario", "disk-full"]);
-        assert_eq!(command, replay_command_for_seed(3, Level::Core, Some("disk-full")));
+        assert_eq!(command, replay_command_for_seed(3, SimulationLevel::Core, Some("disk-full")));
         let command = replay_for(&["3", "--scenario", "raft-of-a-lost-disk"]);
         assert_eq!(
             command,
-            replay_command_for_seed(3, Level::Full, Some("raft-of-a-lost-disk")),
+            replay_command_for_seed(3, SimulationLevel::Full, Some("raft-of-a-lost-disk")),
             "the replay must use the level that the scenario ran at"
         );
         assert_eq!(replay_for(&["--plan", "small.json"]), "sojourn-sim replay --plan small.json");

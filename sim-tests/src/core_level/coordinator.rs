@@ -10,8 +10,9 @@ use parking_lot::Mutex;
 use sojourn_node::config::ApiConfig;
 use sojourn_node::coordinator::{Coordinator, CoordinatorParts, ReplicaClient};
 use sojourn_node::replication::{
-    AckShortfall, Consistency, Coverage, FetchScope, LookupService, PeerAccess, PeerRecord, ReadShortfall,
-    compute_replica_coverage, read_from_quorum, timeout_if_unlinked, wait_for_confirmations,
+    AckShortfall, Consistency, Coverage, FetchScope, LookupPeerClient, LookupService, PeerRecord,
+    ReadShortfall, await_with_timeout_if_disconnected, compute_replication_status_by_region,
+    read_from_quorum, wait_for_confirmations,
 };
 use sojourn_node::security::PeerIdentity;
 use sojourn_node::session::epoch::covers;
@@ -26,7 +27,7 @@ use super::rpc::fetch_records_from_replica;
 
 /// The rate limit for lookups, in which a node asks other replicas about a session ID that it does not know.
 /// The limit is low so that an overload fault exceeds it.
-const LOOKUPS_PER_SECOND_MAX: u32 = 20;
+const UNKNOWN_ID_LOOKUPS_PER_SECOND_MAX: u32 = 20;
 
 /// The interval between checks while a request waits for other replicas to receive a write.
 const REPLICATION_PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -61,7 +62,7 @@ impl SimReplicaAccess {
 }
 
 #[async_trait]
-impl PeerAccess for SimReplicaAccess {
+impl LookupPeerClient for SimReplicaAccess {
     fn round_trips(&self) -> BTreeMap<ReplicaId, Duration> {
         let now = self.node_context.env.clock.monotonic();
         self.with_local_node(|running| running.replication_core.round_trip_times(now))
@@ -110,15 +111,15 @@ impl ReplicaClient for SimReplicaAccess {
         let fetch_from_replica = |replica| {
             let response =
                 fetch_records_from_replica(&self.world, context, replica, vec![key], FetchScope::State);
-            timeout_if_unlinked(self.connected_peers().contains(&replica), response)
+            await_with_timeout_if_disconnected(self.connected_peers().contains(&replica), response)
         };
         let partition = context.engine.partition(&key);
-        let me = context.write_origin.replica;
+        let me = context.replica_identity.replica;
         read_from_quorum(context.membership.clone(), me, partition, level, timeout, fetch_from_replica).await
     }
 
     fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
-        self.with_local_node(|running| running.replication_coverage(partition, vector))
+        self.with_local_node(|running| running.replication_status_by_region(partition, vector))
     }
 
     async fn wait_coverage(
@@ -146,17 +147,21 @@ impl ReplicaClient for SimReplicaAccess {
 impl RunningNode {
     /// Returns, for each region, whether its replicas of `partition` are known to have all writes in the
     /// version vector `vector`.
-    pub(super) fn replication_coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
+    pub(super) fn replication_status_by_region(
+        &self,
+        partition: Partition,
+        vector: &VersionVector,
+    ) -> Coverage {
         let context = &self.context;
         let is_covered_locally = covers(&context.engine.advertised_vector(partition), vector);
-        compute_replica_coverage(
-            context.write_origin,
+        compute_replication_status_by_region(
+            context.replica_identity,
             &context.membership(),
             partition,
             vector,
             &context.write_confirmations,
             |replica| {
-                if replica == context.write_origin.replica {
+                if replica == context.replica_identity.replica {
                     is_covered_locally
                 } else {
                     self.replication_core.is_peer_known_to_have_entries(replica, partition, vector)
@@ -172,7 +177,8 @@ impl World {
         let NodeContext { engine, membership, env, .. } = &**context;
         let sim_replicas =
             Arc::new(SimReplicaAccess { world: self.weak_handle(), node_context: context.clone() });
-        let config = ApiConfig { lookups_per_second_max: LOOKUPS_PER_SECOND_MAX, ..ApiConfig::default() };
+        let config =
+            ApiConfig { lookups_per_second_max: UNKNOWN_ID_LOOKUPS_PER_SECOND_MAX, ..ApiConfig::default() };
         let lookups = LookupService::new(
             engine.clone(),
             sim_replicas.clone(),
@@ -192,7 +198,7 @@ impl World {
             replicas: sim_replicas,
             lookups,
             membership: membership.clone(),
-            replica: context.write_origin.replica,
+            replica: context.replica_identity.replica,
             region,
             env: env.clone(),
             config,

@@ -5,13 +5,13 @@ use sojourn_node::session::Partition;
 
 use super::World;
 use crate::plan::{NodeId, SessionId};
-use crate::record::{RegionFreshness, RunEvent};
+use crate::record::{RegionReplicationProgress, RunEvent};
 
 impl World {
     /// Records how up to date `node` claims to be on the partition of `session`, so that the invariant checks
     /// can verify the claim. For each region, the claim is the latest time at which the node had every write
     /// that the region's replicas had. The API reports the same times for a session without a login.
-    pub(super) fn record_claimed_freshness(&mut self, node: NodeId, session: SessionId) {
+    pub(super) fn record_reported_catch_up_times(&mut self, node: NodeId, session: SessionId) {
         let partition = self.client_sessions.partition_of_session(session);
         let now = self.true_time.elapsed();
         let Some(running) = self.machine_mut(node).and_then(|machine| machine.running_process.as_ref())
@@ -23,11 +23,11 @@ impl World {
             |(region, as_of)| {
                 let caught_up_to_us = u64::try_from(as_of?.as_micros()).unwrap_or(u64::MAX);
                 let replicas = self.replicas_in_region(node, partition, &region);
-                Some(RegionFreshness { region, caught_up_to_us, replicas })
+                Some(RegionReplicationProgress { region, caught_up_to_us, replicas })
             },
         );
         let regions = regions.collect();
-        self.record_event(RunEvent::FreshnessReported { node, session, regions });
+        self.record_event(RunEvent::ReplicationProgressReported { node, session, regions });
     }
 
     /// Returns the nodes that replicate `partition` in `region`, according to `node`'s view of the

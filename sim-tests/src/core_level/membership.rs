@@ -84,7 +84,7 @@ impl SimRaft {
     /// Applies a membership change to the committed cluster state. The state's version number (`epoch`)
     /// increases only if the change had an effect.
     fn commit_change(&mut self, change: &Change) -> ChangeOutcome {
-        let change = change.with_resolved_weight(&self.committed_state.nodes);
+        let change = change.with_stored_weight_if_requested(&self.committed_state.nodes);
         let (mut state, outcome) = (*self.committed_state).clone().apply(&change);
         let is_unchanged =
             ClusterState { epoch: self.committed_state.epoch, ..state.clone() } == *self.committed_state;
@@ -234,7 +234,7 @@ impl World {
         }
         machine.cluster_state = Some(state.clone());
         let Some(running) = &machine.running_process else { return };
-        let me = running.context.write_origin;
+        let me = running.context.replica_identity;
         if layout::is_removed(&state, me.replica) {
             return self.exit_process(process.0, NodeState::Removed);
         }
@@ -251,7 +251,7 @@ impl World {
         else {
             return;
         };
-        let ready = running.context.membership().serves_traffic(running.context.write_origin.replica);
+        let ready = running.context.membership().serves_traffic(running.context.replica_identity.replica);
         let engine = &running.context.engine;
         let healthy = engine.check_writable().is_ok() && engine.trusted_wall_ms().is_ok();
         let paused = self.machine_mut(node).is_some_and(|machine| machine.is_paused);

@@ -47,7 +47,7 @@ use self::membership::SimRaft;
 use self::network::NetworkModel;
 use self::node::SimMachine;
 use self::observe::Observer;
-use self::operations::ClientSessions;
+use self::operations::ClientSessionTracker;
 pub(crate) use self::simulation::run;
 use self::time::SimTime;
 use crate::plan::{NodeId, Plan};
@@ -100,21 +100,21 @@ struct World {
     connections: BTreeMap<u64, LinkConnection>,
     opened_connection_count: u64,
     /// For each connection ID, the peer that was dialed and the time of the dial in microseconds.
-    dials_by_connection_id: BTreeMap<u64, (sojourn_node::session::ReplicaId, u64)>,
+    dialed_peer_and_time_by_connection: BTreeMap<u64, (sojourn_node::session::ReplicaId, u64)>,
     raft: SimRaft,
-    client_sessions: ClientSessions,
+    client_sessions: ClientSessionTracker,
     fault_tracker: FaultTracker,
     observer: Observer,
     /// Whether the end-of-run check that replicas are identical has begun. From then on, nodes stop expiring
     /// idle sessions, so that their records do not change.
-    is_in_comparison_phase: bool,
+    has_replica_comparison_started: bool,
     /// Whether the run has ended, which stops the event loop.
     has_run_ended: bool,
     weak_self: Weak<Mutex<World>>,
     recorder: Recorder,
     event_queue: BinaryHeap<ScheduledAction>,
     scheduled_action_count: u64,
-    event_loop_notify: Arc<Notify>,
+    event_loop_wakeup: Arc<Notify>,
 }
 
 impl World {
@@ -130,18 +130,18 @@ impl World {
                 machines: Vec::new(),
                 connections: BTreeMap::new(),
                 opened_connection_count: 0,
-                dials_by_connection_id: BTreeMap::new(),
+                dialed_peer_and_time_by_connection: BTreeMap::new(),
                 raft: SimRaft::default(),
-                client_sessions: ClientSessions::new(&plan),
+                client_sessions: ClientSessionTracker::new(&plan),
                 fault_tracker: FaultTracker::new(&plan),
                 observer: Observer::default(),
-                is_in_comparison_phase: false,
+                has_replica_comparison_started: false,
                 has_run_ended: false,
                 weak_self: me.clone(),
                 recorder,
                 event_queue: BinaryHeap::new(),
                 scheduled_action_count: 0,
-                event_loop_notify: Arc::default(),
+                event_loop_wakeup: Arc::default(),
                 plan,
             })
         })
@@ -171,7 +171,7 @@ impl World {
     /// Ends the run and stops the event loop.
     fn end_run(&mut self) {
         self.has_run_ended = true;
-        self.event_loop_notify.notify_one();
+        self.event_loop_wakeup.notify_one();
     }
 
     /// Schedules `action` to run after `delay_us` microseconds.
@@ -185,7 +185,7 @@ impl World {
         self.scheduled_action_count += 1;
         // The event loop sleeps until the earliest action, so wake it if this action is earlier.
         if self.event_queue.peek().is_none_or(|first| due_at_us < first.due_at_us) {
-            self.event_loop_notify.notify_one();
+            self.event_loop_wakeup.notify_one();
         }
         self.event_queue.push(ScheduledAction {
             due_at_us,
@@ -279,7 +279,7 @@ impl World {
 async fn run_event_loop(sim: &SharedWorld) {
     let (time, wake) = {
         let world = sim.lock();
-        (world.true_time, world.event_loop_notify.clone())
+        (world.true_time, world.event_loop_wakeup.clone())
     };
     loop {
         let next = sim.lock().run_due_actions();

@@ -15,7 +15,7 @@ pub(super) enum Reachability {
     Reachable,
     /// A network partition drops or delays the messages. `fault_index` identifies the fault that caused the
     /// partition.
-    Blocked { fault: usize, mode: NetworkPartitionMode },
+    Blocked { fault_index: usize, mode: NetworkPartitionMode },
 }
 
 /// The nodes between which a network partition blocks messages.
@@ -26,7 +26,7 @@ pub(super) enum NetworkPartitionScope {
     /// Separates the listed nodes from all other nodes.
     Nodes(Vec<NodeId>),
     /// Separates `isolated_nodes` from all other nodes, except that both sides can still reach `bridge_node`.
-    SplitExceptBridge { bridge: NodeId, left: Vec<NodeId> },
+    SplitWithBridge { bridge_node: NodeId, isolated_nodes: Vec<NodeId> },
     /// Blocks only the messages that `from` sends to `to`.
     OneWay { from: NodeId, to: NodeId },
 }
@@ -35,9 +35,9 @@ pub(super) enum NetworkPartitionScope {
 #[derive(Clone, Debug)]
 pub(super) enum NetworkFault {
     Partition(NetworkPartitionScope, NetworkPartitionMode),
-    PacketLoss { permille: u16 },
-    DuplicateBatches { permille: u16 },
-    ReorderEntries { permille: u16 },
+    PacketLoss { loss_rate_permille: u16 },
+    DuplicateBatches { probability_permille: u16 },
+    ReorderEntries { probability_permille: u16 },
     CrossRegionDelay { extra_ms: u64 },
 }
 
@@ -89,9 +89,13 @@ impl NetworkModel {
             NetworkPartitionScope::Region(region) => {
                 (self.region_of(from) == *region) != (self.region_of(to) == *region)
             }
-            NetworkPartitionScope::Nodes(left) => left.contains(&from) != left.contains(&to),
-            NetworkPartitionScope::SplitExceptBridge { bridge, left } => {
-                from != *bridge && to != *bridge && left.contains(&from) != left.contains(&to)
+            NetworkPartitionScope::Nodes(isolated_nodes) => {
+                isolated_nodes.contains(&from) != isolated_nodes.contains(&to)
+            }
+            NetworkPartitionScope::SplitWithBridge { bridge_node, isolated_nodes } => {
+                from != *bridge_node
+                    && to != *bridge_node
+                    && isolated_nodes.contains(&from) != isolated_nodes.contains(&to)
             }
             NetworkPartitionScope::OneWay { from: sender, to: receiver } => {
                 (from, to) == (*sender, *receiver)
@@ -99,7 +103,7 @@ impl NetworkModel {
         };
         let blocked = self.active_faults.iter().find_map(|(fault, effect)| match effect {
             NetworkFault::Partition(scope, partition_mode) if blocks(scope) => {
-                Some(Reachability::Blocked { fault: *fault, mode: *partition_mode })
+                Some(Reachability::Blocked { fault_index: *fault, mode: *partition_mode })
             }
             _ => None,
         });
@@ -142,7 +146,7 @@ impl NetworkModel {
     /// Returns the index of an active fault that randomly hits one message, or `None` if no fault does. The
     /// faults are tried in order. `permille_of` returns a fault's hit probability in parts per thousand, or
     /// `None` to skip the fault.
-    pub(super) fn sample_fault_for_message(
+    pub(super) fn pick_fault_affecting_message(
         &self,
         rng: &mut StdRng,
         permille_of: impl Fn(&NetworkFault) -> Option<u16>,

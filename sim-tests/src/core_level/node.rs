@@ -52,7 +52,7 @@ pub(super) struct SimMachine {
     /// Whether the node is permanently gone and must never start again.
     pub(super) is_decommissioned: bool,
     /// Whether the cluster must reject this node, because its disk was wiped or cloned.
-    pub(super) must_be_rejected: bool,
+    pub(super) should_cluster_reject_node: bool,
 }
 
 /// The in-memory state of a running node. It is lost when the process stops.
@@ -63,7 +63,7 @@ pub(super) struct RunningNode {
     pub(super) membership_sender: watch::Sender<Arc<Membership>>,
     /// Whether the node is in the process of reporting to the cluster that it has received the data of its
     /// newly assigned partitions (`Change::Synced`).
-    pub(super) is_proposing_synced_change: bool,
+    pub(super) is_reporting_partitions_synced: bool,
     /// Whether the node is currently expiring idle sessions. To do so, it confirms with the other replicas
     /// that each session is idle, and then drops the session's content.
     pub(super) is_expiring_idle_sessions: bool,
@@ -86,15 +86,15 @@ pub(super) struct OpenLink {
     pub(super) id: u64,
     pub(super) connection_id: u64,
     /// The index of this node's end of the connection: 0 if it dialed, and 1 if it accepted.
-    pub(super) connection_side: usize,
-    pub(super) link_origin: LinkIdentity,
+    pub(super) connection_end_index: usize,
+    pub(super) identity: LinkIdentity,
 }
 
 /// The identity and handles that all tasks of a running node share.
 pub(super) struct NodeContext {
     pub(super) node_id: NodeId,
     pub(super) process_generation: u64,
-    pub(super) write_origin: Origin,
+    pub(super) replica_identity: Origin,
     pub(super) engine: Arc<Engine>,
     pub(super) env: Environment,
     pub(super) write_confirmations: ConfirmationTracker,
@@ -166,8 +166,10 @@ impl World {
     /// Adds a stopped machine with an empty disk and a clock offset of `offset_ms`.
     pub(super) fn add_machine(&mut self, region_index: usize, offset_ms: i64) -> NodeId {
         let id = NodeId(u16::try_from(self.machines.len()).unwrap_or(u16::MAX));
-        let disk_latency =
-            DiskLatencyModel::new(self.plan.shape.sync_us, derive_seed(&self.plan, &format!("disk {id}")));
+        let disk_latency = DiskLatencyModel::new(
+            self.plan.shape.fsync_latency,
+            derive_seed(&self.plan, &format!("disk {id}")),
+        );
         let disk_latency = Arc::new(disk_latency);
         let region_name =
             self.plan.shape.regions.get(region_index).map(|region_index| region_index.name.clone());
@@ -189,7 +191,7 @@ impl World {
             running_process: None,
             state: NodeState::Down,
             is_decommissioned: false,
-            must_be_rejected: false,
+            should_cluster_reject_node: false,
         });
         id
     }
@@ -223,7 +225,7 @@ impl World {
     }
 
     /// Stops all tasks of a machine immediately, without notifying its peers.
-    fn stop_node_silently(&mut self, node: NodeId, state: NodeState) {
+    fn stop_node_without_notifying_peers(&mut self, node: NodeId, state: NodeState) {
         let Some(machine) = self.machine_mut(node) else { return };
         machine.tasks.kill();
         machine.process_generation += 1;
@@ -241,7 +243,7 @@ impl World {
         let Some(machine) = self.machine_mut(node) else { return };
         machine.disk.crash(crash);
         let was_up = machine.running_process.is_some();
-        self.stop_node_silently(node, NodeState::Down);
+        self.stop_node_without_notifying_peers(node, NodeState::Down);
         if was_up {
             self.record_event(RunEvent::DiskDataLost { node, loss: DiskLoss::UnsyncedWrites });
         }
@@ -253,7 +255,7 @@ impl World {
         let Some(machine) = self.machine_mut(node) else { return };
         let was_up = machine.running_process.is_some();
         self.close_node_connections(node);
-        self.stop_node_silently(node, NodeState::Down);
+        self.stop_node_without_notifying_peers(node, NodeState::Down);
         if was_up {
             self.record_event(RunEvent::DiskDataLost { node, loss: DiskLoss::UnsyncedWrites });
         }
@@ -263,7 +265,7 @@ impl World {
     /// process that exits by itself, for example after the cluster rejected it.
     pub(super) fn exit_process(&mut self, node: NodeId, state: NodeState) {
         self.close_node_connections(node);
-        self.stop_node_silently(node, state);
+        self.stop_node_without_notifying_peers(node, state);
     }
 
     /// Shuts a node down gracefully, and then starts it again.
@@ -277,7 +279,7 @@ impl World {
         let engine = running.context.engine.clone();
         let shutdown = async move { engine.shutdown().await };
         self.run_on_node(process, shutdown, move |world, ()| {
-            world.stop_node_silently(node, NodeState::Down);
+            world.stop_node_without_notifying_peers(node, NodeState::Down);
             world.start_node(node);
         });
     }

@@ -11,18 +11,18 @@ use sojourn_node::membership::Membership;
 use sojourn_node::session::{Key, Partition, SecretHash};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
-use super::faults::POISON_ATTRIBUTE;
+use super::faults::FORGED_ENTRY_MARKER_ATTRIBUTE;
 use super::node::SimMachine;
-use super::operations::{ClientSessions, observed_state};
+use super::operations::{ClientSessionTracker, to_observed_state};
 use super::{World, layout};
 use crate::plan::{NodeId, SessionId};
-use crate::record::{LOST_RECORD_HASH, NodeSample, ObservedState, RunEvent};
+use crate::record::{LOST_RECORD_SENTINEL_HASH, NodeSample, ObservedState, RunEvent};
 
 const OBSERVATION_INTERVAL_US: u64 = 500_000;
 
 /// The number of observation rounds that it takes to read every session on a node. Each round reads a
 /// different subset of the sessions.
-const OBSERVATION_ROUNDS_PER_PROBE: u32 = 4;
+const ROUNDS_TO_READ_ALL_SESSIONS: u32 = 4;
 
 /// The state of the observer, which periodically records each node's status and sessions for the invariant
 /// checks.
@@ -35,7 +35,7 @@ pub(super) struct Observer {
     membership_hash_cache: BTreeMap<NodeId, (Arc<Membership>, u64)>,
     /// For each node and session, whether the read for the end-of-run check that replicas are identical has
     /// finished. An entry is added when the read starts.
-    comparison_probe_completion: BTreeMap<(NodeId, SessionId), bool>,
+    is_final_read_done_by_replica: BTreeMap<(NodeId, SessionId), bool>,
 }
 
 impl Observer {
@@ -54,16 +54,16 @@ impl Observer {
 impl World {
     /// Records the status and some of the sessions of every running node, and schedules the next observation
     /// round.
-    pub(super) fn run_observation_round(&mut self) {
-        self.schedule_after_us(OBSERVATION_INTERVAL_US, World::run_observation_round);
+    pub(super) fn observe_all_nodes(&mut self) {
+        self.schedule_after_us(OBSERVATION_INTERVAL_US, World::observe_all_nodes);
         self.observer.completed_round_count += 1;
-        let round = self.observer.completed_round_count % OBSERVATION_ROUNDS_PER_PROBE;
+        let round = self.observer.completed_round_count % ROUNDS_TO_READ_ALL_SESSIONS;
         self.check_fault_effects();
         for node in self.running_node_ids() {
             self.update_readiness(node);
-            self.record_node_sample(node);
-            for session in (0..self.plan.shape.sessions)
-                .filter(|session| session % OBSERVATION_ROUNDS_PER_PROBE == round)
+            self.record_node_status(node);
+            for session in
+                (0..self.plan.shape.sessions).filter(|session| session % ROUNDS_TO_READ_ALL_SESSIONS == round)
             {
                 self.probe_session(node, SessionId(session));
             }
@@ -85,16 +85,16 @@ impl World {
             .collect()
     }
 
-    pub(super) fn record_node_sample(&mut self, node: NodeId) {
+    pub(super) fn record_node_status(&mut self, node: NodeId) {
         let Some((machine, running)) =
-            self.machines.get(usize::from(node.0)).and_then(pair_with_running_node)
+            self.machines.get(usize::from(node.0)).and_then(machine_and_process_if_running)
         else {
             return;
         };
         let membership = running.context.membership();
         let engine = &running.context.engine;
         let stats = engine.stats();
-        let partitions = served_partitions(&membership, running.context.write_origin.replica, engine);
+        let partitions = served_partitions(&membership, running.context.replica_identity.replica, engine);
         let sample = NodeSample {
             digests_by_partition: partitions
                 .map(|partition| (partition.0, engine.digest(partition).digest))
@@ -120,17 +120,17 @@ impl World {
 
     /// Returns a node and a session that the end-of-run check of replicas is still waiting to read. Returns
     /// `None` if all of its reads have finished.
-    pub(super) fn find_unfinished_probe(&self) -> Option<(NodeId, SessionId)> {
-        let mut compared = self.observer.comparison_probe_completion.iter();
+    pub(super) fn find_unfinished_final_read(&self) -> Option<(NodeId, SessionId)> {
+        let mut compared = self.observer.is_final_read_done_by_replica.iter();
         compared.find(|(_, has_result)| !**has_result).map(|(probe, _)| *probe)
     }
 
     /// Records the state of `session` on `node`, if the node serves the session's partition. A session that
     /// is not in memory is read from disk asynchronously.
     pub(super) fn probe_session(&mut self, node: NodeId, session: SessionId) {
-        let key = ClientSessions::session_key(session);
+        let key = ClientSessionTracker::session_key(session);
         let Some((machine, running)) =
-            self.machines.get(usize::from(node.0)).and_then(pair_with_running_node)
+            self.machines.get(usize::from(node.0)).and_then(machine_and_process_if_running)
         else {
             return;
         };
@@ -138,25 +138,30 @@ impl World {
         let partition = engine.partition(&key);
         if !layout::serves_partition(
             &running.context.membership(),
-            running.context.write_origin.replica,
+            running.context.replica_identity.replica,
             partition,
         ) {
             return;
         }
-        if self.is_in_comparison_phase {
-            self.observer.comparison_probe_completion.entry((node, session)).or_default();
+        if self.has_replica_comparison_started {
+            self.observer.is_final_read_done_by_replica.entry((node, session)).or_default();
         }
         let Some(record) = engine.try_read(key) else {
             let is_lost = engine.list_partial_record_keys(partition, usize::MAX).contains(&key);
             return if is_lost {
-                self.record_probe(node, session, ObservedState::IncompleteRecord, LOST_RECORD_HASH)
+                self.record_observed_session_state(
+                    node,
+                    session,
+                    ObservedState::IncompleteRecord,
+                    LOST_RECORD_SENTINEL_HASH,
+                )
             } else {
                 self.probe_session_from_disk(node, session, key)
             };
         };
         let now_ms = machine.clock.peek_wall_ms();
         let (mut observed_session, hash) =
-            observed_state_and_hash(record.as_ref().map(|record| &record.state), now_ms);
+            decode_and_hash_session_state(record.as_ref().map(|record| &record.state), now_ms);
         // A record that looks live can still be invalid, for example after a global logout. The coordinator
         // decides that, and returns an error if it must load something first.
         if let (ObservedState::Live(_), Some(record)) = (&observed_session, &record) {
@@ -172,9 +177,9 @@ impl World {
             }
         }
         let is_live = matches!(observed_session, ObservedState::Live(_));
-        self.record_probe(node, session, observed_session, hash);
+        self.record_observed_session_state(node, session, observed_session, hash);
         if is_live {
-            self.record_claimed_freshness(node, session);
+            self.record_reported_catch_up_times(node, session);
         }
     }
 
@@ -206,11 +211,11 @@ impl World {
             }
             // Read the clock again, because the session may have expired during a slow disk read.
             let now_ms = world.machine_mut(node).map_or(0, |machine| machine.clock.peek_wall_ms());
-            let (mut observed_session, hash) = observed_state_and_hash(state.as_ref(), now_ms);
+            let (mut observed_session, hash) = decode_and_hash_session_state(state.as_ref(), now_ms);
             if is_ended && matches!(observed_session, ObservedState::Live(_)) {
                 observed_session = ObservedState::Revoked;
             }
-            world.record_probe(node, session, observed_session, hash);
+            world.record_observed_session_state(node, session, observed_session, hash);
         });
     }
 
@@ -220,35 +225,41 @@ impl World {
         let running = self
             .machines
             .get(usize::from(node.0))
-            .and_then(pair_with_running_node)
+            .and_then(machine_and_process_if_running)
             .map(|(_, running)| running);
         let current = running.and_then(|running| running.context.engine.try_read(key));
         current.is_some_and(|record| record.map(|record| record.state).as_ref() != probed_state)
     }
 
-    fn record_probe(&mut self, node: NodeId, session: SessionId, observed: ObservedState, state_hash: u128) {
+    fn record_observed_session_state(
+        &mut self,
+        node: NodeId,
+        session: SessionId,
+        observed: ObservedState,
+        state_hash: u128,
+    ) {
         if let ObservedState::Live(content) = &observed
-            && content.attributes.contains_key(POISON_ATTRIBUTE)
+            && content.attributes.contains_key(FORGED_ENTRY_MARKER_ATTRIBUTE)
         {
-            self.record_event(RunEvent::PoisonSpread { node });
+            self.record_event(RunEvent::InvalidEntryPropagated { node });
         }
-        if self.is_in_comparison_phase {
-            self.observer.comparison_probe_completion.insert((node, session), true);
+        if self.has_replica_comparison_started {
+            self.observer.is_final_read_done_by_replica.insert((node, session), true);
         }
         self.record_event(RunEvent::SessionProbed { node, session, observed, state_hash });
     }
 }
 
-fn pair_with_running_node(machine: &SimMachine) -> Option<(&SimMachine, &super::node::RunningNode)> {
+fn machine_and_process_if_running(machine: &SimMachine) -> Option<(&SimMachine, &super::node::RunningNode)> {
     Some((machine, machine.running_process.as_ref()?))
 }
 
 /// Decodes a stored record into the session state that a client would see at `now_ms`, and returns it with
 /// the record's hash. The hash is 0 only if the record is missing.
-fn observed_state_and_hash(state: Option<&bytes::Bytes>, now_ms: u64) -> (ObservedState, u128) {
+fn decode_and_hash_session_state(state: Option<&bytes::Bytes>, now_ms: u64) -> (ObservedState, u128) {
     match state {
         None => (ObservedState::Absent, 0),
-        Some(state) => (observed_state(state, now_ms), xxh3_128(state).max(1)),
+        Some(state) => (to_observed_state(state, now_ms), xxh3_128(state).max(1)),
     }
 }
 

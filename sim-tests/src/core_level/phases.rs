@@ -13,12 +13,12 @@ use sojourn_node::session::{Partition, SecretHash, VersionVector};
 use super::node::RunningNode;
 use super::observe::served_partitions;
 use super::operations::{
-    ClientRequest, ClientSessions, NAMESPACE, RequestKind, build_create_request, encode_causal_token,
+    ClientRequest, ClientSessionTracker, NAMESPACE, RequestKind, build_create_request, encode_causal_token,
     send_request, spawn_clients,
 };
 use super::{SharedWorld, World, layout};
 use crate::plan::{NodeId, SessionId};
-use crate::record::{IdVersion, Phase, RunEvent};
+use crate::record::{Phase, RunEvent, SessionIdVersion};
 use crate::run_error::RunError;
 
 /// How long the cluster may take to start.
@@ -35,14 +35,14 @@ const LIVENESS_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The TTL of the sessions that are created after the faults have ended, to check that the cluster serves
 /// requests again.
-const LIVENESS_SESSION_TTL_MS: u64 = 3_600_000;
+const LIVENESS_CHECK_SESSION_TTL_MS: u64 = 3_600_000;
 
 /// Runs a whole simulation: injects faults, waits for recovery, checks that new requests succeed, and
 /// compares the replicas. Then ends the run.
 pub(super) async fn run_all_phases(sim: &SharedWorld) -> Result<(), RunError> {
     let (chaos_ms, converge_ms_max) = {
         let world = sim.lock();
-        (world.plan.chaos_ms, world.plan.converge_ms_max)
+        (world.plan.chaos_duration_ms, world.plan.converge_ms_max)
     };
     wait_until(sim, STARTUP_TIMEOUT_MS, World::is_fully_connected).await;
     if !sim.lock().is_fully_connected() {
@@ -52,27 +52,31 @@ pub(super) async fn run_all_phases(sim: &SharedWorld) -> Result<(), RunError> {
     {
         let mut world = sim.lock();
         world.record_event(RunEvent::PhaseStarted(Phase::Chaos));
-        world.run_observation_round();
+        world.observe_all_nodes();
         world.schedule_faults();
         spawn_clients(&mut world);
     }
     sleep_ms(chaos_ms).await;
-    wait_until(sim, REQUEST_DRAIN_TIMEOUT_MS, |world| world.client_sessions.busy_client_count == 0).await;
+    wait_until(sim, REQUEST_DRAIN_TIMEOUT_MS, |world| world.client_sessions.unfinished_client_count == 0)
+        .await;
     sim.lock().heal_cluster();
     // A client sends its requests sequentially, so some may still be queued.
-    wait_until(sim, CLIENT_FINISH_TIMEOUT_MS, |world| world.client_sessions.busy_client_count == 0).await;
+    wait_until(sim, CLIENT_FINISH_TIMEOUT_MS, |world| world.client_sessions.unfinished_client_count == 0)
+        .await;
     let is_healed = |world: &mut World| {
-        world.is_converged() && world.nodes_that_escaped_fencing().is_empty() && world.are_links_alive()
+        world.is_converged()
+            && world.find_nodes_violating_fencing().is_empty()
+            && world.have_all_links_recent_traffic()
     };
     wait_until(sim, converge_ms_max, is_healed).await;
     {
         let mut world = sim.lock();
         world.check_convergence("after the heal");
         // Every removed or fenced node must have stopped serving by now.
-        for node in world.nodes_that_escaped_fencing() {
+        for node in world.find_nodes_violating_fencing() {
             world.record_event(RunEvent::FencingFailed { node });
         }
-        world.record_event(RunEvent::PhaseStarted(Phase::Liveness));
+        world.record_event(RunEvent::PhaseStarted(Phase::LivenessCheck));
     }
     send_liveness_requests(sim).await;
     wait_until(sim, converge_ms_max, |world| {
@@ -82,8 +86,8 @@ pub(super) async fn run_all_phases(sim: &SharedWorld) -> Result<(), RunError> {
     {
         let mut world = sim.lock();
         world.check_convergence("after new requests");
-        world.is_in_comparison_phase = true;
-        world.record_event(RunEvent::PhaseStarted(Phase::Comparison));
+        world.has_replica_comparison_started = true;
+        world.record_event(RunEvent::PhaseStarted(Phase::ReplicaComparison));
     }
     // The first pass finds corrupt records on disk, which are repaired before the second pass.
     for _ in 0..2 {
@@ -94,12 +98,12 @@ pub(super) async fn run_all_phases(sim: &SharedWorld) -> Result<(), RunError> {
     }
     let mut world = sim.lock();
     world.check_convergence("after every session was read");
-    if let Some((node, session)) = world.find_unfinished_probe() {
+    if let Some((node, session)) = world.find_unfinished_final_read() {
         let detail = format!("{node} stores {session} but did not report it in the final comparison");
         world.record_event(RunEvent::ViolationDetected { invariant: "I17", detail });
     }
     for node in world.running_node_ids() {
-        world.record_node_sample(node);
+        world.record_node_status(node);
     }
     world.end_run();
     Ok(())
@@ -108,7 +112,7 @@ pub(super) async fn run_all_phases(sim: &SharedWorld) -> Result<(), RunError> {
 /// Sets the limit on sessions per principal, if the simulation plan has such a limit. Waits until every node
 /// has applied the limit.
 async fn set_session_limit_policy(sim: &SharedWorld) -> Result<(), RunError> {
-    let Some(sessions_max) = sim.lock().plan.shape.sessions_max else { return Ok(()) };
+    let Some(sessions_max) = sim.lock().plan.shape.sessions_per_principal_max else { return Ok(()) };
     let coordinator = sim
         .lock()
         .machines
@@ -154,12 +158,12 @@ async fn send_liveness_requests(sim: &SharedWorld) {
         let target_session = {
             let partition = sim.lock().client_sessions.partition_of_session(session);
             SessionTarget {
-                key: ClientSessions::session_key(session),
+                key: ClientSessionTracker::session_key(session),
                 partition,
                 shown: SecretHash::ORIGINAL_ID,
             }
         };
-        let build_request = |kind| ClientRequest { target_session, kind, revoked_session: None };
+        let build_request = |kind| ClientRequest { target_session, kind, session_to_revoke: None };
         let level = if region == 0 { Consistency::All } else { Consistency::LocalQuorum };
         let options = WriteOptions {
             consistency: Some(level),
@@ -167,7 +171,7 @@ async fn send_liveness_requests(sim: &SharedWorld) {
             ..WriteOptions::default()
         };
         let create =
-            build_request(build_create_request(Changes::default(), LIVENESS_SESSION_TTL_MS, options));
+            build_request(build_create_request(Changes::default(), LIVENESS_CHECK_SESSION_TTL_MS, options));
         let token = send_and_record_request(sim, operation, region, create).await.unwrap_or_default();
         operation += 1;
         for reader in 0..regions {
@@ -198,7 +202,7 @@ async fn send_and_record_request(
         world.record_event(RunEvent::RequestSent {
             operation,
             is_retry: false,
-            presented_id: IdVersion::Original,
+            presented_id: SessionIdVersion::Original,
         });
         world.weak_handle()
     };
@@ -238,7 +242,7 @@ impl World {
             self.resume_node(node);
             let may_start = self.machine_mut(node).is_some_and(|machine| {
                 use crate::record::NodeState::{Down, Exited};
-                matches!(machine.state, Down | Exited) && !machine.must_be_rejected
+                matches!(machine.state, Down | Exited) && !machine.should_cluster_reject_node
             });
             if may_start {
                 self.start_node(node);
@@ -250,7 +254,7 @@ impl World {
     /// status for the invariant checks.
     fn probe_all_sessions(&mut self) {
         for node in self.running_node_ids() {
-            self.record_node_sample(node);
+            self.record_node_status(node);
             for session in 0..self.plan.shape.sessions {
                 self.probe_session(node, SessionId(session));
             }
@@ -265,7 +269,7 @@ impl World {
     ///
     /// This detects broken links, which still look open until their heartbeat timeout. Until then, a write
     /// with consistency `ALL` would fail.
-    fn are_links_alive(&self) -> bool {
+    fn have_all_links_recent_traffic(&self) -> bool {
         self.machines.iter().filter_map(|machine| machine.running_process.as_ref()).all(|running| {
             let silence_max = 2 * Duration::from_millis(running.context.replication_config.heartbeat_ms);
             running.replication_core.longest_link_silence(running.context.env.clock.monotonic())
@@ -291,10 +295,11 @@ impl World {
 
     /// Returns a cluster member that has no replication connection to the given running node, or `None` if
     /// all are connected.
-    fn find_unlinked_peer(&self, state: &ClusterState, running: &RunningNode) -> Option<NodeId> {
+    fn find_disconnected_peer(&self, state: &ClusterState, running: &RunningNode) -> Option<NodeId> {
         let members = state.nodes.values().filter(|member| member.state != layout::MEMBER_STATE_REMOVED);
-        let others =
-            members.map(|member| member.replica).filter(|peer| *peer != running.context.write_origin.replica);
+        let others = members
+            .map(|member| member.replica)
+            .filter(|peer| *peer != running.context.replica_identity.replica);
         others
             .filter(|peer| !running.links_by_peer.contains_key(peer))
             .find_map(|peer| self.raft.node_of_replica(peer))
@@ -315,14 +320,14 @@ impl World {
             let Some(running) = machine
                 .running_process
                 .as_ref()
-                .filter(|running| running.context.write_origin.replica == member.replica)
+                .filter(|running| running.context.replica_identity.replica == member.replica)
             else {
                 return Some(format!("{node} does not run ({:?})", machine.state));
             };
             if running.context.membership().epoch < state.epoch {
                 return Some(format!("{node} does not know the newest membership"));
             }
-            if let Some(peer) = self.find_unlinked_peer(&state, running) {
+            if let Some(peer) = self.find_disconnected_peer(&state, running) {
                 return Some(format!("{node} has no link to {peer}"));
             }
             if running.context.engine.trusted_wall_ms().is_err() {

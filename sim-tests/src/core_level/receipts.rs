@@ -7,46 +7,51 @@ use sojourn_node::session::{Partition, VersionVector};
 
 use super::World;
 use super::node::RunningNode;
-use super::operations::{ClientSessions, observed_state};
+use super::operations::{ClientSessionTracker, to_observed_state};
 use crate::plan::{NodeId, SessionId};
 use crate::record::{ObservedState, RunEvent};
 
 /// How often the simulator asks a node which regions have applied a revocation, until all regions have.
-const RECEIPT_POLL_INTERVAL_US: u64 = 50_000;
+const REVOCATION_POLL_INTERVAL_US: u64 = 50_000;
 
 /// A session revocation that some regions have not applied yet. The simulator polls the node that accepted it
 /// for each region's progress.
-struct PendingReceipt {
+struct PropagatingRevocation {
     session: SessionId,
     partition: Partition,
-    revocation_vector: VersionVector,
+    revocation_version_vector: VersionVector,
     regions_reported_as_applied: BTreeSet<String>,
 }
 
 impl World {
     /// Starts polling the node that accepted a revocation, to learn which regions have applied it. Polling
     /// continues until all regions have.
-    pub(super) fn start_polling_receipt(
+    pub(super) fn start_polling_revocation_progress(
         &mut self,
         process: (NodeId, u64),
         session: SessionId,
-        revocation_vector: VersionVector,
+        revocation_version_vector: VersionVector,
     ) {
         let partition = self.client_sessions.partition_of_session(session);
         let regions_reported_as_applied = BTreeSet::new();
-        self.poll_receipt(
+        self.poll_revocation_progress(
             process,
-            PendingReceipt { session, partition, revocation_vector, regions_reported_as_applied },
+            PropagatingRevocation {
+                session,
+                partition,
+                revocation_version_vector,
+                regions_reported_as_applied,
+            },
         );
     }
 
-    fn poll_receipt(&mut self, process: (NodeId, u64), mut receipt: PendingReceipt) {
+    fn poll_revocation_progress(&mut self, process: (NodeId, u64), mut receipt: PropagatingRevocation) {
         let Some(running) = self.running_node(process) else { return };
         let wanted = running
             .context
             .engine
-            .normalize_receipt_vector(receipt.partition, receipt.revocation_vector.clone());
-        let regions = running.replication_coverage(receipt.partition, &wanted);
+            .normalize_logout_receipt_vector(receipt.partition, receipt.revocation_version_vector.clone());
+        let regions = running.replication_status_by_region(receipt.partition, &wanted);
         let is_lost = receipt.is_revocation_lost(running);
         let is_complete = regions.values().all(|region| region.complete);
         let applied = regions.into_iter().filter(|(_, region)| region.complete && !is_lost);
@@ -56,8 +61,8 @@ impl World {
             }
         }
         if !is_complete {
-            self.schedule_on_node(process, RECEIPT_POLL_INTERVAL_US, move |world| {
-                world.poll_receipt(process, receipt)
+            self.schedule_on_node(process, REVOCATION_POLL_INTERVAL_US, move |world| {
+                world.poll_revocation_progress(process, receipt)
             });
         }
     }
@@ -67,13 +72,13 @@ impl World {
     fn record_revocation_applied_in_region(
         &mut self,
         process: (NodeId, u64),
-        receipt: &PendingReceipt,
+        receipt: &PropagatingRevocation,
         region: &str,
     ) {
         let session = receipt.session;
         let nodes = self.replicas_in_region(process.0, receipt.partition, region);
         let reporter = process.0;
-        self.record_event(RunEvent::RevocationReceiptIssued {
+        self.record_event(RunEvent::RevocationConfirmedInRegion {
             node: reporter,
             session,
             region: region.to_owned(),
@@ -85,17 +90,17 @@ impl World {
     }
 }
 
-impl PendingReceipt {
+impl PropagatingRevocation {
     /// Returns whether the revocation was lost before it could be replicated. This is the case if the node
     /// has no missing writes left to fetch, but the session is still live. A node gives up on a write that no
     /// replica has.
     fn is_revocation_lost(&self, running: &RunningNode) -> bool {
         let engine = &running.context.engine;
-        let Some(Some(record)) = engine.try_read(ClientSessions::session_key(self.session)) else {
+        let Some(Some(record)) = engine.try_read(ClientSessionTracker::session_key(self.session)) else {
             return false;
         };
         let now_ms = running.context.env.clock.wall_ms();
-        engine.count_missing_entries(self.partition, &self.revocation_vector) == 0
-            && matches!(observed_state(&record.state, now_ms), ObservedState::Live(_))
+        engine.count_missing_entries(self.partition, &self.revocation_version_vector) == 0
+            && matches!(to_observed_state(&record.state, now_ms), ObservedState::Live(_))
     }
 }

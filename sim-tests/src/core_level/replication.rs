@@ -31,14 +31,14 @@ impl World {
         match effect {
             Effect::SendEntries { to, entries, relay } => {
                 if let Some(link) = self.link_to_peer(process, to) {
-                    self.send_entries(link.connection_id, link.connection_side, &entries, relay);
+                    self.send_entries(link.connection_id, link.connection_end_index, &entries, relay);
                 }
             }
             Effect::Send { to, message } => {
                 if let Some(link) = self.link_to_peer(process, to) {
                     self.send_frame(
                         link.connection_id,
-                        link.connection_side,
+                        link.connection_end_index,
                         Frame::ReplicationMessage(message),
                     );
                 }
@@ -47,7 +47,7 @@ impl World {
                 if let Some(link) = self.link_to_peer(process, peer) {
                     // Close the link only after the core has finished this event, as the driver's task does.
                     self.schedule_on_node(process, 0, move |world| {
-                        world.close_connection(link.connection_id, link.connection_side)
+                        world.close_connection(link.connection_id, link.connection_end_index)
                     });
                 }
             }
@@ -81,7 +81,7 @@ impl World {
                     running.context.engine.throttle_writes_until(until);
                 }
             }
-            Effect::CompareRecords(partitions) => self.start_record_comparison(process, partitions),
+            Effect::CompareRecords(partitions) => self.start_comparing_records_with_peer(process, partitions),
             Effect::Release(partitions) => {
                 self.add_to_trace_hash(&("release", process, &partitions));
                 if let Some(running) = self.running_node(process) {
@@ -92,7 +92,7 @@ impl World {
                 self.start_partition_transfer(process, from, partition)
             }
             Effect::Synced { layout_version, partitions } => {
-                self.report_layout_synced(process, layout_version, partitions);
+                self.spawn_partitions_synced_report(process, layout_version, partitions);
             }
             Effect::PassOver(gap) => {
                 if let Some(running) = self.running_node(process) {
@@ -116,7 +116,7 @@ impl World {
     /// replication state machine.
     pub(super) fn handle_local_commits(&mut self, process: (NodeId, u64), new: CommittedEntries) {
         let Some(running) = self.running_node(process) else { return };
-        let origin = running.context.write_origin;
+        let origin = running.context.replica_identity;
         let count = running.context.engine.config().partition_count;
         let last = running.context.engine.highest_timestamp();
         for (entry, hlc_timestamp) in new.entries.iter().zip(infer_timestamps(&new.entries, last)) {
@@ -164,7 +164,7 @@ fn infer_timestamps(entries: &[Arc<LogEntry>], last: u64) -> Vec<u64> {
         .iter()
         .rev()
         .map(|entry| {
-            next = embedded_timestamp(entry).unwrap_or(next - 1);
+            next = extract_write_timestamp(entry).unwrap_or(next - 1);
             next
         })
         .collect();
@@ -173,7 +173,7 @@ fn infer_timestamps(entries: &[Arc<LogEntry>], last: u64) -> Vec<u64> {
 }
 
 /// Returns the timestamp of a log entry's write, or `None` if the entry's payload does not contain it.
-fn embedded_timestamp(entry: &LogEntry) -> Option<u64> {
+fn extract_write_timestamp(entry: &LogEntry) -> Option<u64> {
     let fragment = Session::decode(&entry.fragment, &DecodeLimits::default()).ok()?;
     if let SessionState::Revoked(revocation) = &fragment.root {
         return Some(revocation.stamp.hlc);

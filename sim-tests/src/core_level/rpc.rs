@@ -24,21 +24,21 @@ use crate::plan::NodeId;
 
 /// How long a node waits before it retries fetching its incomplete records from peers. A record is incomplete
 /// if the node has only some of its writes. The wait restarts whenever another incomplete record appears.
-const PARTIAL_RECORD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const INCOMPLETE_RECORD_REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 
 type WeakWorld = Weak<Mutex<World>>;
 
 /// Waits until a message from one node arrives at another. The message is delayed for as long as a network
 /// partition blocks it or the receiver is paused. Returns `None` if the run has ended.
-async fn wait_for_delivery(weak_world: &WeakWorld, from: NodeId, to: NodeId) -> Option<()> {
+async fn wait_for_message_delivery(weak_world: &WeakWorld, from: NodeId, to: NodeId) -> Option<()> {
     loop {
         let (is_deliverable, latency_us, unblocked) = {
             let sim = weak_world.upgrade()?;
             let mut world = sim.lock();
             let is_deliverable = match world.network.reachability(from, to) {
                 Reachability::Reachable => !world.machine_mut(to)?.is_paused,
-                Reachability::Blocked { fault, .. } => {
-                    world.record_fault_had_effect(fault);
+                Reachability::Blocked { fault_index, .. } => {
+                    world.record_fault_had_effect(fault_index);
                     false
                 }
             };
@@ -67,8 +67,8 @@ async fn call_peer<T: Send + 'static, Serve: Future<Output = Option<T>> + Send +
     let membership = context.membership();
     let node = membership.nodes.get(&replica)?;
     let to = parse_node_address(&node.address)?;
-    let request = build_caller_identity(&membership, context.write_origin);
-    wait_for_delivery(weak_world, context.node_id, to).await?;
+    let request = build_caller_identity(&membership, context.replica_identity);
+    wait_for_message_delivery(weak_world, context.node_id, to).await?;
     let (send, receive) = oneshot::channel();
     {
         let sim = weak_world.upgrade()?;
@@ -76,7 +76,7 @@ async fn call_peer<T: Send + 'static, Serve: Future<Output = Option<T>> + Send +
         let callee = world.machine_mut(to)?.running_process.as_ref()?.context.clone();
         check_caller(
             &callee.membership(),
-            callee.write_origin.replica,
+            callee.replica_identity.replica,
             Some(&request),
             &context.tls_identity,
         )
@@ -86,7 +86,7 @@ async fn call_peer<T: Send + 'static, Serve: Future<Output = Option<T>> + Send +
         callee.env.spawn.spawn("call", Box::pin(async move { drop(send.send(response_future.await)) }));
     }
     let response = receive.await.ok()??;
-    wait_for_delivery(weak_world, to, context.node_id).await?;
+    wait_for_message_delivery(weak_world, to, context.node_id).await?;
     Some(response)
 }
 
@@ -152,7 +152,7 @@ async fn transfer_partition(
         let response = tokio::time::timeout(stall, call_peer(weak_world, context, from, serve)).await;
         let Ok(Some((chunk, rest))) = response else { return None };
         outgoing = Some(rest);
-        request = incoming.reply_with_requested_symbols(&chunk);
+        request = incoming.build_requested_sketch_part(&chunk);
         if let Some(delivered_writes) = incoming.merge_chunk(chunk).await.ok()? {
             return Some(delivered_writes);
         }
@@ -185,7 +185,11 @@ impl World {
 
     /// Starts a background check that another replica has all records that this node stores in `partitions`.
     /// The node runs this check before it deletes partitions that have moved to other nodes.
-    pub(super) fn start_record_comparison(&mut self, process: (NodeId, u64), partitions: Vec<Partition>) {
+    pub(super) fn start_comparing_records_with_peer(
+        &mut self,
+        process: (NodeId, u64),
+        partitions: Vec<Partition>,
+    ) {
         let weak_world = self.weak_handle();
         let Some(running) = self.running_node(process) else { return };
         let context = running.context.clone();
@@ -197,7 +201,7 @@ impl World {
                     fetch_records_from_replica(&weak_world, &context, replica, keys, FetchScope::State)
                 };
                 let engine = &*context.engine;
-                let replica = context.write_origin.replica;
+                let replica = context.replica_identity.replica;
                 let compared = compare_records_with_nearest_replica(
                     engine,
                     &context.membership,
@@ -214,11 +218,11 @@ impl World {
 
     /// Spawns the task that repairs incomplete records by fetching their full state from peers. A record is
     /// incomplete if the node has only some of its writes.
-    pub(super) fn spawn_partial_record_fetcher(&self, context: &Arc<NodeContext>) {
+    pub(super) fn spawn_incomplete_record_repair(&self, context: &Arc<NodeContext>) {
         let weak_world = self.weak_handle();
         let spawn = context.env.spawn.clone();
         let context = context.clone();
-        spawn.spawn("replication.partials", Box::pin(run_partial_record_fetcher(weak_world, context)));
+        spawn.spawn("replication.partials", Box::pin(run_incomplete_record_repair(weak_world, context)));
     }
 
     /// Spawns the task that drops the content of sessions whose idle timeout has expired on all replicas.
@@ -236,13 +240,13 @@ impl World {
     }
 }
 
-async fn run_partial_record_fetcher(weak_world: WeakWorld, context: Arc<NodeContext>) {
+async fn run_incomplete_record_repair(weak_world: WeakWorld, context: Arc<NodeContext>) {
     let mut partials = Replica::partial_keys(&*context.engine);
     loop {
         let keys = tokio::select! {
             biased;
             keys = partials.next() => keys,
-            () = tokio::time::sleep(PARTIAL_RECORD_RETRY_INTERVAL) => {
+            () = tokio::time::sleep(INCOMPLETE_RECORD_REPAIR_INTERVAL) => {
                 let partitions = context.engine.config().partitions();
                 partitions.flat_map(|partition| context.engine.list_partial_record_keys(partition, PARTIAL_RECORDS_PER_FETCH_MAX)).collect()
             }
@@ -262,11 +266,11 @@ async fn run_partial_record_fetcher(weak_world: WeakWorld, context: Arc<NodeCont
 /// until the simulation ends.
 async fn run_idle_expiry_task(weak_world: WeakWorld, context: Arc<NodeContext>) {
     let mut idle = Replica::idle_keys(&*context.engine);
-    let replica = context.write_origin.replica;
+    let replica = context.replica_identity.replica;
     let timeout = Duration::from_millis(context.replication_config.fetch_timeout_ms);
     while weak_world.strong_count() > 0 {
         let keys = idle.next().await;
-        if !try_set_expiring_idle_sessions(&weak_world, &context, true) {
+        if !try_set_idle_expiry_in_progress(&weak_world, &context, true) {
             continue;
         }
         let candidate_count = keys.len();
@@ -275,7 +279,7 @@ async fn run_idle_expiry_task(weak_world: WeakWorld, context: Arc<NodeContext>) 
         let lapsed_count =
             expire_idle_sessions(&*context.engine, &context.membership, replica, keys, timeout, fetch_heads)
                 .await;
-        try_set_expiring_idle_sessions(&weak_world, &context, false);
+        try_set_idle_expiry_in_progress(&weak_world, &context, false);
         let Some(sim) = weak_world.upgrade() else { return };
         sim.lock().add_to_trace_hash(&("lapsed", context.process_id(), candidate_count, lapsed_count));
     }
@@ -284,10 +288,10 @@ async fn run_idle_expiry_task(weak_world: WeakWorld, context: Arc<NodeContext>) 
 /// Sets the node's `is_expiring_idle_sessions` flag, and returns `true`. Once the end-of-run check that
 /// replicas are identical has begun, returns `false` instead, because expiry would change the replicas during
 /// that check.
-fn try_set_expiring_idle_sessions(weak_world: &WeakWorld, context: &NodeContext, is_expiring: bool) -> bool {
+fn try_set_idle_expiry_in_progress(weak_world: &WeakWorld, context: &NodeContext, is_expiring: bool) -> bool {
     let Some(sim) = weak_world.upgrade() else { return false };
     let mut world = sim.lock();
-    if world.is_in_comparison_phase {
+    if world.has_replica_comparison_started {
         return false;
     }
     if let Some(running) = world.running_node(context.process_id()) {
@@ -306,7 +310,8 @@ async fn fetch_full_records(
 ) -> (Vec<Key>, Vec<ReplicaId>) {
     let connected =
         weak_world.upgrade().map(|sim| sim.lock().connected_peers(context.process_id())).unwrap_or_default();
-    let mut replicas = replicas_nearest_first(&context.membership(), context.write_origin.replica, partition);
+    let mut replicas =
+        replicas_nearest_first(&context.membership(), context.replica_identity.replica, partition);
     replicas.retain(|replica| connected.contains(replica));
     let fetch_states =
         |replica, keys| fetch_records_from_replica(weak_world, context, replica, keys, FetchScope::State);
@@ -316,7 +321,7 @@ async fn fetch_full_records(
 impl World {
     /// Spawns a task that reports to the cluster (`Change::Synced`) that the node has the data of all
     /// partitions assigned to it in `layout_version`. Does nothing if such a report is already in progress.
-    pub(super) fn report_layout_synced(
+    pub(super) fn spawn_partitions_synced_report(
         &mut self,
         process: (NodeId, u64),
         layout_version: u64,
@@ -324,7 +329,7 @@ impl World {
     ) {
         let weak_world = self.weak_handle();
         let Some(running) = self.running_node(process) else { return };
-        if std::mem::replace(&mut running.is_proposing_synced_change, true) {
+        if std::mem::replace(&mut running.is_reporting_partitions_synced, true) {
             return;
         }
         let context = running.context.clone();
@@ -333,12 +338,13 @@ impl World {
             "replication.sync",
             Box::pin(async move {
                 let reported =
-                    try_report_layout_synced(&weak_world, &context, layout_version, &partitions).await;
+                    repair_and_report_partitions_synced(&weak_world, &context, layout_version, &partitions)
+                        .await;
                 let Some(sim) = weak_world.upgrade() else { return };
                 let mut world = sim.lock();
                 world.add_to_trace_hash(&("synced", process, layout_version, reported.is_some()));
                 if let Some(running) = world.running_node(process) {
-                    running.is_proposing_synced_change = false;
+                    running.is_reporting_partitions_synced = false;
                 }
             }),
         );
@@ -347,13 +353,13 @@ impl World {
 
 /// Fetches the missing data of the incomplete records in `partitions`, and persists it. Then reports to the
 /// cluster that this node has all of its data (`Change::Synced`). Returns `None` if any step fails.
-async fn try_report_layout_synced(
+async fn repair_and_report_partitions_synced(
     weak_world: &WeakWorld,
     context: &NodeContext,
     layout_version: u64,
     partitions: &[Partition],
 ) -> Option<()> {
-    let replica = context.write_origin.replica;
+    let replica = context.replica_identity.replica;
     for partition in partitions {
         let complete = |keys| fetch_full_records(weak_world, context, *partition, keys);
         repair_partial_records_in_partition(

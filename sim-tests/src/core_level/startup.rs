@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use sojourn_node::engine::{Engine, EngineConfig};
 use sojourn_node::env::Environment;
 use sojourn_node::membership::{
-    Change, ChangeOutcome, ClusterState, Disk, DiskIdentity, Membership, Refusal,
+    Change, ChangeOutcome, ChangeRejection, ClusterState, Disk, DiskIdentity, Membership,
 };
 use sojourn_node::replication::core::{ReplicationCore, Topology};
 use sojourn_node::replication::{ConfirmationTracker, Replica, ReplicationConfig};
@@ -33,7 +33,7 @@ const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The reason why a node failed to start.
 enum StartFailure {
     /// The node's own startup checks failed, or the cluster rejected it.
-    RejectedOrCheckFailed,
+    JoinRejectedOrSelfCheckFailed,
     RemovedFromCluster,
 }
 
@@ -55,7 +55,7 @@ impl World {
                 && let Some(sim) = weak_world.upgrade()
             {
                 let state = match failure {
-                    StartFailure::RejectedOrCheckFailed => NodeState::Exited,
+                    StartFailure::JoinRejectedOrSelfCheckFailed => NodeState::Exited,
                     StartFailure::RemovedFromCluster => NodeState::Removed,
                 };
                 let mut world = sim.lock();
@@ -124,16 +124,18 @@ async fn boot_node(
     process: (NodeId, u64),
     env: Environment,
 ) -> Result<(), StartFailure> {
-    let (disk, local, cluster_state) = with_world_if_process_current(weak_world, process, |world| {
+    let (disk, local, cluster_state) = with_world_if_process_alive(weak_world, process, |world| {
         let machine = world.machine_mut(process.0)?;
         Some((machine.disk.clone(), machine.local_node_settings(), machine.cluster_state.clone()))
     })?;
     let encrypted_store = EncryptedStore::open(Arc::new(disk.open()), &DISK_KEY, &env.rng);
-    let store: Arc<dyn Store> = Arc::new(encrypted_store.map_err(|_| StartFailure::RejectedOrCheckFailed)?);
+    let store: Arc<dyn Store> =
+        Arc::new(encrypted_store.map_err(|_| StartFailure::JoinRejectedOrSelfCheckFailed)?);
     let disk = Disk::new(store.clone(), env.spawn.clone());
-    let mut identity =
-        DiskIdentity::load(&disk, &local, &env.rng).await.map_err(|_| StartFailure::RejectedOrCheckFailed)?;
-    let join = Change::Join(identity.candidate(&local));
+    let mut identity = DiskIdentity::load(&disk, &local, &env.rng)
+        .await
+        .map_err(|_| StartFailure::JoinRejectedOrSelfCheckFailed)?;
+    let join = Change::Join(identity.build_join_candidate(&local));
     let (replica, state) = match (identity.replica, cluster_state) {
         (Some(replica), Some(cluster_state)) => (replica, cluster_state),
         _ => {
@@ -141,7 +143,7 @@ async fn boot_node(
             identity
                 .save_replica_id(&disk, replica)
                 .await
-                .map_err(|_| StartFailure::RejectedOrCheckFailed)?;
+                .map_err(|_| StartFailure::JoinRejectedOrSelfCheckFailed)?;
             (replica, state)
         }
     };
@@ -149,14 +151,14 @@ async fn boot_node(
         return Err(StartFailure::RemovedFromCluster);
     }
     let engine = Engine::open(store, engine_config(&plan.shape), env.clone())
-        .map_err(|_| StartFailure::RejectedOrCheckFailed)?;
+        .map_err(|_| StartFailure::JoinRejectedOrSelfCheckFailed)?;
     engine.set_replica(replica);
     engine.start_workers();
     let (membership_sender, membership) = watch::channel(Arc::new(Membership::from(&*state)));
     let context = Arc::new(NodeContext {
         node_id: process.0,
         process_generation: process.1,
-        write_origin: Origin { replica, incarnation: engine.origin().incarnation },
+        replica_identity: Origin { replica, incarnation: engine.origin().incarnation },
         engine,
         env,
         write_confirmations: ConfirmationTracker::default(),
@@ -164,7 +166,7 @@ async fn boot_node(
         replication_config: Arc::new(replication_config(&plan.shape)),
         tls_identity: PeerIdentity::Node { name: local.name, region: local.region },
     });
-    with_world_if_process_current(weak_world, process, |world| {
+    with_world_if_process_alive(weak_world, process, |world| {
         world.finish_node_startup(context.clone(), membership_sender, &state);
         Some(())
     })?;
@@ -179,17 +181,17 @@ async fn join_cluster(
     join: &Change,
 ) -> Result<(ReplicaId, Arc<ClusterState>), StartFailure> {
     loop {
-        let proposed = with_world_if_process_current(weak_world, process, |world| {
+        let proposed = with_world_if_process_alive(weak_world, process, |world| {
             Some(world.propose_membership_change(Some(process.0), join.clone()))
         })?;
         match proposed.await {
             Ok(ChangeOutcome::Joined { replica }) => {
-                let state = with_world_if_process_current(weak_world, process, |world| {
+                let state = with_world_if_process_alive(weak_world, process, |world| {
                     Some(world.raft.committed_state())
                 })?;
                 return Ok((replica, state));
             }
-            Ok(_) => return Err(StartFailure::RejectedOrCheckFailed),
+            Ok(_) => return Err(StartFailure::JoinRejectedOrSelfCheckFailed),
             Err(_) => tokio::time::sleep(JOIN_RETRY_INTERVAL).await,
         }
     }
@@ -203,14 +205,14 @@ async fn announce_address(
     join: &Change,
 ) -> Result<(), StartFailure> {
     loop {
-        let proposed = with_world_if_process_current(weak_world, process, |world| {
+        let proposed = with_world_if_process_alive(weak_world, process, |world| {
             Some(world.propose_membership_change(Some(process.0), join.clone()))
         })?;
         match proposed.await {
-            Ok(ChangeOutcome::Refused(Refusal::Removed { .. })) => {
+            Ok(ChangeOutcome::Refused(ChangeRejection::Removed { .. })) => {
                 return Err(StartFailure::RemovedFromCluster);
             }
-            Ok(ChangeOutcome::Refused(_)) => return Err(StartFailure::RejectedOrCheckFailed),
+            Ok(ChangeOutcome::Refused(_)) => return Err(StartFailure::JoinRejectedOrSelfCheckFailed),
             Ok(_) => return Ok(()),
             Err(_) => tokio::time::sleep(JOIN_RETRY_INTERVAL).await,
         }
@@ -219,18 +221,18 @@ async fn announce_address(
 
 /// Locks the simulation's `World` and runs `action` on it, if the node process that `generation` identifies
 /// is still alive. Fails if that process is gone, the run has ended, or `action` returns `None`.
-fn with_world_if_process_current<T>(
+fn with_world_if_process_alive<T>(
     weak_world: &Weak<Mutex<World>>,
     (node, generation): (NodeId, u64),
     action: impl FnOnce(&mut World) -> Option<T>,
 ) -> Result<T, StartFailure> {
-    let sim = weak_world.upgrade().ok_or(StartFailure::RejectedOrCheckFailed)?;
+    let sim = weak_world.upgrade().ok_or(StartFailure::JoinRejectedOrSelfCheckFailed)?;
     let mut world = sim.lock();
     world
         .machine_mut(node)
         .filter(|machine| machine.process_generation == generation)
-        .ok_or(StartFailure::RejectedOrCheckFailed)?;
-    action(&mut world).ok_or(StartFailure::RejectedOrCheckFailed)
+        .ok_or(StartFailure::JoinRejectedOrSelfCheckFailed)?;
+    action(&mut world).ok_or(StartFailure::JoinRejectedOrSelfCheckFailed)
 }
 
 fn engine_config(shape: &ClusterShape) -> EngineConfig {
@@ -265,7 +267,7 @@ pub(super) fn replication_config(shape: &ClusterShape) -> ReplicationConfig {
         // link stays at the default.
         heartbeat_ms: 2 * default.heartbeat_ms,
         heartbeat_misses_max: default.heartbeat_misses_max / 2,
-        release_after_ms: shape.partition_release_delay_ms(),
+        release_after_ms: shape.moved_partition_retention_ms(),
         ..default
     }
 }
@@ -281,7 +283,7 @@ impl World {
     ) {
         let process = context.process_id();
         let bounds = Replica::clock_bounds(&*context.engine);
-        let topology = Topology::new(context.write_origin, &context.membership());
+        let topology = Topology::new(context.replica_identity, &context.membership());
         let replication_core = ReplicationCore::new(
             (*context.replication_config).clone(),
             topology,
@@ -295,7 +297,7 @@ impl World {
         let dial_backoff_ms_by_peer = BTreeMap::new();
         let context = context.clone();
         let opened_link_count = 0;
-        let is_proposing_synced_change = false;
+        let is_reporting_partitions_synced = false;
         let is_expiring_idle_sessions = false;
         let peak_peer_buffer_bytes = 0;
         let coordinator = self.build_coordinator(&context);
@@ -304,7 +306,7 @@ impl World {
             coordinator,
             replication_core,
             membership_sender,
-            is_proposing_synced_change,
+            is_reporting_partitions_synced,
             is_expiring_idle_sessions,
             rng,
             links_by_peer,
@@ -318,10 +320,10 @@ impl World {
         if machine.cluster_state.as_ref().is_none_or(|known| known.epoch < state.epoch) {
             machine.cluster_state = Some(state.clone());
         }
-        self.add_to_trace_hash(&("start", process, context.write_origin));
+        self.add_to_trace_hash(&("start", process, context.replica_identity));
         self.update_readiness(process.0);
         self.spawn_commit_listener(&context);
-        self.spawn_partial_record_fetcher(&context);
+        self.spawn_incomplete_record_repair(&context);
         self.spawn_idle_expiry_task(&context);
         self.schedule_replication_timer(process);
         self.dial_new_members(process);

@@ -14,7 +14,7 @@ use tokio::task::AbortHandle;
 use crate::plan::LatencyRange;
 
 /// When a `TaskGroup` stores this many task handles, it discards the handles of finished tasks.
-const HANDLE_PRUNE_THRESHOLD: usize = 64;
+const TASK_HANDLE_COUNT_BEFORE_CLEANUP: usize = 64;
 
 /// The latency model of a node's disk.
 pub(super) struct DiskLatencyModel {
@@ -100,7 +100,7 @@ impl TaskGroup {
         }
         let task = tokio::spawn(PausableTask { task: Some(task), group_state: self.state.clone() });
         let mut handles = self.state.abort_handles.lock();
-        if handles.len() >= HANDLE_PRUNE_THRESHOLD {
+        if handles.len() >= TASK_HANDLE_COUNT_BEFORE_CLEANUP {
             handles.retain(|handle| !handle.is_finished());
         }
         handles.push(task.abort_handle());

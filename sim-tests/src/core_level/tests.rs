@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::plan::{
-    Action, ClusterShape, Consistency, Durability, Fault, IdChoice, LatencyRange, Level,
+    Action, CausalTokenChoice, ClusterShape, Consistency, Durability, Fault, LatencyRange,
     NetworkPartitionMode, NodeId, PLAN_VERSION, PlannedFault, PlannedOperation, RegionShape, SessionId,
-    TokenChoice,
+    SessionIdChoice, SimulationLevel,
 };
 use crate::record::RunOutcome;
 
@@ -30,12 +30,12 @@ fn three_region_shape() -> ClusterShape {
         block_bytes_max: 4 << 10,
         cache_bytes_max: 16 << 20,
         buffer_bytes_max: 1 << 20,
-        sync_us: LatencyRange { us_min: 200, us_max: 2_000 },
+        fsync_latency: LatencyRange { us_min: 200, us_max: 2_000 },
         snapshot_entries: None,
         transfer_chunk_bytes_max: None,
-        sessions_max: None,
-        is_founder_alone: false,
-        redis_browsers: 0,
+        sessions_per_principal_max: None,
+        first_node_bootstraps_alone: false,
+        redis_web_users_per_region: 0,
     }
 }
 
@@ -43,7 +43,7 @@ fn planned_operation(number: u64) -> PlannedOperation {
     let actions = [
         Action::Set { field: 1 },
         Action::Read,
-        Action::Add { amount: 3 },
+        Action::AddToCounter { amount: 3 },
         Action::AddMember { member: 1 },
         Action::Touch,
         Action::Login { principal: 1 },
@@ -58,9 +58,13 @@ fn planned_operation(number: u64) -> PlannedOperation {
         action: if is_create { Action::Create } else { actions[(number % 8) as usize] },
         consistency: if number.is_multiple_of(3) { Consistency::LocalQuorum } else { Consistency::LocalOne },
         durability: if number.is_multiple_of(2) { Durability::Synced } else { Durability::Buffered },
-        token: if number.is_multiple_of(5) { TokenChoice::Own } else { TokenChoice::None },
-        shows: IdChoice::Newest,
-        repeated: number.is_multiple_of(7),
+        causal_token: if number.is_multiple_of(5) {
+            CausalTokenChoice::NewestFromThisClient
+        } else {
+            CausalTokenChoice::None
+        },
+        session_id_choice: SessionIdChoice::Newest,
+        is_sent_twice: number.is_multiple_of(7),
         timeout_ms: 2_000,
     }
 }
@@ -70,10 +74,10 @@ fn plan_with_faults(seed: u64) -> Plan {
     Plan {
         version: PLAN_VERSION,
         seed,
-        level: Level::Core,
+        level: SimulationLevel::Core,
         scenario: None,
         shape: three_region_shape(),
-        chaos_ms: 13_000,
+        chaos_duration_ms: 13_000,
         converge_ms_max: 30_000,
         operations: (0..60).map(planned_operation).collect(),
         faults: vec![

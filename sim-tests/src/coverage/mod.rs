@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::plan::{FaultClass, Level};
+use crate::plan::{FaultClass, SimulationLevel};
 pub use crate::plan::{is_fault_supported, supported_fault_classes};
 use crate::record::RunOutcome;
 
@@ -11,18 +11,18 @@ use crate::record::RunOutcome;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FaultRunCounts {
     /// The number of runs in which the fault was injected.
-    pub runs_injected: u64,
+    pub runs_with_fault_injected: u64,
     /// The number of runs in which the fault had an observable effect on the cluster.
-    pub runs_with_effect: u64,
+    pub runs_where_fault_had_effect: u64,
     /// The number of runs in which a Redis write was acknowledged while the fault was active.
-    pub runs_with_redis_writes: u64,
+    pub runs_with_redis_write_during_fault: u64,
 }
 
 /// Which kinds of fault, and which pairs of them, a set of runs has exercised.
 #[derive(Clone, Debug, Default)]
 pub struct FaultCoverage {
     run_counts_by_fault_class: BTreeMap<FaultClass, FaultRunCounts>,
-    fault_pairs_effective_in_same_run: BTreeSet<(FaultClass, FaultClass)>,
+    fault_pairs_with_effect_in_same_run: BTreeSet<(FaultClass, FaultClass)>,
 }
 
 impl FaultCoverage {
@@ -30,16 +30,16 @@ impl FaultCoverage {
     pub fn record_run(&mut self, outcome: &RunOutcome) {
         for (class, observed) in &outcome.fault_coverage {
             let counts = self.run_counts_by_fault_class.entry(*class).or_default();
-            counts.runs_injected += 1;
-            counts.runs_with_effect += u64::from(*observed);
-            counts.runs_with_redis_writes +=
+            counts.runs_with_fault_injected += 1;
+            counts.runs_where_fault_had_effect += u64::from(*observed);
+            counts.runs_with_redis_write_during_fault +=
                 u64::from(outcome.redis_counts.faults_during_writes.contains(class));
         }
         let observed =
             || outcome.fault_coverage.iter().filter(|(_, observed)| **observed).map(|(class, _)| *class);
         // The faults are sorted by class, so each unordered pair always has the same key.
         for (index, first) in observed().enumerate() {
-            self.fault_pairs_effective_in_same_run
+            self.fault_pairs_with_effect_in_same_run
                 .extend(observed().skip(index + 1).map(|second| (first, second)));
         }
     }
@@ -53,28 +53,33 @@ impl FaultCoverage {
     /// Returns the number of faults injected over all runs. Each kind of fault counts at most once per run.
     #[must_use]
     pub fn injected_fault_count(&self) -> u64 {
-        self.run_counts_by_fault_class.values().map(|counts| counts.runs_injected).sum()
+        self.run_counts_by_fault_class.values().map(|counts| counts.runs_with_fault_injected).sum()
     }
 
     /// Returns how many pairs of fault kinds have been tested together, and how many such pairs exist at the
     /// simulation `level`. A pair counts as tested if both kinds had an effect in the same run.
     #[must_use]
-    pub fn covered_and_possible_pair_counts(&self, level: Level) -> (usize, usize) {
+    pub fn covered_and_possible_fault_pairs(&self, level: SimulationLevel) -> (usize, usize) {
         let classes = supported_fault_classes(level).count();
-        (self.fault_pairs_effective_in_same_run.len(), classes * classes.saturating_sub(1) / 2)
+        (self.fault_pairs_with_effect_in_same_run.len(), classes * classes.saturating_sub(1) / 2)
     }
 
     /// Returns the kinds of fault that the simulation `level` supports, but that have not had an effect in
     /// any run.
-    pub fn uncovered_classes(&self, level: Level) -> impl Iterator<Item = FaultClass> {
-        supported_fault_classes(level).filter(|class| self.run_counts_for(*class).runs_with_effect == 0)
+    pub fn uncovered_fault_classes(&self, level: SimulationLevel) -> impl Iterator<Item = FaultClass> {
+        supported_fault_classes(level)
+            .filter(|class| self.run_counts_for(*class).runs_where_fault_had_effect == 0)
     }
 
     /// Returns the kinds of fault during which no Redis write was acknowledged in any run. Returns nothing
     /// for `Level::Core`, which does not simulate Redis clients.
-    pub fn classes_without_redis_writes(&self, level: Level) -> impl Iterator<Item = FaultClass> {
+    pub fn faults_without_acked_redis_writes(
+        &self,
+        level: SimulationLevel,
+    ) -> impl Iterator<Item = FaultClass> {
         supported_fault_classes(level).filter(move |class| {
-            level == Level::Full && self.run_counts_for(*class).runs_with_redis_writes == 0
+            level == SimulationLevel::Full
+                && self.run_counts_for(*class).runs_with_redis_write_during_fault == 0
         })
     }
 }
@@ -87,7 +92,7 @@ mod tests {
     fn outcome_with_faults(faults: &[(FaultClass, bool)]) -> RunOutcome {
         RunOutcome {
             violation: None,
-            has_deferred_writes: false,
+            ended_early_with_deferred_writes: false,
             trace_hash: 0,
             event_count: 0,
             simulated_duration_us: 0,
@@ -106,13 +111,21 @@ mod tests {
         coverage.record_run(&outcome_with_faults(&[(FaultClass::Loss, true)]));
         assert_eq!(
             coverage.run_counts_for(FaultClass::Loss),
-            FaultRunCounts { runs_injected: 2, runs_with_effect: 2, runs_with_redis_writes: 0 }
+            FaultRunCounts {
+                runs_with_fault_injected: 2,
+                runs_where_fault_had_effect: 2,
+                runs_with_redis_write_during_fault: 0
+            }
         );
         assert_eq!(
             coverage.run_counts_for(FaultClass::Pause),
-            FaultRunCounts { runs_injected: 1, runs_with_effect: 0, runs_with_redis_writes: 0 }
+            FaultRunCounts {
+                runs_with_fault_injected: 1,
+                runs_where_fault_had_effect: 0,
+                runs_with_redis_write_during_fault: 0
+            }
         );
-        let missing: Vec<_> = coverage.uncovered_classes(Level::Core).collect();
+        let missing: Vec<_> = coverage.uncovered_fault_classes(SimulationLevel::Core).collect();
         assert!(missing.contains(&FaultClass::Pause));
         assert!(!missing.contains(&FaultClass::Loss));
     }
@@ -123,9 +136,9 @@ mod tests {
         run.redis_counts.faults_during_writes.insert(FaultClass::Loss);
         let mut coverage = FaultCoverage::default();
         coverage.record_run(&run);
-        let missing: Vec<_> = coverage.classes_without_redis_writes(Level::Full).collect();
+        let missing: Vec<_> = coverage.faults_without_acked_redis_writes(SimulationLevel::Full).collect();
         assert!(missing.contains(&FaultClass::Pause) && !missing.contains(&FaultClass::Loss));
-        assert_eq!(coverage.classes_without_redis_writes(Level::Core).count(), 0);
+        assert_eq!(coverage.faults_without_acked_redis_writes(SimulationLevel::Core).count(), 0);
     }
 
     #[test]
@@ -133,8 +146,8 @@ mod tests {
         let mut coverage = FaultCoverage::default();
         coverage.record_run(&outcome_with_faults(&[(FaultClass::Loss, true)]));
         coverage.record_run(&outcome_with_faults(&[(FaultClass::Pause, true), (FaultClass::Reorder, false)]));
-        assert_eq!(coverage.covered_and_possible_pair_counts(Level::Core).0, 0);
+        assert_eq!(coverage.covered_and_possible_fault_pairs(SimulationLevel::Core).0, 0);
         coverage.record_run(&outcome_with_faults(&[(FaultClass::Pause, true), (FaultClass::Loss, true)]));
-        assert_eq!(coverage.covered_and_possible_pair_counts(Level::Core).0, 1);
+        assert_eq!(coverage.covered_and_possible_fault_pairs(SimulationLevel::Core).0, 1);
     }
 }

@@ -2,7 +2,7 @@
 
 /// A problem in the TOML file that describes a simulated outage (a drill), and its location in that file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}{detail}", line_prefix(*line_number))]
+#[error("{}{detail}", format_line_number_prefix(*line_number))]
 pub struct DrillError {
     /// The line number, starting at 1, or `None` if the error applies to the whole file.
     pub line_number: Option<usize>,
@@ -10,13 +10,13 @@ pub struct DrillError {
     pub detail: String,
 }
 
-fn line_prefix(line: Option<usize>) -> String {
+fn format_line_number_prefix(line: Option<usize>) -> String {
     line.map(|line| format!("line {line}: ")).unwrap_or_default()
 }
 
 impl DrillError {
     /// Creates an error that applies to the whole file.
-    pub(super) fn for_whole_file(detail: impl Into<String>) -> Self {
+    pub(super) fn without_line_number(detail: impl Into<String>) -> Self {
         Self { line_number: None, detail: detail.into() }
     }
 
@@ -31,7 +31,7 @@ impl DrillError {
         let detail = error.message().replace('\n', " ");
         match error.span() {
             Some(span) => Self::at_byte_offset(text, span.start, detail),
-            None => Self::for_whole_file(detail),
+            None => Self::without_line_number(detail),
         }
     }
 }

@@ -15,7 +15,7 @@ const FAULT_DURATION_MS_DEFAULT: u64 = 10_000;
 /// numbers in errors.
 pub(super) fn parse_faults(text: &str, file: &DrillFile) -> Result<Vec<PlannedFault>, DrillError> {
     let names = ClusterNames::new(&file.cluster_shape());
-    file.fault.iter().map(|table| parse_fault(text, file, table, &names)).collect()
+    file.fault_tables.iter().map(|table| parse_fault(text, file, table, &names)).collect()
 }
 
 fn parse_fault(
@@ -29,8 +29,8 @@ fn parse_fault(
     let class = fields.read_keyword("kind", kinds.iter().copied())?;
     let at_ms = fields.read_duration_ms("at", "a start time such as \"10s\"")?;
     let lasts_ms = fields.read_duration_ms_or("for", FAULT_DURATION_MS_DEFAULT)?;
-    if at_ms + lasts_ms >= file.lasts.0 {
-        let drill_duration = format_duration_ms(file.lasts.0);
+    if at_ms + lasts_ms >= file.workload_duration.0 {
+        let drill_duration = format_duration_ms(file.workload_duration.0);
         return Err(fields.error_at_table_start(format!(
             "`at` plus `for` must be less than `lasts`, which is {drill_duration}"
         )));

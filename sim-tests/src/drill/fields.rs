@@ -150,11 +150,15 @@ impl FaultParameterSource for FaultFieldReader<'_> {
         self.read_required(field, "a node such as \"eu-1\"", |value| parse_node(value, names))
     }
 
-    fn peer(&mut self, field: &'static str, _: NodeId) -> Result<NodeId, DrillError> {
+    fn peer_node(&mut self, field: &'static str, _: NodeId) -> Result<NodeId, DrillError> {
         self.node(field)
     }
 
-    fn partition_side(&mut self, field: &'static str, _: Option<NodeId>) -> Result<Vec<NodeId>, DrillError> {
+    fn nodes_on_one_partition_side(
+        &mut self,
+        field: &'static str,
+        _: Option<NodeId>,
+    ) -> Result<Vec<NodeId>, DrillError> {
         self.nodes(field)
     }
 
@@ -171,7 +175,7 @@ impl FaultParameterSource for FaultFieldReader<'_> {
     }
 
     /// Reads the `percent` field, and converts it to parts per thousand.
-    fn permille(&mut self, _: RangeInclusive<u64>) -> Result<u16, DrillError> {
+    fn affected_messages_permille(&mut self, _: RangeInclusive<u64>) -> Result<u16, DrillError> {
         self.read_required("percent", "a number from 0.1 to 100", |value| {
             let number = value.as_float().or_else(|| value.as_integer().map(|whole| whole as f64));
             match number {
@@ -209,7 +213,7 @@ impl FaultParameterSource for FaultFieldReader<'_> {
         })
     }
 
-    fn clock_back_ms(&mut self) -> Result<u64, DrillError> {
+    fn clock_rewind_ms(&mut self) -> Result<u64, DrillError> {
         self.read_duration_ms("by", "a duration such as \"6h\"")
     }
 }

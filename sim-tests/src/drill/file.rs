@@ -6,22 +6,24 @@ use toml::Spanned;
 use super::durations::{DurationMs, LatencySpec};
 use super::error::DrillError;
 use super::fields::RawFaultTable;
-use crate::plan::{ClusterShape, Consistency, Durability, LatencyRange, Level, RegionShape};
+use crate::plan::{ClusterShape, Consistency, Durability, LatencyRange, RegionShape, SimulationLevel};
 
 /// The contents of a drill file: the TOML description of a cluster, a workload and the faults to simulate.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct DrillFile {
-    #[serde(default = "name_default")]
+    #[serde(default = "default_drill_name")]
     pub(super) name: String,
-    #[serde(default = "level_default")]
-    pub(super) level: Level,
+    #[serde(default = "default_simulation_level")]
+    pub(super) level: SimulationLevel,
     /// How long the workload runs. All faults must end within this time.
-    #[serde(default = "lasts_default")]
-    pub(super) lasts: DurationMs,
+    #[serde(default = "default_drill_duration")]
+    #[serde(rename = "lasts")]
+    pub(super) workload_duration: DurationMs,
     /// The time limit for the replicas to converge after the workload ends.
-    #[serde(default = "lasts_default")]
-    pub(super) converges_within: DurationMs,
+    #[serde(default = "default_drill_duration")]
+    #[serde(rename = "converges_within")]
+    pub(super) convergence_timeout: DurationMs,
     /// The cluster's regions, from the file's `[[region]]` tables.
     #[serde(default)]
     region: Vec<RegionConfig>,
@@ -35,7 +37,8 @@ pub(super) struct DrillFile {
     pub(super) workload: WorkloadConfig,
     /// The file's unparsed `[[fault]]` tables.
     #[serde(default)]
-    pub(super) fault: Vec<Spanned<RawFaultTable>>,
+    #[serde(rename = "fault")]
+    pub(super) fault_tables: Vec<Spanned<RawFaultTable>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -72,12 +75,14 @@ pub(super) struct WorkloadConfig {
     pub(super) calls_per_second: f64,
     /// The percentage of a user's requests that go through a randomly chosen client, possibly in another
     /// region, instead of the user's usual client.
-    pub(super) roaming_percent: u8,
+    #[serde(rename = "roaming_percent")]
+    pub(super) requests_via_random_client_percent: u8,
     pub(super) consistency: Consistency,
     pub(super) durability: Durability,
     /// The timeout of each request.
     pub(super) call_timeout: DurationMs,
-    pub(super) mix: ActionWeights,
+    #[serde(rename = "mix")]
+    pub(super) action_weights: ActionWeights,
 }
 
 /// The relative frequency of each kind of request in the workload.
@@ -86,11 +91,14 @@ pub(super) struct WorkloadConfig {
 pub(super) struct ActionWeights {
     pub(super) read: u32,
     /// The relative frequency of requests that set a session attribute.
-    pub(super) set: u32,
+    #[serde(rename = "set")]
+    pub(super) set_attribute: u32,
     /// The relative frequency of requests that remove a session attribute.
-    pub(super) remove: u32,
+    #[serde(rename = "remove")]
+    pub(super) remove_attribute: u32,
     /// The relative frequency of requests that increment a session counter.
-    pub(super) add: u32,
+    #[serde(rename = "add")]
+    pub(super) add_to_counter: u32,
     pub(super) add_member: u32,
     pub(super) remove_member: u32,
     pub(super) login: u32,
@@ -119,13 +127,13 @@ impl Default for WorkloadConfig {
             clients: 6,
             sessions: 12,
             calls_per_second: 4.0,
-            roaming_percent: 10,
+            requests_via_random_client_percent: 10,
             consistency: Consistency::LocalOne,
             durability: Durability::Synced,
             call_timeout: DurationMs(3_000),
-            mix: ActionWeights {
+            action_weights: ActionWeights {
                 read: 70,
-                set: 15,
+                set_attribute: 15,
                 touch: 10,
                 login: 3,
                 revoke: 2,
@@ -135,20 +143,20 @@ impl Default for WorkloadConfig {
     }
 }
 
-fn name_default() -> String {
+fn default_drill_name() -> String {
     "drill".to_owned()
 }
 
-fn level_default() -> Level {
-    Level::Full
+fn default_simulation_level() -> SimulationLevel {
+    SimulationLevel::Full
 }
 
-fn lasts_default() -> DurationMs {
+fn default_drill_duration() -> DurationMs {
     DurationMs(60_000)
 }
 
 fn ensure_valid(condition: bool, detail: &str) -> Result<(), DrillError> {
-    if condition { Ok(()) } else { Err(DrillError::for_whole_file(detail)) }
+    if condition { Ok(()) } else { Err(DrillError::without_line_number(detail)) }
 }
 
 impl DrillFile {
@@ -172,15 +180,18 @@ impl DrillFile {
                 &format!("{region_label}: `nodes` must be from 1 to 32"),
             )?;
         }
-        ensure_valid((1_000..=86_400_000).contains(&self.lasts.0), "`lasts` must be from 1s to 24h")?;
-        ensure_valid(self.converges_within.0 > 0, "`converges_within` must be positive")?;
+        ensure_valid(
+            (1_000..=86_400_000).contains(&self.workload_duration.0),
+            "`lasts` must be from 1s to 24h",
+        )?;
+        ensure_valid(self.convergence_timeout.0 > 0, "`converges_within` must be positive")?;
         let replicas = self.replicas_per_region.unwrap_or(1);
         ensure_valid((1..=16).contains(&replicas), "`replicas_per_region` must be from 1 to 16")?;
         let idle_ms = self.session.idle_timeout.0;
         let absolute_ms = self.session.absolute_timeout.0;
         ensure_valid(idle_ms >= 1_000, "`session.idle_timeout` must be at least 1s")?;
         ensure_valid(idle_ms <= absolute_ms, "`session.idle_timeout` must not exceed `absolute_timeout`")?;
-        self.workload.validate(self.lasts.0)
+        self.workload.validate(self.workload_duration.0)
     }
 
     /// Builds the topology and settings of the simulated cluster. The session count starts at zero, and the
@@ -210,12 +221,12 @@ impl DrillFile {
             block_bytes_max: 64 << 10,
             cache_bytes_max: 256 << 20,
             buffer_bytes_max: 16 << 20,
-            sync_us: LatencyRange { us_min: 200, us_max: 2_000 },
+            fsync_latency: LatencyRange { us_min: 200, us_max: 2_000 },
             snapshot_entries: None,
             transfer_chunk_bytes_max: None,
-            sessions_max: None,
-            is_founder_alone: false,
-            redis_browsers: 0,
+            sessions_per_principal_max: None,
+            first_node_bootstraps_alone: false,
+            redis_web_users_per_region: 0,
         }
     }
 }
@@ -234,10 +245,13 @@ impl WorkloadConfig {
             request_count <= 1e6,
             "`workload.calls_per_second` times `lasts` must not exceed 1,000,000 requests",
         )?;
-        ensure_valid(self.roaming_percent <= 100, "`workload.roaming_percent` must be from 0 to 100")?;
+        ensure_valid(
+            self.requests_via_random_client_percent <= 100,
+            "`workload.roaming_percent` must be from 0 to 100",
+        )?;
         ensure_valid(self.call_timeout.0 > 0, "`workload.call_timeout` must be positive")?;
         ensure_valid(
-            self.mix.to_array().iter().any(|share| *share > 0),
+            self.action_weights.to_array().iter().any(|share| *share > 0),
             "at least one weight in `workload.mix` must be greater than 0",
         )
     }
@@ -246,7 +260,27 @@ impl WorkloadConfig {
 impl ActionWeights {
     /// Returns the request weights as an array, in the order in which the struct declares its fields.
     pub(super) fn to_array(self) -> [u32; 9] {
-        let Self { read, set, remove, add, add_member, remove_member, login, touch, revoke } = self;
-        [read, set, remove, add, add_member, remove_member, login, touch, revoke]
+        let Self {
+            read,
+            set_attribute,
+            remove_attribute,
+            add_to_counter,
+            add_member,
+            remove_member,
+            login,
+            touch,
+            revoke,
+        } = self;
+        [
+            read,
+            set_attribute,
+            remove_attribute,
+            add_to_counter,
+            add_member,
+            remove_member,
+            login,
+            touch,
+            revoke,
+        ]
     }
 }

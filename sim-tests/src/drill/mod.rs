@@ -11,10 +11,10 @@ mod workload;
 
 pub use error::DrillError;
 pub(crate) use probes::is_logout_probe_client;
-pub use verdict::{DrillVerdict, RequestStats};
+pub use verdict::{DrillResults, RequestStats};
 
 use self::file::DrillFile;
-use crate::plan::{Level, PLAN_VERSION, Plan, PlannedFault};
+use crate::plan::{PLAN_VERSION, Plan, PlannedFault, SimulationLevel};
 use crate::plan_validation;
 
 /// A simulated outage that a user described in a TOML file, parsed and validated. It generates one simulation
@@ -37,7 +37,7 @@ impl Drill {
         planned_faults.sort_by_key(|planned| planned.at_ms);
         let drill = Self { config, planned_faults };
         plan_validation::validate_plan(&drill.plan_for_seed(0))
-            .map_err(|error| DrillError::for_whole_file(error.to_string()))?;
+            .map_err(|error| DrillError::without_line_number(error.to_string()))?;
         Ok(drill)
     }
 
@@ -49,7 +49,7 @@ impl Drill {
 
     /// Returns whether the drill simulates only the core logic or whole nodes.
     #[must_use]
-    pub fn simulation_level(&self) -> Level {
+    pub fn simulation_level(&self) -> SimulationLevel {
         self.config.level
     }
 
@@ -67,8 +67,8 @@ impl Drill {
             level: self.config.level,
             scenario: Some(format!("drill: {}", self.config.name)),
             shape,
-            chaos_ms: self.config.lasts.0,
-            converge_ms_max: self.config.converges_within.0,
+            chaos_duration_ms: self.config.workload_duration.0,
+            converge_ms_max: self.config.convergence_timeout.0,
             operations,
             faults: self.planned_faults.clone(),
         }

@@ -4,11 +4,13 @@
 //! The regular workload rarely uses a session after its logout, so it cannot provide this measurement.
 
 use super::file::DrillFile;
-use crate::plan::{Action, ClusterShape, IdChoice, PlannedFault, PlannedOperation, SessionId, TokenChoice};
+use crate::plan::{
+    Action, CausalTokenChoice, ClusterShape, PlannedFault, PlannedOperation, SessionId, SessionIdChoice,
+};
 
 /// The maximum number of faults during which a drill tests how long a logout takes to reach all regions. Each
 /// test adds many requests, so this limit bounds the size of the simulation plan.
-const FAULTS_WITH_LOGOUT_PROBES_MAX: usize = 16;
+const FAULTS_WITH_LOGOUT_TEST_MAX: usize = 16;
 /// How long a test session exists before it is logged out. This gives the session time to replicate to every
 /// region.
 const SESSION_AGE_AT_LOGOUT_MS: u64 = 2_000;
@@ -16,12 +18,12 @@ const SESSION_AGE_AT_LOGOUT_MS: u64 = 2_000;
 const LOGOUT_DELAY_AFTER_FAULT_START_MS: u64 = 100;
 /// How long after a fault ends clients continue to check whether a logged-out test session is still accepted.
 /// For a logout with no fault, this time counts from the logout.
-const PROBING_AFTER_FAULT_END_MS: u64 = 10_000;
+const PROBE_DURATION_AFTER_FAULT_END_MS: u64 = 10_000;
 /// The delay between a logout and the first probe, which is a request that checks whether the session is
 /// still accepted. The interval between probes then doubles until it reaches
 /// `STEADY_LOGOUT_PROBE_INTERVAL_MS`.
-const FIRST_PROBE_DELAY_MS: u64 = 20;
-const STEADY_PROBE_INTERVAL_MS: u64 = 250;
+const FIRST_PROBE_DELAY_AFTER_LOGOUT_MS: u64 = 20;
+const STEADY_LOGOUT_PROBE_INTERVAL_MS: u64 = 250;
 /// The approximate maximum number of requests that each region sends with one logged-out session. During a
 /// long fault, the requests are spaced further apart to stay within this limit.
 const PROBES_PER_SESSION_AND_REGION_MAX: u64 = 200;
@@ -44,13 +46,16 @@ pub(super) fn generate_logout_probes(
     let clients = shape.clients..shape.clients + shape.regions.len() as u16;
     shape.clients = clients.end;
     let lead_ms = SESSION_AGE_AT_LOGOUT_MS.min(shape.idle_timeout_ms / 2);
-    let faults = faults.iter().take(FAULTS_WITH_LOGOUT_PROBES_MAX);
+    let faults = faults.iter().take(FAULTS_WITH_LOGOUT_TEST_MAX);
     let windows = faults.map(|fault| (fault.at_ms + LOGOUT_DELAY_AFTER_FAULT_START_MS, fault.lasts_ms));
 
     let mut operations = Vec::new();
     for (logout_ms, fault_ms) in [(lead_ms, 0)].into_iter().chain(windows) {
-        let probes =
-            logout_probe_schedule(logout_ms, fault_ms + PROBING_AFTER_FAULT_END_MS, shape.idle_timeout_ms);
+        let probes = schedule_requests_after_logout(
+            logout_ms,
+            fault_ms + PROBE_DURATION_AFTER_FAULT_END_MS,
+            shape.idle_timeout_ms,
+        );
         for logout_client in clients.clone() {
             let session = SessionId(shape.sessions);
             shape.sessions += 1;
@@ -63,14 +68,14 @@ pub(super) fn generate_logout_probes(
                 durability: file.workload.durability,
                 // Send no causal token: it would include the logout, and so hide the exposure that the probe
                 // measures.
-                token: TokenChoice::None,
-                shows: IdChoice::Newest,
-                repeated: false,
+                causal_token: CausalTokenChoice::None,
+                session_id_choice: SessionIdChoice::Newest,
+                is_sent_twice: false,
                 timeout_ms: file.workload.call_timeout.0,
             };
             operations.push(operation(logout_ms.saturating_sub(lead_ms), logout_client, Action::Create));
             operations.push(PlannedOperation {
-                token: TokenChoice::Own,
+                causal_token: CausalTokenChoice::NewestFromThisClient,
                 ..operation(logout_ms, logout_client, Action::Revoke)
             });
             for &(at_ms, action) in &probes {
@@ -78,18 +83,23 @@ pub(super) fn generate_logout_probes(
             }
         }
     }
-    operations.retain(|operation| operation.at_ms < file.lasts.0);
+    operations.retain(|operation| operation.at_ms < file.workload_duration.0);
     operations
 }
 
 /// Returns the time and action of each request that checks whether a logged-out session is still accepted.
 /// Most requests are reads. Some extend the session's idle timeout, as an attacker with a stolen cookie
 /// would.
-fn logout_probe_schedule(logout_ms: u64, duration_ms: u64, idle_timeout_ms: u64) -> Vec<(u64, Action)> {
-    let interval_ms_max = STEADY_PROBE_INTERVAL_MS.max(duration_ms / PROBES_PER_SESSION_AND_REGION_MAX);
+fn schedule_requests_after_logout(
+    logout_ms: u64,
+    duration_ms: u64,
+    idle_timeout_ms: u64,
+) -> Vec<(u64, Action)> {
+    let interval_ms_max =
+        STEADY_LOGOUT_PROBE_INTERVAL_MS.max(duration_ms / PROBES_PER_SESSION_AND_REGION_MAX);
     let mut probes = Vec::new();
     let mut last_touch_ms = 0;
-    let mut since_logout_ms = FIRST_PROBE_DELAY_MS;
+    let mut since_logout_ms = FIRST_PROBE_DELAY_AFTER_LOGOUT_MS;
     while since_logout_ms < duration_ms {
         let is_touch_due = since_logout_ms - last_touch_ms >= idle_timeout_ms / 4;
         if is_touch_due {

@@ -4,7 +4,7 @@ use super::*;
 use crate::RunError;
 use crate::plan::{Fault, FaultClass, is_fault_supported};
 use crate::prose::ClusterNames;
-use crate::record::{IdVersion, Phase, RequestCounts, RequestResult, RunEvent, RunOutcome, Violation};
+use crate::record::{Phase, RequestCounts, RequestResult, RunEvent, RunOutcome, SessionIdVersion, Violation};
 
 const EXAMPLE_DRILL: &str = include_str!("../../drills/region-outage.toml");
 
@@ -18,7 +18,7 @@ fn parse_error(extra_toml: &str) -> String {
 fn example_drill_generates_deterministic_plans() {
     let drill = Drill::parse(EXAMPLE_DRILL).unwrap();
     let plan = drill.plan_for_seed(1);
-    assert_eq!(drill.simulation_level(), Level::Full);
+    assert_eq!(drill.simulation_level(), SimulationLevel::Full);
     assert!(plan.fault_classes().any(|class| class == FaultClass::RegionCut));
     assert!(plan.operations.len() > 50);
     assert_eq!(plan, drill.plan_for_seed(1));
@@ -29,7 +29,7 @@ fn example_drill_generates_deterministic_plans() {
 fn omitted_settings_use_defaults() {
     let drill = Drill::parse(REGIONS_TOML).unwrap();
     let plan = drill.plan_for_seed(0);
-    assert_eq!((plan.chaos_ms, plan.shape.initial_node_count(), plan.faults.len()), (60_000, 3, 0));
+    assert_eq!((plan.chaos_duration_ms, plan.shape.initial_node_count(), plan.faults.len()), (60_000, 3, 0));
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn parses_every_fault_kind() {
             FaultClass::BootClockBack | FaultClass::SlowDisk => "node = \"us-1\"\nby = \"20ms\"",
             _ => "node = \"eu-2\"",
         };
-        let level = if is_fault_supported(Level::Core, *class) { "core" } else { "full" };
+        let level = if is_fault_supported(SimulationLevel::Core, *class) { "core" } else { "full" };
         let text = format!(
             "level = \"{level}\"\n{REGIONS_TOML}[[fault]]\nat = \"5s\"\nfor = \"3s\"\nkind = \"{kind}\"\n{fields}\n"
         );
@@ -131,7 +131,7 @@ fn setting_errors_identify_the_problem() {
 fn outcome_with(violation: Option<Violation>, timeline: Vec<(u64, RunEvent)>) -> RunOutcome {
     RunOutcome {
         violation,
-        has_deferred_writes: false,
+        ended_early_with_deferred_writes: false,
         trace_hash: 0,
         event_count: 0,
         simulated_duration_us: 60_000_000,
@@ -153,7 +153,10 @@ fn verdict_counts_requests_by_region_and_fault_state() {
     let timeline = vec![
         (0, RunEvent::PhaseStarted(Phase::Chaos)),
         (1_000, RunEvent::FaultStarted { fault_index: 0, class }),
-        (2_000, RunEvent::RequestSent { operation, is_retry: false, presented_id: IdVersion::Original }),
+        (
+            2_000,
+            RunEvent::RequestSent { operation, is_retry: false, presented_id: SessionIdVersion::Original },
+        ),
         (
             9_000,
             RunEvent::RequestCompleted {
@@ -163,13 +166,16 @@ fn verdict_counts_requests_by_region_and_fault_state() {
             },
         ),
         (9_000, RunEvent::FaultEnded { fault_index: 0, class }),
-        (9_500, RunEvent::RequestSent { operation, is_retry: true, presented_id: IdVersion::Original }),
+        (
+            9_500,
+            RunEvent::RequestSent { operation, is_retry: true, presented_id: SessionIdVersion::Original },
+        ),
         (
             9_900,
             RunEvent::RequestCompleted { operation, is_retry: true, result: RequestResult::OutcomeUnknown },
         ),
     ];
-    let mut verdict = DrillVerdict::default();
+    let mut verdict = DrillResults::default();
     verdict.record_run(&plan, &outcome_with(None, timeline));
     let text = verdict.summary_lines(&plan).join("\n");
     assert!(text.contains("PASSED") && text.contains("1 acknowledged write"), "{text}");
@@ -191,7 +197,7 @@ fn verdict_reports_violation_with_its_seed() {
     let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(7);
     let violation =
         Violation { invariant: "I6", at_us: 1_500_000, detail: "session 3 is live again".to_owned() };
-    let mut verdict = DrillVerdict::default();
+    let mut verdict = DrillResults::default();
     verdict.record_run(&plan, &outcome_with(Some(violation), Vec::new()));
     let text = verdict.summary_lines(&plan).join("\n");
     assert!(text.contains("FAILED") && text.contains("seed 7: I6 violated"), "{text}");
@@ -201,10 +207,13 @@ fn verdict_reports_violation_with_its_seed() {
 #[test]
 fn verdict_reports_runs_that_ended_early() {
     let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(7);
-    let mut verdict = DrillVerdict::default();
+    let mut verdict = DrillResults::default();
     verdict.record_run(&plan, &outcome_with(None, Vec::new()));
     assert!(!verdict.summary_lines(&plan).join("\n").contains("ended early"));
-    verdict.record_run(&plan, &RunOutcome { has_deferred_writes: true, ..outcome_with(None, Vec::new()) });
+    verdict.record_run(
+        &plan,
+        &RunOutcome { ended_early_with_deferred_writes: true, ..outcome_with(None, Vec::new()) },
+    );
     let text = verdict.summary_lines(&plan).join("\n");
     assert!(
         text.contains("Note: 1 run ended early because a clock fault caused writes to be deferred"),
@@ -215,7 +224,7 @@ fn verdict_reports_runs_that_ended_early() {
 #[test]
 fn verdict_is_inconclusive_without_writes_and_fails_on_panic() {
     let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(7);
-    let mut verdict = DrillVerdict::default();
+    let mut verdict = DrillResults::default();
     verdict.record_run(&plan, &outcome_with(None, Vec::new()));
     assert!(verdict.summary_lines(&plan).join("\n").contains("INCONCLUSIVE"));
     verdict.record_unfinished_run(9, &RunError("the product panicked".to_owned()));
@@ -236,7 +245,7 @@ fn the_exposure_window_is_as_long_as_the_partition() {
         let plan = Drill::parse(&format!("level = \"core\"\nlasts = \"40s\"\n{REGIONS_TOML}{fault}"))
             .unwrap()
             .plan_for_seed(1);
-        let mut verdict = DrillVerdict::default();
+        let mut verdict = DrillResults::default();
         verdict.record_run(&plan, &crate::run(&plan, true).unwrap());
         assert_eq!(verdict.first_failed_seed(), None);
         let lines = verdict.summary_lines(&plan);

@@ -3,17 +3,17 @@
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 
 use super::file::{DrillFile, WorkloadConfig};
-use crate::plan::{Action, ClusterShape, IdChoice, PlannedOperation, SessionId, TokenChoice};
+use crate::plan::{Action, CausalTokenChoice, ClusterShape, PlannedOperation, SessionId, SessionIdChoice};
 
 /// Every user's first session is created within this many milliseconds of the start of the workload.
 const SESSION_CREATION_WINDOW_MS: u64 = 2_000;
 /// How long a simulated user waits before using a new session. A user also waits this long after a logout
 /// before creating the next session.
-const USER_PAUSE_MS: u64 = 500;
+const NEW_SESSION_DELAY_MS: u64 = 500;
 
 /// A simulated user and that user's current session.
 struct SimulatedUser {
-    usual_client: u16,
+    default_client_index: u16,
     current_session: SessionId,
     /// The earliest time, in milliseconds, at which this user may send a request for the current session.
     session_usable_from_ms: u64,
@@ -32,15 +32,16 @@ pub(super) fn generate_workload(
         shape,
         operations: Vec::new(),
     };
-    let creation_window_ms = SESSION_CREATION_WINDOW_MS.min(file.lasts.0 / 4);
+    let creation_window_ms = SESSION_CREATION_WINDOW_MS.min(file.workload_duration.0 / 4);
     let mut users: Vec<SimulatedUser> =
         (0..file.workload.sessions).map(|user| generator.create_user(user, creation_window_ms)).collect();
-    let calls = (file.workload.calls_per_second * file.lasts.0 as f64 / 1e3) as u64;
-    let mut times: Vec<u64> = (0..calls).map(|_| generator.rng.random_range(0..file.lasts.0)).collect();
+    let calls = (file.workload.calls_per_second * file.workload_duration.0 as f64 / 1e3) as u64;
+    let mut times: Vec<u64> =
+        (0..calls).map(|_| generator.rng.random_range(0..file.workload_duration.0)).collect();
     times.sort_unstable();
     for at_ms in times {
         let user_index = generator.rng.random_range(0..users.len());
-        generator.add_user_request(at_ms, &mut users[user_index], file.lasts.0);
+        generator.add_user_request(at_ms, &mut users[user_index], file.workload_duration.0);
     }
     generator.operations
 }
@@ -59,11 +60,15 @@ impl WorkloadGenerator<'_> {
         self.create_session(client, at_ms)
     }
 
-    fn create_session(&mut self, usual_client: u16, at_ms: u64) -> SimulatedUser {
+    fn create_session(&mut self, default_client_index: u16, at_ms: u64) -> SimulatedUser {
         let current_session = SessionId(self.shape.sessions);
         self.shape.sessions += 1;
-        self.add_operation(at_ms, usual_client, current_session, Action::Create);
-        SimulatedUser { usual_client, current_session, session_usable_from_ms: at_ms + USER_PAUSE_MS }
+        self.add_operation(at_ms, default_client_index, current_session, Action::Create);
+        SimulatedUser {
+            default_client_index,
+            current_session,
+            session_usable_from_ms: at_ms + NEW_SESSION_DELAY_MS,
+        }
     }
 
     fn add_user_request(&mut self, at_ms: u64, user: &mut SimulatedUser, lasts_ms: u64) {
@@ -71,16 +76,21 @@ impl WorkloadGenerator<'_> {
             return;
         }
         let action = self.pick_weighted_action();
-        let roams = self.rng.random_range(0..100) < self.config.roaming_percent;
-        let client = if roams { self.rng.random_range(0..self.config.clients) } else { user.usual_client };
+        let roams = self.rng.random_range(0..100) < self.config.requests_via_random_client_percent;
+        let client =
+            if roams { self.rng.random_range(0..self.config.clients) } else { user.default_client_index };
         self.add_operation(at_ms, client, user.current_session, action);
-        if action == Action::Revoke && at_ms + USER_PAUSE_MS < lasts_ms {
-            *user = self.create_session(user.usual_client, at_ms + USER_PAUSE_MS);
+        if action == Action::Revoke && at_ms + NEW_SESSION_DELAY_MS < lasts_ms {
+            *user = self.create_session(user.default_client_index, at_ms + NEW_SESSION_DELAY_MS);
         }
     }
 
     fn add_operation(&mut self, at_ms: u64, client: u16, session: SessionId, action: Action) {
-        let token = if action == Action::Create { TokenChoice::None } else { TokenChoice::Own };
+        let causal_token = if action == Action::Create {
+            CausalTokenChoice::None
+        } else {
+            CausalTokenChoice::NewestFromThisClient
+        };
         self.operations.push(PlannedOperation {
             at_ms,
             client,
@@ -88,15 +98,15 @@ impl WorkloadGenerator<'_> {
             action,
             consistency: self.config.consistency,
             durability: self.config.durability,
-            token,
-            shows: IdChoice::Newest,
-            repeated: false,
+            causal_token,
+            session_id_choice: SessionIdChoice::Newest,
+            is_sent_twice: false,
             timeout_ms: self.config.call_timeout.0,
         });
     }
 
     fn pick_weighted_action(&mut self) -> Action {
-        let weights = self.config.mix.to_array();
+        let weights = self.config.action_weights.to_array();
         let mut remaining =
             self.rng.random_range(0..weights.iter().map(|weight| u64::from(*weight)).sum::<u64>());
         let operand = self.rng.random_range(0..4_u8);
@@ -104,7 +114,7 @@ impl WorkloadGenerator<'_> {
             Action::Read,
             Action::Set { field: operand },
             Action::Remove { field: operand },
-            Action::Add { amount: i32::from(operand) + 1 },
+            Action::AddToCounter { amount: i32::from(operand) + 1 },
             Action::AddMember { member: operand },
             Action::RemoveMember { member: operand },
             Action::Login { principal: operand },

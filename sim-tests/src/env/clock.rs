@@ -21,7 +21,7 @@ struct ClockSkew {
     offset_ms: i64,
     drift_ppm: i32,
     drift_started_at_ms: u64,
-    was_read_since_change: bool,
+    was_clock_read_since_skew_changed: bool,
 }
 
 impl HostClock {
@@ -35,7 +35,7 @@ impl HostClock {
     pub(crate) fn shift_wall_clock(&self, by_ms: i64) {
         let mut skew = self.skew.lock();
         skew.offset_ms += by_ms;
-        skew.was_read_since_change = false;
+        skew.was_clock_read_since_skew_changed = false;
     }
 
     /// Sets the wall clock's drift rate, in parts per million. The offset from earlier drift is kept.
@@ -43,7 +43,8 @@ impl HostClock {
         let now_ms = self.elapsed_ms();
         let mut skew = self.skew.lock();
         skew.offset_ms = skew.offset_at_ms(now_ms);
-        (skew.drift_ppm, skew.drift_started_at_ms, skew.was_read_since_change) = (ppm, now_ms, false);
+        (skew.drift_ppm, skew.drift_started_at_ms, skew.was_clock_read_since_skew_changed) =
+            (ppm, now_ms, false);
     }
 
     /// Sets the offset from true time and stops any drift.
@@ -57,8 +58,8 @@ impl HostClock {
     }
 
     /// Returns whether the wall clock has been read since its offset or drift was last changed.
-    pub(crate) fn was_read_since_change(&self) -> bool {
-        self.skew.lock().was_read_since_change
+    pub(crate) fn was_read_since_skew_changed(&self) -> bool {
+        self.skew.lock().was_clock_read_since_skew_changed
     }
 
     fn elapsed_ms(&self) -> u64 {
@@ -77,7 +78,7 @@ impl Clock for HostClock {
     fn wall_ms(&self) -> u64 {
         let now_ms = self.elapsed_ms();
         let mut skew = self.skew.lock();
-        skew.was_read_since_change = true;
+        skew.was_clock_read_since_skew_changed = true;
         (START_UNIX_MS + now_ms).saturating_add_signed(skew.offset_at_ms(now_ms))
     }
 

@@ -28,7 +28,7 @@ pub(crate) enum LinkEffect {
     /// dropping.
     Drop,
     /// Messages are held back until the fault ends.
-    HoldBack,
+    HoldUntilFaultEnds,
     /// Messages have extra latency. This variant only tracks the fault; the `turmoil` network simulator adds
     /// the latency.
     Delay,
@@ -55,7 +55,7 @@ struct FaultLayerState {
     fault_effects_by_link: BTreeMap<DirectedLink, BTreeMap<usize, LinkEffect>>,
     /// The active packet loss fault: its index, and its loss rate in parts per thousand.
     packet_loss_fault: Option<(usize, u16)>,
-    effective_fault_indexes: BTreeSet<usize>,
+    faults_with_observed_effect: BTreeSet<usize>,
     connections: BTreeMap<u64, Arc<ConnectionEnd>>,
     opened_connection_count: u64,
     rng: StdRng,
@@ -78,7 +78,7 @@ impl NetworkFaultLayer {
             host_ids_by_address: BTreeMap::new(),
             fault_effects_by_link: BTreeMap::new(),
             packet_loss_fault: None,
-            effective_fault_indexes: BTreeSet::new(),
+            faults_with_observed_effect: BTreeSet::new(),
             connections: BTreeMap::new(),
             opened_connection_count: 0,
             rng: StdRng::seed_from_u64(seed),
@@ -175,8 +175,8 @@ impl NetworkFaultLayer {
     }
 
     /// Returns the indexes of the faults that have affected a message since the previous call.
-    pub(crate) fn take_effective_fault_indexes(&self) -> BTreeSet<usize> {
-        std::mem::take(&mut self.state.lock().effective_fault_indexes)
+    pub(crate) fn take_faults_with_observed_effect(&self) -> BTreeSet<usize> {
+        std::mem::take(&mut self.state.lock().faults_with_observed_effect)
     }
 
     pub(super) fn register_connection(&self, local: SocketAddr, peer: SocketAddr) -> Arc<ConnectionEnd> {
@@ -216,7 +216,7 @@ impl NetworkFaultLayer {
             (host(local), host(peer))
         };
         loop {
-            self.mark_link_faults_effective(link);
+            self.record_link_faults_had_effect(link);
             let is_blocked =
                 self.is_holding_back_messages(link) || self.is_holding_back_messages((link.1, link.0));
             if !is_blocked || changes.changed().await.is_err() {
@@ -227,12 +227,12 @@ impl NetworkFaultLayer {
 
     pub(super) fn record_write(&self, connection: &ConnectionEnd, bytes: usize) {
         self.recorder.add_to_trace_hash(&("write", connection.id, bytes));
-        self.mark_link_faults_effective((connection.local_host, connection.peer_host));
+        self.record_link_faults_had_effect((connection.local_host, connection.peer_host));
     }
 
     /// Records a socket read of `bytes` bytes in the hash that verifies that runs are deterministic. If
     /// packet loss is active and randomly hits this read, returns the retransmission delay to apply.
-    pub(super) fn record_read_and_sample_loss(
+    pub(super) fn record_read_and_simulate_packet_loss(
         &self,
         connection: &ConnectionEnd,
         bytes: usize,
@@ -243,7 +243,7 @@ impl NetworkFaultLayer {
         if state.rng.random_range(0..1_000) >= permille {
             return None;
         }
-        state.effective_fault_indexes.insert(fault);
+        state.faults_with_observed_effect.insert(fault);
         Some(RETRANSMIT_TIMEOUT)
     }
 
@@ -252,19 +252,19 @@ impl NetworkFaultLayer {
         state
             .fault_effects_by_link
             .get(&link)
-            .is_some_and(|effects| effects.values().any(|effect| *effect == LinkEffect::HoldBack))
+            .is_some_and(|effects| effects.values().any(|effect| *effect == LinkEffect::HoldUntilFaultEnds))
     }
 
     /// Records that the faults that are active on `link` have affected a message. Called whenever a message
     /// is sent over the link.
-    fn mark_link_faults_effective(&self, link: DirectedLink) {
+    fn record_link_faults_had_effect(&self, link: DirectedLink) {
         let mut state = self.state.lock();
         let faults: Vec<usize> = state
             .fault_effects_by_link
             .get(&link)
             .map(|effects| effects.keys().copied().collect())
             .unwrap_or_default();
-        state.effective_fault_indexes.extend(faults);
+        state.faults_with_observed_effect.extend(faults);
     }
 
     fn wake_blocked_tasks(&self) {

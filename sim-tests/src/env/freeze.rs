@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 pub(crate) struct HostFreezer {
     is_frozen: AtomicBool,
     frozen_task_wakers: Mutex<Vec<Waker>>,
-    was_any_task_blocked: AtomicBool,
+    did_any_task_wait_on_freeze: AtomicBool,
 }
 
 impl HostFreezer {
@@ -18,7 +18,7 @@ impl HostFreezer {
     pub(crate) fn set_frozen(&self, frozen: bool) {
         self.is_frozen.store(frozen, Ordering::Relaxed);
         if frozen {
-            self.was_any_task_blocked.store(false, Ordering::Relaxed);
+            self.did_any_task_wait_on_freeze.store(false, Ordering::Relaxed);
             return;
         }
         for waker in self.frozen_task_wakers.lock().drain(..) {
@@ -28,15 +28,15 @@ impl HostFreezer {
 
     /// Returns whether any task tried to run, and had to wait, during the host's current or most recent
     /// freeze.
-    pub(crate) fn was_any_task_blocked(&self) -> bool {
-        self.was_any_task_blocked.load(Ordering::Relaxed)
+    pub(crate) fn did_any_task_wait_on_freeze(&self) -> bool {
+        self.did_any_task_wait_on_freeze.load(Ordering::Relaxed)
     }
 
     /// Returns whether the host is frozen. If it is, `task` is woken when the host resumes.
     pub(super) fn park_if_frozen(&self, task: &Waker) -> bool {
         let frozen = self.is_frozen.load(Ordering::Relaxed);
         if frozen {
-            self.was_any_task_blocked.store(true, Ordering::Relaxed);
+            self.did_any_task_wait_on_freeze.store(true, Ordering::Relaxed);
             self.frozen_task_wakers.lock().push(task.clone());
         }
         frozen

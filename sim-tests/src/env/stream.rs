@@ -48,7 +48,7 @@ impl SimStream {
         if !self.read_buffer.is_empty() {
             self.retransmit_delay = self
                 .fault_layer
-                .record_read_and_sample_loss(&self.connection, self.read_buffer.len())
+                .record_read_and_simulate_packet_loss(&self.connection, self.read_buffer.len())
                 .map(|wait| Box::pin(sleep(wait)));
         }
         Poll::Ready(Ok(()))

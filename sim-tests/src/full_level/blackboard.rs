@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::known_ids::KnownSessionIds;
 use crate::plan::{NodeId, SessionId};
-use crate::record::IdVersion;
+use crate::record::SessionIdVersion;
 
 /// The current phase of a simulation run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,9 +25,9 @@ pub(super) enum RunPhase {
     /// The phase in which all faults are ended, and the simulator waits for the replicas to converge.
     Heal,
     /// The phase after recovery in which clients check that new requests succeed in every region.
-    Liveness,
+    LivenessCheck,
     /// Every session is read on every node, to check that the replicas are identical.
-    Comparison,
+    ReplicaComparison,
 }
 
 /// The step that the simulated backup client should perform next: create a backup, restore it, or do nothing.
@@ -58,14 +58,14 @@ pub(super) struct NodeStatusReport {
     pub(super) deferred_write_bytes: u64,
     /// The number of partitions that are moving off this node, and whose new replicas have not all confirmed
     /// that they have the data.
-    pub(super) unconfirmed_handover_count: u32,
+    pub(super) unconfirmed_handover_partition_count: u32,
 }
 
 /// What the clients know about a session that they created: its IDs and causal tokens.
 #[derive(Clone)]
-pub(super) struct KnownSession {
+pub(super) struct TrackedSession {
     pub(super) id_versions: KnownSessionIds,
-    pub(super) secret_ids_by_version: BTreeMap<IdVersion, Secret>,
+    pub(super) session_ids_by_version: BTreeMap<SessionIdVersion, Secret>,
     pub(super) partition: u16,
     /// The session's most recent causal token, from a response to any client.
     pub(super) newest_causal_token: CausalToken,
@@ -73,14 +73,14 @@ pub(super) struct KnownSession {
     pub(super) causal_tokens_by_client: BTreeMap<u16, CausalToken>,
 }
 
-impl KnownSession {
+impl TrackedSession {
     /// Starts tracking a session that was created with `id`.
     pub(super) fn new(id: Secret, token: CausalToken) -> Self {
         let id_versions = KnownSessionIds::default();
-        let secret_ids_by_version = BTreeMap::from([(IdVersion::Original, id)]);
+        let session_ids_by_version = BTreeMap::from([(SessionIdVersion::Original, id)]);
         Self {
             id_versions,
-            secret_ids_by_version,
+            session_ids_by_version,
             partition: token_partition(&token),
             newest_causal_token: token,
             causal_tokens_by_client: BTreeMap::new(),
@@ -88,9 +88,9 @@ impl KnownSession {
     }
 
     /// Adds the new ID that a rotation assigned to the session.
-    pub(super) fn add_rotated_id(&mut self, version: IdVersion, id: Secret) {
-        self.id_versions.record_issued(version);
-        self.secret_ids_by_version.insert(version, id);
+    pub(super) fn add_id_from_rotation(&mut self, version: SessionIdVersion, id: Secret) {
+        self.id_versions.record_issued_id(version);
+        self.session_ids_by_version.insert(version, id);
     }
 }
 
@@ -115,7 +115,7 @@ pub(super) struct RunProgress {
     /// The number of active cluster members, according to the member list that was most recently fetched from
     /// any node.
     pub(super) active_member_count: usize,
-    pub(super) known_sessions: BTreeMap<SessionId, KnownSession>,
+    pub(super) known_sessions: BTreeMap<SessionId, TrackedSession>,
     /// The sessions whose create request is in flight. Clients skip another create request for these
     /// sessions, so that no session gets two IDs.
     pub(super) sessions_being_created: BTreeSet<SessionId>,
@@ -140,8 +140,8 @@ pub(super) struct RunProgress {
     pub(super) non_member_nodes: BTreeSet<NodeId>,
     /// For each node, the sessions that could not be read from it yet, for the end-of-run check that replicas
     /// are identical. A node has no entry before the first attempt.
-    pub(super) unread_sessions_by_node: BTreeMap<NodeId, Vec<SessionId>>,
-    pub(super) successful_load_request_count: u64,
+    pub(super) uncompared_sessions_by_node: BTreeMap<NodeId, Vec<SessionId>>,
+    pub(super) successful_overload_request_count: u64,
     /// The membership changes that the simulated operator has yet to commit, oldest first.
     pub(super) pending_membership_changes: VecDeque<Change>,
     /// The number of membership changes that the cluster has applied or rejected.
@@ -153,8 +153,8 @@ pub(super) struct RunProgress {
 impl RunProgress {
     /// Returns whether the end-of-run check that replicas are identical has read every session that `node`
     /// stores.
-    pub(super) fn is_comparison_complete(&self, node: NodeId) -> bool {
-        self.unread_sessions_by_node.get(&node).is_some_and(Vec::is_empty)
+    pub(super) fn has_read_all_sessions_on_node(&self, node: NodeId) -> bool {
+        self.uncompared_sessions_by_node.get(&node).is_some_and(Vec::is_empty)
     }
 }
 
@@ -172,7 +172,7 @@ impl SharedRunState {
     }
 
     /// Returns the sessions of the planned workload that clients have created so far.
-    pub(super) fn created_planned_sessions(&self) -> Vec<(SessionId, KnownSession)> {
+    pub(super) fn planned_sessions_created_so_far(&self) -> Vec<(SessionId, TrackedSession)> {
         let state = self.progress.lock();
         let planned = state.known_sessions.range(..SessionId(self.planned_session_count));
         planned.map(|(id, known)| (*id, known.clone())).collect()
@@ -186,7 +186,7 @@ impl SharedRunState {
     pub(super) async fn wait_for_phase(&self, reached: impl FnMut(&RunPhase) -> bool) -> RunPhase {
         let mut stage = self.phase.subscribe();
         // The wait cannot fail, because `self` owns the sender.
-        stage.wait_for(reached).await.map_or(RunPhase::Comparison, |stage| *stage)
+        stage.wait_for(reached).await.map_or(RunPhase::ReplicaComparison, |stage| *stage)
     }
 
     /// Queues a membership change for the simulated operator, and returns its sequence number. The change is

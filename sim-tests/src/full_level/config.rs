@@ -29,10 +29,10 @@ pub(super) fn node_config(
     let shape = &plan.shape;
     let to_run_error = |error: &dyn std::fmt::Display| RunError(format!("cannot configure {name}: {error}"));
     let tls = cluster_ca.issue_node_certificate(name, region).map_err(|error| to_run_error(&error))?;
-    let bootstraps_alone = shape.is_founder_alone && name == bootstrap_node;
+    let bootstraps_alone = shape.first_node_bootstraps_alone && name == bootstrap_node;
     let seeds: Vec<String> =
         seeds.iter().filter(|_| !bootstraps_alone).map(|seed| node_address(seed)).collect();
-    let bootstrap_setting = match shape.is_founder_alone {
+    let bootstrap_setting = match shape.first_node_bootstraps_alone {
         true => format!("bootstrap = {bootstraps_alone}"),
         false => format!("founder = {bootstrap_node:?}"),
     };
@@ -81,14 +81,14 @@ pub(super) fn node_config(
     if let Some(bytes_max) = shape.transfer_chunk_bytes_max {
         config.replication.transfer_chunk_bytes_max = bytes_max;
     }
-    config.replication.release_after_ms = shape.partition_release_delay_ms();
+    config.replication.release_after_ms = shape.moved_partition_retention_ms();
     let buffer_bytes_max = shape.buffer_bytes_max;
     config.replication.buffer_bytes_max = buffer_bytes_max;
     config.replication.in_flight_bytes_max = config.replication.in_flight_bytes_max.min(buffer_bytes_max);
     config.replication.batch_bytes_max =
         config.replication.batch_bytes_max.min(config.replication.in_flight_bytes_max);
     config.access.grants_file = cluster_ca.write_grants_file().map_err(|error| to_run_error(&error))?;
-    if shape.redis_browsers > 0 || has_redis_workload(plan) {
+    if shape.redis_web_users_per_region > 0 || has_redis_workload(plan) {
         config.redis.listen = format!("0.0.0.0:{REDIS_PORT}");
         config.redis.tls = true;
         config.redis.password_file =

@@ -7,7 +7,7 @@ use sojourn_proto::session::v1 as pb;
 use tonic::{Code, Status};
 
 use crate::plan::{Action, INITIAL_ATTRIBUTE, value_written_by_operation};
-use crate::record::{IdVersion, ObservedContent, ObservedState};
+use crate::record::{ObservedContent, ObservedState, SessionIdVersion};
 
 /// The namespace of all sessions in the simulated workload.
 pub(super) const NAMESPACE: &str = "sim";
@@ -23,15 +23,15 @@ pub(super) fn changes_for_action(action: Action, operation_index: usize) -> Opti
             changes.set(format!("a{field}"), value_written_by_operation(operation_index))
         }
         Action::Remove { field } => changes.remove(format!("a{field}")),
-        Action::Add { amount } => changes.add(COUNTER_NAME, amount.into()),
+        Action::AddToCounter { amount } => changes.add(COUNTER_NAME, amount.into()),
         Action::AddMember { member } => changes.add_member(SET_NAME, format!("m{member}").into_bytes()),
         Action::RemoveMember { member } => changes.remove_member(SET_NAME, format!("m{member}").into_bytes()),
         Action::Login { principal } => changes.auth(Auth::new(format!("p{principal}"))),
         Action::Create => changes.set(INITIAL_ATTRIBUTE, value_written_by_operation(operation_index)),
         Action::LogOutEverywhere { .. }
-        | Action::EndNamespace
+        | Action::LogOutNamespace
         | Action::Touch
-        | Action::Rotate { .. }
+        | Action::RotateId { .. }
         | Action::Revoke
         | Action::Read => return None,
     })
@@ -49,7 +49,7 @@ pub(super) fn proto_changes_for_action(action: Action, operation_index: usize) -
             changes.set_attributes = BTreeMap::from([(format!("a{field}"), pb::Value { kind })]);
         }
         Action::Remove { field } => changes.remove_attributes = vec![format!("a{field}")],
-        Action::Add { amount } => {
+        Action::AddToCounter { amount } => {
             changes.add_counters = BTreeMap::from([(COUNTER_NAME.to_owned(), amount.into())]);
         }
         Action::AddMember { member } => changes.change_sets = vec![change(vec![name(member)], Vec::new())],
@@ -61,7 +61,10 @@ pub(super) fn proto_changes_for_action(action: Action, operation_index: usize) -
 
 /// Converts a `Session` from the client library to the form that the invariant checks use. `current_id`
 /// identifies the session ID that the read sent. It is `None` if a rotation has replaced that ID.
-pub(super) fn observed_content(session: &Session, current_id: Option<IdVersion>) -> ObservedContent {
+pub(super) fn to_observed_content(
+    session: &Session,
+    current_id: Option<SessionIdVersion>,
+) -> ObservedContent {
     let text = |(name, value): (&String, &Value)| (name.clone(), to_lossy_string(value.as_bytes()));
     let members = session.sets.get(SET_NAME).into_iter().flatten();
     ObservedContent {
@@ -78,9 +81,9 @@ pub(super) fn observed_content(session: &Session, current_id: Option<IdVersion>)
 /// Converts the response to a `Get` request into the session state that the invariant checks use. `id`
 /// identifies the session ID that the request sent. Returns `None` for an error that does not show the
 /// session's state, such as a timeout.
-pub(super) fn observed_state(
+pub(super) fn to_observed_state(
     response: Result<pb::GetResponse, Status>,
-    id: IdVersion,
+    id: SessionIdVersion,
 ) -> Option<ObservedState> {
     match response {
         Ok(response) => {
@@ -101,7 +104,10 @@ pub(super) fn observed_state(
     }
 }
 
-fn observed_content_from_proto(session: pb::Session, current_id: Option<IdVersion>) -> ObservedContent {
+fn observed_content_from_proto(
+    session: pb::Session,
+    current_id: Option<SessionIdVersion>,
+) -> ObservedContent {
     let text = |(name, value): (String, pb::Value)| {
         let value = match value.kind {
             Some(pb::value::Kind::Text(text) | pb::value::Kind::Json(text)) => text,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use sojourn_node::env::{Environment, SharedRng};
 use sojourn_node::membership::{Change, ChangeOutcome};
 use sojourn_node::security::NodeTls;
-use sojourn_node::transport::{PeerChannels, PeerExpectation, PeerRoutes, TlsChannels};
+use sojourn_node::transport::{ExpectedPeerIdentity, PeerAddressOverrides, PeerChannels, TlsChannels};
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::cluster::v1::{
     GetStatusRequest, GetStatusResponse, ListMembersRequest, ListMembersResponse,
@@ -33,7 +33,7 @@ const RPC_TIMEOUT: Duration = Duration::from_millis(1_500);
 pub(super) struct SingleNodeClient {
     channels: TlsChannels,
     address: String,
-    expected_peer: PeerExpectation,
+    expected_peer: ExpectedPeerIdentity,
 }
 
 impl SingleNodeClient {
@@ -55,9 +55,9 @@ impl SingleNodeClient {
         let config = &node.config;
         let tls = NodeTls::load(&config.tls, CLUSTER_ID, &config.node.identity(), env.clock.clone());
         let tls = tls.map_err(|error| error.to_string())?;
-        let channels = TlsChannels::new(env, tls, config.transport.clone(), PeerRoutes::new());
+        let channels = TlsChannels::new(env, tls, config.transport.clone(), PeerAddressOverrides::new());
         let expected_peer =
-            PeerExpectation::Node { name: config.node.name.clone(), region: config.node.region.clone() };
+            ExpectedPeerIdentity::Node { name: config.node.name.clone(), region: config.node.region.clone() };
         Ok(Self { channels, address: node_address(&node.name), expected_peer })
     }
 

@@ -50,7 +50,7 @@ pub(super) struct SimNode {
     pub(super) rng_seed: u64,
     pub(super) start_count: AtomicU32,
     pub(super) process_state: Mutex<ProcessState>,
-    pub(super) recorded_state: Mutex<NodeState>,
+    pub(super) last_recorded_node_state: Mutex<NodeState>,
     /// When the simulator last noticed that the process had exited, in microseconds.
     pub(super) exited_at_us: AtomicU64,
     /// Requests a graceful shutdown. The value is the `start_count` of the process that must stop, so that a
@@ -64,14 +64,14 @@ impl SimNode {
     /// Sets the node's state. If the state changed, also adds a `NodeStateChanged` event to the run's
     /// history.
     pub(super) fn set_state(&self, state: NodeState) {
-        let before = std::mem::replace(&mut *self.recorded_state.lock(), state);
+        let before = std::mem::replace(&mut *self.last_recorded_node_state.lock(), state);
         if before != state {
             self.recorder.record(RunEvent::NodeStateChanged { node: self.id, state });
         }
     }
 
     pub(super) fn state(&self) -> NodeState {
-        *self.recorded_state.lock()
+        *self.last_recorded_node_state.lock()
     }
 
     pub(super) fn process_state(&self) -> ProcessState {

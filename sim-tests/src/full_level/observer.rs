@@ -10,8 +10,8 @@ use sojourn_proto::cluster::v1::{GetStatusResponse, ListMembersResponse};
 use tokio::sync::mpsc;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::blackboard::{KnownSession, NodeStatusReport, RunPhase, SharedRunState};
-use super::content::{NAMESPACE, observed_state};
+use super::blackboard::{NodeStatusReport, RunPhase, SharedRunState, TrackedSession};
+use super::content::{NAMESPACE, to_observed_state};
 use super::direct_client::SingleNodeClient;
 use super::node::SimNode;
 use crate::plan::SessionId;
@@ -64,9 +64,11 @@ async fn monitor_node(
         round += 1;
         match stage {
             RunPhase::Chaos { .. } => probe_next_session(&blackboard, &node, &direct_client, round).await,
-            RunPhase::Comparison if !blackboard.progress.lock().is_comparison_complete(node.id) => {
-                let unread = probe_unread_sessions(&blackboard, &node, &direct_client).await;
-                blackboard.progress.lock().unread_sessions_by_node.insert(node.id, unread);
+            RunPhase::ReplicaComparison
+                if !blackboard.progress.lock().has_read_all_sessions_on_node(node.id) =>
+            {
+                let unread = probe_uncompared_sessions(&blackboard, &node, &direct_client).await;
+                blackboard.progress.lock().uncompared_sessions_by_node.insert(node.id, unread);
             }
             _ => {}
         }
@@ -114,7 +116,9 @@ fn build_status_report(node: &SimNode, status: &GetStatusResponse) -> NodeStatus
         digests_by_partition: status.digests.iter().map(digest).collect(),
         record_count: status.sessions,
         deferred_write_bytes: status.held_bytes,
-        unconfirmed_handover_count: status.handover.map_or(0, |handover| handover.unconfirmed_partitions),
+        unconfirmed_handover_partition_count: status
+            .handover
+            .map_or(0, |handover| handover.unconfirmed_partitions),
     }
 }
 
@@ -149,7 +153,7 @@ async fn probe_next_session(
     direct_client: &SingleNodeClient,
     round: usize,
 ) {
-    let sessions = blackboard.created_planned_sessions();
+    let sessions = blackboard.planned_sessions_created_so_far();
     let index = (round + usize::from(node.id.0) * 7).checked_rem(sessions.len());
     if let Some((session, known)) = index.and_then(|index| sessions.get(index)) {
         probe_session(blackboard, node, direct_client, *session, known).await;
@@ -158,14 +162,14 @@ async fn probe_next_session(
 
 /// Reads sessions from `node` for the end-of-run check that replicas are identical. Returns the sessions that
 /// could not be read. The first call reads all sessions, and later calls retry only the failed reads.
-async fn probe_unread_sessions(
+async fn probe_uncompared_sessions(
     blackboard: &SharedRunState,
     node: &SimNode,
     direct_client: &SingleNodeClient,
 ) -> Vec<SessionId> {
-    let previously_unread = blackboard.progress.lock().unread_sessions_by_node.get(&node.id).cloned();
+    let previously_unread = blackboard.progress.lock().uncompared_sessions_by_node.get(&node.id).cloned();
     let mut unread = Vec::new();
-    for (session, known) in blackboard.created_planned_sessions() {
+    for (session, known) in blackboard.planned_sessions_created_so_far() {
         let needs_probe =
             previously_unread.as_ref().is_none_or(|previously_unread| previously_unread.contains(&session));
         if needs_probe && !probe_session(blackboard, node, direct_client, session, &known).await {
@@ -185,7 +189,7 @@ async fn probe_session(
     node: &SimNode,
     direct_client: &SingleNodeClient,
     session: SessionId,
-    known: &KnownSession,
+    known: &TrackedSession,
 ) -> bool {
     let has_partition =
         |report: &NodeStatusReport| report.digests_by_partition.contains_key(&known.partition);
@@ -201,7 +205,7 @@ async fn probe_session(
     };
     let mut hasher = Xxh3::new();
     observed.hash(&mut hasher);
-    let state_hash = if depends_on_presented_id(&observed) { 0 } else { hasher.digest128() };
+    let state_hash = if could_differ_with_other_session_id(&observed) { 0 } else { hasher.digest128() };
     node.recorder.record(RunEvent::SessionProbed { node: node.id, session, observed, state_hash });
     true
 }
@@ -212,20 +216,20 @@ async fn read_session_state(
     blackboard: &SharedRunState,
     node: &SimNode,
     direct_client: &SingleNodeClient,
-    known: &KnownSession,
+    known: &TrackedSession,
 ) -> Option<ObservedState> {
     let started_us = node.recorder.now_us();
     let mut fallback = ObservedState::Absent;
-    for id in known.id_versions.iter_by_preference() {
+    for id in known.id_versions.iter_most_likely_valid_first() {
         let response =
-            direct_client.get_session(NAMESPACE, known.secret_ids_by_version.get(&id)?.reveal()).await;
+            direct_client.get_session(NAMESPACE, known.session_ids_by_version.get(&id)?.reveal()).await;
         let is_served_locally = |response: &sojourn_proto::session::v1::GetResponse| {
             blackboard.progress.lock().nodes_by_replica_id.get(&response.replica_id) == Some(&node.id)
         };
         if response.as_ref().is_ok_and(|response| !is_served_locally(response)) {
             return None;
         }
-        match observed_state(response, id)? {
+        match to_observed_state(response, id)? {
             // This ID was replaced, but is still in its grace period. Keep looking for the current ID.
             ObservedState::Live(content) if content.current_id.is_none() => {
                 fallback = ObservedState::Live(content)
@@ -233,7 +237,7 @@ async fn read_session_state(
             ObservedState::IdRotated if fallback == ObservedState::Absent => {
                 fallback = ObservedState::IdRotated
             }
-            observed if depends_on_presented_id(&observed) => {}
+            observed if could_differ_with_other_session_id(&observed) => {}
             observed => return Some(observed),
         }
         if node.recorder.now_us() > started_us + SESSION_PROBE_TIMEOUT_US {
@@ -245,7 +249,7 @@ async fn read_session_state(
 
 /// Returns whether the read result `observed` may only mean that the read used an outdated session ID. This
 /// is the case if the session was not found, or if the ID was rejected as rotated.
-fn depends_on_presented_id(observed: &ObservedState) -> bool {
+fn could_differ_with_other_session_id(observed: &ObservedState) -> bool {
     matches!(observed, ObservedState::Absent | ObservedState::IdRotated)
 }
 

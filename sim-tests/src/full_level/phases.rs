@@ -49,7 +49,7 @@ fn run_chaos_and_heal_phases(world: &mut World) -> Result<(), RunError> {
     world.recorder.record(RunEvent::PhaseStarted(Phase::Chaos));
     world.shared_state.phase.send_replace(RunPhase::Chaos { started_at_us });
     let mut faults = FaultScheduler::new(&world.plan);
-    let chaos_end_us = started_at_us + world.plan.chaos_ms * 1_000;
+    let chaos_end_us = started_at_us + world.plan.chaos_duration_ms * 1_000;
     while world.now_us() < chaos_end_us && !world.recorder.has_violation() {
         faults.advance_faults(world, started_at_us)?;
         world.step()?;
@@ -85,14 +85,14 @@ fn verify_recovery(world: &mut World) -> Result<(), RunError> {
     if !step_until(world, converge_ms_max, |world| has_converged(world, healed_us, false))? {
         // Deferred writes can have timestamps hours ahead, so such a run cannot converge in time. It ends
         // without a violation.
-        if has_deferred_writes(world) {
+        if has_writes_deferred_by_clock_skew(world) {
             world.recorder.record(RunEvent::EndedEarlyWithDeferredWrites);
             return Ok(());
         }
         return record_violation(world, "I17", "replicas are not equal in time");
     }
-    world.recorder.record(RunEvent::PhaseStarted(Phase::Liveness));
-    world.shared_state.phase.send_replace(RunPhase::Liveness);
+    world.recorder.record(RunEvent::PhaseStarted(Phase::LivenessCheck));
+    world.shared_state.phase.send_replace(RunPhase::LivenessCheck);
     let regions = world.plan.shape.regions.len();
     if !step_until(world, LIVENESS_PHASE_TIMEOUT_MS, |world| {
         world.shared_state.progress.lock().regions_done_with_liveness_check == regions
@@ -103,17 +103,17 @@ fn verify_recovery(world: &mut World) -> Result<(), RunError> {
     if !step_until(world, converge_ms_max, |world| has_converged(world, liveness_done_us, true))? {
         return record_violation(world, "I17", "replicas are not equal in time after fresh operations");
     }
-    world.recorder.record(RunEvent::PhaseStarted(Phase::Comparison));
-    world.shared_state.phase.send_replace(RunPhase::Comparison);
-    if !step_until(world, COMPARISON_PHASE_TIMEOUT_MS, is_comparison_complete_on_all_members)? {
-        let unread = world.shared_state.progress.lock().unread_sessions_by_node.clone();
+    world.recorder.record(RunEvent::PhaseStarted(Phase::ReplicaComparison));
+    world.shared_state.phase.send_replace(RunPhase::ReplicaComparison);
+    if !step_until(world, COMPARISON_PHASE_TIMEOUT_MS, has_read_all_sessions_on_all_members)? {
+        let unread = world.shared_state.progress.lock().uncompared_sessions_by_node.clone();
         return record_violation(
             world,
             "I17",
             &format!("not every node could be read (sessions left: {unread:?})"),
         );
     }
-    let has_browsers = world.plan.shape.redis_browsers > 0;
+    let has_browsers = world.plan.shape.redis_web_users_per_region > 0;
     let are_checked = |world: &World| {
         let state = world.shared_state.progress.lock();
         (!has_browsers || state.regions_done_with_redis_logout_check == regions)
@@ -177,15 +177,15 @@ fn has_converged(world: &World, since_us: u64, require_records: bool) -> bool {
 
 /// Returns whether the end-of-run check that replicas are identical has read every session on every cluster
 /// member.
-fn is_comparison_complete_on_all_members(world: &World) -> bool {
+fn has_read_all_sessions_on_all_members(world: &World) -> bool {
     let members = world.member_nodes();
     let state = world.shared_state.progress.lock();
-    members.iter().all(|node| state.is_comparison_complete(node.id))
+    members.iter().all(|node| state.has_read_all_sessions_on_node(node.id))
 }
 
 /// Returns whether any member is holding back replicated writes because their timestamps are too far ahead of
 /// its clock.
-fn has_deferred_writes(world: &World) -> bool {
+fn has_writes_deferred_by_clock_skew(world: &World) -> bool {
     let members = world.member_nodes();
     let state = world.shared_state.progress.lock();
     let mut reports = members.iter().filter_map(|node| state.status_reports_by_node.get(&node.id));

@@ -53,7 +53,7 @@ pub(super) struct World {
     /// nodes, has no region.
     host_names_and_regions: Vec<(String, Option<usize>)>,
     /// The nodes that an injected fault currently controls. Other faults skip these nodes.
-    pub(super) nodes_reserved_by_faults: BTreeSet<NodeId>,
+    pub(super) nodes_in_use_by_active_faults: BTreeSet<NodeId>,
     /// The links between hosts on which the network simulator currently drops all messages.
     partitioned_links: BTreeSet<DirectedLink>,
     new_node_sender: mpsc::UnboundedSender<Arc<SimNode>>,
@@ -83,7 +83,7 @@ impl World {
             shared_state: Arc::new(SharedRunState::new(plan.shape.sessions)),
             nodes: Arc::default(),
             host_names_and_regions: Vec::new(),
-            nodes_reserved_by_faults: BTreeSet::new(),
+            nodes_in_use_by_active_faults: BTreeSet::new(),
             partitioned_links: BTreeSet::new(),
             plan,
             recorder,
@@ -203,14 +203,14 @@ impl World {
             planned_clock_offset_ms: offset_ms,
             exited_at_us: Default::default(),
             disk: Mutex::new(disk),
-            disk_latency: DiskLatencyModel::new(shape.sync_us, rng_seed ^ 0xd15c),
+            disk_latency: DiskLatencyModel::new(shape.fsync_latency, rng_seed ^ 0xd15c),
             freezer: Arc::new(HostFreezer::default()),
             disk_error_count: Arc::default(),
             config,
             rng_seed,
             start_count: Default::default(),
             process_state: Mutex::new(ProcessState::Running),
-            recorded_state: Mutex::new(NodeState::Down),
+            last_recorded_node_state: Mutex::new(NodeState::Down),
             shutdown_sender: watch::Sender::new(0),
             recorder: self.recorder.clone(),
             fault_layer: self.fault_layer.clone(),
@@ -248,7 +248,7 @@ impl World {
         };
         let failed = |node: &Arc<SimNode>| {
             node.state() == NodeState::Exited
-                && !self.nodes_reserved_by_faults.contains(&node.id)
+                && !self.nodes_in_use_by_active_faults.contains(&node.id)
                 && has_delay_elapsed(node)
         };
         let failed: Vec<_> = self.nodes().into_iter().filter(failed).collect();
@@ -257,7 +257,7 @@ impl World {
 
     /// Simulates a power loss. The node's peers are not notified, and unsynced data is lost.
     pub(super) fn cut_power(&mut self, node: &SimNode, crash: Crash) {
-        self.crash_node_silently(node);
+        self.crash_node_without_notifying_peers(node);
         *node.process_state.lock() = ProcessState::PoweredOff;
         node.freezer.set_frozen(false);
         node.disk.lock().crash(crash);
@@ -274,12 +274,12 @@ impl World {
         for host in self.all_hosts() {
             self.fault_layer.reset_connections(node.host, host);
         }
-        self.crash_node_silently(node);
+        self.crash_node_without_notifying_peers(node);
     }
 
     /// Stops a node's tasks without its peers noticing. To do so, briefly partitions the node from all other
     /// hosts.
-    fn crash_node_silently(&mut self, node: &SimNode) {
+    fn crash_node_without_notifying_peers(&mut self, node: &SimNode) {
         let others: Vec<String> = self
             .host_names_and_regions
             .iter()

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
 use crate::oracle::Oracle;
-use crate::plan::{Level, NodeId, SessionId};
-use crate::record::{LOST_RECORD_HASH, NodeSample, NodeState, ObservedState, Phase, RunEvent};
+use crate::plan::{NodeId, SessionId, SimulationLevel};
+use crate::record::{LOST_RECORD_SENTINEL_HASH, NodeSample, NodeState, ObservedState, Phase, RunEvent};
 
 /// Checks that all replicas of a partition have equal digests and session states at the end of the run, and
 /// that they are not all empty.
@@ -25,7 +25,7 @@ impl Invariant for ConvergenceInvariant {
 
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::NodeSampled { node, sample } if oracle.phase() == Phase::Comparison => {
+            RunEvent::NodeSampled { node, sample } if oracle.phase() == Phase::ReplicaComparison => {
                 self.final_node_samples.insert(*node, (at_us, sample.clone()));
             }
             RunEvent::NodeStateChanged { node, state: NodeState::Removed } => {
@@ -41,12 +41,12 @@ impl Invariant for ConvergenceInvariant {
         if let Some(at_us) = self.final_node_samples.values().map(|(at_us, _)| *at_us).max() {
             let may_change = |session| {
                 may_record_be_deleted(oracle, session, at_us)
-                    || may_idle_out_during_comparison(oracle, session, at_us)
+                    || may_expire_during_replica_comparison(oracle, session, at_us)
             };
             // Nodes delete and lapse records independently, so digests are comparable only while no record
             // may change.
             if !oracle
-                .requested_sessions()
+                .sessions_with_requests()
                 .filter(|session| may_session_exist(oracle, *session))
                 .any(may_change)
             {
@@ -65,12 +65,12 @@ impl ConvergenceInvariant {
             |observed: &ObservedState, hash| hash != 0 && *observed != ObservedState::IncompleteRecord;
         // An incomplete record can be repaired only if some replica still has the complete record.
         let complete_sessions: BTreeSet<SessionId> = oracle
-            .final_probes()
+            .final_session_states()
             .filter(|(_, _, _, observed, hash)| is_complete(observed, *hash))
             .map(|(session, ..)| session)
             .collect();
         let mut dropped = BTreeMap::new();
-        for (session, node, _, observed, hash) in oracle.final_probes() {
+        for (session, node, _, observed, hash) in oracle.final_session_states() {
             // Missing records are checked by the digest comparison, I3 and I6.
             if hash == 0 {
                 let is_absent = *observed == ObservedState::Absent;
@@ -86,10 +86,10 @@ impl ConvergenceInvariant {
             }
         }
         let is_loss_marker = |observed: &ObservedState, hash| {
-            *observed == ObservedState::IncompleteRecord && hash == LOST_RECORD_HASH
+            *observed == ObservedState::IncompleteRecord && hash == LOST_RECORD_SENTINEL_HASH
         };
         for (session, node, _, _, _) in
-            oracle.final_probes().filter(|(.., observed, hash)| is_loss_marker(observed, *hash))
+            oracle.final_session_states().filter(|(.., observed, hash)| is_loss_marker(observed, *hash))
         {
             if let Some(other) = dropped.get(&session) {
                 return Err(format!(
@@ -122,17 +122,17 @@ impl ConvergenceInvariant {
             return Ok(());
         }
         let must_exist = |session: &SessionId| {
-            is_creation_durable(oracle, *session)
+            is_session_creation_durable(oracle, *session)
                 && oracle.absolute_deadline_us_min(*session).is_some_and(|deadline_us| at_us < deadline_us)
         };
-        match oracle.requested_sessions().find(must_exist) {
+        match oracle.sessions_with_requests().find(must_exist) {
             Some(session) => Err(format!("no node stores any record, but {session} must exist")),
             None => Ok(()),
         }
     }
 }
 
-fn is_creation_durable(oracle: &Oracle, session: SessionId) -> bool {
+fn is_session_creation_durable(oracle: &Oracle, session: SessionId) -> bool {
     oracle.create_requests(session).into_iter().any(|create| oracle.must_write_survive(create))
 }
 
@@ -153,8 +153,8 @@ fn may_record_be_deleted(oracle: &Oracle, session: SessionId, at_us: u64) -> boo
 ///
 /// This is possible only when whole nodes are simulated, because they are inspected one at a time. In that
 /// case, the liveness invariant (I17) checks that all replicas were equal at some point.
-fn may_idle_out_during_comparison(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
-    oracle.plan().level == Level::Full
+fn may_expire_during_replica_comparison(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
+    oracle.plan().level == SimulationLevel::Full
         && oracle.idle_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us)
 }
 
@@ -168,7 +168,7 @@ mod tests {
     fn run_in_comparison_phase() -> TestRun<ConvergenceInvariant> {
         let mut run =
             TestRun::new(ConvergenceInvariant::default()).with_operations(&[default_op(Action::Create)]);
-        run.ack_write(0, NODES[0]).advance_ms(1_000).enter_phase(Phase::Comparison);
+        run.ack_write(0, NODES[0]).advance_ms(1_000).enter_phase(Phase::ReplicaComparison);
         run
     }
 
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn rejects_pending_repair_of_record_deleted_elsewhere() {
         let mut run = run_in_comparison_phase();
-        run.probe(NODES[0], ObservedState::IncompleteRecord, LOST_RECORD_HASH).unwrap();
+        run.probe(NODES[0], ObservedState::IncompleteRecord, LOST_RECORD_SENTINEL_HASH).unwrap();
         assert_eq!(run.finish(), Ok(()));
         run.probe(NODES[1], ObservedState::Absent, 0).unwrap();
         assert!(run.finish().unwrap_err().contains("still waiting"));
@@ -253,23 +253,25 @@ mod tests {
             let mut run = TestRun::new(ConvergenceInvariant::default())
                 .with_operations(&[default_op(Action::Create), other]);
             run.execute(1, result.clone()).unwrap();
-            run.advance_ms(3_600_000 + 1_000).ack_write(0, NODES[0]).enter_phase(Phase::Comparison);
+            run.advance_ms(3_600_000 + 1_000).ack_write(0, NODES[0]).enter_phase(Phase::ReplicaComparison);
             assert_eq!(finish_with_digests(&mut run, [7, 8]).is_err(), is_violation, "{result:?}");
         }
     }
 
     #[test]
     fn allows_digest_mismatch_from_lapse_only_at_full_level() {
-        for (level, after_ms, is_violation) in
-            [(Level::Full, 2_000, true), (Level::Full, 7_000, false), (Level::Core, 7_000, true)]
-        {
+        for (level, after_ms, is_violation) in [
+            (SimulationLevel::Full, 2_000, true),
+            (SimulationLevel::Full, 7_000, false),
+            (SimulationLevel::Core, 7_000, true),
+        ] {
             let mut run = TestRun::new(ConvergenceInvariant::default())
                 .with_operations(&[default_op(Action::Create)])
                 .modify_plan(|plan| {
                     plan.level = level;
                     plan.shape.idle_timeout_ms = 6_000;
                 });
-            run.ack_write(0, NODES[0]).advance_ms(after_ms).enter_phase(Phase::Comparison);
+            run.ack_write(0, NODES[0]).advance_ms(after_ms).enter_phase(Phase::ReplicaComparison);
             assert_eq!(finish_with_digests(&mut run, [7, 8]).is_err(), is_violation, "{level:?} {after_ms}");
         }
     }

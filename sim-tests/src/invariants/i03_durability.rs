@@ -2,8 +2,8 @@
 
 use super::Invariant;
 use crate::oracle::{Oracle, RequestId, RequestStatus, SessionObservation, TrackedRequest};
-use crate::plan::{Action, NodeId, TokenChoice};
-use crate::record::{IdVersion, ObservedState, Phase, RunEvent};
+use crate::plan::{Action, CausalTokenChoice, NodeId};
+use crate::record::{ObservedState, Phase, RunEvent, SessionIdVersion};
 
 /// Checks that a node's reads reflect the writes that it acknowledged, unless a fault may have destroyed
 /// those writes.
@@ -23,7 +23,7 @@ impl Invariant for DurabilityInvariant {
             RunEvent::RequestCompleted { operation, is_retry, .. } => {
                 let request = oracle
                     .request((*operation, *is_retry))
-                    .filter(|request| request.planned_operation.token != TokenChoice::Forged);
+                    .filter(|request| request.planned_operation.causal_token != CausalTokenChoice::Forged);
                 let Some(request) = request else { return Ok(()) };
                 let RequestStatus::Read(node, observed_state) = &request.status else { return Ok(()) };
                 let observation = SessionObservation {
@@ -36,7 +36,7 @@ impl Invariant for DurabilityInvariant {
                 check_local_writes_visible(observation, *node, request.sent_at_us, oracle)
             }
             RunEvent::SessionProbed { node, session, observed: observed_state, state_hash }
-                if oracle.phase() != Phase::Comparison =>
+                if oracle.phase() != Phase::ReplicaComparison =>
             {
                 // After rebalancing, a node may have deleted the partitions that moved to other nodes.
                 if *state_hash == 0 && oracle.cluster_history().may_have_rebalanced() {
@@ -45,28 +45,28 @@ impl Invariant for DurabilityInvariant {
                 let observation = SessionObservation {
                     session: *session,
                     observed_state,
-                    presented_id: IdVersion::Original,
+                    presented_id: SessionIdVersion::Original,
                     node: Some(*node),
                     latest_read_time_us: at_us,
                 };
-                check_local_writes_visible(observation, *node, oracle.probe_start_us_min(at_us), oracle)
+                check_local_writes_visible(observation, *node, oracle.earliest_probe_start_us(at_us), oracle)
             }
             _ => Ok(()),
         }
     }
 
     fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
-        for (session, node, latest_read_time_us, observed_state, _) in oracle.final_probes() {
+        for (session, node, latest_read_time_us, observed_state, _) in oracle.final_session_states() {
             let required =
                 oracle.durable_writes(session).into_iter().filter(|id| !is_revoke_request(oracle, *id));
             let observation = SessionObservation {
                 session,
                 observed_state,
-                presented_id: IdVersion::Original,
+                presented_id: SessionIdVersion::Original,
                 node: Some(node),
                 latest_read_time_us,
             };
-            oracle.check_observation(observation, &required.collect())?;
+            oracle.check_observed_session_state(observation, &required.collect())?;
         }
         Ok(())
     }
@@ -83,9 +83,13 @@ fn check_local_writes_visible(
     if *observation.observed_state == ObservedState::IncompleteRecord {
         return Ok(());
     }
-    let local_writes =
-        oracle.retained_local_writes(observation.session, node, from_us, observation.latest_read_time_us);
-    oracle.check_observation(
+    let local_writes = oracle.local_writes_node_must_retain(
+        observation.session,
+        node,
+        from_us,
+        observation.latest_read_time_us,
+    );
+    oracle.check_observed_session_state(
         observation,
         &local_writes.into_iter().filter(|id| !is_revoke_request(oracle, *id)).collect(),
     )
@@ -127,7 +131,7 @@ mod tests {
         run: &mut TestRun<DurabilityInvariant>,
         observed: ObservedState,
     ) -> Result<(), String> {
-        run.enter_phase(Phase::Comparison).probe(NODES[1], observed, 1).unwrap();
+        run.enter_phase(Phase::ReplicaComparison).probe(NODES[1], observed, 1).unwrap();
         run.finish()
     }
 
@@ -237,8 +241,8 @@ mod tests {
             synced_op(Action::Create),
             synced_op(add),
             synced_op(remove),
-            synced_op(Action::Add { amount: 5 }),
-            default_op(Action::Add { amount: -2 }),
+            synced_op(Action::AddToCounter { amount: 5 }),
+            default_op(Action::AddToCounter { amount: -2 }),
         ];
         let mut run = TestRun::new(DurabilityInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0])
@@ -273,15 +277,20 @@ mod tests {
 
     #[test]
     fn new_id_may_be_unknown_only_on_nodes_without_the_rotation() {
-        let rotation = synced_op(Action::Rotate { grace_ms: 0 });
-        let new = IdVersion::FromRotation(1);
+        let rotation = synced_op(Action::RotateId { grace_ms: 0 });
+        let new = SessionIdVersion::FromRotation(1);
         let mut same_node = run_with_plan(rotation);
         same_node.ack_write(0, NODES[0]).ack_write(1, NODES[0]).present_id(new);
         assert!(same_node.read(2, NODES[0], ObservedState::Absent).is_err());
         let mut other_node = run_with_plan(rotation);
         other_node.ack_write(0, NODES[0]).ack_write(1, NODES[1]).present_id(new);
         assert_eq!(other_node.read(2, NODES[0], ObservedState::Absent), Ok(()));
-        assert!(other_node.present_id(IdVersion::Original).read(2, NODES[0], ObservedState::Absent).is_err());
+        assert!(
+            other_node
+                .present_id(SessionIdVersion::Original)
+                .read(2, NODES[0], ObservedState::Absent)
+                .is_err()
+        );
     }
 
     #[test]

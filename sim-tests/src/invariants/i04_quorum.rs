@@ -2,7 +2,7 @@
 
 use super::Invariant;
 use crate::oracle::{Oracle, RequestStatus, SessionObservation};
-use crate::plan::TokenChoice;
+use crate::plan::CausalTokenChoice;
 use crate::record::{ObservedState, RunEvent};
 
 /// Checks that a quorum read sees all earlier quorum writes, even if partitions moved between nodes in the
@@ -22,7 +22,7 @@ impl Invariant for QuorumReadInvariant {
         let RunEvent::RequestCompleted { operation, is_retry, .. } = event else { return Ok(()) };
         let request = oracle
             .request((*operation, *is_retry))
-            .filter(|request| request.planned_operation.token != TokenChoice::Forged);
+            .filter(|request| request.planned_operation.causal_token != CausalTokenChoice::Forged);
         let Some(request) = request else { return Ok(()) };
         let RequestStatus::Read(node, observed_state) = &request.status else { return Ok(()) };
         if *observed_state == ObservedState::IncompleteRecord {
@@ -36,7 +36,7 @@ impl Invariant for QuorumReadInvariant {
             node: Some(*node),
             latest_read_time_us: at_us,
         };
-        oracle.check_observation(observation, &required)
+        oracle.check_observed_session_state(observation, &required)
     }
 }
 

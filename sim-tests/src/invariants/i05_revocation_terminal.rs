@@ -23,7 +23,7 @@ struct AppliedRevocation {
     persistence: WritePersistence,
     /// The start and end time of the request that showed that the node had applied the revocation, in
     /// microseconds.
-    evidence_span_us: (u64, u64),
+    observed_time_span_us: (u64, u64),
 }
 
 impl Invariant for RevocationPermanenceInvariant {
@@ -40,21 +40,21 @@ impl Invariant for RevocationPermanenceInvariant {
                     RequestResult::Acknowledged { node } | RequestResult::PartialSuccess { node }
                         if tracked.planned_operation.action == Action::Revoke =>
                     {
-                        let evidence_span_us = (tracked.sent_at_us, at_us);
+                        let observed_time_span_us = (tracked.sent_at_us, at_us);
                         self.record_revocation(
                             *node,
                             session,
-                            AppliedRevocation { persistence: tracked.persistence(), evidence_span_us },
+                            AppliedRevocation { persistence: tracked.persistence(), observed_time_span_us },
                             oracle,
                         );
                         Ok(())
                     }
                     // Skip retries, because a node responds to a retry with the result of the first request.
                     RequestResult::Acknowledged { node } | RequestResult::PartialSuccess { node }
-                        if tracked.planned_operation.action.presents_session_id() && !is_retry =>
+                        if tracked.planned_operation.action.sends_existing_session_id() && !is_retry =>
                     {
-                        let evidence_span_us = (tracked.sent_at_us, at_us);
-                        match self.must_node_have_revocation(*node, session, evidence_span_us, oracle) {
+                        let observed_time_span_us = (tracked.sent_at_us, at_us);
+                        match self.must_node_have_revocation(*node, session, observed_time_span_us, oracle) {
                             true => Err(format!(
                                 "{node} applied request {operation} to {session} after it had applied the \
                                  revocation"
@@ -76,7 +76,7 @@ impl Invariant for RevocationPermanenceInvariant {
                 *node,
                 *session,
                 observed,
-                (oracle.probe_start_us_min(at_us), at_us),
+                (oracle.earliest_probe_start_us(at_us), at_us),
                 oracle,
             ),
             _ => Ok(()),
@@ -98,11 +98,11 @@ impl RevocationPermanenceInvariant {
             oracle.cluster_history().must_retain_write(
                 node,
                 revocation.persistence,
-                revocation.evidence_span_us,
+                revocation.observed_time_span_us,
                 until_us,
             )
         };
-        evidence.retain(|earlier| is_retained(earlier, revocation.evidence_span_us.1));
+        evidence.retain(|earlier| is_retained(earlier, revocation.observed_time_span_us.1));
         // Keep only the earliest evidence of each persistence kind, because it is the first to reach the
         // disk.
         if evidence.iter().all(|earlier| earlier.persistence != revocation.persistence) {
@@ -120,12 +120,12 @@ impl RevocationPermanenceInvariant {
         oracle: &Oracle,
     ) -> bool {
         let revocation = self.applied_revocations.get(&(node, session)).into_iter().flatten();
-        let mut revocation = revocation.filter(|revocation| revocation.evidence_span_us.1 < from_us);
+        let mut revocation = revocation.filter(|revocation| revocation.observed_time_span_us.1 < from_us);
         revocation.any(|revocation| {
             oracle.cluster_history().must_retain_write(
                 node,
                 revocation.persistence,
-                revocation.evidence_span_us,
+                revocation.observed_time_span_us,
                 until_us,
             )
         })
@@ -142,13 +142,13 @@ impl RevocationPermanenceInvariant {
         match observed {
             // Do not treat this as a revocation. A global logout may have caused it, and such a logout
             // applies only as long as the session keeps the same principal.
-            ObservedState::Revoked if oracle.may_be_ended_indirectly(session) => {}
+            ObservedState::Revoked if oracle.may_be_ended_by_bulk_logout_or_limit(session) => {}
             ObservedState::Revoked => {
                 // The node may have received the revocation in a transferred record, so assume the weakest
                 // persistence.
                 let revocation = AppliedRevocation {
                     persistence: WritePersistence::AwaitingCheckpoint,
-                    evidence_span_us: (from_us, at_us),
+                    observed_time_span_us: (from_us, at_us),
                 };
                 self.record_revocation(node, session, revocation, oracle);
             }
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn rejects_write_on_node_that_applied_revocation() {
-        let rotation = default_op(Action::Rotate { grace_ms: 0 });
+        let rotation = default_op(Action::RotateId { grace_ms: 0 });
         let plan = [default_op(Action::Create), default_op(Action::Revoke), rotation];
         let rotate_on = |node| {
             let mut run = TestRun::new(RevocationPermanenceInvariant::default()).with_operations(&plan);
@@ -235,7 +235,7 @@ mod tests {
                 .advance_ms(10_000)
                 .start_fault(1)
                 .advance_ms(10_000);
-            run.crash_and_restart(NODES[0], DiskLoss::SinceBackup { fault_index });
+            run.crash_and_restart(NODES[0], DiskLoss::WritesSinceBackup { fault_index });
             run.read(2, NODES[0], live_with(|_| {}))
         };
         assert_eq!(restored(0), Ok(()));

@@ -21,7 +21,7 @@ impl Invariant for NoResurrectionInvariant {
     }
 
     fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
-        for (session, node, at_us, observed, _) in oracle.final_probes() {
+        for (session, node, at_us, observed, _) in oracle.final_session_states() {
             let Some(revoke) = find_durable_revocation(oracle, session) else { continue };
             let operation = revoke.id.0;
             match observed {
@@ -46,7 +46,7 @@ impl Invariant for NoResurrectionInvariant {
 }
 
 fn find_durable_revocation(oracle: &Oracle, session: SessionId) -> Option<&TrackedRequest> {
-    let mut effects = oracle.possible_writes(session);
+    let mut effects = oracle.possibly_applied_writes(session);
     effects.find(|request| {
         request.planned_operation.action == Action::Revoke && oracle.must_write_survive(request)
     })
@@ -65,7 +65,7 @@ mod tests {
         run.ack_write(0, NODES[1])
             .ack_write(1, NODES[0])
             .crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites)
-            .enter_phase(Phase::Comparison);
+            .enter_phase(Phase::ReplicaComparison);
         run
     }
 
@@ -96,7 +96,7 @@ mod tests {
         );
         let mut run = TestRun::new(NoResurrectionInvariant)
             .with_operations(&[synced_op(Action::Create), synced_op(Action::Revoke)]);
-        run.ack_write(0, NODES[1]).time_out(1).enter_phase(Phase::Comparison);
+        run.ack_write(0, NODES[1]).time_out(1).enter_phase(Phase::ReplicaComparison);
         assert_eq!(finish_with_state(run, live_with(|_| {})), Ok(()));
     }
 }

@@ -30,7 +30,7 @@ impl Invariant for GlobalLogoutInvariant {
                 (*node, request.planned_operation.session, observed, request.sent_at_us)
             }
             RunEvent::SessionProbed { node, session, observed, .. } => {
-                (*node, *session, observed, oracle.probe_start_us_min(at_us))
+                (*node, *session, observed, oracle.earliest_probe_start_us(at_us))
             }
             _ => return Ok(()),
         };
@@ -46,7 +46,7 @@ impl Invariant for GlobalLogoutInvariant {
     }
 
     fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
-        for (session, node, _, observed, _) in oracle.final_probes() {
+        for (session, node, _, observed, _) in oracle.final_session_states() {
             check_not_live_after_logout(session, node, observed, oracle, |logout| {
                 oracle.must_write_survive(logout)
             })?;
@@ -153,7 +153,7 @@ mod tests {
         let read = PlannedOperation { session: SessionId(1), ..default_op(Action::Read) };
         let plan = [
             synced_op(Action::Create),
-            synced_op(Action::EndNamespace),
+            synced_op(Action::LogOutNamespace),
             default_op(Action::Read),
             later,
             read,
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn durable_global_logout_must_reach_every_replica() {
         let finish_with_state = |run: &mut TestRun<GlobalLogoutInvariant>, shown| {
-            run.enter_phase(Phase::Comparison).probe(NODES[2], shown, 1).unwrap();
+            run.enter_phase(Phase::ReplicaComparison).probe(NODES[2], shown, 1).unwrap();
             run.finish()
         };
         assert!(finish_with_state(run_with_login().ack_write(2, NODES[1]), logged_in_state()).is_err());

@@ -12,7 +12,7 @@ const CLOCK_ERROR_DETECTION_US_MAX: u64 = 5_000_000;
 /// The multiple of the permitted clock offset (`clock_offset_ms_max`) above which a node must detect that its
 /// clock is wrong. Smaller errors can go unnoticed, because a node can only estimate the median of all
 /// clocks, with which it compares its own.
-const DETECTABLE_CLOCK_OFFSET_FACTOR: u64 = 3;
+const DETECTABLE_MULTIPLE_OF_OFFSET_LIMIT: u64 = 3;
 
 /// Checks that nodes do not serve expired sessions, and that they stop serving when their clock is wrong.
 ///
@@ -32,22 +32,26 @@ impl Invariant for SessionExpiryInvariant {
                 let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
                 match result {
                     RequestResult::Read { node, observed } => {
-                        check_reported_deadline(*node, observed, request.sent_at_us, at_us, oracle)?;
+                        check_not_live_after_deadline(*node, observed, request.sent_at_us, at_us, oracle)?;
                         if matches!(observed, ObservedState::Live(_)) {
-                            check_served_request(*node, request, at_us, oracle)
+                            check_node_may_serve_request(*node, request, at_us, oracle)
                         } else {
                             Ok(())
                         }
                     }
                     RequestResult::Acknowledged { node } | RequestResult::PartialSuccess { node } => {
-                        check_served_request(*node, request, at_us, oracle)
+                        check_node_may_serve_request(*node, request, at_us, oracle)
                     }
                     _ => Ok(()),
                 }
             }
-            RunEvent::SessionProbed { node, observed, .. } => {
-                check_reported_deadline(*node, observed, oracle.probe_start_us_min(at_us), at_us, oracle)
-            }
+            RunEvent::SessionProbed { node, observed, .. } => check_not_live_after_deadline(
+                *node,
+                observed,
+                oracle.earliest_probe_start_us(at_us),
+                at_us,
+                oracle,
+            ),
             _ => Ok(()),
         }
     }
@@ -55,7 +59,7 @@ impl Invariant for SessionExpiryInvariant {
 
 /// Fails if a node with a healthy clock reports a session as live although the expiry time in the same
 /// response has passed.
-fn check_reported_deadline(
+fn check_not_live_after_deadline(
     node: NodeId,
     observed: &ObservedState,
     from_us: u64,
@@ -77,7 +81,7 @@ fn check_reported_deadline(
 
 /// Checks that a node was allowed to serve a request: its clock was not clearly wrong, and the session may
 /// still have been live.
-fn check_served_request(
+fn check_node_may_serve_request(
     node: NodeId,
     request: &TrackedRequest,
     at_us: u64,
@@ -94,7 +98,7 @@ fn check_served_request(
     let session = request.planned_operation.session;
     // Use the time of the first request, because a node responds to a retry with that request's result.
     let sent_us = oracle.first_attempt_sent_us(request);
-    match oracle.expiry_us_max(session, sent_us) {
+    match oracle.latest_possible_expiry_us(session, sent_us) {
         Some(expiry_us) if sent_us > expiry_us => {
             let late_ms = (sent_us - expiry_us) / 1_000;
             Err(format!("{node} served {session} at least {late_ms} ms after it expired"))
@@ -114,10 +118,10 @@ fn check_clock_step_detected(
     let Some((by_ms, since_us)) = nodes.active_clock_step(node, request.sent_at_us) else { return Ok(()) };
     let (healthy_clocks, total_clocks) = nodes.count_healthy_clocks(at_us);
     // The detection period starts over when the clock jumps, the node starts or the network heals.
-    let had_time = [since_us, nodes.up_since_us(node), at_us - nodes.network_healthy_for_us(at_us)]
+    let had_time = [since_us, nodes.up_since_us(node), at_us - nodes.network_healthy_duration_us(at_us)]
         .iter()
         .all(|from_us| request.sent_at_us >= from_us + CLOCK_ERROR_DETECTION_US_MAX);
-    let detectable_ms = DETECTABLE_CLOCK_OFFSET_FACTOR * oracle.plan().shape.clock_offset_ms_max;
+    let detectable_ms = DETECTABLE_MULTIPLE_OF_OFFSET_LIMIT * oracle.plan().shape.clock_offset_ms_max;
     // A node detects its error by comparing clocks with its peers, so require that three quarters of all
     // clocks are healthy.
     if had_time && by_ms.unsigned_abs() > detectable_ms && 4 * healthy_clocks >= 3 * total_clocks {
@@ -130,7 +134,7 @@ fn check_clock_step_detected(
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
-    use crate::plan::{Fault, Level};
+    use crate::plan::{Fault, SimulationLevel};
     use crate::record::Phase;
 
     fn run_with_faults(faults: &[Fault]) -> TestRun<SessionExpiryInvariant> {
@@ -207,7 +211,9 @@ mod tests {
     #[test]
     fn checks_deadlines_again_after_clock_drift_is_corrected() {
         let drift = Fault::ClockDrift { node: NODES[1], ppm: 500 };
-        for (level, ended, healed) in [(Level::Full, true, true), (Level::Core, false, true)] {
+        for (level, ended, healed) in
+            [(SimulationLevel::Full, true, true), (SimulationLevel::Core, false, true)]
+        {
             let plan = [default_op(Action::Create), default_op(Action::Read)];
             let run = TestRun::new(SessionExpiryInvariant)
                 .with_operations(&plan)

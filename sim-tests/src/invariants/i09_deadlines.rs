@@ -23,7 +23,7 @@ struct ReportedDeadline {
     deadline_ms: u64,
     /// Whether the node may have lost this deadline since reporting it. This is set when the node loses
     /// unsynced writes, which may include the session's creation.
-    may_be_lost: bool,
+    may_be_lost_in_crash: bool,
 }
 
 impl Invariant for AbsoluteDeadlineInvariant {
@@ -52,7 +52,7 @@ impl Invariant for AbsoluteDeadlineInvariant {
                 for (_, reported) in
                     self.last_reported_deadlines.iter_mut().filter(|((reporter, _), _)| reporter == node)
                 {
-                    reported.may_be_lost = true;
+                    reported.may_be_lost_in_crash = true;
                 }
                 Ok(())
             }
@@ -73,13 +73,13 @@ impl AbsoluteDeadlineInvariant {
         if expires_at_ms > absolute_deadline_ms {
             return Err(format!("{node}: {session} expires after its absolute deadline"));
         }
-        let current = ReportedDeadline { deadline_ms: absolute_deadline_ms, may_be_lost: false };
+        let current = ReportedDeadline { deadline_ms: absolute_deadline_ms, may_be_lost_in_crash: false };
         if let Some(previous) = self.last_reported_deadlines.insert((node, session), current) {
             // A second create may reuse the ID and set a later deadline. That is allowed if the first create
             // was lost in a crash or has expired, which is immediate if its node's clock was far behind.
             let has_expired = previous.deadline_ms < START_UNIX_MS + at_us / 1_000;
             let may_be_recreated =
-                oracle.create_requests(session).len() > 1 && (previous.may_be_lost || has_expired);
+                oracle.create_requests(session).len() > 1 && (previous.may_be_lost_in_crash || has_expired);
             if absolute_deadline_ms > previous.deadline_ms && !may_be_recreated {
                 let by_ms = absolute_deadline_ms - previous.deadline_ms;
                 return Err(format!("{node}: the absolute deadline of {session} moved later by {by_ms} ms"));

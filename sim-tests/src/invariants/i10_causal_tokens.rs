@@ -2,7 +2,7 @@
 
 use super::Invariant;
 use crate::oracle::{Oracle, SessionObservation};
-use crate::plan::TokenChoice;
+use crate::plan::CausalTokenChoice;
 use crate::record::{ObservedState, RunEvent};
 
 /// Checks read-your-writes with causal tokens: a request that sends a token must see all writes that the
@@ -20,7 +20,10 @@ impl Invariant for CausalTokenInvariant {
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         let RunEvent::RequestCompleted { operation, is_retry, .. } = event else { return Ok(()) };
         let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
-        if matches!(request.planned_operation.token, TokenChoice::None | TokenChoice::Forged) {
+        if matches!(
+            request.planned_operation.causal_token,
+            CausalTokenChoice::None | CausalTokenChoice::Forged
+        ) {
             return Ok(());
         }
         match oracle.state_observed_by(request) {
@@ -33,7 +36,7 @@ impl Invariant for CausalTokenInvariant {
                     node,
                     latest_read_time_us: at_us,
                 };
-                oracle.check_observation(observation, &request.writes_covered_by_token)
+                oracle.check_observed_session_state(observation, &request.writes_covered_by_token)
             }
         }
     }
@@ -48,13 +51,18 @@ mod tests {
 
     const SET: Action = Action::Set { field: 1 };
 
-    fn op_with_token(token: TokenChoice, action: Action) -> PlannedOperation {
-        PlannedOperation { token, ..default_op(action) }
+    fn op_with_token(causal_token: CausalTokenChoice, action: Action) -> PlannedOperation {
+        PlannedOperation { causal_token, ..default_op(action) }
     }
 
-    fn run_with_token(token: TokenChoice) -> TestRun<CausalTokenInvariant> {
+    fn run_with_token(token: CausalTokenChoice) -> TestRun<CausalTokenInvariant> {
         let read = op_with_token(token, Action::Read);
-        let plan = [default_op(Action::Create), op_with_token(TokenChoice::Own, SET), read, read];
+        let plan = [
+            default_op(Action::Create),
+            op_with_token(CausalTokenChoice::NewestFromThisClient, SET),
+            read,
+            read,
+        ];
         let mut run = TestRun::new(CausalTokenInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
         run
@@ -66,7 +74,7 @@ mod tests {
 
     #[test]
     fn token_read_must_see_own_writes_or_fail_with_not_yet() {
-        for token in [TokenChoice::Own, TokenChoice::Newest] {
+        for token in [CausalTokenChoice::NewestFromThisClient, CausalTokenChoice::NewestFromAnyClient] {
             assert!(run_with_token(token).read(2, NODES[1], live_with(|_| {})).is_err());
             assert!(run_with_token(token).read(2, NODES[1], ObservedState::Absent).is_err());
             assert!(run_with_token(token).reject(2, Rejection::NotFound).is_err());
@@ -77,14 +85,14 @@ mod tests {
                     .is_err()
             );
             assert_eq!(run_with_token(token).read(2, NODES[1], up_to_date_state()), Ok(()));
-            assert_eq!(run_with_token(token).reject(2, Rejection::CausalTokenNotReached), Ok(()));
+            assert_eq!(run_with_token(token).reject(2, Rejection::ReplicaBehindCausalToken), Ok(()));
         }
-        assert_eq!(run_with_token(TokenChoice::None).read(2, NODES[1], live_with(|_| {})), Ok(()));
+        assert_eq!(run_with_token(CausalTokenChoice::None).read(2, NODES[1], live_with(|_| {})), Ok(()));
     }
 
     #[test]
     fn token_covers_timed_out_write_only_after_it_is_read() {
-        let read = op_with_token(TokenChoice::Own, Action::Read);
+        let read = op_with_token(CausalTokenChoice::NewestFromThisClient, Action::Read);
         let plan = [default_op(Action::Create), default_op(SET), read, read];
         let mut run = TestRun::new(CausalTokenInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).time_out(1);
@@ -99,7 +107,7 @@ mod tests {
             default_op(Action::Create),
             default_op(SET),
             default_op(SET),
-            op_with_token(TokenChoice::Own, Action::Read),
+            op_with_token(CausalTokenChoice::NewestFromThisClient, Action::Read),
         ];
         let mut run = TestRun::new(CausalTokenInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]).send(2);

@@ -2,7 +2,7 @@
 
 use super::Invariant;
 use crate::oracle::Oracle;
-use crate::plan::TokenChoice;
+use crate::plan::CausalTokenChoice;
 use crate::record::{Rejection, RequestResult, RunEvent};
 
 /// Checks that no request with a forged causal token is served. The other invariants check that such a token
@@ -24,7 +24,7 @@ impl Invariant for ForgedTokenInvariant {
             RequestResult::Rejected(rejection) => matches!(rejection, Rejection::AlreadyExists),
             RequestResult::OutcomeUnknown => false,
         };
-        if request.planned_operation.token == TokenChoice::Forged && was_served {
+        if request.planned_operation.causal_token == CausalTokenChoice::Forged && was_served {
             return Err(format!("request {operation} was served although its causal token was forged"));
         }
         Ok(())
@@ -39,11 +39,12 @@ mod tests {
 
     #[test]
     fn rejects_served_request_with_forged_token() {
-        let forged = |action| PlannedOperation { token: TokenChoice::Forged, ..default_op(action) };
+        let forged =
+            |action| PlannedOperation { causal_token: CausalTokenChoice::Forged, ..default_op(action) };
         let plan = [default_op(Action::Create), forged(Action::Read), forged(Action::Touch)];
         let mut run = TestRun::new(ForgedTokenInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]);
-        assert_eq!(run.reject(1, Rejection::CausalTokenNotReached), Ok(()));
+        assert_eq!(run.reject(1, Rejection::ReplicaBehindCausalToken), Ok(()));
         assert_eq!(run.execute(2, RequestResult::OutcomeUnknown), Ok(()));
         assert!(run.read(1, NODES[0], live_with(|_| {})).is_err());
         assert!(run.execute(2, RequestResult::Acknowledged { node: NODES[0] }).is_err());

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::Invariant;
 use crate::oracle::{Oracle, RequestId, RequestStatus, SessionIdObservation, TrackedRequest};
 use crate::plan::{Action, NodeId, SessionId};
-use crate::record::{IdVersion, ObservedContent, ObservedState, Rejection, RunEvent};
+use crate::record::{ObservedContent, ObservedState, Rejection, RunEvent, SessionIdVersion};
 
 /// Checks that nodes accept and reject the right session IDs after a rotation, which replaces a session's ID
 /// with a new one. A rotation may have a grace period, in which the old ID stays valid.
@@ -28,22 +28,26 @@ impl Invariant for IdRotationInvariant {
             RunEvent::RequestCompleted { operation, is_retry, .. } => {
                 let request = oracle.request((*operation, *is_retry));
                 request
-                    .filter(|request| request.planned_operation.action.presents_session_id())
-                    .map_or(Ok(()), |request| check_id_handling_in_response(request, at_us, oracle))
+                    .filter(|request| request.planned_operation.action.sends_existing_session_id())
+                    .map_or(Ok(()), |request| check_session_id_accept_or_reject(request, at_us, oracle))
             }
             RunEvent::SessionProbed { node, session, observed: ObservedState::Live(content), .. } => {
-                let required =
-                    oracle.retained_local_writes(*session, *node, oracle.probe_start_us_min(at_us), at_us);
-                check_reported_id(*node, *session, content, &required, oracle)
+                let required = oracle.local_writes_node_must_retain(
+                    *session,
+                    *node,
+                    oracle.earliest_probe_start_us(at_us),
+                    at_us,
+                );
+                check_reported_session_id(*node, *session, content, &required, oracle)
             }
             _ => Ok(()),
         }
     }
 
     fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
-        for (session, node, _, observed, _) in oracle.final_probes() {
+        for (session, node, _, observed, _) in oracle.final_session_states() {
             if let ObservedState::Live(content) = observed {
-                check_reported_id(node, session, content, &oracle.durable_writes(session), oracle)?;
+                check_reported_session_id(node, session, content, &oracle.durable_writes(session), oracle)?;
             }
         }
         Ok(())
@@ -51,7 +55,7 @@ impl Invariant for IdRotationInvariant {
 }
 
 /// Checks that a node was right to accept or reject the session ID that `request` sent.
-fn check_id_handling_in_response(
+fn check_session_id_accept_or_reject(
     request: &TrackedRequest,
     at_us: u64,
     oracle: &Oracle,
@@ -60,7 +64,7 @@ fn check_id_handling_in_response(
     let observation = SessionIdObservation {
         session,
         presented_id: request.presented_id,
-        check_time_span_us: (request.sent_at_us, at_us),
+        request_time_span_us: (request.sent_at_us, at_us),
     };
     match &request.status {
         RequestStatus::Read(node, ObservedState::Live(content)) => {
@@ -68,7 +72,7 @@ fn check_id_handling_in_response(
             node_writes.extend(oracle.writes_visible_to_quorum(request, *node));
             let accepted = oracle.check_id_may_be_accepted(observation, &node_writes);
             accepted.map_err(|detail| format!("{node}: {detail}"))?;
-            check_reported_id(*node, session, content, &node_writes, oracle)
+            check_reported_session_id(*node, session, content, &node_writes, oracle)
         }
         // Skip retries, because a node responds to a retry with the result of the first request.
         RequestStatus::Acknowledged(node) | RequestStatus::PartialSuccess(node)
@@ -83,7 +87,7 @@ fn check_id_handling_in_response(
         RequestStatus::Read(_, ObservedState::IdRotated) | RequestStatus::Rejected(Rejection::IdRotated) => {
             oracle.check_id_may_be_rejected(observation)
         }
-        RequestStatus::Rejected(Rejection::IdAlreadyRotated) => {
+        RequestStatus::Rejected(Rejection::RepeatedIdRotation) => {
             oracle.check_id_may_be_replaced(session, request.presented_id)
         }
         _ => Ok(()),
@@ -98,8 +102,12 @@ fn writes_required_on_node(
     at_us: u64,
     oracle: &Oracle,
 ) -> BTreeSet<RequestId> {
-    let mut writes =
-        oracle.retained_local_writes(request.planned_operation.session, node, request.sent_at_us, at_us);
+    let mut writes = oracle.local_writes_node_must_retain(
+        request.planned_operation.session,
+        node,
+        request.sent_at_us,
+        at_us,
+    );
     writes.extend(&request.writes_covered_by_token);
     writes
 }
@@ -110,13 +118,13 @@ fn may_be_redundant_revocation(request: &TrackedRequest, oracle: &Oracle) -> boo
     let is_revoke = |request: &TrackedRequest| request.planned_operation.action == Action::Revoke;
     is_revoke(request)
         && oracle
-            .possible_writes(request.planned_operation.session)
+            .possibly_applied_writes(request.planned_operation.session)
             .any(|other| is_revoke(other) && other.id.0 != request.id.0)
 }
 
 /// Checks that the session ID that `node` reported in `content` can be the session's current ID. Does nothing
 /// if the node reported no ID.
-fn check_reported_id(
+fn check_reported_session_id(
     node: NodeId,
     session: SessionId,
     content: &ObservedContent,
@@ -124,7 +132,7 @@ fn check_reported_id(
     oracle: &Oracle,
 ) -> Result<(), String> {
     let current = content.current_id.filter(|_| oracle.is_planned_session(session));
-    let check = |id: IdVersion| oracle.check_current_id(session, id, required);
+    let check = |id: SessionIdVersion| oracle.check_current_id(session, id, required);
     current.map_or(Ok(()), check).map_err(|detail| format!("{node}: {detail}"))
 }
 
@@ -132,18 +140,18 @@ fn check_reported_id(
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with, synced_op};
     use super::*;
-    use crate::plan::{PlannedOperation, TokenChoice};
+    use crate::plan::{CausalTokenChoice, PlannedOperation};
     use crate::record::{DiskLoss, Phase, RequestResult};
 
-    const ORIGINAL_ID: IdVersion = IdVersion::Original;
-    const ROTATE_WITHOUT_GRACE: Action = Action::Rotate { grace_ms: 0 };
-    const ROTATE_WITH_GRACE: Action = Action::Rotate { grace_ms: 1_000 };
+    const ORIGINAL_ID: SessionIdVersion = SessionIdVersion::Original;
+    const ROTATE_WITHOUT_GRACE: Action = Action::RotateId { grace_ms: 0 };
+    const ROTATE_WITH_GRACE: Action = Action::RotateId { grace_ms: 1_000 };
 
     /// Returns a run whose session was created on node 0. Operations 1 and 2 are rotations, 3 is a read, 4 is
     /// a touch, and 5 is a read with a causal token.
     fn run_with_rotations(first: Action, second: Action) -> TestRun<IdRotationInvariant> {
         let read = default_op(Action::Read);
-        let by_token = PlannedOperation { token: TokenChoice::Newest, ..read };
+        let by_token = PlannedOperation { causal_token: CausalTokenChoice::NewestFromAnyClient, ..read };
         let touch = default_op(Action::Touch);
         let plan = [synced_op(Action::Create), synced_op(first), synced_op(second), read, touch, by_token];
         let mut run = TestRun::new(IdRotationInvariant).with_operations(&plan);
@@ -151,7 +159,7 @@ mod tests {
         run
     }
 
-    fn live_with_id(id: IdVersion) -> ObservedState {
+    fn live_with_id(id: SessionIdVersion) -> ObservedState {
         live_with(|content| content.current_id = Some(id))
     }
 
@@ -183,10 +191,10 @@ mod tests {
         assert_eq!(rotated_once().read(3, NODES[0], ObservedState::IdRotated), Ok(()));
         assert_eq!(rotated_once().reject(3, Rejection::IdRotated), Ok(()));
         assert_eq!(
-            rotated_once().present_id(IdVersion::FromRotation(1)).read(
+            rotated_once().present_id(SessionIdVersion::FromRotation(1)).read(
                 3,
                 NODES[0],
-                live_with_id(IdVersion::FromRotation(1))
+                live_with_id(SessionIdVersion::FromRotation(1))
             ),
             Ok(())
         );
@@ -212,20 +220,20 @@ mod tests {
     fn rotation_without_grace_invalidates_all_earlier_ids() {
         let rotated_twice = || {
             let mut run = run_with_rotations(ROTATE_WITH_GRACE, ROTATE_WITHOUT_GRACE);
-            run.ack_write(1, NODES[0]).present_id(IdVersion::FromRotation(1)).ack_write(2, NODES[0]);
+            run.ack_write(1, NODES[0]).present_id(SessionIdVersion::FromRotation(1)).ack_write(2, NODES[0]);
             run
         };
-        for replaced_id in [ORIGINAL_ID, IdVersion::FromRotation(1)] {
+        for replaced_id in [ORIGINAL_ID, SessionIdVersion::FromRotation(1)] {
             assert!(
                 rotated_twice().present_id(replaced_id).read(3, NODES[0], live_with_unknown_id()).is_err()
             );
             assert!(rotated_twice().probe(NODES[0], live_with_id(replaced_id), 1).is_err());
         }
         assert_eq!(
-            rotated_twice().present_id(IdVersion::FromRotation(2)).read(
+            rotated_twice().present_id(SessionIdVersion::FromRotation(2)).read(
                 3,
                 NODES[0],
-                live_with_id(IdVersion::FromRotation(2))
+                live_with_id(SessionIdVersion::FromRotation(2))
             ),
             Ok(())
         );
@@ -248,7 +256,7 @@ mod tests {
         );
         assert!(rotated_once().advance_ms(2_000).read(3, NODES[0], live_with_unknown_id()).is_err());
         assert_eq!(rotated_once().advance_ms(2_000).read(3, NODES[0], ObservedState::IdRotated), Ok(()));
-        assert_eq!(rotated_once().reject(2, Rejection::IdAlreadyRotated), Ok(()));
+        assert_eq!(rotated_once().reject(2, Rejection::RepeatedIdRotation), Ok(()));
         assert!(
             rotated_once().probe(NODES[0], live_with_id(ORIGINAL_ID), 1).is_err(),
             "an ID in its grace period must not be the current ID"
@@ -259,27 +267,27 @@ mod tests {
     fn concurrent_rotation_without_grace_wins() {
         let raced = |first, second, winner| {
             let mut run = run_with_rotations(first, second);
-            run.ack_write(1, NODES[0]).ack_write(2, NODES[3]).enter_phase(Phase::Comparison);
+            run.ack_write(1, NODES[0]).ack_write(2, NODES[3]).enter_phase(Phase::ReplicaComparison);
             run.probe(NODES[1], live_with_id(winner), 1)?;
             run.finish()
         };
         for winner in [1, 2] {
             assert_eq!(
-                raced(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE, IdVersion::FromRotation(winner)),
+                raced(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE, SessionIdVersion::FromRotation(winner)),
                 Ok(()),
                 "either rotation may win"
             );
             assert_eq!(
-                raced(ROTATE_WITH_GRACE, ROTATE_WITH_GRACE, IdVersion::FromRotation(winner)),
+                raced(ROTATE_WITH_GRACE, ROTATE_WITH_GRACE, SessionIdVersion::FromRotation(winner)),
                 Ok(()),
                 "either rotation may win"
             );
         }
-        assert_eq!(raced(ROTATE_WITHOUT_GRACE, ROTATE_WITH_GRACE, IdVersion::FromRotation(1)), Ok(()));
-        assert!(raced(ROTATE_WITHOUT_GRACE, ROTATE_WITH_GRACE, IdVersion::FromRotation(2)).is_err());
+        assert_eq!(raced(ROTATE_WITHOUT_GRACE, ROTATE_WITH_GRACE, SessionIdVersion::FromRotation(1)), Ok(()));
+        assert!(raced(ROTATE_WITHOUT_GRACE, ROTATE_WITH_GRACE, SessionIdVersion::FromRotation(2)).is_err());
         assert!(raced(ROTATE_WITH_GRACE, ROTATE_WITH_GRACE, ORIGINAL_ID).is_err());
         assert!(
-            raced(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE, IdVersion::FromRotation(4))
+            raced(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE, SessionIdVersion::FromRotation(4))
                 .unwrap_err()
                 .contains("no request generated")
         );
@@ -289,8 +297,10 @@ mod tests {
     fn rotation_applied_twice_may_win_over_later_rotation() {
         let mut run = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
         run.ack_write(1, NODES[0]).retry(1, RequestResult::Acknowledged { node: NODES[3] }).unwrap();
-        run.present_id(IdVersion::FromRotation(1)).ack_write(2, NODES[0]).enter_phase(Phase::Comparison);
-        run.probe(NODES[1], live_with_id(IdVersion::FromRotation(1)), 1).unwrap();
+        run.present_id(SessionIdVersion::FromRotation(1))
+            .ack_write(2, NODES[0])
+            .enter_phase(Phase::ReplicaComparison);
+        run.probe(NODES[1], live_with_id(SessionIdVersion::FromRotation(1)), 1).unwrap();
         assert_eq!(run.finish(), Ok(()));
     }
 
@@ -311,7 +321,7 @@ mod tests {
         );
         assert!(
             run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE)
-                .reject(1, Rejection::IdAlreadyRotated)
+                .reject(1, Rejection::RepeatedIdRotation)
                 .is_err()
         );
         let mut rejected = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
@@ -324,7 +334,7 @@ mod tests {
         unknown.time_out(1);
         assert_eq!(unknown.reject(4, Rejection::IdRotated), Ok(()));
         let mut after = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
-        after.ack_write(1, NODES[0]).present_id(IdVersion::FromRotation(1));
+        after.ack_write(1, NODES[0]).present_id(SessionIdVersion::FromRotation(1));
         assert!(
             after.read(3, NODES[0], ObservedState::IdRotated).is_err(),
             "an earlier rotation must not replace a later ID"

@@ -21,7 +21,7 @@ pub(crate) struct RevocationReceiptInvariant {
     /// Records when each replica was first reported to have applied each session's revocation. The value is
     /// the report's time in microseconds and the reporting node. If the replica may have lost the revocation
     /// since, the next report replaces the entry.
-    first_receipt_by_replica_and_session: BTreeMap<(NodeId, SessionId), (u64, NodeId)>,
+    first_revocation_confirmations: BTreeMap<(NodeId, SessionId), (u64, NodeId)>,
 }
 
 impl Invariant for RevocationReceiptInvariant {
@@ -31,10 +31,10 @@ impl Invariant for RevocationReceiptInvariant {
 
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::RevocationReceiptIssued { node: issuer, session, replicas, .. } => {
+            RunEvent::RevocationConfirmedInRegion { node: issuer, session, replicas, .. } => {
                 for node in replicas {
                     let receipt = self
-                        .first_receipt_by_replica_and_session
+                        .first_revocation_confirmations
                         .entry((*node, *session))
                         .or_insert((at_us, *issuer));
                     if !must_retain_revocation(*node, receipt.0, at_us, oracle) {
@@ -47,7 +47,7 @@ impl Invariant for RevocationReceiptInvariant {
                 *node,
                 *session,
                 observed,
-                (oracle.probe_start_us_min(at_us), at_us),
+                (oracle.earliest_probe_start_us(at_us), at_us),
                 oracle,
             ),
             RunEvent::RequestCompleted {
@@ -78,8 +78,7 @@ impl RevocationReceiptInvariant {
         (from_us, until_us): (u64, u64),
         oracle: &Oracle,
     ) -> Result<(), String> {
-        let Some((counted_us, issuer)) = self.first_receipt_by_replica_and_session.get(&(node, session))
-        else {
+        let Some((counted_us, issuer)) = self.first_revocation_confirmations.get(&(node, session)) else {
             return Ok(());
         };
         let is_live = matches!(observed, ObservedState::Live(_) | ObservedState::IdRotated);
@@ -95,14 +94,14 @@ impl RevocationReceiptInvariant {
 
 /// Returns whether `node` must still have a revocation at `until_us`, because no fault can have erased it.
 /// `reported_us` is the time at which the node was reported to have applied the revocation.
-fn must_retain_revocation(node: NodeId, counted_us: u64, until_us: u64, oracle: &Oracle) -> bool {
+fn must_retain_revocation(node: NodeId, reported_us: u64, until_us: u64, oracle: &Oracle) -> bool {
     // The replica may have failed shortly before the receipt, without the issuing node having detected it
     // yet.
-    let confirmed_us = counted_us.saturating_sub(FAILURE_DETECTION_US_MAX);
+    let confirmed_us = reported_us.saturating_sub(FAILURE_DETECTION_US_MAX);
     oracle.cluster_history().must_retain_write(
         node,
         WritePersistence::AwaitingCheckpoint,
-        (confirmed_us, counted_us),
+        (confirmed_us, reported_us),
         until_us,
     )
 }
@@ -124,7 +123,7 @@ mod tests {
     fn run_with_receipt() -> TestRun<RevocationReceiptInvariant> {
         let mut run = run_with_revocation();
         let replicas = vec![NODES[0], NODES[1]];
-        let applied = RunEvent::RevocationReceiptIssued {
+        let applied = RunEvent::RevocationConfirmedInRegion {
             node: NODES[0],
             session: SESSION,
             region: "eu".into(),
@@ -161,7 +160,7 @@ mod tests {
             run.crash_and_restart(NODES[1], DiskLoss::UnsyncedWrites).advance_ms(after_ms);
             let region = "eu".into();
             let replicas = vec![NODES[1]];
-            run.record(RunEvent::RevocationReceiptIssued {
+            run.record(RunEvent::RevocationConfirmedInRegion {
                 node: NODES[0],
                 session: SESSION,
                 region,
@@ -179,8 +178,13 @@ mod tests {
         assert_eq!(run.probe(NODES[1], live_with(|_| {}), 1), Ok(()));
         let region = "eu".into();
         let replicas = vec![NODES[1]];
-        run.record(RunEvent::RevocationReceiptIssued { node: NODES[0], session: SESSION, region, replicas })
-            .unwrap();
+        run.record(RunEvent::RevocationConfirmedInRegion {
+            node: NODES[0],
+            session: SESSION,
+            region,
+            replicas,
+        })
+        .unwrap();
         assert!(run.probe(NODES[1], live_with(|_| {}), 1).is_err());
     }
 
@@ -195,7 +199,7 @@ mod tests {
         let mut before = run_with_revocation();
         before.send(2);
         let replicas = vec![NODES[1]];
-        let applied = RunEvent::RevocationReceiptIssued {
+        let applied = RunEvent::RevocationConfirmedInRegion {
             node: NODES[0],
             session: SESSION,
             region: "eu".into(),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::Invariant;
 use crate::oracle::{Oracle, TrackedRequest, WritePersistence};
 use crate::plan::{Action, NodeId, SessionId};
-use crate::record::{RegionFreshness, RunEvent};
+use crate::record::{RegionReplicationProgress, RunEvent};
 
 /// Checks that a node never understates its replication lag.
 ///
@@ -37,11 +37,11 @@ impl Invariant for RevocationLagInvariant {
                 }
                 Ok(())
             }
-            RunEvent::FreshnessReported { node, session, regions } => {
+            RunEvent::ReplicationProgressReported { node, session, regions } => {
                 let Some((revoking_node, revoked_us)) = self.first_revocations.get(session).copied() else {
                     return Ok(());
                 };
-                let covers_revocation = |freshness: &&RegionFreshness| {
+                let covers_revocation = |freshness: &&RegionReplicationProgress| {
                     freshness.caught_up_to_us >= revoked_us && freshness.replicas.contains(&revoking_node)
                 };
                 let Some(freshness) = regions.iter().find(covers_revocation) else { return Ok(()) };
@@ -69,7 +69,7 @@ impl Invariant for RevocationLagInvariant {
 fn is_first_revocation(request: &TrackedRequest, oracle: &Oracle) -> bool {
     let is_revoke = |request: &TrackedRequest| request.planned_operation.action == Action::Revoke;
     let mut others = oracle
-        .possible_writes(request.planned_operation.session)
+        .possibly_applied_writes(request.planned_operation.session)
         .filter(|other| other.id != request.id && is_revoke(other));
     is_revoke(request) && others.next().is_none()
 }
@@ -89,12 +89,12 @@ mod tests {
     }
 
     fn freshness_event(as_of_ms: u64, replicas: &[NodeId]) -> RunEvent {
-        let region = RegionFreshness {
+        let region = RegionReplicationProgress {
             region: "eu".into(),
             caught_up_to_us: as_of_ms * 1_000,
             replicas: replicas.to_vec(),
         };
-        RunEvent::FreshnessReported { node: NODES[0], session: SESSION, regions: vec![region] }
+        RunEvent::ReplicationProgressReported { node: NODES[0], session: SESSION, regions: vec![region] }
     }
 
     #[test]

@@ -49,7 +49,8 @@ fn check_not_serving_after_removal(
     let Some(removed_us) = nodes.removed_at_us(node) else { return Ok(()) };
     // A node may not learn of its removal during a network fault, so the allowance starts once the network
     // has healed.
-    let notified_us = removed_us.max(at_us - nodes.network_healthy_for_us(at_us)) + REMOVAL_DETECTION_US_MAX;
+    let notified_us =
+        removed_us.max(at_us - nodes.network_healthy_duration_us(at_us)) + REMOVAL_DETECTION_US_MAX;
     if sent_us > notified_us {
         return Err(format!("{node} served a request after it was removed"));
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::oracle::Oracle;
-use crate::plan::{Level, NodeId, SessionId};
+use crate::plan::{NodeId, SessionId, SimulationLevel};
 use crate::record::{NodeState, ObservedState, RunEvent};
 
 /// Checks that a node keeps each session's record until at least `removal_margin_ms` after the session's
@@ -39,10 +39,11 @@ impl Invariant for RecordRetentionInvariant {
             // A full-level probe cannot distinguish an expired record from a deleted one, so track only
             // revoked sessions.
             RunEvent::SessionProbed { observed, .. }
-                if oracle.plan().level == Level::Full && *observed != ObservedState::Revoked => {}
+                if oracle.plan().level == SimulationLevel::Full && *observed != ObservedState::Revoked => {}
             // A session that a global logout ended may expire like a live one, so do not track it either.
             RunEvent::SessionProbed { session, .. }
-                if oracle.plan().level == Level::Full && oracle.may_be_ended_indirectly(*session) => {}
+                if oracle.plan().level == SimulationLevel::Full
+                    && oracle.may_be_ended_by_bulk_logout_or_limit(*session) => {}
             RunEvent::SessionProbed { node, session, .. } => {
                 self.record_stored_since_us.entry((*node, *session)).or_insert(at_us);
             }

@@ -13,7 +13,7 @@ use crate::record::{ObservedState, Phase, RequestResult, RunEvent};
 /// checks that the replicas converge.
 #[derive(Default)]
 pub(crate) struct LivenessInvariant {
-    pending_liveness_operations: BTreeSet<usize>,
+    pending_liveness_check_indexes: BTreeSet<usize>,
     /// The planned requests that are in flight, each with its send time in microseconds.
     pending_requests: BTreeMap<RequestId, u64>,
     faults_ended_at_us: Option<u64>,
@@ -28,10 +28,10 @@ impl Invariant for LivenessInvariant {
         let is_liveness_check = |operation: &usize| *operation >= oracle.plan().operations.len();
         match event {
             RunEvent::RequestSent { operation, .. } if is_liveness_check(operation) => {
-                self.pending_liveness_operations.insert(*operation);
+                self.pending_liveness_check_indexes.insert(*operation);
             }
             RunEvent::RequestCompleted { operation, result, .. } if is_liveness_check(operation) => {
-                self.pending_liveness_operations.remove(operation);
+                self.pending_liveness_check_indexes.remove(operation);
                 let succeeded = match result {
                     RequestResult::Acknowledged { .. } => true,
                     RequestResult::Read { observed, .. } => matches!(observed, ObservedState::Live(_)),
@@ -47,7 +47,7 @@ impl Invariant for LivenessInvariant {
             RunEvent::RequestCompleted { operation, is_retry, result } => {
                 let sent_us = self.pending_requests.remove(&(*operation, *is_retry));
                 if matches!(result, RequestResult::PartialSuccess { .. }) {
-                    return self.check_confirmation_wait(*operation, sent_us, at_us, oracle);
+                    return self.check_write_confirmed_in_time(*operation, sent_us, at_us, oracle);
                 }
             }
             RunEvent::EndedEarlyWithDeferredWrites
@@ -56,7 +56,7 @@ impl Invariant for LivenessInvariant {
                 return Err("writes were deferred although every clock was correct".into());
             }
             RunEvent::PhaseStarted(Phase::Heal) => self.faults_ended_at_us = Some(at_us),
-            RunEvent::PhaseStarted(Phase::Liveness | Phase::Comparison) => {
+            RunEvent::PhaseStarted(Phase::LivenessCheck | Phase::ReplicaComparison) => {
                 return self.check_no_pending_requests();
             }
             _ => {}
@@ -72,7 +72,7 @@ impl Invariant for LivenessInvariant {
 impl LivenessInvariant {
     /// Fails if a write timed out waiting for other replicas to confirm it, although it had waited for at
     /// least `converge_ms_max` after all faults ended.
-    fn check_confirmation_wait(
+    fn check_write_confirmed_in_time(
         &self,
         operation: usize,
         sent_us: Option<u64>,
@@ -95,7 +95,7 @@ impl LivenessInvariant {
         if let Some((operation, _)) = self.pending_requests.keys().next() {
             return Err(format!("request {operation} got no response although all faults had ended"));
         }
-        match self.pending_liveness_operations.first() {
+        match self.pending_liveness_check_indexes.first() {
             Some(operation) => Err(format!("request {operation} (liveness check) got no response")),
             None => Ok(()),
         }
@@ -112,7 +112,7 @@ mod tests {
     fn run_in_liveness_phase() -> TestRun<LivenessInvariant> {
         let mut run =
             TestRun::new(LivenessInvariant::default()).with_operations(&[default_op(Action::Create)]);
-        run.time_out(0).enter_phase(Phase::Liveness);
+        run.time_out(0).enter_phase(Phase::LivenessCheck);
         run
     }
 
@@ -163,10 +163,10 @@ mod tests {
             TestRun::new(LivenessInvariant::default()).with_operations(&[default_op(Action::Create)]);
         run.send(0).enter_phase(Phase::Heal);
         assert!(run.finish().is_err());
-        assert!(run.record(RunEvent::PhaseStarted(Phase::Liveness)).is_err());
+        assert!(run.record(RunEvent::PhaseStarted(Phase::LivenessCheck)).is_err());
         run.retry(0, RequestResult::OutcomeUnknown).unwrap();
         assert!(run.finish().is_err(), "a completed retry must not complete the original request");
         run.complete(0, RequestResult::OutcomeUnknown).unwrap();
-        assert_eq!(run.record(RunEvent::PhaseStarted(Phase::Liveness)), Ok(()));
+        assert_eq!(run.record(RunEvent::PhaseStarted(Phase::LivenessCheck)), Ok(()));
     }
 }

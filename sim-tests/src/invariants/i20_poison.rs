@@ -16,7 +16,7 @@ impl Invariant for InvalidEntryRejectionInvariant {
 
     fn check_event(&mut self, _: u64, event: &RunEvent, _: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::PoisonSpread { node } => {
+            RunEvent::InvalidEntryPropagated { node } => {
                 Err(format!("{node} accepted or forwarded an invalid log entry"))
             }
             _ => Ok(()),
@@ -32,12 +32,13 @@ mod tests {
     #[test]
     fn allows_rejected_poison_but_not_spread_poison() {
         assert_eq!(
-            TestRun::new(InvalidEntryRejectionInvariant).record(RunEvent::PoisonRejected { node: NODES[0] }),
+            TestRun::new(InvalidEntryRejectionInvariant)
+                .record(RunEvent::InvalidEntryRejected { node: NODES[0] }),
             Ok(())
         );
         assert!(
             TestRun::new(InvalidEntryRejectionInvariant)
-                .record(RunEvent::PoisonSpread { node: NODES[0] })
+                .record(RunEvent::InvalidEntryPropagated { node: NODES[0] })
                 .is_err()
         );
     }

@@ -36,7 +36,7 @@ type WriteSequenceKey = (u16, u32, u16);
 pub(crate) struct TimestampAndWriteIdInvariant {
     /// The timestamps that each node has issued, in increasing order, except those that it may have lost in a
     /// fault. Each pair is the simulated time in microseconds and the hybrid logical clock value.
-    retained_timestamps_by_node: BTreeMap<NodeId, Vec<(u64, u64)>>,
+    issued_timestamps_by_node: BTreeMap<NodeId, Vec<(u64, u64)>>,
     last_sequence_numbers: BTreeMap<WriteSequenceKey, u64>,
     active_fault_indexes: BTreeSet<usize>,
     /// The time at which a fault last ended, in microseconds.
@@ -62,7 +62,7 @@ impl Invariant for TimestampAndWriteIdInvariant {
                 self.check_timestamp_increases(*node, *hlc_timestamp, at_us, oracle)?;
                 let is_quiet = self.active_fault_indexes.is_empty()
                     && at_us > self.last_fault_end_us + CLOCK_RECOVERY_AFTER_FAULTS_US;
-                check_timestamp_not_too_far_ahead(*node, *hlc_timestamp, at_us, is_quiet, oracle)
+                check_timestamp_not_far_in_future(*node, *hlc_timestamp, at_us, is_quiet, oracle)
             }
             RunEvent::FaultStarted { fault_index, .. } => {
                 self.active_fault_indexes.insert(*fault_index);
@@ -100,7 +100,7 @@ impl TimestampAndWriteIdInvariant {
         at_us: u64,
         oracle: &Oracle,
     ) -> Result<(), String> {
-        let stamps = self.retained_timestamps_by_node.entry(node).or_default();
+        let stamps = self.issued_timestamps_by_node.entry(node).or_default();
         let plausible_ms_max = START_UNIX_MS + at_us / 1_000 + oracle.plan().shape.clock_offset_ms_max;
         // The bits above the 16-bit logical counter are the wall time in milliseconds. A node that issues a
         // plausible timestamp again may abandon those from its wrong clock.
@@ -118,9 +118,9 @@ impl TimestampAndWriteIdInvariant {
     }
 
     fn discard_lost_timestamps(&mut self, node: NodeId, loss: DiskLoss, at_us: u64, oracle: &Oracle) {
-        let Some(stamps) = self.retained_timestamps_by_node.get_mut(&node) else { return };
+        let Some(stamps) = self.issued_timestamps_by_node.get_mut(&node) else { return };
         match loss {
-            DiskLoss::WholeDisk | DiskLoss::SinceBackup { .. } => stamps.clear(),
+            DiskLoss::WholeDisk | DiskLoss::WritesSinceBackup { .. } => stamps.clear(),
             DiskLoss::UnsyncedWrites | DiskLoss::OneRecord => stamps.retain(|(stamped_us, _)| {
                 let is_old = stamped_us + TIMESTAMP_SYNC_DELAY_US_MAX < at_us;
                 is_old
@@ -138,18 +138,18 @@ impl TimestampAndWriteIdInvariant {
 /// Fails if `node` issued a timestamp (`hlc`) that is too far in the future, compared with what its clock
 /// would show without faults. A node that has had a clock fault is checked only if `has_no_recent_fault` is
 /// true.
-fn check_timestamp_not_too_far_ahead(
+fn check_timestamp_not_far_in_future(
     node: NodeId,
     hlc: u64,
     at_us: u64,
-    is_quiet: bool,
+    has_no_recent_fault: bool,
     oracle: &Oracle,
 ) -> Result<(), String> {
     let shape = &oracle.plan().shape;
     // A timestamp that was issued while clocks disagreed may be up to twice the permitted offset ahead.
     let ahead_ms_max = match oracle.cluster_history().had_clock_fault(node, 0, at_us) {
         false => shape.clock_offset_ms_max,
-        true if is_quiet => 2 * shape.clock_offset_ms_max,
+        true if has_no_recent_fault => 2 * shape.clock_offset_ms_max,
         true => return Ok(()),
     };
     let offset_ms = shape.clock_offsets_ms.get(usize::from(node.0)).copied().unwrap_or_default();

@@ -55,7 +55,7 @@ impl Invariant for DiskFailureInvariant {
             } => {
                 let request =
                     oracle.request((*operation, false)).filter(|request| always_writes_to_disk(request));
-                request.map_or(Ok(()), |request| self.check_acknowledgment(*node, request, oracle))
+                request.map_or(Ok(()), |request| self.check_no_ack_after_disk_failure(*node, request, oracle))
             }
             _ => Ok(()),
         }
@@ -63,7 +63,7 @@ impl Invariant for DiskFailureInvariant {
 }
 
 impl DiskFailureInvariant {
-    fn check_acknowledgment(
+    fn check_no_ack_after_disk_failure(
         &self,
         node: NodeId,
         request: &TrackedRequest,
@@ -82,10 +82,10 @@ impl DiskFailureInvariant {
 
 /// Returns whether a request needs a disk write regardless of the session's current content.
 fn always_writes_to_disk(request: &TrackedRequest) -> bool {
-    use Action::{Add, AddMember, Create, Login, Set};
+    use Action::{AddMember, AddToCounter, Create, Login, Set};
     matches!(
         request.planned_operation.action,
-        Create | Set { .. } | Add { .. } | AddMember { .. } | Login { .. }
+        Create | Set { .. } | AddToCounter { .. } | AddMember { .. } | Login { .. }
     )
 }
 

@@ -60,8 +60,11 @@ mod tests {
     use crate::record::DiskLoss;
 
     fn run_with_retry_on(node: NodeId) -> TestRun<IdempotentRetryInvariant> {
-        let plan =
-            [default_op(Action::Create), default_op(Action::Add { amount: 4 }), default_op(Action::Read)];
+        let plan = [
+            default_op(Action::Create),
+            default_op(Action::AddToCounter { amount: 4 }),
+            default_op(Action::Read),
+        ];
         let mut run = TestRun::new(IdempotentRetryInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
         run.retry(1, RequestResult::Acknowledged { node }).unwrap();
@@ -86,8 +89,11 @@ mod tests {
 
     #[test]
     fn retry_after_restart_may_count_twice() {
-        let plan =
-            [default_op(Action::Create), default_op(Action::Add { amount: 4 }), default_op(Action::Read)];
+        let plan = [
+            default_op(Action::Create),
+            default_op(Action::AddToCounter { amount: 4 }),
+            default_op(Action::Read),
+        ];
         let mut run = TestRun::new(IdempotentRetryInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0])
             .ack_write(1, NODES[0])

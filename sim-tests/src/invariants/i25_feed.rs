@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
 use crate::oracle::{Oracle, TrackedRequest};
-use crate::plan::{Action, Level, SessionId};
+use crate::plan::{Action, SessionId, SimulationLevel};
 use crate::record::{FeedEvent, Phase, RunEvent};
 
 /// Checks that each region's change feed is complete and has no duplicates, although its client repeatedly
@@ -31,7 +31,7 @@ struct FeedHistory {
     revoked_sessions: BTreeSet<SessionId>,
     /// For each partition, the last time at which the feed reported that it had missed writes, in
     /// microseconds.
-    last_gap_us_by_partition: BTreeMap<u32, u64>,
+    missed_writes_at_us_by_partition: BTreeMap<u32, u64>,
 }
 
 /// Identifies a write in the change feed by its operation index, replica ID and time in milliseconds. The
@@ -49,7 +49,7 @@ impl Invariant for ChangeFeedInvariant {
                 self.record_feed_event(at_us, *region, *partition, *event, oracle)
             }
             RunEvent::PhaseStarted(phase) => {
-                self.has_reached_comparison_phase |= *phase == Phase::Comparison;
+                self.has_reached_comparison_phase |= *phase == Phase::ReplicaComparison;
                 Ok(())
             }
             _ => Ok(()),
@@ -57,18 +57,19 @@ impl Invariant for ChangeFeedInvariant {
     }
 
     fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
-        if !self.has_reached_comparison_phase || oracle.plan().level == Level::Core {
+        if !self.has_reached_comparison_phase || oracle.plan().level == SimulationLevel::Core {
             return Ok(());
         }
         for region in 0..oracle.plan().shape.regions.len() {
             let feed = self.feeds_by_region.entry(region).or_default();
-            for session in oracle.requested_sessions() {
-                let gap_us = feed.latest_gap_us(self.partitions_by_session.get(&session));
-                let mut required =
-                    oracle.possible_writes(session).filter(|request| oracle.must_write_survive(request));
+            for session in oracle.sessions_with_requests() {
+                let gap_us = feed.last_missed_writes_at_us(self.partitions_by_session.get(&session));
+                let mut required = oracle
+                    .possibly_applied_writes(session)
+                    .filter(|request| oracle.must_write_survive(request));
                 if let Some(request) = required.find(|request| {
                     !may_be_missing_from_feed(request, gap_us, oracle)
-                        && !feed.has_reported_if_required(request, oracle)
+                        && !feed.contains_required_event_for(request, oracle)
                 }) {
                     return Err(format!(
                         "the change feed of region {region} never reported request {} on {session}",
@@ -92,7 +93,7 @@ impl ChangeFeedInvariant {
     ) -> Result<(), String> {
         let feed = self.feeds_by_region.entry(region).or_default();
         match event {
-            FeedEvent::WritesMissed => drop(feed.last_gap_us_by_partition.insert(partition, at_us)),
+            FeedEvent::WritesMissed => drop(feed.missed_writes_at_us_by_partition.insert(partition, at_us)),
             FeedEvent::Revoked { session } => drop(feed.revoked_sessions.insert(session)),
             FeedEvent::AttributeWritten { operation_index, replica_id, at_ms } => {
                 if let Some(planned) = oracle.plan().operations.get(operation_index) {
@@ -114,16 +115,16 @@ impl ChangeFeedInvariant {
 impl FeedHistory {
     /// Returns the last time at which the feed reported missed writes in `partition`, or in any partition if
     /// `partition` is `None`.
-    fn latest_gap_us(&self, partition: Option<&u32>) -> Option<u64> {
+    fn last_missed_writes_at_us(&self, partition: Option<&u32>) -> Option<u64> {
         match partition {
-            Some(partition) => self.last_gap_us_by_partition.get(partition).copied(),
-            None => self.last_gap_us_by_partition.values().max().copied(),
+            Some(partition) => self.missed_writes_at_us_by_partition.get(partition).copied(),
+            None => self.missed_writes_at_us_by_partition.values().max().copied(),
         }
     }
 
     /// Returns whether this change feed delivered the event for `request`. Also returns `true` if no event is
     /// required. Events are required only for session creations, attribute writes and revocations.
-    fn has_reported_if_required(&self, request: &TrackedRequest, oracle: &Oracle) -> bool {
+    fn contains_required_event_for(&self, request: &TrackedRequest, oracle: &Oracle) -> bool {
         let session = request.planned_operation.session;
         match request.planned_operation.action {
             Action::Create | Action::Set { .. } => self.reported_operation_indexes.contains(&request.id.0),
@@ -133,7 +134,7 @@ impl FeedHistory {
                 let mut creates = oracle.create_requests(session).into_iter();
                 self.revoked_sessions.contains(&session)
                     || !creates.any(|create| self.reported_operation_indexes.contains(&create.id.0))
-                    || oracle.may_be_ended_indirectly(session)
+                    || oracle.may_be_ended_by_bulk_logout_or_limit(session)
             }
             _ => true,
         }
@@ -152,7 +153,7 @@ fn may_be_missing_from_feed(request: &TrackedRequest, gap_us: Option<u64>, oracl
     is_before(request)
         || action == Action::Revoke
             && oracle
-                .possible_writes(request.planned_operation.session)
+                .possibly_applied_writes(request.planned_operation.session)
                 .any(|other| other.planned_operation.action == action && is_before(other))
 }
 
@@ -168,7 +169,7 @@ mod tests {
             [synced_op(Action::Create), synced_op(Action::Set { field: 0 }), synced_op(Action::Revoke)];
         let mut run =
             TestRun::new(ChangeFeedInvariant::default()).with_operations(&plan).modify_plan(|plan| {
-                plan.level = Level::Full;
+                plan.level = SimulationLevel::Full;
                 plan.shape.regions.truncate(1);
             });
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
@@ -187,7 +188,7 @@ mod tests {
     fn feed_must_report_every_acknowledged_write() {
         let mut run = run_with_writes();
         run.record(write_event(0)).unwrap();
-        run.enter_phase(Phase::Comparison);
+        run.enter_phase(Phase::ReplicaComparison);
         assert!(run.finish().is_err(), "a missing change event must be a violation");
         run.record(write_event(1)).unwrap();
         assert_eq!(run.finish(), Ok(()));
@@ -203,7 +204,7 @@ mod tests {
         run.record(write_event(0)).unwrap();
         run.record(RunEvent::FeedEventReceived { region: 0, partition: 2, event: FeedEvent::WritesMissed })
             .unwrap();
-        run.enter_phase(Phase::Comparison);
+        run.enter_phase(Phase::ReplicaComparison);
         assert!(run.finish().is_err(), "a gap in another partition must not excuse the write");
         run.record(feed_event(FeedEvent::WritesMissed)).unwrap();
         assert_eq!(run.finish(), Ok(()));
@@ -218,14 +219,14 @@ mod tests {
         run.record(write_event(1)).unwrap();
         run.ack_write(2, NODES[0]).record(feed_event(FeedEvent::WritesMissed)).unwrap();
         run.retry(2, RequestResult::Acknowledged { node: NODES[0] }).unwrap();
-        run.enter_phase(Phase::Comparison);
+        run.enter_phase(Phase::ReplicaComparison);
         assert_eq!(run.finish(), Ok(()));
     }
 
     #[test]
     fn rejects_feed_that_reports_nothing() {
         let mut run = run_with_writes();
-        run.enter_phase(Phase::Comparison);
+        run.enter_phase(Phase::ReplicaComparison);
         assert!(run.finish().unwrap_err().contains("region 0"));
         run.record(feed_event(FeedEvent::WritesMissed)).unwrap();
         assert_eq!(run.finish(), Ok(()), "any gap must excuse a session whose partition is unknown");
@@ -235,7 +236,7 @@ mod tests {
     fn skips_check_at_core_level() {
         let mut run =
             TestRun::new(ChangeFeedInvariant::default()).with_operations(&[synced_op(Action::Create)]);
-        run.ack_write(0, NODES[0]).enter_phase(Phase::Comparison);
+        run.ack_write(0, NODES[0]).enter_phase(Phase::ReplicaComparison);
         assert_eq!(run.finish(), Ok(()));
     }
 

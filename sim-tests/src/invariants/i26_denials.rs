@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::Invariant;
 use crate::oracle::{Oracle, RequestId, SessionObservation, TrackedRequest};
-use crate::plan::{Action, TokenChoice};
+use crate::plan::{Action, CausalTokenChoice};
 use crate::record::{ObservedState, RunEvent};
 
 /// Checks that no node responds with "not found" for a session that is live on another responsive node.
@@ -27,7 +27,7 @@ impl Invariant for NoFalseNotFoundInvariant {
         let RunEvent::RequestCompleted { operation, is_retry, .. } = event else { return Ok(()) };
         let request = oracle
             .request((*operation, *is_retry))
-            .filter(|request| request.planned_operation.action.presents_session_id());
+            .filter(|request| request.planned_operation.action.sends_existing_session_id());
         let Some(request) = request.filter(|request| is_not_found_response_checkable(request, oracle)) else {
             return Ok(());
         };
@@ -35,7 +35,9 @@ impl Invariant for NoFalseNotFoundInvariant {
         let session = request.planned_operation.session;
         let holders = oracle.cluster_history().responsive_nodes(request.sent_at_us, at_us);
         let required: BTreeSet<RequestId> = holders
-            .flat_map(|holder| oracle.retained_local_writes(session, holder, request.sent_at_us, at_us))
+            .flat_map(|holder| {
+                oracle.local_writes_node_must_retain(session, holder, request.sent_at_us, at_us)
+            })
             .collect();
         let observation = SessionObservation {
             session,
@@ -45,7 +47,7 @@ impl Invariant for NoFalseNotFoundInvariant {
             latest_read_time_us: at_us,
         };
         oracle
-            .check_observation(observation, &required)
+            .check_observed_session_state(observation, &required)
             .map_err(|detail| format!("{detail}, and a running node stores it"))
     }
 }
@@ -56,10 +58,10 @@ fn is_not_found_response_checkable(request: &TrackedRequest, oracle: &Oracle) ->
     let nodes = oracle.cluster_history();
     let is_revoke = |other: &TrackedRequest| other.planned_operation.action == Action::Revoke;
     nodes.is_network_healthy_except_region_isolation(request.sent_at_us)
-        && (nodes.is_network_healthy() || request.planned_operation.token == TokenChoice::None)
+        && (nodes.is_network_healthy() || request.planned_operation.causal_token == CausalTokenChoice::None)
         && !nodes.may_have_rebalanced()
-        && !oracle.possible_writes(request.planned_operation.session).any(is_revoke)
-        && !oracle.may_be_ended_indirectly(request.planned_operation.session)
+        && !oracle.possibly_applied_writes(request.planned_operation.session).any(is_revoke)
+        && !oracle.may_be_ended_by_bulk_logout_or_limit(request.planned_operation.session)
 }
 
 #[cfg(test)]
@@ -67,7 +69,7 @@ mod tests {
     use super::super::testing::{NODES, TestRun, default_op};
     use super::*;
     use crate::plan::{Fault, NetworkPartitionMode, PlannedOperation};
-    use crate::record::{IdVersion, Rejection};
+    use crate::record::{Rejection, SessionIdVersion};
 
     const READ: usize = 1;
     const READ_WITH_TOKEN: usize = 2;
@@ -78,8 +80,8 @@ mod tests {
     /// Returns a run whose session was created on node 0, 20 seconds after the start.
     fn run_with_faults(faults: &[Fault]) -> TestRun<NoFalseNotFoundInvariant> {
         let read = default_op(Action::Read);
-        let by_token = PlannedOperation { token: TokenChoice::Own, ..read };
-        let rotate = default_op(Action::Rotate { grace_ms: 0 });
+        let by_token = PlannedOperation { causal_token: CausalTokenChoice::NewestFromThisClient, ..read };
+        let rotate = default_op(Action::RotateId { grace_ms: 0 });
         let plan = [
             default_op(Action::Create),
             read,
@@ -103,7 +105,7 @@ mod tests {
             "a false not-found on a write must be a violation"
         );
         assert_eq!(
-            run_with_faults(&[]).reject(READ, Rejection::CausalTokenNotReached),
+            run_with_faults(&[]).reject(READ, Rejection::ReplicaBehindCausalToken),
             Ok(()),
             "a pending causal token must not count as a denial"
         );
@@ -119,7 +121,7 @@ mod tests {
     #[test]
     fn rejects_not_found_for_newly_rotated_id() {
         let mut rotated = run_with_faults(&[]);
-        rotated.ack_write(ROTATE, NODES[0]).present_id(IdVersion::FromRotation(ROTATE));
+        rotated.ack_write(ROTATE, NODES[0]).present_id(SessionIdVersion::FromRotation(ROTATE));
         assert!(rotated.read(READ, NODES[3], ObservedState::Absent).is_err());
     }
 

@@ -27,9 +27,9 @@ impl Invariant for SessionsPerPrincipalInvariant {
     }
 
     fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
-        let Some(allowed) = oracle.plan().shape.sessions_max else { return Ok(()) };
+        let Some(allowed) = oracle.plan().shape.sessions_per_principal_max else { return Ok(()) };
         let mut live: BTreeMap<(NodeId, String), Vec<SessionId>> = BTreeMap::new();
-        for (session, node, _, observed, _) in oracle.final_probes() {
+        for (session, node, _, observed, _) in oracle.final_session_states() {
             let ObservedState::Live(content) = observed else { continue };
             let Some(principal) = &content.principal else { continue };
             if has_durable_login(session, principal, oracle) {
@@ -76,9 +76,9 @@ mod tests {
         let other = |action| PlannedOperation { session: SessionId(1), ..synced_op(action) };
         let plan = [synced_op(Action::Create), synced_op(LOGIN), other(Action::Create), other(LOGIN)];
         let run = TestRun::new(SessionsPerPrincipalInvariant).with_operations(&plan);
-        let mut run = run.modify_plan(|plan| plan.shape.sessions_max = allowed);
+        let mut run = run.modify_plan(|plan| plan.shape.sessions_per_principal_max = allowed);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]).ack_write(2, NODES[0]).ack_write(3, NODES[0]);
-        run.enter_phase(Phase::Comparison).probe(NODES[1], logged_in_state(), 1).unwrap();
+        run.enter_phase(Phase::ReplicaComparison).probe(NODES[1], logged_in_state(), 1).unwrap();
         let node = NODES[1];
         let session = SessionId(1);
         run.record(RunEvent::SessionProbed { node, session, observed: second, state_hash: 2 }).unwrap();

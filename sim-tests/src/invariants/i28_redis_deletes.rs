@@ -38,7 +38,7 @@ fn check_deletes_not_undone(history: &KeyHistory<'_>) -> Result<(), String> {
             // Express sessions use the `never` rule, so no write may bring a deleted key back.
             let is_undone = history.key.kind == KeyKind::ExpressSession
                 || is_stale_write(history, write, delete)
-                || reader.is_final_read && must_write_lose_to_delete(history, write, delete);
+                || reader.is_end_of_run_read && must_write_lose_to_delete(history, write, delete);
             if is_undone {
                 return Err(format!("{reader} returned the value of {write} despite {delete}"));
             }
@@ -55,7 +55,7 @@ fn is_stale_write(history: &KeyHistory<'_>, write: &RedisOperation, delete: &Red
             && read.precedes(delete)
             && delete.precedes(write)
             && delete.request.region_index == write.request.region_index
-            && history.cluster_health.must_act_as_single_server(read, write)
+            && history.cluster_health.must_act_as_single_server_for_both(read, write)
     };
     history.key.kind == KeyKind::PhpSession && history.preceding_read(write).is_some_and(is_stale)
 }

@@ -44,23 +44,25 @@ fn check_replies_match_writes(history: &KeyHistory<'_>) -> Result<(), String> {
     let reader = unexplained.operation;
     let mut writes = history.operations.iter().rev();
     let latest = writes.find(|write| {
-        history.certainly_overwrites_slot(write, unexplained.slot)
+        history.certainly_overwrites_element(write, unexplained.element_index)
             && history.must_write_be_visible(write, reader)
     });
     let after = latest.map(|write| format!(" after {write}")).unwrap_or_default();
     Err(format!(
         "{reader} saw {:?} in slot {}, which no write explains{after}",
-        unexplained.observed_value, unexplained.slot
+        unexplained.observed_value, unexplained.element_index
     ))
 }
 
 fn check_final_reads_agree(history: &KeyHistory<'_>) -> Result<(), String> {
-    if !history.is_stable_during_final_reads() {
+    if !history.is_key_stable_at_end_of_run() {
         return Ok(());
     }
     let mut first_by_slot = BTreeMap::new();
-    for observation in history.observations.iter().filter(|observation| observation.operation.is_final_read) {
-        let first = *first_by_slot.entry(observation.slot).or_insert(observation);
+    for observation in
+        history.observations.iter().filter(|observation| observation.operation.is_end_of_run_read)
+    {
+        let first = *first_by_slot.entry(observation.element_index).or_insert(observation);
         if first.observed_value != observation.observed_value {
             return Err(format!(
                 "{} and {} disagree at the end of the run",

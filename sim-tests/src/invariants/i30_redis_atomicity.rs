@@ -26,28 +26,30 @@ impl Invariant for RedisAtomicityInvariant {
             // Atomicity is guaranteed only within a region, so skip keys that several regions write.
             _ if history.key.sole_writer_region.is_none() => Ok(()),
             KeyKind::Counter => check_counter_is_exact(history),
-            KeyKind::Pair => {
-                check_versions_replaced_once(history).and_then(|()| check_no_torn_pair_write(history))
+            KeyKind::AtomicKeyPair => {
+                check_no_lost_updates(history).and_then(|()| check_key_pair_writes_are_atomic(history))
             }
-            _ => check_versions_replaced_once(history),
+            _ => check_no_lost_updates(history),
         })
     }
 }
 
 /// Fails if two atomic commands both read and replaced the same value of a string, hash field or set member.
 /// This detects lost updates, two holders of one lock, and two `GETDEL`s that return the same value.
-fn check_versions_replaced_once(history: &KeyHistory<'_>) -> Result<(), String> {
+fn check_no_lost_updates(history: &KeyHistory<'_>) -> Result<(), String> {
     let mut successors: BTreeMap<(u8, Option<usize>), Vec<&RedisOperation>> = BTreeMap::new();
     for observation in &history.observations {
         let operation = observation.operation;
         // The version that an operation replaced is known only if exactly one write can explain its reply.
         let [source] = history.possible_source_writes(observation)[..] else { continue };
-        if !history.certainly_overwrites_slot(operation, observation.slot) {
+        if !history.certainly_overwrites_element(operation, observation.element_index) {
             continue;
         }
-        let rivals = successors.entry((observation.slot, source.map(|write| write.request.id))).or_default();
-        if let Some(rival) =
-            rivals.iter().find(|rival| history.cluster_health.must_act_as_single_server(rival, operation))
+        let rivals =
+            successors.entry((observation.element_index, source.map(|write| write.request.id))).or_default();
+        if let Some(rival) = rivals
+            .iter()
+            .find(|rival| history.cluster_health.must_act_as_single_server_for_both(rival, operation))
         {
             return Err(format!("{rival} and {operation} both replaced the same version"));
         }
@@ -59,13 +61,14 @@ fn check_versions_replaced_once(history: &KeyHistory<'_>) -> Result<(), String> 
 /// Fails if a read returned different values for two keys that are always written together with the same
 /// value. A difference is allowed only if the write failed, or if a fault exempted the region from
 /// guaranteeing atomicity.
-fn check_no_torn_pair_write(history: &KeyHistory<'_>) -> Result<(), String> {
+fn check_key_pair_writes_are_atomic(history: &KeyHistory<'_>) -> Result<(), String> {
     // Each operation on a pair contributes two consecutive observations, one per key.
     for pair in history.observations.chunks_exact(2) {
         let reader = pair[0].operation;
         let must_be_atomic = |seen: ObservedValue| match seen {
             ObservedValue::Exactly(Some(id)) => history.operation_by_request_id(id).is_some_and(|write| {
-                write.is_acknowledged() && history.cluster_health.must_act_as_single_server(write, reader)
+                write.is_acknowledged()
+                    && history.cluster_health.must_act_as_single_server_for_both(write, reader)
             }),
             _ => true,
         };
@@ -91,8 +94,8 @@ fn check_counter_is_exact(history: &KeyHistory<'_>) -> Result<(), String> {
         if count > increments().filter(|increment| !operation.precedes(increment)).count() {
             return Err(format!("{operation} counts more increments than were sent"));
         }
-        if operation.is_final_read
-            && history.is_stable_during_final_reads()
+        if operation.is_end_of_run_read
+            && history.is_key_stable_at_end_of_run()
             && *final_count.get_or_insert(count) != count
         {
             return Err(format!("{operation} disagrees with another region at the end of the run"));

@@ -47,7 +47,7 @@ impl Invariant for RedisRegionIndependenceInvariant {
             };
             let violation = history.operations.iter().find(|operation| {
                 (!operation.is_acknowledged() || is_late(operation))
-                    && !operation.is_final_read
+                    && !operation.is_end_of_run_read
                     && !may_wait.contains(&operation.request.pipeline_first_request_id)
                     && history.cluster_health.was_region_healthy_during(operation)
             });
@@ -76,7 +76,7 @@ fn is_key_known_in_region(history: &KeyHistory<'_>, read: &RedisOperation) -> bo
             .any(|other| (other.is_delete() || other.has_ttl()) && !read.precedes(other));
     let creates = |write: &RedisOperation| {
         !write.is_delete()
-            && (history.certainly_overwrites_slot(write, 0)
+            && (history.certainly_overwrites_element(write, 0)
                 || history.key.kind == KeyKind::Counter && !write.is_read())
     };
     (is_session || !may_be_gone)

@@ -3,7 +3,7 @@
 
 use super::Invariant;
 use crate::oracle::{Oracle, TrackedRequest};
-use crate::plan::{Action, Level, NodeId, SessionId};
+use crate::plan::{Action, NodeId, SessionId, SimulationLevel};
 use crate::record::{ObservedState, RequestResult, RunEvent};
 
 /// The time within which a revocation must take effect in its region, in microseconds, as stated in
@@ -31,7 +31,7 @@ impl Invariant for RegionalRevocationDelayInvariant {
                 result: RequestResult::Read { node, observed: ObservedState::Live(_) },
             } => {
                 let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
-                check_not_revoked_in_region(
+                check_revoked_session_not_served(
                     *node,
                     request.planned_operation.session,
                     (request.sent_at_us, at_us),
@@ -40,12 +40,12 @@ impl Invariant for RegionalRevocationDelayInvariant {
             }
             // A core-level probe reads the engine directly, so it does not count as a served request.
             RunEvent::SessionProbed { node, session, observed: ObservedState::Live(_), .. }
-                if oracle.plan().level == Level::Full =>
+                if oracle.plan().level == SimulationLevel::Full =>
             {
-                check_not_revoked_in_region(
+                check_revoked_session_not_served(
                     *node,
                     *session,
-                    (oracle.probe_start_us_min(at_us), at_us),
+                    (oracle.earliest_probe_start_us(at_us), at_us),
                     oracle,
                 )
             }
@@ -54,7 +54,7 @@ impl Invariant for RegionalRevocationDelayInvariant {
     }
 }
 
-fn check_not_revoked_in_region(
+fn check_revoked_session_not_served(
     node: NodeId,
     session: SessionId,
     (sent_us, at_us): (u64, u64),

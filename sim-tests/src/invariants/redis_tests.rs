@@ -127,7 +127,7 @@ impl HistoryBuilder {
     }
 
     fn final_read(&mut self, reply: RedisReply) -> &mut Self {
-        self.apply(|run| run.enter_phase(Phase::Comparison)).execute(Read, reply)
+        self.apply(|run| run.enter_phase(Phase::ReplicaComparison)).execute(Read, reply)
     }
 
     #[track_caller]
@@ -397,26 +397,26 @@ fn counter_must_be_exact() {
 
 #[test]
 fn transfer_must_be_atomic_unless_it_failed() {
-    let pair = || HistoryBuilder::new(KeyKind::Pair);
+    let pair = || HistoryBuilder::new(KeyKind::AtomicKeyPair);
     let half = || Array(vec![text_reply("0"), Nil]);
     let empty = || Array(vec![Nil, Nil]);
     let mut torn = pair();
-    let transfer = torn.send(SetPairInScript);
+    let transfer = torn.send(SetKeyPairInScript);
     torn.execute(Read, half()).complete(transfer, empty()).assert_violates("I30");
     pair()
         .apply(crash_first_node)
-        .execute(SetPairInScript, error_reply())
+        .execute(SetKeyPairInScript, error_reply())
         .execute(Read, half())
         .assert_passes();
     pair()
-        .execute(WatchPair, empty())
-        .execute(SetPairInMulti, empty())
-        .execute(CommitWatchedPair(0), Nil)
+        .execute(WatchAndReadKeyPair, empty())
+        .execute(SetKeyPairInTransaction, empty())
+        .execute(CommitWatchedKeyPair(0), Nil)
         .assert_passes();
     pair()
-        .execute(WatchPair, empty())
-        .execute(SetPairInMulti, empty())
-        .execute(CommitWatchedPair(0), text_array_reply(&["OK", "OK"]))
+        .execute(WatchAndReadKeyPair, empty())
+        .execute(SetKeyPairInTransaction, empty())
+        .execute(CommitWatchedKeyPair(0), text_array_reply(&["OK", "OK"]))
         .assert_violates("I29");
 }
 

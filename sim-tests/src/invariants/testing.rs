@@ -3,12 +3,13 @@
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::{
-    Action, Consistency, Durability, Fault, FaultClass, INITIAL_ATTRIBUTE, IdChoice, Level, NodeId, Plan,
-    PlannedFault, PlannedOperation, SessionId, TokenChoice, generate_plan, value_written_by_operation,
+    Action, CausalTokenChoice, Consistency, Durability, Fault, FaultClass, INITIAL_ATTRIBUTE, NodeId, Plan,
+    PlannedFault, PlannedOperation, SessionId, SessionIdChoice, SimulationLevel, generate_plan,
+    value_written_by_operation,
 };
 use crate::record::{
-    DiskLoss, IdVersion, NodeState, ObservedContent, ObservedState, Phase, Rejection, RequestResult,
-    RunEvent, START_UNIX_MS,
+    DiskLoss, NodeState, ObservedContent, ObservedState, Phase, Rejection, RequestResult, RunEvent,
+    START_UNIX_MS, SessionIdVersion,
 };
 
 pub(super) const SESSION: SessionId = SessionId(0);
@@ -23,7 +24,7 @@ pub(super) struct TestRun<I> {
     invariant: I,
     now_ms: u64,
     /// The session ID that subsequent requests present.
-    presented_id: IdVersion,
+    presented_id: SessionIdVersion,
 }
 
 /// Returns a buffered `LocalOne` operation by client 0 on `SESSION`.
@@ -35,9 +36,9 @@ pub(super) fn default_op(action: Action) -> PlannedOperation {
         action,
         consistency: Consistency::LocalOne,
         durability: Durability::Buffered,
-        token: TokenChoice::None,
-        shows: IdChoice::Newest,
-        repeated: false,
+        causal_token: CausalTokenChoice::None,
+        session_id_choice: SessionIdChoice::Newest,
+        is_sent_twice: false,
         timeout_ms: 1_000,
     }
 }
@@ -67,7 +68,7 @@ pub(super) fn live_with(change: impl FnOnce(&mut ObservedContent)) -> ObservedSt
 
 impl<I: Invariant> TestRun<I> {
     pub(super) fn new(invariant: I) -> Self {
-        let mut plan = generate_plan(0, Level::Core);
+        let mut plan = generate_plan(0, SimulationLevel::Core);
         let mut region = plan.shape.regions[0].clone();
         region.nodes = 3;
         plan.shape.regions = vec![region; 3];
@@ -77,9 +78,9 @@ impl<I: Invariant> TestRun<I> {
         (plan.shape.sync_interval_ms, plan.shape.removal_margin_ms) = (50, 1_000);
         plan.shape.checkpoint_interval_ms = 500;
         plan.shape.buffer_bytes_max = 1 << 20;
-        (plan.shape.sync_us.us_min, plan.shape.sync_us.us_max) = (100, 1_000);
+        (plan.shape.fsync_latency.us_min, plan.shape.fsync_latency.us_max) = (100, 1_000);
         (plan.operations, plan.faults) = (Vec::new(), Vec::new());
-        Self { plan, oracle: None, invariant, now_ms: 0, presented_id: IdVersion::Original }
+        Self { plan, oracle: None, invariant, now_ms: 0, presented_id: SessionIdVersion::Original }
     }
 
     /// Sets the plan's operations. Other methods refer to an operation by its index in this list.
@@ -101,7 +102,7 @@ impl<I: Invariant> TestRun<I> {
         self
     }
 
-    pub(super) fn present_id(&mut self, id: IdVersion) -> &mut Self {
+    pub(super) fn present_id(&mut self, id: SessionIdVersion) -> &mut Self {
         self.presented_id = id;
         self
     }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::node_history::{DataLoss, NodeHistory, TimeSpan};
-use crate::plan::{Fault, FaultClass, Level, NodeId, Plan};
+use crate::plan::{Fault, FaultClass, NodeId, Plan, SimulationLevel};
 use crate::record::{DiskLoss, NodeState, Phase, RunEvent};
 
 /// The extra time, beyond the configured sync interval, that a healthy node may need to sync a write to disk.
@@ -71,7 +71,7 @@ impl ClusterHistory {
                 let data_loss = match loss {
                     DiskLoss::UnsyncedWrites => DataLoss::UnsyncedWrites,
                     DiskLoss::OneRecord | DiskLoss::WholeDisk => DataLoss::AnyWrite,
-                    DiskLoss::SinceBackup { fault_index } => DataLoss::WritesSinceBackup(
+                    DiskLoss::WritesSinceBackup { fault_index } => DataLoss::WritesSinceBackup(
                         self.backup_times_us.get(fault_index).copied().unwrap_or_default(),
                     ),
                 };
@@ -86,7 +86,7 @@ impl ClusterHistory {
                 self.on_fault_started(at_us, *fault_index, *class)
             }
             RunEvent::FaultEnded { fault_index, class } => self.on_fault_ended(at_us, *fault_index, *class),
-            RunEvent::PhaseStarted(Phase::Heal) if self.plan.level == Level::Core => {
+            RunEvent::PhaseStarted(Phase::Heal) if self.plan.level == SimulationLevel::Core => {
                 self.end_clock_faults(at_us)
             }
             _ => {}
@@ -152,7 +152,7 @@ impl ClusterHistory {
             }
         }
         // At the core level, a clock keeps its accumulated drift until the heal phase.
-        let is_clock_corrected = class != FaultClass::ClockDrift || self.plan.level == Level::Full;
+        let is_clock_corrected = class != FaultClass::ClockDrift || self.plan.level == SimulationLevel::Full;
         for node in self.node_histories.values_mut() {
             if is_clock_corrected && let Some(span) = node.clock_fault_spans.get_mut(&fault_index) {
                 span.until_us = Some(at_us);
@@ -225,7 +225,7 @@ impl ClusterHistory {
     }
 
     /// Returns how long the network has been free of faults at `at_us`, or 0 during a network fault.
-    pub(crate) fn network_healthy_for_us(&self, at_us: u64) -> u64 {
+    pub(crate) fn network_healthy_duration_us(&self, at_us: u64) -> u64 {
         if self.active_network_fault_indexes.is_empty() {
             at_us.saturating_sub(self.network_healthy_since_us)
         } else {
@@ -367,7 +367,7 @@ impl ClusterHistory {
     /// Returns the maximum time that a healthy node takes to sync a write to disk.
     pub(crate) fn sync_delay_us_max(&self) -> u64 {
         let shape = &self.plan.shape;
-        1_000 * shape.sync_interval_ms + 4 * shape.sync_us.us_max + DISK_SYNC_MARGIN_US
+        1_000 * shape.sync_interval_ms + 4 * shape.fsync_latency.us_max + DISK_SYNC_MARGIN_US
     }
 }
 

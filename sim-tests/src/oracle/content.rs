@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, TrackedRequest};
 use crate::plan::{Action, INITIAL_ATTRIBUTE, NodeId, SessionId, value_written_by_operation};
-use crate::record::{IdVersion, ObservedContent, ObservedState};
+use crate::record::{ObservedContent, ObservedState, SessionIdVersion};
 
 /// A session state that a node reported, together with the ID that was used, the node and the time.
 #[derive(Clone, Copy, Debug)]
@@ -13,7 +13,7 @@ pub(crate) struct SessionObservation<'a> {
     pub(crate) observed_state: &'a ObservedState,
     /// The session ID that the client sent with its read. If the simulator inspected the node directly, this
     /// is the session's original ID.
-    pub(crate) presented_id: IdVersion,
+    pub(crate) presented_id: SessionIdVersion,
     /// The node that reported the state, if it is known.
     pub(crate) node: Option<NodeId>,
     /// The latest time at which the state may have been read, in microseconds.
@@ -25,7 +25,7 @@ impl Oracle {
     ///
     /// # Errors
     /// Returns a description of the missing or unexpected content.
-    pub(crate) fn check_observation(
+    pub(crate) fn check_observed_session_state(
         &self,
         observation: SessionObservation<'_>,
         required: &BTreeSet<RequestId>,
@@ -52,11 +52,11 @@ impl Oracle {
             }
             ObservedState::Revoked => {
                 let mut revokes = self
-                    .possible_writes(session)
+                    .possibly_applied_writes(session)
                     .filter(|request| request.planned_operation.action == Action::Revoke);
                 match revokes.next() {
                     Some(_) => Ok(()),
-                    None if self.may_be_ended_indirectly(session) => Ok(()),
+                    None if self.may_be_ended_by_bulk_logout_or_limit(session) => Ok(()),
                     None => {
                         Err(format!("{reporter} reports {session} as revoked, but no request revoked it"))
                     }
@@ -138,7 +138,7 @@ impl Oracle {
             changed_field(request)
                 .is_some_and(|field| matches!(field, SessionField::Attribute(_)) && field.has_name(name))
         };
-        let writers = self.possible_writes(session).filter(|request| Some(request.id.0) == operation);
+        let writers = self.possibly_applied_writes(session).filter(|request| Some(request.id.0) == operation);
         let mut writers = writers.filter(|request| {
             changes_attribute(request) && matches!(request.planned_operation.action, Action::Set { .. })
         });
@@ -180,7 +180,7 @@ impl Oracle {
                     && !action_sets_field(request.planned_operation.action)
                     && self.may_be_applied_after(request, write)
             };
-            if !is_present && !self.possible_writes(session).any(is_removal) {
+            if !is_present && !self.possibly_applied_writes(session).any(is_removal) {
                 return Err(format!("{session} is missing the write of request {}", id.0));
             }
         }
@@ -203,7 +203,7 @@ impl Oracle {
             changes_member(request) && !action_sets_field(request.planned_operation.action)
         };
         let mut additions = self
-            .possible_writes(session)
+            .possibly_applied_writes(session)
             .filter(|request| changes_member(request) && action_sets_field(request.planned_operation.action));
         // The set is add-wins: a member remains unless a removal has seen each of its additions.
         if additions.any(|addition| !self.is_write_superseded(addition, required, is_removal)) {
@@ -226,7 +226,7 @@ impl Oracle {
             Action::Login { principal: number } => format!("p{number}") == principal,
             _ => false,
         };
-        let mut logins = self.possible_writes(session).filter(is_principal_login);
+        let mut logins = self.possibly_applied_writes(session).filter(is_principal_login);
         if logins.any(|login| !self.is_write_superseded(login, required, is_login)) {
             return Ok(());
         }

@@ -9,7 +9,7 @@ use crate::plan::{Action, SessionId};
 
 /// Limits how often touches (requests that restart a session's idle timeout) cause a write. A node skips a
 /// touch that would extend the idle deadline by less than the idle timeout divided by this number.
-const IDLE_TIMEOUT_DIVISOR_FOR_TOUCH_SKIP: u64 = 20;
+const TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX: u64 = 20;
 
 impl Oracle {
     /// Returns the maximum difference between two healthy clocks, plus a margin for rounding.
@@ -45,7 +45,7 @@ impl Oracle {
             // skip.
             Action::Touch => Some(
                 self.first_attempt_sent_us(request)
-                    .saturating_sub(idle_us / IDLE_TIMEOUT_DIVISOR_FOR_TOUCH_SKIP),
+                    .saturating_sub(idle_us / TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX),
             ),
             _ => None,
         });
@@ -101,9 +101,9 @@ impl Oracle {
 
     /// Returns the time by which a session has certainly expired, considering only the writes sent before
     /// `from_us`. Returns `None` if there is no such time, for example because a write is still in flight.
-    pub(crate) fn expiry_us_max(&self, session: SessionId, from_us: u64) -> Option<u64> {
+    pub(crate) fn latest_possible_expiry_us(&self, session: SessionId, from_us: u64) -> Option<u64> {
         let mut idle_expiry_us = 0;
-        for request in self.possible_writes(session).filter(|request| request.sent_at_us < from_us) {
+        for request in self.possibly_applied_writes(session).filter(|request| request.sent_at_us < from_us) {
             // A write that is in flight or has an unknown result may still extend the idle deadline, so there
             // is no bound.
             let (_, applied_us) =
@@ -116,7 +116,7 @@ impl Oracle {
 
     /// Returns the requests that may have created a session.
     pub(crate) fn create_requests(&self, session: SessionId) -> Vec<&TrackedRequest> {
-        self.possible_writes(session)
+        self.possibly_applied_writes(session)
             .filter(|request| request.planned_operation.action == Action::Create)
             .collect()
     }

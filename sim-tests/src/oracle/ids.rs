@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, TrackedRequest};
-use crate::plan::{Action, Level, SessionId};
-use crate::record::IdVersion;
+use crate::plan::{Action, SessionId, SimulationLevel};
+use crate::record::SessionIdVersion;
 use crate::retry_policy::may_retry_on_other_node;
 
 /// A session ID that a node accepted or rejected, and the time span in which it did so.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionIdObservation {
     pub(crate) session: SessionId,
-    pub(crate) presented_id: IdVersion,
+    pub(crate) presented_id: SessionIdVersion,
     /// The earliest and latest time at which the node may have checked the ID, in microseconds.
-    pub(crate) check_time_span_us: (u64, u64),
+    pub(crate) request_time_span_us: (u64, u64),
 }
 
 /// The maximum number of old IDs that a session remembers after rotations have replaced them.
@@ -22,8 +22,9 @@ const REMEMBERED_OLD_IDS_MAX: usize = 8;
 impl Oracle {
     /// Returns the requests that may have replaced the session's ID with a new one. Each comes with its grace
     /// period, which is how long the old ID stays valid, in microseconds.
-    fn possible_rotations(&self, session: SessionId) -> impl Iterator<Item = (&TrackedRequest, u64)> {
-        self.possible_writes(session).filter_map(|request| Some((request, rotation_grace_us(request)?)))
+    fn possible_id_rotations(&self, session: SessionId) -> impl Iterator<Item = (&TrackedRequest, u64)> {
+        self.possibly_applied_writes(session)
+            .filter_map(|request| Some((request, rotation_grace_period_us(request)?)))
     }
 
     /// Returns whether a replica may fail to recognize the session ID `id`, even though it has applied all
@@ -32,12 +33,12 @@ impl Oracle {
     pub(super) fn may_id_be_unknown(
         &self,
         session: SessionId,
-        id: IdVersion,
+        id: SessionIdVersion,
         required: &BTreeSet<RequestId>,
     ) -> bool {
-        let IdVersion::FromRotation(operation) = id else { return false };
+        let SessionIdVersion::FromRotation(operation) = id else { return false };
         let has_rotation = [false, true].iter().any(|is_retry| required.contains(&(operation, *is_retry)));
-        !has_rotation || self.possible_rotations(session).count() >= REMEMBERED_OLD_IDS_MAX
+        !has_rotation || self.possible_id_rotations(session).count() >= REMEMBERED_OLD_IDS_MAX
     }
 
     /// Checks that a replica was allowed to accept a session ID, given that it has applied all `required`
@@ -52,7 +53,7 @@ impl Oracle {
     ) -> Result<(), String> {
         let SessionIdObservation { session, presented_id, .. } = observation;
         let required_rotations =
-            self.possible_rotations(session).filter(|(request, _)| required.contains(&request.id));
+            self.possible_id_rotations(session).filter(|(request, _)| required.contains(&request.id));
         for (rotation, grace_us) in required_rotations {
             let is_invalid = if grace_us == 0 {
                 self.is_id_invalidated_by_rotation(presented_id, rotation)
@@ -76,16 +77,16 @@ impl Oracle {
     pub(crate) fn check_current_id(
         &self,
         session: SessionId,
-        id: IdVersion,
+        id: SessionIdVersion,
         required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
-        if let IdVersion::FromRotation(operation) = id
-            && self.possible_rotations(session).all(|(request, _)| request.id.0 != operation)
+        if let SessionIdVersion::FromRotation(operation) = id
+            && self.possible_id_rotations(session).all(|(request, _)| request.id.0 != operation)
         {
             return Err(format!("{session} has an ID that no request generated"));
         }
         let mut required_rotations =
-            self.possible_rotations(session).filter(|(request, _)| required.contains(&request.id));
+            self.possible_id_rotations(session).filter(|(request, _)| required.contains(&request.id));
         let has_replaced = |(rotation, grace_us): &(&TrackedRequest, u64)| {
             self.id_precedes_rotation(id, rotation)
                 || *grace_us == 0 && self.is_id_invalidated_by_rotation(id, rotation)
@@ -105,13 +106,14 @@ impl Oracle {
     /// Returns an error if no rotation can have replaced the ID, or if the ID must still be in its grace
     /// period.
     pub(crate) fn check_id_may_be_rejected(&self, observation: SessionIdObservation) -> Result<(), String> {
-        let SessionIdObservation { session, presented_id, check_time_span_us: (_, until_us) } = observation;
+        let SessionIdObservation { session, presented_id, request_time_span_us: (_, until_us) } = observation;
         self.check_id_may_be_replaced(session, presented_id)?;
         let may_have_ended = |(request, grace_us): (&TrackedRequest, u64)| {
             grace_us == 0 || until_us + self.clock_tolerance_us() >= request.sent_at_us + grace_us
         };
-        let generated_id = |request: &TrackedRequest| IdVersion::FromRotation(request.id.0) == presented_id;
-        let mut rivals = self.possible_rotations(session).filter(|(request, _)| {
+        let generated_id =
+            |request: &TrackedRequest| SessionIdVersion::FromRotation(request.id.0) == presented_id;
+        let mut rivals = self.possible_id_rotations(session).filter(|(request, _)| {
             generated_id(request) || self.may_rotation_replace_id(request, presented_id)
         });
         if rivals.any(may_have_ended) || self.cluster_history().had_any_clock_fault(until_us) {
@@ -124,8 +126,12 @@ impl Oracle {
     ///
     /// # Errors
     /// Returns an error if no rotation can have replaced the ID.
-    pub(crate) fn check_id_may_be_replaced(&self, session: SessionId, id: IdVersion) -> Result<(), String> {
-        if self.possible_rotations(session).any(|(request, _)| self.may_rotation_replace_id(request, id)) {
+    pub(crate) fn check_id_may_be_replaced(
+        &self,
+        session: SessionId,
+        id: SessionIdVersion,
+    ) -> Result<(), String> {
+        if self.possible_id_rotations(session).any(|(request, _)| self.may_rotation_replace_id(request, id)) {
             return Ok(());
         }
         Err(format!("{session} was reported as rotated, but no rotation replaced {id}"))
@@ -137,16 +143,16 @@ impl Oracle {
     /// The ID that `rotation` generated stays valid, as do the IDs that later replaced it. All other IDs
     /// become invalid. The exception is an ID that descends from a concurrent rotation with no grace period,
     /// because that rotation may win the conflict.
-    fn is_id_invalidated_by_rotation(&self, id: IdVersion, rotation: &TrackedRequest) -> bool {
-        let lineage = self.rotation_lineage(id);
+    fn is_id_invalidated_by_rotation(&self, id: SessionIdVersion, rotation: &TrackedRequest) -> bool {
+        let lineage = self.rotations_leading_to_id(id);
         if lineage.contains(&rotation.id.0) {
             return false;
         }
-        let has_no_grace = |operation: &&usize| self.planned_grace_us(**operation) == Some(0);
+        let has_no_grace = |operation: &&usize| self.planned_grace_period_us(**operation) == Some(0);
         match lineage.iter().find(has_no_grace) {
             None => true,
             Some(ancestor) => {
-                self.rotation_lineage(rotation.presented_id).contains(ancestor)
+                self.rotations_leading_to_id(rotation.presented_id).contains(ancestor)
                     && self.is_rotation_applied_at_most_once(*ancestor)
             }
         }
@@ -154,11 +160,11 @@ impl Oracle {
 
     /// Returns whether the session ID `id` is known to be older than `rotation`, a request that gives the
     /// session a new ID. If so, `id` is not the current ID on any replica that has applied that request.
-    fn id_precedes_rotation(&self, id: IdVersion, rotation: &TrackedRequest) -> bool {
+    fn id_precedes_rotation(&self, id: SessionIdVersion, rotation: &TrackedRequest) -> bool {
         match id {
-            IdVersion::Original => true,
-            IdVersion::FromRotation(operation) => {
-                self.rotation_lineage(rotation.presented_id).contains(&operation)
+            SessionIdVersion::Original => true,
+            SessionIdVersion::FromRotation(operation) => {
+                self.rotations_leading_to_id(rotation.presented_id).contains(&operation)
                     && self.is_rotation_applied_at_most_once(operation)
             }
         }
@@ -166,23 +172,24 @@ impl Oracle {
 
     /// Returns whether the request `rotation` may have replaced the session ID `id` with a new ID. Returns
     /// `false` if that request generated `id`, or is known to be older than `id`.
-    fn may_rotation_replace_id(&self, rotation: &TrackedRequest, id: IdVersion) -> bool {
+    fn may_rotation_replace_id(&self, rotation: &TrackedRequest, id: SessionIdVersion) -> bool {
         let operation = rotation.id.0;
-        IdVersion::FromRotation(operation) != id
-            && !(self.rotation_lineage(id).contains(&operation)
+        SessionIdVersion::FromRotation(operation) != id
+            && !(self.rotations_leading_to_id(id).contains(&operation)
                 && self.is_rotation_applied_at_most_once(operation))
     }
 
     /// Returns whether a replaced session ID's grace period had certainly ended when the node checked the ID.
     /// During the grace period, nodes still accept the old ID.
     fn has_grace_period_ended(&self, observation: SessionIdObservation) -> bool {
-        let SessionIdObservation { session, presented_id, check_time_span_us: (from_us, until_us) } =
+        let SessionIdObservation { session, presented_id, request_time_span_us: (from_us, until_us) } =
             observation;
         let may_grant_grace = |request: &TrackedRequest| {
-            request.presented_id == presented_id || IdVersion::FromRotation(request.id.0) == presented_id
+            request.presented_id == presented_id
+                || SessionIdVersion::FromRotation(request.id.0) == presented_id
         };
         let mut granting_rotations =
-            self.possible_rotations(session).filter(|(request, _)| may_grant_grace(request));
+            self.possible_id_rotations(session).filter(|(request, _)| may_grant_grace(request));
         let has_ended = |(request, grace_us): (&TrackedRequest, u64)| {
             let end_us = request
                 .applying_node_and_time()
@@ -195,37 +202,39 @@ impl Oracle {
 
     /// Returns the chain of rotations that led from the session's original ID to `id`, newest first. Each
     /// item is an index into the plan's operations.
-    fn rotation_lineage(&self, id: IdVersion) -> Vec<usize> {
+    fn rotations_leading_to_id(&self, id: SessionIdVersion) -> Vec<usize> {
         let mut lineage = Vec::new();
         let mut next = id;
-        while let IdVersion::FromRotation(operation) = next {
+        while let SessionIdVersion::FromRotation(operation) = next {
             if lineage.contains(&operation) {
                 break;
             }
             lineage.push(operation);
-            next =
-                self.request((operation, false)).map_or(IdVersion::Original, |request| request.presented_id);
+            next = self
+                .request((operation, false))
+                .map_or(SessionIdVersion::Original, |request| request.presented_id);
         }
         lineage
     }
 
-    fn planned_grace_us(&self, operation: usize) -> Option<u64> {
-        self.request((operation, false)).and_then(rotation_grace_us)
+    fn planned_grace_period_us(&self, operation: usize) -> Option<u64> {
+        self.request((operation, false)).and_then(rotation_grace_period_us)
     }
 
     /// Returns whether the session ID rotation at index `operation` in the plan was applied at most once. A
     /// rotation can be applied twice if it is retried on a replica that has not seen the first attempt.
     fn is_rotation_applied_at_most_once(&self, operation: usize) -> bool {
         let client = self.plan().operations.get(operation).map(|planned| planned.client);
-        let may_fail_over = self.plan().level == Level::Full && client.is_some_and(may_retry_on_other_node);
-        !may_fail_over && self.times_applied_max(operation) == 1
+        let may_fail_over =
+            self.plan().level == SimulationLevel::Full && client.is_some_and(may_retry_on_other_node);
+        !may_fail_over && self.times_operation_applied_max(operation) == 1
     }
 }
 
 /// Returns a rotation's grace period in microseconds, or `None` if the request is not a rotation.
-fn rotation_grace_us(request: &TrackedRequest) -> Option<u64> {
+fn rotation_grace_period_us(request: &TrackedRequest) -> Option<u64> {
     match request.planned_operation.action {
-        Action::Rotate { grace_ms } => Some(1_000 * u64::from(grace_ms)),
+        Action::RotateId { grace_ms } => Some(1_000 * u64::from(grace_ms)),
         _ => None,
     }
 }

@@ -18,16 +18,19 @@ impl Oracle {
 
     /// Returns the requests that may have ended all sessions of the namespace.
     pub(crate) fn namespace_logouts(&self) -> impl Iterator<Item = &TrackedRequest> {
-        let logouts =
-            self.requests.values().filter(|request| request.planned_operation.action == Action::EndNamespace);
+        let logouts = self
+            .requests
+            .values()
+            .filter(|request| request.planned_operation.action == Action::LogOutNamespace);
         logouts.filter(|request| request.may_have_effect())
     }
 
     /// Returns whether a session may have been ended by something other than its own revocation. The possible
     /// causes are a logout of all of its user's sessions, a logout of the whole namespace, and the limit on
     /// sessions per user.
-    pub(crate) fn may_be_ended_indirectly(&self, session: SessionId) -> bool {
-        self.global_logouts().any(|(_, principal)| self.possible_logins(session, principal).next().is_some())
+    pub(crate) fn may_be_ended_by_bulk_logout_or_limit(&self, session: SessionId) -> bool {
+        self.global_logouts()
+            .any(|(_, principal)| self.possibly_applied_logins(session, principal).next().is_some())
             || self.may_exceed_session_limit(session)
             || self.may_be_ended_by_namespace_logout(session)
     }
@@ -43,7 +46,8 @@ impl Oracle {
     }
 
     fn iter_create_requests(&self, session: SessionId) -> impl Iterator<Item = &TrackedRequest> + Clone {
-        self.possible_writes(session).filter(|request| request.planned_operation.action == Action::Create)
+        self.possibly_applied_writes(session)
+            .filter(|request| request.planned_operation.action == Action::Create)
     }
 
     /// Returns whether the session was certainly created before the first attempt of `logout` was sent.
@@ -56,7 +60,7 @@ impl Oracle {
 
     /// Returns whether a user who logged in to this session may have exceeded the limit on sessions per user.
     fn may_exceed_session_limit(&self, session: SessionId) -> bool {
-        let Some(allowed) = self.plan().shape.sessions_max else { return false };
+        let Some(allowed) = self.plan().shape.sessions_per_principal_max else { return false };
         let mut sessions: BTreeMap<u8, BTreeSet<SessionId>> = BTreeMap::new();
         for request in self.requests.values().filter(|request| request.may_have_effect()) {
             if let Action::Login { principal } = request.planned_operation.action {
@@ -69,13 +73,13 @@ impl Oracle {
     }
 
     /// Returns the requests that may have logged `principal` in to `session`.
-    pub(crate) fn possible_logins(
+    pub(crate) fn possibly_applied_logins(
         &self,
         session: SessionId,
         principal: u8,
     ) -> impl Iterator<Item = &TrackedRequest> {
         let login = Action::Login { principal };
-        self.possible_writes(session).filter(move |request| request.planned_operation.action == login)
+        self.possibly_applied_writes(session).filter(move |request| request.planned_operation.action == login)
     }
 
     /// Returns whether every login of the user `principal` to the session was applied before the request
@@ -90,7 +94,7 @@ impl Oracle {
         logout: &TrackedRequest,
     ) -> bool {
         let first = self.request((logout.id.0, false)).unwrap_or(logout);
-        let mut logins = self.possible_logins(session, principal);
+        let mut logins = self.possibly_applied_logins(session, principal);
         logins.all(|login| login.was_applied_before(first.sent_at_us))
     }
 }

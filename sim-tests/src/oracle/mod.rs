@@ -24,10 +24,11 @@ pub(crate) use ids::SessionIdObservation;
 pub(crate) use request::{RequestId, RequestStatus, TrackedRequest};
 
 use crate::plan::{
-    Action, FaultClass, Level, NodeId, Plan, SessionId, TokenChoice, operation_index_from_value,
+    Action, CausalTokenChoice, FaultClass, NodeId, Plan, SessionId, SimulationLevel,
+    operation_index_from_value,
 };
 use crate::record::{
-    IdVersion, NodeState, ObservedState, Phase, Rejection, RequestCounts, RequestResult, RunEvent,
+    NodeState, ObservedState, Phase, Rejection, RequestCounts, RequestResult, RunEvent, SessionIdVersion,
 };
 
 /// The maximum time that the simulator takes to read a session's state from a node over gRPC, in
@@ -55,7 +56,7 @@ pub(crate) struct Oracle {
     writes_covered_by_newest_token: BTreeMap<SessionId, BTreeSet<RequestId>>,
     /// The state of each session on each node, as last read during the final comparison of replicas. The
     /// value is the time in microseconds, the state and its hash.
-    final_probes: BTreeMap<(SessionId, NodeId), (u64, ObservedState, u128)>,
+    final_session_states: BTreeMap<(SessionId, NodeId), (u64, ObservedState, u128)>,
 }
 
 impl Oracle {
@@ -72,7 +73,7 @@ impl Oracle {
             requests_by_session: BTreeMap::new(),
             writes_covered_by_client_token: BTreeMap::new(),
             writes_covered_by_newest_token: BTreeMap::new(),
-            final_probes: BTreeMap::new(),
+            final_session_states: BTreeMap::new(),
         }
     }
 
@@ -95,32 +96,34 @@ impl Oracle {
                 self.fault_coverage.insert(*class, true);
             }
             RunEvent::SessionProbed { node, session, observed, state_hash }
-                if self.phase == Phase::Comparison =>
+                if self.phase == Phase::ReplicaComparison =>
             {
-                self.final_probes.insert((*session, *node), (at_us, observed.clone(), *state_hash));
+                self.final_session_states.insert((*session, *node), (at_us, observed.clone(), *state_hash));
             }
             // A removed node may return with its old disk and be probed before it learns of its removal. Its
             // probes no longer count.
             RunEvent::NodeStateChanged { node, state: NodeState::Removed } => {
-                self.final_probes.retain(|(_, probed_node), _| probed_node != node);
+                self.final_session_states.retain(|(_, probed_node), _| probed_node != node);
             }
             _ => {}
         }
     }
 
-    fn on_request_sent(&mut self, id: RequestId, presented_id: IdVersion) {
+    fn on_request_sent(&mut self, id: RequestId, presented_id: SessionIdVersion) {
         // Requests of the liveness phase are not in the plan, and are not tracked.
         let Some(mut planned_operation) = self.plan.operations.get(id.0).copied() else { return };
         let targets_session = planned_operation.action.targets_session();
         if !targets_session {
-            planned_operation.token = TokenChoice::None;
+            planned_operation.causal_token = CausalTokenChoice::None;
         }
-        let writes_covered_by_token = match planned_operation.token {
-            TokenChoice::Own => self
+        let writes_covered_by_token = match planned_operation.causal_token {
+            CausalTokenChoice::NewestFromThisClient => self
                 .writes_covered_by_client_token
                 .get(&(planned_operation.session, planned_operation.client)),
-            TokenChoice::Newest => self.writes_covered_by_newest_token.get(&planned_operation.session),
-            TokenChoice::None | TokenChoice::Forged => None,
+            CausalTokenChoice::NewestFromAnyClient => {
+                self.writes_covered_by_newest_token.get(&planned_operation.session)
+            }
+            CausalTokenChoice::None | CausalTokenChoice::Forged => None,
         };
         let writes_covered_by_token = writes_covered_by_token.cloned().unwrap_or_default();
         let sent_at_us = self.now_us;
@@ -181,7 +184,7 @@ impl Oracle {
         }
         let node = match &request.status {
             RequestStatus::Acknowledged(node) | RequestStatus::Read(node, ObservedState::Live(_)) => *node,
-            RequestStatus::OutcomeUnknown if self.plan.level == Level::Full => {
+            RequestStatus::OutcomeUnknown if self.plan.level == SimulationLevel::Full => {
                 // The client may now have a token from an unknown node, so assume nothing about what it
                 // covers.
                 let session = request.planned_operation.session;
@@ -193,7 +196,7 @@ impl Oracle {
             _ => return,
         };
         let mut covered = request.writes_covered_by_token.clone();
-        covered.extend(self.retained_local_writes(
+        covered.extend(self.local_writes_node_must_retain(
             request.planned_operation.session,
             node,
             request.sent_at_us,
@@ -215,7 +218,7 @@ impl Oracle {
         ];
         for token in tokens {
             // Core-level clients merge their tokens, but the client library keeps only the latest one.
-            if self.plan.level == Level::Full {
+            if self.plan.level == SimulationLevel::Full {
                 token.clear();
             }
             token.extend(covered.iter().copied());
@@ -256,10 +259,10 @@ impl Oracle {
     ///
     /// A probe is instantaneous if only the core logic is simulated. If whole nodes are simulated, it is an
     /// RPC and takes time.
-    pub(crate) fn probe_start_us_min(&self, at_us: u64) -> u64 {
+    pub(crate) fn earliest_probe_start_us(&self, at_us: u64) -> u64 {
         match self.plan.level {
-            Level::Core => at_us,
-            Level::Full => at_us.saturating_sub(PROBE_DURATION_US_MAX),
+            SimulationLevel::Core => at_us,
+            SimulationLevel::Full => at_us.saturating_sub(PROBE_DURATION_US_MAX),
         }
     }
 
@@ -279,7 +282,7 @@ impl Oracle {
     }
 
     /// Returns the requests that may have changed a session: all of its writes that were not rejected.
-    pub(crate) fn possible_writes(
+    pub(crate) fn possibly_applied_writes(
         &self,
         session: SessionId,
     ) -> impl Iterator<Item = &TrackedRequest> + Clone {
@@ -293,16 +296,16 @@ impl Oracle {
     }
 
     /// Returns every session for which a client has sent a planned request.
-    pub(crate) fn requested_sessions(&self) -> impl Iterator<Item = SessionId> + '_ {
+    pub(crate) fn sessions_with_requests(&self) -> impl Iterator<Item = SessionId> + '_ {
         self.requests_by_session.keys().copied()
     }
 
     /// Returns the state of each session on each node, as last read during the final comparison of replicas.
     /// Each item is `(session, node, at_us, observed, state_hash)`.
-    pub(crate) fn final_probes(
+    pub(crate) fn final_session_states(
         &self,
     ) -> impl Iterator<Item = (SessionId, NodeId, u64, &ObservedState, u128)> {
-        let probes = self.final_probes.iter();
+        let probes = self.final_session_states.iter();
         probes.map(|((session, node), (at_us, observed, hash))| (*session, *node, *at_us, observed, *hash))
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::cluster_history::WritePersistence;
 use crate::plan::{Durability, NodeId, PlannedOperation};
-use crate::record::{IdVersion, ObservedState, Rejection};
+use crate::record::{ObservedState, Rejection, SessionIdVersion};
 
 /// Identifies a request as `(operation index in the plan, is_retry)`. A planned operation has up to two
 /// requests: the original and one retry.
@@ -33,7 +33,7 @@ pub(crate) struct TrackedRequest {
     pub(crate) id: RequestId,
     pub(crate) planned_operation: PlannedOperation,
     /// The session ID that the client sent with the request.
-    pub(crate) presented_id: IdVersion,
+    pub(crate) presented_id: SessionIdVersion,
     pub(crate) sent_at_us: u64,
     pub(crate) completed_at_us: Option<u64>,
     pub(crate) status: RequestStatus,

@@ -8,7 +8,7 @@ use crate::plan::{Consistency, NodeId, SessionId};
 impl Oracle {
     /// Returns the writes to a session that `node` itself applied before `from_us`, and must still have at
     /// `until_us`.
-    pub(crate) fn retained_local_writes(
+    pub(crate) fn local_writes_node_must_retain(
         &self,
         session: SessionId,
         node: NodeId,
@@ -27,12 +27,12 @@ impl Oracle {
                     )
             })
         };
-        self.possible_writes(session).filter(is_retained).map(|request| request.id).collect()
+        self.possibly_applied_writes(session).filter(is_retained).map(|request| request.id).collect()
     }
 
     /// Returns the acknowledged writes to a session that every replica must have at the end of the run.
     pub(crate) fn durable_writes(&self, session: SessionId) -> BTreeSet<RequestId> {
-        self.possible_writes(session)
+        self.possibly_applied_writes(session)
             .filter(|request| self.must_write_survive(request))
             .map(|request| request.id)
             .collect()
@@ -153,7 +153,7 @@ impl Oracle {
         if read.planned_operation.consistency == Consistency::LocalOne {
             return seen;
         }
-        for request in self.possible_writes(read.planned_operation.session) {
+        for request in self.possibly_applied_writes(read.planned_operation.session) {
             let Some((coordinator, acknowledged_us)) = request.acknowledging_node_and_time() else {
                 continue;
             };

@@ -16,7 +16,7 @@ impl Oracle {
     /// Returns the maximum number of times that an operation may have taken effect.
     ///
     /// The idempotency key limits this to one, unless a retry went to another node or followed a restart.
-    pub(super) fn times_applied_max(&self, operation: usize) -> usize {
+    pub(super) fn times_operation_applied_max(&self, operation: usize) -> usize {
         let requests = [(operation, false), (operation, true)];
         let requests: Vec<&TrackedRequest> = requests.iter().filter_map(|id| self.request(*id)).collect();
         let effects: Vec<&TrackedRequest> =
@@ -24,7 +24,7 @@ impl Oracle {
         if self.was_retry_deduplicated(&effects) {
             return 1;
         }
-        effects.iter().map(|request| self.applied_attempts_max(request)).sum()
+        effects.iter().map(|request| self.times_request_applied_max(request)).sum()
     }
 
     /// Returns whether a request and its retry were both handled by the same node, with no restart in
@@ -48,7 +48,7 @@ impl Oracle {
     ///
     /// The bound assumes that the client retries on the same node, which detects duplicates by their
     /// idempotency key. A restart erases those keys, so each restart raises the bound by one.
-    fn applied_attempts_max(&self, request: &TrackedRequest) -> usize {
+    fn times_request_applied_max(&self, request: &TrackedRequest) -> usize {
         let until_us = request.completed_at_us.unwrap_or(u64::MAX);
         let restarts = match request.status {
             RequestStatus::Acknowledged(node) | RequestStatus::PartialSuccess(node) => {
@@ -68,17 +68,19 @@ impl Oracle {
     ) -> (i64, i64) {
         let mut counter_min = 0;
         let mut counter_max = 0;
-        let adds =
-            self.possible_writes(session).filter_map(|request| match request.planned_operation.action {
-                Action::Add { amount } => Some((request.id.0, i64::from(amount))),
+        let adds = self.possibly_applied_writes(session).filter_map(|request| {
+            match request.planned_operation.action {
+                Action::AddToCounter { amount } => Some((request.id.0, i64::from(amount))),
                 _ => None,
-            });
-        // The set collapses a request and its retry into one entry, because `times_applied_max` accounts for
+            }
+        });
+        // The set collapses a request and its retry into one entry, because `times_operation_applied_max` accounts for
         // both.
         for (operation, amount) in adds.collect::<BTreeSet<_>>() {
             let is_required = [false, true].iter().any(|is_retry| required.contains(&(operation, *is_retry)));
             let fewest_total = i64::from(is_required) * amount;
-            let most_total = i64::try_from(self.times_applied_max(operation)).unwrap_or(i64::MAX) * amount;
+            let most_total =
+                i64::try_from(self.times_operation_applied_max(operation)).unwrap_or(i64::MAX) * amount;
             // Amounts can be negative, so either total may be the lower bound.
             counter_min += fewest_total.min(most_total);
             counter_max += fewest_total.max(most_total);

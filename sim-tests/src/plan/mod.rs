@@ -17,7 +17,7 @@ pub use fault::{
 };
 pub use generate::{generate_plan, generate_redis_tasks, has_redis_workload};
 pub use operation::{
-    Action, Consistency, Durability, INITIAL_ATTRIBUTE, IdChoice, PlannedOperation, TokenChoice,
+    Action, CausalTokenChoice, Consistency, Durability, INITIAL_ATTRIBUTE, PlannedOperation, SessionIdChoice,
     operation_index_from_value, value_written_by_operation,
 };
 pub use shape::{ClusterShape, LatencyRange, NodeId, RegionShape, SessionId};
@@ -33,7 +33,7 @@ pub const PLAN_VERSION: u32 = 4;
 /// How much of the product a simulation runs: only the core logic, or whole nodes and clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Level {
+pub enum SimulationLevel {
     /// Runs only the nodes' core logic, without gRPC or Raft, on a discrete-event network. This level
     /// completes thousands of runs per minute.
     Core,
@@ -41,7 +41,7 @@ pub enum Level {
     Full,
 }
 
-impl Level {
+impl SimulationLevel {
     /// Returns the level's name as it is written on the command line.
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -61,14 +61,15 @@ pub struct Plan {
     /// The seed for all random number generators of the run.
     pub seed: u64,
     /// Whether the plan runs only the nodes' core logic, or whole nodes and clients.
-    pub level: Level,
+    pub level: SimulationLevel,
     /// The name of the predefined scenario that produced this plan, or `None` for a random plan.
     pub scenario: Option<String>,
     /// The initial cluster and its settings.
     pub shape: ClusterShape,
     /// The duration of the chaos phase, in which clients send requests and faults are injected, in
     /// milliseconds. The phase begins once the cluster is up.
-    pub chaos_ms: u64,
+    #[serde(rename = "chaos_ms")]
+    pub chaos_duration_ms: u64,
     /// The time limit for all replicas to converge after the faults end, in milliseconds.
     pub converge_ms_max: u64,
     /// The client operations, sorted by start time.

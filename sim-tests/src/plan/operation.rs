@@ -33,13 +33,15 @@ pub enum Durability {
 /// node wait until its data is at least as new as that response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum TokenChoice {
+pub enum CausalTokenChoice {
     /// The request sends no causal token.
     None,
     /// The newest token that the sending client has received for the session.
-    Own,
+    #[serde(rename = "own")]
+    NewestFromThisClient,
     /// The newest token that any client has received for the session.
-    Newest,
+    #[serde(rename = "newest")]
+    NewestFromAnyClient,
     /// A forged token, which refers to writes that no node has accepted.
     Forged,
 }
@@ -48,12 +50,13 @@ pub enum TokenChoice {
 /// its original ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum IdChoice {
+pub enum SessionIdChoice {
     /// The session's newest ID, skipping any ID that a node has already rejected as outdated.
     #[default]
     Newest,
     /// The second newest ID, or the only ID if the session was never rotated.
-    Before,
+    #[serde(rename = "before")]
+    Previous,
     /// The ID that the session was created with.
     First,
 }
@@ -77,7 +80,8 @@ pub enum Action {
         field: u8,
     },
     /// Adds `amount` to the session's only counter, which is named `n`.
-    Add {
+    #[serde(rename = "add")]
+    AddToCounter {
         /// The amount to add, which may be negative.
         amount: i32,
     },
@@ -103,11 +107,13 @@ pub enum Action {
         principal: u8,
     },
     /// Ends all sessions of the namespace. The operation's `session` field is ignored.
-    EndNamespace,
+    #[serde(rename = "end_namespace")]
+    LogOutNamespace,
     /// Marks the session as in use, which restarts its idle timeout.
     Touch,
     /// Replaces the session's ID with a new one.
-    Rotate {
+    #[serde(rename = "rotate")]
+    RotateId {
         /// How long the old ID is still accepted, in milliseconds. If this is 0, the old ID is rejected
         /// immediately.
         grace_ms: u32,
@@ -139,14 +145,17 @@ pub struct PlannedOperation {
     /// The durability of a write. Reads ignore it.
     pub durability: Durability,
     /// Selects the causal token to send, which determines the earlier writes that the request must see.
-    pub token: TokenChoice,
+    #[serde(rename = "token")]
+    pub causal_token: CausalTokenChoice,
     /// Selects which of the session's IDs the request sends. It is ignored for creates, global logouts and
     /// namespace logouts.
     #[serde(default)]
-    pub shows: IdChoice,
+    #[serde(rename = "shows")]
+    pub session_id_choice: SessionIdChoice,
     /// Whether the client sends the request a second time with the same idempotency key, regardless of the
     /// first result.
-    pub repeated: bool,
+    #[serde(rename = "repeated")]
+    pub is_sent_twice: bool,
     /// How long the client waits for the response, in milliseconds.
     pub timeout_ms: u64,
 }
@@ -162,12 +171,12 @@ impl Action {
     /// namespace logouts.
     #[must_use]
     pub fn targets_session(self) -> bool {
-        !matches!(self, Self::LogOutEverywhere { .. } | Self::EndNamespace)
+        !matches!(self, Self::LogOutEverywhere { .. } | Self::LogOutNamespace)
     }
 
     /// Returns whether the action sends the ID of an existing session.
     #[must_use]
-    pub fn presents_session_id(self) -> bool {
+    pub fn sends_existing_session_id(self) -> bool {
         self != Self::Create && self.targets_session()
     }
 }

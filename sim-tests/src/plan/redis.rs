@@ -14,7 +14,7 @@ pub enum KeyKind {
     /// A lock with a TTL.
     Lock,
     /// Two keys that are always overwritten together, atomically and with the same value.
-    Pair,
+    AtomicKeyPair,
     /// A session of the Express web framework. Once the key is deleted, it can never be written again.
     ExpressSession,
     /// A PHP session. If a client reads the key and the key is then deleted, that client's later write is
@@ -35,7 +35,7 @@ pub struct WorkloadKey {
 
 /// The number of distinct fields in each test hash, and of distinct members in each test set. They are
 /// numbered from 0.
-pub const SLOTS_PER_HASH_OR_SET: u8 = 3;
+pub const ELEMENTS_PER_HASH_OR_SET: u8 = 3;
 
 /// A Redis command, transaction or script on one [`WorkloadKey`]. Every write uses its request ID as the
 /// value, so a value identifies its writer.
@@ -62,15 +62,15 @@ pub enum WorkloadCommand {
     /// Runs a script that deletes a lock, but only if the request with the given ID acquired it.
     ReleaseLock(usize),
     /// Overwrites both keys of a key pair with `GETSET`, in one `MULTI` transaction.
-    SetPairInMulti,
+    SetKeyPairInTransaction,
     /// Overwrites both keys of a key pair with `GETSET`, in one script.
-    SetPairInScript,
+    SetKeyPairInScript,
     /// Starts an optimistic transaction on a key pair: watches both keys with `WATCH`, and reads them with
     /// `MGET`.
-    WatchPair,
+    WatchAndReadKeyPair,
     /// Completes an optimistic transaction by overwriting both watched keys in one `MULTI` block. The `usize`
     /// is the ID of the [`WorkloadCommand::WatchAndReadKeyPair`] request that started the transaction.
-    CommitWatchedPair(usize),
+    CommitWatchedKeyPair(usize),
 }
 
 /// The work that a Redis client performs on one connection.
@@ -81,7 +81,7 @@ pub enum RedisClientTask {
     /// Acquires a lock, and releases it after the given number of milliseconds.
     HoldLock(WorkloadKey, u64),
     /// Overwrites both keys of a key pair, in an optimistic transaction that uses `WATCH`.
-    SetPairWithWatch(WorkloadKey),
+    SetKeyPairWithWatch(WorkloadKey),
     /// Simulates a web request, which reads a session and saves it after the given number of milliseconds.
     WebRequest(WorkloadKey, u64),
 }
@@ -95,7 +95,7 @@ pub struct ScheduledRedisTask {
     pub region_index: usize,
     /// Selects the node to connect to. It is an index into the region's running nodes, taken modulo their
     /// number.
-    pub node_selector: usize,
+    pub target_node_index: usize,
     /// The work that the client performs.
     pub task: RedisClientTask,
 }

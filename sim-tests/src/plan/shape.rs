@@ -100,7 +100,8 @@ pub struct ClusterShape {
     /// The maximum number of bytes that a node buffers for one peer (`replication.buffer_bytes_max`).
     pub buffer_bytes_max: usize,
     /// The fsync latency of a healthy disk, in microseconds.
-    pub sync_us: LatencyRange,
+    #[serde(rename = "sync_us")]
+    pub fsync_latency: LatencyRange,
     /// If set, the number of Raft log entries between snapshots (`membership.snapshot_entries`). Small values
     /// truncate the Raft log early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -111,16 +112,19 @@ pub struct ClusterShape {
     pub transfer_chunk_bytes_max: Option<usize>,
     /// The maximum number of live sessions per user (principal), or `None` for no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sessions_max: Option<u64>,
+    #[serde(rename = "sessions_max")]
+    pub sessions_per_principal_max: Option<u64>,
     /// Whether the first node bootstraps the cluster alone, with `bootstrap = true` and no seed nodes. If
     /// `false`, all nodes share one seed list, and their `founder` setting names the first node as the
     /// bootstrap node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_founder_alone: bool,
+    #[serde(rename = "is_founder_alone")]
+    pub first_node_bootstraps_alone: bool,
     /// The number of simulated web users per region whose sessions are stored through the Redis protocol. It
     /// is ignored if only the nodes' core logic is simulated.
     #[serde(default, skip_serializing_if = "is_zero")]
-    pub redis_browsers: u16,
+    #[serde(rename = "redis_browsers")]
+    pub redis_web_users_per_region: u16,
 }
 
 /// Returns whether the count is zero. Serde uses this to omit `redis_web_users_per_region` from a serialized
@@ -173,7 +177,7 @@ impl ClusterShape {
     /// (`replication.release_after_ms`). This is long enough for a healthy new replica to write the partition
     /// to disk.
     #[must_use]
-    pub fn partition_release_delay_ms(&self) -> u64 {
+    pub fn moved_partition_retention_ms(&self) -> u64 {
         self.checkpoint_interval_ms + self.sync_interval_ms + 1_000
     }
 

@@ -4,7 +4,7 @@ use super::request::{describe_request, describe_request_briefly};
 use super::response::{describe_result, describe_session_state};
 use super::{ClusterNames, format_count, substitute_node_names};
 use crate::plan::{FaultClass, NodeId, Plan};
-use crate::record::{DiskLoss, FeedEvent, IdVersion, NodeState, Phase, RunEvent};
+use crate::record::{DiskLoss, FeedEvent, NodeState, Phase, RunEvent, SessionIdVersion};
 
 /// Formats an event as one line that starts with its simulated time in seconds.
 #[must_use]
@@ -25,7 +25,7 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
         RunEvent::PhaseStarted(phase) => phase_name(*phase).to_owned(),
         RunEvent::RequestSent { operation: operation_index, is_retry, presented_id } => {
             let call = describe_request(*operation_index, *is_retry, plan.operations.get(*operation_index));
-            if *presented_id == IdVersion::Original {
+            if *presented_id == SessionIdVersion::Original {
                 call
             } else {
                 format!("{call}, presenting {presented_id}")
@@ -71,14 +71,14 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
                 describe_session_state(observed)
             )
         }
-        RunEvent::RevocationReceiptIssued { node: id, session, region, replicas } => {
+        RunEvent::RevocationConfirmedInRegion { node: id, session, region, replicas } => {
             let counted = format_count(replicas.len() as u64, "replica");
             format!(
                 "{} reports that the revocation of {session} is applied in {region} ({counted})",
                 node(id)
             )
         }
-        RunEvent::FreshnessReported { node: id, session, regions } => {
+        RunEvent::ReplicationProgressReported { node: id, session, regions } => {
             let details = regions
                 .iter()
                 .map(|known| format!("{} {:.3} s", known.region, known.caught_up_to_us as f64 / 1e6));
@@ -121,8 +121,10 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
              with timestamp {hlc_timestamp}",
             node(id)
         ),
-        RunEvent::PoisonRejected { node: id } => format!("{} rejected an invalid log entry", node(id)),
-        RunEvent::PoisonSpread { node: id } => format!("an invalid log entry spread to {}", node(id)),
+        RunEvent::InvalidEntryRejected { node: id } => format!("{} rejected an invalid log entry", node(id)),
+        RunEvent::InvalidEntryPropagated { node: id } => {
+            format!("an invalid log entry spread to {}", node(id))
+        }
         RunEvent::FencingFailed { node: id } => {
             format!("{} should have been fenced, but was admitted or served a request", node(id))
         }
@@ -145,8 +147,8 @@ pub(crate) fn phase_name(phase: Phase) -> &'static str {
     match phase {
         Phase::Chaos => "chaos",
         Phase::Heal => "heal",
-        Phase::Liveness => "liveness",
-        Phase::Comparison => "comparison",
+        Phase::LivenessCheck => "liveness",
+        Phase::ReplicaComparison => "comparison",
     }
 }
 
@@ -166,6 +168,6 @@ fn describe_disk_loss(loss: DiskLoss) -> &'static str {
         DiskLoss::UnsyncedWrites => "its unsynced writes",
         DiskLoss::OneRecord => "at most one record to disk corruption",
         DiskLoss::WholeDisk => "its disk",
-        DiskLoss::SinceBackup { .. } => "all writes since its disk was copied",
+        DiskLoss::WritesSinceBackup { .. } => "all writes since its disk was copied",
     }
 }

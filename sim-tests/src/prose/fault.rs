@@ -12,14 +12,14 @@ pub fn describe_fault(fault: &Fault, names: &ClusterNames) -> String {
             format!(
                 "{} is partitioned from all other regions ({})",
                 names.region_name(*region),
-                describe_partition_mode(*cut)
+                describe_network_partition_mode(*cut)
             )
         }
         Fault::Partition { left, cut } => {
             format!(
                 "a network partition separates {} from the other nodes ({})",
                 names.join_node_names(left),
-                describe_partition_mode(*cut)
+                describe_network_partition_mode(*cut)
             )
         }
         Fault::OneWay { from, to } => format!("messages from {} to {} are dropped", node(*from), node(*to)),
@@ -141,7 +141,7 @@ fn describe_disk_or_cluster_fault(fault: &Fault, names: &ClusterNames) -> String
     }
 }
 
-fn describe_partition_mode(mode: NetworkPartitionMode) -> &'static str {
+fn describe_network_partition_mode(mode: NetworkPartitionMode) -> &'static str {
     match mode {
         NetworkPartitionMode::Drop => "messages are dropped",
         NetworkPartitionMode::Hold => "messages are delayed until it heals",

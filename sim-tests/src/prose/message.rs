@@ -38,10 +38,10 @@ fn find_node_reference(text: &str) -> Option<(Range<usize>, NodeId)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{Level, generate_plan};
+    use crate::plan::{SimulationLevel, generate_plan};
 
     fn substitute_in(message: &str) -> String {
-        let mut shape = generate_plan(1, Level::Core).shape;
+        let mut shape = generate_plan(1, SimulationLevel::Core).shape;
         shape.regions.truncate(1);
         shape.regions[0].name = "eu".into();
         shape.regions[0].nodes = 13;

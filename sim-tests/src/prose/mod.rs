@@ -15,7 +15,7 @@ pub use message::substitute_node_names;
 pub use names::ClusterNames;
 pub use plan::describe_plan;
 pub(crate) use request::{
-    consistency_name, describe_action, describe_request, durability_name, token_choice_name,
+    causal_token_choice_name, consistency_name, describe_action, describe_request, durability_name,
 };
 pub(crate) use response::describe_result;
 
@@ -45,7 +45,7 @@ pub fn format_count(number: impl Into<u64>, noun: &str) -> String {
 /// Returns a sentence saying that `run_count` runs ended early, because a clock fault made nodes hold back
 /// writes with future timestamps. Returns `None` if `run_count` is zero.
 #[must_use]
-pub fn describe_early_ended_runs(run_count: u64) -> Option<String> {
+pub fn describe_runs_ended_by_clock_fault(run_count: u64) -> Option<String> {
     let ended = format_count(run_count, "run");
     (run_count > 0).then(|| format!("{ended} ended early because a clock fault caused writes to be deferred"))
 }
@@ -62,8 +62,8 @@ mod tests {
 
     #[test]
     fn notes_runs_that_ended_early() {
-        assert_eq!(describe_early_ended_runs(0), None);
-        assert!(describe_early_ended_runs(2).unwrap().starts_with("2 runs ended early"));
+        assert_eq!(describe_runs_ended_by_clock_fault(0), None);
+        assert!(describe_runs_ended_by_clock_fault(2).unwrap().starts_with("2 runs ended early"));
     }
 
     #[test]

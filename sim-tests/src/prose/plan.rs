@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{ClusterNames, describe_fault, format_count, format_duration_ms};
-use crate::plan::{Action, ClusterShape, LatencyRange, Level, Plan, PlannedFault};
+use crate::plan::{Action, ClusterShape, LatencyRange, Plan, PlannedFault, SimulationLevel};
 
 /// Describes a plan as lines of text: its seed, cluster, latencies, workload and fault schedule.
 #[must_use]
@@ -20,7 +20,7 @@ pub fn describe_plan(plan: &Plan) -> Vec<String> {
     } else {
         let faults = plan.faults.len() as u64;
         lines.push(format!("Schedule of {} (start time and duration):", format_count(faults, "fault")));
-        lines.extend(plan.faults.iter().map(|planned| fault_schedule_line(planned, &names)));
+        lines.extend(plan.faults.iter().map(|planned| format_fault_schedule_line(planned, &names)));
     }
     lines.push(format!(
         "After all faults end, the replicas must converge within {}.",
@@ -31,8 +31,8 @@ pub fn describe_plan(plan: &Plan) -> Vec<String> {
 
 fn describe_seed_and_scenario(plan: &Plan) -> String {
     let level = match plan.level {
-        Level::Core => "core level",
-        Level::Full => "full level",
+        SimulationLevel::Core => "core level",
+        SimulationLevel::Full => "full level",
     };
     let source = match &plan.scenario {
         Some(name) => format!("scenario {name}"),
@@ -62,7 +62,7 @@ fn describe_latencies(shape: &ClusterShape) -> String {
         "Latency: {} within a region, {} between regions, {} per fsync.",
         format_latency_range(shape.lan),
         format_latency_range(shape.wan),
-        format_latency_range(shape.sync_us)
+        format_latency_range(shape.fsync_latency)
     )
 }
 
@@ -84,7 +84,7 @@ fn describe_workload(plan: &Plan) -> String {
         format_count(plan.operations.len() as u64, "request"),
         format_count(plan.shape.clients, "client"),
         format_count(plan.shape.sessions, "session"),
-        format_duration_ms(plan.chaos_ms),
+        format_duration_ms(plan.chaos_duration_ms),
     )
 }
 
@@ -94,20 +94,20 @@ fn action_name(action: Action) -> &'static str {
         Action::Create => "create",
         Action::Set { .. } => "set",
         Action::Remove { .. } => "remove",
-        Action::Add { .. } => "add",
+        Action::AddToCounter { .. } => "add",
         Action::AddMember { .. } => "add-member",
         Action::RemoveMember { .. } => "remove-member",
         Action::Login { .. } => "login",
         Action::LogOutEverywhere { .. } => "global-logout",
-        Action::EndNamespace => "namespace-logout",
+        Action::LogOutNamespace => "namespace-logout",
         Action::Touch => "touch",
-        Action::Rotate { .. } => "rotate",
+        Action::RotateId { .. } => "rotate",
         Action::Revoke => "revoke",
         Action::Read => "read",
     }
 }
 
-fn fault_schedule_line(planned: &PlannedFault, names: &ClusterNames) -> String {
+fn format_fault_schedule_line(planned: &PlannedFault, names: &ClusterNames) -> String {
     format!(
         "  {:>7}  for {:>7}: {}",
         format_duration_ms(planned.at_ms),

@@ -1,7 +1,7 @@
 //! Formats planned requests as text.
 
 use super::format_duration_ms;
-use crate::plan::{Action, Consistency, Durability, IdChoice, PlannedOperation, TokenChoice};
+use crate::plan::{Action, CausalTokenChoice, Consistency, Durability, PlannedOperation, SessionIdChoice};
 
 /// Describes a request with its client and all of its options. `planned` is `None` for the extra requests
 /// that check that the cluster works again after the faults end.
@@ -40,11 +40,11 @@ fn describe_operation(planned: &PlannedOperation) -> String {
     if let Some(durability) = durability_name(planned) {
         text.push_str(&format!(", {durability}"));
     }
-    text.push_str(&format!(", causal token: {}", token_choice_name(planned.token)));
-    match planned.shows {
-        IdChoice::Newest => text,
-        IdChoice::Before => text + ", using an earlier ID",
-        IdChoice::First => text + ", using the original ID",
+    text.push_str(&format!(", causal token: {}", causal_token_choice_name(planned.causal_token)));
+    match planned.session_id_choice {
+        SessionIdChoice::Newest => text,
+        SessionIdChoice::Previous => text + ", using an earlier ID",
+        SessionIdChoice::First => text + ", using the original ID",
     }
 }
 
@@ -54,15 +54,15 @@ pub(crate) fn describe_action(action: Action) -> String {
         Action::Create => "create".into(),
         Action::Set { field } => format!("set a{field}"),
         Action::Remove { field } => format!("remove a{field}"),
-        Action::Add { amount } => format!("add {amount} to the counter"),
+        Action::AddToCounter { amount } => format!("add {amount} to the counter"),
         Action::AddMember { member } => format!("add member m{member}"),
         Action::RemoveMember { member } => format!("remove member m{member}"),
         Action::Login { principal } => format!("log in p{principal}"),
         Action::LogOutEverywhere { principal } => format!("global logout of p{principal}"),
-        Action::EndNamespace => "namespace logout".into(),
+        Action::LogOutNamespace => "namespace logout".into(),
         Action::Touch => "touch".into(),
-        Action::Rotate { grace_ms: 0 } => "rotate with no grace period".into(),
-        Action::Rotate { grace_ms } => {
+        Action::RotateId { grace_ms: 0 } => "rotate with no grace period".into(),
+        Action::RotateId { grace_ms } => {
             format!("rotate with a {} grace period", format_duration_ms(grace_ms.into()))
         }
         Action::Revoke => "revoke".into(),
@@ -91,12 +91,12 @@ pub(crate) fn durability_name(planned: &PlannedOperation) -> Option<&'static str
 
 /// Returns a one-word label for the causal token that a request carries: `none`, `own` (this client's latest
 /// token), `newest` (the latest of any client) or `forged`.
-pub(crate) fn token_choice_name(token: TokenChoice) -> &'static str {
+pub(crate) fn causal_token_choice_name(token: CausalTokenChoice) -> &'static str {
     match token {
-        TokenChoice::None => "none",
-        TokenChoice::Own => "own",
-        TokenChoice::Newest => "newest",
-        TokenChoice::Forged => "forged",
+        CausalTokenChoice::None => "none",
+        CausalTokenChoice::NewestFromThisClient => "own",
+        CausalTokenChoice::NewestFromAnyClient => "newest",
+        CausalTokenChoice::Forged => "forged",
     }
 }
 
@@ -113,9 +113,9 @@ mod tests {
             action,
             consistency: Consistency::LocalQuorum,
             durability: Durability::Synced,
-            token: TokenChoice::Own,
-            shows: IdChoice::Newest,
-            repeated: false,
+            causal_token: CausalTokenChoice::NewestFromThisClient,
+            session_id_choice: SessionIdChoice::Newest,
+            is_sent_twice: false,
             timeout_ms: 1,
         }
     }
@@ -129,11 +129,14 @@ mod tests {
         );
         let text = describe_request(6, false, Some(&planned_operation(Action::Read)));
         assert_eq!(text, "request 6 by client 2: read on session 3, local_quorum, causal token: own");
-        let rotation = Action::Rotate { grace_ms: 1_500 };
+        let rotation = Action::RotateId { grace_ms: 1_500 };
         let text = describe_request(
             7,
             false,
-            Some(&PlannedOperation { shows: IdChoice::Before, ..planned_operation(rotation) }),
+            Some(&PlannedOperation {
+                session_id_choice: SessionIdChoice::Previous,
+                ..planned_operation(rotation)
+            }),
         );
         assert!(
             text.contains("rotate with a 1.5 s grace period") && text.ends_with("using an earlier ID"),

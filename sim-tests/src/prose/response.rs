@@ -1,7 +1,7 @@
 //! Formats request results, and the session states that replicas report.
 
 use super::ClusterNames;
-use crate::record::{IdVersion, ObservedContent, ObservedState, Rejection, RequestResult};
+use crate::record::{ObservedContent, ObservedState, Rejection, RequestResult, SessionIdVersion};
 
 /// Describes a request's result, including the node that responded if it is known.
 pub(crate) fn describe_result(result: &RequestResult, names: &ClusterNames) -> String {
@@ -23,9 +23,9 @@ fn rejection_text(rejection: Rejection) -> &'static str {
         Rejection::NotFound => "not found",
         Rejection::Revoked => "revoked",
         Rejection::IdRotated => "the ID was replaced by a rotation",
-        Rejection::IdAlreadyRotated => "the ID was already rotated",
+        Rejection::RepeatedIdRotation => "the ID was already rotated",
         Rejection::AlreadyExists => "already exists",
-        Rejection::CausalTokenNotReached => "not yet replicated",
+        Rejection::ReplicaBehindCausalToken => "not yet replicated",
         Rejection::Unavailable => "unavailable",
         Rejection::InvalidRequest => "invalid request",
     }
@@ -54,7 +54,7 @@ fn describe_session_content(content: &ObservedContent) -> String {
         content.principal.as_deref().unwrap_or("none"),
         content
             .current_id
-            .filter(|id| *id != IdVersion::Original)
+            .filter(|id| *id != SessionIdVersion::Original)
             .map_or(String::new(), |id| format!(", {id}")),
         content.expires_at_ms,
         content.absolute_deadline_ms

@@ -8,7 +8,7 @@ use crate::plan::{FaultClass, NodeId, SessionId};
 
 /// The sentinel that is recorded instead of a session's state hash if the node has lost the session to disk
 /// corruption.
-pub const LOST_RECORD_HASH: u128 = 1;
+pub const LOST_RECORD_SENTINEL_HASH: u128 = 1;
 
 /// A phase of a simulated run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -18,9 +18,9 @@ pub enum Phase {
     /// All faults have ended, and the replicas are converging.
     Heal,
     /// New requests are sent in every region, and must succeed.
-    Liveness,
+    LivenessCheck,
     /// Every session is read from each of its replicas, and the results are compared.
-    Comparison,
+    ReplicaComparison,
 }
 
 /// The lifecycle state of a simulated node.
@@ -50,7 +50,7 @@ pub enum DiskLoss {
     /// The node lost its whole disk.
     WholeDisk,
     /// The node restarted from a backup of its disk, and lost everything written since that backup.
-    SinceBackup {
+    WritesSinceBackup {
         /// The index in the plan of the fault that restored the backup. The backup was taken when that fault
         /// started.
         fault_index: usize,
@@ -59,7 +59,7 @@ pub enum DiskLoss {
 
 /// Identifies one of a session's IDs by the request that created it. The secret ID itself is never recorded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum IdVersion {
+pub enum SessionIdVersion {
     /// The ID that the session was created with.
     #[default]
     Original,
@@ -68,7 +68,7 @@ pub enum IdVersion {
     FromRotation(usize),
 }
 
-impl fmt::Display for IdVersion {
+impl fmt::Display for SessionIdVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Original => f.write_str("the original ID"),
@@ -89,7 +89,7 @@ pub struct ObservedContent {
     /// The user (principal) who is logged in, if any.
     pub principal: Option<String>,
     /// The session's current ID, if the node revealed it.
-    pub current_id: Option<IdVersion>,
+    pub current_id: Option<SessionIdVersion>,
     /// The absolute deadline that the node reports, in milliseconds since the Unix epoch.
     pub absolute_deadline_ms: u64,
     /// The earlier of the idle and absolute deadlines, in milliseconds since the Unix epoch.
@@ -123,12 +123,12 @@ pub enum Rejection {
     IdRotated,
     /// The request tried to replace (rotate) a session ID that has already been replaced. The old ID is still
     /// accepted during its grace period, but cannot be rotated a second time.
-    IdAlreadyRotated,
+    RepeatedIdRotation,
     /// The session to create already exists.
     AlreadyExists,
     /// The request timed out while the node was waiting for the earlier writes that its causal token requires
     /// (`NOT_YET`).
-    CausalTokenNotReached,
+    ReplicaBehindCausalToken,
     /// The node was not ready, or the client could not reach any node and never sent the request.
     Unavailable,
     /// The request itself was invalid.
@@ -189,7 +189,7 @@ pub struct NodeSample {
 
 /// How far a node has caught up with one region's writes, as reported by that node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct RegionFreshness {
+pub struct RegionReplicationProgress {
     /// The name of the region.
     pub region: String,
     /// The time up to which the node reports having received every write from the region's `replicas`, in
@@ -234,7 +234,7 @@ pub enum RunEvent {
         /// Whether this request is the retry of an operation that the plan sends twice.
         is_retry: bool,
         /// The session ID that the client sent with the request.
-        presented_id: IdVersion,
+        presented_id: SessionIdVersion,
     },
     /// A client received the response to a request, or stopped waiting for it.
     RequestCompleted {
@@ -306,11 +306,11 @@ pub enum RunEvent {
         /// The state that the node would return to a reader, according to its own clock.
         observed: ObservedState,
         /// A hash of the encoded session state. It is 0 if the node has no record of the session, and
-        /// [`LOST_RECORD_HASH`] if the node has lost the record to disk corruption.
+        /// [`LOST_RECORD_SENTINEL_HASH`] if the node has lost the record to disk corruption.
         state_hash: u128,
     },
     /// A node reported that every replica in one region has applied a session's revocation.
-    RevocationReceiptIssued {
+    RevocationConfirmedInRegion {
         /// The node that reported the revocation as applied.
         node: NodeId,
         /// The revoked session.
@@ -321,14 +321,14 @@ pub enum RunEvent {
         replicas: Vec<NodeId>,
     },
     /// A node returned a live session, and reported how far it has caught up with each region's writes.
-    FreshnessReported {
+    ReplicationProgressReported {
         /// The node that reported its replication progress.
         node: NodeId,
         /// The session that the node reports as live.
         session: SessionId,
         /// How far the node has caught up with each region's writes. A region is omitted if its progress is
         /// unknown.
-        regions: Vec<RegionFreshness>,
+        regions: Vec<RegionReplicationProgress>,
     },
     /// A region's change feed delivered an event.
     FeedEventReceived {
@@ -363,13 +363,13 @@ pub enum RunEvent {
         hlc_timestamp: u64,
     },
     /// A node rejected a malformed or forged log entry from a peer.
-    PoisonRejected {
+    InvalidEntryRejected {
         /// The node that rejected the entry.
         node: NodeId,
     },
     /// A node accepted or forwarded a malformed or forged log entry. The entry's content appeared in a stored
     /// record, a replication message or a response.
-    PoisonSpread {
+    InvalidEntryPropagated {
         /// The node that accepted or forwarded the entry.
         node: NodeId,
     },
@@ -422,7 +422,7 @@ pub struct RunOutcome {
     pub violation: Option<Violation>,
     /// Whether the run ended early, because nodes were holding back writes with future timestamps. See
     /// [`RunEvent::EndedEarlyWithDeferredWrites`].
-    pub has_deferred_writes: bool,
+    pub ended_early_with_deferred_writes: bool,
     /// A hash of all events and low-level details of the run. Two runs with the same hash were identical.
     pub trace_hash: u128,
     /// The number of recorded events.

@@ -7,8 +7,9 @@ mod event;
 mod redis;
 
 pub use event::{
-    DiskLoss, FeedEvent, IdVersion, LOST_RECORD_HASH, NodeSample, NodeState, ObservedContent, ObservedState,
-    Phase, RegionFreshness, Rejection, RequestCounts, RequestResult, RunEvent, RunOutcome, Violation,
+    DiskLoss, FeedEvent, LOST_RECORD_SENTINEL_HASH, NodeSample, NodeState, ObservedContent, ObservedState,
+    Phase, RegionReplicationProgress, Rejection, RequestCounts, RequestResult, RunEvent, RunOutcome,
+    SessionIdVersion, Violation,
 };
 pub use redis::{RedisReply, RedisRequest, RedisRequestCounts};
 

@@ -117,7 +117,7 @@ fn draw_tick_marks(canvas: &mut TimelineCanvas) {
 /// or hours.
 fn choose_tick_mark_interval(end_us: u64) -> (u64, u64) {
     const SECOND_US: u64 = 1_000_000;
-    const LONG_INTERVALS_AND_SUBDIVISIONS: [(u64, u64); 9] = [
+    const LONG_TICK_INTERVALS_AND_SUBDIVISIONS: [(u64, u64); 9] = [
         (60 * SECOND_US, 4),
         (120 * SECOND_US, 4),
         (300 * SECOND_US, 5),
@@ -130,7 +130,7 @@ fn choose_tick_mark_interval(end_us: u64) -> (u64, u64) {
     ];
     let interval_us_min = end_us / MAJOR_TICK_MARK_COUNT_TARGET;
     if interval_us_min > 30 * SECOND_US {
-        return LONG_INTERVALS_AND_SUBDIVISIONS
+        return LONG_TICK_INTERVALS_AND_SUBDIVISIONS
             .into_iter()
             .find(|(step, _)| *step >= interval_us_min)
             .unwrap_or((end_us / MAJOR_TICK_MARK_COUNT_TARGET, 4));

@@ -14,7 +14,7 @@ const HEAT_MAP_COLUMNS_MAX: usize = 480;
 /// One column of the heat map that shows when replicas differed. It covers a time span, and stores for each
 /// partition how many different states its replicas had, at most.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct DivergenceColumn {
+pub(super) struct DivergenceHeatMapColumn {
     pub(super) from_us: u64,
     pub(super) to_us: u64,
     /// The number of distinct digests (content hashes) among a partition's replicas, indexed by partition. A
@@ -22,7 +22,7 @@ pub(super) struct DivergenceColumn {
     pub(super) distinct_digests_by_partition: Vec<u8>,
 }
 
-impl DivergenceColumn {
+impl DivergenceHeatMapColumn {
     /// Returns the number of partitions whose replicas differ.
     pub(super) fn diverged_partition_count(&self) -> usize {
         self.distinct_digests_by_partition.iter().filter(|count| **count > 1).count()
@@ -53,11 +53,11 @@ pub(super) fn collect_divergence_columns(
     outcome: &RunOutcome,
     partitions: usize,
     scale: TimeScale,
-) -> Vec<DivergenceColumn> {
+) -> Vec<DivergenceHeatMapColumn> {
     let columns_max = HEAT_MAP_COLUMNS_MAX.min(HEAT_MAP_CELLS_MAX / partitions.max(1)).max(1) as u64;
     let mut latest_digests: BTreeMap<NodeId, &BTreeMap<u16, u128>> = BTreeMap::new();
     let mut stopped_nodes: BTreeSet<NodeId> = BTreeSet::new();
-    let mut columns: Vec<DivergenceColumn> = Vec::new();
+    let mut columns: Vec<DivergenceHeatMapColumn> = Vec::new();
     let mut index = 0;
     while let Some((at_us, _)) = outcome.timeline.get(index) {
         // Apply all events with the same timestamp together, so that a partly applied round of samples does
@@ -129,7 +129,7 @@ fn count_distinct_digests(
 /// identical or would be too narrow to show separately. An extended column keeps the higher digest count for
 /// each partition.
 fn append_or_merge_column(
-    columns: &mut Vec<DivergenceColumn>,
+    columns: &mut Vec<DivergenceHeatMapColumn>,
     at_us: u64,
     distinct_digests_by_partition: Vec<u8>,
     is_in_same_slot: impl Fn(u64) -> bool,
@@ -148,12 +148,12 @@ fn append_or_merge_column(
             return;
         }
     }
-    columns.push(DivergenceColumn { from_us: at_us, to_us: at_us, distinct_digests_by_partition });
+    columns.push(DivergenceHeatMapColumn { from_us: at_us, to_us: at_us, distinct_digests_by_partition });
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{DivergenceColumn, append_or_merge_column};
+    use super::{DivergenceHeatMapColumn, append_or_merge_column};
 
     #[test]
     fn merges_equal_or_close_columns_and_keeps_highest_counts() {
@@ -162,10 +162,14 @@ mod tests {
         append_or_merge_column(&mut columns, 5, vec![1, 1], |_| false);
         append_or_merge_column(&mut columns, 7, vec![2, 1], |_| false);
         append_or_merge_column(&mut columns, 8, vec![1, 3], |_| true);
-        let worst = DivergenceColumn { from_us: 7, to_us: 8, distinct_digests_by_partition: vec![2, 3] };
+        let worst =
+            DivergenceHeatMapColumn { from_us: 7, to_us: 8, distinct_digests_by_partition: vec![2, 3] };
         assert_eq!(
             columns,
-            [DivergenceColumn { from_us: 0, to_us: 7, distinct_digests_by_partition: vec![1, 1] }, worst]
+            [
+                DivergenceHeatMapColumn { from_us: 0, to_us: 7, distinct_digests_by_partition: vec![1, 1] },
+                worst
+            ]
         );
     }
 }

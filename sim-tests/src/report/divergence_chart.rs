@@ -1,7 +1,7 @@
 //! Draws replica divergence over time: how many partitions have diverged, and which ones.
 
 use super::canvas::{BarStyle, RowLabel, TimelineCanvas};
-use super::divergence::{DivergenceColumn, collect_divergence_columns};
+use super::divergence::{DivergenceHeatMapColumn, collect_divergence_columns};
 use crate::plan::Plan;
 use crate::record::RunOutcome;
 
@@ -17,13 +17,18 @@ pub(super) fn draw_divergence_charts(canvas: &mut TimelineCanvas, plan: &Plan, o
         canvas.add_row(18, &RowLabel { text: "not sampled", ..RowLabel::default() });
         return;
     }
-    draw_diverged_count_bars(canvas, &columns, partitions);
+    draw_diverged_partitions_bar_chart(canvas, &columns, partitions);
     canvas.add_vertical_gap(4);
     draw_heat_map(canvas, &columns, partitions);
 }
 
-fn draw_diverged_count_bars(canvas: &mut TimelineCanvas, columns: &[DivergenceColumn], partitions: usize) {
-    let diverged_max = columns.iter().map(DivergenceColumn::diverged_partition_count).max().unwrap_or(0);
+fn draw_diverged_partitions_bar_chart(
+    canvas: &mut TimelineCanvas,
+    columns: &[DivergenceHeatMapColumn],
+    partitions: usize,
+) {
+    let diverged_max =
+        columns.iter().map(DivergenceHeatMapColumn::diverged_partition_count).max().unwrap_or(0);
     let aside = format!("peak {diverged_max} of {partitions}");
     let label = RowLabel { text: "diverged partitions", secondary_text: &aside, ..RowLabel::default() };
     let top = canvas.add_row(BAR_CHART_HEIGHT_PX, &label);
@@ -56,7 +61,7 @@ fn draw_diverged_count_bars(canvas: &mut TimelineCanvas, columns: &[DivergenceCo
 
 /// Draws the heat map of replica divergence as a nested SVG that stretches with the timeline. All cells of
 /// one color form a single SVG path.
-fn draw_heat_map(canvas: &mut TimelineCanvas, columns: &[DivergenceColumn], partitions: usize) {
+fn draw_heat_map(canvas: &mut TimelineCanvas, columns: &[DivergenceHeatMapColumn], partitions: usize) {
     let row_px = u32::try_from(160 / partitions.max(1)).unwrap_or(1).clamp(2, 10);
     let height = row_px * u32::try_from(partitions).unwrap_or(1);
     let aside = if partitions > 1 { format!("0 to {}", partitions - 1) } else { "0".into() };
@@ -66,7 +71,7 @@ fn draw_heat_map(canvas: &mut TimelineCanvas, columns: &[DivergenceColumn], part
         "<svg x=\"0\" y=\"{top}\" width=\"100%\" height=\"{height}\" viewBox=\"0 0 100000 {partitions}\" preserveAspectRatio=\"none\">"
     ));
     for (digest_count, class) in [(1, "d1"), (2, "d2"), (3, "d3"), (4, "d4")] {
-        let path = heat_map_path(canvas, columns, digest_count);
+        let path = build_heat_map_svg_path(canvas, columns, digest_count);
         if !path.is_empty() {
             canvas.push_svg(format_args!("<path class=\"{class}\" d=\"{path}\"/>"));
         }
@@ -76,11 +81,15 @@ fn draw_heat_map(canvas: &mut TimelineCanvas, columns: &[DivergenceColumn], part
 
 /// Returns the SVG path data for all heat map cells of one color. These are the cells in which a partition's
 /// replicas had exactly `digest_count` different states, or at least 4 if `digest_count` is 4.
-fn heat_map_path(canvas: &TimelineCanvas, columns: &[DivergenceColumn], digest_count: u8) -> String {
+fn build_heat_map_svg_path(
+    canvas: &TimelineCanvas,
+    columns: &[DivergenceHeatMapColumn],
+    digest_count: u8,
+) -> String {
     let mut path = String::new();
     let partitions = columns.first().map_or(0, |column| column.distinct_digests_by_partition.len());
     for partition in 0..partitions {
-        let has_digest_count = |column: &DivergenceColumn| {
+        let has_digest_count = |column: &DivergenceHeatMapColumn| {
             column.distinct_digests_by_partition.get(partition).map(|count| (*count).min(4))
                 == Some(digest_count)
         };

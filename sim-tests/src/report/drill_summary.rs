@@ -12,13 +12,13 @@ pub struct DrillSummary<'a> {
     /// The drill's name, as set in its file.
     pub name: &'a str,
     /// The combined results of all runs, as the same lines of text that the CLI prints.
-    pub verdict_lines: &'a [String],
+    pub result_summary_lines: &'a [String],
 }
 
 impl DrillSummary<'_> {
     pub(super) fn render_all_runs_section(&self) -> String {
         let lines: Vec<String> =
-            self.verdict_lines.iter().map(|line| HtmlEscaped(line).to_string()).collect();
+            self.result_summary_lines.iter().map(|line| HtmlEscaped(line).to_string()).collect();
         format!("<section>\n<h2>All runs</h2>\n<pre>{}</pre>\n</section>\n", lines.join("\n"))
     }
 }
@@ -35,7 +35,7 @@ pub(super) fn page_heading_and_caption(plan: &Plan, drill: Option<&DrillSummary<
 /// Returns a copy of `outcome` in which time 0 is the start of the workload, instead of the start of the
 /// simulation. This matches the times in a drill file. Earlier events, from cluster startup, are moved to
 /// time 0.
-pub(super) fn rebase_to_workload_start(outcome: &RunOutcome) -> RunOutcome {
+pub(super) fn shift_times_to_workload_start(outcome: &RunOutcome) -> RunOutcome {
     let is_chaos_start = |(_, event): &&(u64, RunEvent)| *event == RunEvent::PhaseStarted(Phase::Chaos);
     let start_us = outcome.timeline.iter().find(is_chaos_start).map_or(0, |(at_us, _)| *at_us);
     let mut outcome = outcome.clone();

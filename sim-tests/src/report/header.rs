@@ -37,13 +37,13 @@ pub(super) fn render_header(
     format!(
         "<header>\n<p class=\"over\">sojourn-sim · {caption}</p>\n<h1>{}</h1>\n{}{}{}</header>\n",
         HtmlEscaped(name),
-        render_verdict(outcome, names),
+        render_pass_or_fail_banner(outcome, names),
         render_run_details(plan, outcome, replay),
         render_request_counts(outcome, requests)
     )
 }
 
-fn render_verdict(outcome: &RunOutcome, names: &ClusterNames) -> String {
+fn render_pass_or_fail_banner(outcome: &RunOutcome, names: &ClusterNames) -> String {
     let Some(violation) = &outcome.violation else {
         return "<div class=\"verdict held\"><b>✓ PASSED</b><p>No invariant was violated in this run.</p></div>\n".into();
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::escape::{HtmlEscaped, truncate_with_ellipsis};
 use super::time::format_time_us;
-use super::violation_subjects::ViolationSubjects;
+use super::violation_subjects::EntitiesInViolation;
 use crate::plan::{NodeId, Plan, SessionId};
 use crate::prose::{self, ClusterNames};
 use crate::record::{ObservedState, RunEvent, RunOutcome};
@@ -21,7 +21,7 @@ pub(super) fn render_last_events_table(
     plan: &Plan,
     names: &ClusterNames,
     outcome: &RunOutcome,
-    subjects: &ViolationSubjects,
+    subjects: &EntitiesInViolation,
 ) -> String {
     let Some(violation) = &outcome.violation else { return String::new() };
     let mut last_probed: BTreeMap<(NodeId, SessionId), (&ObservedState, u128)> = BTreeMap::new();
@@ -63,7 +63,7 @@ pub(super) fn render_last_events_table(
 /// Returns whether the state of `session` on `node` is relevant to the invariant violation. It is relevant if
 /// the violation's message mentions the session, or if the message mentions no sessions but mentions the
 /// node.
-fn is_involved_in_violation(node: NodeId, session: SessionId, subjects: &ViolationSubjects) -> bool {
+fn is_involved_in_violation(node: NodeId, session: SessionId, subjects: &EntitiesInViolation) -> bool {
     match subjects.sessions.is_empty() {
         true => subjects.nodes.contains(&node),
         false => subjects.sessions.contains(&session),
@@ -82,12 +82,12 @@ fn event_category(event: &RunEvent) -> &'static str {
             "fault"
         }
         RunEvent::SessionProbed { .. } => "probe",
-        RunEvent::RevocationReceiptIssued { .. } => "receipt",
-        RunEvent::FreshnessReported { .. } => "freshness",
+        RunEvent::RevocationConfirmedInRegion { .. } => "receipt",
+        RunEvent::ReplicationProgressReported { .. } => "freshness",
         RunEvent::FeedEventReceived { .. } => "feed",
         RunEvent::NodeSampled { .. } => "sample",
         RunEvent::WriteTimestamped { .. } => "timestamp",
-        RunEvent::PoisonRejected { .. } | RunEvent::PoisonSpread { .. } => "poison",
+        RunEvent::InvalidEntryRejected { .. } | RunEvent::InvalidEntryPropagated { .. } => "poison",
         RunEvent::FencingFailed { .. } => "fencing",
         RunEvent::EndedEarlyWithDeferredWrites => "deferred",
         RunEvent::ViolationDetected { .. } => "violation",

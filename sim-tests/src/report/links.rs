@@ -41,7 +41,7 @@ pub(super) fn draw_region_link_rows(
         else {
             continue;
         };
-        for (pair, (css_class, bar_text)) in affected_region_pairs(fault, node_regions, names) {
+        for (pair, (css_class, bar_text)) in region_pairs_affected_by_fault(fault, node_regions, names) {
             let tooltip = format!(
                 "{}: {bar_text}, from {} to {}",
                 history.label(),
@@ -97,7 +97,7 @@ fn draw_region_pair_row(canvas: &mut TimelineCanvas, name: &str, spans: &[LinkFa
 
 /// Returns the pairs of regions whose network links `fault` affects. Each pair comes with the CSS class and
 /// the text for its timeline bar.
-fn affected_region_pairs(
+fn region_pairs_affected_by_fault(
     fault: &Fault,
     node_regions: &NodeRegions,
     names: &ClusterNames,
@@ -108,7 +108,7 @@ fn affected_region_pairs(
         Fault::RegionCut { region, .. } => {
             let isolated = usize::from(*region);
             let others = (0..regions).filter(|other| *other != isolated);
-            others.map(|other| (ordered_pair(isolated, other), ("cut", "partitioned".into()))).collect()
+            others.map(|other| (sorted_region_pair(isolated, other), ("cut", "partitioned".into()))).collect()
         }
         Fault::Partition { left, .. } => partitioned_region_pairs(left, None, node_regions),
         Fault::Bridge { node, left } => partitioned_region_pairs(left, Some(*node), node_regions),
@@ -166,9 +166,9 @@ fn partitioned_region_pairs(
 }
 
 fn region_pair_of_nodes(node_regions: &NodeRegions, first: NodeId, second: NodeId) -> RegionPair {
-    ordered_pair(node_regions.region_of(first), node_regions.region_of(second))
+    sorted_region_pair(node_regions.region_of(first), node_regions.region_of(second))
 }
 
-fn ordered_pair(first: usize, second: usize) -> RegionPair {
+fn sorted_region_pair(first: usize, second: usize) -> RegionPair {
     (first.min(second), first.max(second))
 }

@@ -55,7 +55,7 @@ pub fn render_drill_page(
     replay: &str,
     drill: &DrillSummary<'_>,
 ) -> String {
-    render_document(plan, &drill_summary::rebase_to_workload_start(outcome), replay, Some(drill))
+    render_document(plan, &drill_summary::shift_times_to_workload_start(outcome), replay, Some(drill))
 }
 
 fn render_document(
@@ -66,7 +66,7 @@ fn render_document(
 ) -> String {
     let names = ClusterNames::new(&plan.shape);
     let regions_by_node = node_regions::NodeRegions::new(plan, outcome);
-    let subjects = violation_subjects::ViolationSubjects::new(outcome);
+    let subjects = violation_subjects::EntitiesInViolation::new(outcome);
     let faults = faults::collect_fault_histories(plan, outcome);
     let mut sent_requests = requests::collect_requests(plan, outcome);
     // Logout probes far outnumber the users' requests. They are drawn only if they may explain a violation.
@@ -80,7 +80,7 @@ fn render_document(
         outcome,
         cluster_names: &names,
         node_regions: &regions_by_node,
-        violation_subjects: &subjects,
+        entities_in_violation: &subjects,
         fault_histories: &faults,
         requests: &sent_requests,
     };

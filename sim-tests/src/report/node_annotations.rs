@@ -22,7 +22,7 @@ struct EventMarker {
     at_us: u64,
     svg_symbol_id: &'static str,
     tooltip_text: String,
-    merged_event_count: u64,
+    represented_event_count: u64,
 }
 
 /// Draws a symbol on a node's timeline row for each notable event, such as lost disk data. Identical events
@@ -35,7 +35,7 @@ pub(super) fn draw_event_markers(
 ) {
     let mut marks: Vec<EventMarker> = Vec::new();
     for (at_us, event) in &input.outcome.timeline {
-        let Some(svg_symbol_id) = symbol_for_event(event, node) else { continue };
+        let Some(svg_symbol_id) = svg_symbol_id_for_event(event, node) else { continue };
         let tooltip_text = prose::describe_event(event, input.plan, input.cluster_names);
         let previous = marks
             .iter_mut()
@@ -46,16 +46,22 @@ pub(super) fn draw_event_markers(
                 if canvas.time_scale.position_ppm(*at_us) - canvas.time_scale.position_ppm(mark.at_us)
                     < SYMBOL_SPACING_PPM_MIN =>
             {
-                mark.merged_event_count += 1;
+                mark.represented_event_count += 1;
             }
-            _ => {
-                marks.push(EventMarker { at_us: *at_us, svg_symbol_id, tooltip_text, merged_event_count: 1 })
-            }
+            _ => marks.push(EventMarker {
+                at_us: *at_us,
+                svg_symbol_id,
+                tooltip_text,
+                represented_event_count: 1,
+            }),
         }
     }
-    for EventMarker { at_us, svg_symbol_id, tooltip_text, merged_event_count } in marks {
-        let times =
-            if merged_event_count > 1 { format!(", {merged_event_count} times") } else { String::new() };
+    for EventMarker { at_us, svg_symbol_id, tooltip_text, represented_event_count } in marks {
+        let times = if represented_event_count > 1 {
+            format!(", {represented_event_count} times")
+        } else {
+            String::new()
+        };
         canvas.draw_symbol(
             at_us,
             y,
@@ -65,11 +71,13 @@ pub(super) fn draw_event_markers(
     }
 }
 
-fn symbol_for_event(event: &RunEvent, lane_node: NodeId) -> Option<&'static str> {
+fn svg_symbol_id_for_event(event: &RunEvent, lane_node: NodeId) -> Option<&'static str> {
     match event {
         RunEvent::DiskDataLost { node, .. } if *node == lane_node => Some("lost"),
-        RunEvent::PoisonRejected { node } if *node == lane_node => Some("poison-refused"),
-        RunEvent::PoisonSpread { node } | RunEvent::FencingFailed { node } if *node == lane_node => {
+        RunEvent::InvalidEntryRejected { node } if *node == lane_node => Some("poison-refused"),
+        RunEvent::InvalidEntryPropagated { node } | RunEvent::FencingFailed { node }
+            if *node == lane_node =>
+        {
             Some("bad")
         }
         _ => None,
@@ -151,7 +159,7 @@ fn draw_clock_offset_period(
     );
     canvas.draw_bar((from_us, to_us), (y, 3), &BarStyle { css_class, text: "", tooltip: &title });
     let fits_on_left = canvas.time_scale.position_ppm(from_us)
-        > TimeScale::label_width_ppm(&offset_text) + TimeScale::label_width_ppm("clock");
+        > TimeScale::estimate_label_width_ppm(&offset_text) + TimeScale::estimate_label_width_ppm("clock");
     let (anchor, dx) = if fits_on_left { ("end", "-5") } else { ("start", "5") };
     canvas.push_svg(format_args!(
         "<text class=\"clock-label\" x=\"{}\" dx=\"{dx}\" y=\"{}\" text-anchor=\"{anchor}\">clock {offset_text}</text>",

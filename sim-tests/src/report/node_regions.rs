@@ -23,7 +23,7 @@ impl NodeRegions {
                 RunEvent::FaultStarted { fault_index, .. } | RunEvent::FaultEnded { fault_index, .. } => {
                     let fault_index = plan.faults.get(*fault_index).map(|planned| &planned.fault);
                     new_node_region = fault_index
-                        .and_then(|fault_index| region_of_added_nodes(fault_index, &region_by_node))
+                        .and_then(|fault_index| region_where_fault_adds_nodes(fault_index, &region_by_node))
                         .or(new_node_region);
                 }
                 RunEvent::NodeStateChanged { node, .. } if !region_by_node.contains_key(node) => {
@@ -46,7 +46,7 @@ impl NodeRegions {
     }
 }
 
-fn region_of_added_nodes(fault: &Fault, regions: &BTreeMap<NodeId, usize>) -> Option<usize> {
+fn region_where_fault_adds_nodes(fault: &Fault, regions: &BTreeMap<NodeId, usize>) -> Option<usize> {
     match fault {
         Fault::AddNode { region } | Fault::RegionLost { region } => Some(usize::from(*region)),
         Fault::ClonedDisk { node } => regions.get(node).copied(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::canvas::{BarStyle, RowLabel, TimelineCanvas};
 use super::requests::{SentRequest, select_requests_for_display};
-use super::violation_subjects::ViolationSubjects;
+use super::violation_subjects::EntitiesInViolation;
 use crate::plan::Plan;
 use crate::prose::ClusterNames;
 
@@ -19,7 +19,7 @@ pub(super) fn draw_request_rows(
     plan: &Plan,
     names: &ClusterNames,
     requests: &[SentRequest<'_>],
-    subjects: &ViolationSubjects,
+    subjects: &EntitiesInViolation,
 ) {
     let drawn = select_requests_for_display(requests, subjects, DRAWN_REQUESTS_MAX);
     if drawn.len() < requests.len() {
@@ -53,7 +53,7 @@ fn draw_requests_in_row(
     top: u32,
     requests: &[&SentRequest<'_>],
     names: &ClusterNames,
-    subjects: &ViolationSubjects,
+    subjects: &EntitiesInViolation,
 ) {
     let middle = top + CLIENT_ROW_HEIGHT_PX / 2;
     canvas.push_svg(format_args!(

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::escape::{HtmlEscaped, truncate_with_ellipsis};
 use super::requests::{RequestResultKind, SentRequest, select_requests_for_display};
 use super::time::format_time_us;
-use super::violation_subjects::ViolationSubjects;
+use super::violation_subjects::EntitiesInViolation;
 use crate::plan::{Plan, SessionId};
 use crate::prose::{self, ClusterNames};
 
@@ -19,7 +19,7 @@ pub(super) fn render_request_table(
     plan: &Plan,
     names: &ClusterNames,
     requests: &[SentRequest<'_>],
-    subjects: &ViolationSubjects,
+    subjects: &EntitiesInViolation,
 ) -> String {
     let rows = select_requests_for_display(requests, subjects, REQUEST_ROWS_MAX);
     let mut html = String::from("<section>\n<h2>Requests</h2>\n");
@@ -41,7 +41,7 @@ pub(super) fn render_request_table(
     html
 }
 
-fn render_filters(rows: &[&SentRequest<'_>], subjects: &ViolationSubjects) -> String {
+fn render_filters(rows: &[&SentRequest<'_>], subjects: &EntitiesInViolation) -> String {
     let sessions: BTreeSet<SessionId> = rows.iter().filter_map(|request| request.session()).collect();
     let first_involved = subjects.sessions.iter().find(|session| sessions.contains(session));
     let mut html = String::from(
@@ -67,7 +67,7 @@ fn render_row(
     plan: &Plan,
     names: &ClusterNames,
     request: &SentRequest<'_>,
-    subjects: &ViolationSubjects,
+    subjects: &EntitiesInViolation,
 ) -> String {
     let ending = request.result_kind().css_name();
     let sent = format_time_us(request.sent_at_us);
@@ -87,7 +87,7 @@ fn render_row(
                 prose::describe_action(planned.action),
                 prose::consistency_name(planned.consistency),
                 prose::durability_name(planned).unwrap_or("–"),
-                prose::token_choice_name(planned.token),
+                prose::causal_token_choice_name(planned.causal_token),
             )
         },
     );

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::time::format_time_us;
-use super::violation_subjects::ViolationSubjects;
+use super::violation_subjects::EntitiesInViolation;
 use crate::plan::{Plan, PlannedOperation, SessionId};
 use crate::prose::{self, ClusterNames};
 use crate::record::{RequestResult, RunEvent, RunOutcome};
@@ -135,7 +135,7 @@ pub(super) fn collect_requests<'a>(plan: &'a Plan, outcome: &'a RunOutcome) -> V
 /// ones. If one of these groups does not fit, it is sampled at even intervals.
 pub(super) fn select_requests_for_display<'c, 'a>(
     requests: &'c [SentRequest<'a>],
-    subjects: &ViolationSubjects,
+    subjects: &EntitiesInViolation,
     count_max: usize,
 ) -> Vec<&'c SentRequest<'a>> {
     let rank = |request: &SentRequest<'_>| match () {

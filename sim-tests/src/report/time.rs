@@ -21,7 +21,7 @@ pub(super) struct TimeLabelPlacement {
 /// The timeline's width at the default zoom, in pixels. It is used only to estimate whether text fits.
 const DEFAULT_TIMELINE_WIDTH_PX: u64 = 980;
 /// The timeline's width in a narrow browser window, in pixels.
-const NARROW_TIMELINE_WIDTH_PX: u64 = 680;
+const NARROW_WINDOW_TIMELINE_WIDTH_PX: u64 = 680;
 /// The minimum width that keeps a bar visible, in millionths of the timeline's width.
 const BAR_WIDTH_PPM_MIN: u64 = 1_500;
 
@@ -60,14 +60,14 @@ impl TimeScale {
     /// Returns whether the text `label` fits inside a bar from `from_us` to `to_us`, at the default zoom.
     pub(super) fn label_fits_in_span(self, from_us: u64, to_us: u64, label: &str) -> bool {
         let available_ppm = self.position_ppm(to_us).saturating_sub(self.position_ppm(from_us));
-        Self::label_width_ppm(label) <= available_ppm
+        Self::estimate_label_width_ppm(label) <= available_ppm
     }
 
     /// Places a label to the right of the time `at_us`. If the label would cross the timeline's right edge,
     /// places it to the left instead.
     pub(super) fn place_time_label(self, at_us: u64, text: &str) -> TimeLabelPlacement {
         let at = self.position_ppm(at_us);
-        let width = Self::axis_label_width_bound_ppm(text);
+        let width = Self::axis_label_width_ppm_max(text);
         if at + width > 1_000_000 {
             return TimeLabelPlacement {
                 left_and_right_edges_ppm: (at.saturating_sub(width), at),
@@ -79,12 +79,12 @@ impl TimeScale {
 
     /// Returns the maximum width that a label with this text can need on the time axis, in millionths of the
     /// timeline's width. It assumes bold text and a narrow browser window.
-    fn axis_label_width_bound_ppm(text: &str) -> u64 {
-        (text.chars().count() as u64 * 8 + 10) * 1_000_000 / NARROW_TIMELINE_WIDTH_PX
+    fn axis_label_width_ppm_max(text: &str) -> u64 {
+        (text.chars().count() as u64 * 8 + 10) * 1_000_000 / NARROW_WINDOW_TIMELINE_WIDTH_PX
     }
 
     /// Estimates the width of `label` in the small font that bars use, in millionths of the timeline's width.
-    pub(super) fn label_width_ppm(label: &str) -> u64 {
+    pub(super) fn estimate_label_width_ppm(label: &str) -> u64 {
         (label.chars().count() as u64 * 6 + 10) * 1_000_000 / DEFAULT_TIMELINE_WIDTH_PX
     }
 }
@@ -102,16 +102,16 @@ pub(super) fn format_time_us(us: u64) -> String {
     let seconds = us / 1_000_000;
     match seconds {
         0 if us == 0 => "0 s".into(),
-        0 if ms < 10 => format!("{} ms", format_decimal(ms, us % 1_000)),
+        0 if ms < 10 => format!("{} ms", format_up_to_three_decimals(ms, us % 1_000)),
         0 => format!("{ms} ms"),
-        1..120 => format!("{} s", format_decimal(seconds, ms % 1_000)),
+        1..120 => format!("{} s", format_up_to_three_decimals(seconds, ms % 1_000)),
         120..7_200 => format!("{} min {}.{} s", seconds / 60, seconds % 60, ms % 1_000 / 100),
         _ => format!("{} h {} min", seconds / 3_600, seconds % 3_600 / 60),
     }
 }
 
 /// Formats a number with up to three decimals, without trailing zeros.
-fn format_decimal(whole: u64, thousandths: u64) -> String {
+fn format_up_to_three_decimals(whole: u64, thousandths: u64) -> String {
     let number = format!("{whole}.{thousandths:03}");
     number.trim_end_matches('0').trim_end_matches('.').to_owned()
 }

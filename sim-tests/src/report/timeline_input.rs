@@ -3,7 +3,7 @@
 use super::faults::FaultHistory;
 use super::node_regions::NodeRegions;
 use super::requests::SentRequest;
-use super::violation_subjects::ViolationSubjects;
+use super::violation_subjects::EntitiesInViolation;
 use crate::plan::Plan;
 use crate::prose::ClusterNames;
 use crate::record::RunOutcome;
@@ -14,7 +14,7 @@ pub(super) struct TimelineInput<'a> {
     pub(super) outcome: &'a RunOutcome,
     pub(super) cluster_names: &'a ClusterNames,
     pub(super) node_regions: &'a NodeRegions,
-    pub(super) violation_subjects: &'a ViolationSubjects,
+    pub(super) entities_in_violation: &'a EntitiesInViolation,
     pub(super) fault_histories: &'a [FaultHistory<'a>],
     pub(super) requests: &'a [SentRequest<'a>],
 }

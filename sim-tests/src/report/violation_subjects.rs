@@ -8,13 +8,13 @@ use crate::record::RunOutcome;
 
 /// The sessions, nodes and operations that an invariant violation's message mentions.
 #[derive(Default)]
-pub(super) struct ViolationSubjects {
+pub(super) struct EntitiesInViolation {
     pub(super) sessions: BTreeSet<SessionId>,
     pub(super) nodes: BTreeSet<NodeId>,
     pub(super) operation_indexes: BTreeSet<usize>,
 }
 
-impl ViolationSubjects {
+impl EntitiesInViolation {
     pub(super) fn new(outcome: &RunOutcome) -> Self {
         let Some(violation) = &outcome.violation else { return Self::default() };
         let words: Vec<&str> = violation
@@ -51,7 +51,7 @@ mod tests {
         let violation = Some(Violation { invariant: "I6", at_us: 1, detail });
         let outcome = RunOutcome {
             violation,
-            has_deferred_writes: false,
+            ended_early_with_deferred_writes: false,
             trace_hash: 0,
             event_count: 0,
             simulated_duration_us: 0,
@@ -61,7 +61,7 @@ mod tests {
             fault_coverage: Default::default(),
             timeline: Vec::new(),
         };
-        let subjects = ViolationSubjects::new(&outcome);
+        let subjects = EntitiesInViolation::new(&outcome);
         assert_eq!(subjects.sessions, BTreeSet::from([SessionId(7)]));
         assert_eq!(subjects.nodes, BTreeSet::from([NodeId(3)]));
         assert_eq!(subjects.operation_indexes, BTreeSet::from([12]));

@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, Level, Plan};
+use crate::plan::{Action, Consistency, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "ahead-of-replication",
@@ -20,19 +20,19 @@ const ROUND_COUNT: u64 = 24;
 
 /// The delay before a user's next request: long enough for the previous request to complete, but shorter than
 /// the replication lag.
-const FOLLOW_UP_DELAY_MS: std::ops::Range<u64> = 10..18;
+const NEXT_REQUEST_DELAY_RANGE_MS: std::ops::Range<u64> = 10..18;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let overloaded = builder.random_region();
     let isolated = builder.random_region();
-    let partition_mode = builder.random_partition_mode();
+    let partition_mode = builder.random_network_partition_mode();
     builder
-        .step_at_random_time_s(12..14)
+        .begin_step_at_random_time_s(12..14)
         .with_random_duration_s(2..4)
         .inject_fault(Fault::Overload { region: overloaded });
     builder
-        .step_at_random_time_s(30..32)
+        .begin_step_at_random_time_s(30..32)
         .with_random_duration_s(8..12)
         .inject_fault(Fault::RegionCut { region: isolated, cut: partition_mode });
     for round in 0..ROUND_COUNT {
@@ -42,28 +42,37 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         let remote_client = builder.random_client_in_region(remote_region);
         let created_ms = 2_000 + round * 2_200;
         let session = builder.create_session_at(user, created_ms);
-        let level = builder.pick_either(Consistency::LocalOne, Consistency::LocalQuorum);
+        let level = builder.pick_either_at_random(Consistency::LocalOne, Consistency::LocalQuorum);
         let action = match builder.random_in_range(0..4) {
             0 => Action::Touch,
             1 => Action::Set { field: 1 },
             _ => Action::Read,
         };
-        let next_ms = created_ms + builder.random_in_range(FOLLOW_UP_DELAY_MS);
-        builder.step_at_ms(next_ms).send_with_consistency(remote_client, session, action, level);
+        let next_ms = created_ms + builder.random_in_range(NEXT_REQUEST_DELAY_RANGE_MS);
+        builder.begin_step_at_ms(next_ms).send_with_consistency(remote_client, session, action, level);
         // Rotate the ID, then present the new ID in a region that does not know it yet.
         let rotated_ms = created_ms + 1_000;
-        builder.step_at_ms(rotated_ms).send_with_consistency(
+        builder.begin_step_at_ms(rotated_ms).send_with_consistency(
             user,
             session,
-            Action::Rotate { grace_ms: 0 },
+            Action::RotateId { grace_ms: 0 },
             Consistency::LocalOne,
         );
-        let next_ms = rotated_ms + builder.random_in_range(FOLLOW_UP_DELAY_MS);
-        builder.step_at_ms(next_ms).send_with_consistency(remote_client, session, Action::Read, level);
+        let next_ms = rotated_ms + builder.random_in_range(NEXT_REQUEST_DELAY_RANGE_MS);
+        builder.begin_step_at_ms(next_ms).send_with_consistency(remote_client, session, Action::Read, level);
         if round % 4 == 0 {
-            builder.step_at_ms(created_ms + 1_500).send_with_own_causal_token(user, session, Action::Revoke);
-            let next_ms = created_ms + 1_500 + builder.random_in_range(FOLLOW_UP_DELAY_MS);
-            builder.step_at_ms(next_ms).send_with_consistency(remote_client, session, Action::Read, level);
+            builder.begin_step_at_ms(created_ms + 1_500).send_with_client_causal_token(
+                user,
+                session,
+                Action::Revoke,
+            );
+            let next_ms = created_ms + 1_500 + builder.random_in_range(NEXT_REQUEST_DELAY_RANGE_MS);
+            builder.begin_step_at_ms(next_ms).send_with_consistency(
+                remote_client,
+                session,
+                Action::Read,
+                level,
+            );
         }
     }
     builder.build()

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Level, Plan};
+use crate::plan::{Action, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "alone-with-a-wrong-clock",
@@ -18,36 +18,36 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const CLOCK_AHEAD_MS: i64 = 40_000;
 const NETWORK_PARTITION_START_MS: u64 = 8_000;
 const NETWORK_PARTITION_END_MS: u64 = 20_000;
-const WRITE_COUNT_BEFORE_AND_AFTER_HEAL: u64 = 40;
+const WRITES_DURING_AND_AFTER_ISOLATION: u64 = 40;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let node = builder.random_node();
     let home_region = builder.region_of(node);
     let left = vec![node];
-    let partition_mode = builder.random_partition_mode();
+    let partition_mode = builder.random_network_partition_mode();
     builder
-        .step_at_ms(NETWORK_PARTITION_START_MS)
+        .begin_step_at_ms(NETWORK_PARTITION_START_MS)
         .ending_at_ms(NETWORK_PARTITION_END_MS)
         .inject_fault(Fault::Partition { left, cut: partition_mode });
     builder
-        .step_at_ms(NETWORK_PARTITION_START_MS + 1_000)
+        .begin_step_at_ms(NETWORK_PARTITION_START_MS + 1_000)
         .ending_at_ms(NETWORK_PARTITION_END_MS)
         .inject_fault(Fault::ClockStep { node, by_ms: CLOCK_AHEAD_MS });
     let power_loss = Fault::PowerLoss { node, torn: false };
     builder
-        .step_at_ms(NETWORK_PARTITION_START_MS + 1_500)
+        .begin_step_at_ms(NETWORK_PARTITION_START_MS + 1_500)
         .ending_at_ms(NETWORK_PARTITION_START_MS + 1_800)
         .inject_fault(power_loss);
     let session = builder.create_session_in_region(home_region);
-    for write in 0..WRITE_COUNT_BEFORE_AND_AFTER_HEAL {
+    for write in 0..WRITES_DURING_AND_AFTER_ISOLATION {
         let user = builder.random_client_in_region(home_region);
         let set = Action::Set { field: (write % 2) as u8 };
         let isolated_write_ms =
             builder.random_in_range(NETWORK_PARTITION_START_MS + 6_500..NETWORK_PARTITION_END_MS - 200);
-        builder.step_at_ms(isolated_write_ms).send_with_own_causal_token(user, session, set);
+        builder.begin_step_at_ms(isolated_write_ms).send_with_client_causal_token(user, session, set);
         let later_ms = builder.random_in_range(NETWORK_PARTITION_END_MS + 2_000..55_000);
-        builder.step_at_ms(later_ms).send_with_own_causal_token(user, session, set);
+        builder.begin_step_at_ms(later_ms).send_with_client_causal_token(user, session, set);
     }
     builder.build()
 }

@@ -5,7 +5,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, Plan};
+use crate::plan::{Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "bridge-partition",
@@ -14,7 +14,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.add_background_workload();
     let nodes = builder.shuffled_nodes();
@@ -22,7 +22,7 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         let mut left = others[..others.len() / 2].to_vec();
         left.sort();
         builder
-            .step_at_random_time_s(8..15)
+            .begin_step_at_random_time_s(8..15)
             .with_random_duration_s(20..35)
             .inject_fault(Fault::Bridge { node: *bridge, left });
     }

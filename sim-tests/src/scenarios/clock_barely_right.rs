@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, NodeId, Plan};
+use crate::plan::{Fault, NodeId, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "clock-barely-right",
@@ -18,7 +18,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 /// How far one node's clock is ahead of all other clocks. It is just below the permitted offset of 500 ms.
 const CLOCK_AHEAD_MS: i64 = 460;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let node = builder.random_node();
     for (index, offset_ms) in builder.cluster_shape_mut().clock_offsets_ms.iter_mut().enumerate() {
@@ -27,7 +27,7 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let seconds_ahead = builder.random_in_range(2..60) as i64;
     builder.add_background_workload();
     builder
-        .step_at_random_time_s(8..12)
+        .begin_step_at_random_time_s(8..12)
         .with_random_duration_s(10..20)
         .inject_fault(Fault::ClockStep { node, by_ms: seconds_ahead * 1_000 });
     builder.build()

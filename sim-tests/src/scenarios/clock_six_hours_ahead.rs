@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, Plan};
+use crate::plan::{Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "clock-six-hours-ahead",
@@ -17,12 +17,12 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const SIX_HOURS_MS: i64 = 6 * 3_600_000;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let node = builder.random_node();
     builder.add_background_workload();
     builder
-        .step_at_random_time_s(8..15)
+        .begin_step_at_random_time_s(8..15)
         .with_random_duration_s(20..30)
         .inject_fault(Fault::ClockStep { node, by_ms: SIX_HOURS_MS });
     builder.build()

@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, Level, Plan};
+use crate::plan::{Action, Consistency, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "damaged-when-all-others-dropped-it",
@@ -26,7 +26,7 @@ const NETWORK_PARTITION_END_MS: u64 = 50_000;
 /// How many times each session is read. It is enough for the reads to reach every replica in the region.
 const READS_PER_SESSION: u64 = 4;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let settings = builder.cluster_shape_mut();
     settings.absolute_timeout_ms = SESSION_LIFETIME_MS;
@@ -39,10 +39,14 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         let session = builder.create_session_in_region(region);
         let user = builder.random_client_in_region(region);
         let at_ms = builder.random_in_range(4_000..8_000);
-        builder.step_at_ms(at_ms).send_with_own_causal_token(user, session, Action::Set { field: 0 });
+        builder.begin_step_at_ms(at_ms).send_with_client_causal_token(
+            user,
+            session,
+            Action::Set { field: 0 },
+        );
         for read in 0..READS_PER_SESSION {
             let reader = builder.random_client_in_region(node_region);
-            builder.step_at_ms(READS_START_MS + 200 * read).send_with_consistency(
+            builder.begin_step_at_ms(READS_START_MS + 200 * read).send_with_consistency(
                 reader,
                 session,
                 Action::Read,
@@ -51,15 +55,15 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         }
     }
     builder
-        .step_at_random_time_s(12..16)
+        .begin_step_at_random_time_s(12..16)
         .ending_at_ms(NODE_RESTART_AT_MS)
         .inject_fault(Fault::PowerLoss { node, torn: false });
     let left = vec![node];
-    let partition_mode = builder.random_partition_mode();
+    let partition_mode = builder.random_network_partition_mode();
     builder
-        .step_at_ms(NODE_RESTART_AT_MS - 1_000)
+        .begin_step_at_ms(NODE_RESTART_AT_MS - 1_000)
         .ending_at_ms(NETWORK_PARTITION_END_MS)
         .inject_fault(Fault::Partition { left, cut: partition_mode });
-    builder.step_at_ms(BIT_FLIP_AT_MS).inject_fault(Fault::BitFlip { node });
+    builder.begin_step_at_ms(BIT_FLIP_AT_MS).inject_fault(Fault::BitFlip { node });
     builder.build()
 }

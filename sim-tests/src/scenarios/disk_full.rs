@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, NodeId, Plan};
+use crate::plan::{Fault, NodeId, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "disk-full",
@@ -15,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.add_background_workload();
     let mut first_node = 0;
@@ -25,7 +25,7 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         first_node += nodes;
         let from_s = 8 + 15 * turn;
         builder
-            .step_at_random_time_s(from_s..from_s + 4)
+            .begin_step_at_random_time_s(from_s..from_s + 4)
             .with_random_duration_s(5..10)
             .inject_fault(Fault::DiskFull { node });
     }

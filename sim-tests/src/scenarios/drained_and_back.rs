@@ -11,7 +11,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, Level, Plan};
+use crate::plan::{Action, Consistency, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "drained-and-back",
@@ -24,7 +24,7 @@ const SESSION_COUNT: usize = 16;
 /// The time at which the scenario's paused node resumes. Rebalancing cannot finish until then.
 const PAUSED_NODE_RESUMES_AT_MS: u64 = 40_000;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let settings = builder.cluster_shape_mut();
     (settings.replicas_per_region, settings.partition_count) = (1, 8);
@@ -36,25 +36,33 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let remote_node = builder.random_node_in_region(remote_region);
     let sessions: Vec<_> = (0..SESSION_COUNT).map(|_| builder.create_session_in_region(region)).collect();
     builder.add_background_workload();
-    builder.step_at_random_time_s(6..8).with_random_duration_s(9..12).inject_fault(Fault::DrainNode { node });
+    builder
+        .begin_step_at_random_time_s(6..8)
+        .with_random_duration_s(9..12)
+        .inject_fault(Fault::DrainNode { node });
     for drained in [node, remote_node] {
         builder
-            .step_at_random_time_s(30..31)
+            .begin_step_at_random_time_s(30..31)
             .ending_at_ms(33_000)
             .inject_fault(Fault::DrainNode { node: drained });
     }
     builder
-        .step_at_ms(32_800)
+        .begin_step_at_ms(32_800)
         .ending_at_ms(PAUSED_NODE_RESUMES_AT_MS)
         .inject_fault(Fault::Pause { node: remote_node });
     for session in sessions {
         let user = builder.random_client_in_region(region);
         let written_ms = builder.random_in_range(34_000..PAUSED_NODE_RESUMES_AT_MS - 500);
         let set = Action::Set { field: builder.random_in_range(0..2) as u8 };
-        builder.step_at_ms(written_ms).send_with_consistency(user, session, set, Consistency::LocalQuorum);
+        builder.begin_step_at_ms(written_ms).send_with_consistency(
+            user,
+            session,
+            set,
+            Consistency::LocalQuorum,
+        );
         let mut read_ms = PAUSED_NODE_RESUMES_AT_MS + builder.random_in_range(0..100);
         while read_ms < PAUSED_NODE_RESUMES_AT_MS + 2_500 {
-            builder.step_at_ms(read_ms).send_with_consistency(
+            builder.begin_step_at_ms(read_ms).send_with_consistency(
                 user,
                 session,
                 Action::Read,

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, NodeId, Plan};
+use crate::plan::{Fault, NodeId, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "founder-loses-its-disk",
@@ -15,12 +15,12 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.cluster_shape_mut().is_founder_alone = seed.is_multiple_of(2);
+    builder.cluster_shape_mut().first_node_bootstraps_alone = seed.is_multiple_of(2);
     builder.add_background_workload();
     builder
-        .step_at_random_time_s(15..25)
+        .begin_step_at_random_time_s(15..25)
         .with_random_duration_s(10..20)
         .inject_fault(Fault::WipedNode { node: NodeId(0) });
     builder.build()

@@ -3,7 +3,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, Plan, RegionShape};
+use crate::plan::{Fault, Plan, RegionShape, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "hundred-nodes",
@@ -12,9 +12,9 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    let nodes = if level == Level::Core { 20 } else { 2 };
+    let nodes = if level == SimulationLevel::Core { 20 } else { 2 };
     let shape = builder.cluster_shape_mut();
     shape.regions =
         ["eu", "us", "ap", "sa", "af"].map(|name| RegionShape { name: name.into(), nodes }).into();
@@ -28,19 +28,19 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         .collect();
     builder.add_background_workload();
     let region = builder.random_region();
-    let partition_mode = builder.random_partition_mode();
+    let partition_mode = builder.random_network_partition_mode();
     builder
-        .step_at_random_time_s(10..20)
+        .begin_step_at_random_time_s(10..20)
         .with_random_duration_s(10..20)
         .inject_fault(Fault::RegionCut { region, cut: partition_mode });
     let node = builder.random_node();
     builder
-        .step_at_random_time_s(15..30)
+        .begin_step_at_random_time_s(15..30)
         .with_random_duration_s(5..15)
         .inject_fault(Fault::ZoneLoss { node });
     let node = builder.random_node();
     builder
-        .step_at_random_time_s(46..50)
+        .begin_step_at_random_time_s(46..50)
         .with_random_duration_s(2..5)
         .inject_fault(Fault::PowerLoss { node, torn: true });
     builder.build()

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, Plan};
+use crate::plan::{Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "late-save",
@@ -14,19 +14,19 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-const BROWSERS_PER_REGION: u16 = 2;
+const WEB_USERS_PER_REGION: u16 = 2;
 const NETWORK_PARTITION_COUNT: u64 = 3;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.cluster_shape_mut().redis_browsers = BROWSERS_PER_REGION;
+    builder.cluster_shape_mut().redis_web_users_per_region = WEB_USERS_PER_REGION;
     builder.add_background_workload();
     for number in 0..NETWORK_PARTITION_COUNT {
         let begin_ms = 12_000 + number * 15_000;
         let region = builder.random_region();
-        let partition_mode = builder.random_partition_mode();
+        let partition_mode = builder.random_network_partition_mode();
         builder
-            .step_at_ms(begin_ms)
+            .begin_step_at_ms(begin_ms)
             .ending_at_ms(begin_ms + 3_000)
             .inject_fault(Fault::RegionCut { region, cut: partition_mode });
     }

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Level, Plan};
+use crate::plan::{Action, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "login-after-a-rotation",
@@ -18,13 +18,13 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const USER_COUNT: u64 = 12;
 const ROTATION_GRACE_PERIOD_MS: u32 = 30_000;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.add_background_workload();
     let region = builder.random_region();
-    let partition_mode = builder.random_partition_mode();
+    let partition_mode = builder.random_network_partition_mode();
     builder
-        .step_at_random_time_s(20..25)
+        .begin_step_at_random_time_s(20..25)
         .with_random_duration_s(5..15)
         .inject_fault(Fault::RegionCut { region, cut: partition_mode });
     for _ in 0..USER_COUNT {
@@ -33,19 +33,19 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         let session = builder.create_session_in_region(region);
         let login_ms = builder.random_in_range(8_000..50_000);
         let routine_ms = login_ms - builder.random_in_range(500..3_000);
-        builder.step_at_ms(routine_ms).send_with_own_causal_token(
+        builder.begin_step_at_ms(routine_ms).send_with_client_causal_token(
             user,
             session,
-            Action::Rotate { grace_ms: ROTATION_GRACE_PERIOD_MS },
+            Action::RotateId { grace_ms: ROTATION_GRACE_PERIOD_MS },
         );
-        builder.step_at_ms(login_ms).send_with_own_causal_token(
+        builder.begin_step_at_ms(login_ms).send_with_client_causal_token(
             user,
             session,
-            Action::Rotate { grace_ms: 0 },
+            Action::RotateId { grace_ms: 0 },
         );
         for action in [Action::Read, Action::Touch, Action::Set { field: 1 }] {
             let later_ms = login_ms + builder.random_in_range(500..8_000);
-            builder.step_at_ms(later_ms).send_with_original_id(user, session, action);
+            builder.begin_step_at_ms(later_ms).send_with_original_session_id(user, session, action);
         }
     }
     builder.build()

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Level, Plan};
+use crate::plan::{Action, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "logout-against-touch",
@@ -17,14 +17,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const LOGOUT_TOUCH_RACE_COUNT: u64 = 4;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let isolated_region = builder.random_region();
-    let partition_mode = builder.random_partition_mode();
+    let partition_mode = builder.random_network_partition_mode();
     let remote_region = builder.random_other_region(isolated_region);
     builder.add_background_workload();
     builder
-        .step_at_random_time_s(8..10)
+        .begin_step_at_random_time_s(8..10)
         .with_random_duration_s(25..35)
         .inject_fault(Fault::RegionCut { region: isolated_region, cut: partition_mode });
     for race in 0..LOGOUT_TOUCH_RACE_COUNT {
@@ -32,16 +32,24 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         let logout_client = builder.random_client_in_region(isolated_region);
         let user = builder.random_client_in_region(remote_region);
         let logout_ms = builder.random_in_range(12_000 + race * 4_000..14_000 + race * 4_000);
-        builder.step_at_ms(logout_ms).send_with_own_causal_token(logout_client, session, Action::Revoke);
+        builder.begin_step_at_ms(logout_ms).send_with_client_causal_token(
+            logout_client,
+            session,
+            Action::Revoke,
+        );
         for action in [Action::Touch, Action::Set { field: 1 }, Action::Login { principal: 1 }] {
             let concurrent_ms = logout_ms + builder.random_in_range(0..30) - 15;
-            builder.step_at_ms(concurrent_ms).send_with_own_causal_token(user, session, action);
+            builder.begin_step_at_ms(concurrent_ms).send_with_client_causal_token(user, session, action);
         }
         for _ in 0..3 {
             let later_ms = builder.random_in_range(logout_ms + 100..logout_ms + 30_000);
-            builder.step_at_ms(later_ms).send_with_own_causal_token(user, session, Action::Touch);
+            builder.begin_step_at_ms(later_ms).send_with_client_causal_token(user, session, Action::Touch);
         }
-        builder.step_at_random_time_s(56..60).send_with_own_causal_token(user, session, Action::Read);
+        builder.begin_step_at_random_time_s(56..60).send_with_client_causal_token(
+            user,
+            session,
+            Action::Read,
+        );
     }
     builder.build()
 }

@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Level, Plan};
+use crate::plan::{Action, Consistency, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "logout-found-done",
@@ -23,7 +23,7 @@ const ROUND_COUNT: u64 = 12;
 /// it back to that replica.
 const READS_BEFORE_SECOND_LOGOUT: u64 = 2;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     for round in 0..ROUND_COUNT {
         let home_region = builder.random_region();
@@ -34,14 +34,14 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         let user = builder.random_client_in_region(home_region);
         let remote_client = builder.random_client_in_region(remote_region);
         let at_ms = begin_ms + 200 + builder.random_in_range(0..50);
-        builder.step_at_ms(at_ms).send_with_consistency(
+        builder.begin_step_at_ms(at_ms).send_with_consistency(
             user,
             session,
             Action::Revoke,
             Consistency::LocalQuorum,
         );
         let repair_read_ms = at_ms + builder.random_in_range(60..120);
-        builder.step_at_ms(repair_read_ms).send_with_consistency(
+        builder.begin_step_at_ms(repair_read_ms).send_with_consistency(
             remote_client,
             session,
             Action::Read,
@@ -49,14 +49,14 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         );
         for read in 0..READS_BEFORE_SECOND_LOGOUT {
             let read_ms = repair_read_ms + 150 + read * 50;
-            builder.step_at_ms(read_ms).send_with_consistency(
+            builder.begin_step_at_ms(read_ms).send_with_consistency(
                 remote_client,
                 session,
                 Action::Read,
                 Consistency::LocalOne,
             );
         }
-        builder.step_at_ms(repair_read_ms + 300).send_with_consistency(
+        builder.begin_step_at_ms(repair_read_ms + 300).send_with_consistency(
             remote_client,
             session,
             Action::Revoke,

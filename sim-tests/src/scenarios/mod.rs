@@ -47,7 +47,7 @@ mod zone_lost;
 pub use found::{REGRESSIONS, RegressionTest};
 
 use crate::name_lookup::{UnknownNameError, find_by_name};
-use crate::plan::{Level, PLAN_VERSION, Plan};
+use crate::plan::{PLAN_VERSION, Plan, SimulationLevel};
 
 /// A named, fixed sequence of simulated events. A seed turns it into a concrete simulation plan.
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +64,7 @@ pub struct Scenario {
 #[derive(Clone, Copy, Debug)]
 pub enum PlanSource {
     /// A function that generates the simulation plan from a random seed and a simulation level.
-    Generated(fn(u64, Level) -> Plan),
+    Generated(fn(u64, SimulationLevel) -> Plan),
     /// The JSON of a simulation plan that once exposed a bug. The plan is fixed, so the seed affects only the
     /// randomness during the run.
     StoredJson(&'static str),
@@ -83,7 +83,7 @@ impl Scenario {
     ///
     /// # Errors
     /// Returns [`InvalidStoredPlan`] if the scenario's stored plan cannot be parsed.
-    pub fn plan_for_seed(&self, seed: u64, level: Level) -> Result<Plan, InvalidStoredPlan> {
+    pub fn plan_for_seed(&self, seed: u64, level: SimulationLevel) -> Result<Plan, InvalidStoredPlan> {
         let plan = match self.plan_source {
             PlanSource::Generated(generate) => generate(seed, level),
             PlanSource::StoredJson(json) => serde_json::from_str(json)
@@ -146,16 +146,16 @@ pub fn all_scenarios() -> impl Iterator<Item = &'static Scenario> {
 /// (`Full`). A regression test uses the level at which it first failed. All other scenarios simulate only the
 /// core logic (`Core`).
 #[must_use]
-pub fn default_simulation_level(name: &str) -> Level {
+pub fn default_simulation_level(name: &str) -> SimulationLevel {
     if [late_save::SCENARIO.name, redis_failover::SCENARIO.name, redis_long_freeze::SCENARIO.name]
         .contains(&name)
     {
-        return Level::Full;
+        return SimulationLevel::Full;
     }
     REGRESSIONS
         .iter()
         .find(|regression| regression.scenario.name == name)
-        .map_or(Level::Core, |regression| regression.level)
+        .map_or(SimulationLevel::Core, |regression| regression.level)
 }
 
 /// Returns the scenario that is called `name`.

@@ -5,7 +5,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, NodeId, Plan};
+use crate::plan::{Fault, NodeId, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "most-nodes-move",
@@ -14,14 +14,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let count = builder.cluster_shape_mut().initial_node_count() / 2 + 1;
     let others = builder.shuffled_nodes().into_iter().filter(|node| *node != NodeId(0));
     let nodes = others.take(usize::from(count)).collect();
     builder.add_background_workload();
     builder
-        .step_at_random_time_s(15..25)
+        .begin_step_at_random_time_s(15..25)
         .with_random_duration_s(3..15)
         .inject_fault(Fault::NodesMoved { nodes });
     builder.build()

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Level, Plan};
+use crate::plan::{Action, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "end-of-a-namespace",
@@ -17,13 +17,13 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const USER_COUNT: u64 = 6;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let isolated_region = builder.random_region();
-    let partition_mode = builder.random_partition_mode();
+    let partition_mode = builder.random_network_partition_mode();
     let remote_region = builder.random_other_region(isolated_region);
     builder
-        .step_at_random_time_s(8..10)
+        .begin_step_at_random_time_s(8..10)
         .with_random_duration_s(20..25)
         .inject_fault(Fault::RegionCut { region: isolated_region, cut: partition_mode });
     builder.add_background_workload();
@@ -32,25 +32,33 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let operator = builder.random_client_in_region(isolated_region);
     let operator_session = builder.create_session_in_region(isolated_region);
     let logout_ms = builder.random_in_range(12_000..16_000);
-    builder.step_at_ms(logout_ms).send_with_own_causal_token(
+    builder.begin_step_at_ms(logout_ms).send_with_client_causal_token(
         operator,
         operator_session,
-        Action::EndNamespace,
+        Action::LogOutNamespace,
     );
     for session in existing_sessions {
         let user = builder.random_client_in_region(remote_region);
         for _ in 0..4 {
             let use_ms = builder.random_in_range(logout_ms - 2_000..logout_ms + 12_000);
-            builder.step_at_ms(use_ms).send_with_own_causal_token(user, session, Action::Touch);
+            builder.begin_step_at_ms(use_ms).send_with_client_causal_token(user, session, Action::Touch);
         }
-        builder.step_at_random_time_s(50..58).send_with_own_causal_token(user, session, Action::Read);
+        builder.begin_step_at_random_time_s(50..58).send_with_client_causal_token(
+            user,
+            session,
+            Action::Read,
+        );
     }
     for _ in 0..USER_COUNT {
         let creator = builder.random_client_in_region(isolated_region);
         let user = builder.random_client_in_region(remote_region);
         let created_ms = builder.random_in_range(logout_ms + 5_000..48_000);
         let new_session = builder.create_session_at(creator, created_ms);
-        builder.step_at_random_time_s(52..58).send_with_own_causal_token(user, new_session, Action::Read);
+        builder.begin_step_at_random_time_s(52..58).send_with_client_causal_token(
+            user,
+            new_session,
+            Action::Read,
+        );
     }
     builder.build()
 }

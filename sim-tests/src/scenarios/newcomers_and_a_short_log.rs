@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, NodeId, Plan};
+use crate::plan::{Fault, NodeId, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "newcomers-and-a-short-log",
@@ -17,7 +17,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const JOINING_NODE_COUNT: u64 = 4;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let entries = builder.random_in_range(2..6);
     builder.cluster_shape_mut().snapshot_entries = Some(entries);
@@ -25,15 +25,15 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     builder.add_background_workload();
     for node in (0..nodes).map(NodeId) {
         let by_ms = builder.random_in_range(5..60);
-        builder.step_at_ms(4_000).ending_at_ms(58_000).inject_fault(Fault::SlowDisk { node, by_ms });
+        builder.begin_step_at_ms(4_000).ending_at_ms(58_000).inject_fault(Fault::SlowDisk { node, by_ms });
     }
     for newcomer in 0..JOINING_NODE_COUNT {
         let region = builder.random_region();
         let at_ms = 6_000 + newcomer * 11_000;
-        builder.step_at_ms(at_ms).with_random_duration_s(8..10).inject_fault(Fault::AddNode { region });
+        builder.begin_step_at_ms(at_ms).with_random_duration_s(8..10).inject_fault(Fault::AddNode { region });
         let node = builder.random_node();
         builder
-            .step_at_ms(at_ms + 5_000)
+            .begin_step_at_ms(at_ms + 5_000)
             .with_random_duration_s(1..3)
             .inject_fault(Fault::PowerLoss { node, torn: false });
     }

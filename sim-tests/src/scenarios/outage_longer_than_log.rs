@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Level, Plan};
+use crate::plan::{Action, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "outage-longer-than-log",
@@ -15,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_small_replication_logs();
     builder.cluster_shape_mut().checkpoint_interval_ms = 1_000;
@@ -27,9 +27,9 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let user = builder.random_client_in_region(region);
     builder.add_background_workload();
     builder
-        .step_at_random_time_s(6..10)
+        .begin_step_at_random_time_s(6..10)
         .with_random_duration_s(35..45)
         .inject_fault(Fault::LongOutage { node });
-    builder.step_at_random_time_s(20..30).send_with_own_causal_token(user, session, Action::Revoke);
+    builder.begin_step_at_random_time_s(20..30).send_with_client_causal_token(user, session, Action::Revoke);
     builder.build()
 }

@@ -5,7 +5,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, Plan};
+use crate::plan::{Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "poison-fragment",
@@ -14,12 +14,12 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.add_background_workload();
     for node in builder.shuffled_nodes().into_iter().take(3) {
         builder
-            .step_at_random_time_s(8..30)
+            .begin_step_at_random_time_s(8..30)
             .with_random_duration_s(5..20)
             .inject_fault(Fault::Poison { node });
     }

@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Level, Plan};
+use crate::plan::{Action, Consistency, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "reads-behind-a-repair",
@@ -22,7 +22,7 @@ const WRITES_PER_ROUND: u64 = 3;
 /// How many reads follow each write. It is enough for the reads to reach every replica in the region.
 const READS_PER_WRITE: u64 = 5;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let home_region = builder.random_region();
     let remote_region = builder.random_other_region(home_region);
@@ -35,9 +35,14 @@ fn build_plan(seed: u64, level: Level) -> Plan {
             let writer = builder.random_client_in_region(home_region);
             let repair_client = builder.random_client_in_region(remote_region);
             let set = Action::Set { field: (change % 2) as u8 };
-            builder.step_at_ms(at_ms).send_with_consistency(writer, session, set, Consistency::LocalQuorum);
+            builder.begin_step_at_ms(at_ms).send_with_consistency(
+                writer,
+                session,
+                set,
+                Consistency::LocalQuorum,
+            );
             let repair_read_ms = at_ms + builder.random_in_range(60..120);
-            builder.step_at_ms(repair_read_ms).send_with_consistency(
+            builder.begin_step_at_ms(repair_read_ms).send_with_consistency(
                 repair_client,
                 session,
                 Action::Read,
@@ -45,7 +50,7 @@ fn build_plan(seed: u64, level: Level) -> Plan {
             );
             let reader = builder.random_client_in_region(remote_region);
             for read in 0..READS_PER_WRITE {
-                builder.step_at_ms(repair_read_ms + 150 + read * 50).send_with_own_causal_token(
+                builder.begin_step_at_ms(repair_read_ms + 150 + read * 50).send_with_client_causal_token(
                     reader,
                     session,
                     Action::Read,

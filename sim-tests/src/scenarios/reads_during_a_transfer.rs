@@ -8,7 +8,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, LatencyRange, Level, Plan};
+use crate::plan::{Action, Fault, LatencyRange, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "reads-during-a-transfer",
@@ -22,7 +22,7 @@ const SESSIONS_READ_DURING_TRANSFER: usize = 12;
 const NETWORK_PARTITION_START_MS: u64 = 40_000;
 const NODE_RESTART_AT_MS: u64 = 45_000;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_small_replication_logs();
     let settings = builder.cluster_shape_mut();
@@ -37,12 +37,12 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         (0..SESSION_COUNT).map(|_| builder.create_session_in_region(writer_region)).collect();
     builder.add_background_workload();
     builder
-        .step_at_ms(6_000)
+        .begin_step_at_ms(6_000)
         .ending_at_ms(NODE_RESTART_AT_MS)
         .inject_fault(Fault::LongOutage { node: down_node });
-    let partition_mode = builder.random_partition_mode();
+    let partition_mode = builder.random_network_partition_mode();
     builder
-        .step_at_ms(NETWORK_PARTITION_START_MS)
+        .begin_step_at_ms(NETWORK_PARTITION_START_MS)
         .ending_at_ms(59_000)
         .inject_fault(Fault::Partition { left, cut: partition_mode });
     for session in &sessions[..SESSIONS_READ_DURING_TRANSFER] {
@@ -50,10 +50,10 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         let reader = builder.random_client_in_region(reader_region);
         let set = Action::Set { field: builder.random_in_range(0..2) as u8 };
         let at_ms = builder.random_in_range(NETWORK_PARTITION_START_MS + 500..NODE_RESTART_AT_MS - 500);
-        builder.step_at_ms(at_ms).send_with_own_causal_token(writer, *session, set);
+        builder.begin_step_at_ms(at_ms).send_with_client_causal_token(writer, *session, set);
         let mut at_ms = NODE_RESTART_AT_MS + builder.random_in_range(0..200);
         while at_ms < NODE_RESTART_AT_MS + 6_000 {
-            builder.step_at_ms(at_ms).send_with_own_causal_token(reader, *session, Action::Read);
+            builder.begin_step_at_ms(at_ms).send_with_client_causal_token(reader, *session, Action::Read);
             at_ms += 200;
         }
     }

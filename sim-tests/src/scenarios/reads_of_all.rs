@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Level, Plan};
+use crate::plan::{Action, Consistency, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "reads-of-all-replicas",
@@ -18,7 +18,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const ROUND_COUNT: u64 = 8;
 const WRITES_PER_ROUND: u64 = 4;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let home_region = builder.random_region();
     let remote_region = builder.random_other_region(home_region);
@@ -31,9 +31,14 @@ fn build_plan(seed: u64, level: Level) -> Plan {
             let writer = builder.random_client_in_region(home_region);
             let reader = builder.random_client_in_region(remote_region);
             let set = Action::Set { field: (change % 2) as u8 };
-            builder.step_at_ms(at_ms).send_with_consistency(writer, session, set, Consistency::LocalQuorum);
+            builder.begin_step_at_ms(at_ms).send_with_consistency(
+                writer,
+                session,
+                set,
+                Consistency::LocalQuorum,
+            );
             let read_ms = at_ms + builder.random_in_range(60..120);
-            builder.step_at_ms(read_ms).send_with_consistency(
+            builder.begin_step_at_ms(read_ms).send_with_consistency(
                 reader,
                 session,
                 Action::Read,

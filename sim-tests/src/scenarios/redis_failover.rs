@@ -5,7 +5,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, Plan};
+use crate::plan::{Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "redis-failover",
@@ -19,7 +19,7 @@ const REPLICAS_PER_REGION: u32 = 3;
 const FAULT_COUNT: u64 = 9;
 const FAULT_INTERVAL_MS: u64 = 6_000;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_one_large_and_one_small_region(NODE_COUNT, REPLICAS_PER_REGION);
     builder.add_background_workload();
@@ -31,12 +31,14 @@ fn build_plan(seed: u64, level: Level) -> Plan {
             0 => Fault::PowerLoss { node, torn: false },
             1 => Fault::Pause { node },
             _ => {
-                let partition_mode = builder.random_partition_mode();
-                builder
-                    .pick_either(Fault::RegionCut { region: 0, cut: partition_mode }, Fault::Pause { node })
+                let partition_mode = builder.random_network_partition_mode();
+                builder.pick_either_at_random(
+                    Fault::RegionCut { region: 0, cut: partition_mode },
+                    Fault::Pause { node },
+                )
             }
         };
-        builder.step_at_ms(start_ms).ending_at_ms(end_ms).inject_fault(fault);
+        builder.begin_step_at_ms(start_ms).ending_at_ms(end_ms).inject_fault(fault);
     }
     builder.build()
 }

@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, NodeId, Plan};
+use crate::plan::{Fault, NodeId, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "redis-long-freeze",
@@ -17,24 +17,24 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 const NODE_COUNT: u16 = 3;
-const PAUSE_COUNT: u64 = 2;
-const PAUSE_INTERVAL_MS: u64 = 28_000;
+const NODE_PAUSE_COUNT: u64 = 2;
+const NODE_PAUSE_INTERVAL_MS: u64 = 28_000;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_one_large_and_one_small_region(NODE_COUNT, u32::from(NODE_COUNT));
     builder.use_small_replication_logs();
     builder.cluster_shape_mut().checkpoint_interval_ms = 1_000;
     builder.add_background_workload();
-    for number in 0..PAUSE_COUNT {
-        let start_ms = 3_000 + number * PAUSE_INTERVAL_MS;
+    for number in 0..NODE_PAUSE_COUNT {
+        let start_ms = 3_000 + number * NODE_PAUSE_INTERVAL_MS;
         let end_ms = start_ms + builder.random_in_range(20_000..23_000);
         let frozen = builder.random_node_in_region(0);
-        builder.step_at_ms(start_ms).ending_at_ms(end_ms).inject_fault(Fault::Pause { node: frozen });
+        builder.begin_step_at_ms(start_ms).ending_at_ms(end_ms).inject_fault(Fault::Pause { node: frozen });
         // Restart a neighbor to empty its send buffer, which could otherwise still deliver the missed writes.
         let neighbor = NodeId((frozen.0 + builder.random_in_range(1..3) as u16) % NODE_COUNT);
         let crash = Fault::PowerLoss { node: neighbor, torn: false };
-        builder.step_at_ms(end_ms - 3_000).ending_at_ms(end_ms - 2_000).inject_fault(crash);
+        builder.begin_step_at_ms(end_ms - 3_000).ending_at_ms(end_ms - 2_000).inject_fault(crash);
     }
     builder.build()
 }

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Level, Plan};
+use crate::plan::{Action, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "region-cut",
@@ -15,18 +15,22 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let region = builder.random_region();
-    let partition_mode = builder.random_partition_mode();
+    let partition_mode = builder.random_network_partition_mode();
     let session = builder.create_session_in_region(region);
     let user = builder.random_client_in_region(region);
     builder.add_background_workload();
     builder
-        .step_at_random_time_s(8..12)
+        .begin_step_at_random_time_s(8..12)
         .with_random_duration_s(20..35)
         .inject_fault(Fault::RegionCut { region, cut: partition_mode });
-    builder.step_at_random_time_s(15..20).send_with_own_causal_token(user, session, Action::Set { field: 0 });
-    builder.step_at_random_time_s(22..28).send_with_own_causal_token(user, session, Action::Revoke);
+    builder.begin_step_at_random_time_s(15..20).send_with_client_causal_token(
+        user,
+        session,
+        Action::Set { field: 0 },
+    );
+    builder.begin_step_at_random_time_s(22..28).send_with_client_causal_token(user, session, Action::Revoke);
     builder.build()
 }

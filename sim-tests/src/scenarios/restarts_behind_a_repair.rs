@@ -8,7 +8,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, Level, Plan};
+use crate::plan::{Action, Consistency, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "restarts-behind-a-repair",
@@ -23,7 +23,7 @@ const ROUND_COUNT: u64 = 8;
 /// several times.
 const READS_PER_RESTART: u64 = 12;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.cluster_shape_mut().checkpoint_interval_ms = 100;
     let home_region = builder.random_region();
@@ -36,9 +36,9 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         let repair_client = builder.random_client_in_region(remote_region);
         let set = Action::Set { field: (round % 2) as u8 };
         let at_ms = begin_ms + 200 + builder.random_in_range(0..50);
-        builder.step_at_ms(at_ms).send_with_consistency(writer, session, set, Consistency::LocalQuorum);
+        builder.begin_step_at_ms(at_ms).send_with_consistency(writer, session, set, Consistency::LocalQuorum);
         let repair_read_ms = at_ms + builder.random_in_range(60..120);
-        builder.step_at_ms(repair_read_ms).send_with_consistency(
+        builder.begin_step_at_ms(repair_read_ms).send_with_consistency(
             repair_client,
             session,
             Action::Read,
@@ -47,10 +47,10 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         let restarted = builder.random_node_in_region(remote_region);
         let down_ms = repair_read_ms + builder.random_in_range(250..500);
         let power_loss = Fault::PowerLoss { node: restarted, torn: false };
-        builder.step_at_ms(down_ms).ending_at_ms(down_ms + 200).inject_fault(power_loss);
+        builder.begin_step_at_ms(down_ms).ending_at_ms(down_ms + 200).inject_fault(power_loss);
         let reader = builder.random_client_in_region(remote_region);
         for read in 0..READS_PER_RESTART {
-            builder.step_at_ms(down_ms + 400 + read * 150).send_with_own_causal_token(
+            builder.begin_step_at_ms(down_ms + 400 + read * 150).send_with_client_causal_token(
                 reader,
                 session,
                 Action::Read,

@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Level, Plan};
+use crate::plan::{Action, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "restarts-with-a-slow-clock",
@@ -23,10 +23,10 @@ const FIRST_RESTART_MS: u64 = 6_000;
 const RESTART_INTERVAL_MS: u64 = 5_000;
 /// The number of node restarts, counted from the first, during which clients write. The nodes with slow
 /// clocks restart first, and this number is large enough to include them all.
-const RESTARTS_WITH_WRITES_COUNT: u64 = 3;
+const RESTARTS_DURING_WHICH_CLIENTS_WRITE: u64 = 3;
 const WRITES_PER_RESTART: u64 = 20;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let slow_nodes: Vec<usize> = builder.nodes_in_region(0).map(|node| usize::from(node.0)).collect();
     let settings = builder.cluster_shape_mut();
@@ -35,20 +35,29 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         *offset_ms = if slow_nodes.contains(&node) { -CLOCK_SKEW_MS } else { CLOCK_SKEW_MS };
     }
     let turns = u64::from(settings.initial_node_count()) + 1;
-    let rolling =
-        builder.step_at_ms(FIRST_RESTART_MS).ending_at_ms(FIRST_RESTART_MS + turns * RESTART_INTERVAL_MS);
+    let rolling = builder
+        .begin_step_at_ms(FIRST_RESTART_MS)
+        .ending_at_ms(FIRST_RESTART_MS + turns * RESTART_INTERVAL_MS);
     rolling.inject_fault(Fault::RollingRestart);
     let session = builder.create_session_in_region(0);
-    for turn in 0..RESTARTS_WITH_WRITES_COUNT {
+    for turn in 0..RESTARTS_DURING_WHICH_CLIENTS_WRITE {
         let restart_ms = FIRST_RESTART_MS + turn * RESTART_INTERVAL_MS;
         let fast_region = builder.random_other_region(0);
         let remote_write = Action::Set { field: 0 };
         let remote_client = builder.random_client_in_region(fast_region);
-        builder.step_at_ms(restart_ms - 600).send_with_own_causal_token(remote_client, session, remote_write);
+        builder.begin_step_at_ms(restart_ms - 600).send_with_client_causal_token(
+            remote_client,
+            session,
+            remote_write,
+        );
         for write in 0..WRITES_PER_RESTART {
             let user = builder.random_client_in_region(0);
             let at_ms = restart_ms - 300 + write * 100 + builder.random_in_range(0..100);
-            builder.step_at_ms(at_ms).send_with_own_causal_token(user, session, Action::Set { field: 1 });
+            builder.begin_step_at_ms(at_ms).send_with_client_causal_token(
+                user,
+                session,
+                Action::Set { field: 1 },
+            );
         }
     }
     builder.build()

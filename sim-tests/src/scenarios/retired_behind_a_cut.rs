@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, Plan};
+use crate::plan::{Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "retired-behind-a-cut",
@@ -14,21 +14,21 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let region = builder.random_region();
     let remote_region = builder.random_other_region(region);
     builder.add_background_workload();
     for (region, from_ms) in [(region, 6_000), (remote_region, 30_000)] {
         let node = builder.random_node_in_region(region);
-        let partition_mode = builder.random_partition_mode();
+        let partition_mode = builder.random_network_partition_mode();
         let drained_ms = from_ms + builder.random_in_range(2_000..4_000);
         builder
-            .step_at_ms(from_ms)
+            .begin_step_at_ms(from_ms)
             .with_random_duration_s(6..9)
             .inject_fault(Fault::Partition { left: vec![node], cut: partition_mode });
         builder
-            .step_at_ms(drained_ms)
+            .begin_step_at_ms(drained_ms)
             .with_random_duration_s(18..20)
             .inject_fault(Fault::RetireNode { node });
     }

@@ -3,7 +3,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, Level, Plan};
+use crate::plan::{Action, Consistency, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "returning-node",
@@ -12,22 +12,26 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_one_large_and_one_small_region(3, 3);
     builder.add_background_workload();
     let node = builder.random_node_in_region(0);
-    let fault = builder.pick_either(Fault::PowerLoss { node, torn: false }, Fault::Pause { node });
+    let fault = builder.pick_either_at_random(Fault::PowerLoss { node, torn: false }, Fault::Pause { node });
     let return_ms = builder.random_in_range(25_000..30_000);
-    builder.step_at_random_time_s(5..8).ending_at_ms(return_ms).inject_fault(fault);
+    builder.begin_step_at_random_time_s(5..8).ending_at_ms(return_ms).inject_fault(fault);
     for number in 0..12 {
         let session = builder.create_session_in_region(0);
         let client = builder.random_client_in_region(0);
-        builder.step_at_random_time_s(12..16).send_with_own_causal_token(client, session, Action::Revoke);
+        builder.begin_step_at_random_time_s(12..16).send_with_client_causal_token(
+            client,
+            session,
+            Action::Revoke,
+        );
         for round in 0..10 {
             let client = builder.random_client_in_region(0);
             let at_ms = return_ms - 20 + number + 12 * round;
-            builder.step_at_ms(at_ms).send_with_consistency(
+            builder.begin_step_at_ms(at_ms).send_with_consistency(
                 client,
                 session,
                 Action::Read,

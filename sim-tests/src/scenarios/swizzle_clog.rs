@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, Plan};
+use crate::plan::{Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "swizzle-clog",
@@ -15,11 +15,11 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 /// The network links stall one after another at this interval, and later recover at the same interval.
-const LINK_CHANGE_INTERVAL_MS: u64 = 1_500;
+const LINK_STALL_OR_RECOVERY_INTERVAL_MS: u64 = 1_500;
 const FIRST_LINK_STALL_AT_MS: u64 = 8_000;
 const FIRST_LINK_RECOVERY_AT_MS: u64 = 32_000;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.add_background_workload();
     let senders = builder.shuffled_nodes();
@@ -31,9 +31,10 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         recovery_order.swap(last, other);
     }
     for (turn, ((from, to), heal)) in (0..).zip(links.into_iter().zip(recovery_order)) {
-        let clogged = builder.step_at_ms(FIRST_LINK_STALL_AT_MS + turn * LINK_CHANGE_INTERVAL_MS);
+        let clogged =
+            builder.begin_step_at_ms(FIRST_LINK_STALL_AT_MS + turn * LINK_STALL_OR_RECOVERY_INTERVAL_MS);
         clogged
-            .ending_at_ms(FIRST_LINK_RECOVERY_AT_MS + heal * LINK_CHANGE_INTERVAL_MS)
+            .ending_at_ms(FIRST_LINK_RECOVERY_AT_MS + heal * LINK_STALL_OR_RECOVERY_INTERVAL_MS)
             .inject_fault(Fault::Clog { from, to });
     }
     builder.build()

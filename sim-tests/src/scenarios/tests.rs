@@ -12,16 +12,18 @@ fn names_are_unique() {
 #[test]
 fn generated_scenarios_are_valid_at_both_levels() {
     for scenario in GENERATED_SCENARIOS {
-        for (seed, level) in (0..50).flat_map(|seed| [(seed, Level::Core), (seed, Level::Full)]) {
+        for (seed, level) in
+            (0..50).flat_map(|seed| [(seed, SimulationLevel::Core), (seed, SimulationLevel::Full)])
+        {
             let plan = scenario.plan_for_seed(seed, level).unwrap();
             assert_eq!(validate_plan(&plan), Ok(()), "{} {seed}", scenario.name);
             assert!(!plan.faults.is_empty() && plan.operations.len() > 50, "{} {seed}", scenario.name);
             assert!(
-                plan.operations.iter().all(|operation| operation.at_ms < plan.chaos_ms),
+                plan.operations.iter().all(|operation| operation.at_ms < plan.chaos_duration_ms),
                 "{}",
                 scenario.name
             );
-            assert!(plan.faults.iter().all(|fault| fault.at_ms + fault.lasts_ms < plan.chaos_ms));
+            assert!(plan.faults.iter().all(|fault| fault.at_ms + fault.lasts_ms < plan.chaos_duration_ms));
         }
     }
 }
@@ -38,7 +40,7 @@ fn regression_plans_are_valid() {
 #[test]
 fn plan_is_determined_by_seed() {
     for scenario in GENERATED_SCENARIOS {
-        let plan = |seed| scenario.plan_for_seed(seed, Level::Core).unwrap();
+        let plan = |seed| scenario.plan_for_seed(seed, SimulationLevel::Core).unwrap();
         assert_eq!(plan(7), plan(7), "{}", scenario.name);
         assert_ne!(plan(7).operations, plan(8).operations, "{}", scenario.name);
     }
@@ -46,17 +48,20 @@ fn plan_is_determined_by_seed() {
 
 #[test]
 fn a_stored_plan_runs_under_any_seed() {
-    let plan = find_scenario("disk-full").unwrap().plan_for_seed(3, Level::Core).unwrap();
+    let plan = find_scenario("disk-full").unwrap().plan_for_seed(3, SimulationLevel::Core).unwrap();
     let json: &'static str = serde_json::to_string(&plan).unwrap().leak();
-    let regression = RegressionTest::from_json("once-failed", "It failed once.", (3, Level::Core), json);
-    let reloaded = regression.scenario.plan_for_seed(4, Level::Full).unwrap();
+    let regression =
+        RegressionTest::from_json("once-failed", "It failed once.", (3, SimulationLevel::Core), json);
+    let reloaded = regression.scenario.plan_for_seed(4, SimulationLevel::Full).unwrap();
     assert_eq!(
         (reloaded.seed, reloaded.level, reloaded.scenario.as_deref()),
-        (4, Level::Full, Some("once-failed"))
+        (4, SimulationLevel::Full, Some("once-failed"))
     );
     assert_eq!(reloaded.faults, plan.faults);
-    let invalid = RegressionTest::from_json("broken", "", (0, Level::Core), "{");
-    assert!(invalid.scenario.plan_for_seed(0, Level::Core).unwrap_err().to_string().contains("broken"));
+    let invalid = RegressionTest::from_json("broken", "", (0, SimulationLevel::Core), "{");
+    assert!(
+        invalid.scenario.plan_for_seed(0, SimulationLevel::Core).unwrap_err().to_string().contains("broken")
+    );
 }
 
 #[test]

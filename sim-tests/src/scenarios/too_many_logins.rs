@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Level, Plan};
+use crate::plan::{Action, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "more-logins-than-allowed",
@@ -17,19 +17,19 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 /// The ID of the user (principal) who logs in more often than the session limit allows. The background
 /// workload never logs in as this user.
-const OVER_LIMIT_PRINCIPAL: u8 = 100;
+const PRINCIPAL_OVER_SESSION_LIMIT: u8 = 100;
 
 const LOGIN_COUNT: u64 = 8;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.cluster_shape_mut().sessions_max = Some(2);
+    builder.cluster_shape_mut().sessions_per_principal_max = Some(2);
     let isolated_region = builder.random_region();
-    let partition_mode = builder.random_partition_mode();
+    let partition_mode = builder.random_network_partition_mode();
     let remote_region = builder.random_other_region(isolated_region);
     builder.add_background_workload();
     builder
-        .step_at_random_time_s(8..10)
+        .begin_step_at_random_time_s(8..10)
         .with_random_duration_s(25..35)
         .inject_fault(Fault::RegionCut { region: isolated_region, cut: partition_mode });
     for login in 0..LOGIN_COUNT {
@@ -37,12 +37,16 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         let session = builder.create_session_in_region(region);
         let client = builder.random_client_in_region(region);
         let at_ms = 12_000 + login * 2_000;
-        builder.step_at_ms(at_ms).send_with_own_causal_token(
+        builder.begin_step_at_ms(at_ms).send_with_client_causal_token(
             client,
             session,
-            Action::Login { principal: OVER_LIMIT_PRINCIPAL },
+            Action::Login { principal: PRINCIPAL_OVER_SESSION_LIMIT },
         );
-        builder.step_at_random_time_s(50..58).send_with_own_causal_token(client, session, Action::Read);
+        builder.begin_step_at_random_time_s(50..58).send_with_client_causal_token(
+            client,
+            session,
+            Action::Read,
+        );
     }
     builder.build()
 }

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Level, Plan};
+use crate::plan::{Action, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "use-behind-a-cut",
@@ -18,17 +18,17 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const IDLE_TIMEOUT_MS: u64 = 6_000;
 const SESSION_COUNT: usize = 3;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let settings = builder.cluster_shape_mut();
     settings.idle_timeout_ms = IDLE_TIMEOUT_MS;
     settings.removal_margin_ms = 500;
     settings.sweep_interval_ms = 1_000;
     let isolated_region = builder.random_region();
-    let partition_mode = builder.random_partition_mode();
+    let partition_mode = builder.random_network_partition_mode();
     builder.add_background_workload();
     builder
-        .step_at_random_time_s(6..10)
+        .begin_step_at_random_time_s(6..10)
         .with_random_duration_s(25..35)
         .inject_fault(Fault::RegionCut { region: isolated_region, cut: partition_mode });
     for _ in 0..SESSION_COUNT {
@@ -36,8 +36,8 @@ fn build_plan(seed: u64, level: Level) -> Plan {
         let user = builder.random_client_in_region(isolated_region);
         let mut at_ms = 3_000;
         while at_ms < 58_000 {
-            builder.step_at_ms(at_ms).send_with_own_causal_token(user, session, Action::Touch);
-            builder.step_at_ms(at_ms + 200).send_with_own_causal_token(user, session, Action::Read);
+            builder.begin_step_at_ms(at_ms).send_with_client_causal_token(user, session, Action::Touch);
+            builder.begin_step_at_ms(at_ms + 200).send_with_client_causal_token(user, session, Action::Read);
             at_ms += builder.random_in_range(IDLE_TIMEOUT_MS / 4..IDLE_TIMEOUT_MS / 2);
         }
     }

@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, LatencyRange, Level, Plan};
+use crate::plan::{Action, Fault, LatencyRange, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "waits-for-a-transfer",
@@ -21,9 +21,9 @@ const CONVERGENCE_TIMEOUT_MS: u64 = 15_000;
 const WRITE_TIMEOUT_MS: u64 = 40_000;
 const NODE_RESTART_AT_MS: u64 = 45_000;
 const SESSION_COUNT: usize = 100;
-const WRITES_AWAITING_ALL_REPLICAS: u64 = 40;
+const WRITES_WITH_CONSISTENCY_ALL: u64 = 40;
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_small_replication_logs();
     let settings = builder.cluster_shape_mut();
@@ -35,16 +35,16 @@ fn build_plan(seed: u64, level: Level) -> Plan {
     let sessions: Vec<_> = (0..SESSION_COUNT).map(|_| builder.create_session_in_random_region()).collect();
     builder.add_background_workload();
     builder
-        .step_at_random_time_s(6..10)
+        .begin_step_at_random_time_s(6..10)
         .ending_at_ms(NODE_RESTART_AT_MS)
         .inject_fault(Fault::LongOutage { node });
-    for number in 0..WRITES_AWAITING_ALL_REPLICAS {
+    for number in 0..WRITES_WITH_CONSISTENCY_ALL {
         let session = sessions[number as usize];
         let region = builder.random_region();
         let user = builder.random_client_in_region(region);
         let set = Action::Set { field: (number % 2) as u8 };
         let at_ms = NODE_RESTART_AT_MS + builder.random_in_range(0..5_000);
-        builder.step_at_ms(at_ms).send_and_await_all_replicas(user, session, set, WRITE_TIMEOUT_MS);
+        builder.begin_step_at_ms(at_ms).send_and_await_all_replicas(user, session, set, WRITE_TIMEOUT_MS);
     }
     Plan { converge_ms_max: CONVERGENCE_TIMEOUT_MS, ..builder.build() }
 }

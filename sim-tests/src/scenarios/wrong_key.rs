@@ -5,7 +5,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Level, Plan};
+use crate::plan::{Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "wrong-key",
@@ -13,12 +13,12 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let region = builder.random_region();
     builder.add_background_workload();
     builder
-        .step_at_random_time_s(5..15)
+        .begin_step_at_random_time_s(5..15)
         .with_random_duration_s(25..40)
         .inject_fault(Fault::WrongKey { region });
     builder.build()

@@ -3,7 +3,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, Level, Plan};
+use crate::plan::{Action, Consistency, Fault, Plan, SimulationLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "zone-lost",
@@ -11,16 +11,19 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: Level) -> Plan {
+fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_one_large_and_one_small_region(6, 3);
     builder.cluster_shape_mut().partition_count = 16;
     let node = builder.random_node_in_region(0);
-    builder.step_at_random_time_s(5..8).with_random_duration_s(35..40).inject_fault(Fault::ZoneLoss { node });
+    builder
+        .begin_step_at_random_time_s(5..8)
+        .with_random_duration_s(35..40)
+        .inject_fault(Fault::ZoneLoss { node });
     for _ in 0..30 {
         let session = builder.create_session_in_region(0);
         let client = builder.random_client_in_region(0);
-        builder.step_at_random_time_s(15..35).send_with_consistency(
+        builder.begin_step_at_random_time_s(15..35).send_with_consistency(
             client,
             session,
             Action::Set { field: 0 },

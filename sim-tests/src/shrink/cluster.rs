@@ -17,7 +17,7 @@ pub(super) fn shrink_cluster(shrinker: &mut PlanShrinker<'_>) {
         shrinker.try_change(|plan| remove_node(plan, NodeId(node)));
     }
     shrinker.try_change(remove_trailing_unused_clients);
-    shrinker.try_change(compact_session_ids);
+    shrinker.try_change(renumber_sessions_without_gaps);
 }
 
 /// Removes a node and the faults that depend on it. Does nothing if the node is the only one in its region.
@@ -27,7 +27,7 @@ fn remove_node(plan: &mut Plan, node: NodeId) {
         return;
     };
     plan.shape.regions[region].nodes -= 1;
-    renumber_after_removal(plan, node.0, 1, Some);
+    renumber_after_node_removal(plan, node.0, 1, Some);
 }
 
 /// Removes a region from the plan, and the faults that involve it or its nodes. Its clients remain and move
@@ -35,7 +35,7 @@ fn remove_node(plan: &mut Plan, node: NodeId) {
 fn remove_region(plan: &mut Plan, region: usize) {
     let first: u16 = plan.shape.regions[..region].iter().map(|region| region.nodes).sum();
     let removed = plan.shape.regions.remove(region);
-    renumber_after_removal(plan, first, removed.nodes, |index| match usize::from(index) {
+    renumber_after_node_removal(plan, first, removed.nodes, |index| match usize::from(index) {
         index if index == region => None,
         before if before < region => Some(index),
         _ => Some(index - 1),
@@ -45,7 +45,7 @@ fn remove_region(plan: &mut Plan, region: usize) {
 /// Updates a plan after `count` consecutive nodes, starting at node `first`, were removed from its cluster.
 /// Deletes those nodes' clock offsets and the faults that depend on them, and renumbers the nodes and regions
 /// in the other faults. `region` maps an old region index to the new one.
-fn renumber_after_removal(plan: &mut Plan, first: u16, count: u16, region: impl Fn(u16) -> Option<u16>) {
+fn renumber_after_node_removal(plan: &mut Plan, first: u16, count: u16, region: impl Fn(u16) -> Option<u16>) {
     let node = |id: NodeId| match id.0 {
         number if number < first => Some(id),
         number if number < first + count => None,
@@ -72,7 +72,7 @@ fn remove_trailing_unused_clients(plan: &mut Plan) {
     plan.shape.clients = last + 1;
 }
 
-fn compact_session_ids(plan: &mut Plan) {
+fn renumber_sessions_without_gaps(plan: &mut Plan) {
     let mut numbers: BTreeMap<SessionId, SessionId> =
         plan.operations.iter().map(|operation| (operation.session, operation.session)).collect();
     for (number, new) in (0..).zip(numbers.values_mut()) {

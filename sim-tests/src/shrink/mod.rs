@@ -41,7 +41,7 @@ pub struct ShrinkResult {
 /// that still violates the same invariant.
 struct PlanShrinker<'a> {
     smallest_plan: Plan,
-    target_invariant: &'a str,
+    invariant_to_violate: &'a str,
     run_count: u64,
     total_runs_max: u64,
     run_plan: &'a mut dyn FnMut(&Plan) -> Option<InvariantId>,
@@ -56,7 +56,7 @@ impl PlanShrinker<'_> {
             return false;
         }
         self.run_count += 1;
-        let fails = (self.run_plan)(&candidate).as_deref() == Some(self.target_invariant);
+        let fails = (self.run_plan)(&candidate).as_deref() == Some(self.invariant_to_violate);
         if fails {
             self.smallest_plan = candidate;
         }
@@ -81,18 +81,18 @@ impl PlanShrinker<'_> {
     }
 }
 
-/// Reduces `plan` to a smaller plan that still violates `target_invariant`, using at most `total_runs_max`
+/// Reduces `plan` to a smaller plan that still violates `invariant_to_violate`, using at most `total_runs_max`
 /// simulation runs. The `run` callback simulates a plan, and returns the invariant that it violates, if any.
 pub fn shrink_plan(
     plan: Plan,
-    target_invariant: &str,
+    invariant_to_violate: &str,
     total_runs_max: u64,
     mut run: impl FnMut(&Plan) -> Option<InvariantId>,
     mut progress: impl FnMut(ShrinkProgress),
 ) -> ShrinkResult {
     let mut shrinker = PlanShrinker {
         smallest_plan: plan,
-        target_invariant,
+        invariant_to_violate,
         run_count: 0,
         total_runs_max,
         run_plan: &mut run,

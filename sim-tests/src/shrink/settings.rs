@@ -1,7 +1,7 @@
 //! Shrinks a plan by simplifying one setting at a time. The settings that remain are relevant to the failure.
 
 use super::PlanShrinker;
-use crate::plan::{Consistency, Durability, Plan, PlannedOperation, TokenChoice};
+use crate::plan::{CausalTokenChoice, Consistency, Durability, Plan, PlannedOperation};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -11,7 +11,7 @@ const CLUSTER_SIMPLIFICATIONS: [fn(&mut Plan); 10] = [
     |plan| plan.shape.clock_offsets_ms.fill(0),
     |plan| plan.shape.wan.us_max = plan.shape.wan.us_min,
     |plan| plan.shape.lan.us_max = plan.shape.lan.us_min,
-    |plan| plan.shape.sync_us.us_max = plan.shape.sync_us.us_min,
+    |plan| plan.shape.fsync_latency.us_max = plan.shape.fsync_latency.us_min,
     |plan| plan.shape.replicas_per_region = 1,
     |plan| plan.shape.partition_count = 1,
     |plan| {
@@ -25,8 +25,8 @@ const CLUSTER_SIMPLIFICATIONS: [fn(&mut Plan); 10] = [
 
 /// The changes to try on a failing plan's requests. Each resets one request option to its simplest value.
 const OPERATION_SIMPLIFICATIONS: [fn(&mut PlannedOperation); 4] = [
-    |call| call.repeated = false,
-    |call| call.token = TokenChoice::None,
+    |call| call.is_sent_twice = false,
+    |call| call.causal_token = CausalTokenChoice::None,
     |call| call.durability = Durability::Buffered,
     |call| call.consistency = Consistency::LocalOne,
 ];

@@ -1,12 +1,14 @@
 use super::*;
-use crate::plan::{Action, Fault, FaultClass, Level};
+use crate::plan::{Action, Fault, FaultClass, SimulationLevel};
 use crate::plan_validation::validate_plan;
 use crate::scenarios;
 
 /// Returns a plan with many faults and operations, few of which are needed for the fake failure.
 fn large_plan() -> Plan {
-    let mut plan = scenarios::find_scenario("swizzle-clog").unwrap().plan_for_seed(5, Level::Core).unwrap();
-    let other = scenarios::find_scenario("disk-full").unwrap().plan_for_seed(5, Level::Core).unwrap();
+    let mut plan =
+        scenarios::find_scenario("swizzle-clog").unwrap().plan_for_seed(5, SimulationLevel::Core).unwrap();
+    let other =
+        scenarios::find_scenario("disk-full").unwrap().plan_for_seed(5, SimulationLevel::Core).unwrap();
     plan.faults.extend(other.faults);
     plan.faults.sort_by_key(|planned| planned.at_ms);
     plan
@@ -42,7 +44,7 @@ fn removes_everything_not_needed_for_failure() {
         (small.shape.regions.len(), small.shape.initial_node_count(), small.shape.sessions),
         (1, 1, 1)
     );
-    assert!(small.chaos_ms < 1_000 && plan.chaos_ms == 60_000);
+    assert!(small.chaos_duration_ms < 1_000 && plan.chaos_duration_ms == 60_000);
     assert!(small.shape.clock_offsets_ms.iter().all(|offset| *offset == 0));
     assert_eq!(validate_plan(small), Ok(()));
 }

@@ -8,8 +8,9 @@ use crate::plan::Plan;
 const CHAOS_PHASE_DURATION_MS_MIN: u64 = 100;
 
 pub(super) fn shorten_schedule(shrinker: &mut PlanShrinker<'_>) {
-    shrinker.try_change(|plan| plan.chaos_ms = schedule_end_ms(plan).max(CHAOS_PHASE_DURATION_MS_MIN));
-    while shrinker.smallest_plan.chaos_ms > CHAOS_PHASE_DURATION_MS_MIN
+    shrinker
+        .try_change(|plan| plan.chaos_duration_ms = schedule_end_ms(plan).max(CHAOS_PHASE_DURATION_MS_MIN));
+    while shrinker.smallest_plan.chaos_duration_ms > CHAOS_PHASE_DURATION_MS_MIN
         && shrinker.try_change(halve_all_times)
     {}
     for fault in 0..shrinker.smallest_plan.faults.len() {
@@ -18,7 +19,8 @@ pub(super) fn shorten_schedule(shrinker: &mut PlanShrinker<'_>) {
         {}
     }
     shrinker.try_change(remove_initial_delay);
-    shrinker.try_change(|plan| plan.chaos_ms = schedule_end_ms(plan).max(CHAOS_PHASE_DURATION_MS_MIN));
+    shrinker
+        .try_change(|plan| plan.chaos_duration_ms = schedule_end_ms(plan).max(CHAOS_PHASE_DURATION_MS_MIN));
 }
 
 /// Returns the time in milliseconds by which all of the plan's operations have started and all of its faults
@@ -30,7 +32,7 @@ fn schedule_end_ms(plan: &Plan) -> u64 {
 }
 
 fn halve_all_times(plan: &mut Plan) {
-    plan.chaos_ms /= 2;
+    plan.chaos_duration_ms /= 2;
     plan.operations.iter_mut().for_each(|operation| operation.at_ms /= 2);
     for planned in &mut plan.faults {
         planned.at_ms /= 2;

@@ -31,12 +31,15 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<()
     let on_disk = measure_creates_and_reads(args, "four of five on disk", small_cache, report).await?;
     let throughput_ratio = on_disk.sessions_created_per_s / in_memory.sessions_created_per_s;
     report.add_metric("sessions made a second, beyond the cache / within", throughput_ratio, "", "≥ 0.9");
-    if let Some((disk_us, memory_us)) =
-        on_disk.read_result.server_cpu_us.zip(in_memory.read_result.server_cpu_us)
+    if let Some((disk_us, memory_us)) = on_disk
+        .read_workload_result
+        .server_cpu_us_per_request
+        .zip(in_memory.read_workload_result.server_cpu_us_per_request)
     {
         report.add_metric("read from disk / from memory: server CPU", disk_us / memory_us, "", "≤ 4");
     }
-    let latency_ratio = on_disk.read_result.p50_us as f64 / in_memory.read_result.p50_us.max(1) as f64;
+    let latency_ratio =
+        on_disk.read_workload_result.p50_us as f64 / in_memory.read_workload_result.p50_us.max(1) as f64;
     report.add_metric("  the same: median wait", latency_ratio, "", "≤ 2");
     let payload_bytes =
         SESSION_COUNT as f64 * f64::from(SESSION_SHAPE.attribute_count * SESSION_SHAPE.value_bytes);
@@ -51,7 +54,7 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<()
 
 struct CreateAndReadResult {
     sessions_created_per_s: f64,
-    read_result: WorkloadResult,
+    read_workload_result: WorkloadResult,
     /// The peak size of the data directory while the sessions were created, in bytes.
     peak_disk_bytes: f64,
 }
@@ -76,7 +79,7 @@ async fn measure_creates_and_reads(
         SESSION_SHAPE,
         SESSION_COUNT,
         CONCURRENT_REQUESTS as usize,
-        LoginMode::UserPerSession,
+        LoginMode::DistinctUserPerSession,
     );
     tokio::pin!(creation);
     let ids = loop {
@@ -92,7 +95,7 @@ async fn measure_creates_and_reads(
     let load = Workload {
         concurrency: CONCURRENT_REQUESTS,
         // Warm up until checkpoints have written all newly created sessions.
-        warmup_duration: args.warmup.max(2 * super::CHECKPOINT_WAIT),
+        warmup_duration: args.warmup.max(2 * super::CHECKPOINT_INTERVAL_WITH_MARGIN),
         ..Workload::new(args, RequestMix::READS_ONLY, Arc::new(ZipfDistribution::new(SESSION_COUNT, 0.0)))
     };
     let template =
@@ -100,9 +103,13 @@ async fn measure_creates_and_reads(
     let measured = load.run(ClientLibraryTarget { client: client.clone(), template }, async || {
         cluster.total_cpu_us(&client).await
     });
-    let read_result =
+    let read_workload_result =
         WorkloadResult::new(&format!("read of any of {SESSION_COUNT} sessions, {name}"), &measured.await?);
-    report.loads.push(read_result.clone());
+    report.workload_results.push(read_workload_result.clone());
     cluster.stop().await?;
-    Ok(CreateAndReadResult { sessions_created_per_s, read_result, peak_disk_bytes: peak_bytes as f64 })
+    Ok(CreateAndReadResult {
+        sessions_created_per_s,
+        read_workload_result,
+        peak_disk_bytes: peak_bytes as f64,
+    })
 }

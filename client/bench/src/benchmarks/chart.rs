@@ -20,7 +20,7 @@ const Y_AXIS_INTERVAL_COUNT: f64 = 5.0;
 
 /// The memory and disk usage at one point in time.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct UsageSample {
+pub(super) struct MemoryAndDiskSample {
     /// The time since the benchmark started, in seconds.
     pub(super) elapsed_s: f64,
     /// The resident memory of the node process, in bytes.
@@ -39,7 +39,7 @@ pub(super) struct BenchmarkPhase {
 }
 
 /// A line in the chart: its legend label, its color, and a function that returns its value for a sample.
-type ChartSeries = (&'static str, &'static str, fn(&UsageSample) -> u64);
+type ChartSeries = (&'static str, &'static str, fn(&MemoryAndDiskSample) -> u64);
 
 /// The ranges of the two axes, used to convert values to pixel coordinates.
 struct AxisScale {
@@ -61,7 +61,7 @@ impl AxisScale {
 
 /// Renders an SVG chart of memory and disk usage over time, with a vertical line at the start of each
 /// benchmark phase.
-pub(super) fn render_svg(title: &str, samples: &[UsageSample], phases: &[BenchmarkPhase]) -> String {
+pub(super) fn render_svg(title: &str, samples: &[MemoryAndDiskSample], phases: &[BenchmarkPhase]) -> String {
     let highest =
         samples.iter().map(|it| it.resident_memory_bytes.max(it.disk_bytes)).max().unwrap_or_default();
     let scale = AxisScale {
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn all_samples_are_inside_the_plot_area() {
-        let sample = |elapsed_s, mib: u64| UsageSample {
+        let sample = |elapsed_s, mib: u64| MemoryAndDiskSample {
             elapsed_s,
             resident_memory_bytes: mib << 20,
             disk_bytes: mib << 19,
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn labels_of_short_phases_do_not_overlap() {
-        let samples = [UsageSample { elapsed_s: 1_000.0, resident_memory_bytes: 1, disk_bytes: 1 }];
+        let samples = [MemoryAndDiskSample { elapsed_s: 1_000.0, resident_memory_bytes: 1, disk_bytes: 1 }];
         let phases =
             ["made", "read", "changed", "restart"].map(|name| BenchmarkPhase { name, start_s: 500.0 });
         let svg = render_svg("", &samples, &phases);

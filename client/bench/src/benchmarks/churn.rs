@@ -16,7 +16,7 @@ const SESSIONS_PER_ROUND: usize = 10_000;
 const CONCURRENT_REQUESTS: usize = 64;
 /// How long after its creation each session expires.
 const SESSION_LIFETIME: Duration = Duration::from_secs(5);
-const DELETE_AFTER_EXPIRY_MS: u64 = 1_000;
+const EXPIRED_SESSION_RETENTION_MS: u64 = 1_000;
 const EXPIRY_SWEEP_INTERVAL_MS: u64 = 2_000;
 const CHURN_ROUNDS: usize = 18;
 /// The number of initial rounds that are excluded from the memory growth measurement. Memory grows during
@@ -32,7 +32,7 @@ pub(crate) async fn run(
     report: &mut BenchReport,
 ) -> Result<(), CliError> {
     let engine = EngineSection {
-        removal_margin_ms: Some(DELETE_AFTER_EXPIRY_MS),
+        removal_margin_ms: Some(EXPIRED_SESSION_RETENTION_MS),
         sweep_interval_ms: Some(EXPIRY_SWEEP_INTERVAL_MS),
         ..EngineSection::default()
     };

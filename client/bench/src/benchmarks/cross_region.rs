@@ -41,7 +41,7 @@ const IDLE_MEASUREMENT_DURATION: Duration = Duration::from_secs(2);
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How early the benchmark starts to poll the remote region for a write. Polling starts this long before the
 /// write can first arrive, which is the send time plus the one-way network latency.
-const POLL_LEAD_TIME: Duration = Duration::from_millis(5);
+const POLL_START_BEFORE_WRITE_ARRIVAL: Duration = Duration::from_millis(5);
 
 /// The state that the cross-region benchmarks share: their sessions, a client in the region that receives the
 /// writes, and a client in a remote region.
@@ -69,7 +69,7 @@ impl<'a> CrossRegionBenchmarks<'a> {
             shape,
             SESSION_COUNT,
             CONCURRENT_REQUESTS,
-            LoginMode::UserPerSession,
+            LoginMode::DistinctUserPerSession,
         )
         .await?;
         let benchmarks = Self { cluster, args, writer_client, remote_region_client, session_ids };
@@ -79,13 +79,13 @@ impl<'a> CrossRegionBenchmarks<'a> {
 
     /// Runs the replication lag and write traffic benchmarks, if the command line selects them.
     pub(crate) async fn run(&self, progress: &ProgressSpinner, report: &mut BenchReport) {
-        if self.args.selects_any(&[BenchmarkKind::Convergence]) {
+        if self.args.is_any_benchmark_selected(&[BenchmarkKind::Convergence]) {
             let title = "cross-region replication lag";
             report
                 .run_benchmark(progress, title, async |report| self.measure_replication_lag(report).await)
                 .await;
         }
-        if self.args.selects_any(&[BenchmarkKind::Bytes]) {
+        if self.args.is_any_benchmark_selected(&[BenchmarkKind::Bytes]) {
             let title = "cross-region traffic per changed attribute";
             report
                 .run_benchmark(progress, title, async |report| self.measure_write_traffic(report).await)
@@ -110,7 +110,7 @@ impl<'a> CrossRegionBenchmarks<'a> {
     }
 
     /// Measures the cross-region traffic while there are no writes, in bytes per second.
-    pub(super) async fn measure_idle_bytes_per_s(&self) -> Result<f64, CliError> {
+    pub(super) async fn measure_idle_traffic_bytes_per_s(&self) -> Result<f64, CliError> {
         let before = self.cross_region_sent_bytes().await?;
         tokio::time::sleep(IDLE_MEASUREMENT_DURATION).await;
         Ok((self.cross_region_sent_bytes().await? - before) / IDLE_MEASUREMENT_DURATION.as_secs_f64())
@@ -119,12 +119,12 @@ impl<'a> CrossRegionBenchmarks<'a> {
     async fn measure_write_traffic(&self, report: &mut BenchReport) -> Result<(), CliError> {
         let cpu_before = self.remote_nodes_cpu_us().await?;
         let started = host::now();
-        let idle_per_s = self.measure_idle_bytes_per_s().await?;
+        let idle_per_s = self.measure_idle_traffic_bytes_per_s().await?;
         let remote_regions = self.remote_region_count();
         let idle_cpu_per_s =
             (self.remote_nodes_cpu_us().await? - cpu_before) / started.elapsed().as_secs_f64();
         let unbatched =
-            self.measure_sequential_bytes_per_write(idle_per_s, UNBATCHED_WRITE_COUNT, async |number| {
+            self.measure_unbatched_bytes_per_write(idle_per_s, UNBATCHED_WRITE_COUNT, async |number| {
                 self.write_attribute(number).await?;
                 tokio::time::sleep(UNBATCHED_WRITE_INTERVAL).await;
                 Ok(())
@@ -150,7 +150,7 @@ impl<'a> CrossRegionBenchmarks<'a> {
 
     /// Calls `write` sequentially, `writes` times, and returns the cross-region bytes per write. Subtracts
     /// the background traffic that an idle cluster sends, at `idle_bytes_per_s`.
-    async fn measure_sequential_bytes_per_write(
+    async fn measure_unbatched_bytes_per_write(
         &self,
         idle_bytes_per_s: f64,
         writes: usize,
@@ -227,7 +227,7 @@ impl<'a> CrossRegionBenchmarks<'a> {
         let mut delays_us = new_latency_histogram()
             .map_err(|error| CliError::Other(format!("cannot create a histogram: {error}")))?;
         for number in 0..self.args.convergence_samples as usize {
-            let delay = self.measure_time_until_visible(number).await?;
+            let delay = self.measure_one_write_replication_lag(number).await?;
             delays_us.saturating_record(u64::try_from(delay.as_micros()).unwrap_or(u64::MAX));
         }
         let wan_us = self.args.wan.as_micros() as f64;
@@ -243,7 +243,7 @@ impl<'a> CrossRegionBenchmarks<'a> {
     }
 
     /// Sends one write and returns the time until a plain read in the remote region returns its value.
-    async fn measure_time_until_visible(&self, number: usize) -> Result<Duration, CliError> {
+    async fn measure_one_write_replication_lag(&self, number: usize) -> Result<Duration, CliError> {
         let id = &self.session_ids[number % self.session_ids.len()];
         // The offset keeps this value distinct from all values that the traffic benchmark writes.
         let marker = unique_attribute_value(BATCHED_WRITE_COUNT + UNBATCHED_WRITE_COUNT + number);
@@ -251,7 +251,8 @@ impl<'a> CrossRegionBenchmarks<'a> {
         self.writer_client
             .update(BENCH_NAMESPACE, id, Changes::new().set(ATTRIBUTE_NAME, marker.clone()))
             .await?;
-        tokio::time::sleep_until(sent_at + self.args.wan.saturating_sub(POLL_LEAD_TIME)).await;
+        tokio::time::sleep_until(sent_at + self.args.wan.saturating_sub(POLL_START_BEFORE_WRITE_ARRIVAL))
+            .await;
         while sent_at.elapsed() < REPLICATION_TIMEOUT {
             let read = match self.remote_region_client.get(BENCH_NAMESPACE, id).await {
                 Ok(read) => read,

@@ -3,7 +3,7 @@
 use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
 
-use super::CHECKPOINT_WAIT;
+use super::CHECKPOINT_INTERVAL_WITH_MARGIN;
 use super::redis::{RedisPersistence, RedisServer};
 use crate::args::BenchArgs;
 use crate::bench_cluster::BenchCluster;
@@ -33,7 +33,7 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<()
         shape,
         count as usize,
         args.callers as usize,
-        LoginMode::UserPerSession,
+        LoginMode::DistinctUserPerSession,
     )
     .await?;
     let redis = RedisServer::start(cluster.state(), RedisPersistence::Disabled).await?;
@@ -41,7 +41,7 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<()
         redis.populate_sessions(count, shape).await?;
     }
     // Wait until checkpoints have written all newly created sessions.
-    tokio::time::sleep(3 * CHECKPOINT_WAIT).await;
+    tokio::time::sleep(3 * CHECKPOINT_INTERVAL_WITH_MARGIN).await;
     let per_session = |bytes: u64| bytes as f64 / f64::from(count);
     if let Some(node_bytes) = cluster.total_resident_bytes().await.map(per_session) {
         report.add_metric(

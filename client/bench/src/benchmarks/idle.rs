@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use sojourn_toolkit::error::CliError;
 
-use super::scrape::scrape_sent_bytes;
+use super::scrape::scrape_inter_node_sent_bytes;
 use crate::bench_cluster::BenchCluster;
 use crate::procfs;
 
@@ -23,13 +23,13 @@ impl IdleResourceUsage {
     pub(super) async fn measure(cluster: &BenchCluster) -> Result<Self, CliError> {
         tokio::time::sleep(WAIT_BEFORE_MEASUREMENT).await;
         // Scraping metrics uses CPU time, so it happens outside the interval in which CPU time is measured.
-        let gossip_bytes = scrape_sent_bytes(cluster, "gossip").await?;
+        let gossip_bytes = scrape_inter_node_sent_bytes(cluster, "gossip").await?;
         let started_at = sojourn_toolkit::host::now();
-        let cpu_us = sum_process_stat_or_fail(cluster, procfs::cpu_time_us).await?;
+        let cpu_us = sum_procfs_stat_over_nodes_or_fail(cluster, procfs::cpu_time_us).await?;
         tokio::time::sleep(MEASUREMENT_DURATION).await;
-        let cpu_us = sum_process_stat_or_fail(cluster, procfs::cpu_time_us).await? - cpu_us;
+        let cpu_us = sum_procfs_stat_over_nodes_or_fail(cluster, procfs::cpu_time_us).await? - cpu_us;
         let elapsed = started_at.elapsed();
-        let gossip_bytes = scrape_sent_bytes(cluster, "gossip").await? - gossip_bytes;
+        let gossip_bytes = scrape_inter_node_sent_bytes(cluster, "gossip").await? - gossip_bytes;
         let nodes = cluster.state().nodes.len() as f64;
         Ok(Self {
             gossip_bytes_per_s: gossip_bytes / elapsed.as_secs_f64() / nodes,
@@ -39,11 +39,15 @@ impl IdleResourceUsage {
 }
 
 /// Sums a `/proc` statistic over all node processes, and fails if the statistic is unavailable.
-pub(super) async fn sum_process_stat_or_fail(
+pub(super) async fn sum_procfs_stat_over_nodes_or_fail(
     cluster: &BenchCluster,
     read_stat: fn(u32) -> Option<u64>,
 ) -> Result<f64, CliError> {
-    cluster.sum_process_stat(read_stat).await.map(|sum| sum as f64).ok_or_else(procfs_unavailable_error)
+    cluster
+        .sum_procfs_stat_over_nodes(read_stat)
+        .await
+        .map(|sum| sum as f64)
+        .ok_or_else(procfs_unavailable_error)
 }
 
 pub(super) fn procfs_unavailable_error() -> CliError {

@@ -9,13 +9,13 @@ use sojourn_client::{Changes, Client, SessionId};
 use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
 
-use super::CHECKPOINT_WAIT;
+use super::CHECKPOINT_INTERVAL_WITH_MARGIN;
 use crate::DEFAULT_SINGLE_REGION;
 use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
 use crate::report::{BenchReport, WorkloadResult};
 use crate::sessions::{self, BENCH_NAMESPACE, LoginMode, SessionShape};
-use crate::workload::{Operation, OperationKind, Workload, WorkloadTarget, ZipfDistribution};
+use crate::workload::{OperationKind, Workload, WorkloadOperation, WorkloadTarget, ZipfDistribution};
 
 const SESSION_COUNT: usize = 2_000;
 /// The node's cache size, in bytes. It is big enough that no large session is evicted between two
@@ -98,21 +98,21 @@ async fn measure_request_costs(
         shape,
         SESSION_COUNT,
         CONCURRENT_REQUESTS as usize,
-        LoginMode::UserPerSession,
+        LoginMode::DistinctUserPerSession,
     )
     .await?;
     // Wait until checkpoints have written all newly created sessions.
-    tokio::time::sleep(2 * CHECKPOINT_WAIT).await;
+    tokio::time::sleep(2 * CHECKPOINT_INTERVAL_WITH_MARGIN).await;
     let mut load = async |operation_name: &str, mix, measurement_duration| {
         let load = Workload {
             concurrency: CONCURRENT_REQUESTS,
             measurement_duration,
             ..Workload::new(args, mix, Arc::new(ZipfDistribution::new(SESSION_COUNT, 0.0)))
         };
-        let target = SingleAttributeTarget { client: client.clone(), session_ids: sessions.clone() };
+        let target = SingleAttributeWorkloadTarget { client: client.clone(), session_ids: sessions.clone() };
         let measurement_duration = load.run(target, async || cluster.total_cpu_us(&client).await).await?;
         let result = WorkloadResult::new(&format!("{operation_name}, {name}"), &measurement_duration);
-        report.loads.push(result.clone());
+        report.workload_results.push(result.clone());
         Ok::<_, CliError>(result)
     };
     let seconds = Duration::from_secs(args.seconds);
@@ -122,28 +122,28 @@ async fn measure_request_costs(
         load("write of one attribute", RequestMix::WRITES_ONLY, seconds.max(WRITE_WORKLOAD_DURATION_MIN))
             .await?;
     // Include the checkpoint that follows the last write.
-    tokio::time::sleep(2 * CHECKPOINT_WAIT).await;
+    tokio::time::sleep(2 * CHECKPOINT_INTERVAL_WITH_MARGIN).await;
     let written = written_before.zip(cluster.total_disk_written_bytes().await);
     // The disk counter also covers the warm-up, so count its writes too, assuming the same throughput.
     let write_count =
-        writes.rate_per_s * (args.warmup + seconds.max(WRITE_WORKLOAD_DURATION_MIN)).as_secs_f64();
+        writes.requests_per_s * (args.warmup + seconds.max(WRITE_WORKLOAD_DURATION_MIN)).as_secs_f64();
     cluster.stop().await?;
     Ok(RequestCosts {
-        write_cpu_us: writes.server_cpu_us,
-        read_cpu_us: reads.server_cpu_us,
+        write_cpu_us: writes.server_cpu_us_per_request,
+        read_cpu_us: reads.server_cpu_us_per_request,
         disk_bytes_per_write: written
             .map(|(before, after)| after.saturating_sub(before) as f64 / write_count.max(1.0)),
     })
 }
 
 /// A workload target that reads or writes only one attribute per request, regardless of the session's size.
-struct SingleAttributeTarget {
+struct SingleAttributeWorkloadTarget {
     client: Client,
     session_ids: Arc<[SessionId]>,
 }
 
-impl WorkloadTarget for SingleAttributeTarget {
-    async fn execute(&self, operation: Operation) -> Result<(), String> {
+impl WorkloadTarget for SingleAttributeWorkloadTarget {
+    async fn execute(&self, operation: WorkloadOperation) -> Result<(), String> {
         let id = &self.session_ids[operation.session_index % self.session_ids.len()];
         let outcome = match operation.kind {
             OperationKind::Read => {

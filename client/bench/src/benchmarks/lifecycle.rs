@@ -12,7 +12,7 @@ use sojourn_toolkit::host;
 use sojourn_toolkit::progress::ProgressSpinner;
 use tokio::time::Instant;
 
-use super::chart::{self, BenchmarkPhase, UsageSample};
+use super::chart::{self, BenchmarkPhase, MemoryAndDiskSample};
 use crate::DEFAULT_SINGLE_REGION;
 use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
@@ -23,23 +23,23 @@ use crate::workload::{Workload, ZipfDistribution};
 
 /// The delay between a session's expiry and its deletion, in milliseconds. It is shorter than the default, so
 /// that the benchmark waits a few minutes instead of 15 minutes.
-const DELETE_AFTER_EXPIRY_MS: u64 = 5_000;
+const EXPIRED_SESSION_RETENTION_MS: u64 = 5_000;
 const EXPIRY_SWEEP_INTERVAL_MS: u64 = 60_000;
 const USAGE_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of consecutive samples that must show the same disk usage before the benchmark assumes that
 /// compaction has finished. A shorter wait could end before compaction starts, which can take one checkpoint
 /// interval plus two of the node's periodic compaction checks.
-const UNCHANGED_DISK_SAMPLES_MIN: usize = 40;
+const SAMPLES_FOR_STABLE_DISK_USAGE: usize = 40;
 const WORKLOAD_DURATION_S: u64 = 20;
 /// The number of concurrent requests while creating sessions.
 const CREATE_CONCURRENCY: usize = 256;
 
 /// Samples the cluster's memory and disk usage throughout the benchmark.
-struct UsageSampler<'a> {
+struct MemoryAndDiskSampler<'a> {
     cluster: &'a BenchCluster,
     client: &'a Client,
     started_at: Instant,
-    samples: Vec<UsageSample>,
+    samples: Vec<MemoryAndDiskSample>,
     phases: Vec<BenchmarkPhase>,
 }
 
@@ -52,7 +52,7 @@ pub(crate) async fn run(
 ) -> Result<(), CliError> {
     let count = args.sessions as usize;
     let engine = EngineSection {
-        removal_margin_ms: Some(DELETE_AFTER_EXPIRY_MS),
+        removal_margin_ms: Some(EXPIRED_SESSION_RETENTION_MS),
         sweep_interval_ms: Some(EXPIRY_SWEEP_INTERVAL_MS),
         ..EngineSection::default()
     };
@@ -64,7 +64,7 @@ pub(crate) async fn run(
     .await?;
     let client = cluster.connect_client(cluster.first_region()).await?;
     let started_at = host::now();
-    let mut sampler = UsageSampler {
+    let mut sampler = MemoryAndDiskSampler {
         cluster: &cluster,
         client: &client,
         started_at,
@@ -94,7 +94,7 @@ pub(crate) async fn run(
         let measured = sampler
             .sample_during_phase(phase, load.run(target, async || cluster.total_cpu_us(&client).await))
             .await??;
-        report.loads.push(WorkloadResult::new(&format!("{count} sessions are {verb}"), &measured));
+        report.workload_results.push(WorkloadResult::new(&format!("{count} sessions are {verb}"), &measured));
     }
     progress.set_message("restarting the node");
     let restart_start = host::now();
@@ -104,7 +104,7 @@ pub(crate) async fn run(
     progress.set_message("waiting for all sessions to expire");
     sampler.sample_until_sessions_deleted(count).await?;
     progress.set_message("waiting for compaction to reclaim disk space");
-    sampler.sample_until_disk_is_stable().await;
+    sampler.sample_until_disk_usage_is_stable().await;
     sampler.add_metrics_to_report(count, session_shape, report);
     if let Some(path) = &args.picture {
         write_chart(
@@ -116,7 +116,7 @@ pub(crate) async fn run(
     cluster.stop().await
 }
 
-impl UsageSampler<'_> {
+impl MemoryAndDiskSampler<'_> {
     /// Records the start of the benchmark phase named `phase`, and samples memory and disk usage until `work`
     /// completes.
     async fn sample_during_phase<T>(
@@ -154,12 +154,12 @@ impl UsageSampler<'_> {
 
     /// Samples memory and disk usage until the disk usage stops changing, so that the measured peak includes
     /// the compaction that follows the sessions' expiry.
-    async fn sample_until_disk_is_stable(&mut self) {
+    async fn sample_until_disk_usage_is_stable(&mut self) {
         self.phases
             .push(BenchmarkPhase { name: "compact", start_s: self.started_at.elapsed().as_secs_f64() });
         let mut before_mib = None;
         let mut unchanged = 0;
-        while unchanged < UNCHANGED_DISK_SAMPLES_MIN {
+        while unchanged < SAMPLES_FOR_STABLE_DISK_USAGE {
             tokio::time::sleep(USAGE_SAMPLE_INTERVAL).await;
             self.record_sample().await;
             let disk_mib = self.samples.last().map(|sample| sample.disk_bytes >> 20);
@@ -177,13 +177,13 @@ impl UsageSampler<'_> {
             self.cluster.total_resident_bytes().await.zip(disk_bytes.ok())
         {
             let elapsed_s = self.started_at.elapsed().as_secs_f64();
-            self.samples.push(UsageSample { elapsed_s, resident_memory_bytes, disk_bytes });
+            self.samples.push(MemoryAndDiskSample { elapsed_s, resident_memory_bytes, disk_bytes });
         }
     }
 
     fn add_metrics_to_report(&self, count: usize, shape: SessionShape, report: &mut BenchReport) {
         const BYTES_PER_MIB: f64 = (1 << 20) as f64;
-        let peak = |value_of: fn(&UsageSample) -> u64| {
+        let peak = |value_of: fn(&MemoryAndDiskSample) -> u64| {
             self.samples.iter().map(value_of).max().unwrap_or_default() as f64
         };
         let memory = peak(|it| it.resident_memory_bytes);

@@ -3,7 +3,7 @@
 use sojourn_client::Client;
 use sojourn_toolkit::error::CliError;
 
-use super::CHECKPOINT_WAIT;
+use super::CHECKPOINT_INTERVAL_WITH_MARGIN;
 use crate::bench_cluster::BenchCluster;
 use crate::report::BenchReport;
 use crate::sessions::{self, LoginMode, SessionShape};
@@ -14,7 +14,7 @@ const SESSION_COUNT: usize = 20_000;
 const CONCURRENT_REQUESTS: usize = 64;
 /// The goal for memory per session, as shown in the report. For comparison, Redis 7 needs 794 bytes for a
 /// session with 8 fields and 512 bytes of data.
-const MEMORY_TARGET_TEXT: &str = "≤ 675 for 8 fields, 512 bytes (0.85 × Redis)";
+const MEMORY_PER_SESSION_GOAL_TEXT: &str = "≤ 675 for 8 fields, 512 bytes (0.85 × Redis)";
 
 /// Creates sessions with and without logins, and reports the memory and disk growth per session.
 pub(crate) async fn run(
@@ -31,7 +31,7 @@ pub(crate) async fn run(
     let process_after = cluster.total_resident_bytes().await;
     let records = after.record_count.saturating_sub(before.record_count).max(1) as f64;
     let bytes = after.cache_bytes.saturating_sub(before.cache_bytes) as f64;
-    report.add_metric("memory of a cached session", bytes / records, "bytes", MEMORY_TARGET_TEXT);
+    report.add_metric("memory of a cached session", bytes / records, "bytes", MEMORY_PER_SESSION_GOAL_TEXT);
     let disk_bytes = measure_disk_growth_bytes(cluster, client, &before).await?;
     report.add_metric("disk of a session, without the log", disk_bytes / records, "bytes", "");
     if let Some((before, after)) = process_before.zip(process_after) {
@@ -39,8 +39,14 @@ pub(crate) async fn run(
         report.add_metric("  growth of the whole process", growth_bytes / records, "bytes a session", "");
     }
     let before = fetch_storage_usage(cluster, client).await?;
-    sessions::create_sessions(client, shape, SESSION_COUNT, CONCURRENT_REQUESTS, LoginMode::UserPerSession)
-        .await?;
+    sessions::create_sessions(
+        client,
+        shape,
+        SESSION_COUNT,
+        CONCURRENT_REQUESTS,
+        LoginMode::DistinctUserPerSession,
+    )
+    .await?;
     let bytes =
         fetch_storage_usage(cluster, client).await?.cache_bytes.saturating_sub(before.cache_bytes) as f64;
     let name = "memory of a cached session with a login, its user's record included";
@@ -62,7 +68,7 @@ async fn measure_disk_growth_bytes(
             return Ok((disk_bytes - before.disk_bytes) as f64);
         }
         last = Some(disk_bytes);
-        tokio::time::sleep(CHECKPOINT_WAIT).await;
+        tokio::time::sleep(CHECKPOINT_INTERVAL_WITH_MARGIN).await;
     }
 }
 

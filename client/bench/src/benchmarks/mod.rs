@@ -24,4 +24,4 @@ use std::time::Duration;
 
 /// A duration slightly longer than a node's checkpoint interval. Once writes have stopped, waiting twice this
 /// long ensures that the node has saved all changed records to its database.
-const CHECKPOINT_WAIT: Duration = Duration::from_secs(6);
+const CHECKPOINT_INTERVAL_WITH_MARGIN: Duration = Duration::from_secs(6);

@@ -5,7 +5,7 @@ use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
 
 use super::redis::{RedisPersistence, RedisServer, run_redis_benchmark};
-use super::{CHECKPOINT_WAIT, footprint};
+use super::{CHECKPOINT_INTERVAL_WITH_MARGIN, footprint};
 use crate::affinity::{self, CoreSelection};
 use crate::args::BenchArgs;
 use crate::bench_cluster::BenchCluster;
@@ -25,10 +25,10 @@ const SESSION_TTL_S: &str = "3600";
 const THROUGHPUT_TEST_KEY_COUNT: u32 = 10_000;
 /// The number of keys that are stored before memory usage is first measured.
 const MEMORY_TEST_INITIAL_KEY_COUNT: u32 = 200_000;
-const MEMORY_TEST_ADDED_KEY_COUNT: u32 = 400_000;
+const MEMORY_TEST_ADDITIONAL_KEY_COUNT: u32 = 400_000;
 /// The Redis pipeline depths to test, each with its throughput goals, as (depth, goal for `SET`, goal for
 /// `GET`). A goal is the desired ratio of the node's throughput to Redis's throughput.
-const PIPELINE_DEPTHS_AND_TARGETS: [(u32, &str, &str); 2] =
+const THROUGHPUT_GOALS_BY_PIPELINE_DEPTH: [(u32, &str, &str); 2] =
     [(1, "≥ 1", "≥ 1"), (PIPELINE_DEPTH, "≥ 1.1", "≥ 1.3")];
 const UNPIPELINED_REQUESTS_PER_ROUND: u32 = 20_000;
 const PIPELINE_DEPTH: u32 = 16;
@@ -42,7 +42,7 @@ const IDLE_CPU_THRESHOLD_US: u64 = 200_000;
 const IDLE_POLL_ATTEMPTS_MAX: usize = 20;
 
 /// The `redis-benchmark` connection arguments for the node and for Redis, in that order.
-type ServerConnectionArgs<'a> = [&'a [String]; 2];
+type NodeAndRedisConnectionArgs<'a> = [&'a [String]; 2];
 
 /// Compares the throughput and memory usage of a node and Redis. Reports nothing if Redis is not installed.
 pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<(), CliError> {
@@ -83,11 +83,11 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<()
 }
 
 async fn compare_throughput(
-    servers: ServerConnectionArgs<'_>,
+    servers: NodeAndRedisConnectionArgs<'_>,
     report: &mut BenchReport,
 ) -> Result<(), CliError> {
     let json = format!("{JSON_SESSION_PREFIX:a<width$}\"}}", width = SESSION_VALUE_BYTES - 2);
-    for (pipeline_depth, set_target, get_target) in PIPELINE_DEPTHS_AND_TARGETS {
+    for (pipeline_depth, set_target, get_target) in THROUGHPUT_GOALS_BY_PIPELINE_DEPTH {
         for (name, command, target) in [
             ("SET", &redis_set_command()[..], set_target),
             ("GET", &["GET", SESSION_KEY_PATTERN].map(str::to_owned), get_target),
@@ -115,10 +115,10 @@ async fn compare_throughput(
 /// enabled. This is fairer than comparing with a Redis server without persistence, because a node also logs
 /// its writes to disk.
 async fn compare_throughput_with_aof(
-    servers: ServerConnectionArgs<'_>,
+    servers: NodeAndRedisConnectionArgs<'_>,
     report: &mut BenchReport,
 ) -> Result<(), CliError> {
-    for (pipeline_depth, ..) in PIPELINE_DEPTHS_AND_TARGETS {
+    for (pipeline_depth, ..) in THROUGHPUT_GOALS_BY_PIPELINE_DEPTH {
         let metric_name =
             format!("SET of a Redis client, {pipeline_depth} at once: rate / Redis with appendonly");
         report.add_metric(
@@ -132,7 +132,7 @@ async fn compare_throughput_with_aof(
 }
 
 async fn measure_median_throughput_ratio(
-    servers: ServerConnectionArgs<'_>,
+    servers: NodeAndRedisConnectionArgs<'_>,
     pipeline_depth: u32,
     command: &[String],
 ) -> Result<f64, CliError> {
@@ -152,14 +152,19 @@ async fn measure_median_throughput_ratio(
 async fn compare_memory(
     cluster: &BenchCluster,
     redis: &RedisServer,
-    servers: ServerConnectionArgs<'_>,
+    servers: NodeAndRedisConnectionArgs<'_>,
     report: &mut BenchReport,
 ) -> Result<(), CliError> {
     let read_both_servers = async |read_stat| {
-        Some((cluster.sum_process_stat(read_stat).await? as f64, redis.read_process_stat(read_stat)? as f64))
+        Some((
+            cluster.sum_procfs_stat_over_nodes(read_stat).await? as f64,
+            redis.read_process_stat(read_stat)? as f64,
+        ))
     };
     let mut data_bytes = Vec::new();
-    for keys in [MEMORY_TEST_INITIAL_KEY_COUNT, MEMORY_TEST_INITIAL_KEY_COUNT + MEMORY_TEST_ADDED_KEY_COUNT] {
+    for keys in
+        [MEMORY_TEST_INITIAL_KEY_COUNT, MEMORY_TEST_INITIAL_KEY_COUNT + MEMORY_TEST_ADDITIONAL_KEY_COUNT]
+    {
         for server in servers {
             // Keys are drawn at random, so five requests per key create more than 99% of the keys.
             run_redis_benchmark(server, PIPELINE_DEPTH, keys, 5 * keys, &redis_set_command()).await?;
@@ -173,7 +178,8 @@ async fn compare_memory(
         data_bytes.extend(read_both_servers(procfs::anonymous_memory_bytes).await);
     }
     if let [first, second] = data_bytes[..] {
-        let metric_name = format!("{MEMORY_TEST_ADDED_KEY_COUNT} keys more: growth of the process / Redis");
+        let metric_name =
+            format!("{MEMORY_TEST_ADDITIONAL_KEY_COUNT} keys more: growth of the process / Redis");
         report.add_metric(&metric_name, (second.0 - first.0) / (second.1 - first.1), "", "≤ 1");
     }
     Ok(())
@@ -182,11 +188,15 @@ async fn compare_memory(
 /// Waits until the node's CPU usage drops after heavy writes. Until then, the node is writing records to its
 /// database and compacting it, which temporarily uses extra memory.
 async fn wait_until_idle(cluster: &BenchCluster) {
-    tokio::time::sleep(2 * CHECKPOINT_WAIT).await;
+    tokio::time::sleep(2 * CHECKPOINT_INTERVAL_WITH_MARGIN).await;
     for _ in 0..IDLE_POLL_ATTEMPTS_MAX {
-        let before_us = cluster.sum_process_stat(procfs::cpu_time_us).await.unwrap_or_default();
-        tokio::time::sleep(CHECKPOINT_WAIT).await;
-        if cluster.sum_process_stat(procfs::cpu_time_us).await.unwrap_or_default().saturating_sub(before_us)
+        let before_us = cluster.sum_procfs_stat_over_nodes(procfs::cpu_time_us).await.unwrap_or_default();
+        tokio::time::sleep(CHECKPOINT_INTERVAL_WITH_MARGIN).await;
+        if cluster
+            .sum_procfs_stat_over_nodes(procfs::cpu_time_us)
+            .await
+            .unwrap_or_default()
+            .saturating_sub(before_us)
             < IDLE_CPU_THRESHOLD_US
         {
             return;

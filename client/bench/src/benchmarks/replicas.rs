@@ -48,7 +48,7 @@ async fn measure_write_cpu_us(
         session_shape,
         SESSION_COUNT,
         args.callers as usize,
-        LoginMode::UserPerSession,
+        LoginMode::DistinctUserPerSession,
     )
     .await?;
     let template = RequestTemplate { session_ids: ids, session_shape, durability: Durability::Buffered };
@@ -57,8 +57,8 @@ async fn measure_write_cpu_us(
     let measured =
         load(RequestMix::WRITES_ONLY).run(target, async || cluster.total_cpu_us(&client).await).await?;
     let node_result = WorkloadResult::new(&format!("buffered write, {nodes} replicas"), &measured);
-    let node_us = node_result.server_cpu_us;
-    report.loads.push(node_result);
+    let node_us = node_result.server_cpu_us_per_request;
+    report.workload_results.push(node_result);
     let mut echo_us = None;
     if !args.no_echo && nodes == REPLICA_COUNT {
         let channel = tls::connect_channel(cluster.state(), &cluster.first_node()?.address).await?;

@@ -3,7 +3,7 @@
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::progress::ProgressSpinner;
 
-use super::idle::{IdleResourceUsage, sum_process_stat_or_fail};
+use super::idle::{IdleResourceUsage, sum_procfs_stat_over_nodes_or_fail};
 use crate::args::BenchArgs;
 use crate::bench_cluster::BenchCluster;
 use crate::procfs;
@@ -56,11 +56,11 @@ async fn measure_idle_cluster(
     report.add_metric(&format!("{name}: idle CPU of a node"), idle.cpu_percent, "%", "");
     report.add_metric(
         &format!("{name}: sockets of a node"),
-        sum_process_stat_or_fail(&cluster, procfs::open_socket_count).await? / nodes,
+        sum_procfs_stat_over_nodes_or_fail(&cluster, procfs::open_socket_count).await? / nodes,
         "",
         "",
     );
-    let memory = sum_process_stat_or_fail(&cluster, procfs::anonymous_memory_bytes).await? / nodes;
+    let memory = sum_procfs_stat_over_nodes_or_fail(&cluster, procfs::anonymous_memory_bytes).await? / nodes;
     report.add_metric(&format!("{name}: memory of a node"), memory / f64::from(1 << 20), "MiB", "");
     cluster.stop().await
 }

@@ -23,7 +23,10 @@ pub(super) async fn scrape_until_error(address: &str) -> CliError {
 
 /// Returns the total bytes that all nodes have sent to each other for one kind of traffic. `purpose` is the
 /// metric's label value, such as `gossip` or `repair`.
-pub(super) async fn scrape_sent_bytes(cluster: &BenchCluster, purpose: &str) -> Result<f64, CliError> {
+pub(super) async fn scrape_inter_node_sent_bytes(
+    cluster: &BenchCluster,
+    purpose: &str,
+) -> Result<f64, CliError> {
     let series = format!("sojourn_sent_bytes_total{{purpose=\"{purpose}\"}} ");
     let mut sum = 0.0;
     for address in cluster.all_metrics_addresses() {

@@ -78,7 +78,7 @@ impl ClusterUnderTest {
             session_shape,
             SESSION_COUNT,
             concurrency,
-            LoginMode::UserPerSession,
+            LoginMode::DistinctUserPerSession,
         )
         .await?;
         if let Some((before_us, after_us)) = before_us.zip(self.cluster.total_cpu_us(&self.client).await) {
@@ -106,8 +106,8 @@ impl ClusterUnderTest {
         let target = ClientLibraryTarget { client: self.client.clone(), template: template.clone() };
         let measured = load.run(target, async || self.cluster.total_cpu_us(&self.client).await).await?;
         let result = WorkloadResult::new(&format!("{operation_name}, {}", self.name), &measured);
-        let cpu_us = result.server_cpu_us.unwrap_or_default();
-        report.loads.push(result);
+        let cpu_us = result.server_cpu_us_per_request.unwrap_or_default();
+        report.workload_results.push(result);
         Ok(cpu_us)
     }
 }

@@ -62,7 +62,7 @@ impl<'a> ThroughputBenchmarks<'a> {
             session_shape,
             args.sessions as usize,
             args.callers as usize,
-            LoginMode::UserPerSession,
+            LoginMode::DistinctUserPerSession,
         );
         let ids = ids.await?;
         let request_template =
@@ -90,7 +90,7 @@ impl<'a> ThroughputBenchmarks<'a> {
 
     /// Runs the throughput benchmarks that the command line selects.
     pub(crate) async fn run(&self, progress: &ProgressSpinner, report: &mut BenchReport) {
-        let wants = |title| self.args.selects_any(&[title]);
+        let wants = |title| self.args.is_any_benchmark_selected(&[title]);
         if wants(BenchmarkKind::Unary) {
             let title = "unary reads and writes, with the echo baseline";
             report
@@ -134,33 +134,39 @@ impl<'a> ThroughputBenchmarks<'a> {
                 channel: self.first_node_channel.clone(),
                 template: self.request_template.clone(),
             };
-            let node_result = self.run_node_workload(name, mix, unary, report).await?;
+            let node_result = self.run_workload_against_cluster(name, mix, unary, report).await?;
             let Some(echo) = &self.echo_server else { continue };
             let unary = echo::UnaryEchoTarget::new(echo.channel(), size);
             let echo_result = self
-                .run_echo_workload(&format!("  echo of {}", format_message_sizes(size)), unary, report)
+                .run_workload_against_echo_server(
+                    &format!("  echo of {}", format_message_sizes(size)),
+                    unary,
+                    report,
+                )
                 .await?;
             report.add_metric(
                 &format!("{name}: rate / echo"),
-                node_result.rate_per_s / echo_result.rate_per_s,
+                node_result.requests_per_s / echo_result.requests_per_s,
                 "",
                 target,
             );
-            add_cpu_ratio_metric(name, &node_result, &echo_result, "", report);
+            report_node_to_echo_cpu_ratio(name, &node_result, &echo_result, "", report);
         }
         Ok(())
     }
 
     async fn measure_reads(&self, report: &mut BenchReport) -> Result<(), CliError> {
         let node_result = self
-            .run_node_workload(
+            .run_workload_against_cluster(
                 "read",
                 RequestMix::READS_ONLY,
                 self.client_library_target(Durability::Buffered),
                 report,
             )
             .await?;
-        if let (Some(cpu_us), Some(rate)) = (node_result.server_cpu_us, node_result.rate_per_core_per_s) {
+        if let (Some(cpu_us), Some(rate)) =
+            (node_result.server_cpu_us_per_request, node_result.requests_per_core_per_s)
+        {
             report.add_metric("server CPU of a read", cpu_us, "µs", "");
             report.add_metric("reads a second and core", rate, "", "");
         }
@@ -177,18 +183,19 @@ impl<'a> ThroughputBenchmarks<'a> {
     async fn measure_scrape_overhead(&self, report: &mut BenchReport) -> Result<(), CliError> {
         let Some(address) = self.cluster.metrics_address() else { return Ok(()) };
         let reads = || self.client_library_target(Durability::Buffered);
-        let before =
-            self.run_node_workload("read, metrics off", RequestMix::READS_ONLY, reads(), report).await?;
+        let before = self
+            .run_workload_against_cluster("read, metrics off", RequestMix::READS_ONLY, reads(), report)
+            .await?;
         let scraped = tokio::select! {
-            measured = self.run_node_workload("read, metrics scraped each second", RequestMix::READS_ONLY, reads(), report) => measured?,
+            measured = self.run_workload_against_cluster("read, metrics scraped each second", RequestMix::READS_ONLY, reads(), report) => measured?,
             error = scrape::scrape_until_error(address) => return Err(error),
         };
         // Measure without scraping again and average the two runs, because later workloads run on a warmer
         // machine.
         let after = self
-            .run_node_workload("read, metrics off again", RequestMix::READS_ONLY, reads(), report)
+            .run_workload_against_cluster("read, metrics off again", RequestMix::READS_ONLY, reads(), report)
             .await?;
-        let times = [before, scraped, after].map(|load| load.server_cpu_us);
+        let times = [before, scraped, after].map(|load| load.server_cpu_us_per_request);
         if let [Some(before), Some(scraped), Some(after)] = times {
             report.add_metric(
                 "read: server CPU with metrics / without",
@@ -202,10 +209,11 @@ impl<'a> ThroughputBenchmarks<'a> {
 
     async fn measure_writes(&self, report: &mut BenchReport) -> Result<(), CliError> {
         let library = self.client_library_target(Durability::Buffered);
-        let buffered =
-            self.run_node_workload("buffered write", RequestMix::WRITES_ONLY, library, report).await?;
-        if self.args.selects_any(&[BenchmarkKind::Writes]) {
-            if let Some(cpu_us) = buffered.server_cpu_us {
+        let buffered = self
+            .run_workload_against_cluster("buffered write", RequestMix::WRITES_ONLY, library, report)
+            .await?;
+        if self.args.is_any_benchmark_selected(&[BenchmarkKind::Writes]) {
+            if let Some(cpu_us) = buffered.server_cpu_us_per_request {
                 report.add_metric("server CPU of a buffered write", cpu_us, "µs", "");
             }
             self.compare_with_streaming_echo(
@@ -217,11 +225,12 @@ impl<'a> ThroughputBenchmarks<'a> {
             )
             .await?;
         }
-        if self.args.selects_any(&[BenchmarkKind::Synced]) {
+        if self.args.is_any_benchmark_selected(&[BenchmarkKind::Synced]) {
             let library = self.client_library_target(Durability::Synced);
-            let synced =
-                self.run_node_workload("synced write", RequestMix::WRITES_ONLY, library, report).await?;
-            let ratio = synced.rate_per_s / buffered.rate_per_s;
+            let synced = self
+                .run_workload_against_cluster("synced write", RequestMix::WRITES_ONLY, library, report)
+                .await?;
+            let ratio = synced.requests_per_s / buffered.requests_per_s;
             report.add_metric("synced / buffered write: rate", ratio, "", "≥ 0.7");
         }
         Ok(())
@@ -233,7 +242,7 @@ impl<'a> ThroughputBenchmarks<'a> {
             DurabilityLevel::Buffered => Durability::Buffered,
             DurabilityLevel::Synced => Durability::Synced,
         };
-        let load = Workload { offered_rate_per_s: self.args.rate, ..self.build_workload(mix) };
+        let load = Workload { open_loop_requests_per_s: self.args.rate, ..self.build_workload(mix) };
         let rate_suffix = self.args.rate.map_or_else(String::new, |rate| format!(", {rate}/s due"));
         let prefix = if self.args.unary { "unary " } else { "" };
         let name = format!(
@@ -247,7 +256,7 @@ impl<'a> ThroughputBenchmarks<'a> {
         } else {
             load.run(self.client_library_target(durability), cpu).await?
         };
-        report.loads.push(WorkloadResult::new(&name, &measured));
+        report.workload_results.push(WorkloadResult::new(&name, &measured));
         Ok(())
     }
 
@@ -262,15 +271,19 @@ impl<'a> ThroughputBenchmarks<'a> {
         let Some(echo) = &self.echo_server else { return Ok(()) };
         let stream = echo::StreamingEchoTarget::open(&echo.channel(), size).await?;
         let echo_result = self
-            .run_echo_workload(&format!("  stream echo of {}", format_message_sizes(size)), stream, report)
+            .run_workload_against_echo_server(
+                &format!("  stream echo of {}", format_message_sizes(size)),
+                stream,
+                report,
+            )
             .await?;
         report.add_metric(
             &format!("{name}: rate / stream echo"),
-            node_result.rate_per_s / echo_result.rate_per_s,
+            node_result.requests_per_s / echo_result.requests_per_s,
             "",
             "",
         );
-        add_cpu_ratio_metric(name, node_result, &echo_result, target, report);
+        report_node_to_echo_cpu_ratio(name, node_result, &echo_result, target, report);
         Ok(())
     }
 
@@ -306,7 +319,7 @@ impl<'a> ThroughputBenchmarks<'a> {
             );
             report.add_metric(&format!("server CPU of Redis for {command}"), redis_us, "µs", "");
             report.add_metric("  the same without TLS", plain_us, "µs", "");
-            if let Some(node_us) = node_result.server_cpu_us {
+            if let Some(node_us) = node_result.server_cpu_us_per_request {
                 let metric_name =
                     format!("{name}, {REDIS_COMPARISON_CONCURRENCY} callers: server CPU / Redis {command}");
                 report.add_metric(&metric_name, node_us / redis_us, "", target);
@@ -326,7 +339,7 @@ impl<'a> ThroughputBenchmarks<'a> {
         Workload::new(self.args, mix, self.session_distribution.clone())
     }
 
-    async fn run_node_workload<T: WorkloadTarget>(
+    async fn run_workload_against_cluster<T: WorkloadTarget>(
         &self,
         name: &str,
         mix: RequestMix,
@@ -340,7 +353,7 @@ impl<'a> ThroughputBenchmarks<'a> {
         Ok(add_result_to_report(WorkloadResult::new(name, &measured), report))
     }
 
-    async fn run_echo_workload<T: WorkloadTarget>(
+    async fn run_workload_against_echo_server<T: WorkloadTarget>(
         &self,
         name: &str,
         target: T,
@@ -354,7 +367,7 @@ impl<'a> ThroughputBenchmarks<'a> {
 }
 
 fn add_result_to_report(result: WorkloadResult, report: &mut BenchReport) -> WorkloadResult {
-    report.loads.push(result.clone());
+    report.workload_results.push(result.clone());
     result
 }
 
@@ -362,16 +375,17 @@ fn format_message_sizes(size: MessageSizes) -> String {
     format!("{} → {} bytes", size.request_bytes, size.response_bytes)
 }
 
-fn add_cpu_ratio_metric(
+fn report_node_to_echo_cpu_ratio(
     name: &str,
     node_result: &WorkloadResult,
     echo_result: &WorkloadResult,
     target: &str,
     report: &mut BenchReport,
 ) {
-    if let (Some(node_result), Some(echo_result)) =
-        (node_result.server_cpu_us, echo_result.server_cpu_us.filter(|echo_result| *echo_result > 0.0))
-    {
+    if let (Some(node_result), Some(echo_result)) = (
+        node_result.server_cpu_us_per_request,
+        echo_result.server_cpu_us_per_request.filter(|echo_result| *echo_result > 0.0),
+    ) {
         report.add_metric(&format!("{name}: server CPU / echo"), node_result / echo_result, "", target);
     }
 }

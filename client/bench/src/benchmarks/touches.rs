@@ -23,7 +23,7 @@ const REQUEST_INTERVAL_MS_MIN: u64 = 200;
 const REQUEST_INTERVAL_MS_MAX: u64 = 600;
 /// Each request is a read with a probability of 1 in this number. All other requests are touches, which
 /// extend the session's idle timeout.
-const TOTAL_REQUESTS_PER_READ: u32 = 10;
+const READ_ONE_IN_N_REQUESTS: u32 = 10;
 /// The session idle timeout for the run in which every touch (a request that extends the timeout) is
 /// replicated. A node skips a touch that comes within 1/20 of the timeout (150 ms) after the previous one,
 /// but the benchmark's requests are at least 200 ms apart.
@@ -48,7 +48,7 @@ const PHASE_FINISHED: u8 = 2;
 /// The counters of touch requests (idle timeout extensions) that all simulated users share, and the benchmark
 /// phase, which determines when they count.
 #[derive(Default)]
-struct TouchMeasurementState {
+struct SharedTouchCounters {
     measurement_phase: AtomicU8,
     touch_count: AtomicU64,
     /// The number of touch requests that moved their session's expiry time. The other touches changed
@@ -56,10 +56,10 @@ struct TouchMeasurementState {
     replicated_touch_count: AtomicU64,
 }
 
-struct TouchTraffic {
+struct TouchReplicationTraffic {
     bytes_per_touch: f64,
     /// The fraction of touch requests that were replicated to other regions, from 0 to 1.
-    replicated_fraction: f64,
+    fraction_of_touches_replicated: f64,
 }
 
 /// Measures the cross-region traffic per touch, which is a request that extends a session's idle timeout. In
@@ -72,9 +72,14 @@ pub(crate) async fn run(
     let coalesced = measure_touch_traffic(benchmarks, LONG_IDLE_TIMEOUT_MS).await?;
     let unit = "bytes a remote region";
     report.add_metric("bytes of a touch, each of them sent", uncoalesced.bytes_per_touch, unit, "");
-    report.add_metric("  touches that were sent", uncoalesced.replicated_fraction * 100.0, "%", "");
+    report.add_metric(
+        "  touches that were sent",
+        uncoalesced.fraction_of_touches_replicated * 100.0,
+        "%",
+        "",
+    );
     report.add_metric("bytes of a touch, coalesced", coalesced.bytes_per_touch, unit, "");
-    report.add_metric("  touches that were sent", coalesced.replicated_fraction * 100.0, "%", "");
+    report.add_metric("  touches that were sent", coalesced.fraction_of_touches_replicated * 100.0, "%", "");
     report.add_metric(
         "  coalesced / each of them sent",
         coalesced.bytes_per_touch / uncoalesced.bytes_per_touch,
@@ -87,9 +92,9 @@ pub(crate) async fn run(
 async fn measure_touch_traffic(
     benchmarks: &CrossRegionBenchmarks<'_>,
     idle_timeout_ms: u64,
-) -> Result<TouchTraffic, CliError> {
-    let idle_bytes_per_s = benchmarks.measure_idle_bytes_per_s().await?;
-    let counters = TouchMeasurementState::default();
+) -> Result<TouchReplicationTraffic, CliError> {
+    let idle_bytes_per_s = benchmarks.measure_idle_traffic_bytes_per_s().await?;
+    let counters = SharedTouchCounters::default();
     let users = stream::iter((0..SESSION_COUNT).map(Ok));
     let user_tasks = users.try_for_each_concurrent(None, |number| {
         simulate_user(benchmarks, number, idle_timeout_ms, &counters)
@@ -98,9 +103,9 @@ async fn measure_touch_traffic(
     let ((), sent_bytes) = tokio::try_join!(user_tasks, sent_bytes)?;
     let touches = counters.touch_count.load(Ordering::Relaxed).max(1) as f64;
     let replicated = counters.replicated_touch_count.load(Ordering::Relaxed) as f64;
-    Ok(TouchTraffic {
+    Ok(TouchReplicationTraffic {
         bytes_per_touch: sent_bytes / touches / benchmarks.remote_region_count(),
-        replicated_fraction: replicated / touches,
+        fraction_of_touches_replicated: replicated / touches,
     })
 }
 
@@ -108,7 +113,7 @@ async fn measure_touch_traffic(
 /// the background traffic that an idle cluster sends.
 async fn measure_sent_bytes(
     benchmarks: &CrossRegionBenchmarks<'_>,
-    counters: &TouchMeasurementState,
+    counters: &SharedTouchCounters,
     idle_per_s: f64,
 ) -> Result<f64, CliError> {
     tokio::time::sleep(WARMUP_DURATION).await;
@@ -127,7 +132,7 @@ async fn simulate_user(
     benchmarks: &CrossRegionBenchmarks<'_>,
     number: u32,
     idle_timeout_ms: u64,
-    counters: &TouchMeasurementState,
+    counters: &SharedTouchCounters,
 ) -> Result<(), CliError> {
     tokio::time::sleep(RAMP_UP_DURATION * number / SESSION_COUNT).await;
     let mut rng = host::new_rng();
@@ -142,7 +147,7 @@ async fn simulate_user(
         if phase == PHASE_FINISHED {
             return Ok(());
         }
-        if rng.random_range(0..TOTAL_REQUESTS_PER_READ) == 0 {
+        if rng.random_range(0..READ_ONE_IN_N_REQUESTS) == 0 {
             benchmarks.writer_client().get(BENCH_NAMESPACE, &id).await?;
             continue;
         }
@@ -166,6 +171,6 @@ async fn create_session(
         value_bytes: benchmarks.args().value_bytes,
     };
     let create =
-        benchmarks.writer_client().create(BENCH_NAMESPACE).changes(content.changes_for_all_attributes());
+        benchmarks.writer_client().create(BENCH_NAMESPACE).changes(content.changes_setting_all_attributes());
     Ok(create.idle_timeout_ms(idle_timeout_ms).await?.id)
 }

@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
 use super::codec::{RawBytesCodec, STREAM_METHOD_PATH, UNARY_METHOD_PATH, build_request};
-use crate::workload::{Operation, WorkloadTarget};
+use crate::workload::{WorkloadOperation, WorkloadTarget};
 
 /// The number of gRPC streams to open to the echo server. It equals the client library's default number of
 /// streams per node, so that the results are comparable.
@@ -53,7 +53,7 @@ impl UnaryEchoTarget {
 }
 
 impl WorkloadTarget for UnaryEchoTarget {
-    async fn execute(&self, _: Operation) -> Result<(), String> {
+    async fn execute(&self, _: WorkloadOperation) -> Result<(), String> {
         let mut grpc = Grpc::new(self.channel.clone());
         grpc.ready().await.map_err(|error| error.to_string())?;
         let request = Request::new(self.request_payload.clone());
@@ -98,7 +98,7 @@ impl StreamingEchoTarget {
 }
 
 impl WorkloadTarget for StreamingEchoTarget {
-    async fn execute(&self, _: Operation) -> Result<(), String> {
+    async fn execute(&self, _: WorkloadOperation) -> Result<(), String> {
         let stream =
             &self.streams[self.next_stream_index.fetch_add(1, Ordering::Relaxed) % self.streams.len()];
         let (sender, response_received) = oneshot::channel();

@@ -5,10 +5,10 @@ use sojourn_toolkit::host;
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::workload::{Operation, OperationKind, WorkloadTarget};
+use crate::workload::{OperationKind, WorkloadOperation, WorkloadTarget};
 
-const ANY_OPERATION: Operation =
-    Operation { kind: OperationKind::Read, session_index: 0, sequence_number: 0 };
+const ANY_OPERATION: WorkloadOperation =
+    WorkloadOperation { kind: OperationKind::Read, session_index: 0, sequence_number: 0 };
 
 fn cluster_state_with_certificates(dir: &Path) -> ClusterState {
     let state = ClusterState::new(dir, vec!["eu".into()], 1, 7001);

@@ -29,17 +29,22 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct RequestStats {
     /// The total number of requests.
-    calls: u64,
+    #[serde(rename = "calls")]
+    request_count: u64,
     /// The number of failed requests, by error message.
-    failed: BTreeMap<String, u64>,
+    #[serde(rename = "failed")]
+    failure_counts_by_error: BTreeMap<String, u64>,
     /// The number of counter increments whose outcome is unknown, because the node became unavailable or the
     /// request timed out.
-    unknown: u64,
+    #[serde(rename = "unknown")]
+    unknown_outcome_count: u64,
     /// The number of writes that were applied, but that a majority of the region's replicas did not confirm
     /// in time.
-    partial: u64,
+    #[serde(rename = "partial")]
+    writes_applied_without_quorum: u64,
     /// The highest latency of any request, in milliseconds.
-    slowest_ms: u64,
+    #[serde(rename = "slowest_ms")]
+    latency_ms_max: u64,
 }
 
 /// The number of incorrect sessions that the soak test's final check found in one region, for each kind of
@@ -47,24 +52,30 @@ pub(crate) struct RequestStats {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct RegionAnomalies {
     /// The number of sessions that are missing, unreadable or lack an acknowledged write.
-    lost: usize,
+    #[serde(rename = "lost")]
+    sessions_with_lost_data: usize,
     /// The number of sessions in which a write was applied twice.
-    doubled: usize,
+    #[serde(rename = "doubled")]
+    sessions_with_duplicated_write: usize,
     /// The number of logged-out sessions that the region still accepts.
-    back: usize,
+    #[serde(rename = "back")]
+    sessions_live_after_logout: usize,
 }
 
 /// The result of a soak test: its request statistics, and the number of incorrect sessions in each region.
 #[derive(Clone, Debug, Serialize)]
 struct SoakReport {
     #[serde(flatten)]
-    calls: RequestStats,
+    request_stats: RequestStats,
     /// The number of sessions that were created and not logged out. It includes sessions whose logout request
     /// failed.
-    sessions: usize,
+    #[serde(rename = "sessions")]
+    live_session_count: usize,
     /// The number of sessions whose logout was acknowledged.
-    ended_sessions: usize,
-    regions: BTreeMap<String, RegionAnomalies>,
+    #[serde(rename = "ended_sessions")]
+    logged_out_session_count: usize,
+    #[serde(rename = "regions")]
+    anomalies_by_region: BTreeMap<String, RegionAnomalies>,
 }
 
 /// Runs simulated users until the duration elapses or the process receives Ctrl-C or SIGTERM. Then verifies
@@ -111,76 +122,86 @@ async fn join_users_and_verify_regions(
     mut users: JoinSet<(RequestStats, Vec<TrackedSession>)>,
     output: &Output,
 ) -> Result<SoakReport, CliError> {
-    let mut calls = RequestStats::default();
+    let mut request_stats = RequestStats::default();
     let mut tracked = Vec::new();
     while let Some(user) = users.join_next().await {
-        let (user_stats, sessions) = user.map_err(|error| CliError::Other(error.to_string()))?;
-        calls.merge(user_stats);
-        tracked.extend(sessions);
+        let (user_stats, live_session_count) = user.map_err(|error| CliError::Other(error.to_string()))?;
+        request_stats.merge(user_stats);
+        tracked.extend(live_session_count);
     }
     output.print_note(format!(
         "sent {} requests; verifying {} sessions in every region",
-        calls.calls,
+        request_stats.request_count,
         tracked.len()
     ));
     // Reload the state, because regions may have been added or removed during the run.
     let state = location.load_cluster_state().await?;
-    let mut regions = BTreeMap::new();
+    let mut anomalies_by_region = BTreeMap::new();
     for region in &state.regions {
         let client = connect_to_region(&state, Some(region), REQUEST_TIMEOUT).await?;
-        regions.insert(region.clone(), verify::verify_region(&client, namespace, &tracked).await);
+        anomalies_by_region.insert(region.clone(), verify::verify_region(&client, namespace, &tracked).await);
     }
-    let ended_sessions = tracked.iter().filter(|tracked| tracked.is_revoked()).count();
-    let sessions = tracked.len() - ended_sessions;
-    Ok(SoakReport { calls, sessions, ended_sessions, regions })
+    let logged_out_session_count = tracked.iter().filter(|tracked| tracked.is_revoked()).count();
+    let live_session_count = tracked.len() - logged_out_session_count;
+    Ok(SoakReport { request_stats, live_session_count, logged_out_session_count, anomalies_by_region })
 }
 
 impl RequestStats {
     fn merge(&mut self, other: Self) {
-        self.calls += other.calls;
-        self.unknown += other.unknown;
-        self.partial += other.partial;
-        self.slowest_ms = self.slowest_ms.max(other.slowest_ms);
-        for (reason, count) in other.failed {
-            *self.failed.entry(reason).or_default() += count;
+        self.request_count += other.request_count;
+        self.unknown_outcome_count += other.unknown_outcome_count;
+        self.writes_applied_without_quorum += other.writes_applied_without_quorum;
+        self.latency_ms_max = self.latency_ms_max.max(other.latency_ms_max);
+        for (reason, count) in other.failure_counts_by_error {
+            *self.failure_counts_by_error.entry(reason).or_default() += count;
         }
     }
 }
 
 fn print_and_check_report(report: SoakReport, output: &Output) -> Result<(), CliError> {
     output.print_json(&report);
-    let failed: u64 = report.calls.failed.values().sum();
+    let failed: u64 = report.request_stats.failure_counts_by_error.values().sum();
     output.print_line(format!(
         "{} requests, {failed} failed; maximum latency {} ms",
-        report.calls.calls, report.calls.slowest_ms
+        report.request_stats.request_count, report.request_stats.latency_ms_max
     ));
-    for (reason, count) in &report.calls.failed {
+    for (reason, count) in &report.request_stats.failure_counts_by_error {
         output.print_line(format!("  {count} times: {reason}"));
     }
-    if report.calls.partial > 0 {
-        let partial = report.calls.partial;
+    if report.request_stats.writes_applied_without_quorum > 0 {
+        let partial = report.request_stats.writes_applied_without_quorum;
         output.print_line(format!("{partial} writes were applied but did not reach a local quorum in time"));
     }
-    if report.calls.unknown > 0 {
-        let unknown = report.calls.unknown;
+    if report.request_stats.unknown_outcome_count > 0 {
+        let unknown = report.request_stats.unknown_outcome_count;
         output.print_line(format!(
             "{unknown} counter increments were in flight to a node that failed; they may have been applied"
         ));
     }
     output.print_line(format!(
         "{} sessions are live and {} were logged out",
-        report.sessions, report.ended_sessions
+        report.live_session_count, report.logged_out_session_count
     ));
-    for (region, RegionAnomalies { lost, doubled, back }) in &report.regions {
-        let logouts = match report.ended_sessions {
+    for (
+        region,
+        RegionAnomalies {
+            sessions_with_lost_data,
+            sessions_with_duplicated_write,
+            sessions_live_after_logout,
+        },
+    ) in &report.anomalies_by_region
+    {
+        let logouts = match report.logged_out_session_count {
             0 => "logouts not checked, because there were none".to_owned(),
-            ended => format!("{back} of {ended} logged-out sessions still accepted"),
+            ended => format!("{sessions_live_after_logout} of {ended} logged-out sessions still accepted"),
         };
         output.print_line(format!(
-            "  {region}: {lost} sessions lost, incomplete or unreadable, {doubled} with a duplicated write, {logouts}"
+            "  {region}: {sessions_with_lost_data} sessions lost, incomplete or unreadable, {sessions_with_duplicated_write} with a duplicated write, {logouts}"
         ));
     }
-    if failed == 0 && report.regions.values().all(|anomalies| *anomalies == RegionAnomalies::default()) {
+    if failed == 0
+        && report.anomalies_by_region.values().all(|anomalies| *anomalies == RegionAnomalies::default())
+    {
         return Ok(());
     }
     Err(CliError::Other(

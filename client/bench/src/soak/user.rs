@@ -24,7 +24,7 @@ const LIVE_SESSIONS_PER_USER_MAX: usize = 200;
 
 /// The number of activity rounds between a simulated user's periodic logouts. Without these logouts, a short
 /// run would test none, because its users would never reach [`LIVE_SESSIONS_PER_USER_MAX`].
-const ROUNDS_PER_LOGOUT: usize = 4;
+const ACTIVITY_ROUNDS_PER_LOGOUT: usize = 4;
 
 /// The maximum number of sessions that a simulated user creates in total. After that, the user only reuses
 /// its existing sessions.
@@ -49,10 +49,10 @@ enum RevocationState {
 pub(crate) struct TrackedSession {
     pub(super) id: SessionId,
     /// The number of acknowledged increments of the session's counter.
-    acknowledged_increments: i64,
+    acked_counter_increments: i64,
     /// The number of increments of the session's counter that returned an error, but may still have been
     /// applied.
-    unacknowledged_increments: i64,
+    unacked_counter_increments: i64,
     revocation_state: RevocationState,
 }
 
@@ -79,12 +79,12 @@ impl TrackedSession {
             (RevocationState::NotRevoked, None) => Some(SessionAnomaly::LostSessionOrWrite),
             (RevocationState::Revoked | RevocationState::OutcomeUnknown, None) => None,
             (RevocationState::NotRevoked | RevocationState::OutcomeUnknown, Some(visits))
-                if visits < self.acknowledged_increments =>
+                if visits < self.acked_counter_increments =>
             {
                 Some(SessionAnomaly::LostSessionOrWrite)
             }
             (RevocationState::NotRevoked | RevocationState::OutcomeUnknown, Some(visits)) => (visits
-                > self.acknowledged_increments + self.unacknowledged_increments)
+                > self.acked_counter_increments + self.unacked_counter_increments)
                 .then_some(SessionAnomaly::DuplicatedWrite),
         }
     }
@@ -123,11 +123,11 @@ impl SimulatedUser {
             round += 1;
             // `checked_rem` returns `None` if there are no live sessions to visit.
             if let Some(index) = (round * 7usize).checked_rem(live) {
-                self.visit_session(self.revocations_sent + index).await;
+                self.increment_read_and_touch_session(self.revocations_sent + index).await;
             }
             if live > LIVE_SESSIONS_PER_USER_MAX
                 || (live > 1
-                    && round % ROUNDS_PER_LOGOUT == 0
+                    && round % ACTIVITY_ROUNDS_PER_LOGOUT == 0
                     && self.sessions.len() < CREATED_SESSIONS_PER_USER_MAX)
             {
                 self.revoke_oldest_session().await;
@@ -139,35 +139,36 @@ impl SimulatedUser {
     async fn create_session(&mut self) {
         let client = self.client.clone();
         let created = client.create(&self.namespace).consistency(WRITE_CONSISTENCY);
-        if let Some(created) = self.stats.track_request(created.into_future()).await {
+        if let Some(created) = self.stats.await_and_record_request(created.into_future()).await {
             self.sessions.push(TrackedSession {
                 id: created.id,
-                acknowledged_increments: 0,
-                unacknowledged_increments: 0,
+                acked_counter_increments: 0,
+                unacked_counter_increments: 0,
                 revocation_state: RevocationState::NotRevoked,
             });
         }
     }
 
-    async fn visit_session(&mut self, index: usize) {
+    async fn increment_read_and_touch_session(&mut self, index: usize) {
         let client = self.client.clone();
         let id = self.sessions[index].id.clone();
         let increment = client
             .update(&self.namespace, &id, Changes::new().add(VISITS_COUNTER_NAME, 1))
             .consistency(WRITE_CONSISTENCY);
-        match self.stats.track_increment(increment.into_future()).await {
-            Some(_) => self.sessions[index].acknowledged_increments += 1,
-            None => self.sessions[index].unacknowledged_increments += 1,
+        match self.stats.await_and_record_increment(increment.into_future()).await {
+            Some(_) => self.sessions[index].acked_counter_increments += 1,
+            None => self.sessions[index].unacked_counter_increments += 1,
         }
-        self.stats.track_request(client.get(&self.namespace, &id).into_future()).await;
-        self.stats.track_request(client.touch(&self.namespace, &id).into_future()).await;
+        self.stats.await_and_record_request(client.get(&self.namespace, &id).into_future()).await;
+        self.stats.await_and_record_request(client.touch(&self.namespace, &id).into_future()).await;
     }
 
     async fn revoke_oldest_session(&mut self) {
         let client = self.client.clone();
         let id = self.sessions[self.revocations_sent].id.clone();
         let revoke_request = client.revoke(&self.namespace, &id, "logout").consistency(WRITE_CONSISTENCY);
-        let is_acknowledged = self.stats.track_request(revoke_request.into_future()).await.is_some();
+        let is_acknowledged =
+            self.stats.await_and_record_request(revoke_request.into_future()).await.is_some();
         self.sessions[self.revocations_sent].revocation_state =
             if is_acknowledged { RevocationState::Revoked } else { RevocationState::OutcomeUnknown };
         self.revocations_sent += 1;
@@ -175,7 +176,10 @@ impl SimulatedUser {
 }
 
 impl RequestStats {
-    async fn track_request<T>(&mut self, request: impl Future<Output = Result<T, Error>>) -> Option<T> {
+    async fn await_and_record_request<T>(
+        &mut self,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Option<T> {
         let outcome = self.count_and_time_request(request).await;
         outcome.map_err(|error| self.record_error(&error)).ok()
     }
@@ -183,10 +187,13 @@ impl RequestStats {
     /// Awaits a request that increments a session's counter, and records its outcome in these statistics. A
     /// lost response counts as an unknown outcome instead of a failure. The client cannot safely retry it on
     /// another node, because the increment could be applied twice.
-    async fn track_increment<T>(&mut self, request: impl Future<Output = Result<T, Error>>) -> Option<T> {
+    async fn await_and_record_increment<T>(
+        &mut self,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Option<T> {
         match self.count_and_time_request(request).await {
             Err(Error::Unavailable(_) | Error::DeadlineExceeded) => {
-                self.unknown += 1;
+                self.unknown_outcome_count += 1;
                 None
             }
             outcome => outcome.map_err(|error| self.record_error(&error)).ok(),
@@ -196,16 +203,16 @@ impl RequestStats {
     async fn count_and_time_request<T>(&mut self, request: impl Future<Output = T>) -> T {
         let started_at = host::now();
         let outcome = request.await;
-        self.calls += 1;
-        self.slowest_ms = self.slowest_ms.max(elapsed_ms(started_at));
+        self.request_count += 1;
+        self.latency_ms_max = self.latency_ms_max.max(elapsed_ms(started_at));
         outcome
     }
 
     fn record_error(&mut self, error: &Error) {
         match error {
             // A partial success counts as neither a success nor a failure.
-            Error::Partial(_) => self.partial += 1,
-            error => *self.failed.entry(error.to_string()).or_default() += 1,
+            Error::Partial(_) => self.writes_applied_without_quorum += 1,
+            error => *self.failure_counts_by_error.entry(error.to_string()).or_default() += 1,
         }
     }
 }
@@ -218,8 +225,8 @@ mod tests {
     fn detects_anomalies_against_acknowledged_writes() {
         let tracked = |revocation_state| TrackedSession {
             id: SessionId::from("x".to_owned()),
-            acknowledged_increments: 3,
-            unacknowledged_increments: 1,
+            acked_counter_increments: 3,
+            unacked_counter_increments: 1,
             revocation_state,
         };
         let anomalies = |revocation_state| {

@@ -37,9 +37,9 @@ pub(super) async fn verify_region(
     }
     let count = |kind| anomalies.iter().filter(|(_, seen)| *seen == kind).count();
     RegionAnomalies {
-        lost: count(SessionAnomaly::LostSessionOrWrite),
-        doubled: count(SessionAnomaly::DuplicatedWrite),
-        back: count(SessionAnomaly::LiveAfterLogout),
+        sessions_with_lost_data: count(SessionAnomaly::LostSessionOrWrite),
+        sessions_with_duplicated_write: count(SessionAnomaly::DuplicatedWrite),
+        sessions_live_after_logout: count(SessionAnomaly::LiveAfterLogout),
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) enum OperationKind {
 
 /// One request that a load generator worker sends to the system under test.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Operation {
+pub(crate) struct WorkloadOperation {
     /// Whether to read, write or touch the session.
     pub(crate) kind: OperationKind,
     /// The position of the request's session in the list of benchmark sessions.
@@ -51,7 +51,7 @@ pub(crate) struct Operation {
 /// The system that a workload sends its requests to, such as the cluster or the echo server.
 pub(crate) trait WorkloadTarget: Send + Sync + 'static {
     /// Sends the request for `operation` and waits for the response.
-    fn execute(&self, operation: Operation) -> impl Future<Output = Result<(), String>> + Send;
+    fn execute(&self, operation: WorkloadOperation) -> impl Future<Output = Result<(), String>> + Send;
 }
 
 /// The parameters of a load test: its concurrency, request rate, duration and request mix.
@@ -61,7 +61,7 @@ pub(crate) struct Workload {
     pub(crate) concurrency: u32,
     /// The fixed rate at which requests are sent, per second, regardless of responses (an open loop). With
     /// `None`, each worker sends its next request as soon as it has a response (a closed loop).
-    pub(crate) offered_rate_per_s: Option<u32>,
+    pub(crate) open_loop_requests_per_s: Option<u32>,
     /// How long the workload runs before the measurement starts.
     pub(crate) warmup_duration: Duration,
     /// How long the measurement lasts, excluding the warm-up.
@@ -128,7 +128,7 @@ impl Workload {
         let BenchArgs { callers: concurrency, warmup: warmup_duration, seconds, .. } = *args;
         Self {
             concurrency,
-            offered_rate_per_s: None,
+            open_loop_requests_per_s: None,
             warmup_duration,
             measurement_duration: Duration::from_secs(seconds),
             request_mix,
@@ -177,7 +177,7 @@ impl Workload {
         })
     }
 
-    fn random_operation(&self, rng: &mut impl Rng, sequence_number: u64) -> Operation {
+    fn random_operation(&self, rng: &mut impl Rng, sequence_number: u64) -> WorkloadOperation {
         let draw = rng.random_range(0..self.request_mix.total_weight().max(1));
         let reads = u64::from(self.request_mix.read_weight);
         let writes = u64::from(self.request_mix.write_weight);
@@ -186,7 +186,7 @@ impl Workload {
             draw if draw < reads + writes => OperationKind::Write,
             _ => OperationKind::Touch,
         };
-        Operation { kind, session_index: self.session_distribution.sample(rng), sequence_number }
+        WorkloadOperation { kind, session_index: self.session_distribution.sample(rng), sequence_number }
     }
 }
 
@@ -216,7 +216,7 @@ impl<T: WorkloadTarget> RunningWorkload<T> {
     /// request is sent late and the delay counts as latency. A slow server therefore cannot hide its delays
     /// (coordinated omission).
     async fn wait_for_next_send_time(&self) -> Instant {
-        let Some(rate) = self.workload.offered_rate_per_s else { return host::now() };
+        let Some(rate) = self.workload.open_loop_requests_per_s else { return host::now() };
         let number = self.scheduled_request_count.fetch_add(1, Ordering::Relaxed);
         let scheduled_at = self.started_at + Duration::from_secs_f64(number as f64 / f64::from(rate));
         tokio::time::sleep_until(scheduled_at).await;

@@ -4,17 +4,21 @@ use super::*;
 struct FixedDelayTarget(Duration);
 
 impl WorkloadTarget for FixedDelayTarget {
-    async fn execute(&self, operation: Operation) -> Result<(), String> {
+    async fn execute(&self, operation: WorkloadOperation) -> Result<(), String> {
         tokio::time::sleep(self.0).await;
         if operation.kind == OperationKind::Touch { Err("no touches".into()) } else { Ok(()) }
     }
 }
 
-fn test_workload(concurrency: u32, offered_rate_per_s: Option<u32>, request_mix: RequestMix) -> Workload {
+fn test_workload(
+    concurrency: u32,
+    open_loop_requests_per_s: Option<u32>,
+    request_mix: RequestMix,
+) -> Workload {
     let session_distribution = Arc::new(ZipfDistribution::new(10, 0.99));
     Workload {
         concurrency,
-        offered_rate_per_s,
+        open_loop_requests_per_s,
         warmup_duration: Duration::from_secs(1),
         measurement_duration: Duration::from_secs(10),
         request_mix,

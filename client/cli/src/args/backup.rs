@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::namespace::CopyArgs;
+use super::namespace::ExportImportArgs;
 
 /// The arguments of `sojourn backup`.
 #[derive(Args, Debug)]
@@ -21,7 +21,7 @@ pub(crate) struct BackupArgs {
     pub(crate) dir: PathBuf,
     /// The encryption key file, the region to back up from, and the request timeout.
     #[command(flatten)]
-    pub(crate) copy: CopyArgs,
+    pub(crate) copy: ExportImportArgs,
 }
 
 /// The arguments of `sojourn restore`.
@@ -43,5 +43,5 @@ pub(crate) struct RestoreArgs {
     pub(crate) verify: bool,
     /// The encryption key file, the region to restore into, and the request timeout.
     #[command(flatten)]
-    pub(crate) copy: CopyArgs,
+    pub(crate) copy: ExportImportArgs,
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use sojourn_files::quantity::parse_duration;
-use sojourn_toolkit::args::shared::ClusterShape;
+use sojourn_toolkit::args::shared::ClusterTopologyArgs;
 
 use super::node_change::{DrainArgs, RemoveArgs, ReplaceArgs, ReweightArgs};
 
@@ -24,7 +24,7 @@ only if the base port is 7001 and the default ports are free.")]
 pub(crate) struct UpArgs {
     /// The cluster's regions, the number of nodes in each, and the emulated network between the regions.
     #[command(flatten)]
-    pub(crate) shape: ClusterShape,
+    pub(crate) shape: ClusterTopologyArgs,
     /// gRPC port of the first node [default: 7001, or the existing cluster's port].
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..))]
     pub(crate) base_port: Option<u16>,
@@ -187,7 +187,7 @@ Examples:
 
 /// The `--node` option, which selects the node that a command connects through.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct NodeName {
+pub(crate) struct ContactNodeArgs {
     /// Connect through this node. Another node of its region may respond.
     #[arg(long, value_name = "NAME")]
     pub(crate) node: Option<String>,

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use sojourn_files::quantity::parse_duration;
-use sojourn_toolkit::args::levels::{DurabilityLevel, Level, ReadLevel, WriteArgs};
-use sojourn_toolkit::args::shared::Reach;
+use sojourn_toolkit::args::levels::{
+    DurabilityLevel, ReadConsistencyLevel, WriteArgs, WriteConsistencyLevel,
+};
+use sojourn_toolkit::args::shared::RequestTargetArgs;
 
-use super::namespace::NAMESPACE_ARGUMENT;
+use super::namespace::POSITIONAL_NAMESPACE_ARG_ID;
 
 /// The arguments of `sojourn principal`, which lists or revokes the sessions of a user or machine.
 #[derive(Args, Debug)]
@@ -28,7 +30,7 @@ pub(crate) struct PrincipalArgs {
     pub(crate) command: PrincipalCommand,
     /// The region or node to send requests to, the namespace, and the request timeout.
     #[command(flatten)]
-    pub(crate) reach: Reach,
+    pub(crate) reach: RequestTargetArgs,
 }
 
 /// The subcommands of `sojourn principal`, which list or revoke the sessions of a user or machine.
@@ -125,7 +127,7 @@ pub(crate) struct PolicyArgs {
     pub(crate) command: PolicyCommand,
     /// The region or node to send requests to, the namespace, and the request timeout.
     #[command(flatten)]
-    pub(crate) reach: Reach,
+    pub(crate) reach: RequestTargetArgs,
 }
 
 /// The subcommands of `sojourn policy`.
@@ -135,7 +137,7 @@ pub(crate) enum PolicyCommand {
     #[command(after_help = "Examples:\n  sojourn policy show bank\n  sojourn policy show --namespace bank")]
     Show {
         /// Namespace whose policy is shown [default: default].
-        #[arg(value_name = "NAMESPACE", id = NAMESPACE_ARGUMENT, conflicts_with = "namespace")]
+        #[arg(value_name = "NAMESPACE", id = POSITIONAL_NAMESPACE_ARG_ID, conflicts_with = "namespace")]
         of: Option<String>,
     },
     /// List all namespaces that have a policy, with their settings.
@@ -162,7 +164,7 @@ configuration.
 requests, use --write-consistency, --read-consistency and --write-durability.")]
 pub(crate) struct PolicySetArgs {
     /// Namespace whose policy is replaced [default: default].
-    #[arg(value_name = "NAMESPACE", id = NAMESPACE_ARGUMENT, conflicts_with = "namespace")]
+    #[arg(value_name = "NAMESPACE", id = POSITIONAL_NAMESPACE_ARG_ID, conflicts_with = "namespace")]
     pub(crate) of: Option<String>,
     /// Use the timeouts of a NIST SP 800-63B-4 assurance level: aal1, aal2 or aal3.
     #[arg(long, default_value = "", hide_default_value = true, value_name = "NAME")]
@@ -196,16 +198,16 @@ pub(crate) struct PolicySetArgs {
     pub(crate) tighten_at_once: bool,
     /// Consistency level for writes that do not specify one.
     #[arg(long, value_enum, value_name = "LEVEL")]
-    pub(crate) write_consistency: Option<Level>,
+    pub(crate) write_consistency: Option<WriteConsistencyLevel>,
     /// Consistency level for reads that do not specify one.
     #[arg(long, value_enum, value_name = "LEVEL")]
-    pub(crate) read_consistency: Option<ReadLevel>,
+    pub(crate) read_consistency: Option<ReadConsistencyLevel>,
     /// Durability for writes that do not specify one.
     #[arg(long, value_enum, value_name = "LEVEL")]
     pub(crate) write_durability: Option<DurabilityLevel>,
     /// Replicas that must acknowledge this policy change [default: local-one].
     #[arg(long, value_enum)]
-    pub(crate) consistency: Option<Level>,
+    pub(crate) consistency: Option<WriteConsistencyLevel>,
     /// When this policy change is flushed to disk [default: buffered].
     #[arg(long, value_enum)]
     pub(crate) durability: Option<DurabilityLevel>,

@@ -6,23 +6,23 @@ use std::time::Duration;
 use clap::Args;
 use sojourn_files::quantity::{parse_bytes, parse_duration};
 
-use super::JSON_OUTPUT;
+use super::JSON_OUTPUT_ARG_ID;
 use super::namespace::NamespaceArgs;
 
 /// The options that select which namespace's change feed to read, and from which region.
 #[derive(Args, Debug)]
-pub(crate) struct FeedSource {
+pub(crate) struct ChangeFeedSourceArgs {
     /// The namespace whose change feed is read.
     #[command(flatten)]
     pub(crate) namespace: NamespaceArgs,
     /// The region to read the change feed from, and the connection timeout.
     #[command(flatten)]
-    pub(crate) teller: FeedTeller,
+    pub(crate) teller: FeedConnectionArgs,
 }
 
 /// The `--region` and `--timeout` options of `sojourn watch`, `sojourn archive` and `sojourn explain`.
 #[derive(Args, Debug)]
-pub(crate) struct FeedTeller {
+pub(crate) struct FeedConnectionArgs {
     /// Region to send requests to [default: the first that responds].
     #[arg(long, value_name = "NAME")]
     pub(crate) region: Option<String>,
@@ -47,7 +47,7 @@ resumes from it.")]
 pub(crate) struct WatchArgs {
     /// The namespace whose events are printed, and the region to read them from.
     #[command(flatten)]
-    pub(crate) source: FeedSource,
+    pub(crate) source: ChangeFeedSourceArgs,
     /// Show only events for this principal's sessions.
     #[arg(long, value_name = "NAME")]
     pub(crate) principal: Option<String>,
@@ -64,7 +64,7 @@ pub(crate) struct WatchArgs {
     #[arg(long, value_name = "EVENTS")]
     pub(crate) count: Option<u64>,
     /// Print one JSON object per line; the same as --output json.
-    #[arg(long = "json", id = JSON_OUTPUT)]
+    #[arg(long = "json", id = JSON_OUTPUT_ARG_ID)]
     pub(crate) json: bool,
 }
 
@@ -84,7 +84,7 @@ from it. If this command crashes, the last few sessions may be archived twice.")
 pub(crate) struct ArchiveArgs {
     /// The namespace whose sessions are archived, and the region to read them from.
     #[command(flatten)]
-    pub(crate) source: FeedSource,
+    pub(crate) source: ChangeFeedSourceArgs,
     /// Archive directory; it is created if necessary.
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: PathBuf,
@@ -123,13 +123,13 @@ pub(crate) struct ExplainArgs {
     namespace: Option<String>,
     /// The region to send the request to, and the connection timeout.
     #[command(flatten)]
-    pub(crate) teller: FeedTeller,
+    pub(crate) teller: FeedConnectionArgs,
 }
 
 impl ExplainArgs {
     /// Returns the namespace and the session ID. A single positional argument is always taken as the session
     /// ID. Fails if the namespace is given both as a positional argument and with `--namespace`.
-    pub(crate) fn session(&self) -> Result<(&str, &str), String> {
+    pub(crate) fn namespace_and_session_id(&self) -> Result<(&str, &str), String> {
         match (&self.namespace, self.id.as_str()) {
             (None, "") => Ok(("default", &self.first)),
             (Some(namespace), "") => Ok((namespace, &self.first)),

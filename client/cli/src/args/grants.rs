@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
-use super::namespace::NAMESPACE_ARGUMENT;
+use super::namespace::POSITIONAL_NAMESPACE_ARG_ID;
 
 /// The subcommands of `sojourn access`, which tests access control rules.
 #[derive(Debug, Subcommand)]
@@ -28,7 +28,7 @@ code is 1 if access is denied. This command does not contact a cluster.")]
         #[arg(value_name = "METHOD")]
         method: String,
         /// Namespace of the request; required for methods that operate on a namespace.
-        #[arg(value_name = "NAMESPACE", id = NAMESPACE_ARGUMENT, conflicts_with = "namespace")]
+        #[arg(value_name = "NAMESPACE", id = POSITIONAL_NAMESPACE_ARG_ID, conflicts_with = "namespace")]
         argument: Option<String>,
         /// Namespace of the request, as an alternative to the positional argument.
         #[arg(long, value_name = "NAME")]

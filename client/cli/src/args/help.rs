@@ -4,13 +4,13 @@
 use std::fmt::Write;
 
 use clap::{Arg, Command, CommandFactory};
-use sojourn_toolkit::args::access::HEADING;
+use sojourn_toolkit::args::access::CLUSTER_SELECTION_HEADING;
 
 use super::Cli;
 
 /// The sections of the command list in `--help`, as `(heading, command names)` pairs. Every visible command
 /// is in one section.
-pub(super) const GROUPS: [(&str, &[&str]); 7] = [
+pub(super) const COMMANDS_BY_HELP_HEADING: [(&str, &[&str]); 7] = [
     ("Try it locally", &["demo", "up", "link"]),
     ("Sessions", &["session", "principal", "policy", "watch", "explain", "archive"]),
     ("Monitoring", &["status", "doctor", "top", "members", "layout"]),
@@ -20,18 +20,18 @@ pub(super) const GROUPS: [(&str, &[&str]); 7] = [
     ("Testing and shell setup", &["soak", "bench", "completions", "manual"]),
 ];
 
-const LOCAL: &[&str] = &["data", "context"];
+const LOCAL_CLUSTER_FLAGS: &[&str] = &["data", "context"];
 
 /// The cluster selection flags that each command's help shows, as `(command path, flag names)` pairs. A
 /// command that is not listed shows all of those flags.
-const CLUSTER_FLAGS: [(&str, &[&str]); 18] = [
+const VISIBLE_CLUSTER_FLAGS_BY_COMMAND: [(&str, &[&str]); 18] = [
     ("up", &["data"]),
     ("bench", &["data"]),
-    ("link", LOCAL),
-    ("node kill", LOCAL),
-    ("node stop", LOCAL),
-    ("node restart", LOCAL),
-    ("node list", LOCAL),
+    ("link", LOCAL_CLUSTER_FLAGS),
+    ("node kill", LOCAL_CLUSTER_FLAGS),
+    ("node stop", LOCAL_CLUSTER_FLAGS),
+    ("node restart", LOCAL_CLUSTER_FLAGS),
+    ("node list", LOCAL_CLUSTER_FLAGS),
     ("context", &[]),
     ("context add", &["endpoints", "ca", "cert", "key"]),
     ("demo", &[]),
@@ -47,7 +47,7 @@ const CLUSTER_FLAGS: [(&str, &[&str]); 18] = [
 
 /// The examples and exit codes at the end of `sojourn --help`. A test runs the examples in order, and expects
 /// an example to fail only if its comment says "fails".
-pub(super) const EXAMPLES: &str = "\
+pub(super) const TOP_LEVEL_HELP_FOOTER: &str = "\
 Examples (run `sojourn up` first, and these in a second terminal):
   sojourn status
   sojourn session create --region eu --principal alice --consistency all
@@ -66,26 +66,29 @@ confirmed as widely as requested.
 Run `sojourn help COMMAND` for a command's options and examples.";
 
 /// Builds the command-line parser, with the custom layout of the `--help` output.
-pub(crate) fn command() -> Command {
+pub(crate) fn build_cli_parser() -> Command {
     let command = Cli::command();
-    let flags: Vec<Arg> =
-        command.get_arguments().filter(|arg| arg.get_help_heading() == Some(HEADING)).cloned().collect();
+    let flags: Vec<Arg> = command
+        .get_arguments()
+        .filter(|arg| arg.get_help_heading() == Some(CLUSTER_SELECTION_HEADING))
+        .cloned()
+        .collect();
     let template = format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}Options:\n{{options}}{{after-help}}",
-        groups(&command)
+        render_grouped_command_list(&command)
     );
     let command = command.help_template(template);
-    CLUSTER_FLAGS.iter().fold(command, |command, (path, used)| {
+    VISIBLE_CLUSTER_FLAGS_BY_COMMAND.iter().fold(command, |command, (path, used)| {
         let path: Vec<&str> = path.split(' ').collect();
-        show_only(command, &path, &flags, used)
+        hide_unused_cluster_flags(command, &path, &flags, used)
     })
 }
 
 /// Renders the command list for `--help`, grouped under headings. This is necessary because clap does not
 /// support headings for subcommands.
-fn groups(command: &Command) -> String {
+fn render_grouped_command_list(command: &Command) -> String {
     let mut text = String::new();
-    for (heading, names) in GROUPS {
+    for (heading, names) in COMMANDS_BY_HELP_HEADING {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{heading}:");
         for name in names {
@@ -99,9 +102,10 @@ fn groups(command: &Command) -> String {
 
 /// Hides from the help of the subcommand at `path` all `flags` that are not listed in `used`. Hidden flags
 /// are still accepted, because scripts pass them to every command.
-fn show_only(command: Command, path: &[&str], flags: &[Arg], used: &[&str]) -> Command {
+fn hide_unused_cluster_flags(command: Command, path: &[&str], flags: &[Arg], used: &[&str]) -> Command {
     match path.split_first() {
-        Some((name, rest)) => command.mut_subcommand(name, |below| show_only(below, rest, flags, used)),
+        Some((name, rest)) => command
+            .mut_subcommand(name, |subcommand| hide_unused_cluster_flags(subcommand, rest, flags, used)),
         None => {
             // Redefine each global flag on the subcommand. In clap, that definition replaces the inherited
             // one.

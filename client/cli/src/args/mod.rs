@@ -21,42 +21,42 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use sojourn_bench::args::{BenchArgs, EchoArgs};
 use sojourn_bench::soak::args::SoakArgs;
-use sojourn_toolkit::args::access::{AccessArgs, ContextCommand};
+use sojourn_toolkit::args::access::{ClusterSelectionArgs, ContextCommand};
 use sojourn_toolkit::output::Format;
 
 pub(crate) use self::audit::AuditCommand;
 pub(crate) use self::backup::{BackupArgs, RestoreArgs};
-pub(crate) use self::cluster::{DemoArgs, LinkCommand, NodeCommand, NodeName, StatusArgs, UpArgs};
+pub(crate) use self::cluster::{ContactNodeArgs, DemoArgs, LinkCommand, NodeCommand, StatusArgs, UpArgs};
 pub(crate) use self::directory::{PolicyArgs, PolicyCommand, PolicySetArgs, PrincipalArgs, PrincipalCommand};
-pub(crate) use self::feed::{ArchiveArgs, ExplainArgs, FeedTeller, WatchArgs};
+pub(crate) use self::feed::{ArchiveArgs, ExplainArgs, FeedConnectionArgs, WatchArgs};
 pub(crate) use self::grants::AccessCommand;
-pub(crate) use self::help::command;
+pub(crate) use self::help::build_cli_parser;
 pub(crate) use self::import::{ImportCommand, ImportRedisArgs};
 pub(crate) use self::keys::KeysCommand;
-pub(crate) use self::namespace::{AskedArgs, ExportArgs, ImportArgs, NamespaceCommand};
+pub(crate) use self::namespace::{ExportArgs, ImportArgs, NamespaceCommand, RegionAndTimeoutArgs};
 pub(crate) use self::node_change::{
-    ChangeFlags, DrainArgs, RegionCommand, RemoveArgs, ReplaceArgs, ReweightArgs,
+    DrainArgs, MembershipChangeFlags, RegionCommand, RemoveArgs, ReplaceArgs, ReweightArgs,
 };
 pub(crate) use self::prepare::PrepareArgs;
 pub(crate) use self::session::{
     AddArgs, AuthArgs, CreateArgs, GetArgs, ReceiptArgs, RevokeArgs, RotateArgs, SessionArgs, SessionCommand,
-    SetArgs, Target, TouchArgs, UnsetArgs,
+    SessionIdArg, SetArgs, TouchArgs, UnsetArgs,
 };
 pub(crate) use self::size::SizeArgs;
 
 /// The CLI of Sojourn, an active-active, multi-region session store.
 #[derive(Debug, Parser)]
-#[command(name = "sojourn", version, after_help = help::EXAMPLES, propagate_version = true)]
+#[command(name = "sojourn", version, after_help = help::TOP_LEVEL_HELP_FOOTER, propagate_version = true)]
 pub(crate) struct Cli {
     /// Output format.
     #[arg(long, global = true, value_enum, default_value_t = Format::Human)]
     pub(crate) output: Format,
     /// Shorthand for --output json.
-    #[arg(long = "json", id = JSON_OUTPUT, global = true)]
+    #[arg(long = "json", id = JSON_OUTPUT_ARG_ID, global = true)]
     pub(crate) json: bool,
     /// The options that select the cluster that the command runs against.
     #[command(flatten)]
-    pub(crate) access: AccessArgs,
+    pub(crate) access: ClusterSelectionArgs,
     /// The subcommand to run.
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -64,11 +64,11 @@ pub(crate) struct Cli {
 
 /// The clap argument ID of the global `--json` flag. If a subcommand defines its own argument with this ID,
 /// that argument replaces the global flag.
-const JSON_OUTPUT: &str = "json_output";
+const JSON_OUTPUT_ARG_ID: &str = "json_output";
 
 impl Cli {
     /// Returns the output format that `--json` or `--output` selects.
-    pub(crate) fn format(&self) -> Format {
+    pub(crate) fn output_format(&self) -> Format {
         if self.json { Format::Json } else { self.output }
     }
 }
@@ -135,10 +135,10 @@ pub(crate) enum Command {
     Doctor,
     /// List the cluster's members and Raft voters.
     #[command(after_help = "Examples:\n  sojourn members\n  sojourn members --node eu-1")]
-    Members(NodeName),
+    Members(ContactNodeArgs),
     /// Show which nodes store which partitions.
     #[command(after_help = "Examples:\n  sojourn layout\n  sojourn layout --node eu-1 --output json")]
-    Layout(NodeName),
+    Layout(ContactNodeArgs),
     /// Demonstrate a login, a network partition and a logout.
     Demo(DemoArgs),
     /// Run a test load, then verify that no acknowledged write was lost.

@@ -8,7 +8,7 @@ use sojourn_files::quantity::parse_duration;
 /// The `--dry-run`, `--yes` and `--wait` options of the commands that drain, remove, replace or reweight
 /// nodes.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct ChangeFlags {
+pub(crate) struct MembershipChangeFlags {
     /// Show the plan without changing anything.
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -41,7 +41,7 @@ pub(crate) struct DrainArgs {
     pub(crate) undo: bool,
     /// The `--dry-run`, `--yes` and `--wait` options.
     #[command(flatten)]
-    pub(crate) flags: ChangeFlags,
+    pub(crate) flags: MembershipChangeFlags,
 }
 
 /// The arguments of `sojourn node remove` and `sojourn region remove`.
@@ -54,7 +54,7 @@ pub(crate) struct RemoveArgs {
     pub(crate) accept_loss: bool,
     /// The `--dry-run`, `--yes` and `--wait` options.
     #[command(flatten)]
-    pub(crate) flags: ChangeFlags,
+    pub(crate) flags: MembershipChangeFlags,
 }
 
 /// The arguments of `sojourn node replace`.
@@ -74,7 +74,7 @@ pub(crate) struct ReplaceArgs {
     pub(crate) accept_loss: bool,
     /// The `--dry-run`, `--yes` and `--wait` options.
     #[command(flatten)]
-    pub(crate) flags: ChangeFlags,
+    pub(crate) flags: MembershipChangeFlags,
 }
 
 /// The arguments of `sojourn node reweight`, which changes a node's share of the partitions.
@@ -93,7 +93,7 @@ pub(crate) struct ReweightArgs {
     pub(crate) weight: u32,
     /// The `--dry-run`, `--yes` and `--wait` options.
     #[command(flatten)]
-    pub(crate) flags: ChangeFlags,
+    pub(crate) flags: MembershipChangeFlags,
 }
 
 /// The subcommands of `sojourn region`.

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, Args, Subcommand};
 use sojourn_files::quantity::parse_duration;
-use sojourn_toolkit::args::levels::{ReadLevel, WriteArgs};
-use sojourn_toolkit::args::shared::Reach;
+use sojourn_toolkit::args::levels::{ReadConsistencyLevel, WriteArgs};
+use sojourn_toolkit::args::shared::RequestTargetArgs;
 
-use super::JSON_OUTPUT;
+use super::JSON_OUTPUT_ARG_ID;
 
 /// The arguments of `sojourn session`: a subcommand, and the options that all its subcommands share.
 #[derive(Args, Debug)]
@@ -30,7 +30,7 @@ pub(crate) struct SessionArgs {
     pub(crate) command: SessionCommand,
     /// The region or node to send requests to, the namespace, and the request timeout.
     #[command(flatten)]
-    pub(crate) reach: Reach,
+    pub(crate) reach: RequestTargetArgs,
     /// Causal token from an earlier response; the request sees at least that state. Has no effect on `create` and `receipt`.
     #[arg(long, global = true, value_name = "BASE64")]
     pub(crate) causal_token: Option<String>,
@@ -61,7 +61,7 @@ pub(crate) enum SessionCommand {
 
 /// The positional argument that identifies a session by its ID.
 #[derive(Args, Debug)]
-pub(crate) struct Target {
+pub(crate) struct SessionIdArg {
     /// Session ID, or - to read it from standard input.
     #[arg(value_name = "ID", allow_hyphen_values = true)]
     pub(crate) id: String,
@@ -69,7 +69,7 @@ pub(crate) struct Target {
 
 /// The options that set the initial attributes of a new session.
 #[derive(Args, Debug)]
-pub(crate) struct Attributes {
+pub(crate) struct InitialAttributeArgs {
     /// Set a text attribute; can be repeated.
     #[arg(long = "attr", value_name = "NAME=TEXT")]
     pub(crate) text: Vec<String>,
@@ -110,7 +110,7 @@ A timeout that exceeds the namespace's policy is rejected.")]
 pub(crate) struct CreateArgs {
     /// The initial attributes of the new session.
     #[command(flatten)]
-    pub(crate) attributes: Attributes,
+    pub(crate) attributes: InitialAttributeArgs,
     /// The user or machine to log in to the new session, if any, and how it authenticated.
     #[command(flatten)]
     pub(crate) auth: AuthArgs,
@@ -139,7 +139,7 @@ responding node may be behind on another region's logouts.")]
 pub(crate) struct GetArgs {
     /// The ID of the session to read.
     #[command(flatten)]
-    pub(crate) target: Target,
+    pub(crate) target: SessionIdArg,
     /// Also extend the idle timeout.
     #[arg(long)]
     pub(crate) touch: bool,
@@ -148,7 +148,7 @@ pub(crate) struct GetArgs {
     pub(crate) attributes: Vec<String>,
     /// Replicas to read from [default: from the policy, or local-one].
     #[arg(long, value_enum)]
-    pub(crate) consistency: Option<ReadLevel>,
+    pub(crate) consistency: Option<ReadConsistencyLevel>,
     /// Fail if the revocation lag for any region exceeds this duration.
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) revocations_age_max: Option<Duration>,
@@ -159,8 +159,8 @@ pub(crate) struct GetArgs {
 
 /// Builds the `--json-output` flag, which replaces the global `--json` flag in `sojourn session set`. In that
 /// command, `--json` means that the attribute values are JSON.
-fn json_output() -> Arg {
-    Arg::new(JSON_OUTPUT)
+fn build_json_output_flag() -> Arg {
+    Arg::new(JSON_OUTPUT_ARG_ID)
         .long("json-output")
         .action(ArgAction::SetTrue)
         .help("The same as --output json; in this command, --json sets the value format")
@@ -168,7 +168,7 @@ fn json_output() -> Arg {
 
 /// The arguments of `sojourn session set`.
 #[derive(Args, Debug)]
-#[command(arg = json_output(), after_help = "\
+#[command(arg = build_json_output_flag(), after_help = "\
 Examples:
   sojourn session set ID theme=dark
   sojourn session set ID cart='{\"tea\":2}' --json
@@ -179,7 +179,7 @@ Concurrent requests to different replicas can both succeed, so do not use them a
 pub(crate) struct SetArgs {
     /// The ID of the session whose attributes are set.
     #[command(flatten)]
-    pub(crate) target: Target,
+    pub(crate) target: SessionIdArg,
     /// Attributes to set; values are text unless you pass --json or --base64.
     #[arg(required = true, value_name = "NAME=VALUE")]
     pub(crate) attributes: Vec<String>,
@@ -208,7 +208,7 @@ Example:
 pub(crate) struct UnsetArgs {
     /// The ID of the session whose attributes are removed.
     #[command(flatten)]
-    pub(crate) target: Target,
+    pub(crate) target: SessionIdArg,
     /// Names of the attributes to remove.
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<String>,
@@ -226,7 +226,7 @@ Examples:
 pub(crate) struct AddArgs {
     /// The ID of the session whose counters and sets are changed.
     #[command(flatten)]
-    pub(crate) target: Target,
+    pub(crate) target: SessionIdArg,
     /// Counters and the amounts to add; a negative amount subtracts.
     #[arg(value_name = "COUNTER=AMOUNT", required_unless_present_any = ["members", "remove_members"])]
     pub(crate) counters: Vec<String>,
@@ -253,7 +253,7 @@ A touch never extends a session beyond its absolute timeout.")]
 pub(crate) struct TouchArgs {
     /// The ID of the session whose idle timeout is restarted.
     #[command(flatten)]
-    pub(crate) target: Target,
+    pub(crate) target: SessionIdArg,
     /// New idle timeout, clamped to the range that the policy allows [default: unchanged].
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) idle: Option<Duration>,
@@ -275,7 +275,7 @@ to use an old ID after its grace period.")]
 pub(crate) struct RotateArgs {
     /// The session's current ID, which the rotation replaces.
     #[command(flatten)]
-    pub(crate) target: Target,
+    pub(crate) target: SessionIdArg,
     /// Grace period in which the old ID stays valid, up to 10m [default: 30s, or 0s with --principal].
     #[arg(long, value_parser = parse_duration, value_name = "DURATION", conflicts_with = "principal")]
     pub(crate) grace: Option<Duration>,
@@ -301,7 +301,7 @@ To check again later, pass the printed receipt token to `sojourn session receipt
 pub(crate) struct RevokeArgs {
     /// The ID of the session to revoke.
     #[command(flatten)]
-    pub(crate) target: Target,
+    pub(crate) target: SessionIdArg,
     /// Reason to record with the revocation.
     #[arg(long, default_value = "logout")]
     pub(crate) reason: String,
@@ -322,7 +322,7 @@ Examples:
 pub(crate) struct ReceiptArgs {
     /// The ID of the revoked session.
     #[command(flatten)]
-    pub(crate) target: Target,
+    pub(crate) target: SessionIdArg,
     /// Receipt token printed by `revoke`.
     #[arg(long, value_name = "BASE64")]
     pub(crate) token: String,

@@ -40,14 +40,15 @@ pub(crate) async fn create_backup(
     // nodes.
     // Measure the lag before exporting, so that the manifest does not claim logouts that arrive during the
     // export.
-    let logouts_until_ms = fetch_logout_watermarks(&client, &client.layout().await?.nodes, began_at_ms).await;
+    let logout_cutoff_ms_by_region =
+        fetch_logout_replication_cutoffs(&client, &client.layout().await?.nodes, began_at_ms).await;
     let mut files = Vec::new();
     for namespace in client.namespaces_with_tombstones().await?.into_keys() {
         files.extend(export_and_verify(&client, namespace, staging_dir.path(), &key, output).await?);
     }
     let cluster_id = target.load_cluster_state().await?.cluster_id;
     let finished_at_ms = host::now_unix_ms();
-    let manifest = Manifest { cluster_id, began_at_ms, finished_at_ms, logouts_until_ms, files };
+    let manifest = Manifest { cluster_id, began_at_ms, finished_at_ms, logout_cutoff_ms_by_region, files };
     manifest.write_signed(staging_dir.path(), &key)?;
 
     let dir = unused_backup_path(&args.dir, &format_file_timestamp(began_at_ms));
@@ -64,7 +65,7 @@ pub(crate) async fn create_backup(
 
 /// Returns, for each region, the Unix time in milliseconds up to which that region's logouts have replicated
 /// to all active nodes that respond. The time is `None` if the nodes cannot report it.
-async fn fetch_logout_watermarks(
+async fn fetch_logout_replication_cutoffs(
     client: &Client,
     members: &[Member],
     now_ms: u64,
@@ -95,19 +96,19 @@ async fn export_and_verify(
     let Some(exported) = export_namespace(client, &namespace, &path, key, output).await? else {
         return Ok(None);
     };
-    if exported.counts.incomplete > 0 {
+    if exported.counts.skipped_partial_records > 0 {
         return Err(CliError::Other(format!(
             "backup failed: a node is still syncing records of namespace {namespace}; try again"
         )));
     }
     let counts = VerifiedExportFile::verify(&path, key)?.record_counts;
-    let blake3 = file_checksum(&path)?;
+    let blake3_checksum = file_checksum(&path)?;
     Ok(Some(ManifestEntry {
         namespace,
         name,
         records: counts.records,
         tombstones: counts.tombstones,
-        blake3,
+        blake3_checksum,
     }))
 }
 
@@ -132,7 +133,7 @@ fn print_backup_summary(manifest: &Manifest, dir: &Path, output: &Output) {
         format_datetime(manifest.began_at_ms),
         dir.display()
     ));
-    for (region, until_ms) in &manifest.logouts_until_ms {
+    for (region, until_ms) in &manifest.logout_cutoff_ms_by_region {
         match until_ms {
             Some(until_ms)
                 if manifest.began_at_ms.saturating_sub(*until_ms) <= REVOCATION_LAG_WARNING_THRESHOLD_MS => {}

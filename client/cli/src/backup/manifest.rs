@@ -24,7 +24,8 @@ pub(super) struct Manifest {
     pub(super) finished_at_ms: u64,
     /// For each region, the Unix time in milliseconds up to which the backup contains all of that region's
     /// logouts. The time is `None` if the nodes could not report it.
-    pub(super) logouts_until_ms: BTreeMap<String, Option<u64>>,
+    #[serde(rename = "logouts_until_ms")]
+    pub(super) logout_cutoff_ms_by_region: BTreeMap<String, Option<u64>>,
     pub(super) files: Vec<ManifestEntry>,
 }
 
@@ -37,14 +38,16 @@ pub(super) struct ManifestEntry {
     pub(super) records: u64,
     pub(super) tombstones: u64,
     /// The BLAKE3 checksum of the file, in hexadecimal.
-    pub(super) blake3: String,
+    #[serde(rename = "blake3")]
+    pub(super) blake3_checksum: String,
 }
 
 #[derive(Deserialize, Serialize)]
 struct SignedManifest<M> {
     version: u32,
     /// The backup's manifest, which the `mac` field authenticates.
-    backup: M,
+    #[serde(rename = "backup")]
+    manifest: M,
     /// The message authentication code (MAC) of the manifest, in hexadecimal. It is computed over compact
     /// JSON, so line endings and indentation do not affect it.
     mac: String,
@@ -56,7 +59,7 @@ impl Manifest {
         let write = || {
             let signed = SignedManifest {
                 version: MANIFEST_FORMAT_VERSION,
-                backup: self,
+                manifest: self,
                 mac: self.compute_mac(key)?.to_string(),
             };
             let mut file = File::create_new(&path)?;
@@ -83,7 +86,7 @@ impl Manifest {
             )));
         }
         let manifest =
-            Self::deserialize(signed.backup).map_err(|error| invalid_manifest(error.to_string()))?;
+            Self::deserialize(signed.manifest).map_err(|error| invalid_manifest(error.to_string()))?;
         if blake3::Hash::from_hex(&signed.mac).ok()
             != Some(manifest.compute_mac(key).map_err(|error| invalid_manifest(error.to_string()))?)
         {
@@ -92,7 +95,7 @@ impl Manifest {
             ));
         }
         for file in &manifest.files {
-            if file_checksum(&dir.join(&file.name))? != file.blake3 {
+            if file_checksum(&dir.join(&file.name))? != file.blake3_checksum {
                 return Err(invalid_manifest(format!(
                     "{} is corrupt or belongs to another backup",
                     file.name
@@ -105,13 +108,13 @@ impl Manifest {
     /// Returns the Unix time in milliseconds up to which the backup contains the logouts of all regions, or
     /// `None` if that is unknown for any region.
     pub(super) fn logouts_complete_until_ms(&self) -> Option<u64> {
-        self.logouts_until_ms
+        self.logout_cutoff_ms_by_region
             .values()
             .try_fold(self.began_at_ms, |until_ms, region| Some(until_ms.min((*region)?)))
     }
 
     fn compute_mac(&self, key: &ExportKey) -> serde_json::Result<blake3::Hash> {
-        Ok(key.manifest_mac(&serde_json::to_vec(self)?))
+        Ok(key.compute_manifest_mac(&serde_json::to_vec(self)?))
     }
 }
 

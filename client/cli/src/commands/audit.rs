@@ -13,12 +13,12 @@ pub(crate) fn run(command: AuditCommand, output: &Output) -> Result<(), CliError
     let AuditCommand::Verify { file, cluster_key_file } = command;
     let key = ClusterKey::read(&cluster_key_file).map_err(|error| CliError::Other(error.to_string()))?;
     let log = verify(&file, key.audit_key()).map_err(|error| CliError::Other(error.to_string()))?;
-    let first_verified = log.first + u64::from(!log.first_is_verified);
+    let first_verified = log.first + u64::from(!log.is_first_line_verified);
     output.print_line(format!(
         "verified lines {first_verified} to {} in {} files; no tampering detected",
         log.last, log.files
     ));
-    if !log.first_is_verified {
+    if !log.is_first_line_verified {
         output.print_line(format!(
             "line {} cannot be verified: an earlier release wrote it at the start of a file",
             log.first
@@ -31,7 +31,7 @@ pub(crate) fn run(command: AuditCommand, output: &Output) -> Result<(), CliError
         ));
     }
     output.print_json(&json!({
-        "first": log.first, "last": log.last, "files": log.files, "torn": log.torn, "first_is_verified": log.first_is_verified,
+        "first": log.first, "last": log.last, "files": log.files, "torn": log.torn, "first_is_verified": log.is_first_line_verified,
     }));
     Ok(())
 }

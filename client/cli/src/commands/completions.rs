@@ -8,7 +8,7 @@ use crate::args::{self, CompletionsArgs};
 /// Prints the completion script for the selected shell.
 pub(crate) fn run(args: &CompletionsArgs, output: &Output) -> Result<(), CliError> {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut args::command(), "sojourn", &mut script);
+    clap_complete::generate(args.shell, &mut args::build_cli_parser(), "sojourn", &mut script);
     output.print_unescaped(&script);
     Ok(())
 }

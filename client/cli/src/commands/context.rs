@@ -1,17 +1,21 @@
 //! The `sojourn context` command, which manages saved cluster connections.
 
 use serde_json::json;
-use sojourn_toolkit::args::access::{AccessArgs, ContextCommand};
+use sojourn_toolkit::args::access::{ClusterSelectionArgs, ContextCommand};
 use sojourn_toolkit::cluster::{ConnectionSettings, LOCAL_CONTEXT_NAME, SavedContexts};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
 /// Adds, selects or removes a context (a saved cluster connection) if requested, and then lists all contexts.
-pub(crate) fn run(access: &AccessArgs, command: ContextCommand, output: &Output) -> Result<(), CliError> {
+pub(crate) fn run(
+    cluster_selection: &ClusterSelectionArgs,
+    command: ContextCommand,
+    output: &Output,
+) -> Result<(), CliError> {
     let mut contexts = SavedContexts::read()?;
     match command {
         ContextCommand::Add { name } => {
-            contexts.add_context(&name, ConnectionSettings::from_args(access)?)?
+            contexts.add_context(&name, ConnectionSettings::from_args(cluster_selection)?)?
         }
         ContextCommand::Use { name } => contexts.select_context(&name)?,
         ContextCommand::Remove { name } => contexts.remove_context(&name)?,
@@ -34,8 +38,8 @@ fn print_contexts(contexts: &SavedContexts, output: &Output) {
         LOCAL_CONTEXT_NAME.to_owned(),
         "(local cluster started with `sojourn up`)".to_owned(),
     ]);
-    for (name, access) in &contexts.contexts {
-        table.add_row([mark(name), name.clone(), access.endpoints.join(", ")]);
+    for (name, settings) in &contexts.contexts {
+        table.add_row([mark(name), name.clone(), settings.endpoints.join(", ")]);
     }
     output.print_table(&table);
     output.print_json(&json!({ "current": current, "contexts": contexts.contexts }));

@@ -11,13 +11,13 @@ use sojourn_toolkit::cluster::{ClusterLocation, connect_to_region};
 use sojourn_toolkit::error::CliError;
 
 use super::session_format;
-use crate::args::FeedTeller;
+use crate::args::FeedConnectionArgs;
 use crate::time_format::format_rfc3339;
 
 /// Connects to the cluster to read the change feed, preferring the region given by `--region`.
-pub(super) async fn connect_for_feed(
+pub(super) async fn connect_to_change_feed(
     target: &ClusterLocation,
-    feed_args: &FeedTeller,
+    feed_args: &FeedConnectionArgs,
 ) -> Result<Client, CliError> {
     let state = target.load_cluster_state().await?;
     connect_to_region(&state, feed_args.region.as_deref(), feed_args.timeout).await

@@ -68,7 +68,7 @@ pub(crate) async fn run(args: ImportRedisArgs, output: &Output) -> Result<(), Cl
                 _ = tokio::signal::ctrl_c(), if !is_interrupted.load(Ordering::Relaxed) => is_interrupted.store(true, Ordering::Relaxed),
             }
         };
-        let stats = stats.map_err(redis_to_cli_error)?;
+        let stats = stats.map_err(redis_error_to_cli_error)?;
         importer = returned_importer;
         output.print_line(format_stats(stats));
         let ImportPassStats { copied_key_count, unchanged_key_count, deleted_key_count, skipped_key_count } =
@@ -100,7 +100,7 @@ fn format_stats(stats: ImportPassStats) -> String {
     )
 }
 
-fn redis_to_cli_error(error: redis::RedisError) -> CliError {
+fn redis_error_to_cli_error(error: redis::RedisError) -> CliError {
     match error.is_io_error() || error.is_connection_refusal() {
         true => CliError::ClusterUnreachable(error.to_string()),
         false => CliError::Other(error.to_string()),
@@ -113,19 +113,19 @@ struct RedisImporter {
     source_connection: Connection,
     target_connection: Connection,
     /// The keys that the last complete scan found on the source Redis server.
-    keys_from_previous_pass: HashMap<Vec<u8>, KeySnapshot>,
+    keys_from_previous_pass: HashMap<Vec<u8>, SourceKeySnapshot>,
 }
 
 /// The state of a key on the source Redis server when it was last read: a hash of its value, and its expiry
 /// time.
 #[derive(Clone, Copy)]
-struct KeySnapshot {
+struct SourceKeySnapshot {
     value_hash: blake3::Hash,
     /// When the key expires unless its TTL is extended, or `None` if it has no TTL.
     expires_at: Option<Instant>,
 }
 
-impl KeySnapshot {
+impl SourceKeySnapshot {
     /// Returns whether this snapshot's expiry time is at or after that of `other`, allowing for an error of
     /// `EXPIRY_TOLERANCE`. A key without a TTL counts as expiring last.
     fn expires_no_earlier_than(&self, other: &Self) -> bool {
@@ -195,7 +195,7 @@ impl RedisImporter {
     fn copy_key_batch(
         &mut self,
         keys: &[Vec<u8>],
-        seen: &mut HashMap<Vec<u8>, KeySnapshot>,
+        seen: &mut HashMap<Vec<u8>, SourceKeySnapshot>,
         stats: &mut ImportPassStats,
     ) -> RedisResult<()> {
         let types: Vec<String> = query_each_key(&mut self.source_connection, "TYPE", keys)?;
@@ -225,7 +225,7 @@ impl RedisImporter {
                 continue;
             }
             let expires_at = u64::try_from(ttl_ms).ok().map(|ttl_ms| now + Duration::from_millis(ttl_ms));
-            let current = KeySnapshot { value_hash: compute_value_hash(&content), expires_at };
+            let current = SourceKeySnapshot { value_hash: compute_value_hash(&content), expires_at };
             match self
                 .keys_from_previous_pass
                 .get(&key)

@@ -33,25 +33,25 @@ pub(crate) async fn run(
     let unreachable_nodes =
         views.iter().filter_map(|view| Some((&view.node.name, view.status.as_ref().err()?)));
     unreachable_nodes.for_each(|(name, error)| output.print_line(format!("{name}: {error}")));
-    if views.iter().any(|view| reported_disk_key(view) == Some(DiskKey::OwnAndPrevious)) {
+    if views.iter().any(|view| disk_key_kind(view) == Some(DiskKey::OwnAndPrevious)) {
         output.print_line(
             "a rotated disk key is still configured: remove keys.previous_disk_key_file and delete that file",
         );
     }
     let statuses: Vec<_> =
         views.iter().filter_map(|view| Some((view.node.name.as_str(), view.status.as_ref().ok()?))).collect();
-    missing_id_key_warnings(&statuses).into_iter().for_each(|line| output.print_line(line));
+    describe_nodes_missing_id_keys(&statuses).into_iter().for_each(|line| output.print_line(line));
     output.print_json(&json!({ "nodes": views.iter().map(node_keys_to_json).collect::<Vec<_>>() }));
     Ok(())
 }
 
-fn reported_disk_key(view: &NodeStatusView) -> Option<DiskKey> {
+fn disk_key_kind(view: &NodeStatusView) -> Option<DiskKey> {
     view.status.as_ref().ok().map(GetStatusResponse::disk_key)
 }
 
 /// Returns a warning for each session ID hashing key that is missing on some nodes, although other nodes use
 /// it for new sessions. A node without the key cannot find those sessions.
-fn missing_id_key_warnings(statuses: &[(&str, &GetStatusResponse)]) -> Vec<String> {
+fn describe_nodes_missing_id_keys(statuses: &[(&str, &GetStatusResponse)]) -> Vec<String> {
     // A node lists the key that it uses for new sessions first.
     let current = statuses.iter().filter_map(|(_, status)| status.id_key_fingerprints.first());
     let current: BTreeSet<&String> = current.collect();
@@ -127,8 +127,10 @@ mod tests {
             status_with_keys(&["old", "new"]),
             status_with_keys(&["new", "old"]),
         );
-        assert!(missing_id_key_warnings(&[("eu-1", &both), ("eu-2", &new), ("us-1", &both)]).is_empty());
-        let lines = missing_id_key_warnings(&[("eu-1", &old), ("eu-2", &new), ("us-1", &old)]);
+        assert!(
+            describe_nodes_missing_id_keys(&[("eu-1", &both), ("eu-2", &new), ("us-1", &both)]).is_empty()
+        );
+        let lines = describe_nodes_missing_id_keys(&[("eu-1", &old), ("eu-2", &new), ("us-1", &old)]);
         assert!(lines.len() == 1 && lines[0].starts_with("eu-1, us-1: missing ID key new"), "{lines:?}");
     }
 }

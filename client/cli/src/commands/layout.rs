@@ -8,11 +8,15 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
 use super::members::connect_to_named_or_any_node;
-use crate::args::NodeName;
+use crate::args::ContactNodeArgs;
 
 /// Prints how many partitions each node serves. During rebalancing, also prints the nodes that are still
 /// syncing their new partitions. The JSON output additionally lists each partition's replicas.
-pub(crate) async fn run(target: &ClusterLocation, args: &NodeName, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn run(
+    target: &ClusterLocation,
+    args: &ContactNodeArgs,
+    output: &Output,
+) -> Result<(), CliError> {
     let layout = connect_to_named_or_any_node(target, args).await?.layout().await?;
     let mut partition_counts: BTreeMap<u32, usize> = BTreeMap::new();
     for id in layout.partitions.iter().flat_map(|partition| &partition.replica_ids) {

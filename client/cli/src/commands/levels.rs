@@ -1,7 +1,7 @@
 //! Converts consistency and durability arguments to the client library's types.
 
 use sojourn_client::{Consistency, Durability};
-use sojourn_toolkit::args::levels::{DurabilityLevel, Level, ReadLevel};
+use sojourn_toolkit::args::levels::{DurabilityLevel, ReadConsistencyLevel, WriteConsistencyLevel};
 
 /// Applies the `--consistency` and `--durability` arguments to a write request. If an argument is omitted,
 /// the request keeps its default.
@@ -21,11 +21,11 @@ macro_rules! with_write_levels {
 pub(super) use with_write_levels;
 
 /// Converts the `--consistency` argument of a read command to the client library's type.
-pub(super) fn to_read_consistency(level: ReadLevel) -> Consistency {
+pub(super) fn to_read_consistency(level: ReadConsistencyLevel) -> Consistency {
     match level {
-        ReadLevel::LocalOne => Consistency::LocalOne,
-        ReadLevel::LocalQuorum => Consistency::LocalQuorum,
-        ReadLevel::All => Consistency::All,
+        ReadConsistencyLevel::LocalOne => Consistency::LocalOne,
+        ReadConsistencyLevel::LocalQuorum => Consistency::LocalQuorum,
+        ReadConsistencyLevel::All => Consistency::All,
     }
 }
 
@@ -38,11 +38,11 @@ pub(super) fn to_durability(level: DurabilityLevel) -> Durability {
 }
 
 /// Converts the `--consistency` argument of a write command to the client library's type.
-pub(super) fn to_write_consistency(level: Level) -> Consistency {
+pub(super) fn to_write_consistency(level: WriteConsistencyLevel) -> Consistency {
     match level {
-        Level::LocalOne => Consistency::LocalOne,
-        Level::LocalQuorum => Consistency::LocalQuorum,
-        Level::EachQuorum => Consistency::EachQuorum,
-        Level::All => Consistency::All,
+        WriteConsistencyLevel::LocalOne => Consistency::LocalOne,
+        WriteConsistencyLevel::LocalQuorum => Consistency::LocalQuorum,
+        WriteConsistencyLevel::EachQuorum => Consistency::EachQuorum,
+        WriteConsistencyLevel::All => Consistency::All,
     }
 }

@@ -19,7 +19,7 @@ pub(crate) async fn run(
     for request in build_control_requests(&ClusterState::read(dir)?, command)? {
         send_control_request(dir, &request).await?;
     }
-    if let ControlResponse::Links(links) = send_control_request(dir, &ControlRequest::Links).await? {
+    if let ControlResponse::Links(links) = send_control_request(dir, &ControlRequest::ListLinks).await? {
         print_links(&links, output);
     }
     Ok(())
@@ -66,7 +66,7 @@ fn print_links(links: &[LinkReport], output: &Output) {
             LinkMode::Reset => "reset",
         };
         let bandwidth = link
-            .bandwidth_bytes
+            .bandwidth_bytes_per_s
             .map_or_else(|| "unlimited".to_owned(), |bytes| format!("{}/s", format_byte_size(bytes)));
         table.add_row([
             link.from.clone(),

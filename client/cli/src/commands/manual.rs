@@ -6,7 +6,7 @@ use crate::args::{self, ManualArgs};
 
 /// Writes the man pages for `sojourn` and `sojournd` to a directory.
 pub(crate) fn run(args: &ManualArgs) -> Result<(), CliError> {
-    for command in [args::command(), sojourn_node::daemon::command()] {
+    for command in [args::build_cli_parser(), sojourn_node::daemon::command()] {
         clap_mangen::generate_to(command, &args.dir).map_err(|error| {
             CliError::from_io_error(format!("cannot write to {}", args.dir.display()), error)
         })?;

@@ -8,7 +8,7 @@ use sojourn_toolkit::cluster::{ClusterLocation, connect_to_region, connect_via_n
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
-use crate::args::NodeName;
+use crate::args::ContactNodeArgs;
 
 /// How long to wait for a node's response.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -16,7 +16,7 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connects to the named node or, if no node is named, to the first node that responds.
 pub(super) async fn connect_to_named_or_any_node(
     target: &ClusterLocation,
-    name: &NodeName,
+    name: &ContactNodeArgs,
 ) -> Result<sojourn_client::Client, CliError> {
     let state = target.load_cluster_state().await?;
     match &name.node {
@@ -37,7 +37,11 @@ pub(crate) fn node_state_name(state: i32) -> &'static str {
 }
 
 /// Prints the cluster's members and the membership epoch, which is the version number of the member list.
-pub(crate) async fn run(target: &ClusterLocation, args: &NodeName, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn run(
+    target: &ClusterLocation,
+    args: &ContactNodeArgs,
+    output: &Output,
+) -> Result<(), CliError> {
     let response = connect_to_named_or_any_node(target, args).await?.members().await?;
     let mut table = Table::new(["ID", "NODE", "REGION", "ADDRESS", "WEIGHT", "STATE", "VOTER"]);
     for member in &response.members {

@@ -11,10 +11,10 @@ use sojourn_toolkit::output::{Output, Table};
 
 use super::levels::with_write_levels;
 use super::receipt::{self, AwaitedRegions, with_region_wait};
-use crate::args::{AskedArgs, ExportArgs, ImportArgs, NamespaceCommand};
+use crate::args::{ExportArgs, ImportArgs, NamespaceCommand, RegionAndTimeoutArgs};
 use crate::export::{
-    ExportKey, ExportSummary, LOGOUTS_AFTER_EXPORT_WARNING, VerifiedExportFile, export_namespace,
-    export_to_cli_error, import_files, read_export_key, report_import_counts,
+    ExportKey, ExportSummary, LOGOUTS_AFTER_EXPORT_WARNING, VerifiedExportFile,
+    export_file_error_to_cli_error, export_namespace, import_files, read_export_key, report_import_counts,
 };
 use crate::time_format::{format_datetime, format_file_timestamp, format_relative_time};
 
@@ -29,7 +29,7 @@ pub(crate) async fn run(
         NamespaceCommand::List(asked) => list_namespaces(target, asked, output).await,
         NamespaceCommand::Key { out } => {
             ExportKey::generate_file(&out)
-                .map_err(|error| export_to_cli_error("cannot create the key file", &out, error))?;
+                .map_err(|error| export_file_error_to_cli_error("cannot create the key file", &out, error))?;
             output.print_line(format!(
                 "created {}; keep it secret, because it decrypts your exports and backups",
                 out.display()
@@ -41,7 +41,7 @@ pub(crate) async fn run(
         NamespaceCommand::Import(args) => run_import(target, args, output).await,
         NamespaceCommand::Logout { namespace, write, wait, asked } => {
             let client = asked.connect(target).await?;
-            let namespace = namespace.name();
+            let namespace = namespace.into_name();
             let request = with_write_levels!(client.end_namespace(&namespace), write);
             let response = with_region_wait!(request, AwaitedRegions::new(wait.clone())).await?;
             output.print_line(format!("revoked all sessions in namespace {namespace}"));
@@ -49,7 +49,7 @@ pub(crate) async fn run(
             output.print_json(
                 &json!({ "namespace": namespace, "receipt": receipt::to_json(&response.receipt) }),
             );
-            receipt::ensure_applied_in_regions(&response.receipt, &wait)
+            receipt::ensure_revocation_applied(&response.receipt, &wait)
         }
     }
 }
@@ -106,7 +106,7 @@ async fn empty_namespace_error(namespace: &str, client: &Client) -> CliError {
 
 async fn list_namespaces(
     target: &ClusterLocation,
-    connection_args: AskedArgs,
+    connection_args: RegionAndTimeoutArgs,
     output: &Output,
 ) -> Result<(), CliError> {
     let namespaces = connection_args.connect(target).await?.namespaces().await?;
@@ -118,7 +118,7 @@ async fn list_namespaces(
     Ok(())
 }
 
-impl AskedArgs {
+impl RegionAndTimeoutArgs {
     pub(crate) async fn connect(&self, target: &ClusterLocation) -> Result<Client, CliError> {
         connect_to_region(&target.load_cluster_state().await?, self.region.as_deref(), self.timeout).await
     }

@@ -7,7 +7,7 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
 use super::members::connect_to_named_or_any_node;
-use crate::args::{NodeCommand, NodeName};
+use crate::args::{ContactNodeArgs, NodeCommand};
 use crate::nodes;
 
 /// Runs a `sojourn node` subcommand. `kill`, `stop`, `restart` and `list` work only on a local cluster.
@@ -21,7 +21,7 @@ pub(crate) async fn run(
     {
         ClusterState::read(target.local_dir()?)?.find_node(name)?;
     }
-    let any_node = NodeName { node: None };
+    let any_node = ContactNodeArgs { node: None };
     let request = match command {
         NodeCommand::Drain(args) => {
             return nodes::drain_node(&connect_to_named_or_any_node(target, &any_node).await?, &args, output)
@@ -57,11 +57,11 @@ pub(crate) async fn run(
         NodeCommand::Kill { name } => ControlRequest::Kill { name },
         NodeCommand::Stop { name } => ControlRequest::Stop { name },
         NodeCommand::Restart { name } => ControlRequest::Restart { name },
-        NodeCommand::List => ControlRequest::Nodes,
+        NodeCommand::List => ControlRequest::ListNodes,
     };
     let dir = target.local_dir()?;
     send_control_request(dir, &request).await?;
-    if let ControlResponse::Nodes(nodes) = send_control_request(dir, &ControlRequest::Nodes).await? {
+    if let ControlResponse::Nodes(nodes) = send_control_request(dir, &ControlRequest::ListNodes).await? {
         print_node_processes(&nodes, output);
     }
     Ok(())
@@ -74,7 +74,8 @@ async fn set_log_filter(
     output: &Output,
 ) -> Result<(), CliError> {
     let address = target.load_cluster_state().await?.find_node(name)?.address.clone();
-    let client = connect_to_named_or_any_node(target, &NodeName { node: Some(name.to_owned()) }).await?;
+    let client =
+        connect_to_named_or_any_node(target, &ContactNodeArgs { node: Some(name.to_owned()) }).await?;
     let active_filter = client.set_log_filter(&address, filter).await?;
     output.print_line(format!("log filter of {name}: {active_filter}"));
     output.print_json(&json!({ "node": name, "log_filter": active_filter }));

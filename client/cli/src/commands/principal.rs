@@ -38,14 +38,14 @@ pub(crate) async fn run(
             receipt::print(&receipt, output);
             let receipt_json = receipt::to_json(&receipt);
             output.print_json(&json!({ "ended": reference, "reason": reason, "receipt": receipt_json }));
-            receipt::ensure_applied_in_regions(&receipt, &wait)
+            receipt::ensure_revocation_applied(&receipt, &wait)
         }
         PrincipalCommand::Receipt { token, wait } => {
             let request = client.principal_receipt(&parse_causal_token("--token", &token)?);
             let receipt = with_region_wait!(request, AwaitedRegions::new(wait.clone())).await?;
             receipt::print(&receipt, output);
             output.print_json(&receipt::to_json(&receipt));
-            receipt::ensure_applied_in_regions(&receipt, &wait)
+            receipt::ensure_revocation_applied(&receipt, &wait)
         }
         PrincipalCommand::Logout { principal, keep, write, wait } => {
             let keep = keep.as_deref().map(read_session_id).transpose()?;
@@ -63,7 +63,7 @@ pub(crate) async fn run(
             receipt::print(&response.receipt, output);
             let receipt = receipt::to_json(&response.receipt);
             output.print_json(&json!({ "principal": principal, "kept": keep.is_some(), "receipt": receipt }));
-            receipt::ensure_applied_in_regions(&response.receipt, &wait)
+            receipt::ensure_revocation_applied(&response.receipt, &wait)
         }
     }
 }

@@ -42,7 +42,7 @@ macro_rules! with_region_wait {
 pub(super) use with_region_wait;
 
 /// Returns an error if any of the awaited regions has not yet applied the revocation.
-pub(super) fn ensure_applied_in_regions(
+pub(super) fn ensure_revocation_applied(
     receipt: &Receipt,
     awaited_regions: &[String],
 ) -> Result<(), CliError> {
@@ -96,7 +96,7 @@ mod tests {
         let regions = [("eu".to_owned(), region(true)), ("us".to_owned(), region(false))].into();
         let receipt = Receipt { regions, ..Receipt::default() };
         let check = |waited: &[&str]| {
-            ensure_applied_in_regions(&receipt, &waited.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>())
+            ensure_revocation_applied(&receipt, &waited.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>())
         };
         assert!(check(&[]).is_ok() && check(&["eu"]).is_ok());
         for waited in [&["all"][..], &["us"], &["eu", "us"]] {

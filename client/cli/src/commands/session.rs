@@ -16,7 +16,7 @@ use super::receipt::{self, AwaitedRegions, with_region_wait};
 use super::session_format;
 use crate::args::{
     AddArgs, AuthArgs, CreateArgs, GetArgs, ReceiptArgs, RevokeArgs, RotateArgs, SessionArgs, SessionCommand,
-    SetArgs, Target, TouchArgs, UnsetArgs,
+    SessionIdArg, SetArgs, TouchArgs, UnsetArgs,
 };
 use crate::time_format::{format_duration_ms, format_relative_time};
 
@@ -69,7 +69,7 @@ impl SessionCommandRunner<'_> {
     }
 
     async fn rotate_session_id(&self, args: RotateArgs) -> Result<(), CliError> {
-        let id = target_session_id(&args.target)?;
+        let id = read_session_id_arg(&args.target)?;
         let mut request = with_write_levels!(self.client.rotate(&self.namespace, &id).touch(), args.write);
         if let Some(grace) = args.grace {
             request = request.grace_ms(u32::try_from(grace.as_millis()).unwrap_or(u32::MAX));
@@ -98,7 +98,7 @@ impl SessionCommandRunner<'_> {
     }
 
     async fn show_session(&self, args: GetArgs) -> Result<(), CliError> {
-        let id = target_session_id(&args.target)?;
+        let id = read_session_id_arg(&args.target)?;
         let mut request = self.client.get(&self.namespace, &id).attributes(args.attributes);
         if let Some(level) = args.consistency {
             request = request.consistency(to_read_consistency(level));
@@ -137,7 +137,7 @@ impl SessionCommandRunner<'_> {
             let (name, value) = args.parse_attribute(pair)?;
             changes = changes.set(name, value);
         }
-        let id = target_session_id(&args.target)?;
+        let id = read_session_id_arg(&args.target)?;
         let mut request = self.client.update(&self.namespace, &id, changes);
         for pair in &args.if_here {
             let (name, value) = args.parse_attribute(pair)?;
@@ -176,11 +176,11 @@ impl SessionCommandRunner<'_> {
 
     async fn update_session(
         &self,
-        target: &Target,
+        target: &SessionIdArg,
         changes: Changes,
         write: WriteArgs,
     ) -> Result<(), CliError> {
-        let id = target_session_id(target)?;
+        let id = read_session_id_arg(target)?;
         self.send_update(self.client.update(&self.namespace, &id, changes), write).await
     }
 
@@ -195,7 +195,7 @@ impl SessionCommandRunner<'_> {
     }
 
     async fn touch_session(&self, args: TouchArgs) -> Result<(), CliError> {
-        let id = target_session_id(&args.target)?;
+        let id = read_session_id_arg(&args.target)?;
         let mut request = with_write_levels!(self.client.touch(&self.namespace, &id), args.write);
         if let Some(idle) = args.idle {
             request = request.idle_timeout_ms(u64::try_from(idle.as_millis()).unwrap_or(u64::MAX));
@@ -215,7 +215,7 @@ impl SessionCommandRunner<'_> {
     }
 
     async fn revoke_session(&self, args: RevokeArgs) -> Result<(), CliError> {
-        let id = target_session_id(&args.target)?;
+        let id = read_session_id_arg(&args.target)?;
         let mut request = self.client.revoke(&self.namespace, &id, &args.reason);
         if let Some(token) = &self.causal_token {
             request = request.after(token);
@@ -233,17 +233,17 @@ impl SessionCommandRunner<'_> {
             &revoked.token,
             fields,
         );
-        receipt::ensure_applied_in_regions(&revoked.receipt, &args.wait)
+        receipt::ensure_revocation_applied(&revoked.receipt, &args.wait)
     }
 
     async fn show_revocation_receipt(&self, args: ReceiptArgs) -> Result<(), CliError> {
-        let id = target_session_id(&args.target)?;
+        let id = read_session_id_arg(&args.target)?;
         let token = parse_causal_token("--token", &args.token)?;
         let request = self.client.receipt(&self.namespace, &id, &token);
         let receipt = with_region_wait!(request, AwaitedRegions::new(args.wait.clone())).await?;
         receipt::print(&receipt, self.output);
         self.output.print_json(&receipt::to_json(&receipt));
-        receipt::ensure_applied_in_regions(&receipt, &args.wait)
+        receipt::ensure_revocation_applied(&receipt, &args.wait)
     }
 
     fn print_write_result(&self, text: &str, token: &CausalToken, mut fields: Json) {
@@ -288,7 +288,7 @@ fn add_login_from_args(changes: Changes, args: &AuthArgs) -> Changes {
     changes.auth(auth).device(&args.device)
 }
 
-fn target_session_id(target: &Target) -> Result<SessionId, CliError> {
+fn read_session_id_arg(target: &SessionIdArg) -> Result<SessionId, CliError> {
     read_session_id(&target.id)
 }
 

@@ -80,7 +80,7 @@ pub(super) fn format_value(value: &Value) -> String {
 pub(super) fn attribute_value_to_json(value: &Value) -> Json {
     match value {
         Value::Text(text) => json!({ "text": text }),
-        Value::Json(document) => json_attribute_to_output(document),
+        Value::Json(document) => wrap_json_attribute_for_output(document),
         Value::Data(bytes) => json!({ "data_base64": STANDARD.encode(bytes) }),
     }
 }
@@ -93,7 +93,7 @@ const JSON_NESTING_DEPTH_MAX: usize = 100;
 ///
 /// The object's `json` field contains the parsed document, or null if the document is invalid or too deeply
 /// nested. If parsing does not preserve the text exactly, a `json_text` field contains the original text.
-fn json_attribute_to_output(document: &str) -> Json {
+fn wrap_json_attribute_for_output(document: &str) -> Json {
     let parsed =
         serde_json::from_str(document).ok().filter(|parsed| nesting_depth(parsed) <= JSON_NESTING_DEPTH_MAX);
     let parsed: Json = parsed.unwrap_or_default();

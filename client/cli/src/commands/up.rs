@@ -29,14 +29,15 @@ const REDIS_PORT_DEFAULT: u16 = 7201;
 /// Runs a local cluster until Ctrl-C or SIGTERM.
 pub(crate) async fn run(data_dir: &Path, args: UpArgs, output: &Output) -> Result<(), CliError> {
     if let Ok(ControlResponse::Nodes(nodes)) =
-        control::send_control_request(data_dir, &ControlRequest::Nodes).await
+        control::send_control_request(data_dir, &ControlRequest::ListNodes).await
     {
         return Err(CliError::Other(already_running_message(data_dir, &nodes)));
     }
     let mut spec = LocalClusterSpec::new(data_dir, &args.shape, args.base_port)?;
     spec.operations_base_port =
-        args.operations_port.or_else(|| default_port_if_free(&spec, OPERATIONS_PORT_DEFAULT));
-    spec.redis_base_port = args.redis_port.or_else(|| default_port_if_free(&spec, REDIS_PORT_DEFAULT));
+        args.operations_port.or_else(|| default_base_port_if_available(&spec, OPERATIONS_PORT_DEFAULT));
+    spec.redis_base_port =
+        args.redis_port.or_else(|| default_base_port_if_available(&spec, REDIS_PORT_DEFAULT));
     // Install the signal handlers before starting any node, so that an early Ctrl-C still stops the nodes
     // cleanly.
     let mut shutdown = ShutdownSignals::new()?;
@@ -55,7 +56,7 @@ pub(crate) async fn run(data_dir: &Path, args: UpArgs, output: &Output) -> Resul
 
 /// Returns `first_port` if the range of ports that starts there, with one port per node, is free. Returns
 /// `None` if a port is in use, or if the cluster does not use the default gRPC base port.
-fn default_port_if_free(spec: &LocalClusterSpec, first_port: u16) -> Option<u16> {
+fn default_base_port_if_available(spec: &LocalClusterSpec, first_port: u16) -> Option<u16> {
     let nodes = &spec.cluster_state.nodes;
     let uses_default_base_port = nodes.first()?.address == format!("127.0.0.1:{BASE_PORT_DEFAULT}");
     let mut ports = (first_port..).take(nodes.len());

@@ -45,7 +45,7 @@ impl DemoApp {
     }
 
     /// Reads a session, after waiting until this region has received the writes that `token` identifies.
-    pub(crate) async fn read_session_after(
+    pub(crate) async fn read_session_with_causal_token(
         &self,
         id: &SessionId,
         token: &CausalToken,
@@ -69,7 +69,7 @@ impl DemoApp {
     }
 
     /// Applies `changes` to a session, and waits until the write is synced to disk.
-    pub(crate) async fn update_session_synced(
+    pub(crate) async fn update_session_durably(
         &self,
         id: &SessionId,
         changes: Changes,
@@ -90,6 +90,6 @@ impl DemoApp {
 }
 
 /// Returns "OK" for a successful result, and otherwise the error's reason code.
-pub(crate) fn ok_or_error_reason<T>(result: &Result<T, Error>) -> String {
+pub(crate) fn format_result_code<T>(result: &Result<T, Error>) -> String {
     result.as_ref().err().map_or_else(|| "OK".to_owned(), |error| error.reason().to_owned())
 }

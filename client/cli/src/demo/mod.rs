@@ -8,14 +8,14 @@ mod transcript;
 use std::path::Path;
 
 use serde_json::json;
-use sojourn_toolkit::args::shared::ClusterShape;
+use sojourn_toolkit::args::shared::ClusterTopologyArgs;
 use sojourn_toolkit::cluster::{LocalCluster, LocalClusterSpec, find_free_base_port};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::Output;
 
 use self::apps::RegionalApps;
-use self::transcript::Transcript;
+use self::transcript::DemoTranscript;
 use crate::args::DemoArgs;
 
 const NODES_PER_REGION: u16 = 3;
@@ -39,7 +39,7 @@ pub(crate) async fn run(args: DemoArgs, output: &Output) -> Result<(), CliError>
 async fn run_demo_in_dir(dir: &Path, args: &DemoArgs, output: &Output) -> Result<(), CliError> {
     let started = host::now();
     let cluster = LocalCluster::start(demo_cluster_spec(dir, args)?).await?;
-    let mut transcript = Transcript::new(output, started);
+    let mut transcript = DemoTranscript::new(output, started);
     transcript.start_step(&format!(
         "Start three regions of three nodes, with {} ms one-way latency between regions",
         args.wan.as_millis()
@@ -64,7 +64,7 @@ async fn run_demo_in_dir(dir: &Path, args: &DemoArgs, output: &Output) -> Result
 fn demo_cluster_spec(dir: &Path, args: &DemoArgs) -> Result<LocalClusterSpec, CliError> {
     let regions = vec!["eu".to_owned(), "us".to_owned(), "ap".to_owned()];
     let base_port = find_free_base_port(regions.len() * usize::from(NODES_PER_REGION))?;
-    let shape = ClusterShape {
+    let shape = ClusterTopologyArgs {
         regions: Some(regions),
         nodes: Some(NODES_PER_REGION),
         wan: args.wan,
@@ -74,12 +74,12 @@ fn demo_cluster_spec(dir: &Path, args: &DemoArgs) -> Result<LocalClusterSpec, Cl
     LocalClusterSpec::new(dir, &shape, Some(base_port))
 }
 
-fn report_results(transcript: &Transcript<'_>, output: &Output) -> Result<(), CliError> {
-    let total = transcript.check_results().len();
+fn report_results(transcript: &DemoTranscript<'_>, output: &Output) -> Result<(), CliError> {
+    let total = transcript.recorded_checks().len();
     let failed = transcript.failed_check_count();
     let seconds = transcript.elapsed().as_secs_f64();
     output.print_json(&json!({
-        "checks": transcript.check_results(), "failed": failed, "seconds": seconds,
+        "checks": transcript.recorded_checks(), "failed": failed, "seconds": seconds,
     }));
     if failed > 0 {
         return Err(CliError::ChecksFailed(format!("{failed} of {total} checks failed")));

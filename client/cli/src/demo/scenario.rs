@@ -7,8 +7,8 @@ use sojourn_toolkit::cluster::{LocalCluster, compare_digests};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::wan::LinkMode;
 
-use super::apps::{RegionalApps, ok_or_error_reason};
-use super::transcript::Transcript;
+use super::apps::{RegionalApps, format_result_code};
+use super::transcript::DemoTranscript;
 
 /// How long the regions may take to converge after the network partition heals.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -27,7 +27,7 @@ struct DemoSessions {
 pub(crate) async fn run_scenario(
     cluster: &LocalCluster,
     apps: &RegionalApps,
-    transcript: &mut Transcript<'_>,
+    transcript: &mut DemoTranscript<'_>,
 ) -> Result<(), CliError> {
     let sessions = log_in_and_replicate(apps, transcript).await?;
     isolate_eu_region(cluster, transcript)?;
@@ -42,7 +42,7 @@ pub(crate) async fn run_scenario(
 
 async fn log_in_and_replicate(
     apps: &RegionalApps,
-    transcript: &mut Transcript<'_>,
+    transcript: &mut DemoTranscript<'_>,
 ) -> Result<DemoSessions, CliError> {
     transcript.start_step("Ada logs in to region eu and fills her cart");
     let content = Changes::new()
@@ -55,7 +55,7 @@ async fn log_in_and_replicate(
     let (revoked_session_id, revoked_token) =
         apps.eu.create_session(Changes::new().auth(Auth::new("ada")).set("device", "phone")).await?;
     for (region, app) in [("us", &apps.us), ("ap", &apps.ap)] {
-        let read = app.read_session_after(&surviving_session_id, &token).await?;
+        let read = app.read_session_with_causal_token(&surviving_session_id, &token).await?;
         let fields = [
             ("principal", "ada", read.principal().unwrap_or("nobody")),
             ("theme", "dark", read.text("theme").unwrap_or("unset")),
@@ -72,7 +72,7 @@ async fn log_in_and_replicate(
             "new".into(),
             format_set_members(&read, "tags"),
         );
-        let second = app.read_session_after(&revoked_session_id, &revoked_token).await?;
+        let second = app.read_session_with_causal_token(&revoked_session_id, &revoked_token).await?;
         transcript.check_equal(
             &format!("{region} reads her second session, on her phone"),
             "phone",
@@ -82,7 +82,7 @@ async fn log_in_and_replicate(
     Ok(DemoSessions { surviving_session_id, revoked_session_id })
 }
 
-fn isolate_eu_region(cluster: &LocalCluster, transcript: &mut Transcript<'_>) -> Result<(), CliError> {
+fn isolate_eu_region(cluster: &LocalCluster, transcript: &mut DemoTranscript<'_>) -> Result<(), CliError> {
     transcript.start_step("Network partition: eu is isolated from us and ap");
     for other_region in ["us", "ap"] {
         cluster.wan_links().set_link_mode("eu", other_region, false, LinkMode::Cut)?;
@@ -95,7 +95,7 @@ fn isolate_eu_region(cluster: &LocalCluster, transcript: &mut Transcript<'_>) ->
 async fn write_on_both_sides_of_partition(
     apps: &RegionalApps,
     id: &SessionId,
-    transcript: &mut Transcript<'_>,
+    transcript: &mut DemoTranscript<'_>,
 ) -> Result<(), CliError> {
     transcript.start_step("Both sides of the partition keep writing to the same session");
     let eu = Changes::new()
@@ -114,12 +114,12 @@ async fn write_on_both_sides_of_partition(
     transcript.check_equal(
         "eu accepts the write",
         "OK".into(),
-        ok_or_error_reason(&apps.eu.update_session(id, eu).await),
+        format_result_code(&apps.eu.update_session(id, eu).await),
     );
     transcript.check_equal(
         "us accepts the write",
         "OK".into(),
-        ok_or_error_reason(&apps.us.update_session(id, us).await),
+        format_result_code(&apps.us.update_session(id, us).await),
     );
     let in_eu = apps.eu.read_session(id).await?;
     let in_us = apps.us.read_session(id).await?;
@@ -141,29 +141,29 @@ async fn write_on_both_sides_of_partition(
 async fn log_out_during_partition(
     apps: &RegionalApps,
     id: &SessionId,
-    transcript: &mut Transcript<'_>,
+    transcript: &mut DemoTranscript<'_>,
 ) -> Result<(), CliError> {
     transcript.start_step("Ada logs out of her phone in eu; the logout cannot reach us yet");
     transcript.check_equal(
         "eu accepts the logout",
         "OK".into(),
-        ok_or_error_reason(&apps.eu.log_out(id).await),
+        format_result_code(&apps.eu.log_out(id).await),
     );
     transcript.check_equal(
         "eu rejects the session immediately",
         "SESSION_REVOKED".into(),
-        ok_or_error_reason(&apps.eu.read_session(id).await),
+        format_result_code(&apps.eu.read_session(id).await),
     );
     transcript.check_equal(
         "us still accepts a touch",
         "OK".into(),
-        ok_or_error_reason(&apps.us.touch_session(id).await),
+        format_result_code(&apps.us.touch_session(id).await),
     );
     let later = apps.us.update_session(id, Changes::new().set("device", "tablet")).await;
     transcript.check_equal(
         "us still accepts a write after the logout",
         "OK".into(),
-        ok_or_error_reason(&later),
+        format_result_code(&later),
     );
     Ok(())
 }
@@ -172,14 +172,14 @@ async fn kill_and_restart_node(
     cluster: &LocalCluster,
     apps: &RegionalApps,
     id: &SessionId,
-    transcript: &mut Transcript<'_>,
+    transcript: &mut DemoTranscript<'_>,
 ) -> Result<(), CliError> {
     transcript.start_step(&format!("Node {NODE_TO_KILL} is killed with SIGKILL during the partition"));
-    let synced = apps.us.update_session_synced(id, Changes::new().set("note", "before the crash")).await;
+    let synced = apps.us.update_session_durably(id, Changes::new().set("note", "before the crash")).await;
     transcript.check_equal(
         "us syncs a write to disk before the crash",
         "OK".into(),
-        ok_or_error_reason(&synced),
+        format_result_code(&synced),
     );
     let before = fetch_killed_node_incarnation(cluster).await;
     cluster.kill_node(NODE_TO_KILL).await?;
@@ -194,7 +194,7 @@ async fn kill_and_restart_node(
     transcript.check_equal(
         "us accepts writes while the node is down",
         "OK".into(),
-        ok_or_error_reason(&while_down),
+        format_result_code(&while_down),
     );
     cluster.restart_node(NODE_TO_KILL).await?;
     cluster.wait_until_node_ready(NODE_TO_KILL).await?;
@@ -213,7 +213,7 @@ async fn fetch_killed_node_incarnation(cluster: &LocalCluster) -> u32 {
 
 async fn heal_partition_and_check_convergence(
     cluster: &LocalCluster,
-    transcript: &mut Transcript<'_>,
+    transcript: &mut DemoTranscript<'_>,
 ) -> Result<(), CliError> {
     transcript.start_step("The partition heals");
     let differing = compare_digests(&cluster.fetch_node_views(true).await).divergent_partitions.len();
@@ -236,7 +236,7 @@ async fn heal_partition_and_check_convergence(
 async fn check_merged_session(
     apps: &RegionalApps,
     id: &SessionId,
-    transcript: &mut Transcript<'_>,
+    transcript: &mut DemoTranscript<'_>,
 ) -> Result<(), CliError> {
     transcript.start_step("Every region has the same merged session");
     for (region, app) in [("eu", &apps.eu), ("us", &apps.us), ("ap", &apps.ap)] {
@@ -274,12 +274,12 @@ async fn check_merged_session(
     Ok(())
 }
 
-async fn check_revoked_session(apps: &RegionalApps, id: &SessionId, transcript: &mut Transcript<'_>) {
+async fn check_revoked_session(apps: &RegionalApps, id: &SessionId, transcript: &mut DemoTranscript<'_>) {
     transcript.start_step("The logout wins in every region, even over later writes");
     for (region, app) in [("eu", &apps.eu), ("us", &apps.us), ("ap", &apps.ap)] {
-        let read = ok_or_error_reason(&app.read_session(id).await);
+        let read = format_result_code(&app.read_session(id).await);
         transcript.check_equal(&format!("{region}: a read is rejected"), "SESSION_REVOKED".into(), read);
-        let write = ok_or_error_reason(&app.update_session(id, Changes::new().set("device", "laptop")).await);
+        let write = format_result_code(&app.update_session(id, Changes::new().set("device", "laptop")).await);
         transcript.check_equal(&format!("{region}: a write is rejected"), "SESSION_REVOKED".into(), write);
     }
 }

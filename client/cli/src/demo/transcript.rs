@@ -11,7 +11,8 @@ use tokio::time::Instant;
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub(crate) struct CheckResult {
     /// The title of the demo step that ran the check.
-    pub(crate) scene: String,
+    #[serde(rename = "scene")]
+    pub(crate) step_title: String,
     /// The name of the check, which describes the behavior that it expects.
     pub(crate) name: String,
     /// Whether the actual value equaled the expected value.
@@ -19,20 +20,22 @@ pub(crate) struct CheckResult {
     /// The expected value, as text.
     pub(crate) expected: String,
     /// The actual value, as text.
-    pub(crate) got: String,
+    #[serde(rename = "got")]
+    pub(crate) actual: String,
     /// When the check ran, in milliseconds since the demo started.
-    pub(crate) at_ms: u64,
+    #[serde(rename = "at_ms")]
+    pub(crate) elapsed_ms: u64,
 }
 
 /// Prints the demo's steps and checks as they run, and collects the check results.
-pub(crate) struct Transcript<'a> {
+pub(crate) struct DemoTranscript<'a> {
     output: &'a Output,
     started_at: Instant,
     current_step_title: String,
     check_results: Vec<CheckResult>,
 }
 
-impl<'a> Transcript<'a> {
+impl<'a> DemoTranscript<'a> {
     /// Creates an empty transcript for a demo that began at `started_at`.
     pub(crate) fn new(output: &'a Output, started_at: Instant) -> Self {
         Self { output, started_at, current_step_title: String::new(), check_results: Vec::new() }
@@ -58,19 +61,19 @@ impl<'a> Transcript<'a> {
     /// Checks that `actual` equals `expected`, and prints and records the result.
     pub(crate) fn check_equal<T: PartialEq + Display>(&mut self, name: &str, expected: T, actual: T) {
         let check = CheckResult {
-            scene: self.current_step_title.clone(),
+            step_title: self.current_step_title.clone(),
             name: name.to_owned(),
             passed: expected == actual,
             expected: expected.to_string(),
-            got: actual.to_string(),
-            at_ms: u64::try_from(self.elapsed().as_millis()).unwrap_or(u64::MAX),
+            actual: actual.to_string(),
+            elapsed_ms: u64::try_from(self.elapsed().as_millis()).unwrap_or(u64::MAX),
         };
         self.output.print_line(format_check(&check));
         self.check_results.push(check);
     }
 
     /// Returns the results of all checks so far.
-    pub(crate) fn check_results(&self) -> &[CheckResult] {
+    pub(crate) fn recorded_checks(&self) -> &[CheckResult] {
         &self.check_results
     }
 
@@ -84,7 +87,7 @@ fn format_check(check: &CheckResult) -> String {
     if check.passed {
         return format!("          ✓ {}", check.name);
     }
-    format!("          ✗ {}: expected {:?}, got {:?}", check.name, check.expected, check.got)
+    format!("          ✗ {}: expected {:?}, got {:?}", check.name, check.expected, check.actual)
 }
 
 #[cfg(test)]
@@ -97,11 +100,11 @@ mod tests {
     #[test]
     fn failed_check_shows_expected_and_actual_values() {
         let output = Output::new(Format::Json);
-        let mut transcript = Transcript::new(&output, host::now());
+        let mut transcript = DemoTranscript::new(&output, host::now());
         transcript.check_equal("equal", 1, 1);
         transcript.check_equal("different", "a", "b");
         assert_eq!(transcript.failed_check_count(), 1);
-        let failed = &transcript.check_results()[1];
+        let failed = &transcript.recorded_checks()[1];
         assert!(format_check(failed).contains("expected \"a\", got \"b\""), "{}", format_check(failed));
     }
 }

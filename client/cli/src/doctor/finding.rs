@@ -34,7 +34,8 @@ pub(crate) enum ProblemKind {
 pub(crate) struct Finding {
     pub(crate) cause: ProblemKind,
     /// The affected nodes or regions, or "the cluster".
-    pub(crate) about: String,
+    #[serde(rename = "about")]
+    pub(crate) affected_nodes_or_regions: String,
     pub(crate) problem: String,
     /// How the problem affects users. Empty if `problem` already explains it.
     pub(crate) effect: String,
@@ -46,7 +47,7 @@ impl Finding {
     pub(super) fn new(cause: ProblemKind, about: impl Into<String>, problem: impl Into<String>) -> Self {
         Self {
             cause,
-            about: about.into(),
+            affected_nodes_or_regions: about.into(),
             problem: problem.into(),
             effect: String::new(),
             remedy: String::new(),
@@ -63,7 +64,7 @@ impl Finding {
 
     /// Returns a one-line summary: the affected nodes or regions, followed by the problem.
     pub(crate) fn summary_line(&self) -> String {
-        format!("{}: {}", self.about, self.problem)
+        format!("{}: {}", self.affected_nodes_or_regions, self.problem)
     }
 
     pub(super) fn print(&self, output: &Output) {

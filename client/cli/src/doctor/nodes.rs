@@ -26,7 +26,7 @@ const REPLICATION_LAG_WARNING_THRESHOLD_MS: u64 = 5_000;
 
 pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (reason, nodes) in group_nodes_by_status_text(views, |status| status.not_ready_reasons.clone()) {
+    for (reason, nodes) in group_nodes_by_reported_text(views, |status| status.not_ready_reasons.clone()) {
         findings.push(
             Finding::new(ProblemKind::NotReady, format_truncated_list(nodes), format!("not ready: {reason}"))
                 .with_effect("Clients use the other nodes of the region, if there are any.")
@@ -34,7 +34,7 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
         );
     }
     findings.extend(
-        finding_for_affected_nodes(
+        build_finding_for_affected_nodes(
             views,
             ProblemKind::ReplicationLag,
             "replication is lagging",
@@ -47,7 +47,7 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
         }),
     );
     findings.extend(
-        finding_for_affected_nodes(
+        build_finding_for_affected_nodes(
             views,
             ProblemKind::ClockOffset,
             "the clock is off",
@@ -60,7 +60,7 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
         }),
     );
     findings.extend(
-        finding_for_affected_nodes(
+        build_finding_for_affected_nodes(
             views,
             ProblemKind::DiskSpace,
             "disk space is low",
@@ -74,7 +74,7 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
     );
     let expiry = |status: &GetStatusResponse| describe_imminent_certificate_expiry(status, now_ms);
     findings.extend(
-        finding_for_affected_nodes(
+        build_finding_for_affected_nodes(
             views,
             ProblemKind::CertificateExpiry,
             "the certificate expires soon",
@@ -86,7 +86,7 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
                 .with_remedy("Install a renewed certificate.")
         }),
     );
-    for (warning, nodes) in group_nodes_by_status_text(views, |status| status.warnings.clone()) {
+    for (warning, nodes) in group_nodes_by_reported_text(views, |status| status.warnings.clone()) {
         // Certificates have their own finding above.
         if !warning.contains("certificate expires") {
             findings.push(Finding::new(ProblemKind::NodeWarning, format_truncated_list(nodes), warning));
@@ -98,7 +98,7 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
 
 /// Groups the node names by the text that each node reports, such as a warning. `extract_texts` selects those
 /// texts from a node's status.
-fn group_nodes_by_status_text(
+fn group_nodes_by_reported_text(
     views: &[NodeStatusView],
     extract_texts: impl Fn(&GetStatusResponse) -> Vec<String>,
 ) -> BTreeMap<String, Vec<&str>> {
@@ -114,7 +114,7 @@ fn group_nodes_by_status_text(
 /// Builds one finding that lists all nodes with the given `problem`, or returns `None` if no node has it.
 /// `describe_value` returns `None` for a healthy node, and otherwise the measured value as text, such as the
 /// clock offset.
-fn finding_for_affected_nodes(
+fn build_finding_for_affected_nodes(
     views: &[NodeStatusView],
     cause: ProblemKind,
     problem: &str,
@@ -161,7 +161,7 @@ fn describe_imminent_certificate_expiry(status: &GetStatusResponse, now_ms: u64)
 }
 
 fn find_mixed_versions(views: &[NodeStatusView]) -> Option<Finding> {
-    let by_version = group_nodes_by_status_text(views, |status| vec![status.version.clone()]);
+    let by_version = group_nodes_by_reported_text(views, |status| vec![status.version.clone()]);
     let versions: Vec<String> = by_version
         .iter()
         .map(|(version, nodes)| format!("{version} ({})", format_truncated_list(nodes)))

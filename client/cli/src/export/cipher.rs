@@ -25,7 +25,7 @@ pub(super) struct ChunkCipher {
 
 /// Derives a fingerprint of `key` for the export file's header. The fingerprint lets a reader distinguish a
 /// wrong key from a corrupt file, and does not reveal the key.
-pub(super) fn key_check_value(key: &ExportKey, salt: &[u8]) -> [u8; 16] {
+pub(super) fn derive_key_check_value(key: &ExportKey, salt: &[u8]) -> [u8; 16] {
     let mut half = [0; 16];
     half.copy_from_slice(&derive_subkey(key, KEY_CHECK_DERIVATION_CONTEXT, salt)[..16]);
     half

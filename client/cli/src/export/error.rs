@@ -47,7 +47,11 @@ pub(crate) enum ExportFileError {
 }
 
 /// Converts an export file error to a `CliError`, prefixed with `description` and the file's path.
-pub(crate) fn export_to_cli_error(description: &str, path: &Path, error: ExportFileError) -> CliError {
+pub(crate) fn export_file_error_to_cli_error(
+    description: &str,
+    path: &Path,
+    error: ExportFileError,
+) -> CliError {
     match error {
         ExportFileError::Io(error) => CliError::from_file_error(description, path, error),
         error => CliError::Other(format!("{description} {}: {error}", path.display())),

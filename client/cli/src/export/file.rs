@@ -10,7 +10,7 @@ use std::io::{Read, Write};
 use prost::Message;
 use sojourn_client::export_types::{ExportChunk, FileHeader};
 
-use super::cipher::{AUTH_TAG_BYTES, ChunkCipher, key_check_value};
+use super::cipher::{AUTH_TAG_BYTES, ChunkCipher, derive_key_check_value};
 use super::error::ExportFileError;
 use super::key::{ExportKey, generate_32_random_bytes};
 
@@ -39,7 +39,7 @@ impl<W: Write> ExportWriter<W> {
     ) -> Result<Self, ExportFileError> {
         let salt = generate_32_random_bytes();
         header.salt = bytes::Bytes::copy_from_slice(&salt);
-        header.key_check = bytes::Bytes::copy_from_slice(&key_check_value(key, &salt));
+        header.key_check = bytes::Bytes::copy_from_slice(&derive_key_check_value(key, &salt));
         let encoded = header.encode_to_vec();
         let mut head = MAGIC.to_vec();
         head.extend(FORMAT_VERSION.to_be_bytes());
@@ -82,7 +82,7 @@ impl<R: Read> ExportReader<R> {
     /// encrypted with `key`.
     pub(crate) fn new(mut input: R, key: &ExportKey) -> Result<Self, ExportFileError> {
         let mut head = vec![0; MAGIC.len() + 2];
-        input.read_exact(&mut head).map_err(|error| treat_eof_as_wrong_file_type(error.into()))?;
+        input.read_exact(&mut head).map_err(|error| map_eof_to_not_an_export_error(error.into()))?;
         let (magic, version) = head.split_at(MAGIC.len());
         if magic != MAGIC {
             return Err(ExportFileError::NotAnExport);
@@ -100,7 +100,7 @@ impl<R: Read> ExportReader<R> {
         head.extend(encode_length_prefix(bytes, HEADER_BYTES_MAX)?);
         head.extend(&encoded);
         let header = FileHeader::decode(&encoded[..]).map_err(|_| ExportFileError::Corrupt)?;
-        if header.key_check[..] != key_check_value(key, &header.salt) {
+        if header.key_check[..] != derive_key_check_value(key, &header.salt) {
             return Err(ExportFileError::WrongKey);
         }
         let cipher = ChunkCipher::new(key, &header.salt, &head)?;
@@ -162,7 +162,7 @@ fn read_exact_bytes(input: &mut impl Read, bytes: usize) -> Result<Vec<u8>, Expo
     Ok(read)
 }
 
-fn treat_eof_as_wrong_file_type(error: ExportFileError) -> ExportFileError {
+fn map_eof_to_not_an_export_error(error: ExportFileError) -> ExportFileError {
     match error {
         ExportFileError::Io(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
             ExportFileError::NotAnExport

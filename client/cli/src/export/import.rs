@@ -11,7 +11,7 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 use sojourn_toolkit::progress::ProgressSpinner;
 
-use super::error::export_to_cli_error;
+use super::error::export_file_error_to_cli_error;
 use super::file::ExportReader;
 use super::key::ExportKey;
 use super::write::RecordCounts;
@@ -38,7 +38,7 @@ impl VerifiedExportFile {
         let mut reader = open_export_file(path, key)?;
         let mut record_counts = RecordCounts::default();
         while let Some(chunk) = read_next_chunk(path, &mut reader)? {
-            record_counts.count_chunk(&chunk);
+            record_counts.count_records_in_chunk(&chunk);
         }
         Ok(Self { path: path.to_owned(), header: reader.header, record_counts })
     }
@@ -120,9 +120,9 @@ type ExportFileReader = ExportReader<BufReader<File>>;
 fn open_export_file(path: &Path, key: &ExportKey) -> Result<ExportFileReader, CliError> {
     let file = File::open(path).map_err(|error| CliError::from_file_error("cannot read", path, error))?;
     ExportReader::new(BufReader::new(file), key)
-        .map_err(|error| export_to_cli_error("cannot import", path, error))
+        .map_err(|error| export_file_error_to_cli_error("cannot import", path, error))
 }
 
 fn read_next_chunk(path: &Path, file: &mut ExportFileReader) -> Result<Option<ExportChunk>, CliError> {
-    file.next_chunk().map_err(|error| export_to_cli_error("cannot import", path, error))
+    file.next_chunk().map_err(|error| export_file_error_to_cli_error("cannot import", path, error))
 }

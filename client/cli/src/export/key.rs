@@ -9,7 +9,7 @@ use rand::Rng;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 
-use super::error::{ExportFileError, export_to_cli_error};
+use super::error::{ExportFileError, export_file_error_to_cli_error};
 
 /// The 32-byte secret key that encrypts exports and backups.
 pub(crate) struct ExportKey(pub(super) [u8; 32]);
@@ -26,7 +26,7 @@ impl ExportKey {
     }
 
     /// Computes the MAC that authenticates a backup's manifest.
-    pub(crate) fn manifest_mac(&self, manifest: &[u8]) -> blake3::Hash {
+    pub(crate) fn compute_manifest_mac(&self, manifest: &[u8]) -> blake3::Hash {
         blake3::keyed_hash(&blake3::derive_key("sojourn 2026-12 backup manifest v1", &self.0), manifest)
     }
 
@@ -51,7 +51,8 @@ impl ExportKey {
 
 /// Reads the key file given on the command line, and converts any failure to a `CliError`.
 pub(crate) fn read_export_key(path: &Path) -> Result<ExportKey, CliError> {
-    ExportKey::read(path).map_err(|error| export_to_cli_error("cannot use the key file", path, error))
+    ExportKey::read(path)
+        .map_err(|error| export_file_error_to_cli_error("cannot use the key file", path, error))
 }
 
 pub(super) fn generate_32_random_bytes() -> [u8; 32] {

@@ -10,7 +10,7 @@ mod key;
 mod tests;
 mod write;
 
-pub(crate) use self::error::export_to_cli_error;
+pub(crate) use self::error::export_file_error_to_cli_error;
 pub(crate) use self::import::{
     LOGOUTS_AFTER_EXPORT_WARNING, VerifiedExportFile, import_files, report_import_counts,
 };

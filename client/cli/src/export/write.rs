@@ -11,7 +11,7 @@ use sojourn_toolkit::host;
 use sojourn_toolkit::output::Output;
 use sojourn_toolkit::progress::ProgressSpinner;
 
-use super::error::{ExportFileError, export_to_cli_error};
+use super::error::{ExportFileError, export_file_error_to_cli_error};
 use super::file::ExportWriter;
 use super::key::ExportKey;
 
@@ -32,15 +32,16 @@ pub(crate) struct RecordCounts {
     pub(crate) records: u64,
     pub(crate) tombstones: u64,
     /// The number of records that were skipped because the node had only part of their data.
-    pub(crate) incomplete: u64,
+    #[serde(rename = "incomplete")]
+    pub(crate) skipped_partial_records: u64,
 }
 
 impl RecordCounts {
-    pub(super) fn count_chunk(&mut self, chunk: &ExportChunk) {
+    pub(super) fn count_records_in_chunk(&mut self, chunk: &ExportChunk) {
         let tombstones = chunk.records.iter().filter(|record| record.is_tombstone).count();
         self.records += (chunk.records.len() - tombstones) as u64;
         self.tombstones += tombstones as u64;
-        self.incomplete += chunk.incomplete;
+        self.skipped_partial_records += chunk.incomplete;
     }
 }
 
@@ -53,7 +54,7 @@ pub(crate) async fn export_namespace(
     output: &Output,
 ) -> Result<Option<ExportSummary>, CliError> {
     let mut export = client.export(namespace).with_tombstones();
-    let write_error = |error| export_to_cli_error("cannot write", out, error);
+    let write_error = |error| export_file_error_to_cli_error("cannot write", out, error);
     // Write to a temporary file in the same directory, and rename it only when it is complete.
     let dir = out.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let temp_file = tempfile::NamedTempFile::new_in(dir)
@@ -83,7 +84,7 @@ pub(crate) async fn export_namespace(
         .map_err(|error| write_error(error.into_error().into()))?;
     temp_file.as_file().sync_all().map_err(|error| write_error(error.into()))?;
     temp_file.persist_noclobber(out).map_err(|error| write_error(error.error.into()))?;
-    let incomplete = counts.incomplete;
+    let incomplete = counts.skipped_partial_records;
     if incomplete > 0 {
         output.print_note(format!(
             "{incomplete} sessions were skipped because the responding nodes have only part of their data; \
@@ -108,7 +109,7 @@ async fn copy_chunks_to_file<W: std::io::Write>(
     let mut counts = RecordCounts::default();
     let mut next = Some(first);
     while let Some(chunk) = next {
-        counts.count_chunk(&chunk);
+        counts.count_records_in_chunk(&chunk);
         if !chunk.records.is_empty() {
             file.write_chunk(&chunk).map_err(ChunkCopyError::WriteToFile)?;
         }

@@ -5,13 +5,13 @@ use std::io::{self, IsTerminal, Write};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
-use crate::args::ChangeFlags;
+use crate::args::MembershipChangeFlags;
 
 /// Prompts for confirmation unless `--yes` is set. Fails if the user declines, or if prompting is impossible
 /// because of JSON output or a missing terminal.
 pub(super) async fn require_confirmation(
     question: &str,
-    flags: &ChangeFlags,
+    flags: &MembershipChangeFlags,
     output: &Output,
 ) -> Result<(), CliError> {
     if flags.yes {

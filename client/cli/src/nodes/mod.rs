@@ -19,11 +19,11 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
 use self::confirm::require_confirmation;
-use self::plan::ChangePreview;
-use self::progress::ChangeMonitor;
+use self::plan::MembershipChangePreview;
+use self::progress::MembershipChangeMonitor;
 use self::snapshot::ClusterSnapshot;
 use self::verification::ReplicaVerification;
-use crate::args::{ChangeFlags, DrainArgs, RemoveArgs, ReplaceArgs, ReweightArgs};
+use crate::args::{DrainArgs, MembershipChangeFlags, RemoveArgs, ReplaceArgs, ReweightArgs};
 use crate::commands::members::node_state_name;
 
 /// The state that is shared by the steps of one command that changes the cluster's membership, such as
@@ -31,7 +31,7 @@ use crate::commands::members::node_state_name;
 struct MembershipCommand<'a> {
     client: &'a Client,
     output: &'a Output,
-    flags: &'a ChangeFlags,
+    flags: &'a MembershipChangeFlags,
     /// The `sojourn` command to suggest if the user stops waiting. Running it continues to show the progress
     /// of the membership change.
     resume_command_line: String,
@@ -42,20 +42,20 @@ struct MembershipCommand<'a> {
 
 /// Builds the request that applies a membership `action`, such as a drain, to a node or to all nodes of a
 /// region.
-fn build_node_change_request(target: &ChangeTarget, action: NodeAction) -> NodeChange {
+fn build_node_change_request(target: &MembershipChangeTarget, action: NodeAction) -> NodeChange {
     let mut change = NodeChange { action: action.into(), ..NodeChange::default() };
     match target {
-        ChangeTarget::Node(node) => {
+        MembershipChangeTarget::Node(node) => {
             change.node.clone_from(&node.name);
             change.replica_id = node.replica_id;
         }
-        ChangeTarget::Region(region) => change.region.clone_from(region),
+        MembershipChangeTarget::Region(region) => change.region.clone_from(region),
     }
     change
 }
 
 /// The target of a membership change: one node, or all nodes of a region.
-enum ChangeTarget {
+enum MembershipChangeTarget {
     Node(Member),
     Region(String),
 }
@@ -64,7 +64,7 @@ impl<'a> MembershipCommand<'a> {
     fn new(
         client: &'a Client,
         output: &'a Output,
-        flags: &'a ChangeFlags,
+        flags: &'a MembershipChangeFlags,
         resume_command_line: String,
     ) -> Self {
         Self {
@@ -84,7 +84,7 @@ impl<'a> MembershipCommand<'a> {
 
     /// Prints the predicted effects of a membership change, and asks the user to confirm it. Returns `true`
     /// if confirmed, `false` for a dry run, and an error if the user declines.
-    async fn confirm_change(&self, plan: &ChangePreview, question: &str) -> Result<bool, CliError> {
+    async fn confirm_change(&self, plan: &MembershipChangePreview, question: &str) -> Result<bool, CliError> {
         plan.print(self.output);
         if self.flags.dry_run {
             self.output.print_json(&json!({ "plan": plan.to_json(), "made": false }));
@@ -98,13 +98,13 @@ impl<'a> MembershipCommand<'a> {
     /// lists the nodes whose data must have moved to other nodes.
     async fn wait_for_rebalancing_and_verify(
         &self,
-        plan: Option<&ChangePreview>,
+        plan: Option<&MembershipChangePreview>,
         drained: &[Member],
     ) -> Result<(), CliError> {
-        ChangeMonitor::new(self).wait_for_rebalancing(drained).await?;
+        MembershipChangeMonitor::new(self).wait_for_rebalancing(drained).await?;
         let verification = ReplicaVerification::verify_replicas(self, drained).await?;
         verification.print(self.output);
-        let plan = plan.map(ChangePreview::to_json);
+        let plan = plan.map(MembershipChangePreview::to_json);
         self.output.print_json(&json!({ "plan": plan, "made": true, "proof": verification.to_json() }));
         verification.ensure_passed()
     }
@@ -129,8 +129,8 @@ pub(crate) async fn drain_node(client: &Client, args: &DrainArgs, output: &Outpu
              {name}`, or run `sojourn node replace {name}` if its disk is lost"
         )));
     }
-    let change = build_node_change_request(&ChangeTarget::Node(node.clone()), action);
-    let plan = ChangePreview::fetch(client, &snapshot, &change).await?;
+    let change = build_node_change_request(&MembershipChangeTarget::Node(node.clone()), action);
+    let plan = MembershipChangePreview::fetch(client, &snapshot, &change).await?;
     // If an earlier run already submitted the change, skip ahead to waiting for it.
     if node.state() == desired_state && !flags.dry_run {
         output.print_note(format!("{name} is already {}", node_state_name(node.state)));
@@ -165,7 +165,7 @@ pub(crate) async fn remove_node(client: &Client, args: &RemoveArgs, output: &Out
     drain_and_remove(
         &command,
         &snapshot,
-        ChangeTarget::Node(node),
+        MembershipChangeTarget::Node(node),
         args.accept_loss,
         &format!("Permanently remove {name}?"),
     )
@@ -188,8 +188,14 @@ pub(crate) async fn remove_region(
         return command.wait_for_rebalancing_and_verify(None, &[]).await;
     }
     let question = format!("Permanently remove all nodes in region {name}?");
-    drain_and_remove(&command, &snapshot, ChangeTarget::Region(name.clone()), args.accept_loss, &question)
-        .await
+    drain_and_remove(
+        &command,
+        &snapshot,
+        MembershipChangeTarget::Region(name.clone()),
+        args.accept_loss,
+        &question,
+    )
+    .await
 }
 
 /// Moves all partitions off the reachable nodes in `target`. Then removes all nodes in `target` from the
@@ -197,18 +203,18 @@ pub(crate) async fn remove_region(
 async fn drain_and_remove(
     command: &MembershipCommand<'_>,
     snapshot: &ClusterSnapshot,
-    target: ChangeTarget,
+    target: MembershipChangeTarget,
     accept_loss: bool,
     question: &str,
 ) -> Result<(), CliError> {
     let nodes = match &target {
-        ChangeTarget::Node(node) => vec![node.clone()],
-        ChangeTarget::Region(region) => snapshot.members_in_region(region),
+        MembershipChangeTarget::Node(node) => vec![node.clone()],
+        MembershipChangeTarget::Region(region) => snapshot.members_in_region(region),
     };
     let running: Vec<Member> = nodes.iter().filter(|node| snapshot.is_reachable(node)).cloned().collect();
     let removal = NodeChange { accept_loss, ..build_node_change_request(&target, NodeAction::Remove) };
-    let plan = ChangePreview::fetch(command.client, snapshot, &removal).await?;
-    if plan.loses_partitions() && !accept_loss && !command.flags.dry_run {
+    let plan = MembershipChangePreview::fetch(command.client, snapshot, &removal).await?;
+    if plan.would_lose_partitions() && !accept_loss && !command.flags.dry_run {
         plan.print(command.output);
         return Err(CliError::Rejected {
             reason: "LAST_REPLICA".to_owned(),
@@ -223,12 +229,15 @@ async fn drain_and_remove(
     // Drain first and wait for the handover, so that writes that only these nodes have are not lost.
     for node in &running {
         command
-            .submit_change(&build_node_change_request(&ChangeTarget::Node(node.clone()), NodeAction::Drain))
+            .submit_change(&build_node_change_request(
+                &MembershipChangeTarget::Node(node.clone()),
+                NodeAction::Drain,
+            ))
             .await?;
     }
     if !running.is_empty() {
-        ChangeMonitor::new(command).wait_for_rebalancing(&running).await?;
-        ChangeMonitor::new(command).wait_for_handover(&running).await?;
+        MembershipChangeMonitor::new(command).wait_for_rebalancing(&running).await?;
+        MembershipChangeMonitor::new(command).wait_for_handover(&running).await?;
     }
     command.submit_change(&removal).await?;
     command.wait_for_rebalancing_and_verify(Some(&plan), &[]).await?;
@@ -268,9 +277,9 @@ pub(crate) async fn replace_node(
     } else if node.state() != NodeState::Removed {
         let removal = NodeChange {
             accept_loss: args.accept_loss,
-            ..build_node_change_request(&ChangeTarget::Node(node.clone()), NodeAction::Remove)
+            ..build_node_change_request(&MembershipChangeTarget::Node(node.clone()), NodeAction::Remove)
         };
-        let removal_plan = ChangePreview::fetch(client, &snapshot, &removal).await?;
+        let removal_plan = MembershipChangePreview::fetch(client, &snapshot, &removal).await?;
         if !command
             .confirm_change(
                 &removal_plan,
@@ -283,7 +292,7 @@ pub(crate) async fn replace_node(
         command.submit_change(&removal).await?;
         plan = Some(removal_plan);
     }
-    ChangeMonitor::new(&command).wait_for_join(name).await?;
+    MembershipChangeMonitor::new(&command).wait_for_join(name).await?;
     command.wait_for_rebalancing_and_verify(plan.as_ref(), &[]).await
 }
 
@@ -305,9 +314,9 @@ pub(crate) async fn reweight_node(
     let node = snapshot.find_current_member(name)?.clone();
     let change = NodeChange {
         weight: args.weight,
-        ..build_node_change_request(&ChangeTarget::Node(node.clone()), NodeAction::Reweight)
+        ..build_node_change_request(&MembershipChangeTarget::Node(node.clone()), NodeAction::Reweight)
     };
-    let plan = ChangePreview::fetch(client, &snapshot, &change).await?;
+    let plan = MembershipChangePreview::fetch(client, &snapshot, &change).await?;
     let question = format!("Change the weight of {name} from {} to {}?", node.weight, args.weight);
     if node.weight == args.weight && !flags.dry_run {
         output.print_note(format!("{name} already has this weight"));

@@ -18,7 +18,7 @@ const ESTIMATED_TRANSFER_BYTES_PER_SECOND: u64 = 8 << 20;
 
 /// The estimated fixed time to activate a new assignment of partitions to nodes, excluding the time to copy
 /// data.
-const ESTIMATED_LAYOUT_SWITCH_DURATION: Duration = Duration::from_secs(3);
+const ESTIMATED_REBALANCING_OVERHEAD: Duration = Duration::from_secs(3);
 
 /// A number of partitions to transfer, and their total size.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,7 +28,7 @@ struct TransferVolume {
 }
 
 /// The predicted effects of a membership change.
-pub(super) struct ChangePreview {
+pub(super) struct MembershipChangePreview {
     node_change_plan: NodeChangePlan,
     /// The data that each node would receive, by node name.
     incoming_volume_by_node: BTreeMap<String, TransferVolume>,
@@ -36,7 +36,7 @@ pub(super) struct ChangePreview {
     risk_warnings: Vec<String>,
 }
 
-impl ChangePreview {
+impl MembershipChangePreview {
     /// Asks the cluster to plan `change` without applying it, and adds size estimates and risks.
     pub(super) async fn fetch(
         client: &Client,
@@ -62,7 +62,7 @@ impl ChangePreview {
     }
 
     /// Returns whether the change would leave any partition without a replica.
-    pub(super) fn loses_partitions(&self) -> bool {
+    pub(super) fn would_lose_partitions(&self) -> bool {
         !self.node_change_plan.lost_partitions.is_empty()
     }
 
@@ -71,7 +71,7 @@ impl ChangePreview {
     fn estimated_duration(&self) -> Duration {
         let bytes =
             self.incoming_volume_by_node.values().map(|load| load.data_size.bytes).max().unwrap_or_default();
-        ESTIMATED_LAYOUT_SWITCH_DURATION + Duration::from_secs(bytes / ESTIMATED_TRANSFER_BYTES_PER_SECOND)
+        ESTIMATED_REBALANCING_OVERHEAD + Duration::from_secs(bytes / ESTIMATED_TRANSFER_BYTES_PER_SECOND)
     }
 
     pub(super) fn print(&self, output: &Output) {

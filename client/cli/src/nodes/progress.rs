@@ -17,14 +17,14 @@ use super::snapshot::{fetch_statuses, serving_replica_ids};
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Polls the cluster and shows progress while a membership change is running.
-pub(super) struct ChangeMonitor<'a> {
+pub(super) struct MembershipChangeMonitor<'a> {
     command: &'a MembershipCommand<'a>,
     spinner: ProgressSpinner,
     last_progress_message: String,
     started_at: Instant,
 }
 
-impl<'a> ChangeMonitor<'a> {
+impl<'a> MembershipChangeMonitor<'a> {
     pub(super) fn new(command: &'a MembershipCommand<'a>) -> Self {
         Self {
             command,

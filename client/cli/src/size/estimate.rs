@@ -8,7 +8,7 @@ pub(super) const REPLICAS_PER_REGION: u64 = 3;
 const CPU_US_PER_READ: f64 = 10.5;
 
 /// The CPU time that a node spends on one write that it receives from a client, in microseconds.
-const CPU_US_PER_ACCEPTED_WRITE: f64 = 13.1;
+const CPU_US_PER_CLIENT_WRITE: f64 = 13.1;
 
 /// The CPU time that a replica spends applying one write that another node accepted, in microseconds.
 const CPU_US_PER_REPLICATED_WRITE: f64 = 17.2;
@@ -94,10 +94,10 @@ fn estimate_for_node_count(
     machine: &MachineSpec,
 ) -> SizingEstimate {
     // All regions have the same write rate, so a region's replicas apply every region's writes. Subtract the
-    // replica that accepts each local write, which `CPU_US_PER_ACCEPTED_WRITE` covers.
+    // replica that accepts each local write, which `CPU_US_PER_CLIENT_WRITE` covers.
     let applied = workload.writes_per_s as f64 * (workload.region_count * REPLICAS_PER_REGION - 1) as f64;
     let cpu_us = workload.reads_per_s as f64 * CPU_US_PER_READ
-        + workload.writes_per_s as f64 * CPU_US_PER_ACCEPTED_WRITE
+        + workload.writes_per_s as f64 * CPU_US_PER_CLIENT_WRITE
         + applied * CPU_US_PER_REPLICATED_WRITE;
     let bytes_per_node = |overhead_bytes: u64| {
         let region_bytes = u128::from(workload.session_count)
@@ -185,7 +185,7 @@ mod tests {
                 .map(|bytes| bytes as f64);
         assert_eq!(
             documented,
-            [[CPU_US_PER_READ, CPU_US_PER_ACCEPTED_WRITE, CPU_US_PER_REPLICATED_WRITE], byte_costs].concat()
+            [[CPU_US_PER_READ, CPU_US_PER_CLIENT_WRITE, CPU_US_PER_REPLICATED_WRITE], byte_costs].concat()
         );
     }
 }

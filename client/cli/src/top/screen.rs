@@ -28,7 +28,7 @@ const COLUMN_WIDTHS_MIN: [usize; COLUMN_HEADINGS.len()] = [0, 0, 0, 0, 6, 0, 6, 
 
 /// The columns that are dropped, in this order, until the table fits a narrow terminal. Otherwise all columns
 /// would be truncated.
-const OPTIONAL_COLUMNS: [&str; 3] = ["DISK", "MEMORY", "SESSIONS"];
+const COLUMNS_HIDDEN_WHEN_NARROW: [&str; 3] = ["DISK", "MEMORY", "SESSIONS"];
 
 /// Draws the cluster summary, the node table and any health problems, from the latest status sample.
 pub(super) fn draw_dashboard(
@@ -105,7 +105,7 @@ fn draw_node_table(
             .unwrap_or(u16::MAX)
     };
     let mut shown: Vec<usize> = (0..COLUMN_HEADINGS.len()).collect();
-    for optional in OPTIONAL_COLUMNS {
+    for optional in COLUMNS_HIDDEN_WHEN_NARROW {
         // Columns are one space apart.
         if shown.iter().map(|column| usize::from(width(*column)) + 1).sum::<usize>()
             > usize::from(area.width) + 1

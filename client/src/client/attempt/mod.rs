@@ -13,7 +13,7 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 use tokio::time::Instant;
 
 use super::node::NodeConnectionPool;
-use super::routes::Routes;
+use super::routes::RoutingSnapshot;
 use super::{Client, ClientInner, RequestSettings};
 use crate::error::{Error, from_wire};
 use crate::pipeline::PipelineError;
@@ -34,16 +34,16 @@ struct RoutedRequest<'c> {
     /// True if the request may be retried at another node, even when an earlier attempt may already have been
     /// applied.
     can_retry_at_another_node: bool,
-    routes: Arc<Routes>,
+    routes: Arc<RoutingSnapshot>,
     round_robin_offset: usize,
     /// The indexes in `routes` of the nodes that have already been tried.
     tried_node_indexes: Vec<usize>,
-    pinned_node: Option<PinnedNode>,
+    node_pinned_for_retries: Option<NodePinnedForRetries>,
 }
 
 /// The node that must receive all retries of a write that may already have been applied. No other node knows
 /// the write's idempotency key, so another node would apply the write again.
-struct PinnedNode {
+struct NodePinnedForRetries {
     node_pool: Arc<NodeConnectionPool>,
     /// The node's incarnation (a number that increases at each restart) when it received the write, if known.
     node_incarnation: Option<u32>,
@@ -73,7 +73,7 @@ impl Client {
             routes: client.routes(),
             round_robin_offset: client.next_round_robin_offset(),
             tried_node_indexes: Vec::new(),
-            pinned_node: None,
+            node_pinned_for_retries: None,
         };
         run_with_retries(limits, &mut routed).await
     }
@@ -86,7 +86,7 @@ impl RetryableRequest for RoutedRequest<'_> {
         if number > 1 {
             self.refresh_routes();
         }
-        let (node_pool, required_incarnation) = match &self.pinned_node {
+        let (node_pool, required_incarnation) = match &self.node_pinned_for_retries {
             Some(pinned) => (Arc::clone(&pinned.node_pool), pinned.node_incarnation),
             None => {
                 let (index, node_pool) = self.choose_next_node().ok_or_else(AttemptError::no_active_nodes)?;
@@ -101,16 +101,16 @@ impl RetryableRequest for RoutedRequest<'_> {
             self.client.attempt_at_node(&node_pool, required_incarnation, &self.request, self.settings).await
         };
         match outcome {
-            Err(AttemptError::NonRetryable(error)) if self.pinned_node.is_none() => {
-                self.retry_in_unreached_region(error).await
+            Err(AttemptError::NonRetryable(error)) if self.node_pinned_for_retries.is_none() => {
+                self.retry_in_region_missed_by_lookup(error).await
             }
             Err(AttemptError::OutcomeUnknown(error, _)) if self.can_retry_at_another_node => {
-                Err(AttemptError::classify_safe_to_repeat(error))
+                Err(AttemptError::classify_repeatable_request_error(error))
             }
             Err(AttemptError::OutcomeUnknown(unknown_outcome, node_incarnation)) => {
                 // The write may have been applied, and another node would apply it a second time. Send all
                 // further attempts to this node.
-                self.pinned_node = Some(PinnedNode { node_pool, node_incarnation });
+                self.node_pinned_for_retries = Some(NodePinnedForRetries { node_pool, node_incarnation });
                 Err(AttemptError::OutcomeUnknown(unknown_outcome, node_incarnation))
             }
             outcome => outcome,
@@ -149,8 +149,8 @@ impl RoutedRequest<'_> {
     /// Returns true if the request may also be sent to a second node when the first seems unresponsive.
     fn should_hedge(&self) -> bool {
         is_safe_to_hedge(&self.request)
-            && self.settings.is_region_local
-            && self.pinned_node.is_none()
+            && self.settings.needs_only_local_region
+            && self.node_pinned_for_retries.is_none()
             && self.client.config.retries_max > 0
     }
 }
@@ -167,7 +167,7 @@ impl ClientInner {
         settings: RequestSettings,
     ) -> Result<Reply, AttemptError> {
         let Some(pipeline) = node.next_pipeline() else {
-            return Err(AttemptError::classify_safe_to_repeat(Error::unavailable(
+            return Err(AttemptError::classify_repeatable_request_error(Error::unavailable(
                 "no stream to the node is available",
             )));
         };
@@ -183,8 +183,8 @@ impl ClientInner {
                     node.health.record_failure(self.uptime(), error.retry_after_ms());
                 }
                 return Err(match is_write(call) {
-                    true => AttemptError::classify_write(error, pipeline.node_incarnation()),
-                    false => AttemptError::classify_safe_to_repeat(error),
+                    true => AttemptError::classify_write_error(error, pipeline.node_incarnation()),
+                    false => AttemptError::classify_repeatable_request_error(error),
                 });
             }
             Ok(reply) => {
@@ -195,10 +195,10 @@ impl ClientInner {
         };
         let attempt_error = match failure {
             PipelineError::OutcomeUnknown(error) if is_write(call) => {
-                AttemptError::classify_unanswered_write(error, pipeline.node_incarnation())
+                AttemptError::classify_possibly_applied_write(error, pipeline.node_incarnation())
             }
             PipelineError::OutcomeUnknown(error) | PipelineError::NotExecuted(error) => {
-                AttemptError::classify_safe_to_repeat(error)
+                AttemptError::classify_repeatable_request_error(error)
             }
         };
         // If the node responded to other requests in the meantime, it is slow on this request but not down.

@@ -126,7 +126,7 @@ impl CookieConfig {
             "must be 1 to 128 letters, digits or any of !#$%&'*+-.^_`|~",
         )?;
         let path_ok =
-            self.path.starts_with('/') && is_valid_attribute_value(&self.path, COOKIE_PATH_BYTES_MAX);
+            self.path.starts_with('/') && is_valid_cookie_attribute_value(&self.path, COOKIE_PATH_BYTES_MAX);
         ensure_field_valid(
             "cookie.path",
             path_ok,
@@ -175,7 +175,7 @@ fn is_http_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(allowed)
 }
 
-fn is_valid_attribute_value(text: &str, bytes_max: usize) -> bool {
+fn is_valid_cookie_attribute_value(text: &str, bytes_max: usize) -> bool {
     text.len() <= bytes_max && text.bytes().all(|byte| (b' '..=b'~').contains(&byte) && byte != b';')
 }
 

@@ -9,13 +9,15 @@ use super::keys::CookieKeys;
 pub(super) struct DecodedCookieValue {
     pub(super) plaintext: String,
     /// True if the value was signed or encrypted with an older key, so the cookie should be reissued.
-    pub(super) uses_old_key: bool,
+    pub(super) uses_old_secret_key: bool,
 }
 
 /// Verifies or decrypts a cookie value according to `mode`. Returns `None` if no configured key accepts it.
 pub(super) fn decode_cookie_value(mode: &CookieMode, name: &str, value: &str) -> Option<DecodedCookieValue> {
     match mode {
-        CookieMode::Plain => Some(DecodedCookieValue { plaintext: value.to_owned(), uses_old_key: false }),
+        CookieMode::Plain => {
+            Some(DecodedCookieValue { plaintext: value.to_owned(), uses_old_secret_key: false })
+        }
         CookieMode::Signed(keys) => {
             decode_with_any_key(keys, name, value, |jar, key, cookie| jar.signed(key).verify(cookie))
         }
@@ -34,7 +36,7 @@ fn decode_with_any_key(
     let jar = CookieJar::new();
     keys.keys_newest_first().enumerate().find_map(|(key_index, key)| {
         let decoded = decode(&jar, key, Cookie::new(name.to_owned(), encoded.to_owned()))?;
-        Some(DecodedCookieValue { plaintext: decoded.value().to_owned(), uses_old_key: key_index > 0 })
+        Some(DecodedCookieValue { plaintext: decoded.value().to_owned(), uses_old_secret_key: key_index > 0 })
     })
 }
 

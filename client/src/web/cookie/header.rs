@@ -21,7 +21,7 @@ const COOKIE_LOOKUPS_PER_REQUEST_MAX: usize = 4;
 pub(in crate::web) struct RequestCookie {
     pub(in crate::web) payload: CookiePayload,
     /// True if the cookie was signed or encrypted with a key other than the newest, so it should be reissued.
-    pub(in crate::web) uses_old_key: bool,
+    pub(in crate::web) uses_old_secret_key: bool,
 }
 
 /// Returns the request's session cookies that are valid under `config`, in header order and without duplicate
@@ -49,7 +49,7 @@ pub(super) fn parse_cookie_value(config: &CookieConfig, value: &str) -> Option<R
     }
     let decoded = decode_cookie_value(&config.mode, &config.name, value)?;
     let payload = CookiePayload::parse(&decoded.plaintext, config.token_bytes_max)?;
-    Some(RequestCookie { payload, uses_old_key: decoded.uses_old_key })
+    Some(RequestCookie { payload, uses_old_secret_key: decoded.uses_old_secret_key })
 }
 
 /// Builds the `Set-Cookie` header value for a session. Never returns `None` for a validated configuration.

@@ -12,8 +12,8 @@ use crate::model::{CausalToken, SessionId};
 const SESSION_ID_BYTES: usize = 32;
 /// The number of random bytes in the suffix that a rotation appends to a session's original ID, before
 /// base64url encoding.
-const ROTATION_SECRET_BYTES: usize = 16;
-const ROTATION_SECRET_SEPARATOR: char = '~';
+const ROTATED_ID_SUFFIX_BYTES: usize = 16;
+const ROTATED_ID_SUFFIX_SEPARATOR: char = '~';
 const CAUSAL_TOKEN_SEPARATOR: char = '.';
 
 /// The session ID and causal token that a cookie carries.
@@ -33,9 +33,9 @@ impl CookiePayload {
         let decodes_to_len =
             |text: &str, count| URL_SAFE_NO_PAD.decode(text).is_ok_and(|bytes| bytes.len() == count);
         let (original, secret) =
-            id.split_once(ROTATION_SECRET_SEPARATOR).map_or((id, None), |(id, suffix)| (id, Some(suffix)));
+            id.split_once(ROTATED_ID_SUFFIX_SEPARATOR).map_or((id, None), |(id, suffix)| (id, Some(suffix)));
         if !decodes_to_len(original, SESSION_ID_BYTES)
-            || !secret.is_none_or(|secret| decodes_to_len(secret, ROTATION_SECRET_BYTES))
+            || !secret.is_none_or(|secret| decodes_to_len(secret, ROTATED_ID_SUFFIX_BYTES))
         {
             return None;
         }

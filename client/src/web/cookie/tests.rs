@@ -167,13 +167,13 @@ fn accepts_old_key_and_reissues_with_newest_key() {
         let after = config_with_mode(after);
         let first = cookie_value(&before, &payload_with_token(b"t"));
         let parsed = parse_cookie_value(&during, &first).unwrap();
-        assert!(parsed.uses_old_key && parsed.payload == payload_with_token(b"t"));
+        assert!(parsed.uses_old_secret_key && parsed.payload == payload_with_token(b"t"));
         assert!(
             parse_cookie_value(&after, &first).is_none(),
             "a cookie that uses a removed key must be rejected"
         );
         let second = cookie_value(&during, &parsed.payload);
-        assert!(!parse_cookie_value(&after, &second).unwrap().uses_old_key);
+        assert!(!parse_cookie_value(&after, &second).unwrap().uses_old_secret_key);
     }
 }
 
@@ -224,7 +224,7 @@ proptest! {
         for mode in signed_and_encrypted_modes(&[1]).into_iter().chain([CookieMode::Plain]) {
             let config = config_with_mode(mode);
             let shown = parse_cookie_value(&config, &cookie_value(&config, &payload_with_token(&token))).unwrap();
-            prop_assert!(shown.payload == payload_with_token(&token) && !shown.uses_old_key);
+            prop_assert!(shown.payload == payload_with_token(&token) && !shown.uses_old_secret_key);
         }
     }
 

@@ -6,20 +6,20 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Subcommand};
 
 /// The `--help` heading under which the cluster selection flags are listed.
-pub const HEADING: &str = "Cluster selection";
+pub const CLUSTER_SELECTION_HEADING: &str = "Cluster selection";
 
 /// The data directory of the local cluster if `--data` is not given.
-const DATA_DEFAULT: &str = "./sojourn-data";
+const DATA_DIR_DEFAULT: &str = "./sojourn-data";
 
 /// The options that select the cluster that a command runs against. If none is given, the command uses the
 /// default saved connection (context), or else the local cluster in `./sojourn-data`.
 #[derive(Args, Clone, Debug, Default)]
-pub struct AccessArgs {
+pub struct ClusterSelectionArgs {
     /// Data directory of a local cluster started with `sojourn up` [default: ./sojourn-data].
-    #[arg(long, global = true, env = "SOJOURN_DATA", value_name = "DIR", help_heading = HEADING)]
+    #[arg(long, global = true, env = "SOJOURN_DATA", value_name = "DIR", help_heading = CLUSTER_SELECTION_HEADING)]
     pub data: Option<PathBuf>,
     /// Saved context to use; see `sojourn context`.
-    #[arg(long, global = true, env = "SOJOURN_CONTEXT", value_name = "NAME", help_heading = HEADING)]
+    #[arg(long, global = true, env = "SOJOURN_CONTEXT", value_name = "NAME", help_heading = CLUSTER_SELECTION_HEADING)]
     pub(crate) context: Option<String>,
     /// Addresses of one or more nodes; requires --ca, --cert and --key.
     #[arg(
@@ -28,35 +28,35 @@ pub struct AccessArgs {
         env = "SOJOURN_ENDPOINTS",
         value_name = "HOST:PORT,..",
         value_delimiter = ',',
-        help_heading = HEADING
+        help_heading = CLUSTER_SELECTION_HEADING
     )]
     pub(crate) endpoints: Vec<String>,
     /// CA certificate of the cluster (PEM).
-    #[arg(long, global = true, env = "SOJOURN_CA", value_name = "FILE", help_heading = HEADING)]
+    #[arg(long, global = true, env = "SOJOURN_CA", value_name = "FILE", help_heading = CLUSTER_SELECTION_HEADING)]
     pub(crate) ca: Option<PathBuf>,
     /// Client certificate for mutual TLS (PEM).
-    #[arg(long, global = true, env = "SOJOURN_CERT", value_name = "FILE", help_heading = HEADING)]
+    #[arg(long, global = true, env = "SOJOURN_CERT", value_name = "FILE", help_heading = CLUSTER_SELECTION_HEADING)]
     pub(crate) cert: Option<PathBuf>,
     /// Private key of the client certificate (PEM).
-    #[arg(long, global = true, env = "SOJOURN_KEY", value_name = "FILE", help_heading = HEADING)]
+    #[arg(long, global = true, env = "SOJOURN_KEY", value_name = "FILE", help_heading = CLUSTER_SELECTION_HEADING)]
     pub(crate) key: Option<PathBuf>,
 }
 
 /// The command-line option, or its environment variable, with which the user selected a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Named {
+pub enum ClusterSelector {
     /// The cluster is selected by node addresses, with `--endpoints`.
     Endpoints,
     /// The cluster is selected by the name of a saved connection, with `--context`.
     Context,
     /// A local cluster is selected by its data directory, with `--data`.
-    Data,
+    DataDir,
 }
 
-impl AccessArgs {
+impl ClusterSelectionArgs {
     /// Returns the local cluster's data directory: the value of `--data`, or `./sojourn-data` by default.
     pub fn data_dir(&self) -> PathBuf {
-        self.data.clone().unwrap_or_else(|| PathBuf::from(DATA_DEFAULT))
+        self.data.clone().unwrap_or_else(|| PathBuf::from(DATA_DIR_DEFAULT))
     }
 
     /// Returns which of `--endpoints`, `--context` and `--data` selects the cluster, or `None` if none of
@@ -64,21 +64,27 @@ impl AccessArgs {
     ///
     /// # Errors
     /// Fails if more than one of the three flags is on the command line.
-    pub fn named(&self, matches: &ArgMatches) -> Result<Option<Named>, String> {
-        let ways = [(Named::Endpoints, "endpoints"), (Named::Context, "context"), (Named::Data, "data")];
-        let from = |source: ValueSource| {
-            ways.into_iter()
+    pub fn find_cluster_selector(&self, matches: &ArgMatches) -> Result<Option<ClusterSelector>, String> {
+        let selectors = [
+            (ClusterSelector::Endpoints, "endpoints"),
+            (ClusterSelector::Context, "context"),
+            (ClusterSelector::DataDir, "data"),
+        ];
+        let selectors_set_by = |source: ValueSource| {
+            selectors
+                .into_iter()
                 .filter(move |(_, id)| matches.value_source(id) == Some(source))
-                .map(|(way, _)| way)
+                .map(|(selector, _)| selector)
         };
-        let mut typed = from(ValueSource::CommandLine);
-        match (typed.next(), typed.next()) {
+        let mut on_command_line = selectors_set_by(ValueSource::CommandLine);
+        match (on_command_line.next(), on_command_line.next()) {
             (Some(_), Some(_)) => Err("use only one of --endpoints, --context and --data".to_owned()),
-            (Some(way), None) => Ok(Some(way)),
+            (Some(selector), None) => Ok(Some(selector)),
             // Applications also use `SOJOURN_ENDPOINTS`, so the variable selects the cluster only if the CA,
             // certificate and key are set too.
-            (None, _) => Ok(from(ValueSource::EnvVariable).find(|way| {
-                *way != Named::Endpoints || (self.ca.is_some() && self.cert.is_some() && self.key.is_some())
+            (None, _) => Ok(selectors_set_by(ValueSource::EnvVariable).find(|selector| {
+                *selector != ClusterSelector::Endpoints
+                    || (self.ca.is_some() && self.cert.is_some() && self.key.is_some())
             })),
         }
     }

@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 
 /// The consistency level of a write: how many replicas must acknowledge it.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
-pub enum Level {
+pub enum WriteConsistencyLevel {
     /// One replica in the local region.
     #[default]
     LocalOne,
@@ -18,7 +18,7 @@ pub enum Level {
 
 /// The consistency level of a read: how many replicas it queries.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
-pub enum ReadLevel {
+pub enum ReadConsistencyLevel {
     /// One replica in the local region.
     #[default]
     LocalOne,
@@ -43,7 +43,7 @@ pub enum DurabilityLevel {
 pub struct WriteArgs {
     /// Replicas that must acknowledge the write [default: from the policy, or local-one].
     #[arg(long, value_enum)]
-    pub consistency: Option<Level>,
+    pub consistency: Option<WriteConsistencyLevel>,
     /// When the write is flushed to disk [default: from the policy, or buffered].
     #[arg(long, value_enum)]
     pub durability: Option<DurabilityLevel>,

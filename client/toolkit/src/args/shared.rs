@@ -8,7 +8,7 @@ use sojourn_files::quantity::{parse_bandwidth_bytes_per_second, parse_duration};
 /// The options that set a local cluster's regions, the number of nodes in each, and the emulated network
 /// between the regions.
 #[derive(Args, Clone, Debug)]
-pub struct ClusterShape {
+pub struct ClusterTopologyArgs {
     /// Comma-separated region names [default: eu,us,ap, or the existing cluster's regions].
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub regions: Option<Vec<String>>,
@@ -29,7 +29,7 @@ pub struct ClusterShape {
 /// The options that set the region or node that receives a command's requests, the namespace, and the request
 /// timeout.
 #[derive(Args, Debug)]
-pub struct Reach {
+pub struct RequestTargetArgs {
     /// Region to send requests to [default: the first that responds].
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) region: Option<String>,

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf, absolute};
 use serde::{Deserialize, Serialize};
 use sojourn_node::security::identity::is_valid_name;
 
-use crate::args::access::AccessArgs;
+use crate::args::access::ClusterSelectionArgs;
 use crate::error::CliError;
 
 /// The reserved `--context` name that selects the local development cluster of `sojourn up`.
@@ -29,7 +29,7 @@ pub struct ConnectionSettings {
 
 impl ConnectionSettings {
     /// Builds the settings from `--endpoints`, `--ca`, `--cert` and `--key`, making the paths absolute.
-    pub fn from_args(args: &AccessArgs) -> Result<Self, CliError> {
+    pub fn from_args(args: &ClusterSelectionArgs) -> Result<Self, CliError> {
         let (false, Some(ca), Some(cert), Some(key)) =
             (args.endpoints.is_empty(), &args.ca, &args.cert, &args.key)
         else {

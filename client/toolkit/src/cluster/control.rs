@@ -34,7 +34,8 @@ pub enum ControlRequest {
     /// Heals all emulated network partitions between regions.
     HealAll,
     /// Lists the state of the emulated network links between regions.
-    Links,
+    #[serde(rename = "links")]
+    ListLinks,
     /// Kills a node immediately, simulating a crash.
     Kill {
         /// The name of the node to kill.
@@ -51,7 +52,8 @@ pub enum ControlRequest {
         name: String,
     },
     /// Lists the node processes.
-    Nodes,
+    #[serde(rename = "nodes")]
+    ListNodes,
 }
 
 /// The response of `sojourn up` to a control request.
@@ -119,14 +121,14 @@ async fn handle_request(
             cluster.wan_links().set_link_mode(&from, &to, one_way, mode)?
         }
         ControlRequest::HealAll => cluster.wan_links().heal_all_links(),
-        ControlRequest::Links => return Ok(ControlResponse::Links(cluster.wan_links().link_reports())),
+        ControlRequest::ListLinks => return Ok(ControlResponse::Links(cluster.wan_links().link_reports())),
         ControlRequest::Kill { name } => cluster.kill_node(&name).await?,
         ControlRequest::Stop { name } => cluster.stop_node(&name).await?,
         ControlRequest::Restart { name } => {
             cluster.restart_node(&name).await?;
             cluster.wait_until_node_ready(&name).await?;
         }
-        ControlRequest::Nodes => return Ok(ControlResponse::Nodes(cluster.process_reports().await)),
+        ControlRequest::ListNodes => return Ok(ControlResponse::Nodes(cluster.list_node_processes().await)),
     }
     Ok(ControlResponse::Done)
 }

@@ -33,7 +33,8 @@ pub struct LinkReport {
     /// The maximum random deviation from `delay_us`, in microseconds.
     pub jitter_us: u64,
     /// The bandwidth limit in bytes per second, or `None` if unlimited.
-    pub bandwidth_bytes: Option<u64>,
+    #[serde(rename = "bandwidth_bytes")]
+    pub bandwidth_bytes_per_s: Option<u64>,
     /// The total bytes sent over the link, including TLS overhead and replication acknowledgments.
     pub bytes_total: u64,
 }
@@ -120,7 +121,7 @@ impl WanLinks {
             mode: link.mode(),
             delay_us: u64::try_from(link.conditions().one_way_latency.as_micros()).unwrap_or(u64::MAX),
             jitter_us: u64::try_from(link.conditions().jitter.as_micros()).unwrap_or(u64::MAX),
-            bandwidth_bytes: link.conditions().bandwidth_bytes_per_s,
+            bandwidth_bytes_per_s: link.conditions().bandwidth_bytes_per_s,
             bytes_total: link.sent_bytes_total(),
         };
         self.links_by_region_pair.iter().map(report).collect()

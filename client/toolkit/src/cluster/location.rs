@@ -11,7 +11,7 @@ use sojourn_node::security::PeerIdentity;
 
 use super::contexts::{ConnectionSettings, SavedContexts};
 use super::state::{ClusterState, NodeEntry};
-use crate::args::access::{AccessArgs, Named};
+use crate::args::access::{ClusterSelectionArgs, ClusterSelector};
 use crate::error::CliError;
 
 /// The request timeout for discovering a remote cluster's nodes.
@@ -29,13 +29,13 @@ pub enum ClusterLocation {
 impl ClusterLocation {
     /// Returns the cluster selected by `--endpoints`, `--context` or `--data`. Without any of those options,
     /// uses the default saved context or, if there is none, the local cluster in the default data directory.
-    pub fn resolve(args: &AccessArgs, selector: Option<Named>) -> Result<Self, CliError> {
+    pub fn resolve(args: &ClusterSelectionArgs, selector: Option<ClusterSelector>) -> Result<Self, CliError> {
         let from_context = |contexts: &SavedContexts, name: &str| {
             contexts.connection_settings(name).cloned().map(Self::Remote)
         };
         match (selector, &args.context) {
-            (Some(Named::Endpoints), _) => ConnectionSettings::from_args(args).map(Self::Remote),
-            (Some(Named::Context), Some(name)) if name != super::contexts::LOCAL_CONTEXT_NAME => {
+            (Some(ClusterSelector::Endpoints), _) => ConnectionSettings::from_args(args).map(Self::Remote),
+            (Some(ClusterSelector::Context), Some(name)) if name != super::contexts::LOCAL_CONTEXT_NAME => {
                 from_context(&SavedContexts::read()?, name)
             }
             (Some(_), _) => Ok(Self::Local(args.data_dir())),

@@ -73,7 +73,7 @@ impl NodeProcess {
     }
 
     /// Returns the node's name and, if it is running, its process ID.
-    pub(crate) fn process_report(&mut self) -> NodeProcessReport {
+    pub(crate) fn build_process_report(&mut self) -> NodeProcessReport {
         let running = matches!(self.child.as_mut().map(Child::try_wait), Some(Ok(None)));
         let pid = self.child.as_ref().and_then(Child::id).filter(|_| running);
         NodeProcessReport { name: self.node_name.clone(), pid }
@@ -81,7 +81,7 @@ impl NodeProcess {
 
     /// Returns an error with the exit status and the last log lines if the node has exited unexpectedly. Each
     /// exit is reported only once.
-    pub(crate) fn take_unexpected_exit(&mut self) -> Option<CliError> {
+    pub(crate) fn take_unexpected_exit_error(&mut self) -> Option<CliError> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         if self.is_exit_expected {
             return None;

@@ -98,11 +98,11 @@ impl LocalCluster {
     pub async fn fetch_node_views(&self, include_digests: bool) -> Vec<NodeStatusView> {
         match connect_to_region(self.cluster_state(), None, STATUS_TIMEOUT).await {
             Ok(client) => fetch_node_views(&client, self.cluster_state(), include_digests).await,
-            Err(error) => self.unreachable_node_views(&error.to_string()),
+            Err(error) => self.views_with_all_nodes_unreachable(&error.to_string()),
         }
     }
 
-    fn unreachable_node_views(&self, reason: &str) -> Vec<NodeStatusView> {
+    fn views_with_all_nodes_unreachable(&self, reason: &str) -> Vec<NodeStatusView> {
         let unreachable_view = |node: &NodeEntry| NodeStatusView {
             node: node.clone(),
             is_voter: false,
@@ -145,12 +145,12 @@ impl LocalCluster {
     /// Returns an error if any node has exited unexpectedly.
     pub async fn ensure_no_node_crashed(&self) -> Result<(), CliError> {
         let mut nodes = self.processes_by_node_name.lock().await;
-        nodes.values_mut().find_map(NodeProcess::take_unexpected_exit).map_or(Ok(()), Err)
+        nodes.values_mut().find_map(NodeProcess::take_unexpected_exit_error).map_or(Ok(()), Err)
     }
 
     /// Returns the name and process ID of every node.
-    pub async fn process_reports(&self) -> Vec<NodeProcessReport> {
-        self.processes_by_node_name.lock().await.values_mut().map(NodeProcess::process_report).collect()
+    pub async fn list_node_processes(&self) -> Vec<NodeProcessReport> {
+        self.processes_by_node_name.lock().await.values_mut().map(NodeProcess::build_process_report).collect()
     }
 
     /// Kills a node immediately, simulating a crash.

@@ -10,7 +10,7 @@ use rand::Rng;
 use serde::Serialize;
 
 use super::state::{ClusterState, NodeEntry};
-use crate::args::shared::ClusterShape;
+use crate::args::shared::ClusterTopologyArgs;
 use crate::dev_ca::TlsDir;
 use crate::error::CliError;
 use crate::host;
@@ -67,7 +67,7 @@ pub struct LocalClusterSpec {
 impl LocalClusterSpec {
     /// Loads the specification of the cluster in `dir`, or creates a new one. Fails if the requested regions,
     /// node count or base port differ from those of an existing cluster.
-    pub fn new(dir: &Path, shape: &ClusterShape, base_port: Option<u16>) -> Result<Self, CliError> {
+    pub fn new(dir: &Path, shape: &ClusterTopologyArgs, base_port: Option<u16>) -> Result<Self, CliError> {
         create_private_dir(dir)?;
         let dir =
             fs::canonicalize(dir).map_err(|error| CliError::from_file_error("cannot find", dir, error))?;
@@ -109,16 +109,16 @@ impl LocalClusterSpec {
 
     /// Returns the HTTP address of a node's web console and metrics, or `None` if that listener is disabled.
     pub fn operations_address(&self, node: &NodeEntry) -> Option<String> {
-        self.address_from_base_port(self.operations_base_port, node)
+        self.node_address_from_base_port(self.operations_base_port, node)
     }
 
     /// Returns the address of a node's Redis port, or `None` if that port is disabled.
     pub fn redis_address(&self, node: &NodeEntry) -> Option<String> {
-        self.address_from_base_port(self.redis_base_port, node)
+        self.node_address_from_base_port(self.redis_base_port, node)
     }
 
     /// Returns the loopback address whose port is `first_port` plus the node's index in the cluster.
-    fn address_from_base_port(&self, first_port: Option<u16>, node: &NodeEntry) -> Option<String> {
+    fn node_address_from_base_port(&self, first_port: Option<u16>, node: &NodeEntry) -> Option<String> {
         let node_index = self.cluster_state.nodes.iter().position(|other| other.name == node.name)?;
         let port = first_port?.checked_add(u16::try_from(node_index).ok()?)?;
         Some(format!("127.0.0.1:{port}"))
@@ -185,7 +185,7 @@ impl LocalClusterSpec {
                 // In a single-node cluster, there are no peers to wait for.
                 bootstrap_wait_ms: if seeds.is_empty() { Some(0) } else { None },
                 seeds: seeds.iter().map(dial_address).collect(),
-                routes: routes.clone(),
+                peer_proxy_addresses: routes.clone(),
             },
             tls: TlsSection {
                 cert_file: self.tls_dir().cert_path(&node.name),
@@ -287,7 +287,8 @@ struct NodeSection {
     #[serde(skip_serializing_if = "Option::is_none")]
     bootstrap_wait_ms: Option<u64>,
     seeds: Vec<String>,
-    routes: PeerProxyAddresses,
+    #[serde(rename = "routes")]
+    peer_proxy_addresses: PeerProxyAddresses,
 }
 
 #[derive(Serialize)]
@@ -304,7 +305,7 @@ struct KeysSection {
 
 fn new_cluster_state(
     dir: &Path,
-    shape: &ClusterShape,
+    shape: &ClusterTopologyArgs,
     base_port: Option<u16>,
 ) -> Result<ClusterState, CliError> {
     let regions = shape.regions.clone().unwrap_or_else(|| REGIONS_DEFAULT.map(String::from).to_vec());
@@ -340,7 +341,7 @@ fn validate_region_names(regions: &[String]) -> Result<(), CliError> {
 fn validate_existing_cluster(
     state: ClusterState,
     dir: &Path,
-    shape: &ClusterShape,
+    shape: &ClusterTopologyArgs,
     base_port: Option<u16>,
 ) -> Result<ClusterState, CliError> {
     let nodes = state.nodes.len() / state.regions.len().max(1);
@@ -380,10 +381,10 @@ mod tests {
 
     use super::*;
 
-    fn cluster_shape(regions: Option<&[&str]>, nodes: Option<u16>) -> ClusterShape {
+    fn cluster_shape(regions: Option<&[&str]>, nodes: Option<u16>) -> ClusterTopologyArgs {
         let regions = regions.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
         let none = Duration::ZERO;
-        ClusterShape { regions, nodes, wan: none, wan_jitter: none, wan_bandwidth: None }
+        ClusterTopologyArgs { regions, nodes, wan: none, wan_jitter: none, wan_bandwidth: None }
     }
 
     #[test]

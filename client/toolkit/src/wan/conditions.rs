@@ -47,7 +47,7 @@ pub(crate) struct InOrderArrivalScheduler {
 impl InOrderArrivalScheduler {
     /// Returns the arrival time of a chunk transmitted at `sent_at`. The result is never earlier than the
     /// previous chunk's arrival. `jitter_factor` scales the link's jitter, and ranges from -1 to 1.
-    pub(crate) fn next_arrival(
+    pub(crate) fn schedule_next_arrival(
         &mut self,
         sent_at: Instant,
         conditions: &LinkConditions,
@@ -79,8 +79,8 @@ mod tests {
     fn jitter_never_reorders_chunks() {
         let start = host::now();
         let mut lane = InOrderArrivalScheduler::default();
-        let late = lane.next_arrival(start, &link_shape(40, 10), 1.0);
-        let early = lane.next_arrival(start + Duration::from_millis(1), &link_shape(40, 10), -1.0);
+        let late = lane.schedule_next_arrival(start, &link_shape(40, 10), 1.0);
+        let early = lane.schedule_next_arrival(start + Duration::from_millis(1), &link_shape(40, 10), -1.0);
         assert_eq!(late, start + Duration::from_millis(50));
         assert_eq!(early, late);
     }
@@ -88,7 +88,10 @@ mod tests {
     #[test]
     fn jitter_never_makes_the_delay_negative() {
         let start = host::now();
-        assert_eq!(InOrderArrivalScheduler::default().next_arrival(start, &link_shape(1, 10), -1.0), start);
+        assert_eq!(
+            InOrderArrivalScheduler::default().schedule_next_arrival(start, &link_shape(1, 10), -1.0),
+            start
+        );
     }
 
     #[test]

@@ -83,7 +83,7 @@ impl WanLink {
         } else {
             self.jitter_rng.lock().random_range(-1.0..=1.0)
         };
-        arrival_order.next_arrival(sent_at, &self.conditions, jitter_factor)
+        arrival_order.schedule_next_arrival(sent_at, &self.conditions, jitter_factor)
     }
 
     /// Waits until data that is due at `arrival` may be delivered: that time has passed and the link is up.

@@ -6,14 +6,14 @@ use super::cpu::process_cpu_us;
 
 /// A reading of both the monotonic clock and the wall clock at the same instant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Now {
+pub struct ClockReading {
     /// The monotonic time, from [`Clock::monotonic`].
     pub monotonic: Duration,
     /// The wall-clock time in milliseconds since the Unix epoch, from [`Clock::wall_ms`].
     pub wall_ms: u64,
 }
 
-impl Now {
+impl ClockReading {
     /// Returns the wall-clock time minus the monotonic time, in milliseconds. The result changes only if a
     /// clock jumps or drifts.
     #[must_use]
@@ -32,8 +32,8 @@ pub trait Clock: Send + Sync + 'static {
     fn monotonic(&self) -> Duration;
 
     /// Reads both the monotonic clock and the wall clock.
-    fn now(&self) -> Now {
-        Now { monotonic: self.monotonic(), wall_ms: self.wall_ms() }
+    fn now(&self) -> ClockReading {
+        ClockReading { monotonic: self.monotonic(), wall_ms: self.wall_ms() }
     }
 
     /// Returns the CPU time that the process has used so far in microseconds, or 0 if it is unavailable.
@@ -79,10 +79,14 @@ impl Clock for SystemClock {
     }
 }
 
-impl Now {
+impl ClockReading {
     #[deprecated(note = "renamed to `wall_minus_monotonic_ms`")]
     #[doc(hidden)]
     pub fn wall_less_monotonic_ms(&self) -> i64 {
         self.wall_minus_monotonic_ms()
     }
 }
+
+#[deprecated(note = "renamed to `ClockReading`")]
+#[doc(hidden)]
+pub type Now = ClockReading;

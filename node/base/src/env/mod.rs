@@ -14,11 +14,16 @@ mod spawn;
 
 use std::sync::Arc;
 
-pub use clock::{Clock, Now, SystemClock};
+pub use clock::{Clock, ClockReading, SystemClock};
 pub use cpu::process_cpu_us;
 pub use network::{Connection, ConnectionAddresses, Listener, Network, TcpNetwork};
 pub use rng::{Rng, SeedableRng, SharedRng, StdRng};
 pub use spawn::{Spawn, TokioSpawn};
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::clock::Now;
 
 /// A node's clock, random number generator, network and task spawner, all of which the simulator replaces.
 #[derive(Clone)]

@@ -8,13 +8,13 @@ use super::{ClusterKey, KeyFingerprint};
 /// New sessions and tokens use the current key. During a key rotation, sessions and tokens that use one of
 /// the additional keys are accepted too.
 #[derive(Debug)]
-pub struct IdKeys {
+pub struct SessionIdKeys {
     current_key: ClusterKey,
     additional_keys: Vec<ClusterKey>,
     cluster_key_fingerprint: KeyFingerprint,
 }
 
-impl IdKeys {
+impl SessionIdKeys {
     /// Creates the key set from the current key and the `others` that are also accepted, ignoring duplicates.
     /// `cluster_key_fingerprint` is the fingerprint of the cluster's shared secret, which may itself be one
     /// of these keys.
@@ -68,3 +68,7 @@ impl IdKeys {
         self.iter_keys().map(|key| key.fingerprint().to_string()).collect()
     }
 }
+
+#[deprecated(note = "renamed to `SessionIdKeys`")]
+#[doc(hidden)]
+pub type IdKeys = SessionIdKeys;

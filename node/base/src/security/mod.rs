@@ -13,7 +13,7 @@ mod trust;
 
 pub use self::tls_error::TlsError;
 pub use fingerprint::KeyFingerprint;
-pub use id_keys::IdKeys;
+pub use id_keys::SessionIdKeys;
 pub use identity::{IdentityError, PeerIdentity};
 pub use keys::ClusterKey;
 pub use password::{PasswordFile, PasswordStore, extract_password};
@@ -23,6 +23,7 @@ pub use tls::{CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, TlsFiles};
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use {
+    self::id_keys::IdKeys,
     self::password::{password_in, read_password},
     self::tls::WARNING_DAYS,
 };

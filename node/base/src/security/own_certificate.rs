@@ -25,8 +25,8 @@ pub(super) fn expires_at_ms(leaf: &[u8]) -> u64 {
 pub(super) fn find_certificate_problems(material: &TlsMaterial, host: &str, now: UnixTime) -> Vec<String> {
     let Some((leaf, intermediates)) = material.certificate_chain.split_first() else { return Vec::new() };
     let results = [
-        verify_as_server(material, leaf, intermediates, host, now),
-        verify_as_client(material, leaf, intermediates, now),
+        verify_for_server_auth(material, leaf, intermediates, host, now),
+        verify_for_client_auth(material, leaf, intermediates, now),
     ];
     let mut messages: Vec<String> = results.into_iter().filter_map(Result::err).collect();
     // Most problems fail both checks with the same message.
@@ -34,7 +34,7 @@ pub(super) fn find_certificate_problems(material: &TlsMaterial, host: &str, now:
     messages
 }
 
-fn verify_as_server(
+fn verify_for_server_auth(
     material: &TlsMaterial,
     leaf: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
@@ -53,7 +53,7 @@ fn verify_as_server(
     verified.map(drop).map_err(|error| explain_certificate_error(&error, "serverAuth", host))
 }
 
-fn verify_as_client(
+fn verify_for_client_auth(
     material: &TlsMaterial,
     leaf: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],

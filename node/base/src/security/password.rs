@@ -27,10 +27,13 @@ impl PasswordFile {
     /// # Errors
     /// Fails if the file is unreadable or the password is too short. The message never contains the password.
     pub fn read_password_hash(&self) -> Result<(blake3::Hash, Option<String>), String> {
-        self.read_password_with(|password| blake3::hash(password.as_bytes()))
+        self.read_and_convert_password(|password| blake3::hash(password.as_bytes()))
     }
 
-    fn read_password_with<T>(&self, convert: impl FnOnce(&str) -> T) -> Result<(T, Option<String>), String> {
+    fn read_and_convert_password<T>(
+        &self,
+        convert: impl FnOnce(&str) -> T,
+    ) -> Result<(T, Option<String>), String> {
         let file = format!("{} ({})", text::display_path(&self.path), self.setting_name);
         let text = text::read(&self.path).map_err(|error| format!("cannot read {file}: {error}"))?;
         let password = extract_password(&text);
@@ -67,7 +70,7 @@ struct PasswordState {
     hash: Option<blake3::Hash>,
     /// A token that is canceled when the password changes, which logs out the clients that used the old
     /// password.
-    password_change_token: CancellationToken,
+    canceled_on_password_change: CancellationToken,
     /// The error from the most recent attempt to read the password file, or `None` if it succeeded.
     last_read_error: Option<String>,
 }
@@ -86,7 +89,7 @@ impl PasswordStore {
     pub fn reload(&self) {
         for (file, current) in self.0.values() {
             let result = file.read_password_hash();
-            current.lock().apply_read_result(&file.setting_name, result);
+            current.lock().update_from_password_file(&file.setting_name, result);
         }
     }
 
@@ -117,12 +120,16 @@ impl PasswordStore {
         let presented_hash = blake3::hash(password);
         let current = self.0.get(user)?.1.lock();
         // `blake3::Hash` compares in constant time, which prevents timing attacks.
-        (current.hash == Some(presented_hash)).then(|| current.password_change_token.child_token())
+        (current.hash == Some(presented_hash)).then(|| current.canceled_on_password_change.child_token())
     }
 }
 
 impl PasswordState {
-    fn apply_read_result(&mut self, setting: &str, result: Result<(blake3::Hash, Option<String>), String>) {
+    fn update_from_password_file(
+        &mut self,
+        setting: &str,
+        result: Result<(blake3::Hash, Option<String>), String>,
+    ) {
         let previous_error = std::mem::replace(&mut self.last_read_error, result.as_ref().err().cloned());
         match result {
             Ok((hash, warning)) if self.hash != Some(hash) => {
@@ -130,7 +137,7 @@ impl PasswordState {
                     crate::warn!("{warning}");
                 }
                 if self.hash.replace(hash).is_some() {
-                    std::mem::take(&mut self.password_change_token).cancel();
+                    std::mem::take(&mut self.canceled_on_password_change).cancel();
                     crate::info!(
                         setting,
                         "reloaded a password; logins that used the old password have been ended"
@@ -150,7 +157,7 @@ impl PasswordState {
 #[doc(hidden)]
 pub fn read_password(file: &std::path::Path, setting: &str) -> Result<String, String> {
     let file = PasswordFile { path: file.to_owned(), setting_name: setting.to_owned() };
-    file.read_password_with(str::to_owned).map(|(password, _)| password)
+    file.read_and_convert_password(str::to_owned).map(|(password, _)| password)
 }
 
 #[deprecated(note = "renamed to `extract_password`")]

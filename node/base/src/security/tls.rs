@@ -56,7 +56,7 @@ struct TlsConfigs {
     server_config: Arc<ServerConfig>,
     client_config: Arc<ClientConfig>,
     /// The server configuration that does not request a client certificate.
-    server_without_client_auth: Arc<ServerConfig>,
+    server_config_without_client_auth: Arc<ServerConfig>,
     tls_material: Arc<TlsMaterial>,
 }
 
@@ -91,7 +91,9 @@ impl NodeTls {
         let loaded = TlsConfigs {
             server_config: Arc::new(tls_material.build_server_config()?),
             client_config: Arc::new(tls_material.build_client_config()?),
-            server_without_client_auth: Arc::new(tls_material.build_server_config_without_client_auth()?),
+            server_config_without_client_auth: Arc::new(
+                tls_material.build_server_config_without_client_auth()?,
+            ),
             tls_material,
         };
         let configs = Arc::new(watch::Sender::new(loaded));
@@ -107,8 +109,8 @@ impl NodeTls {
     /// Returns a server configuration that does not request a client certificate, for clients that log in
     /// with a password.
     #[must_use]
-    pub fn server_without_client_auth(&self) -> Arc<ServerConfig> {
-        self.configs.borrow().server_without_client_auth.clone()
+    pub fn server_config_without_client_auth(&self) -> Arc<ServerConfig> {
+        self.configs.borrow().server_config_without_client_auth.clone()
     }
 
     /// Returns the client configuration for connecting to other nodes.
@@ -119,7 +121,7 @@ impl NodeTls {
 
     /// Switches to the reloaded certificates in `renewed` for new connections. Existing connections stay
     /// open, unless their peer is no longer trusted.
-    pub fn renew(&self, renewed: &Self) {
+    pub fn replace_certificates(&self, renewed: &Self) {
         let loaded = renewed.configs.borrow().clone();
         self.configs.send_replace(loaded);
     }
@@ -152,7 +154,7 @@ impl NodeTls {
 
     /// Returns the expiry time of the node's certificate, in milliseconds since the Unix epoch.
     #[must_use]
-    pub fn expires_at_ms(&self) -> u64 {
+    pub fn certificate_expires_at_ms(&self) -> u64 {
         self.configs
             .borrow()
             .tls_material
@@ -165,7 +167,7 @@ impl NodeTls {
     #[must_use]
     pub fn days_until_certificate_expiry(&self) -> u64 {
         let now_ms = self.configs.borrow().tls_material.clock.wall_ms();
-        self.expires_at_ms().saturating_sub(now_ms) / DAY_MS
+        self.certificate_expires_at_ms().saturating_sub(now_ms) / DAY_MS
     }
 
     /// Returns the problems that would make peers reject the node's certificate, each with a suggested fix.
@@ -237,10 +239,10 @@ fn read_pem_file<T>(
 pub const WARNING_DAYS: u64 = CERTIFICATE_EXPIRY_WARNING_DAYS;
 
 impl NodeTls {
-    #[deprecated(note = "renamed to `server_without_client_auth`")]
+    #[deprecated(note = "renamed to `server_config_without_client_auth`")]
     #[doc(hidden)]
     pub fn server_for_anyone(&self) -> Arc<ServerConfig> {
-        self.server_without_client_auth()
+        self.server_config_without_client_auth()
     }
 
     #[deprecated(note = "renamed to `certificate_problems`")]
@@ -267,5 +269,19 @@ impl NodeTls {
     #[doc(hidden)]
     pub fn days_left(&self) -> u64 {
         self.days_until_certificate_expiry()
+    }
+}
+
+impl NodeTls {
+    #[deprecated(note = "renamed to `replace_certificates`")]
+    #[doc(hidden)]
+    pub fn renew(&self, renewed: &Self) {
+        self.replace_certificates(renewed)
+    }
+
+    #[deprecated(note = "renamed to `certificate_expires_at_ms`")]
+    #[doc(hidden)]
+    pub fn expires_at_ms(&self) -> u64 {
+        self.certificate_expires_at_ms()
     }
 }

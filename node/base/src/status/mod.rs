@@ -16,7 +16,7 @@ use tonic_types::{ErrorDetails, StatusExt};
 pub use reason::Reason;
 
 /// The value of the `domain` field in every `google.rpc.ErrorInfo` that Sojourn returns.
-pub const DOMAIN: &str = "sojourn";
+pub const ERROR_INFO_DOMAIN: &str = "sojourn";
 
 /// The error metadata key that lists the regions that were unreachable when the node searched them for a
 /// session.
@@ -24,14 +24,14 @@ pub const UNREACHABLE_REGIONS_KEY: &str = "unasked_regions";
 
 /// The error metadata key for the earliest time at which the ID of an expired or revoked session may be
 /// reused. The time is in milliseconds since the Unix epoch.
-pub const ID_RESERVED_UNTIL_MS_KEY: &str = "id_taken_until_ms";
+pub const ID_RESERVED_UNTIL_MS_METADATA_KEY: &str = "id_taken_until_ms";
 
 /// The error metadata key for the reason that a session was revoked.
 pub const REVOKE_REASON_KEY: &str = "revoke_reason";
 
 /// The value of [`REVOKE_REASON_KEY`] for a session that ended because all sessions of its namespace were
 /// logged out.
-pub const REVOKE_REASON_NAMESPACE: &str = "namespace";
+pub const REVOKE_REASON_NAMESPACE_LOGOUT: &str = "namespace";
 
 /// The error message for a request that uses a session ID that a rotation has replaced.
 pub(crate) const SESSION_ROTATED_MESSAGE: &str = "the session ID was replaced by a rotation";
@@ -59,7 +59,7 @@ impl Failure {
 
     /// Adds a machine-readable metadata entry.
     #[must_use]
-    pub fn with(mut self, key: &str, value: impl ToString) -> Self {
+    pub fn with_metadata(mut self, key: &str, value: impl ToString) -> Self {
         self.metadata.insert(key.to_owned(), value.to_string());
         self
     }
@@ -75,13 +75,15 @@ impl Failure {
     #[must_use]
     pub fn invalid_field(field: &str, allowed: &str) -> Self {
         let message = format!("{field} must be {allowed}");
-        Self::new(Reason::InvalidField, message).with("field", field).with("allowed", allowed)
+        Self::new(Reason::InvalidField, message)
+            .with_metadata("field", field)
+            .with_metadata("allowed", allowed)
     }
 
     /// Returns whether the failure guarantees that the request had no effect. For example, an invalid
     /// argument or a failed precondition guarantees that, but a timeout does not.
     #[must_use]
-    pub fn changed_nothing(&self) -> bool {
+    pub fn guarantees_no_effect(&self) -> bool {
         use Code::{Aborted, AlreadyExists, FailedPrecondition, InvalidArgument, NotFound};
         matches!(
             self.reason.code(),
@@ -95,8 +97,12 @@ impl Failure {
     /// That failure means that the write was applied, although too few replicas confirmed it. The client
     /// therefore needs the ID to use or revoke the session.
     #[must_use]
-    pub fn with_new_id(self, session_id: &str) -> Self {
-        if self.reason == Reason::ConsistencyNotReached { self.with("session_id", session_id) } else { self }
+    pub fn with_new_session_id(self, session_id: &str) -> Self {
+        if self.reason == Reason::ConsistencyNotReached {
+            self.with_metadata("session_id", session_id)
+        } else {
+            self
+        }
     }
 
     /// Creates the failure for a session ID that is unknown or has expired.
@@ -108,14 +114,14 @@ impl Failure {
     /// Creates the failure for a session ID that a rotation has replaced. `at_ms` is the time of the
     /// rotation, in milliseconds since the Unix epoch.
     #[must_use]
-    pub fn rotated(at_ms: u64) -> Self {
-        Self::new(Reason::SessionRotated, SESSION_ROTATED_MESSAGE).with("rotated_at_ms", at_ms)
+    pub fn session_rotated(at_ms: u64) -> Self {
+        Self::new(Reason::SessionRotated, SESSION_ROTATED_MESSAGE).with_metadata("rotated_at_ms", at_ms)
     }
 
     /// Creates the failure for a session that this replica has received only partially, and is still
     /// fetching.
     #[must_use]
-    pub fn incomplete() -> Self {
+    pub fn session_incomplete() -> Self {
         let message = "this replica has only a part of the session and is fetching the rest";
         Self::new(Reason::SessionIncomplete, message)
     }
@@ -168,7 +174,7 @@ impl From<pb::Error> for Failure {
 #[must_use]
 pub fn to_grpc_status(error: pb::Error) -> Status {
     let metadata: HashMap<String, String> = error.metadata.into_iter().collect();
-    let mut details = ErrorDetails::with_error_info(error.reason, DOMAIN, metadata);
+    let mut details = ErrorDetails::with_error_info(error.reason, ERROR_INFO_DOMAIN, metadata);
     if error.retry_after_ms > 0 {
         details.set_retry_info(Some(Duration::from_millis(error.retry_after_ms.into())));
     }
@@ -192,6 +198,42 @@ impl Failure {
     #[doc(hidden)]
     pub fn fact(&self, name: &str) -> Option<&str> {
         self.metadata_value(name)
+    }
+}
+
+#[deprecated(note = "renamed to `ERROR_INFO_DOMAIN`")]
+#[doc(hidden)]
+pub const DOMAIN: &str = ERROR_INFO_DOMAIN;
+
+impl Failure {
+    #[deprecated(note = "renamed to `with_metadata`")]
+    #[doc(hidden)]
+    pub fn with(self, key: &str, value: impl ToString) -> Self {
+        self.with_metadata(key, value)
+    }
+
+    #[deprecated(note = "renamed to `with_new_session_id`")]
+    #[doc(hidden)]
+    pub fn with_new_id(self, session_id: &str) -> Self {
+        self.with_new_session_id(session_id)
+    }
+
+    #[deprecated(note = "renamed to `session_rotated`")]
+    #[doc(hidden)]
+    pub fn rotated(at_ms: u64) -> Self {
+        Self::session_rotated(at_ms)
+    }
+
+    #[deprecated(note = "renamed to `session_incomplete`")]
+    #[doc(hidden)]
+    pub fn incomplete() -> Self {
+        Self::session_incomplete()
+    }
+
+    #[deprecated(note = "renamed to `guarantees_no_effect`")]
+    #[doc(hidden)]
+    pub fn changed_nothing(&self) -> bool {
+        self.guarantees_no_effect()
     }
 }
 

@@ -18,24 +18,26 @@ impl From<StepError> for Failure {
             StepError::AlreadyExists => {
                 Self::new(Reason::SessionExists, "a session with this ID already exists, or existed before")
             }
-            StepError::Partial => Self::incomplete(),
+            StepError::Partial => Self::session_incomplete(),
             StepError::LimitExceeded { field, limit, actual } => {
                 let message = format!(
                     "the write would exceed {field}: it needs {actual}, but at most {limit} is allowed"
                 );
-                let failure = Self::new(Reason::LimitExceeded, message).with("field", field);
-                failure.with("limit", limit).with("actual", actual)
+                let failure = Self::new(Reason::LimitExceeded, message).with_metadata("field", field);
+                failure.with_metadata("limit", limit).with_metadata("actual", actual)
             }
             StepError::InvalidArgument { field, detail } => {
                 let message = format!("{field} {detail}");
                 let allowed = detail.strip_prefix("must be ").unwrap_or(&detail);
-                Self::new(Reason::InvalidField, message).with("field", field).with("allowed", allowed)
+                Self::new(Reason::InvalidField, message)
+                    .with_metadata("field", field)
+                    .with_metadata("allowed", allowed)
             }
             StepError::NotAsExpected { index } => {
                 let message = format!(
                     "the condition expected_here[{index}] is not met on this replica; nothing was changed"
                 );
-                Self::new(Reason::NotAsExpected, message).with("index", index)
+                Self::new(Reason::NotAsExpected, message).with_metadata("index", index)
             }
         }
     }

@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn every_reason_converts_to_grpc_status_and_stream_error() {
     for reason in Reason::ALL {
-        let failure = Failure::new(*reason, "what went wrong").with("field", "namespace");
+        let failure = Failure::new(*reason, "what went wrong").with_metadata("field", "namespace");
         let error = failure.clone().into_error();
         assert_eq!(error.code, i32::from(reason.code()));
         assert_eq!(error.reason, reason.as_str());

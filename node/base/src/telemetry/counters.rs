@@ -13,7 +13,7 @@ use super::redis::{RedisCounters, WriteDiscardReason};
 pub struct Counters {
     read_count: AtomicU64,
     write_count: AtomicU64,
-    replayed_id_count: AtomicU64,
+    rotated_session_id_reuse_count: AtomicU64,
     redis: RedisCounters,
     exported_record_count: AtomicU64,
     imported_record_count: AtomicU64,
@@ -65,15 +65,15 @@ impl Counters {
 
     /// Counts a replay: a request that used an old session ID after the session had been given a new ID
     /// (rotated).
-    pub fn add_replay(&self) {
-        self.replayed_id_count.fetch_add(1, Ordering::Relaxed);
+    pub fn record_session_id_replay(&self) {
+        self.rotated_session_id_reuse_count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the number of requests that used an old session ID after the session had been given a new ID
     /// (rotated).
     #[must_use]
-    pub fn replays(&self) -> u64 {
-        self.replayed_id_count.load(Ordering::Relaxed)
+    pub fn session_id_replay_count(&self) -> u64 {
+        self.rotated_session_id_reuse_count.load(Ordering::Relaxed)
     }
 
     /// Returns the counters of the port that serves Redis clients.
@@ -90,24 +90,24 @@ impl Counters {
     }
 
     /// Adds `count` to the number of exported records.
-    pub fn add_exported(&self, count: u64) {
+    pub fn add_exported_records(&self, count: u64) {
         self.exported_record_count.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Adds `count` to the number of records that imports have created or changed.
-    pub fn add_imported(&self, count: u64) {
+    pub fn add_imported_records(&self, count: u64) {
         self.imported_record_count.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Returns the number of records exported since startup.
     #[must_use]
-    pub fn exported(&self) -> u64 {
+    pub fn exported_record_count(&self) -> u64 {
         self.exported_record_count.load(Ordering::Relaxed)
     }
 
     /// Returns the number of records that imports have created or changed since startup.
     #[must_use]
-    pub fn imported(&self) -> u64 {
+    pub fn imported_record_count(&self) -> u64 {
         self.imported_record_count.load(Ordering::Relaxed)
     }
 
@@ -137,5 +137,43 @@ impl Counters {
     #[doc(hidden)]
     pub fn durations(&self) -> &LatencyHistograms {
         self.latencies()
+    }
+}
+
+impl Counters {
+    #[deprecated(note = "renamed to `record_session_id_replay`")]
+    #[doc(hidden)]
+    pub fn add_replay(&self) {
+        self.record_session_id_replay()
+    }
+
+    #[deprecated(note = "renamed to `session_id_replay_count`")]
+    #[doc(hidden)]
+    pub fn replays(&self) -> u64 {
+        self.session_id_replay_count()
+    }
+
+    #[deprecated(note = "renamed to `add_exported_records`")]
+    #[doc(hidden)]
+    pub fn add_exported(&self, count: u64) {
+        self.add_exported_records(count)
+    }
+
+    #[deprecated(note = "renamed to `add_imported_records`")]
+    #[doc(hidden)]
+    pub fn add_imported(&self, count: u64) {
+        self.add_imported_records(count)
+    }
+
+    #[deprecated(note = "renamed to `exported_record_count`")]
+    #[doc(hidden)]
+    pub fn exported(&self) -> u64 {
+        self.exported_record_count()
+    }
+
+    #[deprecated(note = "renamed to `imported_record_count`")]
+    #[doc(hidden)]
+    pub fn imported(&self) -> u64 {
+        self.imported_record_count()
     }
 }

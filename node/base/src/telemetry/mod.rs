@@ -23,7 +23,7 @@ pub use logs::init_logs;
 pub use macros::LogTarget;
 pub use readiness::Readiness;
 pub use redis::{CommandCountBatch, CommandStats, ConnectionCounts, RedisCounters, WriteDiscardReason};
-pub use resources::{available_cpu_cores, default_record_cache_bytes, record_cache_bytes_for_budget};
+pub use resources::{available_cpu_cores, cache_bytes_for_process_budget, default_record_cache_bytes};
 pub use traces::{TraceParent, TraceSampler};
 #[doc(hidden)]
 pub use tracing;

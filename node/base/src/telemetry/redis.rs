@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 pub enum WriteDiscardReason {
     /// The write targeted a deleted key that may never be written again, because its prefix has the setting
     /// `after_delete = "never"`. That setting is for session libraries that never reuse a session ID.
-    KeyNeverReused,
+    KeyPermanentlyDeleted,
     /// Another client deleted the key after the writing connection had read it. Such writes are discarded if
     /// the key's prefix has the setting `after_delete = "if_seen_absent"`.
     DeletedSinceRead,
@@ -22,13 +22,14 @@ pub enum WriteDiscardReason {
 
 impl WriteDiscardReason {
     /// All reasons for discarding a write, in declaration order.
-    pub const ALL: [Self; 3] = [Self::KeyNeverReused, Self::DeletedSinceRead, Self::DeletedDuringCommit];
+    pub const ALL: [Self; 3] =
+        [Self::KeyPermanentlyDeleted, Self::DeletedSinceRead, Self::DeletedDuringCommit];
 
     /// Returns the reason's label in metrics and logs.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Self::KeyNeverReused => "never",
+            Self::KeyPermanentlyDeleted => "never",
             Self::DeletedSinceRead => "if_seen_absent",
             Self::DeletedDuringCommit => "superseded",
         }
@@ -107,19 +108,19 @@ pub struct RedisCounters {
     discarded_writes_by_reason: [AtomicU64; WriteDiscardReason::ALL.len()],
     command_counters: OnceLock<Vec<CommandCounter>>,
     connection_counts: Mutex<ConnectionCounts>,
-    prefixes_without_logout_rule: Mutex<Vec<(String, u64)>>,
+    unprotected_session_prefixes: Mutex<Vec<(String, u64)>>,
 }
 
 impl RedisCounters {
     /// Counts one write that was discarded for the given reason.
-    pub fn record_discarded_write(&self, rule: WriteDiscardReason) {
-        self.discarded_writes_by_reason[rule as usize].fetch_add(1, Ordering::Relaxed);
+    pub fn record_discarded_write(&self, reason: WriteDiscardReason) {
+        self.discarded_writes_by_reason[reason as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the number of writes that were discarded for the given reason.
     #[must_use]
-    pub fn discarded_write_count(&self, rule: WriteDiscardReason) -> u64 {
-        self.discarded_writes_by_reason[rule as usize].load(Ordering::Relaxed)
+    pub fn discarded_write_count(&self, reason: WriteDiscardReason) -> u64 {
+        self.discarded_writes_by_reason[reason as usize].load(Ordering::Relaxed)
     }
 
     /// Creates a counter for each command name. Commands are then identified by their index in `names`. Only
@@ -178,15 +179,15 @@ impl RedisCounters {
 
     /// Replaces the list of Redis key prefixes that appear to store sessions, but whose keys a late write
     /// could recreate after a logout. Each prefix is paired with the number of keys created under it.
-    pub fn set_prefixes_without_logout_rule(&self, families: Vec<(String, u64)>) {
-        *self.prefixes_without_logout_rule.lock() = families;
+    pub fn set_unprotected_session_prefixes(&self, prefixes: Vec<(String, u64)>) {
+        *self.unprotected_session_prefixes.lock() = prefixes;
     }
 
     /// Returns the Redis key prefixes that appear to store sessions, but whose keys a late write could
     /// recreate after a logout, because no `after_delete` rule protects them. Each prefix is paired with the
     /// number of keys created under it.
     #[must_use]
-    pub fn prefixes_without_logout_rule(&self) -> Vec<(String, u64)> {
-        self.prefixes_without_logout_rule.lock().clone()
+    pub fn unprotected_session_prefixes(&self) -> Vec<(String, u64)> {
+        self.unprotected_session_prefixes.lock().clone()
     }
 }

@@ -9,7 +9,7 @@ use sysinfo::System;
 const NON_CACHE_MEMORY_BYTES: u64 = 256 << 20;
 
 /// The minimum size of the session record cache when it is sized automatically, in bytes.
-const RECORD_CACHE_BYTES_MIN: u64 = 64 << 20;
+const SESSION_CACHE_BYTES_MIN: u64 = 64 << 20;
 
 /// Returns the default size of the record cache: half of the machine's or container's memory, after
 /// subtracting a fixed overhead. The other half is left for bursts, the page cache and other processes.
@@ -19,7 +19,7 @@ pub fn default_record_cache_bytes() -> usize {
     system.refresh_memory();
     let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let allowed = cgroup_memory_limit_bytes(&cgroups, Path::new("/sys/fs/cgroup")).unwrap_or(u64::MAX);
-    usize::try_from(record_cache_bytes_for_memory(system.total_memory().min(allowed))).unwrap_or(usize::MAX)
+    usize::try_from(cache_bytes_for_total_memory(system.total_memory().min(allowed))).unwrap_or(usize::MAX)
 }
 
 /// Returns the lowest memory limit of this process's cgroup and its ancestors, in bytes. `cgroups` is the
@@ -51,12 +51,12 @@ fn cgroup_memory_limit_bytes(cgroups: &str, mount: &Path) -> Option<u64> {
 ///
 /// The rest is left for the replication log, the database, the responses that are saved to deduplicate
 /// retried writes, and heap fragmentation, which grows with the cache.
-pub fn record_cache_bytes_for_budget(process_bytes: usize) -> usize {
+pub fn cache_bytes_for_process_budget(process_bytes: usize) -> usize {
     process_bytes - (process_bytes / 2).min((128 << 20) + process_bytes / 4)
 }
 
-fn record_cache_bytes_for_memory(memory_bytes: u64) -> u64 {
-    (memory_bytes.saturating_sub(NON_CACHE_MEMORY_BYTES) / 2).max(RECORD_CACHE_BYTES_MIN)
+fn cache_bytes_for_total_memory(memory_bytes: u64) -> u64 {
+    (memory_bytes.saturating_sub(NON_CACHE_MEMORY_BYTES) / 2).max(SESSION_CACHE_BYTES_MIN)
 }
 
 /// Returns the number of CPU cores that the process may use, given its affinity and container quota. Returns
@@ -85,8 +85,8 @@ mod tests {
     #[test]
     fn record_cache_gets_half_of_spare_memory_with_a_minimum() {
         const GIB: u64 = 1 << 30;
-        assert_eq!(record_cache_bytes_for_memory(2 * GIB), 896 << 20);
-        assert_eq!(record_cache_bytes_for_memory(0), 64 << 20);
+        assert_eq!(cache_bytes_for_total_memory(2 * GIB), 896 << 20);
+        assert_eq!(cache_bytes_for_total_memory(0), 64 << 20);
         assert!(default_record_cache_bytes() >= 64 << 20 && available_cpu_cores() > 0);
     }
 
@@ -119,6 +119,6 @@ mod tests {
 
     #[test]
     fn memory_budget_reserves_space_outside_record_cache() {
-        assert_eq!([1, 256 << 20, 2 << 30].map(record_cache_bytes_for_budget), [1, 128 << 20, 1_408 << 20]);
+        assert_eq!([1, 256 << 20, 2 << 30].map(cache_bytes_for_process_budget), [1, 128 << 20, 1_408 << 20]);
     }
 }

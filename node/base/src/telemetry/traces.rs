@@ -57,7 +57,7 @@ impl TraceSampler {
     /// Creates the server span for a request. If the request has a `traceparent`, the span continues that
     /// trace. Otherwise, a sampled fraction of requests start a new trace, and the rest get a disabled span.
     #[must_use]
-    pub fn request_span(self, method: &'static str, traceparent: &str, rng: &SharedRng) -> Span {
+    pub fn create_request_span(self, method: &'static str, traceparent: &str, rng: &SharedRng) -> Span {
         let Some(ratio) = self.sample_ratio else { return Span::none() };
         if traceparent.is_empty() && !(ratio > 0.0 && rng.with(|rng| rng.random_bool(ratio))) {
             return Span::none();
@@ -211,10 +211,10 @@ pub fn received(traceparent: &str) -> Option<TraceParent> {
 }
 
 impl TraceSampler {
-    #[deprecated(note = "renamed to `request_span`")]
+    #[deprecated(note = "renamed to `create_request_span`")]
     #[doc(hidden)]
     pub fn of_call(self, method: &'static str, traceparent: &str, rng: &SharedRng) -> Span {
-        self.request_span(method, traceparent, rng)
+        self.create_request_span(method, traceparent, rng)
     }
 }
 

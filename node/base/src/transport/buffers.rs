@@ -24,7 +24,7 @@ struct BufferUsageLedger {
     /// count toward the shared budget. Maps each connection's account ID to its excess bytes and the token
     /// that closes it.
     usage_by_account: BTreeMap<u64, (usize, CancellationToken)>,
-    total_metered_bytes: usize,
+    total_bytes_over_allowance: usize,
     eviction_count: u64,
 }
 
@@ -41,7 +41,7 @@ struct BufferAccountState {
 }
 
 /// A guard that counts a buffer's size toward its connection's memory usage until the guard is dropped.
-pub struct BufferCharge {
+pub struct BufferMemoryGuard {
     account: BufferAccount,
     bytes: usize,
 }
@@ -77,12 +77,12 @@ impl ClientBufferBudget {
         if excess == 0 || account.eviction_token.is_cancelled() {
             return;
         }
-        ledger.total_metered_bytes += excess;
+        ledger.total_bytes_over_allowance += excess;
         ledger.usage_by_account.insert(account.id, (excess, account.eviction_token.clone()));
         if excess > self.total_bytes_max / 2 {
             ledger.evict_account(account.id);
         }
-        while ledger.total_metered_bytes > self.total_bytes_max
+        while ledger.total_bytes_over_allowance > self.total_bytes_max
             && let Some((&largest, _)) = ledger.usage_by_account.iter().max_by_key(|(_, (bytes, _))| *bytes)
         {
             ledger.evict_account(largest);
@@ -92,7 +92,7 @@ impl ClientBufferBudget {
 
 impl BufferUsageLedger {
     fn remove_account(&mut self, id: u64) -> Option<(usize, CancellationToken)> {
-        self.usage_by_account.remove(&id).inspect(|(bytes, _)| self.total_metered_bytes -= bytes)
+        self.usage_by_account.remove(&id).inspect(|(bytes, _)| self.total_bytes_over_allowance -= bytes)
     }
 
     fn evict_account(&mut self, id: u64) {
@@ -113,8 +113,8 @@ impl BufferUsageLedger {
 
 impl BufferAccount {
     /// Counts `bytes` toward this connection's memory usage until the returned guard is dropped.
-    pub fn charge(&self, bytes: usize) -> BufferCharge {
-        let mut charge = BufferCharge { account: self.clone(), bytes: 0 };
+    pub fn track_memory(&self, bytes: usize) -> BufferMemoryGuard {
+        let mut charge = BufferMemoryGuard { account: self.clone(), bytes: 0 };
         charge.resize(bytes);
         charge
     }
@@ -126,7 +126,7 @@ impl BufferAccount {
     }
 }
 
-impl BufferCharge {
+impl BufferMemoryGuard {
     /// Returns the number of bytes that this guard counts toward its connection's memory usage.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -149,7 +149,7 @@ impl BufferCharge {
     }
 }
 
-impl Drop for BufferCharge {
+impl Drop for BufferMemoryGuard {
     fn drop(&mut self) {
         self.resize(0);
     }
@@ -164,18 +164,19 @@ mod tests {
         let buffers = ClientBufferBudget::new(100);
         let accounts = [(); 4].map(|()| buffers.open_account(10));
         let evicted = || accounts.each_ref().map(|account| account.eviction_token().is_cancelled());
-        let mut charges = vec![accounts[0].charge(60), accounts[1].charge(50), accounts[2].charge(20)];
-        charges.push(accounts[3].charge(10));
+        let mut charges =
+            vec![accounts[0].track_memory(60), accounts[1].track_memory(50), accounts[2].track_memory(20)];
+        charges.push(accounts[3].track_memory(10));
         assert_eq!(evicted(), [false; 4]);
         charges[2].resize(21);
         assert_eq!(evicted(), [true, false, false, false]);
-        charges.push(accounts[1].charge(11));
+        charges.push(accounts[1].track_memory(11));
         assert_eq!(
             evicted(),
             [true, true, false, false],
             "an account over half of the budget must be evicted"
         );
         drop(charges);
-        assert_eq!(buffers.usage_ledger.lock().total_metered_bytes, 0);
+        assert_eq!(buffers.usage_ledger.lock().total_bytes_over_allowance, 0);
     }
 }

@@ -21,7 +21,7 @@ use crate::security::{IdentityError, NodeTls, PeerIdentity};
 
 /// The identity that the certificate of a dialed peer must have.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum PeerExpectation {
+pub enum ExpectedPeerIdentity {
     /// A specific node, identified by its name and region.
     Node {
         /// The expected node name.
@@ -38,11 +38,11 @@ pub enum PeerExpectation {
 pub trait PeerChannels: Send + Sync + 'static {
     /// Returns a channel to `address` (`host:port`). The channel connects on first use, and reconnects after
     /// a failure. Callers with the same address and expected peer share one channel.
-    fn channel(&self, address: &str, expect: PeerExpectation) -> Channel;
+    fn channel(&self, address: &str, expect: ExpectedPeerIdentity) -> Channel;
 
     /// Removes an unresponsive channel from the cache, so that the next caller gets a new connection.
     /// Existing users keep the old connection until it breaks.
-    fn forget(&self, address: &str, expect: &PeerExpectation);
+    fn forget(&self, address: &str, expect: &ExpectedPeerIdentity);
 
     /// Returns the DNS cache, which maps each `host:port` to the last IP address and port at which that peer
     /// was reached. The node saves the cache across restarts.
@@ -57,13 +57,13 @@ pub trait PeerChannels: Send + Sync + 'static {
 
 /// Addresses to dial instead of the addresses that nodes advertise. Maps a region, and then a node name, to a
 /// `host:port`.
-pub type PeerRoutes = BTreeMap<String, BTreeMap<String, String>>;
+pub type PeerAddressOverrides = BTreeMap<String, BTreeMap<String, String>>;
 
 /// The `PeerChannels` implementation that connects with mutual TLS over the `Network` trait.
 pub struct TlsChannels {
     dialer: Arc<PeerDialer>,
-    address_overrides: PeerRoutes,
-    cached_channels: Mutex<BTreeMap<(String, PeerExpectation), Channel>>,
+    address_overrides: PeerAddressOverrides,
+    cached_channels: Mutex<BTreeMap<(String, ExpectedPeerIdentity), Channel>>,
 }
 
 struct PeerDialer {
@@ -82,7 +82,7 @@ impl TlsChannels {
         env: Environment,
         tls: NodeTls,
         limits: TransportLimits,
-        address_overrides: PeerRoutes,
+        address_overrides: PeerAddressOverrides,
     ) -> Self {
         let dialer = Arc::new(PeerDialer {
             env,
@@ -96,20 +96,20 @@ impl TlsChannels {
 
     /// Returns the address to dial for the expected node: the configured override if there is one, and
     /// otherwise `address`.
-    fn address_to_dial<'a>(&'a self, address: &'a str, expect: &PeerExpectation) -> &'a str {
+    fn address_to_dial<'a>(&'a self, address: &'a str, expect: &ExpectedPeerIdentity) -> &'a str {
         match expect {
-            PeerExpectation::Node { name, region } => self
+            ExpectedPeerIdentity::Node { name, region } => self
                 .address_overrides
                 .get(region)
                 .and_then(|nodes| nodes.get(name))
                 .map_or(address, String::as_str),
-            PeerExpectation::AnyNode => address,
+            ExpectedPeerIdentity::AnyNode => address,
         }
     }
 }
 
 impl PeerChannels for TlsChannels {
-    fn channel(&self, address: &str, expect: PeerExpectation) -> Channel {
+    fn channel(&self, address: &str, expect: ExpectedPeerIdentity) -> Channel {
         let address = self.address_to_dial(address, &expect).to_owned();
         let mut cached = self.cached_channels.lock();
         if let Some(channel) = cached.get(&(address.clone(), expect.clone())) {
@@ -120,7 +120,7 @@ impl PeerChannels for TlsChannels {
         channel
     }
 
-    fn forget(&self, address: &str, expect: &PeerExpectation) {
+    fn forget(&self, address: &str, expect: &ExpectedPeerIdentity) {
         let address = self.address_to_dial(address, expect).to_owned();
         self.cached_channels.lock().remove(&(address, expect.clone()));
     }
@@ -135,7 +135,7 @@ impl PeerChannels for TlsChannels {
 }
 
 impl PeerDialer {
-    fn build_lazy_channel(self: Arc<Self>, address: String, expect: PeerExpectation) -> Channel {
+    fn build_lazy_channel(self: Arc<Self>, address: String, expect: ExpectedPeerIdentity) -> Channel {
         let limits = &self.limits;
         let timeout = Duration::from_millis(limits.connect_timeout_ms);
         // The URI only sets the HTTP/2 `:authority` header. The connector below dials `address`.
@@ -157,7 +157,7 @@ let expect = expect.clone();
     async fn connect(
         &self,
         address: &str,
-        expect: &PeerExpectation,
+        expect: &ExpectedPeerIdentity,
     ) -> io::Result<ClosableStream<TlsStream<Box<dyn Connection>>>> {
         let host = tls_server_name(address)?;
         let (connection, resolved_address) = self.dns_cache.connect(&self.env, address).await?;
@@ -200,20 +200,20 @@ impl PeerDialer {
 fn check_peer_identity(
     leaf: Option<&[u8]>,
     cluster_id: &str,
-    expect: &PeerExpectation,
+    expect: &ExpectedPeerIdentity,
 ) -> Result<(), String> {
     let identity = leaf
         .ok_or(IdentityError::Missing)
         .and_then(|leaf| PeerIdentity::from_certificate(leaf, cluster_id))
         .map_err(|error| error.to_string())?;
     match (&identity, expect) {
-        (PeerIdentity::Node { .. }, PeerExpectation::AnyNode) => Ok(()),
+        (PeerIdentity::Node { .. }, ExpectedPeerIdentity::AnyNode) => Ok(()),
         (
             PeerIdentity::Node { name, region },
-            PeerExpectation::Node { name: wanted, region: wanted_region },
+            ExpectedPeerIdentity::Node { name: wanted, region: wanted_region },
         ) if name == wanted && region == wanted_region => Ok(()),
-        (_, PeerExpectation::AnyNode) => Err(format!("expected a node, but reached {identity}")),
-        (_, PeerExpectation::Node { name, region }) => {
+        (_, ExpectedPeerIdentity::AnyNode) => Err(format!("expected a node, but reached {identity}")),
+        (_, ExpectedPeerIdentity::Node { name, region }) => {
             Err(format!("expected node {name} in region {region}, but reached {identity}"))
         }
     }
@@ -225,3 +225,11 @@ fn tls_server_name(address: &str) -> io::Result<ServerName<'static>> {
     let (host, _) = split_address(address).ok_or_else(invalid)?;
     ServerName::try_from(host.to_owned()).map_err(|_| invalid())
 }
+
+#[deprecated(note = "renamed to `ExpectedPeerIdentity`")]
+#[doc(hidden)]
+pub type PeerExpectation = ExpectedPeerIdentity;
+
+#[deprecated(note = "renamed to `PeerAddressOverrides`")]
+#[doc(hidden)]
+pub type PeerRoutes = PeerAddressOverrides;

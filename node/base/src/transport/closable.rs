@@ -15,12 +15,12 @@ pub(super) struct ClosableStream<S, T = ()> {
     close_signal: Option<BoxFuture<'static, ()>>,
     /// A value that is dropped together with the stream, such as the permit that counts the connection toward
     /// a limit.
-    pub(super) attachment: T,
+    pub(super) connection_context: T,
 }
 
 impl<S, T> ClosableStream<S, T> {
-    pub(super) fn new(stream: S, close: BoxFuture<'static, ()>, attachment: T) -> Self {
-        Self { stream, close_signal: Some(close), attachment }
+    pub(super) fn new(stream: S, close: BoxFuture<'static, ()>, connection_context: T) -> Self {
+        Self { stream, close_signal: Some(close), connection_context }
     }
 
     fn check_open(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
@@ -34,7 +34,7 @@ impl<S, T> ClosableStream<S, T> {
     /// Without this check, a peer that stops reading could keep the connection open. Writes that make
     /// progress need no check, because HTTP/2 always has a read pending, and every read checks the close
     /// signal.
-    fn check_open_if_write_blocked<R>(
+    fn abort_blocked_write_if_closed<R>(
         &mut self,
         cx: &mut Context<'_>,
         written: Poll<io::Result<R>>,
@@ -72,17 +72,17 @@ impl<S: AsyncBufRead + Unpin, T: Unpin> AsyncBufRead for ClosableStream<S, T> {
 impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for ClosableStream<S, T> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.check_open_if_write_blocked(cx, written)
+        self.abort_blocked_write_if_closed(cx, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.check_open_if_write_blocked(cx, flushed)
+        self.abort_blocked_write_if_closed(cx, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let closed = Pin::new(&mut self.stream).poll_shutdown(cx);
-        self.check_open_if_write_blocked(cx, closed)
+        self.abort_blocked_write_if_closed(cx, closed)
     }
 
     fn poll_write_vectored(
@@ -91,7 +91,7 @@ impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for ClosableStream<S, T> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
-        self.check_open_if_write_blocked(cx, written)
+        self.abort_blocked_write_if_closed(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {

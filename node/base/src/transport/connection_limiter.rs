@@ -14,7 +14,7 @@ use crate::security::{IdentityError, PeerIdentity};
 
 /// The number of connections that are reserved for other nodes and operators, so that clients cannot lock
 /// them out. It allows several connections from each node of the largest supported cluster.
-const RESERVED_CONNECTIONS_MAX: usize = 4_096;
+const NODE_AND_OPERATOR_CONNECTIONS_MAX: usize = 4_096;
 
 /// Minimum interval between log messages about rejected connections.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -22,7 +22,7 @@ const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Enforces a node's total and per-client connection limits.
 pub(super) struct ConnectionLimiter {
     client_connection_permits: Arc<Semaphore>,
-    reserved_connection_permits: Arc<Semaphore>,
+    node_and_operator_permits: Arc<Semaphore>,
     /// The number of open connections, by client name.
     connection_count_by_client: Arc<Mutex<HashMap<String, u32>>>,
     limits: TransportLimits,
@@ -34,7 +34,7 @@ pub(super) struct ConnectionLimiter {
 pub(super) struct ConnectionPermit {
     client_name: String,
     connection_count_by_client: Arc<Mutex<HashMap<String, u32>>>,
-    _pool_permit: OwnedSemaphorePermit,
+    _node_wide_limit_permit: OwnedSemaphorePermit,
 }
 
 impl Drop for ConnectionPermit {
@@ -59,7 +59,7 @@ impl ConnectionLimiter {
     pub(super) fn new(limits: &TransportLimits, clock: Arc<dyn Clock>) -> Self {
         Self {
             client_connection_permits: Arc::new(Semaphore::new(limits.connections_max)),
-            reserved_connection_permits: Arc::new(Semaphore::new(RESERVED_CONNECTIONS_MAX)),
+            node_and_operator_permits: Arc::new(Semaphore::new(NODE_AND_OPERATOR_CONNECTIONS_MAX)),
             connection_count_by_client: Arc::default(),
             limits: limits.clone(),
             clock,
@@ -82,7 +82,7 @@ impl ConnectionLimiter {
             Err(_) => false,
         };
         let pool =
-            if is_reserved { &self.reserved_connection_permits } else { &self.client_connection_permits };
+            if is_reserved { &self.node_and_operator_permits } else { &self.client_connection_permits };
         let Ok(permit) = pool.clone().try_acquire_owned() else {
             self.record_rejection("clients", self.limits.connections_max);
             return None;
@@ -99,7 +99,7 @@ impl ConnectionLimiter {
         Some(ConnectionPermit {
             client_name: client.to_owned(),
             connection_count_by_client: self.connection_count_by_client.clone(),
-            _pool_permit: permit,
+            _node_wide_limit_permit: permit,
         })
     }
 

@@ -80,7 +80,7 @@ where
                 Either::Right(Box::pin(async move {
                     let response = response.await?;
                     Ok(match meter {
-                        Some(meter) => meter.meter_response(response).await,
+                        Some(meter) => meter.track_response_memory(response).await,
                         None => response,
                     })
                 }))

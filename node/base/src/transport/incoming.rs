@@ -40,7 +40,7 @@ impl Connected for AcceptedConnection {
     type ConnectInfo = PeerConnection;
 
     fn connect_info(&self) -> PeerConnection {
-        self.attachment.0.clone()
+        self.connection_context.0.clone()
     }
 }
 

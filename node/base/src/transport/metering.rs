@@ -15,7 +15,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 
-use super::buffers::{BufferAccount, BufferCharge};
+use super::buffers::{BufferAccount, BufferMemoryGuard};
 
 /// The size of a gRPC message prefix: one flag byte and a 4-byte length.
 const MESSAGE_PREFIX_BYTES: usize = 5;
@@ -23,7 +23,7 @@ const MESSAGE_PREFIX_BYTES: usize = 5;
 /// costs an allocation, which is not worth it for smaller frames.
 const METERED_FRAME_BYTES_MIN: usize = 4 << 10;
 
-type NextFrame = Option<Result<Frame<Bytes>, Status>>;
+type PolledBodyFrame = Option<Result<Frame<Bytes>, Status>>;
 
 /// Counts the buffer memory of one gRPC stream toward its connection's limit. Handlers can get the meter from
 /// the extensions of a client's request.
@@ -33,7 +33,7 @@ pub struct StreamBufferMeter {
 }
 
 struct RequestBufferUsage {
-    largest_message_charge: BufferCharge,
+    largest_message_memory_guard: BufferMemoryGuard,
     /// The size of the most recent fully received request message, in bytes. If one data frame completed
     /// several messages, this is the size of the largest.
     latest_message_bytes: usize,
@@ -44,7 +44,7 @@ impl StreamBufferMeter {
     /// extensions. Also wraps the request body, so that the body reports its message sizes to the meter.
     pub(super) fn attach_to_request(buffer_account: BufferAccount, request: &mut Request<Body>) -> Arc<Self> {
         let request_usage = Mutex::new(RequestBufferUsage {
-            largest_message_charge: buffer_account.charge(0),
+            largest_message_memory_guard: buffer_account.track_memory(0),
             latest_message_bytes: 0,
         });
         let meter = Arc::new(Self { buffer_account, request_usage });
@@ -61,18 +61,18 @@ impl StreamBufferMeter {
     /// Counts the size of the most recently received request message toward the connection's memory usage,
     /// until the returned guard is dropped. Keep the guard while queued requests still point into that
     /// message's buffer.
-    pub fn charge_latest_message(&self) -> BufferCharge {
-        self.buffer_account.charge(self.request_usage.lock().latest_message_bytes)
+    pub fn track_latest_message_memory(&self) -> BufferMemoryGuard {
+        self.buffer_account.track_memory(self.request_usage.lock().latest_message_bytes)
     }
 
-    pub(super) async fn meter_response(&self, mut response: Response<Body>) -> Response<Body> {
+    pub(super) async fn track_response_memory(&self, mut response: Response<Body>) -> Response<Body> {
         if !response.body().is_end_stream() {
             let body = std::mem::take(response.body_mut());
             let mut body = MeteredResponseBody {
                 body,
                 prefetched_frame: None,
                 buffer_account: self.buffer_account.clone(),
-                largest_frame_charge: None,
+                largest_frame_memory_guard: None,
             };
             // HTTP/2 polls a body only when the client's flow-control window is open. Poll the first frame
             // now, because a unary response would otherwise stay uncharged until then.
@@ -130,7 +130,7 @@ impl HttpBody for MeteredRequestBody {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<PolledBodyFrame> {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         if let Poll::Ready(Some(Ok(frame))) = &polled
             && let Some(data) = frame.data_ref()
@@ -141,11 +141,11 @@ impl HttpBody for MeteredRequestBody {
             // Count an incomplete message too, so that a client cannot use uncharged memory by never
             // finishing a message.
             let largest = received
-                .largest_message_charge
+                .largest_message_memory_guard
                 .bytes()
                 .max(received.latest_message_bytes)
                 .max(self.boundary_tracker.received_bytes);
-            received.largest_message_charge.resize(largest);
+            received.largest_message_memory_guard.resize(largest);
         }
         polled
     }
@@ -163,16 +163,16 @@ struct MeteredResponseBody {
     body: Body,
     /// The first frame of the response body, if `StreamBufferMeter::track_response_memory` has polled it in
     /// advance and it has not been sent yet.
-    prefetched_frame: Option<NextFrame>,
+    prefetched_frame: Option<PolledBodyFrame>,
     buffer_account: BufferAccount,
-    largest_frame_charge: Option<Arc<BufferCharge>>,
+    largest_frame_memory_guard: Option<Arc<BufferMemoryGuard>>,
 }
 
 /// Response data that counts toward its connection's memory usage for as long as HTTP/2 buffers it, even
 /// after the response body has ended.
 struct MeteredResponseData {
     data: Bytes,
-    _charge: Arc<BufferCharge>,
+    _memory_guard: Arc<BufferMemoryGuard>,
 }
 
 impl AsRef<[u8]> for MeteredResponseData {
@@ -182,15 +182,16 @@ impl AsRef<[u8]> for MeteredResponseData {
 }
 
 impl MeteredResponseBody {
-    fn meter_data(&mut self, data: Bytes) -> Bytes {
+    fn track_frame_memory(&mut self, data: Bytes) -> Bytes {
         if data.len() < METERED_FRAME_BYTES_MIN {
             return data;
         }
         // Frames share one charge, for the largest size so far. A larger frame gets a new charge.
-        self.largest_frame_charge.take_if(|charge| charge.bytes() < data.len());
-        let charge =
-            self.largest_frame_charge.get_or_insert_with(|| Arc::new(self.buffer_account.charge(data.len())));
-        Bytes::from_owner(MeteredResponseData { data, _charge: charge.clone() })
+        self.largest_frame_memory_guard.take_if(|charge| charge.bytes() < data.len());
+        let charge = self
+            .largest_frame_memory_guard
+            .get_or_insert_with(|| Arc::new(self.buffer_account.track_memory(data.len())));
+        Bytes::from_owner(MeteredResponseData { data, _memory_guard: charge.clone() })
     }
 }
 
@@ -198,12 +199,12 @@ impl HttpBody for MeteredResponseBody {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<PolledBodyFrame> {
         match self.prefetched_frame.take() {
             Some(frame) => Poll::Ready(frame),
             None => Pin::new(&mut self.body)
                 .poll_frame(cx)
-                .map_ok(|frame| frame.map_data(|data| self.meter_data(data))),
+                .map_ok(|frame| frame.map_data(|data| self.track_frame_memory(data))),
         }
     }
 

@@ -19,12 +19,12 @@ mod slots;
 mod startup;
 
 pub use admission::{AdmissionPolicy, NodeRemovalCheck};
-pub use buffers::{BufferAccount, BufferCharge, ClientBufferBudget};
-pub use channels::{PeerChannels, PeerExpectation, PeerRoutes, TlsChannels};
+pub use buffers::{BufferAccount, BufferMemoryGuard, ClientBufferBudget};
+pub use channels::{ExpectedPeerIdentity, PeerAddressOverrides, PeerChannels, TlsChannels};
 pub use incoming::PeerConnection;
 pub use limits::TransportLimits;
 pub use metering::StreamBufferMeter;
-pub use server::{SharedListener, TransportError, serve, serve_while, serve_with_admission};
+pub use server::{SharedListener, TransportError, serve, serve_until_complete, serve_with_admission};
 pub use slots::{ConnectionSlot, LruConnectionSlots};
 pub use startup::startup_routes;
 
@@ -33,7 +33,11 @@ pub use crate::security::PeerIdentity;
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {self::server::serve_members, self::startup::while_starting};
+pub use {
+    self::channels::{PeerExpectation, PeerRoutes},
+    self::server::{serve_members, serve_while},
+    self::startup::while_starting,
+};
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]

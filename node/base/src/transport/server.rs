@@ -55,7 +55,7 @@ impl Listener for SharedListener {
 ///
 /// Requests that are still in flight may finish in the background. Their connections are then closed, because
 /// no [`AdmissionPolicy`] checked them when they were accepted.
-pub async fn serve_while<T>(
+pub async fn serve_until_complete<T>(
     listener: &SharedListener,
     tls: NodeTls,
     routes: Routes,
@@ -137,4 +137,17 @@ pub async fn serve_members(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), TransportError> {
     serve_with_admission(listener, tls, routes, limits, env, admission, shutdown).await
+}
+
+#[deprecated(note = "renamed to `serve_until_complete`")]
+#[doc(hidden)]
+pub async fn serve_while<T>(
+    listener: &SharedListener,
+    tls: NodeTls,
+    routes: Routes,
+    limits: &TransportLimits,
+    env: &Environment,
+    work: impl Future<Output = T>,
+) -> T {
+    serve_until_complete(listener, tls, routes, limits, env, work).await
 }

@@ -21,8 +21,8 @@ pub struct LruConnectionSlots {
     capacity: usize,
     /// The token that closes each open connection, keyed by the sequence number of the connection's last
     /// activity. The first entry has been idle the longest.
-    eviction_tokens_by_activity: Mutex<BTreeMap<u64, CancellationToken>>,
-    next_activity_seq: AtomicU64,
+    eviction_tokens_in_lru_order: Mutex<BTreeMap<u64, CancellationToken>>,
+    next_activity_sequence_number: AtomicU64,
 }
 
 /// A guard that counts one connection toward the limit, until the guard is dropped or the connection is
@@ -31,7 +31,7 @@ pub struct ConnectionSlot {
     slots: Arc<LruConnectionSlots>,
     /// The sequence number of this connection's last activity, which is its key in
     /// `LruConnectionSlots::eviction_tokens_in_lru_order`. It changes only while that map is locked.
-    last_activity_seq: AtomicU64,
+    last_activity_sequence_number: AtomicU64,
     /// A token that is canceled when a newer connection takes this slot. The slot's owner must then close its
     /// connection.
     pub eviction_token: CancellationToken,
@@ -42,37 +42,39 @@ impl LruConnectionSlots {
     pub fn new(capacity: usize) -> Arc<Self> {
         Arc::new(Self {
             capacity,
-            eviction_tokens_by_activity: Mutex::default(),
-            next_activity_seq: AtomicU64::new(0),
+            eviction_tokens_in_lru_order: Mutex::default(),
+            next_activity_sequence_number: AtomicU64::new(0),
         })
     }
 
     /// Acquires a slot for a new connection. If all slots are still taken after a short wait, evicts the
     /// connection that has been idle the longest.
     pub async fn acquire(self: &Arc<Self>) -> ConnectionSlot {
-        if self.eviction_tokens_by_activity.lock().len() >= self.capacity {
+        if self.eviction_tokens_in_lru_order.lock().len() >= self.capacity {
             tokio::time::sleep(EVICTION_DELAY).await;
         }
-        let mut holders = self.eviction_tokens_by_activity.lock();
+        let mut holders = self.eviction_tokens_in_lru_order.lock();
         if holders.len() >= self.capacity
             && let Some((_, longest_idle)) = holders.pop_first()
         {
             longest_idle.cancel();
         }
-        let activity = self.next_activity_seq.fetch_add(1, Ordering::Relaxed);
+        let activity = self.next_activity_sequence_number.fetch_add(1, Ordering::Relaxed);
         let eviction_token = CancellationToken::new();
         holders.insert(activity, eviction_token.clone());
-        ConnectionSlot { slots: self.clone(), last_activity_seq: activity.into(), eviction_token }
+        ConnectionSlot { slots: self.clone(), last_activity_sequence_number: activity.into(), eviction_token }
     }
 }
 
 impl ConnectionSlot {
     /// Marks this slot as the most recently active, so that it is evicted last.
     pub fn mark_active(&self) {
-        let mut holders = self.slots.eviction_tokens_by_activity.lock();
-        let activity = self.slots.next_activity_seq.fetch_add(1, Ordering::Relaxed);
+        let mut holders = self.slots.eviction_tokens_in_lru_order.lock();
+        let activity = self.slots.next_activity_sequence_number.fetch_add(1, Ordering::Relaxed);
         // An evicted slot is no longer in the map, and must not be inserted again.
-        if let Some(evicted) = holders.remove(&self.last_activity_seq.swap(activity, Ordering::Relaxed)) {
+        if let Some(evicted) =
+            holders.remove(&self.last_activity_sequence_number.swap(activity, Ordering::Relaxed))
+        {
             holders.insert(activity, evicted);
         }
     }
@@ -80,7 +82,7 @@ impl ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.slots.eviction_tokens_by_activity.lock().remove(self.last_activity_seq.get_mut());
+        self.slots.eviction_tokens_in_lru_order.lock().remove(self.last_activity_sequence_number.get_mut());
     }
 }
 

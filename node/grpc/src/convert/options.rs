@@ -3,7 +3,7 @@
 use sojourn_base::status::{Failure, Reason};
 use sojourn_proto::session::v1 as pb;
 use sojourn_replication::Consistency;
-use sojourn_service::coordinator::{self, ReadOptions, ReceiptWait, WriteOptions};
+use sojourn_service::coordinator::{self, ReadOptions, RevocationWaitOptions, WriteOptions};
 use sojourn_storage::engine::Durability;
 
 /// The maximum number of attribute names that a read may select.
@@ -49,9 +49,9 @@ pub(crate) fn decode_read_options(message: Option<pb::ReadOptions>) -> Result<Re
     })
 }
 
-pub(crate) fn decode_receipt_wait(message: Option<pb::ReceiptWait>) -> ReceiptWait {
+pub(crate) fn decode_revocation_wait_options(message: Option<pb::ReceiptWait>) -> RevocationWaitOptions {
     let pb::ReceiptWait { all, regions } = message.unwrap_or_default();
-    ReceiptWait { all, regions }
+    RevocationWaitOptions { all, regions }
 }
 
 /// Decodes a write's consistency level. Returns `None` if it is unspecified, so that the namespace's policy
@@ -71,7 +71,7 @@ pub(crate) fn decode_read_consistency(number: i32) -> Result<Option<Consistency>
     let allowed = "CONSISTENCY_LOCAL_ONE, CONSISTENCY_LOCAL_QUORUM, CONSISTENCY_ALL";
     let message = format!("CONSISTENCY_EACH_QUORUM applies only to writes; for a read, use one of {allowed}");
     let failure = Failure::new(Reason::ConsistencyNotForReads, message);
-    Err(failure.with("field", "options.consistency").with("allowed", allowed))
+    Err(failure.with_metadata("field", "options.consistency").with_metadata("allowed", allowed))
 }
 
 /// Decodes a write's durability level. Returns `None` if it is unspecified, so that the namespace's policy
@@ -90,7 +90,10 @@ fn decode_enum_value<T>(number: i32, lookup: impl Fn(u64) -> Option<T>) -> Optio
 fn unknown_enum_value_error(reason: Reason, field: &str, number: i32, allowed: &str) -> Failure {
     let field = format!("options.{field}");
     let message = format!("{field} has the unknown value {number}; valid values are {allowed}");
-    Failure::new(reason, message).with("field", field).with("actual", number).with("allowed", allowed)
+    Failure::new(reason, message)
+        .with_metadata("field", field)
+        .with_metadata("actual", number)
+        .with_metadata("allowed", allowed)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use sojourn_model::session::{AuthBlock, Key, Value, ValueKind};
 use sojourn_proto::session::v1 as pb;
 use sojourn_replication::RegionCoverage;
-use sojourn_service::coordinator::{LiveSession, ReadResult, Receipt, RegionStaleness};
+use sojourn_service::coordinator::{LiveSession, ReadResult, RegionStaleness, RevocationReceipt};
 
 /// Encodes a valid session as protobuf. Sets its `feed_key`, which identifies the session in the change feed,
 /// to `key`.
@@ -41,18 +41,18 @@ pub(crate) fn encode_get_response(read: ReadResult, key: &Key, replica_id: u32) 
         causal_token: read.causal_token,
         replica_id,
         id_replaced: read.id_replaced,
-        revocations_staleness: read.staleness.into_iter().map(encode_region_staleness).collect(),
+        revocations_staleness: read.staleness.into_iter().map(encode_region_revocation_lag).collect(),
         answered_at_ms: read.answered_at_ms,
     }
 }
 
-pub(crate) fn encode_region_staleness(
+pub(crate) fn encode_region_revocation_lag(
     RegionStaleness { region, staleness_ms }: RegionStaleness,
 ) -> pb::RegionStaleness {
     pb::RegionStaleness { region, staleness_ms }
 }
 
-pub(crate) fn encode_receipt(receipt: Receipt) -> pb::Receipt {
+pub(crate) fn encode_revocation_receipt(receipt: RevocationReceipt) -> pb::Receipt {
     pb::Receipt {
         regions: receipt.regions.into_iter().map(encode_region_receipt).collect(),
         token: receipt.token,

@@ -7,13 +7,13 @@ use sojourn_model::session::SecretHash;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_service::coordinator::{
-    CreateSession, ReceiptQuery, RevokeSession, RotateSession, SessionChanges, SessionOperation,
+    CreateSession, RevocationReceiptQuery, RevokeSession, RotateSession, SessionChanges, SessionOperation,
     TouchSession, UpdateSession,
 };
 use sojourn_service::service::{BatchRead, MalformedOperation, RequestSource, SessionRequest};
 
 use super::write::{decode_changes, decode_preconditions};
-use super::{decode_read_options, decode_receipt_wait, decode_write_options};
+use super::{decode_read_options, decode_revocation_wait_options, decode_write_options};
 
 /// A gRPC request that has been converted to the request service's types.
 #[allow(clippy::large_enum_variant, reason = "it is matched at once, and a box would cost an allocation")]
@@ -26,7 +26,7 @@ pub(crate) enum DecodedRequest {
 /// namespace out lets the caller keep borrowing it for authorization after decoding has consumed the request.
 pub(crate) fn take_method_and_namespace(call: &mut Call) -> (Method, String) {
     let (method, namespace) = match call {
-        Call::Get(request) => (method_for_read(request), &mut request.namespace),
+        Call::Get(request) => (method_to_authorize_get_as(request), &mut request.namespace),
         Call::BatchGet(request) => (Method::BatchGet, &mut request.namespace),
         Call::Create(request) => (Method::Create, &mut request.namespace),
         Call::Update(request) => (Method::Update, &mut request.namespace),
@@ -48,7 +48,7 @@ pub(crate) fn decode_request(call: Call, source: RequestSource) -> DecodedReques
             });
         }
         Call::Get(get) => (
-            method_for_read(&get),
+            method_to_authorize_get_as(&get),
             get.session_id,
             None,
             decode_read_options(get.options).map(SessionOperation::Read),
@@ -58,7 +58,7 @@ pub(crate) fn decode_request(call: Call, source: RequestSource) -> DecodedReques
             (
                 Method::Create,
                 id,
-                new_logged_in_state(message.changes.as_ref()),
+                is_logged_in_after_changes(message.changes.as_ref()),
                 decode_create_request(message),
             )
         }
@@ -67,7 +67,7 @@ pub(crate) fn decode_request(call: Call, source: RequestSource) -> DecodedReques
             (
                 Method::Update,
                 id,
-                new_logged_in_state(message.changes.as_ref()),
+                is_logged_in_after_changes(message.changes.as_ref()),
                 decode_update_request(message),
             )
         }
@@ -76,7 +76,7 @@ pub(crate) fn decode_request(call: Call, source: RequestSource) -> DecodedReques
             (
                 Method::Rotate,
                 id,
-                new_logged_in_state(message.changes.as_ref()),
+                is_logged_in_after_changes(message.changes.as_ref()),
                 decode_rotate_request(message),
             )
         }
@@ -87,31 +87,36 @@ pub(crate) fn decode_request(call: Call, source: RequestSource) -> DecodedReques
         }
         Call::Revoke(pb::RevokeRequest { session_id, reason, options, wait, .. }) => {
             let revoke = |options| {
-                SessionOperation::Revoke(RevokeSession { reason, wait: decode_receipt_wait(wait), options })
+                SessionOperation::Revoke(RevokeSession {
+                    reason,
+                    wait: decode_revocation_wait_options(wait),
+                    options,
+                })
             };
             (Method::Revoke, session_id, None, decode_write_options(options).map(revoke))
         }
         Call::Receipt(pb::ReceiptRequest { session_id, token, wait, .. }) => {
-            let query = ReceiptQuery { token, regions_to_await: decode_receipt_wait(wait) };
+            let query =
+                RevocationReceiptQuery { token, regions_to_await: decode_revocation_wait_options(wait) };
             (Method::Receipt, session_id, None, Ok(SessionOperation::GetReceipt(query)))
         }
     };
     // A malformed request is passed on instead of failing here, so that the service still limits, audits and
     // counts it.
     let operation =
-        operation.map_err(|failure| MalformedOperation { method, failure, new_logged_in_state: login });
+        operation.map_err(|failure| MalformedOperation { method, failure, sets_logged_in_to: login });
     DecodedRequest::SingleSession(SessionRequest { source, session_id, operation })
 }
 
 /// Returns the RPC method whose access rules apply to a `Get` request. That is `Touch` if the read also
 /// extends the session's idle timeout, which is a write, and `Get` otherwise.
-fn method_for_read(get: &pb::GetRequest) -> Method {
+fn method_to_authorize_get_as(get: &pb::GetRequest) -> Method {
     if get.options.as_ref().is_some_and(|options| options.touch) { Method::Touch } else { Method::Get }
 }
 
 /// Returns `Some(true)` if `changes` log a user in to the session, `Some(false)` if they log the user out,
 /// and `None` if they leave the login unchanged.
-fn new_logged_in_state(changes: Option<&pb::Changes>) -> Option<bool> {
+fn is_logged_in_after_changes(changes: Option<&pb::Changes>) -> Option<bool> {
     Some(!changes?.set_auth.as_ref()?.principal.is_empty())
 }
 

@@ -8,7 +8,7 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_service::coordinator::{OperationOutcome, RevokeResult, WriteResult};
 use sojourn_service::service::SessionResponse;
 
-use super::read::{encode_get_response, encode_receipt, encode_session_with_key};
+use super::read::{encode_get_response, encode_revocation_receipt, encode_session_with_key};
 
 pub(crate) fn error_reply(failure: Failure) -> Reply {
     Reply::Error(failure.into_error())
@@ -16,7 +16,7 @@ pub(crate) fn error_reply(failure: Failure) -> Reply {
 
 pub(crate) fn encode_reply(response: SessionResponse) -> Reply {
     let SessionResponse { session_key, replica_id, .. } = response;
-    encode_reply_unless_read(
+    dispatch_read_or_encoded_reply(
         response,
         |read| Reply::Get(encode_get_response(read, &session_key, replica_id)),
         |reply| reply,
@@ -26,7 +26,7 @@ pub(crate) fn encode_reply(response: SessionResponse) -> Reply {
 /// Passes a session response to one of two callbacks, and returns that callback's result. The result of a
 /// read goes to `on_read` unchanged. Any other response is converted to a protobuf reply and goes to
 /// `on_reply`.
-pub(crate) fn encode_reply_unless_read<R, T>(
+pub(crate) fn dispatch_read_or_encoded_reply<R, T>(
     SessionResponse { outcome, session_key, replica_id, new_session_id }: SessionResponse<R>,
     on_read: impl FnOnce(R) -> T,
     on_reply: impl FnOnce(Reply) -> T,
@@ -43,17 +43,25 @@ pub(crate) fn encode_reply_unless_read<R, T>(
                 replica_id,
             })
         }
-        OperationOutcome::Updated(WriteResult { session, causal_token, expires_after_ms, .. }) => {
-            Reply::Update(pb::UpdateResponse {
-                session: encode_optional_session(session),
-                causal_token,
-                replica_id,
-                expires_after_ms,
-            })
-        }
-        OperationOutcome::Touched(WriteResult { causal_token, expires_at_ms, expires_after_ms, .. }) => {
-            Reply::Touch(pb::TouchResponse { expires_at_ms, causal_token, replica_id, expires_after_ms })
-        }
+        OperationOutcome::Updated(WriteResult {
+            session, causal_token, expires_after_last_use_ms, ..
+        }) => Reply::Update(pb::UpdateResponse {
+            session: encode_optional_session(session),
+            causal_token,
+            replica_id,
+            expires_after_ms: expires_after_last_use_ms,
+        }),
+        OperationOutcome::Touched(WriteResult {
+            causal_token,
+            expires_at_ms,
+            expires_after_last_use_ms,
+            ..
+        }) => Reply::Touch(pb::TouchResponse {
+            expires_at_ms,
+            causal_token,
+            replica_id,
+            expires_after_ms: expires_after_last_use_ms,
+        }),
         OperationOutcome::Rotated(WriteResult { session, causal_token, .. }) => {
             Reply::Rotate(pb::RotateResponse {
                 session_id: new_session_id,
@@ -63,11 +71,11 @@ pub(crate) fn encode_reply_unless_read<R, T>(
             })
         }
         OperationOutcome::Revoked(RevokeResult { revoked_at_ms, reason, causal_token, receipt: applied }) => {
-            let receipt = Some(encode_receipt(applied));
+            let receipt = Some(encode_revocation_receipt(applied));
             Reply::Revoke(pb::RevokeResponse { revoked_at_ms, reason, causal_token, replica_id, receipt })
         }
         OperationOutcome::Receipt(applied) => {
-            Reply::Receipt(pb::ReceiptResponse { receipt: Some(encode_receipt(applied)) })
+            Reply::Receipt(pb::ReceiptResponse { receipt: Some(encode_revocation_receipt(applied)) })
         }
     })
 }
@@ -88,7 +96,7 @@ pub(crate) fn encode_batch_reply(results: Vec<Result<SessionResponse, Failure>>,
             return result;
         }
         let message = "the response would be too large; request fewer session IDs at a time";
-        let failure = Failure::new(Reason::LimitExceeded, message).with("field", "session_ids");
+        let failure = Failure::new(Reason::LimitExceeded, message).with_metadata("field", "session_ids");
         pb::BatchGetResult { outcome: Some(BatchOutcome::Error(failure.into_error())) }
     });
     Reply::BatchGet(pb::BatchGetResponse { results: results.collect() })

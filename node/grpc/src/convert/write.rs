@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 use sojourn_base::status::Failure;
-use sojourn_model::command::{Changes, Expectation, SetChange};
+use sojourn_model::command::{AttributePrecondition, Changes, SetChange};
 use sojourn_model::session::{AuthBlock, Name, Value, ValueKind, VersionVector};
 use sojourn_proto::session::v1 as pb;
 use sojourn_service::coordinator::SessionChanges;
@@ -25,9 +25,8 @@ pub(crate) fn decode_changes(message: &pb::Changes) -> Result<SessionChanges, Fa
         message.remove_attributes.iter().find(|name| message.set_attributes.contains_key(*name))
     {
         let allowed = "free of names that are also in changes.set_attributes";
-        return Err(
-            Failure::invalid_field("changes.remove_attributes", allowed).with("name", conflicting_name)
-        );
+        return Err(Failure::invalid_field("changes.remove_attributes", allowed)
+            .with_metadata("name", conflicting_name));
     }
     let changes = Changes {
         set_attributes: message.set_attributes.iter().map(decode_attribute).collect::<Result<_, _>>()?,
@@ -47,23 +46,27 @@ fn decode_nonempty_name(field: &str, name: &str) -> Result<Name, Failure> {
 ///
 /// # Errors
 /// Fails if there are too many preconditions, if a name is repeated, or if a precondition is malformed.
-pub(crate) fn decode_preconditions(messages: &[pb::Expectation]) -> Result<Vec<Expectation>, Failure> {
+pub(crate) fn decode_preconditions(
+    messages: &[pb::Expectation],
+) -> Result<Vec<AttributePrecondition>, Failure> {
     const REQUEST_FIELD_PATH: &str = "expected_here";
     if messages.len() > PRECONDITIONS_PER_UPDATE_MAX {
         let allowed = format!("a list of at most {PRECONDITIONS_PER_UPDATE_MAX} expectations");
-        return Err(Failure::invalid_field(REQUEST_FIELD_PATH, &allowed).with("actual", messages.len()));
+        return Err(
+            Failure::invalid_field(REQUEST_FIELD_PATH, &allowed).with_metadata("actual", messages.len())
+        );
     }
     let mut seen = BTreeSet::new();
     if let Some(duplicate) = messages.iter().find(|expected| !seen.insert(&expected.name)) {
         return Err(Failure::invalid_field(REQUEST_FIELD_PATH, "free of duplicate names")
-            .with("name", &duplicate.name));
+            .with_metadata("name", &duplicate.name));
     }
     let decode_one = |pb::Expectation { name: key, value: expected_value }: &pb::Expectation| {
         let value = expected_value
             .as_ref()
             .map(|expected_value| decode_value(REQUEST_FIELD_PATH, key, expected_value))
             .transpose()?;
-        Ok(Expectation { name: decode_nonempty_name(REQUEST_FIELD_PATH, key)?, value })
+        Ok(AttributePrecondition { name: decode_nonempty_name(REQUEST_FIELD_PATH, key)?, value })
     };
     messages.iter().map(decode_one).collect()
 }
@@ -83,14 +86,14 @@ fn decode_value(field: &str, key: &str, value: &pb::Value) -> Result<Value, Fail
             // Check only the RFC 8259 grammar. Stored documents contain long numbers, unpaired surrogates and
             // deep nesting, and interpreting those is up to the reader.
             if serde_json::from_str::<IgnoredAny>(json).is_err() {
-                return Err(Failure::invalid_field(field, "valid JSON in every json value").with("name", key));
+                return Err(Failure::invalid_field(field, "valid JSON in every json value")
+                    .with_metadata("name", key));
             }
             Value { kind: ValueKind::Json, bytes: copied(json) }
         }
         None => {
-            return Err(
-                Failure::invalid_field(field, "a data, text or json value for each name").with("name", key)
-            );
+            return Err(Failure::invalid_field(field, "a data, text or json value for each name")
+                .with_metadata("name", key));
         }
     })
 }
@@ -111,13 +114,15 @@ fn decode_set_changes(messages: &[pb::SetChange]) -> Result<Vec<SetChange>, Fail
     for message in messages {
         if !seen.insert(&message.name) {
             return Err(Failure::invalid_field(REQUEST_FIELD_PATH, "free of duplicate set names")
-                .with("name", &message.name));
+                .with_metadata("name", &message.name));
         }
         let add: BTreeSet<&Bytes> = message.add.iter().collect();
         let remove: BTreeSet<&Bytes> = message.remove.iter().collect();
         if !add.is_disjoint(&remove) {
             let allowed = "free of members that are both added and removed";
-            return Err(Failure::invalid_field(REQUEST_FIELD_PATH, allowed).with("name", &message.name));
+            return Err(
+                Failure::invalid_field(REQUEST_FIELD_PATH, allowed).with_metadata("name", &message.name)
+            );
         }
         changes.push(SetChange {
             name: decode_nonempty_name(REQUEST_FIELD_PATH, &message.name)?,

@@ -42,9 +42,9 @@ impl RequestHandler {
         deadline: Deadline,
     ) -> Result<pb::EndNamespaceResponse, Failure> {
         let options = convert::decode_write_options(request.options)?;
-        let wait = convert::decode_receipt_wait(request.wait);
+        let wait = convert::decode_revocation_wait_options(request.wait);
         let receipt = self.coordinator.revoke_namespace(&request.namespace, options, wait, deadline).await?;
-        let receipt = Some(convert::encode_receipt(receipt));
+        let receipt = Some(convert::encode_revocation_receipt(receipt));
         Ok(pb::EndNamespaceResponse { replica_id: self.replica_id(), receipt })
     }
 
@@ -101,9 +101,9 @@ fn decode_policy(preset: &str, overrides: pb::Policy) -> Result<Policy, Failure>
         ("on_sessions_max", overrides.refuse_beyond_sessions_max.map(u64::from)),
         ("adopted_ids_allowed", overrides.adopted_ids_allowed.map(u64::from)),
         ("tighten_at_once", overrides.tighten_at_once.map(u64::from)),
-        ("write_consistency", overrides.write_consistency.map(proto_enum_to_policy_value)),
-        ("read_consistency", overrides.read_consistency.map(proto_enum_to_policy_value)),
-        ("durability", overrides.durability.map(proto_enum_to_policy_value)),
+        ("write_consistency", overrides.write_consistency.map(decode_consistency_or_durability)),
+        ("read_consistency", overrides.read_consistency.map(decode_consistency_or_durability)),
+        ("durability", overrides.durability.map(decode_consistency_or_durability)),
     ];
     if let Some(number) = overrides.read_consistency {
         convert::decode_read_consistency(number)?;
@@ -126,18 +126,18 @@ fn encode_policy(policy: &Policy) -> pb::Policy {
         refuse_beyond_sessions_max: policy.on_sessions_max.map(|on| on == 1),
         adopted_ids_allowed: policy.adopted_ids_allowed.map(|allowed| allowed == 1),
         tighten_at_once: policy.tighten_at_once.map(|tighten| tighten == 1),
-        write_consistency: policy.write_consistency.and_then(policy_value_to_proto_enum),
-        read_consistency: policy.read_consistency.and_then(policy_value_to_proto_enum),
-        durability: policy.durability.and_then(policy_value_to_proto_enum),
+        write_consistency: policy.write_consistency.and_then(encode_consistency_or_durability),
+        read_consistency: policy.read_consistency.and_then(encode_consistency_or_durability),
+        durability: policy.durability.and_then(encode_consistency_or_durability),
     }
 }
 
 /// Converts a consistency or durability level from its protobuf enum value to the unsigned number that a
 /// policy stores. A negative value becomes 0, which policy validation rejects.
-fn proto_enum_to_policy_value(number: i32) -> u64 {
+fn decode_consistency_or_durability(number: i32) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }
 
-fn policy_value_to_proto_enum(level: u64) -> Option<i32> {
+fn encode_consistency_or_durability(level: u64) -> Option<i32> {
     i32::try_from(level).ok()
 }

@@ -33,16 +33,16 @@ impl RequestHandler {
             Failure::invalid_field("session_ref", "a 16-byte session reference from ListSessions")
         })?;
         let options = convert::decode_write_options(request.options)?;
-        let wait = convert::decode_receipt_wait(request.wait);
+        let wait = convert::decode_revocation_wait_options(request.wait);
         let receipt = self
             .coordinator
             .revoke_principal_session(principal_name, key, &request.reason, options, wait, deadline)
             .await?;
-        let receipt = Some(convert::encode_receipt(receipt));
+        let receipt = Some(convert::encode_revocation_receipt(receipt));
         Ok(pb::EndSessionResponse { replica_id: self.replica_id(), receipt })
     }
 
-    pub(super) async fn revoke_all_sessions(
+    pub(super) async fn revoke_all_sessions_of_principal(
         &self,
         permit: &Permit<'_>,
         request: pb::EndAllSessionsRequest,
@@ -52,13 +52,13 @@ impl RequestHandler {
         principal_name.validate()?;
         let kept_key = match &request.keep_session_id[..] {
             "" => None,
-            id => Some(self.resolve_session_to_keep(permit, &request, id, deadline).await?),
+            id => Some(self.find_session_exempt_from_logout(permit, &request, id, deadline).await?),
         };
         let options = convert::decode_write_options(request.options)?;
-        let wait = convert::decode_receipt_wait(request.wait);
+        let wait = convert::decode_revocation_wait_options(request.wait);
         let receipt =
             self.coordinator.revoke_all_sessions(principal_name, kept_key, options, wait, deadline).await?;
-        let receipt = Some(convert::encode_receipt(receipt));
+        let receipt = Some(convert::encode_revocation_receipt(receipt));
         Ok(pb::EndAllSessionsResponse { replica_id: self.replica_id(), receipt })
     }
 
@@ -67,14 +67,15 @@ impl RequestHandler {
         request: pb::ReceiptRequest,
         deadline: Deadline,
     ) -> Result<pb::ReceiptResponse, Failure> {
-        let wait = convert::decode_receipt_wait(request.wait);
-        let receipt = self.coordinator.principal_receipt(&request.token, wait, deadline).await?;
-        Ok(pb::ReceiptResponse { receipt: Some(convert::encode_receipt(receipt)) })
+        let wait = convert::decode_revocation_wait_options(request.wait);
+        let receipt =
+            self.coordinator.query_principal_revocation_receipt(&request.token, wait, deadline).await?;
+        Ok(pb::ReceiptResponse { receipt: Some(convert::encode_revocation_receipt(receipt)) })
     }
 
     /// Returns the storage key of the session `id`, which the caller wants to keep while the user's other
     /// sessions are logged out. Fails unless `id` belongs to a live session of that user.
-    async fn resolve_session_to_keep(
+    async fn find_session_exempt_from_logout(
         &self,
         permit: &Permit<'_>,
         request: &pb::EndAllSessionsRequest,

@@ -33,13 +33,13 @@ macro_rules! unary {
                 request: Request<pb::$request>,
             ) -> Result<Response<pb::$response>, Status> {
                 let (metadata, extensions, message) = request.into_parts();
-                let caller = self.handler.caller(&extensions);
+                let caller = self.handler.identify_caller(&extensions);
                 let timeout = timeout::request_timeout(&metadata)?;
-                let permit = message.permit(&caller).map_err(Failure::into_status)?;
+                let permit = message.authorize(&caller).map_err(Failure::into_status)?;
                 $(let $permit = &permit;)?
                 let serve = |deadline| self.handler.$handler($($permit,)? message, deadline);
-                let response = self.handler.request_service.execute_request(&permit, timeout, serve).await;
-                response.map(|response| Response::new(response.filter_for_caller(&caller))).map_err(Failure::into_status)
+                let response = self.handler.request_service.run_with_admission_and_audit(&permit, timeout, serve).await;
+                response.map(|response| Response::new(response.remove_unauthorized_namespaces(&caller))).map_err(Failure::into_status)
             })*
         }
     };
@@ -48,7 +48,7 @@ macro_rules! unary {
 unary! {
     list_sessions: ListSessionsRequest -> ListSessionsResponse by list_sessions;
     end_session: EndSessionRequest -> EndSessionResponse by revoke_principal_session;
-    end_all_sessions: EndAllSessionsRequest -> EndAllSessionsResponse by revoke_all_sessions with permit;
+    end_all_sessions: EndAllSessionsRequest -> EndAllSessionsResponse by revoke_all_sessions_of_principal with permit;
     end_namespace: EndNamespaceRequest -> EndNamespaceResponse by revoke_namespace;
     receipt: ReceiptRequest -> ReceiptResponse by get_principal_revocation_receipt;
     get_policy: GetPolicyRequest -> GetPolicyResponse by get_policy;

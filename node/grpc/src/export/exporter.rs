@@ -34,7 +34,7 @@ pub(super) struct PartitionExporter {
     resume_after_key: Option<Key>,
     includes_tombstones: bool,
     is_finished: bool,
-    _export_slot: OwnedSemaphorePermit,
+    _concurrency_permit: OwnedSemaphorePermit,
 }
 
 /// Converts a partition number from a request to a `Partition`, and fails if it is out of range. The global
@@ -78,7 +78,7 @@ impl PartitionExporter {
             resume_after_key,
             includes_tombstones,
             is_finished: false,
-            _export_slot: permit,
+            _concurrency_permit: permit,
         })
     }
 
@@ -122,7 +122,7 @@ impl PartitionExporter {
             }
         }
         chunk.last = self.is_finished;
-        self.handler.coordinator.counters.add_exported(chunk.records.len() as u64);
+        self.handler.coordinator.counters.add_exported_records(chunk.records.len() as u64);
         Ok(Some(chunk))
     }
 
@@ -153,7 +153,8 @@ impl PartitionExporter {
             Some(_) => None,
         };
         let Some(state) = state else { return Ok(()) };
-        let tag = self.record_authenticator.compute_tag(&self.cluster_instance_id, &key, &state);
+        let tag =
+            self.record_authenticator.compute_authentication_tag(&self.cluster_instance_id, &key, &state);
         chunk.records.push(pb::ExportedRecord {
             key: Bytes::copy_from_slice(&key.0),
             state,
@@ -174,6 +175,6 @@ impl RequestHandler {
             "this node is not a replica of partition {}; use the cluster layout to find one",
             partition.0
         );
-        Err(Failure::new(Reason::PartitionMoved, message).with("partition", partition.0))
+        Err(Failure::new(Reason::PartitionMoved, message).with_metadata("partition", partition.0))
     }
 }

@@ -34,8 +34,8 @@ impl RequestHandler {
         let limit = RECORDS_PER_IMPORT_REQUEST_MAX;
         if actual > limit {
             let message = format!("the request has {actual} records, but the limit is {limit}");
-            let failure = Failure::new(Reason::LimitExceeded, message).with("field", "records");
-            return Err(failure.with("limit", limit).with("actual", actual));
+            let failure = Failure::new(Reason::LimitExceeded, message).with_metadata("field", "records");
+            return Err(failure.with_metadata("limit", limit).with_metadata("actual", actual));
         }
         if request.fingerprint[..] != authenticator.cluster_key_fingerprint {
             let message = "the records were exported from a cluster with a different cluster key, so this \
@@ -60,7 +60,7 @@ impl RequestHandler {
         }
         // Sync before responding, so that the client can safely discard the records.
         self.coordinator.engine.wait_until_log_synced().await?;
-        self.coordinator.counters.add_imported(response.merged);
+        self.coordinator.counters.add_imported_records(response.merged);
         Ok(response)
     }
 
@@ -93,7 +93,7 @@ impl RequestHandler {
         let command = Command::Merge(Box::new(session));
         match self.coordinator.write_without_validity_check(target, command, options, deadline).await {
             Ok(_) if record.is_tombstone => response.tombstones += 1,
-            Ok(committed) => self.count_merged_record(key, committed.dot.is_some(), response).await?,
+            Ok(committed) => self.add_record_to_import_counts(key, committed.dot.is_some(), response).await?,
             Err(failure) => match failure.reason() {
                 Reason::SessionRevoked | Reason::SessionNotFound if record.is_tombstone => {
                     response.tombstones += 1
@@ -113,7 +113,7 @@ impl RequestHandler {
     /// Increments the counter in `response` that describes an imported record's outcome: `merged`,
     /// `unchanged`, `expired` or `ended`. `ended` means that the session is revoked, for example because its
     /// user has logged out of all sessions in this cluster.
-    async fn count_merged_record(
+    async fn add_record_to_import_counts(
         &self,
         key: Key,
         has_changed: bool,
@@ -153,7 +153,9 @@ impl RequestHandler {
         let key = Key(<[u8; 16]>::try_from(&record.key[..]).ok()?);
         let tag = <[u8; 32]>::try_from(&record.tag[..]).ok()?;
         // `blake3::Hash` compares in constant time, so this does not leak the expected tag.
-        if authenticator.compute_tag(&instance_ids.exporting_cluster, &key, &record.state) != tag {
+        if authenticator.compute_authentication_tag(&instance_ids.exporting_cluster, &key, &record.state)
+            != tag
+        {
             return None;
         }
         let session = Session::decode(&record.state, &self.coordinator.decode_limits).ok()?;

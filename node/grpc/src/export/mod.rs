@@ -33,7 +33,7 @@ const CONCURRENT_EXPORTS_AND_IMPORTS_MAX: usize = 8;
 pub(super) struct ExportServiceImpl {
     handler: Arc<RequestHandler>,
     record_authenticator: Arc<RecordAuthenticator>,
-    export_import_slots: Arc<Semaphore>,
+    concurrency_limiter: Arc<Semaphore>,
     shutdown_token: CancellationToken,
 }
 
@@ -45,7 +45,7 @@ impl ExportServiceImpl {
         Self {
             handler,
             record_authenticator,
-            export_import_slots: Arc::new(Semaphore::new(CONCURRENT_EXPORTS_AND_IMPORTS_MAX)),
+            concurrency_limiter: Arc::new(Semaphore::new(CONCURRENT_EXPORTS_AND_IMPORTS_MAX)),
             shutdown_token,
         }
     }
@@ -60,8 +60,8 @@ impl ExportServiceImpl {
         tag::cluster_instance_id(&self.handler.coordinator.router.membership()).ok_or_else(unknown)
     }
 
-    fn acquire_export_import_slot(&self) -> Result<tokio::sync::OwnedSemaphorePermit, Failure> {
-        self.export_import_slots.clone().try_acquire_owned().map_err(|_| {
+    fn acquire_concurrency_permit(&self) -> Result<tokio::sync::OwnedSemaphorePermit, Failure> {
+        self.concurrency_limiter.clone().try_acquire_owned().map_err(|_| {
             Failure::new(
                 Reason::Overloaded,
                 "this node has reached its limit of 8 concurrent exports and imports",
@@ -70,7 +70,7 @@ impl ExportServiceImpl {
     }
 
     fn start_export(&self, request: pb::ExportRequest) -> Result<PartitionExporter, Failure> {
-        let slot = self.acquire_export_import_slot()?;
+        let slot = self.acquire_concurrency_permit()?;
         PartitionExporter::new(
             self.handler.clone(),
             self.record_authenticator.clone(),
@@ -84,14 +84,14 @@ impl ExportServiceImpl {
         &self,
         request: pb::ListNamespacesRequest,
     ) -> Result<pb::ListNamespacesResponse, Failure> {
-        let _slot = self.acquire_export_import_slot()?;
+        let _slot = self.acquire_concurrency_permit()?;
         let partition = exporter::decode_partition(&self.handler, request.partition)?;
         self.handler.require_local_partition(partition)?;
         let counts =
             self.handler.count_records(partition, exporter::decode_resume_key(&request.after_key)?).await?;
         Ok(pb::ListNamespacesResponse {
-            live_records: counts.live_by_namespace.into_iter().collect(),
-            ended_records: counts.ended_by_namespace.into_iter().collect(),
+            live_records: counts.live_count_by_namespace.into_iter().collect(),
+            ended_records: counts.expired_or_revoked_by_namespace.into_iter().collect(),
             rest_after_key: counts
                 .resume_after_key
                 .map(|key| Bytes::copy_from_slice(&key.0))
@@ -104,7 +104,7 @@ impl ExportServiceImpl {
         request: pb::ImportRequest,
         deadline: Deadline,
     ) -> Result<pb::ImportResponse, Failure> {
-        let _slot = self.acquire_export_import_slot()?;
+        let _slot = self.acquire_concurrency_permit()?;
         self.handler
             .import_records(&self.record_authenticator, self.local_cluster_instance_id()?, request, deadline)
             .await
@@ -119,9 +119,9 @@ impl ExportService for ExportServiceImpl {
         &self,
         request: Request<pb::ExportRequest>,
     ) -> Result<Response<Self::ExportStream>, Status> {
-        let caller = self.handler.caller(request.extensions());
+        let caller = self.handler.identify_caller(request.extensions());
         let request = request.into_inner();
-        let permit = request.permit(&caller).map_err(Failure::into_status)?;
+        let permit = request.authorize(&caller).map_err(Failure::into_status)?;
         let exporter =
             self.handler.request_service.open_stream(&permit, async { self.start_export(request) }).await;
         let exporter = exporter.map_err(Failure::into_status)?;
@@ -139,12 +139,14 @@ impl ExportService for ExportServiceImpl {
         &self,
         request: Request<pb::ListNamespacesRequest>,
     ) -> Result<Response<pb::ListNamespacesResponse>, Status> {
-        let caller = self.handler.caller(request.extensions());
+        let caller = self.handler.identify_caller(request.extensions());
         let request = request.into_inner();
-        let permit = request.permit(&caller).map_err(Failure::into_status)?;
+        let permit = request.authorize(&caller).map_err(Failure::into_status)?;
         let listed =
             self.handler.request_service.open_stream(&permit, self.count_records_by_namespace(request)).await;
-        listed.map(|listed| Response::new(listed.filter_for_caller(&caller))).map_err(Failure::into_status)
+        listed
+            .map(|listed| Response::new(listed.remove_unauthorized_namespaces(&caller)))
+            .map_err(Failure::into_status)
     }
 
     async fn import(
@@ -152,13 +154,13 @@ impl ExportService for ExportServiceImpl {
         request: Request<pb::ImportRequest>,
     ) -> Result<Response<pb::ImportResponse>, Status> {
         let (metadata, extensions, message) = request.into_parts();
-        let caller = self.handler.caller(&extensions);
-        let permit = message.permit(&caller).map_err(Failure::into_status)?;
+        let caller = self.handler.identify_caller(&extensions);
+        let permit = message.authorize(&caller).map_err(Failure::into_status)?;
         let timeout = timeout::request_timeout(&metadata)?;
         let result = self
             .handler
             .request_service
-            .execute_request(&permit, timeout, |deadline| self.run_import(message, deadline))
+            .run_with_admission_and_audit(&permit, timeout, |deadline| self.run_import(message, deadline))
             .await;
         result.map(Response::new).map_err(Failure::into_status)
     }

@@ -3,7 +3,7 @@
 use sojourn_membership::Membership;
 use sojourn_model::session::{Key, ReplicaId};
 
-const TAG_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-11 export tag v1";
+const MAC_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-11 export tag v1";
 const FINGERPRINT_DERIVATION_CONTEXT: &str = "sojourn 2026-11 session secret fingerprint v1";
 const INSTANCE_ID_DERIVATION_CONTEXT: &str = "sojourn 2026-11 cluster lineage v1";
 
@@ -29,7 +29,7 @@ pub(super) struct RecordAuthenticator {
 impl RecordAuthenticator {
     pub(super) fn new(key_secret: &[u8; 32]) -> Self {
         Self {
-            mac_key: blake3::derive_key(TAG_KEY_DERIVATION_CONTEXT, key_secret),
+            mac_key: blake3::derive_key(MAC_KEY_DERIVATION_CONTEXT, key_secret),
             cluster_key_fingerprint: truncate_to_16_bytes(&blake3::derive_key(
                 FINGERPRINT_DERIVATION_CONTEXT,
                 key_secret,
@@ -39,9 +39,14 @@ impl RecordAuthenticator {
 
     /// Computes the message authentication code (MAC) of an exported record. Forging it requires the cluster
     /// key, so a client cannot import records that it has fabricated or altered.
-    pub(super) fn compute_tag(&self, lineage: &[u8; 16], key: &Key, state: &[u8]) -> blake3::Hash {
+    pub(super) fn compute_authentication_tag(
+        &self,
+        cluster_instance_id: &[u8; 16],
+        key: &Key,
+        state: &[u8],
+    ) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new_keyed(&self.mac_key);
-        hasher.update(lineage).update(&key.0).update(state);
+        hasher.update(cluster_instance_id).update(&key.0).update(state);
         hasher.finalize()
     }
 }
@@ -59,12 +64,12 @@ mod tests {
     #[test]
     fn tag_depends_on_lineage_key_state_and_secret() {
         let authenticator = RecordAuthenticator::new(&[1; 32]);
-        let tag = authenticator.compute_tag(&[2; 16], &Key([3; 16]), b"state");
-        assert_ne!(tag, authenticator.compute_tag(&[9; 16], &Key([3; 16]), b"state"));
-        assert_ne!(tag, authenticator.compute_tag(&[2; 16], &Key([9; 16]), b"state"));
-        assert_ne!(tag, authenticator.compute_tag(&[2; 16], &Key([3; 16]), b"other"));
+        let tag = authenticator.compute_authentication_tag(&[2; 16], &Key([3; 16]), b"state");
+        assert_ne!(tag, authenticator.compute_authentication_tag(&[9; 16], &Key([3; 16]), b"state"));
+        assert_ne!(tag, authenticator.compute_authentication_tag(&[2; 16], &Key([9; 16]), b"state"));
+        assert_ne!(tag, authenticator.compute_authentication_tag(&[2; 16], &Key([3; 16]), b"other"));
         let other = RecordAuthenticator::new(&[9; 32]);
-        assert_ne!(tag, other.compute_tag(&[2; 16], &Key([3; 16]), b"state"));
+        assert_ne!(tag, other.compute_authentication_tag(&[2; 16], &Key([3; 16]), b"state"));
         assert_ne!(authenticator.cluster_key_fingerprint, other.cluster_key_fingerprint);
     }
 }

@@ -18,10 +18,10 @@ use sojourn_service::coordinator::CausalToken;
 use crate::status::{Failure, Reason};
 
 /// The cursor format version that contains an expiry position and a version vector.
-const FORMAT_WITHOUT_RETIRED_ORIGINS: u8 = 1;
+const CURSOR_FORMAT_V1: u8 = 1;
 /// The cursor format version that also lists the earlier runs of nodes (retired origins) that the version
 /// vector no longer tracks individually.
-const FORMAT_WITH_RETIRED_ORIGINS: u8 = 2;
+const CURSOR_FORMAT_V2: u8 = 2;
 
 /// The maximum accepted size of a cursor, in bytes. For comparison, a cursor whose version vector has 1,000
 /// entries takes about 8,000 bytes.
@@ -34,7 +34,7 @@ pub(super) struct FeedCursor {
     pub(super) delivered_writes: ReaderProgress,
     /// The position up to which the client has received session expiry events. These events are ordered by
     /// expiry time, and then by session key.
-    pub(super) expiries_delivered_until: ExpiryFrontier,
+    pub(super) expiry_events_delivered_until: ExpiryFrontier,
 }
 
 impl FeedCursor {
@@ -45,13 +45,12 @@ impl FeedCursor {
         expiry_frontier: ExpiryFrontier,
     ) -> pb::PartitionCursor {
         // Version 2 is needed only when there are retired origins to encode.
-        let has_retired = !progress.retired().is_empty();
-        let mut cursor =
-            vec![if has_retired { FORMAT_WITH_RETIRED_ORIGINS } else { FORMAT_WITHOUT_RETIRED_ORIGINS }];
+        let has_retired = !progress.retired_origins().is_empty();
+        let mut cursor = vec![if has_retired { CURSOR_FORMAT_V2 } else { CURSOR_FORMAT_V1 }];
         write_varint(&mut cursor, expiry_frontier.ms);
         cursor.extend_from_slice(&expiry_frontier.key.0);
         if has_retired {
-            let floors = CausalToken::encode(partition, &progress.retired().to_vector());
+            let floors = CausalToken::encode(partition, &progress.retired_origins().to_vector());
             write_varint(&mut cursor, floors.len() as u64);
             cursor.extend_from_slice(&floors);
         }
@@ -67,8 +66,8 @@ impl FeedCursor {
         parse_cursor(partition, cursor).ok_or_else(|| {
             let message =
                 format!("the cursor is not a valid change feed cursor for partition {}", partition.0);
-            let failure = Failure::new(Reason::MalformedCursor, message).with("field", "cursors");
-            failure.with("partition", partition.0)
+            let failure = Failure::new(Reason::MalformedCursor, message).with_metadata("field", "cursors");
+            failure.with_metadata("partition", partition.0)
         })
     }
 }
@@ -82,8 +81,8 @@ fn parse_cursor(partition: Partition, cursor: &[u8]) -> Option<FeedCursor> {
     let (key, mut rest) = rest.split_first_chunk::<16>()?;
     let vector = |token| Some(CausalToken::decode(token).ok().filter(|it| it.partition == partition)?.vector);
     let retired = match *version {
-        FORMAT_WITHOUT_RETIRED_ORIGINS => RetiredOrigins::default(),
-        FORMAT_WITH_RETIRED_ORIGINS => {
+        CURSOR_FORMAT_V1 => RetiredOrigins::default(),
+        CURSOR_FORMAT_V2 => {
             let length = usize::try_from(read_varint(&mut rest).ok()?).ok()?;
             RetiredOrigins::from_vector(&vector(rest.split_off(..length)?)?)
         }
@@ -91,7 +90,7 @@ fn parse_cursor(partition: Partition, cursor: &[u8]) -> Option<FeedCursor> {
     };
     Some(FeedCursor {
         delivered_writes: ReaderProgress::starting_after(vector(rest)?, retired),
-        expiries_delivered_until: ExpiryFrontier { ms, key: Key(*key) },
+        expiry_events_delivered_until: ExpiryFrontier { ms, key: Key(*key) },
     })
 }
 
@@ -108,11 +107,12 @@ mod tests {
             let origin = Origin { replica: ReplicaId(number as u16 + 1), incarnation: 7 };
             vector.dots.insert(origin, *seq);
         }
-        let retired = RetiredOrigins::default().with_retired(&vector, |origin| origin.replica.0 % 4 == 0);
+        let retired =
+            RetiredOrigins::default().with_more_origins_retired(&vector, |origin| origin.replica.0 % 4 == 0);
         vector.dots.retain(|origin, _| !retired.contains(*origin));
         FeedCursor {
             delivered_writes: ReaderProgress::starting_after(vector, retired),
-            expiries_delivered_until: ExpiryFrontier { ms, key: Key([9; 16]) },
+            expiry_events_delivered_until: ExpiryFrontier { ms, key: Key([9; 16]) },
         }
     }
 
@@ -120,7 +120,7 @@ mod tests {
         #[test]
         fn cursors_round_trip(number: u16, ms: u64, seqs in proptest::collection::vec(1u64.., 0..9)) {
             let (partition, cursor) = (Partition(number), sample_cursor(&seqs, ms));
-            let sent = FeedCursor::encode(partition, &cursor.delivered_writes, cursor.expiries_delivered_until);
+            let sent = FeedCursor::encode(partition, &cursor.delivered_writes, cursor.expiry_events_delivered_until);
             prop_assert_eq!(sent.partition, u32::from(number));
             prop_assert_eq!(FeedCursor::decode(partition, &sent.cursor).unwrap(), cursor);
             let foreign = FeedCursor::decode(Partition(number ^ 1), &sent.cursor);
@@ -135,7 +135,7 @@ mod tests {
         #[test]
         fn rejects_truncated_or_padded_cursor(seqs in proptest::collection::vec(1u64.., 0..9), cut in 0usize..60) {
             let cursor = sample_cursor(&seqs, 5);
-            let mut sent = FeedCursor::encode(Partition(3), &cursor.delivered_writes, cursor.expiries_delivered_until).cursor.to_vec();
+            let mut sent = FeedCursor::encode(Partition(3), &cursor.delivered_writes, cursor.expiry_events_delivered_until).cursor.to_vec();
             let cut = cut.min(sent.len() - 1);
             prop_assert!(FeedCursor::decode(Partition(3), &sent[..cut]).is_err());
             sent.push(0);
@@ -148,7 +148,7 @@ mod tests {
         let seqs = vec![u64::MAX; 2_000];
         let cursor = sample_cursor(&seqs, 5);
         let sent =
-            FeedCursor::encode(Partition(3), &cursor.delivered_writes, cursor.expiries_delivered_until)
+            FeedCursor::encode(Partition(3), &cursor.delivered_writes, cursor.expiry_events_delivered_until)
                 .cursor;
         assert!(sent.len() > CURSOR_BYTES_MAX && FeedCursor::decode(Partition(3), &sent).is_err());
     }

@@ -17,11 +17,11 @@ use crate::handler::RequestHandler;
 
 /// The stored state and the user of a session, which are loaded to fill in a change feed event about that
 /// session.
-pub(super) struct EventSessionData {
+pub(super) struct SessionDataForEvent {
     /// The session's current record, even if the session has ended.
-    pub(super) current_state: Option<Bytes>,
+    pub(super) current_session_state: Option<Bytes>,
     /// The session's last state before it ended, if it has ended and that state is still cached.
-    pub(super) state_before_end: Option<Bytes>,
+    pub(super) last_live_session_state: Option<Bytes>,
     /// The session's principal. It is empty if the session has no login, and `None` if it is unknown.
     pub(super) principal: Option<String>,
 }
@@ -29,18 +29,21 @@ pub(super) struct EventSessionData {
 impl RequestHandler {
     /// Loads the stored state and the user (principal) of a session, to fill in a change feed event. If the
     /// session has ended, the user is read from a cached copy of its last live state.
-    pub(super) async fn load_event_session_data(&self, key: Key) -> EventSessionData {
+    pub(super) async fn load_session_data_for_event(&self, key: Key) -> SessionDataForEvent {
         // Treat an unreadable record as missing, so that the event is still delivered.
-        let current_state = self.coordinator.engine.read(key).await.ok().flatten().map(|record| record.state);
-        let mut principal =
-            current_state.as_ref().and_then(|current_state| self.read_principal(current_state));
-        let mut state_before_end = None;
+        let current_session_state =
+            self.coordinator.engine.read(key).await.ok().flatten().map(|record| record.state);
+        let mut principal = current_session_state
+            .as_ref()
+            .and_then(|current_session_state| self.read_principal(current_session_state));
+        let mut last_live_session_state = None;
         if principal.is_none() {
-            state_before_end = self.coordinator.engine.final_state(&key);
-            principal =
-                state_before_end.as_ref().and_then(|current_state| self.read_principal(current_state));
+            last_live_session_state = self.coordinator.engine.final_state(&key);
+            principal = last_live_session_state
+                .as_ref()
+                .and_then(|current_session_state| self.read_principal(current_session_state));
         }
-        EventSessionData { current_state, state_before_end, principal }
+        SessionDataForEvent { current_session_state, last_live_session_state, principal }
     }
 
     /// Returns the principal in an encoded session, or an empty string if no one is logged in. Returns `None`
@@ -61,7 +64,7 @@ impl RequestHandler {
         partition: Partition,
         (key, origin): (Key, ReplicaId),
         write: WriteEvent,
-        context: &EventSessionData,
+        context: &SessionDataForEvent,
     ) -> Option<pb::WatchEvent> {
         let login = match &write.happened {
             WriteEventKind::Created(changed)
@@ -70,7 +73,7 @@ impl RequestHandler {
             WriteEventKind::Replayed | WriteEventKind::Revoked { .. } => None,
         };
         let principal = context.principal.clone().or_else(|| login.map(|it| (*it.principal).to_owned()));
-        let mut event = self.build_base_event(filter, partition, Some(&key), principal)?;
+        let mut event = self.build_event_with_common_fields(filter, partition, Some(&key), principal)?;
         event.at_ms = write.at_ms;
         event.replica_id = origin.0.into();
         event.region = self.replica_region(origin);
@@ -87,7 +90,8 @@ impl RequestHandler {
             }
             WriteEventKind::Replayed => Event::Replayed(pb::Replayed {}),
             WriteEventKind::Revoked { reason } => {
-                let final_state = self.encode_final_state(filter, context.state_before_end.as_ref());
+                let final_state =
+                    self.encode_final_session_state(filter, context.last_live_session_state.as_ref());
                 Event::Revoked(pb::Ended { reason: (*reason).to_owned(), final_state })
             }
         });
@@ -100,12 +104,13 @@ impl RequestHandler {
         filter: &EventFilter,
         partition: Partition,
         (key, expired_at_ms): (Key, u64),
-        context: &EventSessionData,
+        context: &SessionDataForEvent,
     ) -> Option<pb::WatchEvent> {
-        let mut event = self.build_base_event(filter, partition, Some(&key), context.principal.clone())?;
+        let mut event =
+            self.build_event_with_common_fields(filter, partition, Some(&key), context.principal.clone())?;
         event.at_ms = expired_at_ms;
-        let states = [context.current_state.as_ref(), context.state_before_end.as_ref()];
-        let final_state = states.into_iter().find_map(|state| self.encode_final_state(filter, state));
+        let states = [context.current_session_state.as_ref(), context.last_live_session_state.as_ref()];
+        let final_state = states.into_iter().find_map(|state| self.encode_final_session_state(filter, state));
         event.event = Some(Event::Expired(pb::Ended { reason: String::new(), final_state }));
         Some(event)
     }
@@ -121,7 +126,7 @@ impl RequestHandler {
     ) -> Vec<pb::WatchEvent> {
         let principal = || Some((*logouts.principal).to_owned()).filter(|principal| !principal.is_empty());
         let event = |key: Option<&Key>, event| {
-            let base = self.build_base_event(filter, partition, key, principal())?;
+            let base = self.build_event_with_common_fields(filter, partition, key, principal())?;
             let replica_id = origin.0.into();
             let region = self.replica_region(origin);
             Some(pb::WatchEvent { at_ms: logouts.at_ms, replica_id, region, event: Some(event), ..base })
@@ -147,7 +152,7 @@ impl RequestHandler {
     /// Builds a change feed event with only the fields that all event types share. `key` is `None` for an
     /// event that is not about one session. Returns `None` if `filter` selects a different user than
     /// `principal`.
-    fn build_base_event(
+    fn build_event_with_common_fields(
         &self,
         filter: &EventFilter,
         partition: Partition,
@@ -175,14 +180,16 @@ impl RequestHandler {
         membership.nodes.get(&replica).map(|node| node.region.clone()).unwrap_or_default()
     }
 
-    fn encode_final_state(
+    fn encode_final_session_state(
         &self,
         filter: &EventFilter,
         state: Option<&Bytes>,
     ) -> Option<sojourn_proto::session::v1::Session> {
-        let view =
-            SessionView::open(state.filter(|_| filter.include_final_state)?, &self.coordinator.decode_limits)
-                .ok()?;
+        let view = SessionView::open(
+            state.filter(|_| filter.include_final_session_state)?,
+            &self.coordinator.decode_limits,
+        )
+        .ok()?;
         if view.has_ended() || !view.is_complete() {
             return None;
         }
@@ -198,13 +205,15 @@ impl RequestHandler {
         &self,
         filter: &EventFilter,
         changed: ContentChanges,
-        context: &EventSessionData,
+        context: &SessionDataForEvent,
     ) -> pb::Changed {
-        let state =
-            context.current_state.as_ref().filter(|_| filter.include_values && !changed.counters.is_empty());
+        let state = context
+            .current_session_state
+            .as_ref()
+            .filter(|_| filter.include_changed_values && !changed.counters.is_empty());
         let view = state.and_then(|state| SessionView::open(state, &self.coordinator.decode_limits).ok());
         let sums = view.and_then(|view| view.content().ok());
-        encode_changes(changed, filter.include_values, sums.as_ref())
+        encode_changes(changed, filter.include_changed_values, sums.as_ref())
     }
 }
 

@@ -55,9 +55,9 @@ impl RequestHandler {
     /// Returns the time up to which the change feed may report sessions as expired. It is the current time
     /// minus the maximum clock skew, so it has passed on every node's clock. Returns `None` while this node's
     /// clock cannot be trusted.
-    pub(super) fn latest_reportable_expiry(&self) -> Option<ExpiryFrontier> {
+    pub(super) fn expiry_reporting_cutoff(&self) -> Option<ExpiryFrontier> {
         let now_ms = self.coordinator.engine.trusted_wall_ms().ok()?;
-        Some(ExpiryFrontier::end_of(
+        Some(ExpiryFrontier::end_of_millisecond(
             now_ms.saturating_sub(self.coordinator.engine.config().clock_offset_max_ms),
         ))
     }
@@ -89,7 +89,7 @@ impl RequestHandler {
         }
         // Check the removed sessions last. A record that is removed during the scan then appears in at least
         // one of the two sources.
-        for (removed, _) in self.coordinator.engine.deleted_expired_sessions(partition) {
+        for (removed, _) in self.coordinator.engine.recently_expired_sessions(partition) {
             let state = self
                 .coordinator
                 .engine

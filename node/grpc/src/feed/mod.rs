@@ -31,15 +31,15 @@ use super::status::{Failure, Reason};
 pub(super) struct FeedServiceImpl {
     handler: Arc<RequestHandler>,
     shutdown_token: CancellationToken,
-    watch_stream_slots: Arc<Semaphore>,
+    watch_stream_limiter: Arc<Semaphore>,
 }
 
 impl FeedServiceImpl {
     /// Creates the service. Change feed streams end when `shutdown_token` is canceled.
     #[must_use]
     pub(super) fn new(handler: Arc<RequestHandler>, shutdown_token: CancellationToken) -> Self {
-        let watch_stream_slots = Arc::new(Semaphore::new(handler.coordinator.config.feed_watches_max));
-        Self { handler, shutdown_token, watch_stream_slots }
+        let watch_stream_limiter = Arc::new(Semaphore::new(handler.coordinator.config.feed_watches_max));
+        Self { handler, shutdown_token, watch_stream_limiter }
     }
 
     async fn start_watch(
@@ -48,7 +48,7 @@ impl FeedServiceImpl {
         request: pb::WatchRequest,
     ) -> Result<FeedWatcher, Failure> {
         let watch = request::decode_watch_request(permit, request, &self.handler).await?;
-        let slot = self.watch_stream_slots.clone().try_acquire_owned().map_err(|_| {
+        let slot = self.watch_stream_limiter.clone().try_acquire_owned().map_err(|_| {
             let message = "this node has too many open change feed streams (api.feed_watches_max)";
             Failure::new(Reason::Overloaded, message)
         })?;
@@ -61,9 +61,9 @@ impl FeedService for FeedServiceImpl {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<pb::WatchEvents, Status>> + Send>>;
 
     async fn watch(&self, request: Request<pb::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let caller = self.handler.caller(request.extensions());
+        let caller = self.handler.identify_caller(request.extensions());
         let request = request.into_inner();
-        let permit = request.permit(&caller).map_err(Failure::into_status)?;
+        let permit = request.authorize(&caller).map_err(Failure::into_status)?;
         let watcher =
             self.handler.request_service.open_stream(&permit, self.start_watch(&permit, request)).await;
         let watcher = watcher.map_err(Failure::into_status)?;

@@ -19,8 +19,8 @@ pub(super) struct EventFilter {
     pub(super) principal: String,
     /// The key of the only session to watch, or `None` to watch all sessions.
     pub(super) session_key: Option<Key>,
-    pub(super) include_values: bool,
-    pub(super) include_final_state: bool,
+    pub(super) include_changed_values: bool,
+    pub(super) include_final_session_state: bool,
     pub(super) revocations_only: bool,
 }
 
@@ -44,7 +44,7 @@ pub(super) async fn decode_watch_request(
     }
     let target = match request.session_id.as_str() {
         "" => None,
-        id => handler.request_service.find_candidate_targets(permit, id).await?.first().copied(),
+        id => handler.request_service.list_possible_targets_for_id(permit, id).await?.first().copied(),
     };
     let mut cursors_by_partition = requested_partitions(&request.partitions, handler)?;
     if let Some(target) = target {
@@ -68,8 +68,8 @@ pub(super) async fn decode_watch_request(
     let pb::WatchRequest {
         namespace,
         principal,
-        include_values,
-        final_state: include_final_state,
+        include_values: include_changed_values,
+        final_state: include_final_session_state,
         revocations_only,
         ..
     } = request;
@@ -79,8 +79,8 @@ pub(super) async fn decode_watch_request(
             namespace,
             principal,
             session_key,
-            include_values,
-            include_final_state,
+            include_changed_values,
+            include_final_session_state,
             revocations_only,
         },
         cursors_by_partition,
@@ -93,7 +93,7 @@ pub(super) fn partition_moved_error(partition: Partition) -> Failure {
         "this node is not a replica of partition {}; use the cluster layout to find one",
         partition.0
     );
-    Failure::new(Reason::PartitionMoved, message).with("partition", partition.0)
+    Failure::new(Reason::PartitionMoved, message).with_metadata("partition", partition.0)
 }
 
 fn requested_partitions(

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::future::FutureExt;
 use prost::Message;
 use sojourn_membership::MembershipWatch;
-use sojourn_model::directory::{EndedSessions, ended_sessions};
+use sojourn_model::directory::{EndedSessions, sessions_ended_by_write};
 use sojourn_model::feed::{
     DeliveryDecision, ExpiryFrontier, ExpiryStatus, ReaderProgress, WriteEventKind, derive_event,
     expiry_status,
@@ -40,16 +40,16 @@ const EARLIEST_EXPIRY_POSITION: ExpiryFrontier = ExpiryFrontier { ms: 0, key: Ke
 /// fallen behind.
 struct PartitionFeedState {
     delivered_writes: ReaderProgress,
-    expiries_delivered_until: ExpiryFrontier,
+    expiry_events_delivered_until: ExpiryFrontier,
     /// The earliest time at which a session in this partition can next expire, in milliseconds since the Unix
     /// epoch. The partition is not scanned for expired sessions before then.
     next_expiry_at_ms: u64,
     /// Whether the stream may have fallen behind in this partition. If so, reading only new log entries is
     /// not enough: the stream must search the replication log for older entries that it has not delivered.
-    needs_catch_up: bool,
+    needs_catch_up_from_log: bool,
     /// Whether the stream may have skipped a log entry that arrived out of order. When the earlier entries
     /// arrive, the stream searches the log for the skipped entry and delivers it.
-    has_out_of_order_entries: bool,
+    may_have_skipped_log_entries: bool,
     /// Whether the stream's position in the partition has changed since the client last received a cursor.
     has_unsent_cursor: bool,
 }
@@ -57,9 +57,9 @@ struct PartitionFeedState {
 /// A unit of work in the watcher's queue.
 enum WatcherWorkItem {
     /// An older replication log entry, which the stream read because it had fallen behind in this partition.
-    CatchUpEntry(Partition, LogEntry),
+    BacklogLogEntry(Partition, LogEntry),
     /// An entry that was newly appended to the replication log.
-    TailEntry(Arc<LogEntry>),
+    NewLogEntry(Arc<LogEntry>),
     /// A session that an expiry scan found to have expired.
     ExpiredSession(Partition, ExpiryFrontier),
     /// Marks the end of a scan for expired sessions. All sessions that expired up to the given position were
@@ -76,16 +76,16 @@ pub(super) struct FeedWatcher {
     /// The last value read from the storage engine's counter of changes that bypass the replication log, such
     /// as records copied from another replica. When the counter changes, the watcher checks every partition
     /// for writes that it has missed.
-    last_out_of_band_vector_change_count: u64,
+    last_seen_unlogged_change_count: u64,
     work_queue: VecDeque<WatcherWorkItem>,
     pending_events: Vec<pb::WatchEvent>,
     pending_event_bytes: usize,
-    is_first_message: bool,
+    must_send_initial_cursors: bool,
     should_send_cursors: bool,
     membership: MembershipWatch,
     expiry_scan_timer: Interval,
     cursor_send_timer: Interval,
-    _watch_stream_slot: OwnedSemaphorePermit,
+    _stream_limit_permit: OwnedSemaphorePermit,
 }
 
 impl FeedWatcher {
@@ -98,26 +98,26 @@ impl FeedWatcher {
         // Read the log position before the version vectors. Every concurrent write is then either covered by
         // a vector or located after this position.
         let log_tail_position = engine.log_end();
-        let last_out_of_band_vector_change_count = engine.out_of_band_vector_change_count();
+        let last_seen_unlogged_change_count = engine.vector_changes_without_log_entry();
         let now = handler
-            .latest_reportable_expiry()
-            .unwrap_or_else(|| ExpiryFrontier::end_of(handler.coordinator.env.clock.wall_ms()));
+            .expiry_reporting_cutoff()
+            .unwrap_or_else(|| ExpiryFrontier::end_of_millisecond(handler.coordinator.env.clock.wall_ms()));
         let initial_state = |partition, cursor: Option<FeedCursor>| {
-            let needs_catch_up = cursor.is_some();
+            let needs_catch_up_from_log = cursor.is_some();
             let cursor = cursor.unwrap_or_else(|| {
                 let (vector, retired) = engine.contiguous_vector(partition);
                 FeedCursor {
                     delivered_writes: ReaderProgress::starting_after(vector, retired),
-                    expiries_delivered_until: now,
+                    expiry_events_delivered_until: now,
                 }
             });
-            let FeedCursor { delivered_writes, expiries_delivered_until } = cursor;
+            let FeedCursor { delivered_writes, expiry_events_delivered_until } = cursor;
             PartitionFeedState {
                 delivered_writes,
-                expiries_delivered_until,
+                expiry_events_delivered_until,
                 next_expiry_at_ms: 0,
-                needs_catch_up,
-                has_out_of_order_entries: true,
+                needs_catch_up_from_log,
+                may_have_skipped_log_entries: true,
                 has_unsent_cursor: true,
             }
         };
@@ -138,16 +138,16 @@ impl FeedWatcher {
             filter: watch.filter,
             partition_states,
             log_tail_position,
-            last_out_of_band_vector_change_count,
+            last_seen_unlogged_change_count,
             work_queue: VecDeque::new(),
             pending_events: Vec::new(),
             pending_event_bytes: 0,
-            is_first_message: true,
+            must_send_initial_cursors: true,
             should_send_cursors: false,
             membership,
             expiry_scan_timer,
             cursor_send_timer,
-            _watch_stream_slot: permit,
+            _stream_limit_permit: permit,
             handler,
         }
     }
@@ -156,22 +156,22 @@ impl FeedWatcher {
     pub(super) async fn next_message(&mut self) -> Result<pb::WatchEvents, Failure> {
         // Send the initial cursors immediately, so that the client can resume even if it never receives an
         // event.
-        if std::mem::take(&mut self.is_first_message) {
-            return Ok(self.take_message());
+        if std::mem::take(&mut self.must_send_initial_cursors) {
+            return Ok(self.build_message_from_pending_events());
         }
         loop {
             self.check_partitions_still_served()?;
             while let Some(item) = self.work_queue.pop_front() {
                 self.process_work_item(item).await?;
                 if self.pending_event_bytes >= self.handler.coordinator.config.feed_message_bytes {
-                    return Ok(self.take_message());
+                    return Ok(self.build_message_from_pending_events());
                 }
             }
             // Check the timers on every iteration. Under load, the loop may never become idle and reach
             // `wait_for_work`.
             self.poll_timers().await?;
             if !self.pending_events.is_empty() || std::mem::take(&mut self.should_send_cursors) {
-                return Ok(self.take_message());
+                return Ok(self.build_message_from_pending_events());
             }
             if self.work_queue.is_empty() && !self.queue_log_entries().await {
                 self.wait_for_work().await?;
@@ -193,7 +193,7 @@ impl FeedWatcher {
 
     /// Moves the pending events into a message, together with the cursors from which the client can resume
     /// after those events.
-    fn take_message(&mut self) -> pb::WatchEvents {
+    fn build_message_from_pending_events(&mut self) -> pb::WatchEvents {
         self.pending_event_bytes = 0;
         let mut cursors = Vec::new();
         for (partition, state) in &mut self.partition_states {
@@ -201,7 +201,7 @@ impl FeedWatcher {
                 cursors.push(FeedCursor::encode(
                     *partition,
                     &state.delivered_writes,
-                    state.expiries_delivered_until,
+                    state.expiry_events_delivered_until,
                 ));
             }
         }
@@ -212,7 +212,7 @@ impl FeedWatcher {
     /// reached the end of the log.
     async fn queue_log_entries(&mut self) -> bool {
         if let Some(partition) =
-            self.partition_states.iter().find_map(|(it, state)| state.needs_catch_up.then_some(*it))
+            self.partition_states.iter().find_map(|(it, state)| state.needs_catch_up_from_log.then_some(*it))
         {
             self.catch_up_partition(partition).await;
             return true;
@@ -225,28 +225,29 @@ impl FeedWatcher {
         {
             Some((entries, next_position)) => {
                 self.log_tail_position = next_position;
-                self.work_queue.extend(entries.into_iter().map(WatcherWorkItem::TailEntry));
+                self.work_queue.extend(entries.into_iter().map(WatcherWorkItem::NewLogEntry));
             }
             // The stream has fallen behind the in-memory tail of the log.
-            None => self.fall_back_to_catch_up(),
+            None => self.mark_all_partitions_for_catch_up(),
         }
         // A version vector can advance without a log entry, for example through a transfer. The tail does not
         // show that, so check every partition.
-        let jumps = self.handler.coordinator.engine.out_of_band_vector_change_count();
-        if std::mem::replace(&mut self.last_out_of_band_vector_change_count, jumps) != jumps {
-            self.partition_states.values_mut().for_each(|state| state.needs_catch_up = true);
+        let jumps = self.handler.coordinator.engine.vector_changes_without_log_entry();
+        if std::mem::replace(&mut self.last_seen_unlogged_change_count, jumps) != jumps {
+            self.partition_states.values_mut().for_each(|state| state.needs_catch_up_from_log = true);
         }
-        !self.work_queue.is_empty() || self.partition_states.values().any(|state| state.needs_catch_up)
+        !self.work_queue.is_empty()
+            || self.partition_states.values().any(|state| state.needs_catch_up_from_log)
     }
 
     /// Recovers after the stream has fallen behind the in-memory part of the replication log. Moves the read
     /// position to the end of the log, and marks every partition for catch-up, which later finds and delivers
     /// the skipped entries.
-    fn fall_back_to_catch_up(&mut self) {
+    fn mark_all_partitions_for_catch_up(&mut self) {
         self.log_tail_position = self.handler.coordinator.engine.log_end();
-        self.partition_states
-            .values_mut()
-            .for_each(|state| (state.needs_catch_up, state.has_out_of_order_entries) = (true, true));
+        self.partition_states.values_mut().for_each(|state| {
+            (state.needs_catch_up_from_log, state.may_have_skipped_log_entries) = (true, true)
+        });
     }
 
     /// Reads the next batch of the partition's undelivered entries from the replication log, and queues them.
@@ -258,79 +259,81 @@ impl FeedWatcher {
             .entries_after_vector(
                 partition,
                 state.delivered_writes.vector(),
-                state.delivered_writes.retired(),
+                state.delivered_writes.retired_origins(),
             )
             .await;
-        state.needs_catch_up = !batch.is_empty();
-        state.has_out_of_order_entries &=
-            state.needs_catch_up || !state.delivered_writes.covers(&engine.highest_received_seqs(partition));
-        state.has_unsent_cursor |= state.needs_catch_up;
+        state.needs_catch_up_from_log = !batch.is_empty();
+        state.may_have_skipped_log_entries &= state.needs_catch_up_from_log
+            || !state.delivered_writes.covers(&engine.highest_received_seqs(partition));
+        state.has_unsent_cursor |= state.needs_catch_up_from_log;
         for (origin, last) in batch.vacant {
-            state.delivered_writes.skip_vacant(origin, last);
+            state.delivered_writes.skip_seqs_without_entries(origin, last);
         }
-        let has_missed_retired =
-            batch.retired_origins.is_some_and(|floors| !state.delivered_writes.retire(&floors));
+        let has_missed_retired = batch
+            .retired_origins
+            .is_some_and(|floors| !state.delivered_writes.stop_tracking_origins(&floors));
         let has_missed = has_missed_retired || !batch.lost.is_empty();
         for (origin, last) in batch.lost {
-            state.delivered_writes.skip_lost(origin, last);
+            state.delivered_writes.skip_seqs_deleted_from_log(origin, last);
         }
         if has_missed {
             // The missed writes may have created sessions that expire before any known session, so force an
             // expiry scan.
             state.next_expiry_at_ms = 0;
-            self.emit_missed_event(partition, pb::Missed { changes: true, expiries: false });
+            self.notify_client_of_missed_events(partition, pb::Missed { changes: true, expiries: false });
         }
-        self.work_queue
-            .extend(batch.entries.into_iter().map(|entry| WatcherWorkItem::CatchUpEntry(partition, entry)));
+        self.work_queue.extend(
+            batch.entries.into_iter().map(|entry| WatcherWorkItem::BacklogLogEntry(partition, entry)),
+        );
     }
 
     async fn process_work_item(&mut self, item: WatcherWorkItem) -> Result<(), Failure> {
         match item {
-            WatcherWorkItem::TailEntry(entry) => {
+            WatcherWorkItem::NewLogEntry(entry) => {
                 let partition = self.handler.coordinator.engine.partition(&entry.key);
                 let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
-                match state.delivered_writes.offer(entry.dot()) {
+                match state.delivered_writes.decide_delivery(entry.dot()) {
                     DeliveryDecision::Next => {
                         state.has_unsent_cursor = true;
                         // This entry may have filled the gap before an entry that was skipped earlier.
-                        state.needs_catch_up |= state.has_out_of_order_entries;
-                        self.emit_entry_events(partition, &entry).await;
+                        state.needs_catch_up_from_log |= state.may_have_skipped_log_entries;
+                        self.emit_events_for_log_entry(partition, &entry).await;
                     }
                     DeliveryDecision::Early => {
-                        (state.needs_catch_up, state.has_out_of_order_entries) = (true, true)
+                        (state.needs_catch_up_from_log, state.may_have_skipped_log_entries) = (true, true)
                     }
                     DeliveryDecision::Known => {}
                 }
             }
-            WatcherWorkItem::CatchUpEntry(partition, entry) => {
+            WatcherWorkItem::BacklogLogEntry(partition, entry) => {
                 let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
                 if state.delivered_writes.advance_to(entry.dot()) {
                     state.has_unsent_cursor = true;
-                    self.emit_entry_events(partition, &entry).await;
+                    self.emit_events_for_log_entry(partition, &entry).await;
                 }
             }
             WatcherWorkItem::ExpiredSession(partition, expiry) => {
                 let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
-                (state.expiries_delivered_until, state.has_unsent_cursor) = (expiry, true);
+                (state.expiry_events_delivered_until, state.has_unsent_cursor) = (expiry, true);
                 self.emit_expiry_event(partition, expiry).await;
             }
             WatcherWorkItem::ExpiryScanCompleted(partition, until) => {
                 let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
-                (state.expiries_delivered_until, state.has_unsent_cursor) =
-                    (state.expiries_delivered_until.max(until), true);
+                (state.expiry_events_delivered_until, state.has_unsent_cursor) =
+                    (state.expiry_events_delivered_until.max(until), true);
             }
         }
         Ok(())
     }
 
-    async fn emit_entry_events(&mut self, partition: Partition, entry: &LogEntry) {
+    async fn emit_events_for_log_entry(&mut self, partition: Partition, entry: &LogEntry) {
         // This is not expected to fail, because every fragment was decoded when it was appended to the log.
         let Ok(fragment) = Session::decode(&entry.fragment, &self.handler.coordinator.decode_limits) else {
             return;
         };
         let is_in_namespace = *fragment.birth.namespace == *self.filter.namespace;
         if self.is_global_partition(partition) {
-            if let Some(ends) = ended_sessions(&fragment, entry.dot()).filter(|_| is_in_namespace) {
+            if let Some(ends) = sessions_ended_by_write(&fragment, entry.dot()).filter(|_| is_in_namespace) {
                 self.emit_logout_events(partition, entry.origin.replica, &ends).await;
             }
             return;
@@ -348,14 +351,14 @@ impl FeedWatcher {
         if write.is_none() && !may_expire_earlier {
             return;
         }
-        let context = self.handler.load_event_session_data(entry.key).await;
+        let context = self.handler.load_session_data_for_event(entry.key).await;
         if let Some(write) = write {
             let key_and_origin = (entry.key, entry.origin.replica);
             let event =
                 self.handler.build_write_event(&self.filter, partition, key_and_origin, write, &context);
             self.push_event(event);
         }
-        let Some(state) = context.current_state.filter(|_| may_expire_earlier) else { return };
+        let Some(state) = context.current_session_state.filter(|_| may_expire_earlier) else { return };
         self.schedule_expiry_event(partition, entry.key, &state).await;
     }
 
@@ -367,7 +370,7 @@ impl FeedWatcher {
     async fn emit_logout_events(&mut self, partition: Partition, origin: ReplicaId, logouts: &EndedSessions) {
         let key = self.filter.session_key;
         let watched_session_principal = match key {
-            Some(key) => self.handler.load_event_session_data(key).await.principal,
+            Some(key) => self.handler.load_session_data_for_event(key).await.principal,
             None => None,
         };
         // An empty principal means a namespace logout, which applies to every session.
@@ -386,7 +389,12 @@ impl FeedWatcher {
     async fn schedule_expiry_event(&mut self, partition: Partition, key: Key, state: &Bytes) {
         let Some(partition_state) = self.partition_states.get_mut(&partition) else { return };
         let Ok(view) = SessionView::open(state, &self.handler.coordinator.decode_limits) else { return };
-        match expiry_status(key, &view, EARLIEST_EXPIRY_POSITION, partition_state.expiries_delivered_until) {
+        match expiry_status(
+            key,
+            &view,
+            EARLIEST_EXPIRY_POSITION,
+            partition_state.expiry_events_delivered_until,
+        ) {
             ExpiryStatus::Now(expiry) => self.emit_expiry_event(partition, expiry).await,
             ExpiryStatus::Later { expires_at_ms } => {
                 partition_state.next_expiry_at_ms = partition_state.next_expiry_at_ms.min(expires_at_ms)
@@ -396,8 +404,8 @@ impl FeedWatcher {
     }
 
     async fn emit_expiry_event(&mut self, partition: Partition, expiry: ExpiryFrontier) {
-        let context = self.handler.load_event_session_data(expiry.key).await;
-        if !self.is_still_expired(partition, expiry, context.current_state.as_ref()) {
+        let context = self.handler.load_session_data_for_event(expiry.key).await;
+        if !self.is_session_still_expired(partition, expiry, context.current_session_state.as_ref()) {
             return;
         }
         let event =
@@ -407,7 +415,7 @@ impl FeedWatcher {
 
     /// Checks a session again just before its expiry event is sent. Returns `false` if the session was
     /// extended or revoked after the scan found it expired.
-    fn is_still_expired(
+    fn is_session_still_expired(
         &mut self,
         partition: Partition,
         expiry: ExpiryFrontier,
@@ -429,7 +437,7 @@ impl FeedWatcher {
         }
     }
 
-    fn emit_missed_event(&mut self, partition: Partition, missed: pb::Missed) {
+    fn notify_client_of_missed_events(&mut self, partition: Partition, missed: pb::Missed) {
         self.push_event(Some(pb::WatchEvent {
             partition: partition.0.into(),
             namespace: self.filter.namespace.clone(),
@@ -445,25 +453,25 @@ impl FeedWatcher {
 
     /// Queues the sessions that have expired in each partition since the previous scan.
     async fn queue_expired_sessions(&mut self) -> Result<(), Failure> {
-        let Some(until) = self.handler.latest_reportable_expiry().filter(|_| !self.filter.revocations_only)
+        let Some(until) = self.handler.expiry_reporting_cutoff().filter(|_| !self.filter.revocations_only)
         else {
             return Ok(());
         };
         // Sessions that expired before this point may have been removed and forgotten. A stream that is
         // further behind receives a `Missed` event.
         let forgotten_until =
-            ExpiryFrontier::end_of(self.handler.coordinator.engine.expirations_complete_after_ms());
+            ExpiryFrontier::end_of_millisecond(self.handler.coordinator.engine.expiry_history_start_ms());
         let session_partitions: Vec<_> =
             self.partition_states.keys().copied().filter(|it| !self.is_global_partition(*it)).collect();
         for partition in session_partitions {
             let Some(state) = self.partition_states.get_mut(&partition) else { continue };
-            let has_missed = state.expiries_delivered_until < forgotten_until;
-            state.expiries_delivered_until = state.expiries_delivered_until.max(forgotten_until);
-            let reported_until = state.expiries_delivered_until;
+            let has_missed = state.expiry_events_delivered_until < forgotten_until;
+            state.expiry_events_delivered_until = state.expiry_events_delivered_until.max(forgotten_until);
+            let reported_until = state.expiry_events_delivered_until;
             let next_ms = state.next_expiry_at_ms;
             if has_missed {
                 state.has_unsent_cursor = true;
-                self.emit_missed_event(partition, pb::Missed { changes: false, expiries: true });
+                self.notify_client_of_missed_events(partition, pb::Missed { changes: false, expiries: true });
             }
             if next_ms > until.ms {
                 self.work_queue.push_back(WatcherWorkItem::ExpiryScanCompleted(partition, until));
@@ -489,7 +497,7 @@ impl FeedWatcher {
 
     async fn poll_timers(&mut self) -> Result<(), Failure> {
         if self.cursor_send_timer.tick().now_or_never().is_some() {
-            self.schedule_cursor_update();
+            self.schedule_sending_changed_cursors();
         }
         if self.expiry_scan_timer.tick().now_or_never().is_some() {
             self.queue_expired_sessions().await?;
@@ -497,7 +505,7 @@ impl FeedWatcher {
         Ok(())
     }
 
-    fn schedule_cursor_update(&mut self) {
+    fn schedule_sending_changed_cursors(&mut self) {
         self.should_send_cursors = self.partition_states.values().any(|state| state.has_unsent_cursor);
     }
 
@@ -506,9 +514,9 @@ impl FeedWatcher {
     async fn wait_for_work(&mut self) -> Result<(), Failure> {
         let engine = Arc::clone(&self.handler.coordinator.engine);
         tokio::select! {
-            () = engine.wait_for_log_change(self.log_tail_position, self.last_out_of_band_vector_change_count) => {}
+            () = engine.wait_for_log_change(self.log_tail_position, self.last_seen_unlogged_change_count) => {}
             _ = self.expiry_scan_timer.tick() => self.queue_expired_sessions().await?,
-            _ = self.cursor_send_timer.tick() => self.schedule_cursor_update(),
+            _ = self.cursor_send_timer.tick() => self.schedule_sending_changed_cursors(),
             changed = self.membership.changed() => {
                 // `changed` has marked the update as seen. Mark it again, so that
                 // `check_partitions_still_served` handles it.

@@ -19,7 +19,7 @@ use super::handler::RequestHandler;
 #[derive(Clone)]
 pub struct Metrics {
     pub(super) handler: Arc<RequestHandler>,
-    pub(super) store: Arc<dyn Store>,
+    pub(super) disk_store: Arc<dyn Store>,
     pub(super) tls: NodeTls,
 }
 
@@ -56,7 +56,7 @@ impl Metrics {
         page.add_counter(
             "sojourn_id_replays",
             "Attempts to use a session ID that was replaced by a rotation",
-            count_to_f64(counters.replays()),
+            count_to_f64(counters.session_id_replay_count()),
         );
     }
 
@@ -152,7 +152,7 @@ impl Metrics {
             "Size of the replication log on disk",
             count_to_f64(stats.log_disk_bytes),
         );
-        let (disk_bytes, free_bytes) = self.handler.disk_usage(&self.store).await;
+        let (disk_bytes, free_bytes) = self.handler.used_and_free_disk_bytes(&self.disk_store).await;
         page.add_gauge("sojourn_disk_bytes", "Disk space used by this node", count_to_f64(disk_bytes));
         if let Some(free_bytes) = free_bytes {
             page.add_gauge(
@@ -164,7 +164,7 @@ impl Metrics {
         page.add_counter(
             "sojourn_compactions",
             "Database compactions, which reclaim disk space",
-            count_to_f64(self.store.compactions()),
+            count_to_f64(self.disk_store.compactions()),
         );
         page.add_gauge(
             "sojourn_disk_writable",
@@ -288,7 +288,7 @@ impl Metrics {
         page.add_gauge(
             "sojourn_certificate_expiry_timestamp_seconds",
             "Expiry time of this node's certificate, as a Unix timestamp",
-            count_to_f64(self.tls.expires_at_ms()) / 1e3,
+            count_to_f64(self.tls.certificate_expires_at_ms()) / 1e3,
         );
         page.add_gauge(
             "sojourn_raft_leader",

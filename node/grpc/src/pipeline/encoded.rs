@@ -80,7 +80,7 @@ fn put_read_reply(
     key: &Key,
     replica_id: u32,
 ) -> Result<(), DecodeError> {
-    let LiveSessionRecord { is_id_replaced, checked_at_ms: answered_at_ms, .. } = record;
+    let LiveSessionRecord { is_presented_id_replaced, checked_at_ms: answered_at_ms, .. } = record;
     let staleness = std::mem::take(&mut record.revocation_lags);
     put_nested_message(out, REPLIES_FIELD_NUMBER, |out| {
         put_nonzero_varint(out, 1, id);
@@ -88,10 +88,10 @@ fn put_read_reply(
             put_nested_message(out, 1, |out| put_session(out, record, key))?;
             put_nonempty_bytes(out, 2, causal_token);
             put_nonzero_varint(out, 3, replica_id.into());
-            put_nonzero_varint(out, 4, is_id_replaced.into());
+            put_nonzero_varint(out, 4, is_presented_id_replaced.into());
             staleness
                 .into_iter()
-                .for_each(|region| message::encode(5, &convert::encode_region_staleness(region), out));
+                .for_each(|region| message::encode(5, &convert::encode_region_revocation_lag(region), out));
             put_nonzero_varint(out, 6, answered_at_ms);
             Ok(())
         })
@@ -229,7 +229,7 @@ mod tests {
                     let staleness = staleness_ms.iter().map(region).collect();
                     let auth = view.take_login().unwrap();
                     let expires_at_ms = view.expires_at_ms();
-                    LiveSessionRecord { view, auth, expires_at_ms, is_id_replaced: id_replaced, checked_at_ms: 5, selected_attributes: &names, revocation_lags: staleness }
+                    LiveSessionRecord { view, auth, expires_at_ms, is_presented_id_replaced: id_replaced, checked_at_ms: 5, selected_attributes: &names, revocation_lags: staleness }
                 };
                 let mut copied = Vec::new();
                 put_read_reply(&mut copied, id, live(), &token, &key, 3).unwrap();

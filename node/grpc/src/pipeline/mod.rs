@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use prost::Message;
-use sojourn_base::transport::{BufferCharge, StreamBufferMeter};
+use sojourn_base::transport::{BufferMemoryGuard, StreamBufferMeter};
 use sojourn_model::session::{DecodeError, Key};
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
@@ -66,12 +66,12 @@ pub(super) trait ResponseBatch: Default + Unpin {
 /// A batch of responses that are kept as structs instead of being serialized immediately. It is used for
 /// requests that another node has forwarded.
 #[derive(Default)]
-pub(super) struct ProtobufResponseBatch {
+pub(super) struct UnencodedResponseBatch {
     replies: Vec<pb::PipelineReply>,
     encoded_bytes: usize,
 }
 
-impl ResponseBatch for ProtobufResponseBatch {
+impl ResponseBatch for UnencodedResponseBatch {
     type Message = pb::PipelineResponse;
 
     fn push(&mut self, reply: pb::PipelineReply) {
@@ -106,7 +106,7 @@ pub(super) struct PipelineResponseStream<S, R> {
     pub(super) memory_meter: Option<Arc<StreamBufferMeter>>,
     /// A guard that counts the client's latest message toward the stream's memory usage until it is dropped.
     /// Each in-flight request from that message holds a clone, because it keeps the whole message in memory.
-    message_memory_charge: Option<Arc<BufferCharge>>,
+    request_message_memory_guard: Option<Arc<BufferMemoryGuard>>,
     response_batch: R,
 }
 
@@ -136,7 +136,7 @@ where
             in_flight_requests,
             shutdown_listener,
             memory_meter: None,
-            message_memory_charge: None,
+            request_message_memory_guard: None,
             response_batch,
         }
     }
@@ -147,7 +147,7 @@ where
         if !self.unstarted_requests.is_empty() {
             return Ok(true);
         }
-        self.message_memory_charge = None;
+        self.request_message_memory_guard = None;
         let Some(requests) = &mut self.request_stream else { return Ok(false) };
         match requests.poll_next_unpin(cx) {
             Poll::Ready(Some(message)) => {
@@ -187,14 +187,16 @@ where
         let pending =
             match span.in_scope(|| handler.start_request(&permit, call, self.request_source, encode_read)) {
                 FirstAttemptOutcome::CompletedRead(()) => return None,
-                FirstAttemptOutcome::Completed(reply) => return Some(with_id(reply)),
-                FirstAttemptOutcome::MustWait(pending) => pending,
+                FirstAttemptOutcome::CompletedWithReply(reply) => return Some(with_id(reply)),
+                FirstAttemptOutcome::NeedsAsyncCompletion(pending) => pending,
             };
         let timeout = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms.into()));
         let handler = Arc::clone(handler);
         let permit = permit.into_owned();
         let retain = |meter: &Arc<StreamBufferMeter>| {
-            self.message_memory_charge.get_or_insert_with(|| Arc::new(meter.charge_latest_message())).clone()
+            self.request_message_memory_guard
+                .get_or_insert_with(|| Arc::new(meter.track_latest_message_memory()))
+                .clone()
         };
         let charge = self.memory_meter.as_ref().map(retain);
         let mut running: BoxFuture<'static, pb::PipelineReply> = Box::pin(async move {

@@ -25,16 +25,16 @@ const PIPELINE_PATH: &str = "/sojourn.session.v1.SessionService/Pipeline";
 #[derive(Clone)]
 pub(crate) struct PipelinedSessionServer {
     session_service: SessionServiceImpl,
-    generated_server: SessionServiceServer<SessionServiceImpl>,
+    tonic_generated_server: SessionServiceServer<SessionServiceImpl>,
     message_bytes_max: usize,
 }
 
 impl PipelinedSessionServer {
     pub(crate) fn new(session_service: SessionServiceImpl, message_bytes_max: usize) -> Self {
-        let generated_server = SessionServiceServer::new(session_service.clone())
+        let tonic_generated_server = SessionServiceServer::new(session_service.clone())
             .max_decoding_message_size(message_bytes_max)
             .max_encoding_message_size(message_bytes_max);
-        Self { session_service, generated_server, message_bytes_max }
+        Self { session_service, tonic_generated_server, message_bytes_max }
     }
 }
 
@@ -53,7 +53,7 @@ impl Service<http::Request<Body>> for PipelinedSessionServer {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         if request.uri().path() != PIPELINE_PATH {
-            return self.generated_server.call(request);
+            return self.tonic_generated_server.call(request);
         }
         let pipeline = PipelineRpcHandler(self.session_service.clone());
         let bytes_max = Some(self.message_bytes_max);

@@ -20,7 +20,7 @@ const ADDRESS_BYTES_MAX: usize = 255;
 /// The address, cluster key fingerprint and capabilities that a node sends to its peers each time it starts.
 /// Peers relay this announcement to each other directly, without going through Raft.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Announcement {
+pub struct AddressAnnouncement {
     /// The `host:port` address at which the node is reachable.
     pub address: String,
     /// The version of this announcement, which increases each time the node starts. Of two announcements from
@@ -39,19 +39,24 @@ pub struct Announcement {
 pub struct AddressBook {
     /// The replica ID of the local node, or `None` until the cluster has assigned one.
     #[serde(skip)]
-    own: Option<ReplicaId>,
-    announcements: BTreeMap<ReplicaId, Announcement>,
+    local_replica_id: Option<ReplicaId>,
+    announcements: BTreeMap<ReplicaId, AddressAnnouncement>,
 }
 
 impl AddressBook {
     /// Records this node's own address and cluster key fingerprint at startup. The new entry gets a higher
     /// version than the node's previous entry, so that peers replace their copies.
-    pub fn announce(&mut self, local_replica: ReplicaId, address: &str, key: Option<KeyFingerprint>) {
-        self.own = Some(local_replica);
+    pub fn record_local_address(
+        &mut self,
+        local_replica: ReplicaId,
+        address: &str,
+        key: Option<KeyFingerprint>,
+    ) {
+        self.local_replica_id = Some(local_replica);
         let number = self.announcements.get(&local_replica).map_or(0, |before| before.number) + 1;
         self.announcements.insert(
             local_replica,
-            Announcement { address: address.to_owned(), number, key, supports_zones: true },
+            AddressAnnouncement { address: address.to_owned(), number, key, supports_zones: true },
         );
     }
 
@@ -61,7 +66,7 @@ impl AddressBook {
     /// A peer may send an outdated announcement about this node itself with an equal or higher version. That
     /// happens if this node started from an old copy of its disk, and so reused version numbers. This node
     /// then keeps its own entry and raises the entry's version, so that peers adopt the correct address.
-    pub fn merge_announcement(&mut self, replica: ReplicaId, received: Announcement) -> bool {
+    pub fn merge_announcement(&mut self, replica: ReplicaId, received: AddressAnnouncement) -> bool {
         if received.number > ANNOUNCEMENT_VERSION_MAX
             || !(1..=ADDRESS_BYTES_MAX).contains(&received.address.len())
         {
@@ -72,7 +77,7 @@ impl AddressBook {
             return true;
         };
         let differs = (&known.address, known.key) != (&received.address, received.key);
-        if self.own == Some(replica) {
+        if self.local_replica_id == Some(replica) {
             let must_override = differs && received.number >= known.number;
             if must_override {
                 known.number = received.number + 1;
@@ -91,10 +96,10 @@ impl AddressBook {
     /// Replaces the stored address of a node that was downgraded to an older release. Such a release sends no
     /// address announcements, so the node's entry would otherwise stay outdated. Returns whether the address
     /// book changed.
-    pub fn merge_unversioned_address(&mut self, replica: ReplicaId, address: &str) -> bool {
-        let known = self.announcements.get_mut(&replica).filter(|_| self.own != Some(replica));
+    pub fn record_downgraded_node_address(&mut self, replica: ReplicaId, address: &str) -> bool {
+        let known = self.announcements.get_mut(&replica).filter(|_| self.local_replica_id != Some(replica));
         let Some(known) = known.filter(|known| known.address != address) else { return false };
-        *known = Announcement {
+        *known = AddressAnnouncement {
             address: address.to_owned(),
             number: known.number + 1,
             key: None,
@@ -105,7 +110,7 @@ impl AddressBook {
 
     /// Updates each node in `nodes` with the address that it last announced. Nodes that have not announced an
     /// address are unchanged.
-    pub fn apply_addresses(&self, nodes: &mut BTreeMap<ReplicaId, Node>) {
+    pub fn copy_addresses_into(&self, nodes: &mut BTreeMap<ReplicaId, Node>) {
         for (replica, announcement) in &self.announcements {
             if let Some(node) =
                 nodes.get_mut(replica).filter(|_| !sojourn_model::injected_bug!(NewAddressIsNotHeard))
@@ -133,11 +138,11 @@ impl AddressBook {
     /// Returns the version number of this node's own entry in the address book, or 0 if there is no such
     /// entry.
     pub(crate) fn local_announcement_version(&self) -> u64 {
-        self.own.and_then(|own| self.announcements.get(&own)).map_or(0, |own| own.number)
+        self.local_replica_id.and_then(|own| self.announcements.get(&own)).map_or(0, |own| own.number)
     }
 
     /// Iterates over the latest address announcement of each node, in replica ID order.
-    pub fn iter(&self) -> impl Iterator<Item = (ReplicaId, &Announcement)> {
+    pub fn iter(&self) -> impl Iterator<Item = (ReplicaId, &AddressAnnouncement)> {
         self.announcements.iter().map(|(replica, announcement)| (*replica, announcement))
     }
 }
@@ -145,26 +150,38 @@ impl AddressBook {
 impl AddressBook {
     #[deprecated(note = "renamed to `merge_announcement`")]
     #[doc(hidden)]
-    pub fn hear(&mut self, replica: ReplicaId, received: Announcement) -> bool {
+    pub fn hear(&mut self, replica: ReplicaId, received: AddressAnnouncement) -> bool {
         self.merge_announcement(replica, received)
     }
 
-    #[deprecated(note = "renamed to `merge_unversioned_address`")]
+    #[deprecated(note = "renamed to `record_downgraded_node_address`")]
     #[doc(hidden)]
     pub fn hear_unnumbered(&mut self, replica: ReplicaId, address: &str) -> bool {
-        self.merge_unversioned_address(replica, address)
+        self.record_downgraded_node_address(replica, address)
     }
 
-    #[deprecated(note = "renamed to `apply_addresses`")]
+    #[deprecated(note = "renamed to `copy_addresses_into`")]
     #[doc(hidden)]
     pub fn place(&self, nodes: &mut BTreeMap<ReplicaId, Node>) {
-        self.apply_addresses(nodes)
+        self.copy_addresses_into(nodes)
     }
 
     #[deprecated(note = "renamed to `key_fingerprints`")]
     #[doc(hidden)]
     pub fn keys(&self, nodes: &BTreeMap<ReplicaId, Node>) -> BTreeMap<ReplicaId, KeyFingerprint> {
         self.key_fingerprints(nodes)
+    }
+}
+
+#[deprecated(note = "renamed to `AddressAnnouncement`")]
+#[doc(hidden)]
+pub type Announcement = AddressAnnouncement;
+
+impl AddressBook {
+    #[deprecated(note = "renamed to `record_local_address`")]
+    #[doc(hidden)]
+    pub fn announce(&mut self, local_replica: ReplicaId, address: &str, key: Option<KeyFingerprint>) {
+        self.record_local_address(local_replica, address, key)
     }
 }
 
@@ -175,13 +192,13 @@ mod tests {
     const LOCAL_REPLICA: ReplicaId = ReplicaId(1);
     const PEER_REPLICA: ReplicaId = ReplicaId(2);
 
-    fn announcement(address: &str, number: u64) -> Announcement {
-        Announcement { address: address.to_owned(), number, key: None, supports_zones: true }
+    fn announcement(address: &str, number: u64) -> AddressAnnouncement {
+        AddressAnnouncement { address: address.to_owned(), number, key: None, supports_zones: true }
     }
 
     fn new_address_book() -> AddressBook {
         let mut book = AddressBook::default();
-        book.announce(LOCAL_REPLICA, "me:1", None);
+        book.record_local_address(LOCAL_REPLICA, "me:1", None);
         book
     }
 
@@ -223,7 +240,7 @@ mod tests {
             !book.merge_announcement(LOCAL_REPLICA, announcement("me:1", 8)),
             "a correct announcement must change nothing"
         );
-        book.announce(LOCAL_REPLICA, "new:1", None);
+        book.record_local_address(LOCAL_REPLICA, "new:1", None);
         assert_eq!(book.announcements[&LOCAL_REPLICA], announcement("new:1", 9));
     }
 
@@ -240,13 +257,13 @@ mod tests {
     #[test]
     fn unversioned_address_of_downgraded_node_overrides_announcement() {
         let mut book = new_address_book();
-        book.merge_unversioned_address(PEER_REPLICA, "old:1");
+        book.record_downgraded_node_address(PEER_REPLICA, "old:1");
         assert_eq!(book.iter().count(), 1, "an address known from the membership must not add an entry");
         book.merge_announcement(PEER_REPLICA, announcement("a:1", 3));
-        book.merge_unversioned_address(PEER_REPLICA, "b:1");
+        book.record_downgraded_node_address(PEER_REPLICA, "b:1");
         assert_eq!(
             book.announcements[&PEER_REPLICA],
-            Announcement { supports_zones: false, ..announcement("b:1", 4) }
+            AddressAnnouncement { supports_zones: false, ..announcement("b:1", 4) }
         );
     }
 }

@@ -19,13 +19,16 @@ pub(crate) struct SavedPeerAddresses {
     /// Whether the cluster is known to exist. If so, this node may join the cluster, but must never bootstrap
     /// it.
     pub(crate) cluster_exists: bool,
-    pub(crate) book: AddressBook,
+    #[serde(rename = "book")]
+    pub(crate) address_book: AddressBook,
     /// The cached DNS results for peers. Maps each `host:port` to the IP address and port at which that peer
     /// was last reached.
-    pub(crate) resolved: BTreeMap<String, String>,
+    #[serde(rename = "resolved")]
+    pub(crate) dns_cache: BTreeMap<String, String>,
     /// The peer addresses that this node collected from incoming requests before it joined the cluster. The
     /// node can join through them.
-    pub(crate) callers: BTreeSet<String>,
+    #[serde(rename = "callers")]
+    pub(crate) addresses_from_incoming_requests: BTreeSet<String>,
 }
 
 impl SavedPeerAddresses {

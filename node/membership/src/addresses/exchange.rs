@@ -11,12 +11,12 @@ use std::sync::Arc;
 use futures::future::{join, join_all};
 use parking_lot::Mutex;
 use sojourn_base::security::KeyFingerprint;
-use sojourn_base::transport::PeerExpectation;
+use sojourn_base::transport::ExpectedPeerIdentity;
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::membership::v1::{self as pb, MeetResponse};
 use tokio::sync::{Notify, watch};
 
-use super::{AddressBook, Announcement, SavedPeerAddresses};
+use super::{AddressAnnouncement, AddressBook, SavedPeerAddresses};
 use crate::core::{Backoff, MembershipCore};
 use crate::disk::Disk;
 use crate::raft_types::RaftPeer;
@@ -39,7 +39,7 @@ pub(crate) struct AddressExchange {
 impl AddressExchange {
     /// Creates the state of the address exchange from the peer addresses that were loaded from disk.
     pub(crate) fn new(disk: Disk, addresses_on_disk: SavedPeerAddresses) -> Self {
-        let address_book = watch::Sender::new(addresses_on_disk.book.clone());
+        let address_book = watch::Sender::new(addresses_on_disk.address_book.clone());
         let contacted_peers = Mutex::default();
         let peer_disconnected_signal = Notify::new();
         let addresses_on_disk = tokio::sync::Mutex::new(addresses_on_disk);
@@ -97,7 +97,7 @@ impl AddressExchange {
 
 /// Converts all entries of the address book to protobuf messages, for sending to a peer.
 pub(crate) fn encode_announcements(book: &AddressBook) -> Vec<pb::Announcement> {
-    let encode = |(replica, announcement): (ReplicaId, &Announcement)| pb::Announcement {
+    let encode = |(replica, announcement): (ReplicaId, &AddressAnnouncement)| pb::Announcement {
         replica_id: replica.0.into(),
         address: announcement.address.clone(),
         number: announcement.number,
@@ -107,12 +107,12 @@ pub(crate) fn encode_announcements(book: &AddressBook) -> Vec<pb::Announcement> 
     book.iter().map(encode).collect()
 }
 
-fn decode_announcement(message: pb::Announcement) -> Option<(ReplicaId, Announcement)> {
+fn decode_announcement(message: pb::Announcement) -> Option<(ReplicaId, AddressAnnouncement)> {
     let replica = u16::try_from(message.replica_id).ok().filter(|id| *id > 0)?;
     let key = KeyFingerprint::from_bytes(&message.key_fingerprint);
     Some((
         ReplicaId(replica),
-        Announcement {
+        AddressAnnouncement {
             address: message.address,
             number: message.number,
             key,
@@ -136,7 +136,7 @@ impl MembershipCore {
                 (targets, backoff) = (pending_now, Backoff::new(&self.config));
             }
             let attempt = async {
-                self.exchange_with_peers(&targets).await;
+                self.exchange_addresses_with_peers(&targets).await;
                 self.save_peer_addresses_if_changed().await;
                 match targets.is_empty() {
                     true => std::future::pending().await,
@@ -165,17 +165,17 @@ impl MembershipCore {
 
     /// Exchanges known node addresses with all `targets` concurrently. Unless `targets` is empty, also
     /// contacts the seed nodes, which may know a target's new address.
-    async fn exchange_with_peers(&self, targets: &BTreeMap<ReplicaId, RaftPeer>) {
+    async fn exchange_addresses_with_peers(&self, targets: &BTreeMap<ReplicaId, RaftPeer>) {
         let members = targets.iter().map(|(replica, peer)| async {
             if let Ok(response) = self.send_address_book(&peer.address, peer.expected_identity()).await {
-                self.handle_exchange_response(*replica, response);
+                self.merge_received_address_book(*replica, response);
             }
         });
         let seeds = self.local_node.other_seeds().filter(|_| !targets.is_empty()).map(|seed| async move {
-            if let Ok(Some(response)) = self.send_address_book(seed, PeerExpectation::AnyNode).await
+            if let Ok(Some(response)) = self.send_address_book(seed, ExpectedPeerIdentity::AnyNode).await
                 && let Some(replica) = u16::try_from(response.replica_id).ok().filter(|id| *id > 0)
             {
-                self.handle_exchange_response(ReplicaId(replica), Some(response));
+                self.merge_received_address_book(ReplicaId(replica), Some(response));
             }
         });
         join(join_all(members), join_all(seeds)).await;
@@ -184,13 +184,13 @@ impl MembershipCore {
     async fn send_address_book(
         &self,
         address: &str,
-        expect: PeerExpectation,
+        expect: ExpectedPeerIdentity,
     ) -> Result<Option<MeetResponse>, crate::MembershipError> {
         let outgoing = encode_announcements(&self.address_exchange.address_book.borrow());
         self.peer_clients.exchange_addresses(address, expect, self.local_replica_id, outgoing).await
     }
 
-    fn handle_exchange_response(&self, from: ReplicaId, response: Option<MeetResponse>) {
+    fn merge_received_address_book(&self, from: ReplicaId, response: Option<MeetResponse>) {
         // `None` comes from an earlier release without address exchange. The peer still counts as contacted,
         // so that it can be activated.
         self.address_exchange
@@ -200,10 +200,14 @@ impl MembershipCore {
     /// Saves the known peer addresses and their cached DNS results to disk, if they have changed since the
     /// last save.
     async fn save_peer_addresses_if_changed(&self) {
-        let book = self.address_exchange.address_book.borrow().clone();
-        let resolved = self.peer_clients.grpc_channels.resolved();
-        let contacts =
-            SavedPeerAddresses { cluster_exists: true, book, resolved, ..SavedPeerAddresses::default() };
+        let address_book = self.address_exchange.address_book.borrow().clone();
+        let dns_cache = self.peer_clients.grpc_channels.resolved();
+        let contacts = SavedPeerAddresses {
+            cluster_exists: true,
+            address_book,
+            dns_cache,
+            ..SavedPeerAddresses::default()
+        };
         let mut saved = self.address_exchange.addresses_on_disk.lock().await;
         if *saved == contacts {
             return;

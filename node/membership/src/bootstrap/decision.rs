@@ -11,7 +11,7 @@ pub(super) struct ClusterDiscoveryProgress {
     /// The number of configured seed nodes, excluding this node.
     pub(super) seed_count: usize,
     /// The number of seed nodes that have reported that they belong to no cluster.
-    pub(super) clusterless_seed_count: usize,
+    pub(super) seeds_reporting_no_cluster_count: usize,
     /// Whether this node has detected either a member of an existing cluster, or another node that is about
     /// to bootstrap the cluster and has priority.
     pub(super) cluster_exists: bool,
@@ -19,7 +19,7 @@ pub(super) struct ClusterDiscoveryProgress {
     pub(super) time_since_discovery_start: Duration,
     /// How long this node waits for the seed nodes to confirm that no cluster exists. After that time, it
     /// bootstraps the cluster anyway. `None` means that it waits indefinitely.
-    pub(super) bootstrap_anyway_after: Option<Duration>,
+    pub(super) seed_response_wait_max: Option<Duration>,
 }
 
 /// The next action of a node that is configured to bootstrap the cluster and has an empty data directory.
@@ -41,10 +41,10 @@ pub(super) enum BootstrapDecision {
 pub(super) fn decide_bootstrap(progress: &ClusterDiscoveryProgress) -> BootstrapDecision {
     let ClusterDiscoveryProgress {
         seed_count,
-        clusterless_seed_count,
+        seeds_reporting_no_cluster_count,
         cluster_exists,
         time_since_discovery_start,
-        bootstrap_anyway_after,
+        seed_response_wait_max,
     } = *progress;
     if sojourn_model::injected_bug!(FounderFoundsAgain) {
         return BootstrapDecision::Bootstrap;
@@ -52,8 +52,8 @@ pub(super) fn decide_bootstrap(progress: &ClusterDiscoveryProgress) -> Bootstrap
     if cluster_exists {
         return BootstrapDecision::Join;
     }
-    let has_majority = 2 * clusterless_seed_count > seed_count;
-    let has_waited = bootstrap_anyway_after.is_some_and(|limit| time_since_discovery_start >= limit);
+    let has_majority = 2 * seeds_reporting_no_cluster_count > seed_count;
+    let has_waited = seed_response_wait_max.is_some_and(|limit| time_since_discovery_start >= limit);
     if has_majority || has_waited { BootstrapDecision::Bootstrap } else { BootstrapDecision::Wait }
 }
 
@@ -63,17 +63,17 @@ mod tests {
 
     fn discovery_progress(
         seed_count: usize,
-        clusterless_seed_count: usize,
+        seeds_reporting_no_cluster_count: usize,
         waited_ms: u64,
     ) -> ClusterDiscoveryProgress {
         let time_since_discovery_start = Duration::from_millis(waited_ms);
-        let bootstrap_anyway_after = None;
+        let seed_response_wait_max = None;
         ClusterDiscoveryProgress {
             seed_count,
-            clusterless_seed_count,
+            seeds_reporting_no_cluster_count,
             cluster_exists: false,
             time_since_discovery_start,
-            bootstrap_anyway_after,
+            seed_response_wait_max,
         }
     }
 
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn node_without_seeds_waits_before_bootstrapping() {
         let alone = |waited_ms| ClusterDiscoveryProgress {
-            bootstrap_anyway_after: Some(Duration::from_secs(2)),
+            seed_response_wait_max: Some(Duration::from_secs(2)),
             ..discovery_progress(0, 0, waited_ms)
         };
         assert_eq!(decide_bootstrap(&alone(1_999)), BootstrapDecision::Wait);

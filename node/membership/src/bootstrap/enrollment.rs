@@ -14,7 +14,9 @@ use crate::core::Backoff;
 use crate::disk::Disk;
 use crate::peers::PeerClients;
 use crate::start::BOOTSTRAP_REPLICA_ID;
-use crate::{ClusterState, JoinCandidate, LocalNode, MembershipConfig, MembershipError, Refusal, join};
+use crate::{
+    ChangeRejection, ClusterState, JoinCandidate, LocalNode, MembershipConfig, MembershipError, join,
+};
 
 /// How long a node that is waiting to bootstrap the cluster delays its first warning about seed nodes that
 /// have not responded.
@@ -24,7 +26,7 @@ const MISSING_SEEDS_FIRST_WARNING_DELAY: Duration = Duration::from_secs(2);
 const MISSING_SEEDS_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The inputs that a node needs to join or bootstrap a cluster.
-pub(crate) struct EnrollmentContext<'a> {
+pub(crate) struct BootstrapOrJoinContext<'a> {
     pub(crate) local_node: &'a LocalNode,
     pub(crate) join_candidate: &'a JoinCandidate,
     pub(crate) peer_clients: &'a PeerClients,
@@ -38,27 +40,27 @@ pub(crate) struct EnrollmentContext<'a> {
 
 /// The replica ID that the cluster assigned to a joining node, and the cluster state from the same join
 /// response.
-type ReplicaAssignment = (ReplicaId, ClusterState);
+type ReplicaIdAndClusterState = (ReplicaId, ClusterState);
 
 /// The result of searching for an existing cluster, which a node does before it bootstraps a new one.
 enum ClusterDiscoveryResult {
     /// No cluster exists, so this node bootstraps one.
     NoCluster,
     /// A cluster exists, and a seed node has already admitted this node to it.
-    Joined(ReplicaAssignment),
+    Joined(ReplicaIdAndClusterState),
     /// A cluster exists or another node is bootstrapping it, so this node must join.
     MustJoin(ExistingClusterEvidence),
 }
 
 /// Obtains this node's replica ID by joining the cluster, or by bootstrapping a new one.
 pub(crate) async fn obtain_replica_id(
-    enrollment: &EnrollmentContext<'_>,
+    enrollment: &BootstrapOrJoinContext<'_>,
     contacts: &mut SavedPeerAddresses,
-) -> Result<ReplicaAssignment, MembershipError> {
+) -> Result<ReplicaIdAndClusterState, MembershipError> {
     let outcome = enrollment.bootstrap_or_join(contacts).await;
     // Add the path of the local key file, which the rejecting peer does not know.
     outcome.map_err(|error| match error {
-        MembershipError::Refused(Refusal::WrongClusterKey { node, cluster }) => {
+        MembershipError::Refused(ChangeRejection::WrongClusterKey { node, cluster }) => {
             let key_file = enrollment.local_node.key_file.clone();
             MembershipError::WrongClusterKey { ours: node, theirs: cluster, key_file }
         }
@@ -66,15 +68,15 @@ pub(crate) async fn obtain_replica_id(
     })
 }
 
-impl EnrollmentContext<'_> {
+impl BootstrapOrJoinContext<'_> {
     async fn bootstrap_or_join(
         &self,
         contacts: &mut SavedPeerAddresses,
-    ) -> Result<ReplicaAssignment, MembershipError> {
+    ) -> Result<ReplicaIdAndClusterState, MembershipError> {
         let is_new = !self.has_joined_before && !contacts.cluster_exists;
         let may_bootstrap = self.local_node.bootstrap && is_new;
         if is_new {
-            self.startup_service.mark_as_new_node(self.local_node, may_bootstrap);
+            self.startup_service.mark_as_never_joined(self.local_node, may_bootstrap);
         }
         let mut member = None;
         if may_bootstrap {
@@ -84,8 +86,8 @@ impl EnrollmentContext<'_> {
                 }
                 ClusterDiscoveryResult::Joined(assignment) => return Ok(assignment),
                 ClusterDiscoveryResult::MustJoin(evidence) => {
-                    contacts.callers.extend(evidence.peer_addresses);
-                    member = evidence.contacting_member_name;
+                    contacts.addresses_from_incoming_requests.extend(evidence.peer_addresses);
+                    member = evidence.calling_member_name;
                     // Persist this evidence. Once the node's old replica is removed, members stop contacting
                     // it, and a later start could otherwise bootstrap a second cluster.
                     if member.is_some() {
@@ -95,8 +97,11 @@ impl EnrollmentContext<'_> {
                 }
             }
         }
-        let known =
-            contacts.book.iter().map(|(_, announcement)| &announcement.address).chain(&contacts.callers);
+        let known = contacts
+            .address_book
+            .iter()
+            .map(|(_, announcement)| &announcement.address)
+            .chain(&contacts.addresses_from_incoming_requests);
         let known = known.filter(|address| **address != self.local_node.advertise);
         let join_addresses: BTreeSet<&String> = self.local_node.other_seeds().chain(known).collect();
         let join_addresses: Vec<String> = join_addresses.into_iter().cloned().collect();
@@ -127,8 +132,8 @@ impl EnrollmentContext<'_> {
         let mut report_at = MISSING_SEEDS_FIRST_WARNING_DELAY;
         let started_at = self.env.clock.monotonic();
         let join_timeout = Duration::from_millis(self.config.join_timeout_ms);
-        let bootstrap_anyway_after = self.local_node.bootstrap_wait;
-        if let Some(wait) = bootstrap_anyway_after.filter(|wait| !wait.is_zero()) {
+        let seed_response_wait_max = self.local_node.bootstrap_wait;
+        if let Some(wait) = seed_response_wait_max.filter(|wait| !wait.is_zero()) {
             sojourn_base::info!(?wait, "checking whether the cluster already exists before bootstrapping it");
         }
         loop {
@@ -136,12 +141,12 @@ impl EnrollmentContext<'_> {
             let time_since_discovery_start = self.env.clock.monotonic().saturating_sub(started_at);
             let decision = decide_bootstrap(&ClusterDiscoveryProgress {
                 seed_count: seeds.len(),
-                clusterless_seed_count: seeds_without_cluster.len(),
+                seeds_reporting_no_cluster_count: seeds_without_cluster.len(),
                 cluster_exists: seed_has_cluster
-                    || evidence.has_rival_bootstrap_node
-                    || evidence.contacting_member_name.is_some(),
+                    || evidence.is_other_node_bootstrapping
+                    || evidence.calling_member_name.is_some(),
                 time_since_discovery_start,
-                bootstrap_anyway_after,
+                seed_response_wait_max,
             });
             match decision {
                 BootstrapDecision::Bootstrap => return Ok(ClusterDiscoveryResult::NoCluster),
@@ -153,20 +158,23 @@ impl EnrollmentContext<'_> {
                     .iter()
                     .map(|seed| seed.as_str())
                     .filter(|seed| !seeds_without_cluster.contains(seed));
-                let detail =
-                    format_missing_seeds(missing, &errors, seeds.len() / 2 + 1 - seeds_without_cluster.len());
+                let detail = format_waiting_for_seeds_message(
+                    missing,
+                    &errors,
+                    seeds.len() / 2 + 1 - seeds_without_cluster.len(),
+                );
                 if time_since_discovery_start >= join_timeout {
                     let timeout_ms = self.config.join_timeout_ms;
                     return Err(MembershipError::JoinTimedOut { timeout_ms, detail });
                 }
                 // With `bootstrap_wait` set, the node will bootstrap without the seeds, and has already
                 // logged that wait above.
-                if bootstrap_anyway_after.is_none() {
+                if seed_response_wait_max.is_none() {
                     sojourn_base::warn!("{detail}");
                 }
                 report_at = time_since_discovery_start + MISSING_SEEDS_WARNING_INTERVAL;
             }
-            let next_check = bootstrap_anyway_after
+            let next_check = seed_response_wait_max
                 .unwrap_or(join_timeout)
                 .min(join_timeout)
                 .min(report_at)
@@ -174,7 +182,7 @@ impl EnrollmentContext<'_> {
             tokio::select! {
                 Some((seed, backoff, response)) = requests.next(), if !requests.is_empty() => match response {
                     Ok(assignment) => return Ok(ClusterDiscoveryResult::Joined(assignment)),
-                    Err(MembershipError::Refused(Refusal::NotFounded)) => {
+                    Err(MembershipError::Refused(ChangeRejection::NotFounded)) => {
                         seeds_without_cluster.insert(seed);
                     }
                     // The seed belongs to a cluster that currently has no leader.
@@ -198,7 +206,7 @@ impl EnrollmentContext<'_> {
         seed: &'s str,
         mut backoff: Backoff,
         is_retry: bool,
-    ) -> (&'s str, Backoff, Result<ReplicaAssignment, MembershipError>) {
+    ) -> (&'s str, Backoff, Result<ReplicaIdAndClusterState, MembershipError>) {
         if is_retry {
             tokio::time::sleep(backoff.next_delay(self.env)).await;
         }
@@ -209,7 +217,7 @@ impl EnrollmentContext<'_> {
 
 /// Formats the message that a node logs while it waits to bootstrap the cluster. The message lists each seed
 /// node that has not responded, with its last error.
-fn format_missing_seeds<'s>(
+fn format_waiting_for_seeds_message<'s>(
     missing: impl Iterator<Item = &'s str>,
     errors: &BTreeMap<&str, String>,
     needed: usize,

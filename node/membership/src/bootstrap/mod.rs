@@ -8,7 +8,7 @@ mod decision;
 mod enrollment;
 mod startup_service;
 
-pub(super) use self::enrollment::{EnrollmentContext, obtain_replica_id};
+pub(super) use self::enrollment::{BootstrapOrJoinContext, obtain_replica_id};
 pub use self::startup_service::StartupService;
 
 // Former names of the items above.

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tonic::{Code, Request, Response, Status, async_trait};
 
 use crate::service::{authenticate_node, refusal_to_status};
-use crate::{LocalNode, Refusal};
+use crate::{ChangeRejection, LocalNode};
 
 /// The gRPC status details that mark an error as coming from a node that is still starting. Such a node
 /// cannot report yet whether a cluster exists, so the caller treats it as unreachable.
@@ -37,7 +37,7 @@ struct SharedStartupState {
 struct StartupState {
     /// This node's settings, if it has never belonged to a cluster. `None` if it has, or if its data
     /// directory has not been checked yet.
-    new_node_settings: Option<NewNodeSettings>,
+    settings_if_never_joined: Option<NewNodeSettings>,
     cluster_evidence: ExistingClusterEvidence,
 }
 
@@ -52,10 +52,10 @@ struct NewNodeSettings {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ExistingClusterEvidence {
     /// The name of a cluster member that contacted this node.
-    pub(crate) contacting_member_name: Option<String>,
+    pub(crate) calling_member_name: Option<String>,
     /// Whether another node is about to bootstrap the same cluster, and has priority because its name sorts
     /// before this node's name.
-    pub(crate) has_rival_bootstrap_node: bool,
+    pub(crate) is_other_node_bootstrapping: bool,
     /// The node addresses that the incoming requests contained. This node can use them to join the cluster.
     pub(crate) peer_addresses: BTreeSet<String>,
 }
@@ -69,8 +69,8 @@ impl StartupService {
 
     /// Records that this node has never belonged to a cluster. From now on, the service tells joining nodes
     /// that no cluster exists yet.
-    pub(crate) fn mark_as_new_node(&self, local: &LocalNode, may_bootstrap: bool) {
-        self.shared_state.state.lock().new_node_settings =
+    pub(crate) fn mark_as_never_joined(&self, local: &LocalNode, may_bootstrap: bool) {
+        self.shared_state.state.lock().settings_if_never_joined =
             Some(NewNodeSettings { local_node: local.clone(), may_bootstrap });
     }
 
@@ -88,7 +88,7 @@ impl StartupService {
 
     /// Records that a cluster member has contacted this node, which proves that the cluster exists. Returns
     /// the error to send to that member, because this node cannot serve requests yet.
-    fn record_member_request<T>(
+    fn record_and_reject_member_request<T>(
         &self,
         request: &Request<T>,
         cluster_id: &str,
@@ -100,11 +100,11 @@ impl StartupService {
         };
         let mut state = self.shared_state.state.lock();
         if state
-            .new_node_settings
+            .settings_if_never_joined
             .as_ref()
             .is_some_and(|newcomer| newcomer.local_node.cluster_id == cluster_id)
         {
-            state.cluster_evidence.contacting_member_name = Some(name);
+            state.cluster_evidence.calling_member_name = Some(name);
             state
                 .cluster_evidence
                 .peer_addresses
@@ -114,9 +114,12 @@ impl StartupService {
         node_starting_status()
     }
 
-    fn record_raft_request(&self, request: &Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
+    fn record_and_reject_raft_request(
+        &self,
+        request: &Request<RaftRequest>,
+    ) -> Result<Response<RaftResponse>, Status> {
         let raft = request.get_ref();
-        Err(self.record_member_request(request, &raft.cluster_id, vec![raft.address.clone()]))
+        Err(self.record_and_reject_member_request(request, &raft.cluster_id, vec![raft.address.clone()]))
     }
 }
 
@@ -131,7 +134,7 @@ impl MembershipService for StartupService {
         let join_request = request.into_inner();
         let mut state = self.shared_state.state.lock();
         let StartupState {
-            new_node_settings: Some(NewNodeSettings { local_node, may_bootstrap }),
+            settings_if_never_joined: Some(NewNodeSettings { local_node, may_bootstrap }),
             cluster_evidence,
         } = &mut *state
         else {
@@ -155,11 +158,11 @@ impl MembershipService for StartupService {
             if local_node.name < name {
                 return Err(Status::unavailable(format!("{} is bootstrapping the cluster", local_node.name)));
             }
-            cluster_evidence.has_rival_bootstrap_node = true;
+            cluster_evidence.is_other_node_bootstrapping = true;
             cluster_evidence.peer_addresses.insert(join_request.address);
             self.shared_state.evidence_changed_signal.notify_one();
         }
-        Err(refusal_to_status(&Refusal::NotFounded))
+        Err(refusal_to_status(&ChangeRejection::NotFounded))
     }
 
     async fn propose(&self, _: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
@@ -172,12 +175,12 @@ impl MembershipService for StartupService {
         if meet_request.replica_id > 0 {
             let addresses =
                 meet_request.announcements.iter().map(|announcement| announcement.address.clone()).collect();
-            return Err(self.record_member_request(&request, &meet_request.cluster_id, addresses));
+            return Err(self.record_and_reject_member_request(&request, &meet_request.cluster_id, addresses));
         }
         authenticate_node(&request)?;
         let state = self.shared_state.state.lock();
         let local = state
-            .new_node_settings
+            .settings_if_never_joined
             .as_ref()
             .map(|newcomer| &newcomer.local_node)
             .ok_or_else(node_starting_status)?;
@@ -186,18 +189,18 @@ impl MembershipService for StartupService {
     }
 
     async fn append_entries(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
-        self.record_raft_request(&request)
+        self.record_and_reject_raft_request(&request)
     }
 
     async fn vote(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
-        self.record_raft_request(&request)
+        self.record_and_reject_raft_request(&request)
     }
 
     async fn install_snapshot(
         &self,
         request: Request<RaftRequest>,
     ) -> Result<Response<RaftResponse>, Status> {
-        self.record_raft_request(&request)
+        self.record_and_reject_raft_request(&request)
     }
 }
 

@@ -11,7 +11,7 @@ use openraft::ChangeMembers;
 use sojourn_model::session::ReplicaId;
 
 use super::core::MembershipCore;
-use super::publish::{is_caught_up, is_voter_by_raft_member};
+use super::publish::{is_caught_up, voter_status_by_member};
 use super::raft_types::{RaftPeer, to_raft_id};
 use super::{Change, JoinCandidate, Membership, Node, NodeState, desired_voters};
 
@@ -38,7 +38,7 @@ struct ReconcileInput<'a> {
     is_bootstrapped: bool,
     nodes: &'a BTreeMap<ReplicaId, Node>,
     /// All Raft members, mapped to `true` for voters and `false` for learners.
-    is_voter_by_replica: &'a BTreeMap<ReplicaId, bool>,
+    voter_status_by_member: &'a BTreeMap<ReplicaId, bool>,
     caught_up_replicas: &'a BTreeSet<ReplicaId>,
     voters_max: u32,
 }
@@ -46,12 +46,12 @@ struct ReconcileInput<'a> {
 /// Returns the next action that brings Raft's voters and learners in line with the cluster's list of nodes.
 /// Returns `None` if they already match, or if the leader must wait for a node to catch up.
 fn next_reconcile_step(input: &ReconcileInput<'_>) -> Option<ReconcileStep> {
-    let ReconcileInput { nodes, is_voter_by_replica, caught_up_replicas, .. } = input;
+    let ReconcileInput { nodes, voter_status_by_member, caught_up_replicas, .. } = input;
     if !input.is_bootstrapped {
         return Some(ReconcileStep::Bootstrap);
     }
     let current_nodes = || nodes.values().filter(|node| node.state != NodeState::Removed);
-    if let Some(unknown) = current_nodes().find(|node| !is_voter_by_replica.contains_key(&node.replica)) {
+    if let Some(unknown) = current_nodes().find(|node| !voter_status_by_member.contains_key(&node.replica)) {
         return Some(ReconcileStep::AddLearner(unknown.replica));
     }
     let mut joining = current_nodes().filter(|node| node.state == NodeState::Joining);
@@ -59,7 +59,7 @@ fn next_reconcile_step(input: &ReconcileInput<'_>) -> Option<ReconcileStep> {
         return Some(ReconcileStep::ActivateNode(ready.replica));
     }
     let voters: BTreeSet<ReplicaId> =
-        is_voter_by_replica.iter().filter(|(_, votes)| **votes).map(|(id, _)| *id).collect();
+        voter_status_by_member.iter().filter(|(_, votes)| **votes).map(|(id, _)| *id).collect();
     let desired = desired_voters(nodes, input.voters_max);
     // Promote only nodes that have caught up, because an unresponsive voter could cost the cluster its
     // majority.
@@ -68,24 +68,24 @@ fn next_reconcile_step(input: &ReconcileInput<'_>) -> Option<ReconcileStep> {
         return Some(ReconcileStep::SetVoters(desired));
     }
     let is_removed = |id: &ReplicaId| nodes.get(id).is_some_and(|node| node.state == NodeState::Removed);
-    let mut learners = is_voter_by_replica.iter().filter(|(_, votes)| !**votes).map(|(id, _)| *id);
+    let mut learners = voter_status_by_member.iter().filter(|(_, votes)| !**votes).map(|(id, _)| *id);
     // Keep replicating to a removed node until it has the whole log, which is how it learns of its removal.
     learners.find(|id| is_removed(id) && caught_up_replicas.contains(id)).map(ReconcileStep::RemoveLearner)
 }
 
 /// How long the Raft leader keeps trying to tell an unresponsive node that it was removed from the cluster.
 /// After that, the node finds out only when it asks a member itself (see the `removal_check` module).
-const REMOVAL_NOTICE_TIMEOUT: Duration = Duration::from_secs(60);
+const REMOVED_NODE_NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The nodes that were removed from the cluster, but have not received the Raft log entry that says so. Maps
 /// each node to the monotonic time at which this leader started waiting for it to receive that entry.
 #[derive(Default)]
-struct PendingRemovalNotices(BTreeMap<ReplicaId, Duration>);
+struct RemovedNodesAwaitingNotification(BTreeMap<ReplicaId, Duration>);
 
-impl PendingRemovalNotices {
+impl RemovedNodesAwaitingNotification {
     /// Recomputes which removed nodes have not yet received the Raft log entry for their removal. Returns the
     /// nodes that the leader has been trying to notify for at least `REMOVED_NODE_NOTIFICATION_TIMEOUT`.
-    fn update_and_list_timed_out_nodes(
+    fn refresh_and_return_timed_out(
         &mut self,
         nodes: &BTreeMap<ReplicaId, Node>,
         caught_up: &BTreeSet<ReplicaId>,
@@ -97,7 +97,7 @@ impl PendingRemovalNotices {
             .map(|replica| (replica, self.0.get(&replica).copied().unwrap_or(now)))
             .collect();
         self.0 = pending;
-        let has_expired = |since: &Duration| now.saturating_sub(*since) >= REMOVAL_NOTICE_TIMEOUT;
+        let has_expired = |since: &Duration| now.saturating_sub(*since) >= REMOVED_NODE_NOTIFICATION_TIMEOUT;
         self.0.iter().filter(|(_, since)| has_expired(since)).map(|(replica, _)| *replica).collect()
     }
 }
@@ -108,9 +108,9 @@ pub(super) async fn run_reconciler(core: Arc<MembershipCore>, bootstrap_node: Jo
     let mut metrics = core.raft.metrics();
     let mut view = core.membership_watch.clone();
     let interval = Duration::from_millis(core.config.reconcile_interval_ms);
-    let mut removal_notices = PendingRemovalNotices::default();
+    let mut removal_notices = RemovedNodesAwaitingNotification::default();
     loop {
-        while let Some(step) = plan_step_if_leader(&core, &mut removal_notices) {
+        while let Some(step) = next_reconcile_step_if_leader(&core, &mut removal_notices) {
             sojourn_base::info!(?step, "reconciling the membership as Raft leader");
             if let Err(detail) = execute_step_with_timeout(&core, &step, &bootstrap_node).await {
                 sojourn_base::info!(?step, detail, "membership reconciliation step failed; will retry");
@@ -131,9 +131,9 @@ pub(super) async fn run_reconciler(core: Arc<MembershipCore>, bootstrap_node: Jo
 /// Chooses the next change to Raft's voters and learners, from the current Raft status and membership.
 /// Returns `None` if nothing needs to change, if this node is not the leader, or if it has not applied its
 /// entire log yet.
-fn plan_step_if_leader(
+fn next_reconcile_step_if_leader(
     core: &MembershipCore,
-    removal_notices: &mut PendingRemovalNotices,
+    removal_notices: &mut RemovedNodesAwaitingNotification,
 ) -> Option<ReconcileStep> {
     let metrics = core.raft.metrics().borrow().clone();
     let view: Arc<Membership> = core.membership_watch.borrow().clone();
@@ -147,18 +147,18 @@ fn plan_step_if_leader(
         }
         return None;
     }
-    let members = is_voter_by_raft_member(&metrics);
+    let members = voter_status_by_member(&metrics);
     let is_ready = |id: &ReplicaId| is_caught_up(&metrics, *id) && core.passes_cluster_key_check(&view, *id);
     let mut caught_up: BTreeSet<ReplicaId> = members.keys().copied().filter(is_ready).collect();
     // Treat unresponsive removed nodes as caught up, so that they are dropped from Raft. No other step
     // depends on removed nodes.
     let expired =
-        removal_notices.update_and_list_timed_out_nodes(&view.nodes, &caught_up, core.env.clock.monotonic());
+        removal_notices.refresh_and_return_timed_out(&view.nodes, &caught_up, core.env.clock.monotonic());
     caught_up.extend(expired);
     next_reconcile_step(&ReconcileInput {
         is_bootstrapped: !view.nodes.is_empty(),
         nodes: &view.nodes,
-        is_voter_by_replica: &members,
+        voter_status_by_member: &members,
         caught_up_replicas: &caught_up,
         voters_max: core.config.voters_max,
     })

@@ -9,14 +9,15 @@ use sojourn_model::placement::{Layout, LayoutNode};
 use sojourn_model::session::ReplicaId;
 
 use super::{
-    Change, ChangeOutcome, JoinCandidate, Membership, Node, NodeState, REPLICA_ID_MAX, Refusal, WEIGHT_MAX,
+    Change, ChangeOutcome, ChangeRejection, JoinCandidate, Membership, Node, NodeState, REPLICA_ID_MAX,
+    WEIGHT_MAX,
 };
 
 mod recovery;
 mod transition;
 
 pub use recovery::RecoveryGeneration;
-pub use transition::ServingLayout;
+pub use transition::PreRebalanceLayout;
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
@@ -44,7 +45,7 @@ pub struct ClusterState {
     /// The previous assignment of partitions to nodes, which keeps serving requests while a rebalancing is in
     /// progress. `None` if no rebalancing is in progress.
     #[serde(default)]
-    pub serving: Option<ServingLayout>,
+    pub serving: Option<PreRebalanceLayout>,
     /// The number of partitions (shards), which is fixed when the cluster is bootstrapped.
     pub partition_count: u32,
     /// The number of replicas of each partition in each region.
@@ -82,7 +83,7 @@ impl ClusterState {
         let newest = self.newest_layout();
         let Some(serving) = &self.serving else { return newest };
         let mut layout = self.compute_layout(serving.version, &serving.nodes);
-        layout.remove_fenced_nodes(|replica| self.is_removed(replica));
+        layout.remove_fenced_nodes(|replica| self.is_removed_or_unknown(replica));
         let mut layout = layout.with_next_layout(newest);
         if let Some(next) = &mut layout.next {
             next.unsynced.retain(|replica| !serving.synced.contains(replica));
@@ -94,20 +95,20 @@ impl ClusterState {
     /// target assignment, which does not serve requests yet.
     #[must_use]
     pub fn newest_layout(&self) -> Layout {
-        self.compute_layout(self.layout_version, &active_layout_nodes(&self.nodes))
+        self.compute_layout(self.layout_version, &active_nodes_for_placement(&self.nodes))
     }
 
     /// Applies a membership change, and returns the new state and the outcome. A rejected change leaves the
     /// state unchanged.
     #[must_use]
     pub fn apply(mut self, change: &Change) -> (Self, ChangeOutcome) {
-        let active_before = active_layout_nodes(&self.nodes);
-        let removed_before = self.removed_nodes_in_serving_layout();
+        let active_before = active_nodes_for_placement(&self.nodes);
+        let removed_before = self.removed_nodes_in_old_layout();
         let outcome = self.try_apply(change).unwrap_or_else(ChangeOutcome::Refused);
-        let is_placement_changed = active_layout_nodes(&self.nodes) != active_before;
+        let is_placement_changed = active_nodes_for_placement(&self.nodes) != active_before;
         // Removing a draining node does not change the active nodes, but the serving layout must still stop
         // using that node.
-        if is_placement_changed || self.removed_nodes_in_serving_layout() != removed_before {
+        if is_placement_changed || self.removed_nodes_in_old_layout() != removed_before {
             self.begin_rebalancing(active_before);
         }
         // Check after every change, because a rebalancing in which no node has to sync completes immediately.
@@ -115,22 +116,26 @@ impl ClusterState {
         (self, outcome)
     }
 
-    fn try_apply(&mut self, change: &Change) -> Result<ChangeOutcome, Refusal> {
+    fn try_apply(&mut self, change: &Change) -> Result<ChangeOutcome, ChangeRejection> {
         if let Change::Found { cluster_id, partition_count, replicas_per_region, node } = change {
             return self.bootstrap(cluster_id, *partition_count, *replicas_per_region, node);
         }
         if !self.is_bootstrapped() {
-            return Err(Refusal::NotFounded);
+            return Err(ChangeRejection::NotFounded);
         }
         match change {
-            Change::Found { .. } => Err(Refusal::AlreadyFounded { cluster_id: self.cluster_id.clone() }),
+            Change::Found { .. } => {
+                Err(ChangeRejection::AlreadyFounded { cluster_id: self.cluster_id.clone() })
+            }
             Change::Join(candidate) => self.admit_node(candidate, NodeState::Joining),
             Change::Activate { replica } => self.activate_node(*replica),
             Change::SetAddress { replica, address, weight } => {
                 self.set_address_and_weight(*replica, address, *weight)
             }
             Change::SetState { replica, state } => self.set_node_state(*replica, *state),
-            Change::Synced { replica, layout_version } => self.record_node_synced(*replica, *layout_version),
+            Change::Synced { replica, layout_version } => {
+                self.record_partition_sync_complete(*replica, *layout_version)
+            }
         }
     }
 
@@ -140,14 +145,14 @@ impl ClusterState {
         partition_count: u32,
         replicas_per_region: u32,
         node: &JoinCandidate,
-    ) -> Result<ChangeOutcome, Refusal> {
+    ) -> Result<ChangeOutcome, ChangeRejection> {
         if self.is_bootstrapped() {
             // The same bootstrap request succeeds again, so that retries are safe.
             let is_repeat = self.cluster_id == cluster_id
                 && self.nodes.get(&ReplicaId(1)).is_some_and(|first| first.store_id == node.store_id);
             return match is_repeat {
                 true => Ok(ChangeOutcome::Joined { replica: ReplicaId(1) }),
-                false => Err(Refusal::AlreadyFounded { cluster_id: self.cluster_id.clone() }),
+                false => Err(ChangeRejection::AlreadyFounded { cluster_id: self.cluster_id.clone() }),
             };
         }
         check_text_length("cluster_id", cluster_id)?;
@@ -159,23 +164,27 @@ impl ClusterState {
         Ok(outcome)
     }
 
-    fn admit_node(&mut self, candidate: &JoinCandidate, state: NodeState) -> Result<ChangeOutcome, Refusal> {
+    fn admit_node(
+        &mut self,
+        candidate: &JoinCandidate,
+        state: NodeState,
+    ) -> Result<ChangeOutcome, ChangeRejection> {
         validate_join_candidate(candidate)?;
         // A known store ID means that a member is retrying its join or has restarted.
         if let Some(known) = self.nodes.values_mut().find(|node| node.store_id == candidate.store_id) {
-            return rejoin_known_node(known, candidate);
+            return update_rejoining_node(known, candidate);
         }
         if let Some(holder) = self.find_member_by_name(&candidate.name)
             && !sojourn_model::injected_bug!(WipedNodeIsLetIn)
         {
-            return Err(Refusal::NameTaken { name: candidate.name.clone(), replica: holder });
+            return Err(ChangeRejection::NameTaken { name: candidate.name.clone(), replica: holder });
         }
         if sojourn_model::injected_bug!(IdsByCount) {
             let living = self.nodes.values().filter(|node| node.state != NodeState::Removed).count();
             self.last_replica_id.0 = u16::try_from(living).unwrap_or(u16::MAX);
         }
         let id = self.last_replica_id.0.checked_add(1);
-        let id = id.filter(|id| *id <= REPLICA_ID_MAX).ok_or(Refusal::IdsExhausted)?;
+        let id = id.filter(|id| *id <= REPLICA_ID_MAX).ok_or(ChangeRejection::IdsExhausted)?;
         let replica = ReplicaId(id);
         self.last_replica_id = replica;
         self.nodes.insert(replica, node_from_candidate(replica, candidate, state));
@@ -189,7 +198,7 @@ impl ClusterState {
         holders.find(|node| node.name == name).map(|node| node.replica)
     }
 
-    fn activate_node(&mut self, replica: ReplicaId) -> Result<ChangeOutcome, Refusal> {
+    fn activate_node(&mut self, replica: ReplicaId) -> Result<ChangeOutcome, ChangeRejection> {
         let node = self.member_mut(replica)?;
         if node.state == NodeState::Joining {
             node.state = NodeState::Active;
@@ -202,7 +211,7 @@ impl ClusterState {
         replica: ReplicaId,
         address: &str,
         weight: u32,
-    ) -> Result<ChangeOutcome, Refusal> {
+    ) -> Result<ChangeOutcome, ChangeRejection> {
         check_text_length("address", address)?;
         check_weight(weight)?;
         let node = self.member_mut(replica)?;
@@ -211,48 +220,55 @@ impl ClusterState {
         Ok(ChangeOutcome::Done)
     }
 
-    fn set_node_state(&mut self, replica: ReplicaId, to: NodeState) -> Result<ChangeOutcome, Refusal> {
+    fn set_node_state(
+        &mut self,
+        replica: ReplicaId,
+        to: NodeState,
+    ) -> Result<ChangeOutcome, ChangeRejection> {
         let active = self.nodes.values().filter(|node| node.state == NodeState::Active).count();
-        let from = self.nodes.get(&replica).ok_or(Refusal::UnknownReplica { replica })?.state;
+        let from = self.nodes.get(&replica).ok_or(ChangeRejection::UnknownReplica { replica })?.state;
         let allowed = match (from, to) {
             _ if from == to => return Ok(ChangeOutcome::Done),
-            (NodeState::Removed, _) => return Err(Refusal::Removed { replica }),
+            (NodeState::Removed, _) => return Err(ChangeRejection::Removed { replica }),
             (_, NodeState::Removed) | (NodeState::Active, NodeState::Draining) => true,
             (NodeState::Draining, NodeState::Active) => true,
             _ => false,
         };
         if !allowed {
-            return Err(Refusal::NotAllowed { replica, from, to });
+            return Err(ChangeRejection::NotAllowed { replica, from, to });
         }
         if from == NodeState::Active && active == 1 {
-            return Err(Refusal::LastActive { replica });
+            return Err(ChangeRejection::LastActive { replica });
         }
         self.member_mut(replica)?.state = to;
         Ok(ChangeOutcome::Done)
     }
 
     /// Returns the node with this replica ID. Fails if the node is unknown or was removed.
-    fn member_mut(&mut self, replica: ReplicaId) -> Result<&mut Node, Refusal> {
-        let node = self.nodes.get_mut(&replica).ok_or(Refusal::UnknownReplica { replica })?;
-        if node.state == NodeState::Removed { Err(Refusal::Removed { replica }) } else { Ok(node) }
+    fn member_mut(&mut self, replica: ReplicaId) -> Result<&mut Node, ChangeRejection> {
+        let node = self.nodes.get_mut(&replica).ok_or(ChangeRejection::UnknownReplica { replica })?;
+        if node.state == NodeState::Removed { Err(ChangeRejection::Removed { replica }) } else { Ok(node) }
     }
 }
 
 /// Handles a join request from a node that is already a member, such as after a restart. Updates the node's
 /// address, weight and availability zone. Fails if the node was removed, or if its name or region has
 /// changed.
-fn rejoin_known_node(known: &mut Node, candidate: &JoinCandidate) -> Result<ChangeOutcome, Refusal> {
+fn update_rejoining_node(
+    known: &mut Node,
+    candidate: &JoinCandidate,
+) -> Result<ChangeOutcome, ChangeRejection> {
     let replica = known.replica;
     if sojourn_model::injected_bug!(RemovedNodeIsLetIn) && known.state == NodeState::Removed {
         known.state = NodeState::Joining;
     }
     if known.state == NodeState::Removed {
-        return Err(Refusal::Removed { replica });
+        return Err(ChangeRejection::Removed { replica });
     }
     if known.name != candidate.name || known.region != candidate.region {
         let name = known.name.clone();
         let region = known.region.clone();
-        return Err(Refusal::DiskTaken { replica, name, region });
+        return Err(ChangeRejection::DiskTaken { replica, name, region });
     }
     known.address.clone_from(&candidate.address);
     known.weight = candidate.weight;
@@ -273,7 +289,7 @@ fn node_from_candidate(replica: ReplicaId, candidate: &JoinCandidate, state: Nod
     }
 }
 
-fn active_layout_nodes(nodes: &BTreeMap<ReplicaId, Node>) -> Vec<LayoutNode> {
+fn active_nodes_for_placement(nodes: &BTreeMap<ReplicaId, Node>) -> Vec<LayoutNode> {
     let active = nodes.values().filter(|node| node.state == NodeState::Active);
     let to_layout_node = |node: &Node| LayoutNode {
         replica: node.replica,
@@ -284,7 +300,7 @@ fn active_layout_nodes(nodes: &BTreeMap<ReplicaId, Node>) -> Vec<LayoutNode> {
     active.map(to_layout_node).collect()
 }
 
-fn validate_join_candidate(candidate: &JoinCandidate) -> Result<(), Refusal> {
+fn validate_join_candidate(candidate: &JoinCandidate) -> Result<(), ChangeRejection> {
     check_text_length("name", &candidate.name)?;
     check_text_length("region", &candidate.region)?;
     check_text_length("address", &candidate.address)?;
@@ -295,14 +311,17 @@ fn validate_join_candidate(candidate: &JoinCandidate) -> Result<(), Refusal> {
     check_weight(candidate.weight)
 }
 
-fn check_text_length(field_name: &str, text: &str) -> Result<(), Refusal> {
-    let rule =
-        || Refusal::Invalid { what: field_name.to_owned(), rule: "must be 1 to 255 bytes long".to_owned() };
+fn check_text_length(field_name: &str, text: &str) -> Result<(), ChangeRejection> {
+    let rule = || ChangeRejection::Invalid {
+        what: field_name.to_owned(),
+        rule: "must be 1 to 255 bytes long".to_owned(),
+    };
     if (1..=TEXT_FIELD_BYTES_MAX).contains(&text.len()) { Ok(()) } else { Err(rule()) }
 }
 
-fn check_weight(weight: u32) -> Result<(), Refusal> {
-    let rule = || Refusal::Invalid { what: "weight".to_owned(), rule: "must be 1 to 1000".to_owned() };
+fn check_weight(weight: u32) -> Result<(), ChangeRejection> {
+    let rule =
+        || ChangeRejection::Invalid { what: "weight".to_owned(), rule: "must be 1 to 1000".to_owned() };
     if (1..=WEIGHT_MAX).contains(&weight) { Ok(()) } else { Err(rule()) }
 }
 

@@ -12,16 +12,16 @@ use std::collections::BTreeSet;
 use sojourn_model::session::ReplicaId;
 
 use super::ClusterState;
-use crate::{Change, ChangeOutcome, NodeState, REPLICA_ID_MAX, Refusal};
+use crate::{Change, ChangeOutcome, ChangeRejection, NodeState, REPLICA_ID_MAX};
 
 /// The number of low bits of an epoch (the 64-bit membership version) that count Raft log entries. The high
 /// bits store the `RecoveryGeneration`, which increases whenever the cluster is recovered after losing its
 /// Raft majority.
-const EPOCH_LOG_ENTRY_BITS: u32 = 28;
+const EPOCH_LOG_INDEX_BIT_COUNT: u32 = 28;
 
 /// The number of low bits in a `RecoveryGeneration` that contain the replica ID of the node that ran the
 /// recovery. The remaining high bits count the recoveries.
-const RECOVERING_REPLICA_ID_BITS: u32 = 15;
+const REPLICA_ID_BIT_COUNT: u32 = 15;
 
 /// The number of replica IDs that are skipped after a recovery from a lost Raft majority. The lost voters may
 /// have assigned these IDs without this node's knowledge, and an ID must never be reused.
@@ -45,23 +45,20 @@ impl RecoveryGeneration {
     /// Extracts the recovery generation (the counter of recoveries from a lost Raft majority) from the high
     /// bits of the membership version `epoch`.
     #[must_use]
-    pub fn of_epoch(epoch: u64) -> Self {
-        Self(epoch >> EPOCH_LOG_ENTRY_BITS)
+    pub fn from_epoch(epoch: u64) -> Self {
+        Self(epoch >> EPOCH_LOG_INDEX_BIT_COUNT)
     }
 
     /// Returns the next recovery generation, for a recovery from a lost Raft majority that runs on the node
     /// `replica`.
-    fn after_recovery_by(self, replica: ReplicaId) -> Self {
-        Self(
-            (((self.0 >> RECOVERING_REPLICA_ID_BITS) + 1) << RECOVERING_REPLICA_ID_BITS)
-                | u64::from(replica.0),
-        )
+    fn next_generation(self, replica: ReplicaId) -> Self {
+        Self((((self.0 >> REPLICA_ID_BIT_COUNT) + 1) << REPLICA_ID_BIT_COUNT) | u64::from(replica.0))
     }
 
     /// Returns the first membership version (epoch) to use after this recovery from a lost Raft majority. It
     /// is higher than every version from before the recovery.
     fn first_epoch(self) -> u64 {
-        self.0 << EPOCH_LOG_ENTRY_BITS
+        self.0 << EPOCH_LOG_INDEX_BIT_COUNT
     }
 }
 
@@ -71,11 +68,11 @@ impl ClusterState {
     ///
     /// # Errors
     /// Fails if one of the nodes is not a member.
-    pub fn recover_majority(
+    pub fn recover_from_lost_majority(
         mut self,
         survivor: ReplicaId,
         lost: &BTreeSet<ReplicaId>,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, ChangeRejection> {
         let has_survived = |replica: &ReplicaId| !lost.contains(replica);
         let mut active = self.nodes.values().filter(|node| node.state == NodeState::Active);
         // The last active node cannot be removed, so activate the survivor first. `Activate` handles a
@@ -93,11 +90,11 @@ impl ClusterState {
         if let Some(serving) = &mut self.serving {
             serving.version += LAYOUT_VERSIONS_SKIPPED_BY_RECOVERY;
         }
-        self.epoch = RecoveryGeneration::of_epoch(self.epoch).after_recovery_by(survivor).first_epoch();
+        self.epoch = RecoveryGeneration::from_epoch(self.epoch).next_generation(survivor).first_epoch();
         Ok(self)
     }
 
-    fn apply_or_fail(self, change: &Change) -> Result<Self, Refusal> {
+    fn apply_or_fail(self, change: &Change) -> Result<Self, ChangeRejection> {
         match self.apply(change) {
             (_, ChangeOutcome::Refused(refusal)) => Err(refusal),
             (state, _) => Ok(state),
@@ -110,9 +107,17 @@ impl ClusterState {
 pub use self::RecoveryGeneration as Lineage;
 
 impl ClusterState {
-    #[deprecated(note = "renamed to `recover_majority`")]
+    #[deprecated(note = "renamed to `recover_from_lost_majority`")]
     #[doc(hidden)]
-    pub fn recovered(self, survivor: ReplicaId, lost: &BTreeSet<ReplicaId>) -> Result<Self, Refusal> {
-        self.recover_majority(survivor, lost)
+    pub fn recovered(self, survivor: ReplicaId, lost: &BTreeSet<ReplicaId>) -> Result<Self, ChangeRejection> {
+        self.recover_from_lost_majority(survivor, lost)
+    }
+}
+
+impl RecoveryGeneration {
+    #[deprecated(note = "renamed to `from_epoch`")]
+    #[doc(hidden)]
+    pub fn of_epoch(epoch: u64) -> Self {
+        Self::from_epoch(epoch)
     }
 }

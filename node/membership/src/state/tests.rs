@@ -30,7 +30,7 @@ fn apply_accepted(state: ClusterState, change: Change) -> ClusterState {
     state
 }
 
-fn expect_rejection(state: &ClusterState, change: Change) -> Refusal {
+fn expect_rejection(state: &ClusterState, change: Change) -> ChangeRejection {
     let (after, outcome) = state.clone().apply(&change);
     assert_eq!(after, *state, "a rejected change must not modify the state");
     match outcome {
@@ -54,9 +54,9 @@ fn cluster_is_bootstrapped_only_once() {
         (bootstrapped_state(), ChangeOutcome::Joined { replica: ReplicaId(1) })
     );
     let other = expect_rejection(&bootstrapped_state(), bootstrap_change(candidate("eu-1", "eu", 2)));
-    assert_eq!(other, Refusal::AlreadyFounded { cluster_id: "dev".to_owned() });
+    assert_eq!(other, ChangeRejection::AlreadyFounded { cluster_id: "dev".to_owned() });
     let early = expect_rejection(&ClusterState::default(), Change::Join(candidate("eu-2", "eu", 2)));
-    assert_eq!(early, Refusal::NotFounded);
+    assert_eq!(early, ChangeRejection::NotFounded);
 }
 
 #[test]
@@ -72,16 +72,16 @@ fn joining_twice_gives_the_same_id_and_the_newer_address() {
 #[test]
 fn rejects_duplicate_name_and_cloned_disk() {
     let taken = expect_rejection(&bootstrapped_state(), Change::Join(candidate("eu-1", "eu", 2)));
-    assert_eq!(taken, Refusal::NameTaken { name: "eu-1".to_owned(), replica: ReplicaId(1) });
+    assert_eq!(taken, ChangeRejection::NameTaken { name: "eu-1".to_owned(), replica: ReplicaId(1) });
     let cloned = expect_rejection(&bootstrapped_state(), Change::Join(candidate("eu-2", "eu", 1)));
-    assert!(matches!(cloned, Refusal::DiskTaken { replica: ReplicaId(1), .. }));
+    assert!(matches!(cloned, ChangeRejection::DiskTaken { replica: ReplicaId(1), .. }));
 }
 
 #[test]
 fn removed_replica_id_is_never_reused() {
     let state = apply_accepted(bootstrapped_state(), Change::Join(candidate("eu-2", "eu", 2)));
     let state = apply_accepted(state, Change::SetState { replica: ReplicaId(2), state: NodeState::Removed });
-    let removed = Refusal::Removed { replica: ReplicaId(2) };
+    let removed = ChangeRejection::Removed { replica: ReplicaId(2) };
     assert_eq!(expect_rejection(&state, Change::Join(candidate("eu-2", "eu", 2))), removed);
     assert_eq!(expect_rejection(&state, Change::Activate { replica: ReplicaId(2) }), removed);
     let back = Change::SetState { replica: ReplicaId(2), state: NodeState::Active };
@@ -94,7 +94,10 @@ fn removed_replica_id_is_never_reused() {
 fn rejects_join_when_replica_ids_are_exhausted() {
     let mut state = bootstrapped_state();
     state.last_replica_id = ReplicaId(u16::MAX);
-    assert_eq!(expect_rejection(&state, Change::Join(candidate("eu-2", "eu", 2))), Refusal::IdsExhausted);
+    assert_eq!(
+        expect_rejection(&state, Change::Join(candidate("eu-2", "eu", 2))),
+        ChangeRejection::IdsExhausted
+    );
 }
 
 #[test]
@@ -103,7 +106,7 @@ fn last_active_node_cannot_be_drained_or_removed() {
         let change = Change::SetState { replica: ReplicaId(1), state: to };
         assert_eq!(
             expect_rejection(&bootstrapped_state(), change),
-            Refusal::LastActive { replica: ReplicaId(1) }
+            ChangeRejection::LastActive { replica: ReplicaId(1) }
         );
     }
 }
@@ -170,7 +173,7 @@ fn ignores_sync_report_for_older_layout() {
     assert_eq!(current_and_next_versions(&again), (1, Some(3)), "the pending layout must be recomputed");
     assert_eq!(apply_accepted(again.clone(), synced_change(2, 2)), again);
     assert_eq!(current_and_next_versions(&finish_rebalancing(again.clone())), (3, None));
-    let unknown = Refusal::UnknownReplica { replica: ReplicaId(9) };
+    let unknown = ChangeRejection::UnknownReplica { replica: ReplicaId(9) };
     assert_eq!(expect_rejection(&again, synced_change(9, 3)), unknown);
 }
 
@@ -260,7 +263,7 @@ fn rejects_out_of_range_values() {
     for candidate in refused {
         assert!(matches!(
             expect_rejection(&bootstrapped_state(), Change::Join(candidate)),
-            Refusal::Invalid { .. }
+            ChangeRejection::Invalid { .. }
         ));
     }
 }

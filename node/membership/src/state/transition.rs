@@ -12,12 +12,12 @@ use sojourn_model::placement::{Layout, LayoutNode};
 use sojourn_model::session::ReplicaId;
 
 use super::ClusterState;
-use crate::{ChangeOutcome, NodeState, Refusal};
+use crate::{ChangeOutcome, ChangeRejection, NodeState};
 
 /// The previous assignment of partitions to nodes (layout), which keeps serving requests during rebalancing,
 /// until the nodes have copied the data for the new assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ServingLayout {
+pub struct PreRebalanceLayout {
     /// The version number of the partition assignment that is still serving requests.
     pub version: u64,
     /// The nodes from which this partition assignment was computed. The list includes nodes that have been
@@ -33,16 +33,16 @@ impl ClusterState {
         Layout::compute(version, self.partition_count, self.replicas_per_region, nodes)
     }
 
-    pub(super) fn is_removed(&self, replica: ReplicaId) -> bool {
+    pub(super) fn is_removed_or_unknown(&self, replica: ReplicaId) -> bool {
         self.nodes.get(&replica).is_none_or(|node| node.state == NodeState::Removed)
     }
 
     /// Returns the nodes that were removed from the cluster, but still appear in the old partition
     /// assignment, which serves requests until the rebalancing finishes. The set is empty if no rebalancing
     /// is in progress.
-    pub(super) fn removed_nodes_in_serving_layout(&self) -> BTreeSet<ReplicaId> {
+    pub(super) fn removed_nodes_in_old_layout(&self) -> BTreeSet<ReplicaId> {
         let nodes = self.serving.iter().flat_map(|serving| &serving.nodes).map(|node| node.replica);
-        nodes.filter(|replica| self.is_removed(*replica)).collect()
+        nodes.filter(|replica| self.is_removed_or_unknown(*replica)).collect()
     }
 
     /// Starts moving partitions to a new assignment of partitions to nodes, or restarts a rebalancing that is
@@ -55,10 +55,10 @@ impl ClusterState {
             Some(serving) => (serving.version, serving.nodes),
             None => (self.layout_version, before),
         };
-        let mut serving = ServingLayout { version, nodes, synced: BTreeSet::new() };
+        let mut serving = PreRebalanceLayout { version, nodes, synced: BTreeSet::new() };
         // Give the serving layout a new version too. Clients accept only newer layouts, and they must learn
         // that a node was removed.
-        if serving.nodes.iter().any(|node| self.is_removed(node.replica)) {
+        if serving.nodes.iter().any(|node| self.is_removed_or_unknown(node.replica)) {
             self.layout_version += 1;
             serving.version = self.layout_version;
         }
@@ -74,11 +74,11 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn record_node_synced(
+    pub(super) fn record_partition_sync_complete(
         &mut self,
         replica: ReplicaId,
         layout_version: u64,
-    ) -> Result<ChangeOutcome, Refusal> {
+    ) -> Result<ChangeOutcome, ChangeRejection> {
         self.member_mut(replica)?;
         // Ignore a report for an older layout, because it does not prove that the node has synced the newest
         // one.
@@ -89,6 +89,6 @@ impl ClusterState {
     }
 }
 
-#[deprecated(note = "renamed to `ServingLayout`")]
+#[deprecated(note = "renamed to `PreRebalanceLayout`")]
 #[doc(hidden)]
-pub type Serving = ServingLayout;
+pub type Serving = PreRebalanceLayout;

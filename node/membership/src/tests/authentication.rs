@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use sojourn_base::security::PeerIdentity;
-use sojourn_base::transport::{PeerChannels, PeerExpectation};
+use sojourn_base::transport::{ExpectedPeerIdentity, PeerChannels};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::membership::v1::membership_service_client::MembershipServiceClient;
 use sojourn_proto::membership::v1::{JoinRequest, ProposeRequest, RaftRequest};
@@ -10,7 +10,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use super::harness::{TestChannels, TestNetwork, TestNode};
-use crate::{Change, NodeState, Refusal, disk};
+use crate::{Change, ChangeRejection, NodeState, disk};
 
 fn node_identity(name: &str, region: &str) -> PeerIdentity {
     PeerIdentity::Node { name: name.to_owned(), region: region.to_owned() }
@@ -19,7 +19,7 @@ fn node_identity(name: &str, region: &str) -> PeerIdentity {
 fn client_as(machine: &TestNode, identity: PeerIdentity) -> MembershipServiceClient<Channel> {
     let channels =
         TestChannels { network: machine.network.clone(), identity, open_channels: Mutex::default() };
-    MembershipServiceClient::new(channels.channel("eu-1:7000", PeerExpectation::AnyNode))
+    MembershipServiceClient::new(channels.channel("eu-1:7000", ExpectedPeerIdentity::AnyNode))
 }
 
 async fn start_single_node() -> TestNode {
@@ -166,8 +166,8 @@ async fn rejects_removed_node_under_any_replica_id() {
     };
     let mut removed = client_as(&machine, node_identity("eu-2", "eu"));
     let rejection = removed.vote(call(2, 0)).await.unwrap_err();
-    let refusal: Refusal = disk::decode_json(rejection.details()).unwrap();
-    assert_eq!(refusal, Refusal::Removed { replica: ReplicaId(2) });
+    let refusal: ChangeRejection = disk::decode_json(rejection.details()).unwrap();
+    assert_eq!(refusal, ChangeRejection::Removed { replica: ReplicaId(2) });
     for other in [1, 3] {
         let refused = removed.append_entries(call(other, 0)).await.unwrap_err();
         assert!(matches!(refused.code(), Code::PermissionDenied | Code::Unavailable), "{refused}");

@@ -5,7 +5,7 @@ use sojourn_model::session::ReplicaId;
 
 use super::cluster::{active_count, start_cluster};
 use super::harness::{TestNetwork, TestNode, test_environment};
-use crate::{Change, MembershipError, NodeState, Refusal};
+use crate::{Change, ChangeRejection, MembershipError, NodeState};
 
 /// Creates a bootstrap node that has no seeds.
 fn bootstrap_node_without_seeds(board: &Arc<TestNetwork>) -> TestNode {
@@ -39,7 +39,7 @@ async fn wiped_bootstrap_node_detects_cluster_when_members_contact_it() {
     }
     let mut wiped = bootstrap_node_without_seeds(&machines[0].network);
     let refused = wiped.start().await.unwrap_err();
-    assert!(matches!(refused, MembershipError::Refused(Refusal::NameTaken { .. })), "{refused}");
+    assert!(matches!(refused, MembershipError::Refused(ChangeRejection::NameTaken { .. })), "{refused}");
     assert!(refused.to_string().contains("sojourn node replace eu-1"), "{refused}");
 
     // The node remembers that the cluster exists, although members stop contacting it once its old replica is
@@ -61,7 +61,7 @@ async fn duplicate_cluster_stops_when_original_member_contacts_it() {
     wiped.stop().await;
     wiped.network = machines[1].network.clone();
     wiped.start().await.unwrap();
-    let stop_reason = wiped.membership().stopped().await;
+    let stop_reason = wiped.membership().wait_for_fatal_error().await;
     assert!(matches!(stop_reason, MembershipError::FoundedTwice { .. }), "{stop_reason}");
     assert_eq!(active_count(&machines[1].membership().current()), 3);
 }

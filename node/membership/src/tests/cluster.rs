@@ -191,7 +191,7 @@ async fn removed_node_stops_and_its_id_is_never_reused() {
     let gone = machines[4].membership().replica_id();
     let remove = Change::SetState { replica: gone, state: NodeState::Removed };
     machines[1].membership().propose(&remove).await.unwrap();
-    let stop_reason = machines[4].membership().stopped().await;
+    let stop_reason = machines[4].membership().wait_for_fatal_error().await;
     assert!(matches!(stop_reason, MembershipError::Removed { replica } if replica == gone), "{stop_reason}");
     for machine in &machines[..4] {
         machine
@@ -215,7 +215,7 @@ async fn node_removed_while_down_stops_after_restart() {
     let gone = Change::SetState { replica: ReplicaId(5), state: NodeState::Removed };
     machines[1].membership().propose(&gone).await.unwrap();
     machines[4].start().await.unwrap();
-    let stop_reason = machines[4].membership().stopped().await;
+    let stop_reason = machines[4].membership().wait_for_fatal_error().await;
     assert!(matches!(stop_reason, MembershipError::Removed { .. }), "{stop_reason}");
 }
 

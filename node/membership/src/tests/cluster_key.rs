@@ -47,7 +47,7 @@ async fn wrong_key_node_that_bypassed_join_check_is_never_activated() {
     };
     machines[0].membership().propose(&Change::Join(candidate)).await.unwrap();
     stranger.start().await.unwrap();
-    let stop_reason = stranger.membership().stopped().await;
+    let stop_reason = stranger.membership().wait_for_fatal_error().await;
     assert!(matches!(stop_reason, MembershipError::WrongClusterKey { .. }), "{stop_reason}");
     tokio::time::sleep(Duration::from_secs(10)).await;
     let state = machines[0].membership().current().nodes[&ReplicaId(4)].state;

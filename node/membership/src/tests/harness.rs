@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use sojourn_base::env::{Clock, Environment, SharedRng, Spawn, TcpNetwork, TokioSpawn};
 use sojourn_base::security::{KeyFingerprint, PeerIdentity};
-use sojourn_base::transport::{PeerChannels, PeerExpectation};
+use sojourn_base::transport::{ExpectedPeerIdentity, PeerChannels};
 use sojourn_storage::store::SimDisk;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 use tokio::sync::mpsc;
@@ -92,13 +92,13 @@ impl AsyncWrite for ServerStream {
 pub(super) struct TestChannels {
     pub(super) network: Arc<TestNetwork>,
     pub(super) identity: PeerIdentity,
-    pub(super) open_channels: Mutex<BTreeMap<(String, PeerExpectation), Channel>>,
+    pub(super) open_channels: Mutex<BTreeMap<(String, ExpectedPeerIdentity), Channel>>,
 }
 
 impl PeerChannels for TestChannels {
-    fn forget(&self, _: &str, _: &PeerExpectation) {}
+    fn forget(&self, _: &str, _: &ExpectedPeerIdentity) {}
 
-    fn channel(&self, address: &str, expect: PeerExpectation) -> Channel {
+    fn channel(&self, address: &str, expect: ExpectedPeerIdentity) -> Channel {
         let board = self.network.clone();
         let identity = self.identity.clone();
         let to = address.to_owned();

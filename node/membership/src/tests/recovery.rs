@@ -8,16 +8,16 @@ use sojourn_storage::store::{Crash, SimDisk};
 
 use super::cluster::start_cluster;
 use super::harness::{TestNode, test_environment};
-use crate::recovery::{RecoveryError, RecoveryPeerStatus, Survivor};
+use crate::recovery::{RecoveryError, RecoveryPeerStatus, SurvivorRaftState};
 use crate::*;
 
 fn open_disk(sim_disk: &SimDisk) -> Disk {
     Disk::new(Arc::new(sim_disk.open()), test_environment(1).spawn)
 }
 
-async fn read_survivor(machine: &TestNode) -> (Disk, Survivor) {
+async fn read_survivor(machine: &TestNode) -> (Disk, SurvivorRaftState) {
     let disk = open_disk(&machine.disk);
-    let survivor = Survivor::read(&disk).await.unwrap();
+    let survivor = SurvivorRaftState::read(&disk).await.unwrap();
     (disk, survivor)
 }
 
@@ -25,7 +25,7 @@ async fn read_survivor(machine: &TestNode) -> (Disk, Survivor) {
 async fn peer_statuses(machines: &[&TestNode]) -> BTreeMap<ReplicaId, RecoveryPeerStatus> {
     let mut heard = BTreeMap::new();
     for machine in machines {
-        let log_end = machine.membership().log_end().await.unwrap();
+        let log_end = machine.membership().last_log_term_and_index().await.unwrap();
         heard.insert(
             machine.membership().replica_id(),
             RecoveryPeerStatus { log_end, linked: BTreeSet::new() },
@@ -81,7 +81,7 @@ async fn recovers_lost_majority_and_other_survivors_follow() {
         let stop_reason = async {
             loop {
                 for (index, old) in machines[..3].iter().enumerate().filter(|(_, old)| old.is_running()) {
-                    let stop_signal = old.membership().stopped();
+                    let stop_signal = old.membership().wait_for_fatal_error();
                     if let Ok(stop_reason) =
                         tokio::time::timeout(std::time::Duration::from_millis(10), stop_signal).await
                     {
@@ -120,8 +120,11 @@ async fn two_sides_that_both_recover_become_one_cluster_again() {
     machines[0].wait_until("alone", |view| view.leader == Some(ReplicaId(1))).await;
     machines[1].start().await.unwrap();
     // The node with the lower recovery generation contacts the other node, and learns that it was removed.
-    let stop_reason =
-        tokio::time::timeout(std::time::Duration::from_secs(300), machines[0].membership().stopped()).await;
+    let stop_reason = tokio::time::timeout(
+        std::time::Duration::from_secs(300),
+        machines[0].membership().wait_for_fatal_error(),
+    )
+    .await;
     let winning_view = machines[1].membership().current();
     assert!(
         matches!(stop_reason, Ok(MembershipError::Removed { replica: ReplicaId(1) })),
@@ -191,6 +194,6 @@ async fn rejects_unsafe_or_unnecessary_recovery() {
         survivor.check_can_recover(&newer, &silent),
         Err(RecoveryError::NewerElsewhere("eu-1".to_owned()))
     );
-    let empty = Survivor::read(&open_disk(&SimDisk::new())).await.map(drop).unwrap_err();
+    let empty = SurvivorRaftState::read(&open_disk(&SimDisk::new())).await.map(drop).unwrap_err();
     assert!(matches!(empty, MembershipError::Unfit(RecoveryError::NoMember)), "{empty}");
 }

@@ -42,7 +42,7 @@ async fn node_removed_while_unreachable_discovers_its_removal() {
     machines[0].membership().propose(&set_state(5, NodeState::Removed)).await.unwrap();
     tokio::time::sleep(Duration::from_secs(120)).await;
     let stop_reason =
-        tokio::time::timeout(Duration::from_secs(120), machines[4].membership().stopped()).await;
+        tokio::time::timeout(Duration::from_secs(120), machines[4].membership().wait_for_fatal_error()).await;
     assert!(matches!(stop_reason, Ok(MembershipError::Removed { replica: ReplicaId(5) })), "{stop_reason:?}");
 }
 

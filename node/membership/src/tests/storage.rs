@@ -76,11 +76,11 @@ async fn reports_disk_failure_from_any_store_operation() {
 async fn failed_log_end_read_reports_disk_failure() {
     let machines = start_cluster(1, 1).await;
     let members = machines[0].membership();
-    members.log_end().await.unwrap();
-    assert!(members.disk_failed().now_or_never().is_none());
+    members.last_log_term_and_index().await.unwrap();
+    assert!(members.wait_for_disk_error().now_or_never().is_none());
     machines[0].disk.set_failing(true);
-    members.log_end().await.unwrap_err();
-    assert!(members.disk_failed().now_or_never().is_some());
+    members.last_log_term_and_index().await.unwrap_err();
+    assert!(members.wait_for_disk_error().now_or_never().is_some());
 }
 
 #[test]

@@ -5,7 +5,9 @@
 use std::sync::Arc;
 
 use super::policy::Policy;
-use super::principal::{exempt_session, individually_ended_sessions, logout_ids, principal_name_and_time};
+use super::principal::{
+    individually_ended_sessions, logout_ids, principal_name_and_write_time_ms, session_exempt_from_logout,
+};
 use crate::session::{Dot, Key, Session};
 
 /// The sessions that were ended by one write to a user's record or to a namespace policy, such as a global
@@ -34,7 +36,7 @@ pub struct GlobalLogout {
 ///
 /// `fragment` is the change that the write made to a principal's or policy's record.
 #[must_use]
-pub fn ended_sessions(fragment: &Session, dot: Dot) -> Option<EndedSessions> {
+pub fn sessions_ended_by_write(fragment: &Session, dot: Dot) -> Option<EndedSessions> {
     let body = fragment.body()?;
     if let Some(at_ms) = Policy::namespace_logout_time_ms(body, dot) {
         let everywhere = Some(GlobalLogout { kept: None });
@@ -42,11 +44,12 @@ pub fn ended_sessions(fragment: &Session, dot: Dot) -> Option<EndedSessions> {
     }
     let by_name = individually_ended_sessions(body);
     let mut logouts = logout_ids(body);
-    let everywhere = logouts.next().map(|logout| GlobalLogout { kept: exempt_session(body, logout) });
+    let everywhere =
+        logouts.next().map(|logout| GlobalLogout { kept: session_exempt_from_logout(body, logout) });
     if everywhere.is_none() && by_name.is_empty() {
         return None;
     }
-    let (principal, at_ms) = principal_name_and_time(body, dot)?;
+    let (principal, at_ms) = principal_name_and_write_time_ms(body, dot)?;
     Some(EndedSessions { principal, at_ms, everywhere, by_name })
 }
 
@@ -58,10 +61,10 @@ pub type Ends = EndedSessions;
 #[doc(hidden)]
 pub type Everywhere = GlobalLogout;
 
-#[deprecated(note = "renamed to `ended_sessions`")]
+#[deprecated(note = "renamed to `sessions_ended_by_write`")]
 #[doc(hidden)]
 pub fn ends(fragment: &Session, dot: Dot) -> Option<EndedSessions> {
-    ended_sessions(fragment, dot)
+    sessions_ended_by_write(fragment, dot)
 }
 
 #[cfg(test)]
@@ -84,7 +87,7 @@ mod tests {
         let dot = dot(3, seq);
         let step = apply_changes(record, Principal::with_principal_name(changes, "ada"), dot, NOW_MS + seq);
         let fragment = round_trip_fragment(&step.fragment?);
-        ended_sessions(&fragment, dot)
+        sessions_ended_by_write(&fragment, dot)
     }
 
     fn entry(number: u8) -> SessionListEntry {

@@ -13,9 +13,9 @@ pub mod principal;
 #[cfg(test)]
 mod testing;
 
-pub use ends::{EndedSessions, ended_sessions};
+pub use ends::{EndedSessions, sessions_ended_by_write};
 pub use entry::SessionListEntry;
-pub use policy::{OnSessionsMax, Policy};
+pub use policy::{Policy, SessionLimitAction};
 pub use principal::{Principal, SessionEndCause};
 
 // Former names of the items above.
@@ -24,5 +24,6 @@ pub use principal::{Principal, SessionEndCause};
 pub use {
     self::ends::{Ends, ends},
     self::entry::Entry,
+    self::policy::OnSessionsMax,
     self::principal::Ended,
 };

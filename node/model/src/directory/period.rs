@@ -12,12 +12,12 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use crate::session::limits::TIMEOUT_MS_CEILING;
-use crate::session::retention::is_open_ended;
+use crate::session::retention::has_unlimited_lifetime;
 use crate::session::{Key, SessionView};
 
 /// The length of the time period that one record of a principal covers, in milliseconds. A principal's logins
 /// and logouts are split into one record per period, so that old data expires.
-pub const PERIOD_MS: u64 = TIMEOUT_MS_CEILING;
+pub const PRINCIPAL_RECORD_PERIOD_MS: u64 = TIMEOUT_MS_CEILING;
 
 /// A generous upper bound on how far a writer's clock can be ahead of a reader's, in milliseconds.
 const CLOCK_SKEW_MS_MAX: u64 = 60_000;
@@ -30,15 +30,15 @@ const PRINCIPAL_RECORD_KIND: &str = "principal";
 ///
 /// The list starts empty every `PRINCIPAL_RECORD_PERIOD_MS`. A session without an absolute timeout can
 /// outlive its entry, so it is added again on its first use in each new period.
-pub fn needs_relisting(view: &SessionView<'_>, now_ms: u64) -> bool {
-    view.last_seen_ms() / PERIOD_MS < now_ms / PERIOD_MS
-        && is_open_ended(view.created().wall_ms(), view.absolute_deadline_ms())
+pub fn needs_new_session_list_entry(view: &SessionView<'_>, now_ms: u64) -> bool {
+    view.last_seen_ms() / PRINCIPAL_RECORD_PERIOD_MS < now_ms / PRINCIPAL_RECORD_PERIOD_MS
+        && has_unlimited_lifetime(view.created().wall_ms(), view.absolute_deadline_ms())
 }
 
 /// Derives the storage keys of the records that store a principal's (user's) logins and logouts. A principal
 /// has one record per 100-day period.
 #[derive(Clone, Copy)]
-pub struct PrincipalLocator<'a> {
+pub struct PrincipalRecordLocator<'a> {
     /// The cluster secret from which record keys are derived.
     pub secret: &'a [u8; 32],
     /// The namespace that the principal belongs to.
@@ -47,23 +47,23 @@ pub struct PrincipalLocator<'a> {
     pub principal: &'a str,
 }
 
-impl PrincipalLocator<'_> {
+impl PrincipalRecordLocator<'_> {
     /// Returns the key of the principal's record for the current time period, and the time at which that
     /// record expires, in milliseconds since the Unix epoch.
     #[must_use]
-    pub fn current_record(&self, now_ms: u64) -> (Key, u64) {
-        let period = now_ms / PERIOD_MS;
+    pub fn current_key_and_deadline_ms(&self, now_ms: u64) -> (Key, u64) {
+        let period = now_ms / PRINCIPAL_RECORD_PERIOD_MS;
         // The record lasts until the end of the next period, so it outlives every session that logs in during
         // this one.
-        (self.key_for_period(period), (period + 2).saturating_mul(PERIOD_MS))
+        (self.key_for_period(period), (period + 2).saturating_mul(PRINCIPAL_RECORD_PERIOD_MS))
     }
 
     /// Returns the keys of the principal's records that must be read to validate a session at `now_ms`,
     /// oldest first.
     pub fn record_keys(self, now_ms: u64) -> impl Iterator<Item = Key> {
-        let first = now_ms.saturating_sub(PERIOD_MS) / PERIOD_MS;
+        let first = now_ms.saturating_sub(PRINCIPAL_RECORD_PERIOD_MS) / PRINCIPAL_RECORD_PERIOD_MS;
         // A writer whose clock is ahead may already be writing to the next period's record.
-        let last = now_ms.saturating_add(CLOCK_SKEW_MS_MAX) / PERIOD_MS;
+        let last = now_ms.saturating_add(CLOCK_SKEW_MS_MAX) / PRINCIPAL_RECORD_PERIOD_MS;
         (first..=last).map(move |period| self.key_for_period(period))
     }
 
@@ -76,17 +76,21 @@ impl PrincipalLocator<'_> {
     }
 }
 
-#[deprecated(note = "renamed to `PrincipalLocator`")]
+#[deprecated(note = "renamed to `PrincipalRecordLocator`")]
 #[doc(hidden)]
-pub type Place<'a> = PrincipalLocator<'a>;
+pub type Place<'a> = PrincipalRecordLocator<'a>;
 
-impl PrincipalLocator<'_> {
-    #[deprecated(note = "renamed to `current_record`")]
+impl PrincipalRecordLocator<'_> {
+    #[deprecated(note = "renamed to `current_key_and_deadline_ms`")]
     #[doc(hidden)]
     pub fn current(&self, now_ms: u64) -> (Key, u64) {
-        self.current_record(now_ms)
+        self.current_key_and_deadline_ms(now_ms)
     }
 }
+
+#[deprecated(note = "renamed to `PRINCIPAL_RECORD_PERIOD_MS`")]
+#[doc(hidden)]
+pub const PERIOD_MS: u64 = PRINCIPAL_RECORD_PERIOD_MS;
 
 #[cfg(test)]
 mod tests {
@@ -96,15 +100,15 @@ mod tests {
 
     use super::*;
 
-    const LOCATOR: PrincipalLocator<'static> =
-        PrincipalLocator { secret: &[7; 32], namespace: "shop", principal: "ada" };
+    const LOCATOR: PrincipalRecordLocator<'static> =
+        PrincipalRecordLocator { secret: &[7; 32], namespace: "shop", principal: "ada" };
 
     proptest! {
         #[test]
         fn record_stays_readable_for_the_longest_session_lifetime(
-            written_ms in 0..u64::MAX / 4, after_ms in 0..=PERIOD_MS, ahead_ms in 0..CLOCK_SKEW_MS_MAX,
+            written_ms in 0..u64::MAX / 4, after_ms in 0..=PRINCIPAL_RECORD_PERIOD_MS, ahead_ms in 0..CLOCK_SKEW_MS_MAX,
         ) {
-            let (key, ends_ms) = LOCATOR.current_record(written_ms);
+            let (key, ends_ms) = LOCATOR.current_key_and_deadline_ms(written_ms);
             prop_assert!(LOCATOR.record_keys(written_ms + after_ms).any(|known| known == key));
             prop_assert!(LOCATOR.record_keys(written_ms.saturating_sub(ahead_ms)).any(|known| known == key));
             prop_assert!(written_ms + after_ms < ends_ms);
@@ -113,11 +117,11 @@ mod tests {
 
     #[test]
     fn keys_differ_by_principal_and_namespace() {
-        let other = PrincipalLocator { principal: "bob", ..LOCATOR };
-        let foreign = PrincipalLocator { namespace: "bank", ..LOCATOR };
+        let other = PrincipalRecordLocator { principal: "bob", ..LOCATOR };
+        let foreign = PrincipalRecordLocator { namespace: "bank", ..LOCATOR };
         let keys: BTreeSet<Key> =
-            [LOCATOR, other, foreign].iter().map(|place| place.current_record(0).0).collect();
+            [LOCATOR, other, foreign].iter().map(|place| place.current_key_and_deadline_ms(0).0).collect();
         assert_eq!(keys.len(), 3);
-        assert!(LOCATOR.record_keys(PERIOD_MS / 2).count() <= 2);
+        assert!(LOCATOR.record_keys(PRINCIPAL_RECORD_PERIOD_MS / 2).count() <= 2);
     }
 }

@@ -9,17 +9,20 @@
 use std::collections::BTreeMap;
 
 use super::event::derive_event;
-use super::explain::{KnownWrite, Verdict, WriteKind};
+use super::explain::{ExplainedWrite, WriteKind, WriteResolution};
 use crate::session::{Body, Counter, Dot, Name, Origin, Session};
 
 /// Returns the individual counter increments and set changes in a session's log entries, in unspecified
 /// order.
 #[must_use]
-pub fn counter_and_set_writes(session: &Session, mut entries: Vec<(Dot, Session)>) -> Vec<KnownWrite> {
+pub fn explain_counter_and_set_writes(
+    session: &Session,
+    mut entries: Vec<(Dot, Session)>,
+) -> Vec<ExplainedWrite> {
     // Sorting by dot puts each origin's fragments in write order, so consecutive totals can be subtracted.
     entries.sort_by_key(|(dot, _)| *dot);
     entries.dedup_by_key(|(dot, _)| *dot);
-    let verdict = if session.has_ended() { Verdict::LostToEnd } else { Verdict::Counts };
+    let verdict = if session.has_ended() { WriteResolution::LostToEnd } else { WriteResolution::Counts };
     // If the log includes the creation, every origin's total is known to start at 0.
     let includes_creation = entries.iter().any(|(_, fragment)| fragment.complete && !fragment.has_ended());
     let mut sums: BTreeMap<(Name, Origin), i128> = BTreeMap::new();
@@ -27,7 +30,7 @@ pub fn counter_and_set_writes(session: &Session, mut entries: Vec<(Dot, Session)
     for (dot, fragment) in &entries {
         let Some(body) = fragment.body() else { continue };
         let at_ms = derive_event(fragment, *dot).map_or(0, |event| event.at_ms).max(body.last_seen_ms);
-        let template = KnownWrite {
+        let template = ExplainedWrite {
             kind: WriteKind::Set,
             name: Name::from(""),
             origin: Some(dot.origin),
@@ -40,14 +43,14 @@ pub fn counter_and_set_writes(session: &Session, mut entries: Vec<(Dot, Session)
         for (name, sum) in counter_totals_for_origin(body, dot.origin) {
             let before = sums.insert((name.clone(), dot.origin), sum).or(includes_creation.then_some(0));
             let amount = before.and_then(|before| i64::try_from(sum - before).ok());
-            writes.push(KnownWrite {
+            writes.push(ExplainedWrite {
                 kind: WriteKind::Counter,
                 name: name.clone(),
                 amount,
                 ..template.clone()
             });
         }
-        writes.extend(body.sets.iter().map(|(name, members)| KnownWrite {
+        writes.extend(body.sets.iter().map(|(name, members)| ExplainedWrite {
             name: name.clone(),
             size: members.len() as u64,
             ..template.clone()
@@ -59,14 +62,14 @@ pub fn counter_and_set_writes(session: &Session, mut entries: Vec<(Dot, Session)
 /// Returns the name of each counter in `body` that `origin` has changed, with the net amount that `origin`
 /// has added so far.
 fn counter_totals_for_origin(body: &Body, origin: Origin) -> impl Iterator<Item = (&Name, i128)> {
-    let share = move |counter: &Counter| counter.shares().find(|share| share.origin == origin);
+    let share = move |counter: &Counter| counter.contributions().find(|share| share.origin == origin);
     body.counters.iter().filter_map(move |(name, counter)| Some((name, share(counter)?.net_amount())))
 }
 
-#[deprecated(note = "renamed to `counter_and_set_writes`")]
+#[deprecated(note = "renamed to `explain_counter_and_set_writes`")]
 #[doc(hidden)]
-pub fn additions(session: &Session, entries: Vec<(Dot, Session)>) -> Vec<KnownWrite> {
-    counter_and_set_writes(session, entries)
+pub fn additions(session: &Session, entries: Vec<(Dot, Session)>) -> Vec<ExplainedWrite> {
+    explain_counter_and_set_writes(session, entries)
 }
 
 #[cfg(test)]
@@ -108,7 +111,7 @@ mod tests {
 
     /// Returns the replica ID, sequence number and amount of each counter increment in `log`.
     fn reported_increments(session: &Session, log: &[(Dot, Session)]) -> Vec<(u16, u64, Option<i64>)> {
-        let found = counter_and_set_writes(session, log.to_vec());
+        let found = explain_counter_and_set_writes(session, log.to_vec());
         let counters = found.iter().filter(|write| write.kind == WriteKind::Counter);
         counters.map(|write| (write.origin.unwrap().replica.0, write.seq, write.amount)).collect()
     }
@@ -139,8 +142,8 @@ mod tests {
         let changes = Changes { change_sets: vec![tags], ..Changes::default() };
         let (state, changed) = apply_command(Some(state), 1, 2, &update(changes));
         let ended = apply_command(Some(state.clone()), 1, 3, &Command::Revoke { reason: "logout".into() }).0;
-        for (session, verdict) in [(&state, Verdict::Counts), (&ended, Verdict::LostToEnd)] {
-            let found = counter_and_set_writes(session, vec![created.clone(), changed.clone()]);
+        for (session, verdict) in [(&state, WriteResolution::Counts), (&ended, WriteResolution::LostToEnd)] {
+            let found = explain_counter_and_set_writes(session, vec![created.clone(), changed.clone()]);
             let sets: Vec<_> = found.iter().filter(|write| write.kind == WriteKind::Set).collect();
             assert!(
                 matches!(sets[..], [set] if set.size == 2 && set.verdict == verdict && &*set.name == "tags")

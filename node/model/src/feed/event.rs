@@ -86,7 +86,7 @@ pub fn derive_event(fragment: &Session, dot: Dot) -> Option<WriteEvent> {
         return Some(WriteEvent { at_ms, happened: WriteEventKind::Created(changed) });
     }
     if let Some(write) = body.ids.writes().iter().find(|write| write.dot == dot) {
-        let happened = WriteEventKind::Rotated { without_grace: write.is_without_grace(), changed };
+        let happened = WriteEventKind::Rotated { without_grace: write.has_no_grace_period(), changed };
         return Some(WriteEvent { at_ms: write.hlc >> 16, happened });
     }
     if let Some(mark) = body.replays.attempts().iter().find(|mark| mark.dot == dot) {

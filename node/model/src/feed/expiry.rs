@@ -76,7 +76,7 @@ mod tests {
             absolute_deadline_ms,
             idle_timeout_ms,
             generation: Default::default(),
-            logout_rule_tag: 0,
+            redis_logout_rule_code: 0,
         };
         let body = Body { last_seen_ms, ..Body::default() };
         Session { birth, complete: true, root: SessionState::Live(body) }
@@ -96,9 +96,9 @@ mod tests {
     fn a_revoked_session_does_not_expire() {
         let live = session(100, 50, 1_000);
         let stamp = Stamp { hlc: 2 << 16, origin: Origin::default() };
-        let ended = live.revoked(Revocation { stamp, seq: 1, reason: "logout".into() });
-        let reported = ExpiryFrontier::end_of(0);
-        let until = ExpiryFrontier::end_of(5_000);
+        let ended = live.to_tombstone(Revocation { stamp, seq: 1, reason: "logout".into() });
+        let reported = ExpiryFrontier::end_of_millisecond(0);
+        let until = ExpiryFrontier::end_of_millisecond(5_000);
         assert!(matches!(status_of_session(&live, Key([1; 16]), reported, until), ExpiryStatus::Now(_)));
         assert_eq!(status_of_session(&ended, Key([1; 16]), reported, until), ExpiryStatus::Never);
     }
@@ -107,8 +107,12 @@ mod tests {
     fn partial_session_expires_only_at_its_absolute_deadline() {
         let mut partial = session(100, 50, 1_000);
         partial.complete = false;
-        let later =
-            status_of_session(&partial, Key([1; 16]), ExpiryFrontier::end_of(0), ExpiryFrontier::end_of(500));
+        let later = status_of_session(
+            &partial,
+            Key([1; 16]),
+            ExpiryFrontier::end_of_millisecond(0),
+            ExpiryFrontier::end_of_millisecond(500),
+        );
         assert_eq!(later, ExpiryStatus::Later { expires_at_ms: 1_000 });
     }
 
@@ -123,7 +127,7 @@ mod tests {
             cuts.push((700, 255));
             cuts.sort_unstable();
             let mut times = vec![0; sessions.len()];
-            let mut told = ExpiryFrontier::end_of(0);
+            let mut told = ExpiryFrontier::end_of_millisecond(0);
             for (ms, key) in cuts {
                 let until = ExpiryFrontier { ms, key: Key([key; 16]) };
                 for (number, (seen, idle, absolute)) in sessions.iter().enumerate() {

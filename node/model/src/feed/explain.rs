@@ -42,7 +42,7 @@ pub enum WriteKind {
 
 /// What became of a write: whether it is in effect, and why it won or lost against other writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum WriteResolution {
     /// The write is in effect, and had no conflict.
     Holds,
     /// The write won because it has the highest timestamp among concurrent writes.
@@ -76,9 +76,9 @@ pub enum Verdict {
     Replaced,
 }
 
-impl Verdict {
+impl WriteResolution {
     /// Returns whether the write lost a conflict with a concurrent write.
-    pub(super) fn is_conflict_loss(self) -> bool {
+    pub(super) fn has_lost_conflict(self) -> bool {
         matches!(
             self,
             Self::LostLowerStamp
@@ -93,7 +93,7 @@ impl Verdict {
 /// A description of one write to a session: what kind it was, who made it, and whether it is in effect. It
 /// never includes the written value.
 #[derive(Clone, PartialEq, Eq)]
-pub struct KnownWrite {
+pub struct ExplainedWrite {
     /// The kind of change that the write made.
     pub kind: WriteKind,
     /// The name of the attribute, counter or set, or the reason for ending the session. Empty for other kinds
@@ -106,7 +106,7 @@ pub struct KnownWrite {
     /// The time of the write in milliseconds since the Unix epoch, or 0 if unknown.
     pub at_ms: u64,
     /// Whether the write is in effect, and why.
-    pub verdict: Verdict,
+    pub verdict: WriteResolution,
     /// The size of the write. For an attribute, this is the length of the value in bytes.
     ///
     /// For a set, this is the number of members that the write changed. If the write was derived from the
@@ -123,27 +123,27 @@ pub struct KnownWrite {
 /// Describes each write that a session's state still records, and whether it is in effect. The result is
 /// sorted oldest first, and writes without a time come last.
 #[must_use]
-pub fn explain(session: &Session) -> Vec<KnownWrite> {
+pub fn explain(session: &Session) -> Vec<ExplainedWrite> {
     let created = session.birth.created;
-    let mut writes = vec![KnownWrite {
+    let mut writes = vec![ExplainedWrite {
         kind: WriteKind::Create,
         name: Arc::from(""),
         origin: Some(created.origin),
         seq: 0,
         at_ms: created.wall_ms(),
-        verdict: Verdict::Holds,
+        verdict: WriteResolution::Holds,
         size: 0,
         amount: None,
     }];
     match &session.root {
         SessionState::Live(body) => explain_body(body, &mut writes),
-        SessionState::Revoked(revocation) => writes.push(KnownWrite {
+        SessionState::Revoked(revocation) => writes.push(ExplainedWrite {
             kind: WriteKind::Revoke,
             name: revocation.reason.clone(),
             origin: Some(revocation.stamp.origin),
             seq: 0,
             at_ms: revocation.stamp.wall_ms(),
-            verdict: Verdict::Holds,
+            verdict: WriteResolution::Holds,
             size: 0,
             amount: None,
         }),
@@ -155,12 +155,14 @@ pub fn explain(session: &Session) -> Vec<KnownWrite> {
 /// Describes the writes of an ended session, like [`explain`]. The result also includes the writes that were
 /// discarded when the session ended, which are read from `before`, its last live state.
 #[must_use]
-pub fn explain_ended(ended: &Session, before: &Session) -> Vec<KnownWrite> {
+pub fn explain_ended_session(ended: &Session, before: &Session) -> Vec<ExplainedWrite> {
     let mut writes = explain(ended);
     if let (true, SessionState::Live(body)) = (ended.has_ended() && !before.has_ended(), &before.root) {
         let mut dropped = Vec::new();
         explain_body(body, &mut dropped);
-        writes.extend(dropped.into_iter().map(|write| KnownWrite { verdict: Verdict::LostToEnd, ..write }));
+        writes.extend(
+            dropped.into_iter().map(|write| ExplainedWrite { verdict: WriteResolution::LostToEnd, ..write }),
+        );
         sort_by_time(&mut writes);
     }
     writes
@@ -170,35 +172,35 @@ pub fn explain_ended(ended: &Session, before: &Session) -> Vec<KnownWrite> {
 /// global logout, ended the session. The entry is synthetic, because such a logout does not write to the
 /// session's own record.
 #[must_use]
-pub fn synthetic_principal_logout(reason: &str) -> KnownWrite {
-    KnownWrite {
+pub fn explain_principal_logout(reason: &str) -> ExplainedWrite {
+    ExplainedWrite {
         kind: WriteKind::EndByPrincipal,
         name: reason.into(),
         origin: None,
         seq: 0,
         at_ms: 0,
-        verdict: Verdict::Holds,
+        verdict: WriteResolution::Holds,
         size: 0,
         amount: None,
     }
 }
 
 /// Sorts writes by time, oldest first. Writes without a time come last.
-pub fn sort_by_time(writes: &mut [KnownWrite]) {
+pub fn sort_by_time(writes: &mut [ExplainedWrite]) {
     writes.sort_by_key(|write| {
         let writer = (write.origin.is_none(), write.origin, write.seq);
         (write.at_ms == 0, write.at_ms, writer)
     });
 }
 
-fn explain_body(body: &Body, writes: &mut Vec<KnownWrite>) {
-    writes.extend(body.lapsed.map(|lapsed| KnownWrite {
+fn explain_body(body: &Body, writes: &mut Vec<ExplainedWrite>) {
+    writes.extend(body.lapsed.map(|lapsed| ExplainedWrite {
         kind: WriteKind::Lapse,
         name: Arc::from(""),
         origin: Some(lapsed.origin),
         seq: 0,
         at_ms: lapsed.wall_ms(),
-        verdict: Verdict::Holds,
+        verdict: WriteResolution::Holds,
         size: 0,
         amount: None,
     }));
@@ -206,29 +208,29 @@ fn explain_body(body: &Body, writes: &mut Vec<KnownWrite>) {
         writes.extend(register.writes().iter().map(|write| explain_attribute_write(name, register, write)));
     }
     writes.extend(body.ids.writes().iter().map(|write| explain_rotation(&body.ids, write)));
-    writes.extend(body.replays.attempts().iter().map(|mark| KnownWrite {
+    writes.extend(body.replays.attempts().iter().map(|mark| ExplainedWrite {
         kind: WriteKind::Replay,
         name: Arc::from(""),
         origin: Some(mark.dot.origin),
         seq: mark.dot.seq,
         at_ms: mark.hlc >> 16,
-        verdict: Verdict::Counts,
+        verdict: WriteResolution::Counts,
         size: 0,
         amount: None,
     }));
     writes.extend(body.auth.writes().iter().map(|write| explain_login(&body.auth, write)));
-    let cumulative_write = |kind, name: &Arc<str>, origin, size| KnownWrite {
+    let cumulative_write = |kind, name: &Arc<str>, origin, size| ExplainedWrite {
         kind,
         name: name.clone(),
         origin,
         seq: 0,
         at_ms: 0,
-        verdict: Verdict::Counts,
+        verdict: WriteResolution::Counts,
         size,
         amount: None,
     };
     for (name, counter) in &body.counters {
-        writes.extend(counter.shares().map(|share| KnownWrite {
+        writes.extend(counter.contributions().map(|share| ExplainedWrite {
             amount: Some(clamp_to_i64(share.net_amount())),
             ..cumulative_write(WriteKind::Counter, name, Some(share.origin), 0)
         }));
@@ -239,7 +241,7 @@ fn explain_body(body: &Body, writes: &mut Vec<KnownWrite>) {
     }
     if body.last_seen_ms > 0 {
         let touch = cumulative_write(WriteKind::Touch, &Arc::from(""), None, 0);
-        writes.push(KnownWrite { at_ms: body.last_seen_ms, verdict: Verdict::Holds, ..touch });
+        writes.push(ExplainedWrite { at_ms: body.last_seen_ms, verdict: WriteResolution::Holds, ..touch });
     }
 }
 
@@ -247,62 +249,64 @@ pub(super) fn explain_attribute_write(
     name: &Arc<str>,
     register: &Register<Value>,
     write: &Write<Value>,
-) -> KnownWrite {
+) -> ExplainedWrite {
     let winner = register.winner();
     let is_winner = winner.is_some_and(|winner| winner.dot == write.dot);
     let others = register.writes().iter().filter(|other| other.dot != write.dot);
     let verdict = match (is_winner, &write.value) {
-        (true, _) if register.writes().len() < 2 => Verdict::Holds,
-        (true, Some(_)) if others.clone().all(|other| other.value.is_none()) => Verdict::HoldsOverRemoval,
-        (true, _) => Verdict::HoldsHigherStamp,
-        (false, None) if winner.is_some_and(|winner| winner.value.is_some()) => Verdict::LostRemoval,
-        (false, _) => Verdict::LostLowerStamp,
+        (true, _) if register.writes().len() < 2 => WriteResolution::Holds,
+        (true, Some(_)) if others.clone().all(|other| other.value.is_none()) => {
+            WriteResolution::HoldsOverRemoval
+        }
+        (true, _) => WriteResolution::HoldsHigherStamp,
+        (false, None) if winner.is_some_and(|winner| winner.value.is_some()) => WriteResolution::LostRemoval,
+        (false, _) => WriteResolution::LostLowerStamp,
     };
     let kind = if write.value.is_some() { WriteKind::SetAttribute } else { WriteKind::RemoveAttribute };
     let size = write.value.as_ref().map_or(0, |value| value.bytes.len() as u64);
-    to_known_write(kind, name.clone(), write, verdict, size)
+    to_explained_write(kind, name.clone(), write, verdict, size)
 }
 
-pub(super) fn explain_rotation(register: &Register<Rotation>, write: &Write<Rotation>) -> KnownWrite {
+pub(super) fn explain_rotation(register: &Register<Rotation>, write: &Write<Rotation>) -> ExplainedWrite {
     let last_login_stamp = |write: &Write<Rotation>| write.value.as_ref().and_then(|rotation| rotation.cut);
     let winner = register.winning_rotation();
     let has_same_last_login = |other: &Write<Rotation>| last_login_stamp(other) == last_login_stamp(write);
     let mut others = register.writes().iter().filter(|other| other.dot != write.dot);
     let verdict = match winner.is_some_and(|winner| winner.dot == write.dot) {
-        true if register.writes().len() < 2 => Verdict::Holds,
-        true if others.any(has_same_last_login) => Verdict::HoldsHigherStamp,
-        true => Verdict::HoldsWithoutGrace,
-        false if winner.is_some_and(has_same_last_login) => Verdict::LostLowerStamp,
-        false => Verdict::LostToRotationWithoutGrace,
+        true if register.writes().len() < 2 => WriteResolution::Holds,
+        true if others.any(has_same_last_login) => WriteResolution::HoldsHigherStamp,
+        true => WriteResolution::HoldsWithoutGrace,
+        false if winner.is_some_and(has_same_last_login) => WriteResolution::LostLowerStamp,
+        false => WriteResolution::LostToRotationWithoutGrace,
     };
-    let kind = if write.is_without_grace() { WriteKind::RotateWithoutGrace } else { WriteKind::Rotate };
-    to_known_write(kind, Arc::from(""), write, verdict, 0)
+    let kind = if write.has_no_grace_period() { WriteKind::RotateWithoutGrace } else { WriteKind::Rotate };
+    to_explained_write(kind, Arc::from(""), write, verdict, 0)
 }
 
-pub(super) fn explain_login(register: &Register<AuthBlock>, write: &Write<AuthBlock>) -> KnownWrite {
+pub(super) fn explain_login(register: &Register<AuthBlock>, write: &Write<AuthBlock>) -> ExplainedWrite {
     let level = |write: &Write<AuthBlock>| write.value.as_ref().map(|auth| auth.level);
     let winner = register.winning_login();
     let is_winner = winner.is_some_and(|winner| winner.dot == write.dot);
     let has_same_level = |other: &Write<AuthBlock>| level(other) == level(write);
     let mut others = register.writes().iter().filter(|other| other.dot != write.dot);
     let verdict = match is_winner {
-        true if register.writes().len() < 2 => Verdict::Holds,
-        true if others.any(has_same_level) => Verdict::HoldsFirstLogin,
-        true => Verdict::HoldsLowerPrivilege,
-        false if winner.is_some_and(has_same_level) => Verdict::LostLaterLogin,
-        false => Verdict::LostHigherPrivilege,
+        true if register.writes().len() < 2 => WriteResolution::Holds,
+        true if others.any(has_same_level) => WriteResolution::HoldsFirstLogin,
+        true => WriteResolution::HoldsLowerPrivilege,
+        false if winner.is_some_and(has_same_level) => WriteResolution::LostLaterLogin,
+        false => WriteResolution::LostHigherPrivilege,
     };
-    to_known_write(WriteKind::Login, Arc::from(""), write, verdict, 0)
+    to_explained_write(WriteKind::Login, Arc::from(""), write, verdict, 0)
 }
 
-fn to_known_write<T>(
+fn to_explained_write<T>(
     kind: WriteKind,
     name: Arc<str>,
     write: &Write<T>,
-    verdict: Verdict,
+    verdict: WriteResolution,
     size: u64,
-) -> KnownWrite {
-    KnownWrite {
+) -> ExplainedWrite {
+    ExplainedWrite {
         kind,
         name,
         origin: Some(write.dot.origin),
@@ -314,16 +318,30 @@ fn to_known_write<T>(
     }
 }
 
-#[deprecated(note = "renamed to `synthetic_principal_logout`")]
+#[deprecated(note = "renamed to `explain_principal_logout`")]
 #[doc(hidden)]
-pub fn end_by_principal(reason: &str) -> KnownWrite {
-    synthetic_principal_logout(reason)
+pub fn end_by_principal(reason: &str) -> ExplainedWrite {
+    explain_principal_logout(reason)
 }
 
 #[deprecated(note = "renamed to `sort_by_time`")]
 #[doc(hidden)]
-pub fn sort(writes: &mut [KnownWrite]) {
+pub fn sort(writes: &mut [ExplainedWrite]) {
     sort_by_time(writes)
+}
+
+#[deprecated(note = "renamed to `WriteResolution`")]
+#[doc(hidden)]
+pub type Verdict = WriteResolution;
+
+#[deprecated(note = "renamed to `ExplainedWrite`")]
+#[doc(hidden)]
+pub type KnownWrite = ExplainedWrite;
+
+#[deprecated(note = "renamed to `explain_ended_session`")]
+#[doc(hidden)]
+pub fn explain_ended(ended: &Session, before: &Session) -> Vec<ExplainedWrite> {
+    explain_ended_session(ended, before)
 }
 
 #[cfg(test)]
@@ -378,7 +396,7 @@ mod tests {
     }
 
     /// Returns the replica ID and verdict of each write of the given kinds, sorted by replica ID.
-    fn verdicts(session: &Session, kinds: &[WriteKind]) -> Vec<(u16, Verdict)> {
+    fn verdicts(session: &Session, kinds: &[WriteKind]) -> Vec<(u16, WriteResolution)> {
         let wanted = explain(session).into_iter().filter(|write| kinds.contains(&write.kind));
         let mut verdicts: Vec<_> =
             wanted.map(|write| (write.origin.unwrap().replica.0, write.verdict)).collect();
@@ -388,7 +406,7 @@ mod tests {
 
     #[test]
     fn explains_concurrent_attribute_writes() {
-        use Verdict::{Holds, HoldsHigherStamp, HoldsOverRemoval, LostLowerStamp, LostRemoval};
+        use WriteResolution::{Holds, HoldsHigherStamp, HoldsOverRemoval, LostLowerStamp, LostRemoval};
         let kinds = [WriteKind::SetAttribute, WriteKind::RemoveAttribute];
         let base = apply_command(Some(new_session()), &set_attribute("old"), 1, 2);
         assert_eq!(verdicts(&base, &kinds), [(1, Holds)]);
@@ -406,7 +424,7 @@ mod tests {
 
     #[test]
     fn explains_concurrent_logins() {
-        use Verdict::{HoldsFirstLogin, HoldsLowerPrivilege, LostHigherPrivilege, LostLaterLogin};
+        use WriteResolution::{HoldsFirstLogin, HoldsLowerPrivilege, LostHigherPrivilege, LostLaterLogin};
         let base = new_session();
         let kinds = [WriteKind::Login];
         let levels = apply_concurrently(&base, &login_at_level(1), &login_at_level(2));
@@ -422,17 +440,19 @@ mod tests {
 
     #[test]
     fn explains_concurrent_rotations() {
-        use Verdict::{HoldsHigherStamp, HoldsWithoutGrace, LostLowerStamp, LostToRotationWithoutGrace};
+        use WriteResolution::{
+            HoldsHigherStamp, HoldsWithoutGrace, LostLowerStamp, LostToRotationWithoutGrace,
+        };
         let base = new_session();
         let kinds = [WriteKind::Rotate, WriteKind::RotateWithoutGrace];
         let alone = apply_command(Some(base.clone()), &rotate(1, 0), 1, 3);
-        assert_eq!(verdicts(&alone, &[WriteKind::RotateWithoutGrace]), [(1, Verdict::Holds)]);
+        assert_eq!(verdicts(&alone, &[WriteKind::RotateWithoutGrace]), [(1, WriteResolution::Holds)]);
         let routine = apply_concurrently(&base, &rotate(1, 100), &rotate(2, 100));
         assert_eq!(verdicts(&routine, &kinds), [(1, HoldsHigherStamp), (2, LostLowerStamp)]);
         let login = apply_concurrently(&base, &rotate(1, 100), &rotate(2, 0));
         assert_eq!(verdicts(&login, &kinds), [(1, LostToRotationWithoutGrace), (2, HoldsWithoutGrace)]);
         let marked = apply_command(Some(alone), &Command::MarkReplay, 2, 9);
-        assert_eq!(verdicts(&marked, &[WriteKind::Replay]), [(2, Verdict::Counts)]);
+        assert_eq!(verdicts(&marked, &[WriteKind::Replay]), [(2, WriteResolution::Counts)]);
     }
 
     #[test]
@@ -442,10 +462,10 @@ mod tests {
         assert_eq!(kinds, [WriteKind::Create, WriteKind::Revoke]);
         let before = apply_command(Some(new_session()), &set_attribute("x"), 1, 2);
         let explained: Vec<_> =
-            explain_ended(&ended, &before).iter().map(|write| (write.kind, write.verdict)).collect();
-        let dropped = (WriteKind::SetAttribute, Verdict::LostToEnd);
+            explain_ended_session(&ended, &before).iter().map(|write| (write.kind, write.verdict)).collect();
+        let dropped = (WriteKind::SetAttribute, WriteResolution::LostToEnd);
         assert_eq!(explained.iter().filter(|it| **it == dropped).count(), 1);
-        assert!(explain_ended(&before, &before) == explain(&before));
+        assert!(explain_ended_session(&before, &before) == explain(&before));
     }
 
     proptest! {
@@ -472,8 +492,8 @@ mod tests {
             let value = merged.body().unwrap().attributes.get("a").and_then(|register| register.value());
             let writes = explain(&merged);
             let attributes: Vec<_> = writes.iter().filter(|write| &*write.name == "a").collect();
-            let holds = |write: &&&KnownWrite| matches!(
-                write.verdict, Verdict::Holds | Verdict::HoldsHigherStamp | Verdict::HoldsOverRemoval
+            let holds = |write: &&&ExplainedWrite| matches!(
+                write.verdict, WriteResolution::Holds | WriteResolution::HoldsHigherStamp | WriteResolution::HoldsOverRemoval
             );
             if !attributes.is_empty() {
                 let holding: Vec<_> = attributes.iter().filter(holds).collect();

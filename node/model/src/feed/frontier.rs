@@ -17,7 +17,7 @@ impl ExpiryFrontier {
     /// Returns the position that comes after every session that expires at or before `ms`, in milliseconds
     /// since the Unix epoch.
     #[must_use]
-    pub fn end_of(ms: u64) -> Self {
+    pub fn end_of_millisecond(ms: u64) -> Self {
         Self { ms, key: Key([0xff; 16]) }
     }
 }
@@ -25,3 +25,11 @@ impl ExpiryFrontier {
 #[deprecated(note = "renamed to `ExpiryFrontier`")]
 #[doc(hidden)]
 pub type Frontier = ExpiryFrontier;
+
+impl ExpiryFrontier {
+    #[deprecated(note = "renamed to `end_of_millisecond`")]
+    #[doc(hidden)]
+    pub fn end_of(ms: u64) -> Self {
+        Self::end_of_millisecond(ms)
+    }
+}

@@ -13,15 +13,16 @@ mod frontier;
 mod progress;
 mod write_history;
 
-pub use additions::counter_and_set_writes;
+pub use additions::explain_counter_and_set_writes;
 pub use event::{ContentChanges, SetChange, WriteEvent, WriteEventKind, derive_event};
 pub use expiry::{ExpiryStatus, expiry_status};
 pub use explain::{
-    KnownWrite, Verdict, WriteKind, explain, explain_ended, sort_by_time, synthetic_principal_logout,
+    ExplainedWrite, WriteKind, WriteResolution, explain, explain_ended_session, explain_principal_logout,
+    sort_by_time,
 };
 pub use frontier::ExpiryFrontier;
 pub use progress::{DeliveryDecision, ReaderProgress};
-pub use write_history::writes_from_log;
+pub use write_history::explain_writes_from_log;
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
@@ -30,6 +31,7 @@ pub use {
     self::additions::additions,
     self::event::{Changed, Happened, Told, judge},
     self::expiry::{Due, due},
+    self::explain::{KnownWrite, Verdict, explain_ended},
     self::frontier::Frontier,
     self::progress::{Offer, Progress},
     self::write_history::journal,

@@ -4,7 +4,7 @@ use crate::session::{Dot, Origin, RetiredOrigins, VersionVector};
 
 /// The maximum number of skipped ranges of sequence numbers that a change feed reader remembers. When the
 /// list is full, its first range is dropped.
-const REMEMBERED_GAPS_MAX: usize = 64;
+const SKIPPED_SEQ_RANGES_MAX: usize = 64;
 
 /// Whether a log entry should be delivered to a change feed reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl ReaderProgress {
     /// Returns the past node incarnations that this reader no longer tracks, because they make no more writes
     /// and every replica has their entries.
     #[must_use]
-    pub fn retired(&self) -> &RetiredOrigins {
+    pub fn retired_origins(&self) -> &RetiredOrigins {
         &self.retired_origins
     }
 
@@ -69,17 +69,18 @@ impl ReaderProgress {
 
     /// Stops tracking the past node incarnations in `retired`, whose writes every replica has. Returns `true`
     /// if the reader had received all of their entries, and `false` if it missed some.
-    pub fn retire(&mut self, floors: &RetiredOrigins) -> bool {
-        let is_complete = self.retired_origins.agrees_with_proposal(&self.delivered_vector, floors);
-        self.retired_origins.merge(floors);
-        self.delivered_vector.dots.retain(|origin, _| !floors.contains(*origin));
-        self.skipped_seq_ranges.retain(|(origin, ..)| !floors.contains(*origin));
+    pub fn stop_tracking_origins(&mut self, retired: &RetiredOrigins) -> bool {
+        let is_complete =
+            self.retired_origins.can_accept_retirement_proposal(&self.delivered_vector, retired);
+        self.retired_origins.merge(retired);
+        self.delivered_vector.dots.retain(|origin, _| !retired.contains(*origin));
+        self.skipped_seq_ranges.retain(|(origin, ..)| !retired.contains(*origin));
         is_complete
     }
 
     /// Decides whether to deliver an entry that was just appended to the log, and if so, records it as
     /// delivered.
-    pub fn offer(&mut self, dot: Dot) -> DeliveryDecision {
+    pub fn decide_delivery(&mut self, dot: Dot) -> DeliveryDecision {
         let delivered_seq = self.delivered_vector.get(&dot.origin);
         if self.retired_origins.contains(dot.origin) {
             DeliveryDecision::Known
@@ -88,7 +89,7 @@ impl ReaderProgress {
             DeliveryDecision::Next
         } else if dot.seq > delivered_seq {
             DeliveryDecision::Early
-        } else if self.fill_gap(dot) || crate::injected_bug!(FeedTellsTwice) {
+        } else if self.remove_from_skipped_ranges(dot) || crate::injected_bug!(FeedTellsTwice) {
             DeliveryDecision::Next
         } else {
             DeliveryDecision::Known
@@ -106,7 +107,7 @@ impl ReaderProgress {
             return false;
         }
         if dot.seq > delivered_seq + 1 {
-            self.add_gap(dot.origin, delivered_seq + 1, dot.seq - 1);
+            self.add_skipped_range(dot.origin, delivered_seq + 1, dot.seq - 1);
         }
         self.set_delivered_seq(dot.origin, dot.seq);
         true
@@ -114,19 +115,19 @@ impl ReaderProgress {
 
     /// Advances the reader past `origin`'s sequence numbers up to `last_seq`, for which the log has no
     /// entries. If such an entry arrives later, it is still delivered.
-    pub fn skip_vacant(&mut self, origin: Origin, last: u64) {
+    pub fn skip_seqs_without_entries(&mut self, origin: Origin, last_seq: u64) {
         let delivered_seq = self.delivered_vector.get(&origin);
-        if last > delivered_seq {
-            self.add_gap(origin, delivered_seq + 1, last);
-            self.set_delivered_seq(origin, last);
+        if last_seq > delivered_seq {
+            self.add_skipped_range(origin, delivered_seq + 1, last_seq);
+            self.set_delivered_seq(origin, last_seq);
         }
     }
 
     /// Advances the reader past `origin`'s sequence numbers up to `last_seq`. Their entries were deleted from
     /// the log, so they are never delivered.
-    pub fn skip_lost(&mut self, origin: Origin, last: u64) {
-        if last > self.delivered_vector.get(&origin) {
-            self.set_delivered_seq(origin, last);
+    pub fn skip_seqs_deleted_from_log(&mut self, origin: Origin, last_seq: u64) {
+        if last_seq > self.delivered_vector.get(&origin) {
+            self.set_delivered_seq(origin, last_seq);
         }
     }
 
@@ -134,8 +135,8 @@ impl ReaderProgress {
         self.delivered_vector.dots.insert(origin, seq);
     }
 
-    fn add_gap(&mut self, origin: Origin, first: u64, last: u64) {
-        if self.skipped_seq_ranges.len() == REMEMBERED_GAPS_MAX {
+    fn add_skipped_range(&mut self, origin: Origin, first: u64, last: u64) {
+        if self.skipped_seq_ranges.len() == SKIPPED_SEQ_RANGES_MAX {
             self.skipped_seq_ranges.remove(0);
         }
         self.skipped_seq_ranges.push((origin, first, last));
@@ -143,17 +144,17 @@ impl ReaderProgress {
 
     /// Removes `dot` from the skipped ranges of sequence numbers, because its entry has arrived. Returns
     /// whether `dot` had been skipped.
-    fn fill_gap(&mut self, dot: Dot) -> bool {
+    fn remove_from_skipped_ranges(&mut self, dot: Dot) -> bool {
         let contains_dot = |(origin, first, last): &(Origin, u64, u64)| {
             *origin == dot.origin && (*first..=*last).contains(&dot.seq)
         };
         let Some(index) = self.skipped_seq_ranges.iter().position(contains_dot) else { return false };
         let (origin, first, last) = self.skipped_seq_ranges.swap_remove(index);
         if first < dot.seq {
-            self.add_gap(origin, first, dot.seq - 1);
+            self.add_skipped_range(origin, first, dot.seq - 1);
         }
         if dot.seq < last {
-            self.add_gap(origin, dot.seq + 1, last);
+            self.add_skipped_range(origin, dot.seq + 1, last);
         }
         true
     }
@@ -180,16 +181,24 @@ impl ReaderProgress {
         self.advance_to(dot)
     }
 
-    #[deprecated(note = "renamed to `skip_vacant`")]
+    #[deprecated(note = "renamed to `skip_seqs_without_entries`")]
     #[doc(hidden)]
     pub fn pass_over(&mut self, origin: Origin, last: u64) {
-        self.skip_vacant(origin, last)
+        self.skip_seqs_without_entries(origin, last)
     }
 
-    #[deprecated(note = "renamed to `skip_lost`")]
+    #[deprecated(note = "renamed to `skip_seqs_deleted_from_log`")]
     #[doc(hidden)]
     pub fn lose(&mut self, origin: Origin, last: u64) {
-        self.skip_lost(origin, last)
+        self.skip_seqs_deleted_from_log(origin, last)
+    }
+}
+
+impl ReaderProgress {
+    #[deprecated(note = "renamed to `decide_delivery`")]
+    #[doc(hidden)]
+    pub fn offer(&mut self, dot: Dot) -> DeliveryDecision {
+        self.decide_delivery(dot)
     }
 }
 
@@ -207,31 +216,31 @@ mod tests {
     #[test]
     fn delivers_a_late_entry_in_a_gap_once() {
         let mut progress = ReaderProgress::default();
-        assert_eq!(progress.offer(dot(1, 1)), DeliveryDecision::Next);
+        assert_eq!(progress.decide_delivery(dot(1, 1)), DeliveryDecision::Next);
         assert!(progress.advance_to(dot(1, 6)));
-        progress.skip_vacant(dot(1, 0).origin, 9);
+        progress.skip_seqs_without_entries(dot(1, 0).origin, 9);
         for (seq, offer) in [
             (4, DeliveryDecision::Next),
             (4, DeliveryDecision::Known),
             (2, DeliveryDecision::Next),
             (9, DeliveryDecision::Next),
         ] {
-            assert_eq!(progress.offer(dot(1, seq)), offer, "{seq}");
+            assert_eq!(progress.decide_delivery(dot(1, seq)), offer, "{seq}");
         }
-        assert_eq!(progress.offer(dot(1, 6)), DeliveryDecision::Known);
-        assert_eq!(progress.offer(dot(1, 11)), DeliveryDecision::Early);
+        assert_eq!(progress.decide_delivery(dot(1, 6)), DeliveryDecision::Known);
+        assert_eq!(progress.decide_delivery(dot(1, 11)), DeliveryDecision::Early);
         assert!(!progress.advance_to(dot(1, 5)));
     }
 
     #[test]
     fn never_delivers_entries_that_were_skipped_as_lost() {
         let mut progress = ReaderProgress::default();
-        progress.skip_lost(dot(1, 0).origin, 9);
-        assert_eq!(progress.offer(dot(1, 5)), DeliveryDecision::Known);
-        assert_eq!(progress.offer(dot(1, 10)), DeliveryDecision::Next);
+        progress.skip_seqs_deleted_from_log(dot(1, 0).origin, 9);
+        assert_eq!(progress.decide_delivery(dot(1, 5)), DeliveryDecision::Known);
+        assert_eq!(progress.decide_delivery(dot(1, 10)), DeliveryDecision::Next);
         assert_eq!(
             ReaderProgress::starting_after(progress.vector().clone(), RetiredOrigins::default())
-                .offer(dot(1, 10)),
+                .decide_delivery(dot(1, 10)),
             DeliveryDecision::Known
         );
     }
@@ -251,7 +260,7 @@ mod tests {
                 if replaced.contains(&number) {
                     progress = ReaderProgress::starting_after(progress.vector().clone(), RetiredOrigins::default());
                 }
-                if progress.offer(*arrival) == DeliveryDecision::Next {
+                if progress.decide_delivery(*arrival) == DeliveryDecision::Next {
                     told.push(*arrival);
                 }
                 // Catch up on the entries that are now contiguous in the log.

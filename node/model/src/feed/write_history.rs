@@ -8,7 +8,9 @@
 
 use std::collections::BTreeMap;
 
-use super::explain::{KnownWrite, Verdict, explain_attribute_write, explain_login, explain_rotation};
+use super::explain::{
+    ExplainedWrite, WriteResolution, explain_attribute_write, explain_login, explain_rotation,
+};
 use crate::session::{AuthBlock, Body, Dot, Name, Register, Rotation, Session, Value, Write};
 
 /// All known writes to one register (an attribute, the login or the session ID), indexed by write ID.
@@ -34,12 +36,12 @@ struct SessionHistory {
 /// Omits the writes in `known`, which the caller has already found in the session's state. If the session has
 /// ended, `before` is its last live state.
 #[must_use]
-pub fn writes_from_log(
+pub fn explain_writes_from_log(
     session: &Session,
     before: Option<&Session>,
     entries: &[(Dot, Session)],
-    known: &[KnownWrite],
-) -> Vec<KnownWrite> {
+    known: &[ExplainedWrite],
+) -> Vec<ExplainedWrite> {
     let mut history = SessionHistory::default();
     let states = [Some(session), before];
     let fragments = entries.iter().map(|(_, fragment)| fragment);
@@ -59,7 +61,7 @@ pub fn writes_from_log(
     explained
 }
 
-fn is_same_write(a: &KnownWrite, b: &KnownWrite) -> bool {
+fn is_same_write(a: &ExplainedWrite, b: &ExplainedWrite) -> bool {
     (a.origin, a.seq, a.kind, &a.name) == (b.origin, b.seq, b.kind, &b.name)
 }
 
@@ -84,8 +86,8 @@ impl<T: Clone + PartialEq> RegisterHistory<T> {
     fn explain_writes(
         &self,
         has_ended: bool,
-        explain: impl Fn(&Register<T>, &Write<T>) -> KnownWrite,
-    ) -> Vec<KnownWrite> {
+        explain: impl Fn(&Register<T>, &Write<T>) -> ExplainedWrite,
+    ) -> Vec<ExplainedWrite> {
         let outcome = |write: &Write<T>| {
             let uncontested = explain(&merge_into_register(vec![write.clone()]), write);
             // Replay each conflict in a register with only the two writes, so that the usual conflict rules
@@ -94,11 +96,13 @@ impl<T: Clone + PartialEq> RegisterHistory<T> {
             let mut conflicts =
                 rivals.map(|rival| explain(&merge_into_register(vec![write.clone(), rival.clone()]), write));
             let is_replaced = self.0.values().any(|later| later.has_seen(write));
-            match conflicts.find(|conflict| conflict.verdict.is_conflict_loss()) {
+            match conflicts.find(|conflict| conflict.verdict.has_lost_conflict()) {
                 // The write might have won, but the session has ended.
-                _ if has_ended && !is_replaced => KnownWrite { verdict: Verdict::LostToEnd, ..uncontested },
+                _ if has_ended && !is_replaced => {
+                    ExplainedWrite { verdict: WriteResolution::LostToEnd, ..uncontested }
+                }
                 Some(lost) => lost,
-                None if is_replaced => KnownWrite { verdict: Verdict::Replaced, ..uncontested },
+                None if is_replaced => ExplainedWrite { verdict: WriteResolution::Replaced, ..uncontested },
                 None => uncontested,
             }
         };
@@ -121,22 +125,22 @@ fn merge_into_register<T: Clone + PartialEq>(writes: Vec<Write<T>>) -> Register<
     register
 }
 
-#[deprecated(note = "renamed to `writes_from_log`")]
+#[deprecated(note = "renamed to `explain_writes_from_log`")]
 #[doc(hidden)]
 pub fn journal(
     session: &Session,
     before: Option<&Session>,
     entries: &[(Dot, Session)],
-    known: &[KnownWrite],
-) -> Vec<KnownWrite> {
-    writes_from_log(session, before, entries, known)
+    known: &[ExplainedWrite],
+) -> Vec<ExplainedWrite> {
+    explain_writes_from_log(session, before, entries, known)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::command::{Changes, Command, Create, Update};
-    use crate::feed::{WriteKind, explain, explain_ended};
+    use crate::feed::{WriteKind, explain, explain_ended_session};
     use crate::session::{SessionLimits, ValueKind};
     use crate::step::testing::{dot, round_trip_fragment, run_step};
 
@@ -195,7 +199,7 @@ mod tests {
     }
 
     /// Returns the replica ID, sequence number and verdict of each write of the given kind.
-    fn verdicts(writes: &[KnownWrite], kind: WriteKind) -> Vec<(u16, u64, Verdict)> {
+    fn verdicts(writes: &[ExplainedWrite], kind: WriteKind) -> Vec<(u16, u64, WriteResolution)> {
         let wanted = writes.iter().filter(|write| write.kind == kind);
         wanted.map(|write| (write.origin.unwrap().replica.0, write.seq, write.verdict)).collect()
     }
@@ -211,10 +215,13 @@ mod tests {
         apply_and_log(&mut one, &mut log, 4, &set_cart("last"));
         let session = one.state.unwrap();
         let known = explain(&session);
-        assert_eq!(verdicts(&known, WriteKind::SetAttribute), [(1, 4, Verdict::Holds)]);
-        let from_log = writes_from_log(&session, None, &log, &known);
-        let expected =
-            [(1, 2, Verdict::Replaced), (1, 3, Verdict::Replaced), (2, 1, Verdict::LostLowerStamp)];
+        assert_eq!(verdicts(&known, WriteKind::SetAttribute), [(1, 4, WriteResolution::Holds)]);
+        let from_log = explain_writes_from_log(&session, None, &log, &known);
+        let expected = [
+            (1, 2, WriteResolution::Replaced),
+            (1, 3, WriteResolution::Replaced),
+            (2, 1, WriteResolution::LostLowerStamp),
+        ];
         assert_eq!(verdicts(&from_log, WriteKind::SetAttribute), expected);
         assert!(from_log.iter().all(|write| write.at_ms > NOW_MS && write.size > 0));
     }
@@ -227,8 +234,8 @@ mod tests {
         one.state = Some(merged_state(&one, &two));
         apply_and_log(&mut one, &mut log, 3, &login(3));
         let session = one.state.unwrap();
-        let from_log = writes_from_log(&session, None, &log, &explain(&session));
-        let expected = [(1, 2, Verdict::Replaced), (2, 1, Verdict::LostHigherPrivilege)];
+        let from_log = explain_writes_from_log(&session, None, &log, &explain(&session));
+        let expected = [(1, 2, WriteResolution::Replaced), (2, 1, WriteResolution::LostHigherPrivilege)];
         assert_eq!(verdicts(&from_log, WriteKind::Login), expected);
     }
 
@@ -240,9 +247,9 @@ mod tests {
         apply_and_log(&mut one, &mut log, 3, &Command::Revoke { reason: "logout".into() });
         apply_and_log(&mut two, &mut log, 1, &set_cart("too late"));
         let session = merged_state(&one, &two);
-        let known = explain_ended(&session, &before);
-        assert_eq!(verdicts(&known, WriteKind::SetAttribute), [(1, 2, Verdict::LostToEnd)]);
-        let from_log = writes_from_log(&session, Some(&before), &log, &known);
-        assert_eq!(verdicts(&from_log, WriteKind::SetAttribute), [(2, 1, Verdict::LostToEnd)]);
+        let known = explain_ended_session(&session, &before);
+        assert_eq!(verdicts(&known, WriteKind::SetAttribute), [(1, 2, WriteResolution::LostToEnd)]);
+        let from_log = explain_writes_from_log(&session, Some(&before), &log, &known);
+        assert_eq!(verdicts(&from_log, WriteKind::SetAttribute), [(2, 1, WriteResolution::LostToEnd)]);
     }
 }

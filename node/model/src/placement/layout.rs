@@ -130,7 +130,7 @@ impl Layout {
         let pending =
             numbered.filter(|(_, (current, next))| transition::nodes_to_sync(current, next).contains(&node));
         pending
-            .map(|(partition, (current, _))| (partition, transition::sync_sources(current, region)))
+            .map(|(partition, (current, _))| (partition, transition::sync_source_groups(current, region)))
             .collect()
     }
 }

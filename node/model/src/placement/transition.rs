@@ -56,7 +56,7 @@ pub(super) fn replica_union(current: &RegionReplicas, next: &RegionReplicas) -> 
 /// A region without replicas has acknowledged no writes itself. It needs only the writes that a majority in
 /// *each* region acknowledged, and any one region has those. An unreachable region therefore does not block
 /// the copy.
-pub(super) fn sync_sources(current: &RegionReplicas, region: &str) -> Vec<Vec<ReplicaId>> {
+pub(super) fn sync_source_groups(current: &RegionReplicas, region: &str) -> Vec<Vec<ReplicaId>> {
     match current.get(region).filter(|local| !local.is_empty()) {
         Some(local) => vec![local.clone()],
         None => current.values().filter(|group| !group.is_empty()).cloned().collect(),
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn syncs_from_the_local_region_unless_the_region_is_new() {
         let old = region_replicas(&[("eu", &[1, 2]), ("us", &[4])]);
-        assert_eq!(sync_sources(&old, "us"), [[ReplicaId(4)]]);
-        assert_eq!(sync_sources(&old, "ap"), [vec![ReplicaId(1), ReplicaId(2)], vec![ReplicaId(4)]]);
+        assert_eq!(sync_source_groups(&old, "us"), [[ReplicaId(4)]]);
+        assert_eq!(sync_source_groups(&old, "ap"), [vec![ReplicaId(1), ReplicaId(2)], vec![ReplicaId(4)]]);
     }
 }

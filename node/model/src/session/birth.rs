@@ -23,7 +23,7 @@ pub struct CreationMetadata {
     pub generation: Generation,
     /// The two-bit code of a Redis key's logout rule, which decides whether the key may be written again
     /// after a delete. It is stored for statistics, and is 0 if `generation` is `Generation::NONE`.
-    pub logout_rule_tag: u8,
+    pub redis_logout_rule_code: u8,
 }
 
 impl CreationMetadata {
@@ -40,7 +40,7 @@ impl CreationMetadata {
             }
             return;
         }
-        self.logout_rule_tag = self.logout_rule_tag.min(other.logout_rule_tag);
+        self.redis_logout_rule_code = self.redis_logout_rule_code.min(other.redis_logout_rule_code);
         if other.namespace < self.namespace {
             self.namespace = other.namespace;
         }

@@ -7,7 +7,7 @@ use super::auth::AuthBlock;
 use super::counter::Counter;
 use super::presence::Members;
 use super::register::Register;
-use super::replays::Replays;
+use super::replays::ReplayAttempts;
 use super::rotation::Rotation;
 use super::stamp::Stamp;
 use super::value::{Name, Value};
@@ -29,7 +29,7 @@ pub struct Body {
     /// The rotations of the session ID. If several were concurrent, [`Register::winning_rotation`] picks one.
     pub ids: Register<Rotation>,
     /// The latest attempts to use a session ID that a rotation had invalidated.
-    pub replays: Replays,
+    pub replays: ReplayAttempts,
     /// The session's login. If several logins were concurrent, [`Register::winning_login`] picks one.
     pub auth: Register<AuthBlock>,
     /// The attributes by name. A removed attribute leaves a tombstone until the session ends.
@@ -61,7 +61,7 @@ impl Body {
     /// Returns the body of a session whose content was dropped after its idle timeout. It keeps only the time
     /// of the last use and `lapsed`, the timestamp of the write that dropped the content.
     #[must_use]
-    pub fn lapsed(last_seen_ms: u64, lapsed: Stamp) -> Self {
+    pub fn after_idle_expiry(last_seen_ms: u64, lapsed: Stamp) -> Self {
         Self { last_seen_ms, lapsed: Some(lapsed), ..Self::default() }
     }
 
@@ -77,7 +77,7 @@ impl Body {
         // A lapse wins over all content, including writes that arrive after it. Keeping the earliest lapse
         // makes the result independent of the merge order.
         if let Some(lapsed) = self.lapsed.into_iter().chain(other.lapsed).min() {
-            *self = Self::lapsed(self.last_seen_ms, lapsed);
+            *self = Self::after_idle_expiry(self.last_seen_ms, lapsed);
             return;
         }
         self.idle_timeout_ms.merge(other.idle_timeout_ms);
@@ -90,7 +90,7 @@ impl Body {
             return;
         }
         merge_maps(&mut self.sets, other.sets, |local, remote| {
-            merge_maps(local, remote, super::Presence::merge)
+            merge_maps(local, remote, super::MemberPresence::merge)
         });
     }
 }
@@ -104,5 +104,13 @@ fn merge_maps<K: Ord, V>(local: &mut BTreeMap<K, V>, remote: BTreeMap<K, V>, mer
                 slot.insert(value);
             }
         }
+    }
+}
+
+impl Body {
+    #[deprecated(note = "renamed to `after_idle_expiry`")]
+    #[doc(hidden)]
+    pub fn lapsed(last_seen_ms: u64, lapsed: Stamp) -> Self {
+        Self::after_idle_expiry(last_seen_ms, lapsed)
     }
 }

@@ -19,7 +19,7 @@ pub struct CounterFull;
 /// The totals that one node has added to and subtracted from a counter during one incarnation (between two
 /// restarts).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Share {
+pub struct CounterContribution {
     /// The node that made the increments and decrements, with its incarnation (restart number).
     pub origin: Origin,
     /// The sum of this writer's increments.
@@ -28,7 +28,7 @@ pub struct Share {
     pub subtracted: u64,
 }
 
-impl Share {
+impl CounterContribution {
     pub(crate) fn net_amount(&self) -> i128 {
         i128::from(self.added) - i128::from(self.subtracted)
     }
@@ -52,9 +52,9 @@ impl Counter {
     pub fn add(&self, origin: Origin, amount: i64) -> Result<Self, CounterFull> {
         // The fragment carries the origin's running total, not the increment, so merging it twice or out of
         // order is harmless.
-        let mut share = self.share_for_origin(origin);
+        let mut share = self.contribution_of_origin(origin);
         if crate::injected_bug!(CounterSendsTheStep) {
-            share = Share { origin, added: 0, subtracted: 0 };
+            share = CounterContribution { origin, added: 0, subtracted: 0 };
         }
         let total = if amount >= 0 { &mut share.added } else { &mut share.subtracted };
         let sum = total.saturating_add(amount.unsigned_abs());
@@ -63,14 +63,14 @@ impl Counter {
         }
         *total = sum;
         let mut fragment = Self::default();
-        fragment.insert_share(share);
+        fragment.insert_contribution(share);
         Ok(fragment)
     }
 
     /// Returns the sum of all increments and decrements, clamped to the range of `i64`.
     #[must_use]
     pub fn value(&self) -> i64 {
-        clamp_to_i64(self.shares().map(|share| share.net_amount()).sum())
+        clamp_to_i64(self.contributions().map(|share| share.net_amount()).sum())
     }
 
     /// Merges another copy into this one, keeping the higher totals of each writer.
@@ -80,14 +80,14 @@ impl Counter {
     }
 
     /// Returns each writer's contribution to the counter, sorted by the writer's `Origin`.
-    pub fn shares(&self) -> impl ExactSizeIterator<Item = Share> + '_ {
-        self.origins.iter().map(|&origin| self.share_for_origin(origin))
+    pub fn contributions(&self) -> impl ExactSizeIterator<Item = CounterContribution> + '_ {
+        self.origins.iter().map(|&origin| self.contribution_of_origin(origin))
     }
 
     /// Adds the totals of a writer that has not contributed to this counter yet. Does nothing if both totals
     /// are 0.
-    pub(crate) fn insert_share(&mut self, share: Share) {
-        let Share { origin, added, subtracted } = share;
+    pub(crate) fn insert_contribution(&mut self, share: CounterContribution) {
+        let CounterContribution { origin, added, subtracted } = share;
         for (counter, dir) in [(added, pncounter::Dir::Pos), (subtracted, pncounter::Dir::Neg)] {
             if counter > 0 {
                 self.crdt.apply(pncounter::Op { dot: Dot::new(origin, counter), dir });
@@ -96,10 +96,10 @@ impl Counter {
         }
     }
 
-    fn share_for_origin(&self, origin: Origin) -> Share {
+    fn contribution_of_origin(&self, origin: Origin) -> CounterContribution {
         // `inc` and `dec` return the next operation without applying it, so the current total is one less.
         // Totals are at most 2^63 - 1, so this cannot overflow.
-        Share {
+        CounterContribution {
             origin,
             added: self.crdt.inc(origin).dot.counter - 1,
             subtracted: self.crdt.dec(origin).dot.counter - 1,
@@ -110,4 +110,16 @@ impl Counter {
 /// Clamps a counter's total to the `i64` value that clients see.
 pub(crate) fn clamp_to_i64(sum: i128) -> i64 {
     i64::try_from(sum).unwrap_or(if sum < 0 { i64::MIN } else { i64::MAX })
+}
+
+#[deprecated(note = "renamed to `CounterContribution`")]
+#[doc(hidden)]
+pub type Share = CounterContribution;
+
+impl Counter {
+    #[deprecated(note = "renamed to `contributions`")]
+    #[doc(hidden)]
+    pub fn shares(&self) -> impl ExactSizeIterator<Item = CounterContribution> + '_ {
+        self.contributions()
+    }
 }

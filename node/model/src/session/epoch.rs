@@ -15,7 +15,7 @@ pub(crate) const ENDED_SESSIONS_SET: &str = "ended";
 /// Returns whether a principal's record contains a global logout or an individually ended session, without
 /// decoding its content.
 pub fn contains_any_logout(record: &Bytes, limits: &DecodeLimits) -> Result<bool, DecodeError> {
-    SessionView::open(record, limits)?.has_any_named_set(&[ENDED_SESSIONS_SET, GLOBAL_LOGOUTS_SET])
+    SessionView::open(record, limits)?.has_set_with_any_name(&[ENDED_SESSIONS_SET, GLOBAL_LOGOUTS_SET])
 }
 
 /// A version vector of all global logouts of one principal (user).
@@ -24,39 +24,39 @@ pub fn contains_any_logout(record: &Bytes, limits: &DecodeLimits) -> Result<bool
 /// logout. A global logout therefore also ends concurrent logins, and sessions that had not reached the node
 /// that performed the logout.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PrincipalEpoch {
-    revocation_vector: VersionVector,
+pub struct GlobalLogoutVector {
+    vector: VersionVector,
 }
 
-impl PrincipalEpoch {
+impl GlobalLogoutVector {
     /// Wraps a version vector that covers a principal's global logouts.
     #[must_use]
-    pub fn new(revocation_vector: VersionVector) -> Self {
-        Self { revocation_vector }
+    pub fn new(vector: VersionVector) -> Self {
+        Self { vector }
     }
 
     /// Returns the version vector of the principal's global logouts. A new login stores a copy of it.
     #[must_use]
     pub fn vector(&self) -> &VersionVector {
-        &self.revocation_vector
+        &self.vector
     }
 
     /// Records the global logout with the write ID `dot`, which ends every session whose login had not seen
     /// that logout.
     pub fn record_global_logout(&mut self, dot: Dot) {
-        self.revocation_vector.apply(dot.into());
+        self.vector.apply(dot.into());
     }
 
     /// Merges another copy into this one.
     pub fn merge(&mut self, other: Self) {
-        self.revocation_vector.merge(other.revocation_vector);
+        self.vector.merge(other.vector);
     }
 
     /// Returns whether `seen_logouts`, the global logouts that were known at a login, includes all of the
     /// principal's global logouts. If so, no global logout has ended that login.
     #[must_use]
-    pub fn is_covered_by(&self, epoch_seen: &VersionVector) -> bool {
-        covers(epoch_seen, &self.revocation_vector)
+    pub fn is_covered_by(&self, seen_logouts: &VersionVector) -> bool {
+        covers(seen_logouts, &self.vector)
     }
 }
 
@@ -66,7 +66,7 @@ pub fn covers(vector: &VersionVector, needed: &VersionVector) -> bool {
     needed.dots.iter().all(|(origin, &seq)| vector.get(origin) >= seq)
 }
 
-impl PrincipalEpoch {
+impl GlobalLogoutVector {
     #[deprecated(note = "renamed to `record_global_logout`")]
     #[doc(hidden)]
     pub fn advance(&mut self, dot: Dot) {
@@ -79,3 +79,7 @@ impl PrincipalEpoch {
         self.is_covered_by(epoch_seen)
     }
 }
+
+#[deprecated(note = "renamed to `GlobalLogoutVector`")]
+#[doc(hidden)]
+pub type PrincipalEpoch = GlobalLogoutVector;

@@ -28,29 +28,32 @@ pub struct Generation {
     pub epoch_hlc: u64,
     /// The minor part of a Redis key's version: how many times the key was created or rewritten since
     /// `epoch_hlc` last changed. It is 0 for the tombstone of a delete.
-    pub renewal_count: u32,
+    pub rewrites_in_epoch: u32,
 }
 
 impl Generation {
     /// The placeholder for records that have no generation: sessions created over gRPC, and Redis keys stored
     /// before data format 6. Such a record cannot be recreated after a delete.
-    pub const NONE: Self = Self { epoch_hlc: 0, renewal_count: 0 };
+    pub const NONE: Self = Self { epoch_hlc: 0, rewrites_in_epoch: 0 };
 
     /// Returns the next generation (version) of a Redis key when the key is deleted at the timestamp `hlc`.
     #[must_use]
-    pub fn after_delete(self, hlc: u64) -> Self {
+    pub fn next_after_delete(self, hlc: u64) -> Self {
         // The epoch must increase even if this node's clock is behind the previous delete's timestamp.
         let epoch = hlc.max(self.epoch_hlc.saturating_add(1));
         // Only horizons may be multiples of `GC_HORIZON_INTERVAL_HLC`, because `was_deleted_since` uses that
         // to tell them from deletes.
-        Self { epoch_hlc: epoch + u64::from(epoch.is_multiple_of(GC_HORIZON_INTERVAL_HLC)), renewal_count: 0 }
+        Self {
+            epoch_hlc: epoch + u64::from(epoch.is_multiple_of(GC_HORIZON_INTERVAL_HLC)),
+            rewrites_in_epoch: 0,
+        }
     }
 
     /// Returns the next generation (version) of a Redis key when the key is rewritten without a delete. Only
     /// the minor part, `rewrites_in_epoch`, increases, so a concurrent delete still wins.
     #[must_use]
-    pub fn after_renewal(self) -> Self {
-        Self { renewal_count: self.renewal_count.saturating_add(1), ..self }
+    pub fn next_after_rewrite(self) -> Self {
+        Self { rewrites_in_epoch: self.rewrites_in_epoch.saturating_add(1), ..self }
     }
 
     /// Returns the generation (version) for a write that creates a Redis key that does not currently exist.
@@ -59,27 +62,27 @@ impl Generation {
     /// The new key must win over that record, but still lose to a recent delete. The result's `epoch_hlc` is
     /// therefore at least a time 60 to 90 days ago, which is later than that of every collected record.
     #[must_use]
-    pub fn after_recreation(self, now_ms: u64) -> Self {
+    pub fn next_for_absent_key(self, now_ms: u64) -> Self {
         let horizon_ms = now_ms.saturating_sub(RECORD_RETENTION_MS - GC_HORIZON_INTERVAL_MS);
         let epoch_hlc = from_wall_ms(horizon_ms - horizon_ms % GC_HORIZON_INTERVAL_MS);
         // On overflow, the renewal count carries into the epoch, so a key never runs out of generations.
-        let next = if self.renewal_count == u32::MAX {
-            self.after_delete(0).after_renewal()
+        let next = if self.rewrites_in_epoch == u32::MAX {
+            self.next_after_delete(0).next_after_rewrite()
         } else {
-            self.after_renewal()
+            self.next_after_rewrite()
         };
-        next.max(Self { epoch_hlc, renewal_count: 1 })
+        next.max(Self { epoch_hlc, rewrites_in_epoch: 1 })
     }
 
     /// Returns whether the key was deleted between the `earlier` generation and this one.
     #[must_use]
     pub fn was_deleted_since(self, earlier: Self) -> bool {
-        self.epoch_hlc > earlier.epoch_hlc && self.epoch_in_horizon_intervals().is_none()
+        self.epoch_hlc > earlier.epoch_hlc && self.epoch_as_gc_interval_count().is_none()
     }
 
     /// Returns `epoch_hlc` divided by `GC_HORIZON_INTERVAL_HLC`, which is shorter to encode. Returns `None`
     /// if the division has a remainder, which means that `epoch_hlc` is the timestamp of a delete.
-    pub(super) fn epoch_in_horizon_intervals(self) -> Option<u64> {
+    pub(super) fn epoch_as_gc_interval_count(self) -> Option<u64> {
         self.epoch_hlc
             .is_multiple_of(GC_HORIZON_INTERVAL_HLC)
             .then_some(self.epoch_hlc / GC_HORIZON_INTERVAL_HLC)
@@ -87,7 +90,7 @@ impl Generation {
 
     /// Returns the `epoch_hlc` that is `number` times `GC_HORIZON_INTERVAL_HLC`, or `None` on overflow. This
     /// reverses `epoch_as_gc_interval_count`.
-    pub(super) fn epoch_from_horizon_intervals(number: u64) -> Option<u64> {
+    pub(super) fn epoch_from_gc_interval_count(number: u64) -> Option<u64> {
         number.checked_mul(GC_HORIZON_INTERVAL_HLC)
     }
 }
@@ -105,26 +108,26 @@ mod tests {
         fn recreated_key_wins_over_any_garbage_collected_record(
             ended_ms in NOW_MS..NOW_MS + 400 * DAY_MS, later_ms in 1..400 * DAY_MS, renewal: u32,
         ) {
-            let collected = Generation { renewal_count: renewal, ..Generation::NONE.after_delete(from_wall_ms(ended_ms)) };
-            prop_assert!(Generation::NONE.after_recreation(ended_ms + RECORD_RETENTION_MS + later_ms) > collected);
+            let collected = Generation { rewrites_in_epoch: renewal, ..Generation::NONE.next_after_delete(from_wall_ms(ended_ms)) };
+            prop_assert!(Generation::NONE.next_for_absent_key(ended_ms + RECORD_RETENTION_MS + later_ms) > collected);
         }
 
         #[test]
         fn delete_wins_over_concurrent_recreation(
             deleted_ms in NOW_MS..NOW_MS + 400 * DAY_MS, later_ms in 0..60 * DAY_MS,
         ) {
-            let first = Generation::NONE.after_recreation(deleted_ms);
-            let tombstone = first.after_delete(from_wall_ms(deleted_ms));
-            let unseen = first.after_renewal().after_recreation(deleted_ms + later_ms);
+            let first = Generation::NONE.next_for_absent_key(deleted_ms);
+            let tombstone = first.next_after_delete(from_wall_ms(deleted_ms));
+            let unseen = first.next_after_rewrite().next_for_absent_key(deleted_ms + later_ms);
             prop_assert!(tombstone > unseen);
-            prop_assert!(tombstone.after_recreation(deleted_ms + later_ms).was_deleted_since(first));
+            prop_assert!(tombstone.next_for_absent_key(deleted_ms + later_ms).was_deleted_since(first));
             prop_assert!(!unseen.was_deleted_since(first));
         }
     }
 
     #[test]
     fn generation_still_increases_when_renewal_overflows() {
-        let last = Generation { renewal_count: u32::MAX, ..Generation::NONE.after_recreation(NOW_MS) };
-        assert!(last.after_recreation(NOW_MS) > last);
+        let last = Generation { rewrites_in_epoch: u32::MAX, ..Generation::NONE.next_for_absent_key(NOW_MS) };
+        assert!(last.next_for_absent_key(NOW_MS) > last);
     }
 }

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use crate::session::{
-    AuthBlock, Body, CreationMetadata, Dot, Hlc, Name, Origin, Replays, ReplicaId, Revocation, SecretHash,
-    Session, SessionState, Stamp, Value, ValueKind, VersionVector,
+    AuthBlock, Body, CreationMetadata, Dot, Hlc, Name, Origin, ReplayAttempts, ReplicaId, Revocation,
+    SecretHash, Session, SessionState, Stamp, Value, ValueKind, VersionVector,
 };
 
 pub(crate) const SESSION_CREATED_MS: u64 = 1_790_000_000_000;
@@ -30,10 +30,10 @@ pub enum Change {
     AddToCounter(Name, i64),
     SetMembership(Name, Bytes, bool),
     Rotate { secret: u8, grace_ms: u64 },
-    MarkReplay,
+    RecordReplayAttempt,
     Touch,
     IdleTimeout(u64),
-    Lapse,
+    ExpireIdleSession,
     Revoke,
 }
 
@@ -123,18 +123,20 @@ fn build_fragment(state: &Session, change: &Change, dot: Dot, hlc: u64) -> Optio
             let secret = SecretHash([secret; 16]);
             body.ids = current.ids.rotate(dot, stamp, secret, grace_ms, hlc >> 16);
         }
-        Change::MarkReplay => body.replays = Replays::from_attempt(dot, Stamp { hlc, origin: dot.origin }),
+        Change::RecordReplayAttempt => {
+            body.replays = ReplayAttempts::from_attempt(dot, Stamp { hlc, origin: dot.origin })
+        }
         Change::Touch => body.last_seen_ms = hlc >> 16,
         Change::IdleTimeout(timeout_ms) => {
             body.last_seen_ms = hlc >> 16;
             body.idle_timeout_ms = current.idle_timeout_ms.write(dot, hlc, Some(timeout_ms));
         }
-        Change::Lapse => {
-            return Some(state.lapsed(current.last_seen_ms, Stamp { hlc, origin: dot.origin }));
+        Change::ExpireIdleSession => {
+            return Some(state.to_idle_expired(current.last_seen_ms, Stamp { hlc, origin: dot.origin }));
         }
         Change::Revoke => {
             let stamp = Stamp { hlc, origin: dot.origin };
-            return Some(state.revoked(Revocation { stamp, seq: dot.seq, reason: Arc::from("logout") }));
+            return Some(state.to_tombstone(Revocation { stamp, seq: dot.seq, reason: Arc::from("logout") }));
         }
     }
     Some(state.fragment(body))
@@ -151,7 +153,7 @@ pub(crate) fn creation_metadata(creator: Origin) -> CreationMetadata {
         absolute_deadline_ms: SESSION_CREATED_MS + 12 * 3_600_000,
         idle_timeout_ms: 30 * 60_000,
         generation: crate::session::Generation::NONE,
-        logout_rule_tag: 0,
+        redis_logout_rule_code: 0,
     }
 }
 
@@ -173,8 +175,8 @@ pub fn any_history() -> impl Strategy<Value = Vec<HistoryEvent>> {
 
 /// Generates histories in which the session is never revoked or dropped as idle, because either would discard
 /// the content under test.
-pub fn any_live_history() -> impl Strategy<Value = Vec<HistoryEvent>> {
-    prop::collection::vec(any_event(any_live_change()), 0..40)
+pub fn any_history_of_live_session() -> impl Strategy<Value = Vec<HistoryEvent>> {
+    prop::collection::vec(any_event(any_change_keeping_session_live()), 0..40)
 }
 
 fn any_event(change: impl Strategy<Value = Change>) -> impl Strategy<Value = HistoryEvent> {
@@ -189,10 +191,10 @@ fn any_event(change: impl Strategy<Value = Change>) -> impl Strategy<Value = His
 }
 
 fn any_change() -> impl Strategy<Value = Change> {
-    prop_oneof![30 => any_live_change(), 1 => Just(Change::Lapse), 1 => Just(Change::Revoke)]
+    prop_oneof![30 => any_change_keeping_session_live(), 1 => Just(Change::ExpireIdleSession), 1 => Just(Change::Revoke)]
 }
 
-fn any_live_change() -> impl Strategy<Value = Change> {
+fn any_change_keeping_session_live() -> impl Strategy<Value = Change> {
     let name = || prop_oneof![Just("a"), Just("b"), Just("a longer name, with ü")].prop_map(Name::from);
     let bytes = || prop::collection::vec(any::<u8>(), 0..4).prop_map(Bytes::from);
     let member = prop_oneof![Just("x"), Just("y")].prop_map(Bytes::from);
@@ -205,7 +207,7 @@ fn any_live_change() -> impl Strategy<Value = Change> {
         3 => (name(), member, any::<bool>()).prop_map(|(name, member, add)| Change::SetMembership(name, member, add)),
         3 => (1..9_u8, prop_oneof![Just(0), Just(60_000_u64)])
             .prop_map(|(secret, grace_ms)| Change::Rotate { secret, grace_ms }),
-        1 => Just(Change::MarkReplay),
+        1 => Just(Change::RecordReplayAttempt),
         1 => Just(Change::Touch),
         2 => prop_oneof![0..9_000_000_u64, any::<u64>()].prop_map(Change::IdleTimeout),
     ]

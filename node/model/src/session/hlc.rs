@@ -3,7 +3,7 @@
 /// The error for a remote timestamp that is too far ahead of the local wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("timestamp is {ahead_ms} ms ahead of the local clock, but the limit is {offset_max_ms} ms")]
-pub struct TooFarAhead {
+pub struct TimestampTooFarAhead {
     /// How far the timestamp is ahead of the wall clock, in milliseconds.
     pub ahead_ms: u64,
     /// The maximum allowed clock offset, in milliseconds.
@@ -43,12 +43,17 @@ impl Hlc {
     /// Advances the clock to a remote timestamp, so that later local timestamps are greater.
     ///
     /// # Errors
-    /// Returns [`TooFarAhead`] and leaves the clock unchanged if the timestamp is more than `offset_max_ms`
+    /// Returns [`TimestampTooFarAhead`] and leaves the clock unchanged if the timestamp is more than `offset_max_ms`
     /// ahead of `wall_ms`. This keeps one faulty clock from advancing all others.
-    pub fn observe(&mut self, remote: u64, wall_ms: u64, offset_max_ms: u64) -> Result<(), TooFarAhead> {
+    pub fn observe(
+        &mut self,
+        remote: u64,
+        wall_ms: u64,
+        offset_max_ms: u64,
+    ) -> Result<(), TimestampTooFarAhead> {
         let ahead_ms = (remote >> 16).saturating_sub(wall_ms);
         if ahead_ms > offset_max_ms && !crate::injected_bug!(FutureStampMovesClock) {
-            return Err(TooFarAhead { ahead_ms, offset_max_ms });
+            return Err(TimestampTooFarAhead { ahead_ms, offset_max_ms });
         }
         self.last_timestamp = self.last_timestamp.max(remote);
         Ok(())
@@ -85,6 +90,10 @@ impl Hlc {
     }
 }
 
+#[deprecated(note = "renamed to `TimestampTooFarAhead`")]
+#[doc(hidden)]
+pub type TooFarAhead = TimestampTooFarAhead;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -112,7 +121,7 @@ mod tests {
     fn rejects_a_future_timestamp_without_advancing() {
         let mut clock = Hlc::starting_after(5);
         let rejected = clock.observe(1_501 << 16, 1_000, 500);
-        assert_eq!(rejected, Err(TooFarAhead { ahead_ms: 501, offset_max_ms: 500 }));
+        assert_eq!(rejected, Err(TimestampTooFarAhead { ahead_ms: 501, offset_max_ms: 500 }));
         assert_eq!(clock.last(), 5);
     }
 

@@ -37,20 +37,20 @@ pub mod view;
 pub use auth::{AuthBlock, AuthView};
 pub use birth::CreationMetadata;
 pub use body::Body;
-pub use codec::{DecodeError, DecodeLimits, SkippedCounts};
+pub use codec::{DecodeError, DecodeLimits, SkippedEntryCounts};
 pub use counter::Counter;
 pub use dot::{Dot, Origin, ReplicaId, VersionVector};
-pub use epoch::PrincipalEpoch;
+pub use epoch::GlobalLogoutVector;
 pub use generation::Generation;
 pub use hlc::Hlc;
 pub use key::{Key, Partition};
 pub use limits::SessionLimits;
-pub use presence::{Members, Presence};
+pub use presence::{MemberPresence, Members};
 pub use register::{Register, Write};
-pub use replays::{Replay, Replays};
+pub use replays::{ReplayAttempt, ReplayAttempts};
 pub use retired::RetiredOrigins;
 pub use revocation::Revocation;
-pub use rotation::{IdVerdict, ReplacedId, Rotation};
+pub use rotation::{ReplacedId, Rotation, SessionIdStatus};
 pub use secret::SecretHash;
 pub use stamp::Stamp;
 pub use state::{Liveness, Session, SessionState};
@@ -60,4 +60,12 @@ pub use view::SessionView;
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {self::birth::Birth, self::codec::Unread, self::rotation::Replaced, self::state::Root};
+pub use {
+    self::birth::Birth,
+    self::codec::Unread,
+    self::epoch::PrincipalEpoch,
+    self::presence::Presence,
+    self::replays::{Replay, Replays},
+    self::rotation::{IdVerdict, Replaced},
+    self::state::Root,
+};

@@ -8,18 +8,18 @@ use crdts::{CmRDT, CvRDT, Orswot, orswot};
 use super::{Dot, Origin, VersionVector};
 
 /// Every member that was ever added to a set, and whether it is still present.
-pub type Members = BTreeMap<Bytes, Presence>;
+pub type Members = BTreeMap<Bytes, MemberPresence>;
 
 /// The CRDT that tracks whether one member is in a set.
 ///
 /// Each member has its own [`crdts::Orswot`], so that a write can replicate only the members that it changed.
 /// If the whole set shared one, a merge would treat the omitted members as removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Presence {
+pub struct MemberPresence {
     crdt: Orswot<(), Origin>,
 }
 
-impl Presence {
+impl MemberPresence {
     /// Returns the member's state after an addition. The result is also the change to replicate. `dot` is the
     /// ID of the adding write, and must be new.
     #[must_use]
@@ -55,7 +55,7 @@ impl Presence {
 
     /// Returns two version vectors of the writes that added this member to the set. The first covers all such
     /// writes, and the second only those that no removal has undone.
-    pub(crate) fn addition_vectors(&self) -> (VersionVector, VersionVector) {
+    pub(crate) fn all_and_active_additions(&self) -> (VersionVector, VersionVector) {
         let read = self.crdt.contains(&());
         (read.add_clock, read.rm_clock)
     }
@@ -69,3 +69,7 @@ impl Presence {
         self.crdt.apply(orswot::Op::Add { dot: dot.into(), members });
     }
 }
+
+#[deprecated(note = "renamed to `MemberPresence`")]
+#[doc(hidden)]
+pub type Presence = MemberPresence;

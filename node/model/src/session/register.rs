@@ -96,20 +96,20 @@ impl<T: Clone + PartialEq> Register<T> {
         // result.
         match &other.writes[..] {
             [newest] if self.writes.iter().all(|local| newest.supersedes(local)) => *self = other,
-            _ => self.merge_via_crdt(other),
+            _ => self.merge_without_fast_paths(other),
         }
     }
 
     /// Merges another copy into this one by converting both to `crdts::MVReg`. This is the general case of
     /// `merge`, without its fast paths.
-    pub(crate) fn merge_via_crdt(&mut self, other: Self) {
+    pub(crate) fn merge_without_fast_paths(&mut self, other: Self) {
         let is_concurrent =
             |remote: &Write<T>| self.writes.iter().any(|local| local.clock().concurrent(&remote.clock()));
         if crate::injected_bug!(FirstValueStays) && other.writes.iter().any(is_concurrent) {
             return;
         }
-        let mut merged = into_crdt(std::mem::take(&mut self.writes));
-        merged.merge(into_crdt(other.writes));
+        let mut merged = into_multi_value_register(std::mem::take(&mut self.writes));
+        merged.merge(into_multi_value_register(other.writes));
         self.writes = merged.read().val;
         self.writes.sort_unstable_by(|a, b| a.canonical_sort_key().cmp(&b.canonical_sort_key()));
     }
@@ -154,7 +154,7 @@ impl<T> Register<T> {
     }
 }
 
-fn into_crdt<T: Clone>(writes: Vec<Write<T>>) -> MVReg<Write<T>, Origin> {
+fn into_multi_value_register<T: Clone>(writes: Vec<Write<T>>) -> MVReg<Write<T>, Origin> {
     let mut register = MVReg::default();
     for write in writes {
         // Concurrent writes do not replace each other, so this rebuilds exactly the same register.

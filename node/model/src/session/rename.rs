@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use super::counter::Share;
-use super::replays::{Replay, Replays};
+use super::counter::CounterContribution;
+use super::replays::{ReplayAttempt, ReplayAttempts};
 use super::rotation::Rotation;
 use super::{
-    AuthBlock, Body, Counter, Dot, Members, Origin, Presence, Register, ReplicaId, Session, SessionState,
-    Stamp, VersionVector, Write,
+    AuthBlock, Body, Counter, Dot, MemberPresence, Members, Origin, Register, ReplicaId, Session,
+    SessionState, Stamp, VersionVector, Write,
 };
 
 /// The lowest replica ID that is reserved for writers from other clusters, which appear in imported sessions.
@@ -33,12 +33,15 @@ impl Origin {
     /// The mapping is deterministic. A writer that was already mapped by an earlier import stays the same,
     /// regardless of `source_cluster_id`.
     #[must_use]
-    pub fn to_foreign(self, lineage: &[u8; 16]) -> Self {
+    pub fn to_foreign(self, source_cluster_id: &[u8; 16]) -> Self {
         if self.is_foreign() {
             return self;
         }
         let mut hasher = blake3::Hasher::new_derive_key(FOREIGN_ORIGIN_HASH_CONTEXT);
-        hasher.update(lineage).update(&self.replica.0.to_be_bytes()).update(&self.incarnation.to_be_bytes());
+        hasher
+            .update(source_cluster_id)
+            .update(&self.replica.0.to_be_bytes())
+            .update(&self.incarnation.to_be_bytes());
         let hash = hasher.finalize();
         let [a, b, c, d, e, f, ..] = *hash.as_bytes();
         Self {
@@ -96,17 +99,20 @@ fn rename_rotation_origin(original: &Rotation, map_origin: &dyn Fn(Origin) -> Or
     Rotation { cut: original.cut.map(|cut| rename_stamp_origin(cut, map_origin)), ..original.clone() }
 }
 
-fn rename_replay_origins(original: &Replays, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Replays> {
+fn rename_replay_origins(
+    original: &ReplayAttempts,
+    map_origin: &dyn Fn(Origin) -> Origin,
+) -> Option<ReplayAttempts> {
     if original.is_empty() {
-        return Some(Replays::default());
+        return Some(ReplayAttempts::default());
     }
-    let renamed = |mark: &Replay| {
+    let renamed = |mark: &ReplayAttempt| {
         let dot = Dot { origin: map_origin(mark.dot.origin), seq: mark.dot.seq };
-        Replay { dot, ..*mark }
+        ReplayAttempt { dot, ..*mark }
     };
-    let mut marks: Vec<Replay> = original.attempts().iter().map(renamed).collect();
+    let mut marks: Vec<ReplayAttempt> = original.attempts().iter().map(renamed).collect();
     marks.sort_unstable();
-    Replays::from_sorted_attempts(marks)
+    ReplayAttempts::from_sorted_attempts(marks)
 }
 
 fn try_map_values<K: Ord + Clone, V>(
@@ -146,19 +152,19 @@ fn rename_register_origins<T: Clone + PartialEq>(
 
 fn rename_counter_origins(original: &Counter, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Counter> {
     let mut renamed = Counter::default();
-    for share in original.shares() {
-        renamed.insert_share(Share { origin: map_origin(share.origin), ..share });
+    for share in original.contributions() {
+        renamed.insert_contribution(CounterContribution { origin: map_origin(share.origin), ..share });
     }
-    let is_injective = renamed.shares().len() == original.shares().len();
+    let is_injective = renamed.contributions().len() == original.contributions().len();
     is_injective.then_some(renamed)
 }
 
 fn rename_set_member_origins(original: &Members, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Members> {
     try_map_values(original, |presence| {
-        let (additions, active) = presence.addition_vectors();
+        let (additions, active) = presence.all_and_active_additions();
         // The result is unused: this only checks that no two origins collide.
         rename_vector_origins(&additions, map_origin)?;
-        let mut renamed = Presence::default();
+        let mut renamed = MemberPresence::default();
         for (&origin, &seq) in &additions.dots {
             renamed.record_addition(Dot { origin: map_origin(origin), seq }, active.get(&origin) == seq);
         }

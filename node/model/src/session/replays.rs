@@ -12,7 +12,7 @@ pub const REPLAY_INTERVAL_MS: u64 = 60_000;
 
 /// One attempt to use a session ID that a rotation has invalidated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Replay {
+pub struct ReplayAttempt {
     /// The hybrid logical clock timestamp of the attempt.
     pub hlc: u64,
     /// The ID of the write that recorded the attempt.
@@ -22,24 +22,24 @@ pub struct Replay {
 /// The latest replays of a session, which are attempts to use an ID that a rotation has invalidated. A merge
 /// keeps the newest entries of both copies, so replicas converge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Replays {
+pub struct ReplayAttempts {
     /// The recorded attempts, oldest first.
-    attempts: Vec<Replay>,
+    attempts: Vec<ReplayAttempt>,
 }
 
-impl Replays {
+impl ReplayAttempts {
     /// Returns a list with one attempt to use an invalidated session ID. Merge it into a session's list to
     /// record the attempt.
     #[must_use]
     pub fn from_attempt(dot: Dot, stamp: Stamp) -> Self {
-        Self { attempts: vec![Replay { hlc: stamp.hlc, dot }] }
+        Self { attempts: vec![ReplayAttempt { hlc: stamp.hlc, dot }] }
     }
 
     /// Returns whether the rate limit allows `replica` to record another attempt to use an invalidated ID.
     /// `now_ms` is in milliseconds since the Unix epoch.
     #[must_use]
     pub fn may_record_attempt(&self, replica: ReplicaId, now_ms: u64) -> bool {
-        let is_fresh = |mark: &&Replay| now_ms.saturating_sub(mark.hlc >> 16) < REPLAY_INTERVAL_MS;
+        let is_fresh = |mark: &&ReplayAttempt| now_ms.saturating_sub(mark.hlc >> 16) < REPLAY_INTERVAL_MS;
         let fresh = self.attempts.iter().filter(is_fresh);
         // If the list is full of recent replays, this node's own may have been pushed out. Waiting keeps
         // nodes from displacing each other's entries indefinitely.
@@ -60,7 +60,7 @@ impl Replays {
 
     /// Returns the recorded attempts to use an invalidated session ID, oldest first.
     #[must_use]
-    pub fn attempts(&self) -> &[Replay] {
+    pub fn attempts(&self) -> &[ReplayAttempt] {
         &self.attempts
     }
 
@@ -72,13 +72,13 @@ impl Replays {
 
     /// Builds the list from decoded attempts. Returns `None` if there are none, more than `REPLAYS_MAX`, or
     /// if they are not strictly ascending.
-    pub(crate) fn from_sorted_attempts(attempts: Vec<Replay>) -> Option<Self> {
+    pub(crate) fn from_sorted_attempts(attempts: Vec<ReplayAttempt>) -> Option<Self> {
         let ascending = attempts.windows(2).all(|pair| pair[0] < pair[1]);
         (ascending && (1..=REPLAYS_MAX).contains(&attempts.len())).then_some(Self { attempts })
     }
 }
 
-impl Replays {
+impl ReplayAttempts {
     #[deprecated(note = "renamed to `may_record_attempt`")]
     #[doc(hidden)]
     pub fn is_due(&self, replica: ReplicaId, now_ms: u64) -> bool {
@@ -86,7 +86,7 @@ impl Replays {
     }
 }
 
-impl Replays {
+impl ReplayAttempts {
     #[deprecated(note = "renamed to `from_attempt`")]
     #[doc(hidden)]
     pub fn mark(dot: Dot, stamp: Stamp) -> Self {
@@ -95,19 +95,27 @@ impl Replays {
 
     #[deprecated(note = "renamed to `attempts`")]
     #[doc(hidden)]
-    pub fn marks(&self) -> &[Replay] {
+    pub fn marks(&self) -> &[ReplayAttempt] {
         self.attempts()
     }
 }
+
+#[deprecated(note = "renamed to `ReplayAttempt`")]
+#[doc(hidden)]
+pub type Replay = ReplayAttempt;
+
+#[deprecated(note = "renamed to `ReplayAttempts`")]
+#[doc(hidden)]
+pub type Replays = ReplayAttempts;
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::session::history::origin;
 
-    fn replay_at(replica: u16, at_ms: u64) -> Replays {
+    fn replay_at(replica: u16, at_ms: u64) -> ReplayAttempts {
         let origin = origin(replica, 1);
-        Replays::from_attempt(Dot { origin, seq: at_ms }, Stamp { hlc: at_ms << 16, origin })
+        ReplayAttempts::from_attempt(Dot { origin, seq: at_ms }, Stamp { hlc: at_ms << 16, origin })
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::{Generation, Session, SessionLimits, SessionState};
 ///
 /// As an absolute timeout, it lets a session live for as long as it is used. As an idle timeout, it means
 /// that a Redis key has no TTL.
-pub const OPEN_ENDED_TIMEOUT_MS: u64 = 100 * 365 * DAY_MS;
+pub const UNLIMITED_TIMEOUT_MS: u64 = 100 * 365 * DAY_MS;
 
 /// How long the record of a Redis key, or of a session without an absolute timeout, is kept after its last
 /// use or revocation, in milliseconds.
@@ -23,15 +23,14 @@ pub const RECORD_RETENTION_MS: u64 = 90 * DAY_MS;
 ///
 /// The comparison is approximate, because the creation timestamp can be ahead of the wall clock from which
 /// the deadline was computed.
-pub fn is_open_ended(created_ms: u64, absolute_deadline_ms: u64) -> bool {
-    absolute_deadline_ms.saturating_sub(created_ms).abs_diff(OPEN_ENDED_TIMEOUT_MS)
-        < OPEN_ENDED_TIMEOUT_MS / 2
+pub fn has_unlimited_lifetime(created_ms: u64, absolute_deadline_ms: u64) -> bool {
+    absolute_deadline_ms.saturating_sub(created_ms).abs_diff(UNLIMITED_TIMEOUT_MS) < UNLIMITED_TIMEOUT_MS / 2
 }
 
 impl SessionLimits {
     /// Returns whether these limits allow sessions without an absolute timeout. This is the case if
     /// `RECORD_RETENTION_MS` is between the maximum idle timeout and the maximum absolute timeout, inclusive.
-    pub fn allows_open_ended_sessions(&self) -> bool {
+    pub fn allows_unlimited_lifetime(&self) -> bool {
         (self.idle_timeout_ms_max..=self.absolute_timeout_ms_max).contains(&RECORD_RETENTION_MS)
     }
 }
@@ -44,7 +43,7 @@ impl Session {
         let created_ms = self.birth.created.wall_ms();
         // A record with a generation must be kept until the horizon has passed its epoch, regardless of its
         // deadline.
-        if self.birth.generation == Generation::NONE && !is_open_ended(created_ms, deadline_ms) {
+        if self.birth.generation == Generation::NONE && !has_unlimited_lifetime(created_ms, deadline_ms) {
             return deadline_ms;
         }
         // A partial record may lack the last touch, so the retention period cannot be counted from it.
@@ -75,7 +74,7 @@ mod tests {
         #[test]
         fn record_is_retained_while_its_session_may_be_live(history in any_history()) {
             for mut session in ReplicaSimulation::run(&history).states_and_fragments() {
-                session.birth.absolute_deadline_ms = SESSION_CREATED_MS + OPEN_ENDED_TIMEOUT_MS;
+                session.birth.absolute_deadline_ms = SESSION_CREATED_MS + UNLIMITED_TIMEOUT_MS;
                 let then = session.liveness(session.retained_until_ms());
                 prop_assert!(matches!(then, Liveness::Expired | Liveness::Revoked));
             }
@@ -87,7 +86,7 @@ mod tests {
         for lifetime_ms in
             [2 * TIMEOUT_MS_CEILING, SessionLimits::for_global_partition().absolute_timeout_ms_max]
         {
-            assert!(!is_open_ended(SESSION_CREATED_MS, SESSION_CREATED_MS + lifetime_ms));
+            assert!(!has_unlimited_lifetime(SESSION_CREATED_MS, SESSION_CREATED_MS + lifetime_ms));
         }
     }
 }

@@ -18,7 +18,7 @@ impl Origin {
 /// The past incarnations of one node that version vectors no longer list, and the number of their writes. An
 /// incarnation is retired in this way once every replica has all of its writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RetirementFloor {
+pub struct RetiredIncarnations {
     /// The node's highest incarnation (restart number) whose writes every replica has. All lower incarnations
     /// are retired too.
     pub highest_incarnation: u32,
@@ -30,7 +30,7 @@ pub struct RetirementFloor {
 /// The past node incarnations that one partition's version vectors no longer list, which keeps the vectors
 /// small. An incarnation (an origin) is retired in this way once every replica has all of its writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RetiredOrigins(BTreeMap<ReplicaId, RetirementFloor>);
+pub struct RetiredOrigins(BTreeMap<ReplicaId, RetiredIncarnations>);
 
 impl RetiredOrigins {
     /// Returns whether no node incarnation has been retired (removed from version vectors) yet.
@@ -49,7 +49,7 @@ impl RetiredOrigins {
     /// Returns the highest incarnation of the node `replica` that version vectors omit, and the number of log
     /// entries that the node wrote up to and including that incarnation. Both are 0 if there is none.
     #[must_use]
-    pub fn retirement_floor(&self, replica: ReplicaId) -> RetirementFloor {
+    pub fn retired_incarnations(&self, replica: ReplicaId) -> RetiredIncarnations {
         self.0.get(&replica).copied().unwrap_or_default()
     }
 
@@ -80,13 +80,17 @@ impl RetiredOrigins {
     /// If `should_retire` selects an incarnation, it must also select all lower incarnations of the same
     /// node.
     #[must_use]
-    pub fn with_retired(&self, vector: &VersionVector, should_retire: impl Fn(Origin) -> bool) -> Self {
+    pub fn with_more_origins_retired(
+        &self,
+        vector: &VersionVector,
+        should_retire: impl Fn(Origin) -> bool,
+    ) -> Self {
         let mut extended = self.clone();
         // The vector is sorted by origin, so each node's floor ends at its highest selected incarnation.
         for (origin, seq) in &vector.dots {
             if *origin != Origin::RETIRED && !self.contains(*origin) && should_retire(*origin) {
                 let floor = extended.0.entry(origin.replica).or_default();
-                *floor = RetirementFloor {
+                *floor = RetiredIncarnations {
                     highest_incarnation: origin.incarnation,
                     log_entry_count: floor.log_entry_count.saturating_add(*seq),
                 };
@@ -101,13 +105,13 @@ impl RetiredOrigins {
     /// `self` contains the incarnations that the replica has already removed, and `vector` is its version
     /// vector.
     #[must_use]
-    pub fn agrees_with_proposal(&self, vector: &VersionVector, proposed: &Self) -> bool {
-        let local = self.with_retired(vector, |origin| proposed.contains(origin));
+    pub fn can_accept_retirement_proposal(&self, vector: &VersionVector, proposed: &Self) -> bool {
+        let local = self.with_more_origins_retired(vector, |origin| proposed.contains(origin));
         // A local floor above the proposed one means that the proposal is outdated, which is not a
         // disagreement.
         proposed.0.iter().all(|(replica, floor)| {
-            self.retirement_floor(*replica).highest_incarnation > floor.highest_incarnation
-                || local.retirement_floor(*replica) == *floor
+            self.retired_incarnations(*replica).highest_incarnation > floor.highest_incarnation
+                || local.retired_incarnations(*replica) == *floor
         })
     }
 
@@ -115,7 +119,7 @@ impl RetiredOrigins {
     /// incarnation maps to its total number of log entries.
     #[must_use]
     pub fn to_vector(&self) -> VersionVector {
-        let dot = |(replica, floor): (&ReplicaId, &RetirementFloor)| {
+        let dot = |(replica, floor): (&ReplicaId, &RetiredIncarnations)| {
             (Origin { replica: *replica, incarnation: floor.highest_incarnation }, floor.log_entry_count)
         };
         VersionVector { dots: self.0.iter().map(dot).collect() }
@@ -128,7 +132,7 @@ impl RetiredOrigins {
         let floor = |(origin, entries): (&Origin, &u64)| {
             (
                 origin.replica,
-                RetirementFloor { highest_incarnation: origin.incarnation, log_entry_count: *entries },
+                RetiredIncarnations { highest_incarnation: origin.incarnation, log_entry_count: *entries },
             )
         };
         Self(dots.map(floor).collect())
@@ -148,23 +152,27 @@ mod tests {
     fn only_a_replica_with_exactly_the_retired_entries_agrees() {
         let none = RetiredOrigins::default();
         let local = vector(&[(1, 5, 3), (1, 9, 4), (1, 20, 1), (2, 7, 8)]);
-        let proposed = none.with_retired(&local, |origin| origin.replica.0 == 1 && origin.incarnation < 20);
+        let proposed =
+            none.with_more_origins_retired(&local, |origin| origin.replica.0 == 1 && origin.incarnation < 20);
         assert_eq!(proposed.to_vector(), vector(&[(1, 9, 7)]));
-        assert!(none.agrees_with_proposal(&vector(&[(1, 5, 3), (1, 9, 4)]), &proposed));
+        assert!(none.can_accept_retirement_proposal(&vector(&[(1, 5, 3), (1, 9, 4)]), &proposed));
         assert!(
-            !none.agrees_with_proposal(&vector(&[(1, 5, 3), (1, 9, 3)]), &proposed),
+            !none.can_accept_retirement_proposal(&vector(&[(1, 5, 3), (1, 9, 3)]), &proposed),
             "a replica with one entry missing must disagree"
         );
         assert!(
-            !none.agrees_with_proposal(&vector(&[(1, 5, 3), (1, 7, 1), (1, 9, 4)]), &proposed),
+            !none.can_accept_retirement_proposal(&vector(&[(1, 5, 3), (1, 7, 1), (1, 9, 4)]), &proposed),
             "a replica with an extra incarnation must disagree"
         );
 
-        let later = proposed.with_retired(&vector(&[(0, 0, 7), (1, 20, 1)]), |_| true);
+        let later = proposed.with_more_origins_retired(&vector(&[(0, 0, 7), (1, 20, 1)]), |_| true);
         assert_eq!((later.to_vector(), later.total_log_entries()), (vector(&[(1, 20, 8)]), 8));
-        assert!(none.agrees_with_proposal(&local, &later), "a replica that missed a round must agree");
         assert!(
-            later.agrees_with_proposal(&vector(&[]), &proposed),
+            none.can_accept_retirement_proposal(&local, &later),
+            "a replica that missed a round must agree"
+        );
+        assert!(
+            later.can_accept_retirement_proposal(&vector(&[]), &proposed),
             "a replica must agree with an outdated round"
         );
     }

@@ -39,7 +39,7 @@ impl PartialEq for SecretHash {
 /// The domain separation prefix for hashing the secret part of a rotated session ID. No hash input for a
 /// record key starts with these bytes, so the two kinds of hash never collide.
 const SECRET_HASH_DOMAIN: [u8; 2] = [0xff, 1];
-const IDEMPOTENT_SECRET_DOMAIN: [u8; 2] = [0xff, 2];
+const IDEMPOTENT_ROTATION_HASH_DOMAIN: [u8; 2] = [0xff, 2];
 
 impl SecretHash {
     /// The value that stands for a session's original ID. Only IDs that a rotation creates have a secret part
@@ -55,7 +55,7 @@ impl SecretHash {
         first_id: &str,
         secret: &[u8; SECRET_BYTES],
     ) -> Self {
-        Self(domain_keyed_hash(cluster_secret, SECRET_HASH_DOMAIN, namespace, first_id, secret))
+        Self(hash_with_domain_separation(cluster_secret, SECRET_HASH_DOMAIN, namespace, first_id, secret))
     }
 }
 
@@ -64,16 +64,22 @@ impl SecretHash {
 /// A retry of the same request gets the same secret, so the node does not need to store it. The secret cannot
 /// be computed without `cluster_secret`.
 #[must_use]
-pub fn derive_idempotent_secret(
+pub fn derive_idempotent_rotation_secret(
     cluster_secret: &[u8; 32],
     namespace: &str,
     presented_id: &str,
     idempotency_key: &[u8],
 ) -> [u8; SECRET_BYTES] {
-    domain_keyed_hash(cluster_secret, IDEMPOTENT_SECRET_DOMAIN, namespace, presented_id, idempotency_key)
+    hash_with_domain_separation(
+        cluster_secret,
+        IDEMPOTENT_ROTATION_HASH_DOMAIN,
+        namespace,
+        presented_id,
+        idempotency_key,
+    )
 }
 
-fn domain_keyed_hash(
+fn hash_with_domain_separation(
     cluster_secret: &[u8; 32],
     domain: [u8; 2],
     namespace: &str,
@@ -95,7 +101,7 @@ impl fmt::Debug for SecretHash {
     }
 }
 
-#[deprecated(note = "renamed to `derive_idempotent_secret`")]
+#[deprecated(note = "renamed to `derive_idempotent_rotation_secret`")]
 #[doc(hidden)]
 pub fn secret_of_retry(
     cluster_secret: &[u8; 32],
@@ -103,7 +109,7 @@ pub fn secret_of_retry(
     presented_id: &str,
     idempotency_key: &[u8],
 ) -> [u8; SECRET_BYTES] {
-    derive_idempotent_secret(cluster_secret, namespace, presented_id, idempotency_key)
+    derive_idempotent_rotation_secret(cluster_secret, namespace, presented_id, idempotency_key)
 }
 
 impl SecretHash {
@@ -138,7 +144,7 @@ mod tests {
         let others = [of(2, "web", "id", 1), of(1, "shop", "id", 1), of(1, "web", "other", 1)];
         assert!(others.iter().all(|other| *other != one) && of(1, "web", "id", 2) != one);
         assert_eq!(of(1, "web", "id", 1), one);
-        assert_ne!(derive_idempotent_secret(&[1; 32], "web", "id", &[1; 16]), one.0);
+        assert_ne!(derive_idempotent_rotation_secret(&[1; 32], "web", "id", &[1; 16]), one.0);
     }
 
     #[test]

@@ -66,12 +66,12 @@ impl Session {
     /// Returns the tombstone that replaces this session when it is revoked. The tombstone is also the change
     /// to replicate.
     #[must_use]
-    pub fn revoked(&self, revocation: Revocation) -> Self {
+    pub fn to_tombstone(&self, revocation: Revocation) -> Self {
         let mut birth = self.birth.clone();
         // A Redis key can be recreated, so its tombstone needs a higher generation to win over concurrent
         // recreations.
         if birth.generation != Generation::NONE {
-            birth.generation = birth.generation.after_delete(revocation.stamp.hlc);
+            birth.generation = birth.generation.next_after_delete(revocation.stamp.hlc);
         }
         Self { birth, complete: true, root: SessionState::Revoked(revocation) }
     }
@@ -82,7 +82,7 @@ impl Session {
     /// The session stays expired even if another replica later reports a newer use. Its expiry time does not
     /// change.
     #[must_use]
-    pub fn lapsed(&self, last_seen_ms: u64, stamp: Stamp) -> Self {
+    pub fn to_idle_expired(&self, last_seen_ms: u64, stamp: Stamp) -> Self {
         let mut birth = self.birth.clone();
         // The lapse drops any changed idle timeout, but the expiry time must survive merges. A shorter
         // timeout replaces the initial one, which merges by minimum. The excess of a longer timeout is added
@@ -90,7 +90,7 @@ impl Session {
         let idle_timeout_ms = self.idle_timeout_ms();
         let longer_ms = idle_timeout_ms.saturating_sub(birth.idle_timeout_ms);
         birth.idle_timeout_ms = birth.idle_timeout_ms.min(idle_timeout_ms);
-        let root = SessionState::Live(Body::lapsed(last_seen_ms.saturating_add(longer_ms), stamp));
+        let root = SessionState::Live(Body::after_idle_expiry(last_seen_ms.saturating_add(longer_ms), stamp));
         Self { birth, complete: true, root }
     }
 
@@ -172,7 +172,7 @@ impl Session {
     pub fn liveness(&self, now_ms: u64) -> Liveness {
         LivenessInputs {
             is_revoked: matches!(self.root, SessionState::Revoked(_)),
-            has_lapsed: self.body().is_some_and(|body| body.lapsed.is_some()),
+            has_idle_expiry_stamp: self.body().is_some_and(|body| body.lapsed.is_some()),
             is_complete: self.complete,
             absolute_deadline_ms: self.birth.absolute_deadline_ms,
             expires_at_ms: self.expires_at_ms(),
@@ -209,7 +209,7 @@ pub(crate) fn expires_at_ms(absolute_deadline_ms: u64, idle_timeout_ms: u64, las
 /// both apply the same rules.
 pub(crate) struct LivenessInputs {
     pub(crate) is_revoked: bool,
-    pub(crate) has_lapsed: bool,
+    pub(crate) has_idle_expiry_stamp: bool,
     pub(crate) is_complete: bool,
     pub(crate) absolute_deadline_ms: u64,
     pub(crate) expires_at_ms: u64,
@@ -219,7 +219,7 @@ impl LivenessInputs {
     pub(crate) fn liveness_at(&self, now_ms: u64) -> Liveness {
         if self.is_revoked {
             Liveness::Revoked
-        } else if self.has_lapsed || now_ms >= self.absolute_deadline_ms {
+        } else if self.has_idle_expiry_stamp || now_ms >= self.absolute_deadline_ms {
             Liveness::Expired
         } else if !self.is_complete && !crate::injected_bug!(PartialIsServed) {
             // Another replica may have a later touch, so only the absolute deadline can be checked here.
@@ -244,5 +244,19 @@ impl Session {
         limits: &DecodeLimits,
     ) -> Result<Option<Self>, DecodeError> {
         Self::decode_and_merge(states, limits)
+    }
+}
+
+impl Session {
+    #[deprecated(note = "renamed to `to_tombstone`")]
+    #[doc(hidden)]
+    pub fn revoked(&self, revocation: Revocation) -> Self {
+        self.to_tombstone(revocation)
+    }
+
+    #[deprecated(note = "renamed to `to_idle_expired`")]
+    #[doc(hidden)]
+    pub fn lapsed(&self, last_seen_ms: u64, stamp: Stamp) -> Self {
+        self.to_idle_expired(last_seen_ms, stamp)
     }
 }

@@ -12,8 +12,8 @@ use super::codec::{
 use super::presence::Members;
 use super::state::{LivenessInputs, expires_at_ms};
 use super::{
-    AuthBlock, AuthView, Body, Generation, IdVerdict, Liveness, Register, Replays, Revocation, Rotation,
-    SecretHash, Session, SessionState, Stamp, Value, ValueView, counter,
+    AuthBlock, AuthView, Body, Generation, Liveness, Register, ReplayAttempts, Revocation, Rotation,
+    SecretHash, Session, SessionIdStatus, SessionState, Stamp, Value, ValueView, counter,
 };
 
 /// A zero-copy view of an encoded session.
@@ -41,9 +41,9 @@ static EMPTY_OPTIONAL_METADATA: LazyLock<OptionalMetadata> = LazyLock::new(Optio
 #[derive(Clone, Default)]
 struct OptionalMetadata {
     idle_timeout_ms: Register<u64>,
-    lapse_stamp: Option<Stamp>,
+    idle_expiry_stamp: Option<Stamp>,
     rotations: Register<Rotation>,
-    replays: Replays,
+    replay_attempts: ReplayAttempts,
     revocation: Option<Revocation>,
 }
 
@@ -92,9 +92,9 @@ impl OptionalMetadata {
     fn read(decoder: &mut Decoder<'_>, sections: u8, is_revoked: bool) -> Result<Box<Self>, DecodeError> {
         Ok(Box::new(Self {
             revocation: is_revoked.then(|| decoder.read_revocation()).transpose()?,
-            lapse_stamp: decoder.read_lapse_stamp(sections)?,
+            idle_expiry_stamp: decoder.read_idle_expiry_stamp(sections)?,
             rotations: decoder.read_rotations(sections)?,
-            replays: decoder.read_replays(sections)?,
+            replay_attempts: decoder.read_replay_attempts(sections)?,
             idle_timeout_ms: decoder.peek_idle_timeout_ms(sections)?,
         }))
     }
@@ -118,7 +118,7 @@ impl<'a> SessionView<'a> {
         // A changed idle timeout has no section bit, because it is stored as an attribute. Only a lookahead
         // can detect it.
         let has_extras = header.is_revoked
-            || [RecordSection::Lapse, RecordSection::Rotations, RecordSection::Replays]
+            || [RecordSection::IdleExpiry, RecordSection::Rotations, RecordSection::ReplayAttempts]
                 .into_iter()
                 .any(|it| it.is_in_mask(section_mask))
             || decoder.peek_idle_timeout_with(section_mask, |_| Ok(()))?.is_some();
@@ -159,8 +159,8 @@ impl<'a> SessionView<'a> {
 
     /// Returns the two-bit code of a Redis key's logout rule, which decides whether the key may be written
     /// again after a delete.
-    pub fn logout_rule_tag(&self) -> u8 {
-        self.header.logout_rule_tag
+    pub fn redis_logout_rule_code(&self) -> u8 {
+        self.header.redis_logout_rule_code
     }
 
     /// Returns when the session expires even if it is in use, in milliseconds since the Unix epoch.
@@ -187,7 +187,7 @@ impl<'a> SessionView<'a> {
     ///
     /// A revoked session no longer stores its rotations, so only its original ID is recognized.
     #[must_use]
-    pub fn check_id(&self, presented: &SecretHash, now_ms: u64) -> IdVerdict {
+    pub fn check_id(&self, presented: &SecretHash, now_ms: u64) -> SessionIdStatus {
         self.optional_metadata().rotations.check_id(presented, now_ms)
     }
 
@@ -199,8 +199,8 @@ impl<'a> SessionView<'a> {
 
     /// Returns the latest attempts to use a session ID that a rotation had invalidated.
     #[must_use]
-    pub fn replays(&self) -> &Replays {
-        &self.optional_metadata().replays
+    pub fn replays(&self) -> &ReplayAttempts {
+        &self.optional_metadata().replay_attempts
     }
 
     /// Returns whether the record is the session's full state, rather than only some changes to it.
@@ -218,8 +218,8 @@ impl<'a> SessionView<'a> {
     /// Returns the timestamp of the write that dropped the session's content after its idle timeout, or
     /// `None` if there was no such write.
     #[must_use]
-    pub fn lapse_stamp(&self) -> Option<Stamp> {
-        self.optional_metadata().lapse_stamp
+    pub fn idle_expiry_stamp(&self) -> Option<Stamp> {
+        self.optional_metadata().idle_expiry_stamp
     }
 
     /// Returns the session with only its metadata, which is enough to evaluate its deadlines.
@@ -227,7 +227,7 @@ impl<'a> SessionView<'a> {
     pub fn without_content(&self) -> Session {
         let birth = self.header.to_creation_metadata();
         let last_seen_ms = self.last_seen_ms;
-        let lapsed = self.optional_metadata().lapse_stamp;
+        let lapsed = self.optional_metadata().idle_expiry_stamp;
         let idle_timeout_ms = self.optional_metadata().idle_timeout_ms.clone();
         let body = Body { last_seen_ms, idle_timeout_ms, lapsed, ..Body::default() };
         let root = self
@@ -242,7 +242,7 @@ impl<'a> SessionView<'a> {
     /// [`super::Session::has_ended`].
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        self.header.is_revoked || self.optional_metadata().lapse_stamp.is_some()
+        self.header.is_revoked || self.optional_metadata().idle_expiry_stamp.is_some()
     }
 
     /// Returns when the session expires unless it is touched again, like [`super::Session::expires_at_ms`].
@@ -259,7 +259,7 @@ impl<'a> SessionView<'a> {
     pub fn liveness(&self, now_ms: u64) -> Liveness {
         LivenessInputs {
             is_revoked: self.header.is_revoked,
-            has_lapsed: self.optional_metadata().lapse_stamp.is_some(),
+            has_idle_expiry_stamp: self.optional_metadata().idle_expiry_stamp.is_some(),
             is_complete: self.header.is_complete,
             absolute_deadline_ms: self.header.absolute_deadline_ms,
             expires_at_ms: self.expires_at_ms(),
@@ -356,7 +356,7 @@ impl<'a> SessionView<'a> {
     ///
     /// # Errors
     /// Returns a `DecodeError` if the record is malformed, like [`Self::content`].
-    pub(crate) fn has_any_named_set(mut self, wanted: &[&str]) -> Result<bool, DecodeError> {
+    pub(crate) fn has_set_with_any_name(mut self, wanted: &[&str]) -> Result<bool, DecodeError> {
         if !RecordSection::Sets.is_in_mask(self.section_mask) {
             return Ok(false);
         }
@@ -367,7 +367,7 @@ impl<'a> SessionView<'a> {
             self.for_each_entry_name(|view, _| view.decoder.skip_attribute())?;
         }
         if RecordSection::Counters.is_in_mask(self.section_mask) {
-            self.for_each_entry_name(|view, _| view.decoder.for_each_counter_share(|_| {}))?;
+            self.for_each_entry_name(|view, _| view.decoder.for_each_counter_contribution(|_| {}))?;
         }
         let mut names = EntryNameReader::default();
         while let Some(name) = names.read_next_name(&mut self.decoder.reader)? {
@@ -419,7 +419,7 @@ impl<'a> SessionView<'a> {
         let mut lowest = None;
         let mut login = None;
         loop {
-            let (stamp, has_more) = self.decoder.read_stamp_before_value()?;
+            let (stamp, has_more) = self.decoder.read_write_metadata()?;
             let auth = self.decoder.read_auth_view()?;
             let privilege = (auth.as_ref().map(|auth| auth.assurance_level), stamp);
             if lowest.is_none_or(|lowest| privilege < lowest) {
@@ -436,7 +436,7 @@ impl<'a> SessionView<'a> {
     fn read_winning_value(&mut self) -> Result<Option<ValueView<'a>>, DecodeError> {
         let mut best: Option<(Stamp, ValueView<'a>)> = None;
         loop {
-            let (stamp, has_more) = self.decoder.read_stamp_before_value()?;
+            let (stamp, has_more) = self.decoder.read_write_metadata()?;
             if let Some(value) = self.decoder.read_value_view()?
                 && best.as_ref().is_none_or(|(highest, _)| stamp > *highest)
             {
@@ -450,7 +450,7 @@ impl<'a> SessionView<'a> {
 
     fn read_counter_value(&mut self) -> Result<i64, DecodeError> {
         let mut sum = 0;
-        self.decoder.for_each_counter_share(|share| sum += share.net_amount())?;
+        self.decoder.for_each_counter_contribution(|share| sum += share.net_amount())?;
         Ok(counter::clamp_to_i64(sum))
     }
 
@@ -489,7 +489,7 @@ impl<'a> From<&'a super::Body> for Content<'a> {
 impl<'a> SessionView<'a> {
     #[deprecated(note = "renamed to `check_id`")]
     #[doc(hidden)]
-    pub fn judge_id(&self, presented: &SecretHash, now_ms: u64) -> IdVerdict {
+    pub fn judge_id(&self, presented: &SecretHash, now_ms: u64) -> SessionIdStatus {
         self.check_id(presented, now_ms)
     }
 
@@ -507,9 +507,9 @@ impl<'a> SessionView<'a> {
 }
 
 impl<'a> SessionView<'a> {
-    #[deprecated(note = "renamed to `lapse_stamp`")]
+    #[deprecated(note = "renamed to `idle_expiry_stamp`")]
     #[doc(hidden)]
     pub fn lapsed(&self) -> Option<Stamp> {
-        self.lapse_stamp()
+        self.idle_expiry_stamp()
     }
 }

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use crate::session::{
-    AuthBlock, Body, Counter, CreationMetadata, Dot, Generation, IdVerdict, Liveness, Members, Name,
-    Presence, Register, Replays, Revocation, SecretHash, Session, SessionLimits, SessionState, SkippedCounts,
-    Stamp,
+    AuthBlock, Body, Counter, CreationMetadata, Dot, Generation, Liveness, MemberPresence, Members, Name,
+    Register, ReplayAttempts, Revocation, SecretHash, Session, SessionIdStatus, SessionLimits, SessionState,
+    SkippedEntryCounts, Stamp,
 };
 
 pub use self::error::StepError;
-use crate::command::{Changes, Command, Create, Expectation, Reply, Rotate, SetChange, Update};
+use crate::command::{AttributePrecondition, Changes, Command, Create, Reply, Rotate, SetChange, Update};
 use crate::validate::limits::{
     check_change_sizes, check_create_timeouts, check_entry_counts, check_grace_period, check_login_size,
 };
@@ -20,7 +20,7 @@ pub use redis_key::REDIS_DELETE_REASON;
 
 /// How many times per idle timeout the use of a session may cause a write. With 20, the idle deadline is
 /// extended only once 5% of the idle timeout has passed.
-const TOUCH_WRITE_THRESHOLD_DIVISOR: u64 = 20;
+const TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX: u64 = 20;
 
 /// The tolerance for changes to a session's idle timeout, in milliseconds. A requested timeout counts as
 /// unchanged if it, or the resulting deadline, differs by at most this much. Clients recompute the timeout
@@ -47,7 +47,7 @@ pub struct StepContext<'a> {
     pub limits: &'a SessionLimits,
     /// Counts of the attributes, counters and sets that were skipped because the session was only partially
     /// decoded. They still count toward the limits.
-    pub unread: SkippedCounts,
+    pub unread: SkippedEntryCounts,
 }
 
 /// The result of applying a command to a session.
@@ -79,9 +79,9 @@ pub fn step(
         Command::Rotate(rotate) => self::rotate_session_id(require_live(state, ctx)?, rotate, ctx),
         Command::MarkReplay => record_replay_attempt(require_live(state, ctx)?, ctx),
         Command::Revoke { reason } => revoke_session(state, reason, ctx),
-        Command::Lapse { last_seen_ms } => lapse_idle_session(state, *last_seen_ms, ctx),
+        Command::Lapse { last_seen_ms } => expire_idle_session(state, *last_seen_ms, ctx),
         Command::Merge(imported) => import_session(state, imported, ctx),
-        Command::Key(write) => redis_key::apply_key_write(state, write, ctx),
+        Command::WriteRedisKey(write) => redis_key::apply_key_write(state, write, ctx),
     }
 }
 
@@ -100,14 +100,14 @@ fn require_live(state: Option<Session>, ctx: &StepContext<'_>) -> Result<Session
 /// period.
 fn require_accepted_id(state: Session, ctx: &StepContext<'_>) -> Result<Session, StepError> {
     match check_presented_id(&state, ctx) {
-        IdVerdict::Current | IdVerdict::Alias => Ok(state),
-        IdVerdict::Replaced => Err(StepError::Rotated),
-        IdVerdict::Unknown => Err(StepError::NotFound),
+        SessionIdStatus::Current | SessionIdStatus::Alias => Ok(state),
+        SessionIdStatus::Replaced => Err(StepError::Rotated),
+        SessionIdStatus::Unknown => Err(StepError::NotFound),
     }
 }
 
-fn check_presented_id(state: &Session, ctx: &StepContext<'_>) -> IdVerdict {
-    state.body().map_or(IdVerdict::Unknown, |body| body.ids.check_id(&ctx.shown, ctx.now_ms))
+fn check_presented_id(state: &Session, ctx: &StepContext<'_>) -> SessionIdStatus {
+    state.body().map_or(SessionIdStatus::Unknown, |body| body.ids.check_id(&ctx.shown, ctx.now_ms))
 }
 
 fn rotate_session_id(
@@ -124,10 +124,10 @@ fn rotate_session_id(
         return Ok(StepOutput { state, fragment: None, reply });
     }
     match body.ids.check_id(&ctx.shown, ctx.now_ms) {
-        IdVerdict::Current => {}
-        IdVerdict::Alias => return Err(StepError::AlreadyRotated),
-        IdVerdict::Replaced => return Err(StepError::Rotated),
-        IdVerdict::Unknown => return Err(StepError::NotFound),
+        SessionIdStatus::Current => {}
+        SessionIdStatus::Alias => return Err(StepError::AlreadyRotated),
+        SessionIdStatus::Replaced => return Err(StepError::Rotated),
+        SessionIdStatus::Unknown => return Err(StepError::NotFound),
     }
     check_grace_period(rotate.grace_ms)?;
     let mut fragment = build_fragment(body, &rotate.update.changes, ctx)?;
@@ -141,14 +141,14 @@ fn rotate_session_id(
 
 fn record_replay_attempt(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput, StepError> {
     let reply = Reply::ReplayMarked;
-    let is_replaced = check_presented_id(&state, ctx) == IdVerdict::Replaced;
+    let is_replaced = check_presented_id(&state, ctx) == SessionIdStatus::Replaced;
     let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
     // Replay marks are rate-limited per replica, so that repeated use of an old ID does not cause a write
     // each time.
     if !is_replaced || !body.replays.may_record_attempt(ctx.dot.origin.replica, ctx.now_ms) {
         return Ok(StepOutput { state, fragment: None, reply });
     }
-    let replays = Replays::from_attempt(ctx.dot, ctx.stamp);
+    let replays = ReplayAttempts::from_attempt(ctx.dot, ctx.stamp);
     body.replays.merge(replays.clone());
     let fragment = Some(state.fragment(Body { replays, ..Body::default() }));
     Ok(StepOutput { state, fragment, reply })
@@ -174,7 +174,7 @@ fn create_session(
         absolute_deadline_ms: ctx.now_ms.saturating_add(create.absolute_timeout_ms),
         idle_timeout_ms: create.idle_timeout_ms,
         generation: Generation::NONE,
-        logout_rule_tag: 0,
+        redis_logout_rule_code: 0,
     });
     if let SessionState::Live(body) = &mut session.root {
         let fragment = build_fragment(body, &create.changes, ctx)?;
@@ -191,7 +191,7 @@ fn update_session(
 ) -> Result<StepOutput, StepError> {
     let current_timeout_ms = state.idle_timeout_ms();
     let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
-    check_expectations(body, &update.expected)?;
+    check_preconditions(body, &update.expected)?;
     let mut fragment = build_fragment(body, &update.changes, ctx)?;
     add_touch_to_fragment(&mut fragment, body, current_timeout_ms, update, ctx);
     if fragment == Body::default() {
@@ -203,8 +203,8 @@ fn update_session(
     Ok(StepOutput { state, fragment, reply: Reply::Updated })
 }
 
-fn check_expectations(body: &Body, expected: &[Expectation]) -> Result<(), StepError> {
-    let is_met = |expectation: &Expectation| {
+fn check_preconditions(body: &Body, expected: &[AttributePrecondition]) -> Result<(), StepError> {
+    let is_met = |expectation: &AttributePrecondition| {
         body.attributes.get(&expectation.name).and_then(Register::value) == expectation.value.as_ref()
     };
     match expected.iter().position(|expectation| !is_met(expectation)) {
@@ -217,7 +217,7 @@ fn touch_session(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput
     let idle_timeout_ms = state.idle_timeout_ms();
     let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
     let mut fragment = None;
-    if exceeds_touch_threshold(body.last_seen_ms, idle_timeout_ms, ctx.now_ms) {
+    if is_touch_worth_writing(body.last_seen_ms, idle_timeout_ms, ctx.now_ms) {
         body.last_seen_ms = ctx.now_ms;
         if crate::injected_bug!(TouchExtendsAbsolute) {
             state.birth.absolute_deadline_ms += idle_timeout_ms;
@@ -265,7 +265,7 @@ fn idle_timeout_after_touch_ms(
     }
     let requested_ms =
         update.idle_timeout_ms.map_or(current_timeout_ms, |ms| ctx.limits.nearest_idle_timeout_ms(ms));
-    let tolerance_ms = (requested_ms / TOUCH_WRITE_THRESHOLD_DIVISOR).min(IDLE_TIMEOUT_TOLERANCE_MS);
+    let tolerance_ms = (requested_ms / TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX).min(IDLE_TIMEOUT_TOLERANCE_MS);
     let new_deadline_ms = ctx.now_ms.saturating_add(requested_ms);
     // A client that wants a fixed deadline requests a shorter timeout each time, so compare the deadlines as
     // well as the timeouts.
@@ -275,12 +275,12 @@ fn idle_timeout_after_touch_ms(
     let is_exact = !update.exact_deadline || deadline_shift_ms <= EXACT_DEADLINE_TOLERANCE_MS;
     (!is_same
         || !is_exact
-        || exceeds_touch_threshold(last_seen_ms, requested_ms.min(current_timeout_ms), ctx.now_ms))
+        || is_touch_worth_writing(last_seen_ms, requested_ms.min(current_timeout_ms), ctx.now_ms))
     .then_some(requested_ms)
 }
 
-fn exceeds_touch_threshold(last_seen_ms: u64, idle_timeout_ms: u64, now_ms: u64) -> bool {
-    now_ms.saturating_sub(last_seen_ms) > idle_timeout_ms / TOUCH_WRITE_THRESHOLD_DIVISOR
+fn is_touch_worth_writing(last_seen_ms: u64, idle_timeout_ms: u64, now_ms: u64) -> bool {
+    now_ms.saturating_sub(last_seen_ms) > idle_timeout_ms / TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX
 }
 
 fn revoke_session(
@@ -299,24 +299,24 @@ fn revoke_session(
         return Err(StepError::Expired);
     }
     match check_presented_id(&state, ctx) {
-        IdVerdict::Current | IdVerdict::Alias => {}
-        IdVerdict::Replaced => return Err(StepError::Rotated),
-        IdVerdict::Unknown if liveness == Liveness::Partial => return Err(StepError::Partial),
-        IdVerdict::Unknown => return Err(StepError::NotFound),
+        SessionIdStatus::Current | SessionIdStatus::Alias => {}
+        SessionIdStatus::Replaced => return Err(StepError::Rotated),
+        SessionIdStatus::Unknown if liveness == Liveness::Partial => return Err(StepError::Partial),
+        SessionIdStatus::Unknown => return Err(StepError::NotFound),
     }
     let revocation = Revocation { stamp: ctx.stamp, seq: ctx.dot.seq, reason: reason.clone() };
     let reply = revocation_reply(&revocation);
-    let ended = state.revoked(revocation);
+    let ended = state.to_tombstone(revocation);
     Ok(StepOutput { state: ended.clone(), fragment: Some(ended), reply })
 }
 
-fn lapse_idle_session(
+fn expire_idle_session(
     state: Option<Session>,
     last_seen_ms: u64,
     ctx: &StepContext<'_>,
 ) -> Result<StepOutput, StepError> {
     let state = state.ok_or(StepError::NotFound)?;
-    let lapsed = state.lapsed(last_seen_ms, ctx.stamp);
+    let lapsed = state.to_idle_expired(last_seen_ms, ctx.stamp);
     let was_touched_since = state.body().is_some_and(|body| body.last_seen_ms > last_seen_ms);
     let has_expired = lapsed.expires_at_ms() <= ctx.now_ms;
     // The lapse was decided before the partition's lock was taken, so check again that it still applies.
@@ -408,8 +408,10 @@ fn apply_set_change(body: &Body, sets: &mut BTreeMap<Name, Members>, change: &Se
         }
     }
     for member in &change.add {
-        let presence =
-            existing.and_then(|existing| existing.get(member)).cloned().unwrap_or_else(Presence::default);
+        let presence = existing
+            .and_then(|existing| existing.get(member))
+            .cloned()
+            .unwrap_or_else(MemberPresence::default);
         members.insert(member.clone(), presence.add(dot));
     }
     if !members.is_empty() {

@@ -3,9 +3,9 @@
 
 use super::redis_key::idle_timeout_for_ttl;
 use super::{StepContext, idle_timeout_after_touch_ms};
-use crate::command::{Changes, Command, KeyAction, KeyWrite, TtlChange};
+use crate::command::{Changes, Command, RedisKeyAction, RedisKeyWrite, TtlChange};
 use crate::session::codec::patch::{Patch, PatchTarget};
-use crate::session::{AttributeRef, AttributeRefs, Body, IdVerdict, Liveness, SessionView};
+use crate::session::{AttributeRef, AttributeRefs, Body, Liveness, SessionIdStatus, SessionView};
 use crate::validate::limits::{check_attribute_size, check_encoded_size, check_entry_counts};
 
 /// The result of an update that overwrites attributes directly in the encoded record, without decoding the
@@ -23,7 +23,7 @@ pub enum OverwriteOutcome {
 pub fn overwritten_attributes(command: &Command) -> Option<AttributeRefs<'_>> {
     let changes = match command {
         Command::Update(update) if update.expected.is_empty() => &update.changes,
-        Command::Key(KeyWrite { action: KeyAction::Update, changes, .. }) => changes,
+        Command::WriteRedisKey(RedisKeyWrite { action: RedisKeyAction::Update, changes, .. }) => changes,
         _ => return None,
     };
     let Changes { set_attributes, remove_attributes, add_counters, change_sets, set_auth } = changes;
@@ -46,7 +46,7 @@ pub fn try_overwrite_attributes(
     ctx: &StepContext<'_>,
 ) -> Option<OverwriteOutcome> {
     if view.liveness(ctx.now_ms) != Liveness::Live
-        || view.check_id(&ctx.shown, ctx.now_ms) != IdVerdict::Current
+        || view.check_id(&ctx.shown, ctx.now_ms) != SessionIdStatus::Current
     {
         return None;
     }
@@ -62,7 +62,9 @@ pub fn try_overwrite_attributes(
                 None => 0,
             }
         }
-        Command::Key(write) if write.observed_generation == view.generation() => match write.ttl_change {
+        Command::WriteRedisKey(write) if write.observed_generation == view.generation() => match write
+            .ttl_change
+        {
             TtlChange::Keep if !attributes.is_empty() => 0,
             TtlChange::Set(ttl_ms)
                 if idle_timeout_for_ttl(ttl_ms, write.now_ms, view.last_seen_ms()) == current_timeout_ms =>

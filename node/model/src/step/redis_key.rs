@@ -3,8 +3,8 @@
 
 use super::error::StepError;
 use super::{StepContext, StepOutput, build_fragment, revocation_reply};
-use crate::command::{GenerationCause, KeyAction, KeyWrite, NewGeneration, Reply, TtlChange};
-use crate::session::retention::OPEN_ENDED_TIMEOUT_MS;
+use crate::command::{GenerationCause, NewGeneration, RedisKeyAction, RedisKeyWrite, Reply, TtlChange};
+use crate::session::retention::UNLIMITED_TIMEOUT_MS;
 use crate::session::{Body, CreationMetadata, Generation, Revocation, Session, SessionState};
 use crate::validate::limits::check_entry_counts;
 
@@ -15,27 +15,27 @@ pub const REDIS_DELETE_REASON: &str = "redis.del";
 /// the writer read it.
 pub(super) fn apply_key_write(
     state: Option<Session>,
-    write: &KeyWrite,
+    write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
 ) -> Result<StepOutput, StepError> {
     match &write.action {
-        KeyAction::Update => update_existing_key(state.ok_or(StepError::Revoked)?, write, ctx),
-        KeyAction::StartGeneration(birth) => start_key_generation(state, birth, write, ctx),
-        KeyAction::Delete { namespace, assigns_generation } => {
+        RedisKeyAction::Update => update_existing_key(state.ok_or(StepError::Revoked)?, write, ctx),
+        RedisKeyAction::StartGeneration(birth) => start_key_generation(state, birth, write, ctx),
+        RedisKeyAction::Delete { namespace, should_assign_generation } => {
             // Write a tombstone even if the key is unknown here, because another replica may have it.
             let mut birth = state.map_or_else(
                 || CreationMetadata {
                     namespace: namespace.clone(),
                     created: ctx.stamp,
-                    absolute_deadline_ms: ctx.stamp.wall_ms().saturating_add(OPEN_ENDED_TIMEOUT_MS),
+                    absolute_deadline_ms: ctx.stamp.wall_ms().saturating_add(UNLIMITED_TIMEOUT_MS),
                     idle_timeout_ms: 0,
                     generation: Generation::NONE,
-                    logout_rule_tag: 0,
+                    redis_logout_rule_code: 0,
                 },
                 |state| state.birth,
             );
-            if *assigns_generation || birth.generation != Generation::NONE {
-                birth.generation = birth.generation.after_delete(ctx.stamp.hlc);
+            if *should_assign_generation || birth.generation != Generation::NONE {
+                birth.generation = birth.generation.next_after_delete(ctx.stamp.hlc);
             }
             let revocation =
                 Revocation { stamp: ctx.stamp, seq: ctx.dot.seq, reason: REDIS_DELETE_REASON.into() };
@@ -50,7 +50,7 @@ pub(super) fn apply_key_write(
 /// is not checked again, because the write is ordered at the time of that read, when the key had not expired.
 fn update_existing_key(
     mut state: Session,
-    write: &KeyWrite,
+    write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
 ) -> Result<StepOutput, StepError> {
     if state.birth.generation != write.observed_generation || state.has_ended() || !state.complete {
@@ -58,7 +58,7 @@ fn update_existing_key(
     }
     let idle_timeout_ms = state.idle_timeout_ms();
     let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
-    let fragment = build_key_fragment(body, idle_timeout_ms, write, ctx)?;
+    let fragment = build_key_write_fragment(body, idle_timeout_ms, write, ctx)?;
     body.merge(fragment.clone());
     check_entry_counts(body, &ctx.unread, ctx.limits)?;
     let fragment = Some(state.fragment(fragment));
@@ -68,19 +68,19 @@ fn update_existing_key(
 fn start_key_generation(
     existing: Option<Session>,
     birth: &NewGeneration,
-    write: &KeyWrite,
+    write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
 ) -> Result<StepOutput, StepError> {
     let generation = match birth.cause {
-        GenerationCause::UnversionedCreation => Generation::NONE,
-        GenerationCause::Recreation => write.observed_generation.after_recreation(write.now_ms),
-        GenerationCause::Compaction => write.observed_generation.after_renewal(),
+        GenerationCause::CreationWithoutGeneration => Generation::NONE,
+        GenerationCause::WriteToAbsentKey => write.observed_generation.next_for_absent_key(write.now_ms),
+        GenerationCause::Compaction => write.observed_generation.next_after_rewrite(),
         GenerationCause::DeleteAndRecreate => {
-            write.observed_generation.after_delete(ctx.stamp.hlc).after_renewal()
+            write.observed_generation.next_after_delete(ctx.stamp.hlc).next_after_rewrite()
         }
     };
     let mut body = Body { last_seen_ms: write.now_ms, ..Body::default() };
-    body.merge(build_key_fragment(&body, birth.idle_timeout_ms, write, ctx)?);
+    body.merge(build_key_write_fragment(&body, birth.idle_timeout_ms, write, ctx)?);
     check_entry_counts(&body, &ctx.unread, ctx.limits)?;
     let birth = CreationMetadata {
         namespace: birth.namespace.clone(),
@@ -88,7 +88,7 @@ fn start_key_generation(
         absolute_deadline_ms: ctx.stamp.wall_ms().saturating_add(birth.absolute_timeout_ms),
         idle_timeout_ms: birth.idle_timeout_ms,
         generation,
-        logout_rule_tag: if generation == Generation::NONE { 0 } else { birth.logout_rule_tag },
+        redis_logout_rule_code: if generation == Generation::NONE { 0 } else { birth.redis_logout_rule_code },
     };
     let created = Session { birth, complete: true, root: SessionState::Live(body) };
     let mut state = created.clone();
@@ -103,17 +103,17 @@ fn start_key_generation(
     Ok(StepOutput { state, fragment: Some(created), reply: Reply::Created })
 }
 
-fn build_key_fragment(
+fn build_key_write_fragment(
     body: &Body,
     idle_timeout_ms: u64,
-    write: &KeyWrite,
+    write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
 ) -> Result<Body, StepError> {
     let mut fragment = build_fragment(body, &write.changes, ctx)?;
     let timeout_ms = match write.ttl_change {
         TtlChange::Keep => return Ok(fragment),
         TtlChange::Set(ttl_ms) => Some(idle_timeout_for_ttl(ttl_ms, write.now_ms, body.last_seen_ms)),
-        TtlChange::Persist => Some(OPEN_ENDED_TIMEOUT_MS),
+        TtlChange::Persist => Some(UNLIMITED_TIMEOUT_MS),
         TtlChange::RestoreInitial => None,
     };
     fragment.last_seen_ms = write.now_ms;
@@ -128,7 +128,7 @@ fn build_key_fragment(
 /// The timeout counts from `last_seen_ms`, which never moves backward. A node with a faster clock may have
 /// set it later than `now_ms`, so the difference is subtracted.
 pub(super) fn idle_timeout_for_ttl(ttl_ms: u64, now_ms: u64, last_seen_ms: u64) -> u64 {
-    if ttl_ms == OPEN_ENDED_TIMEOUT_MS {
+    if ttl_ms == UNLIMITED_TIMEOUT_MS {
         ttl_ms
     } else {
         ttl_ms.saturating_sub(last_seen_ms.saturating_sub(now_ms))

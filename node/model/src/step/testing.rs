@@ -4,7 +4,7 @@
 
 use super::{Command, StepContext, StepOutput, step};
 use crate::session::{
-    DecodeLimits, Dot, Origin, ReplicaId, SecretHash, Session, SessionLimits, SkippedCounts, Stamp,
+    DecodeLimits, Dot, Origin, ReplicaId, SecretHash, Session, SessionLimits, SkippedEntryCounts, Stamp,
 };
 
 /// Returns the dot with sequence number `seq` in a replica's first incarnation.
@@ -22,7 +22,7 @@ pub fn run_step(
 ) -> StepOutput {
     let stamp = Stamp { hlc: now_ms << 16, origin: dot.origin };
     let shown = SecretHash::ORIGINAL_ID;
-    let unread = SkippedCounts::default();
+    let unread = SkippedEntryCounts::default();
     step(state, command, &StepContext { dot, stamp, now_ms, shown, limits, unread }).unwrap()
 }
 

@@ -2,7 +2,7 @@
 //! uses no clock, randomness or I/O.
 
 use crate::session::rotation::GRACE_MS_MAX;
-use crate::session::{AttributeRef, AuthBlock, Body, Members, SessionLimits, SkippedCounts};
+use crate::session::{AttributeRef, AuthBlock, Body, Members, SessionLimits, SkippedEntryCounts};
 
 use crate::command::{Changes, Create};
 use crate::step::error::StepError;
@@ -74,14 +74,14 @@ pub(crate) fn check_grace_period(grace_ms: u64) -> Result<(), StepError> {
 /// checks the size in bytes.
 pub(crate) fn check_entry_counts(
     body: &Body,
-    unread: &SkippedCounts,
+    unread: &SkippedEntryCounts,
     limits: &SessionLimits,
 ) -> Result<(), StepError> {
     check_limit("attributes_max", body.attributes.len() + unread.attributes, limits.attributes_max)?;
     check_limit("counters_max", body.counters.len() + unread.counters, limits.counters_max)?;
     check_limit("sets_max", body.sets.len() + unread.sets, limits.sets_max)?;
-    let members =
-        body.sets.values().map(Members::len).max().unwrap_or_default() + unread.partially_decoded_set_members;
+    let members = body.sets.values().map(Members::len).max().unwrap_or_default()
+        + unread.skipped_members_of_decoded_set;
     check_limit("set_members_max", members.max(unread.set_members), limits.set_members_max)
 }
 

@@ -20,7 +20,7 @@ pub enum InvalidStateError {
     RefersToLaterWrite,
     /// A change from another node modifies this node's contribution to a counter.
     #[error("it changes this node's share of a counter")]
-    ForgedLocalCounterShare,
+    ForgedLocalCounterTotals,
 }
 
 /// The range of write IDs that this node has assigned in one partition since it started.
@@ -53,8 +53,8 @@ pub fn validate_fragment(
         return Ok(());
     }
     let counters = fragment.body().into_iter().flat_map(|body| body.counters.values());
-    if counters.flat_map(|counter| counter.shares()).any(|share| share.origin == local_writes.origin) {
-        return Err(InvalidStateError::ForgedLocalCounterShare);
+    if counters.flat_map(|counter| counter.contributions()).any(|share| share.origin == local_writes.origin) {
+        return Err(InvalidStateError::ForgedLocalCounterTotals);
     }
     Ok(())
 }
@@ -115,5 +115,5 @@ fn has_matching_dot(session: &Session, predicate: impl Fn(Dot) -> bool) -> bool 
         || body.ids.writes().iter().any(|write| predicate(write.dot) || any_in_vector(&write.seen))
         || body.replays.attempts().iter().any(|mark| predicate(mark.dot))
         || body.auth.writes().iter().any(|write| predicate(write.dot) || any_in_vector(&write.seen))
-        || members.any(|presence| any_in_vector(&presence.addition_vectors().0))
+        || members.any(|presence| any_in_vector(&presence.all_and_active_additions().0))
 }

@@ -33,7 +33,7 @@ pub(super) const EXPIRED_EVENT: &str = "expired";
 
 /// How long another node's announcement that it has subscribers stays valid, in timer ticks of 100 ms. This
 /// node forwards published messages to the other nodes only while such an announcement is valid.
-const REMOTE_SUBSCRIBER_TTL_TICKS: u32 = 100;
+const SUBSCRIBER_ANNOUNCEMENT_TTL_TICKS: u32 = 100;
 /// How often this node announces to the other nodes that it has subscribers, in timer ticks of 100 ms.
 const SUBSCRIBER_ANNOUNCEMENT_INTERVAL_TICKS: u32 = 20;
 /// How long repeats of an `expired` notification are dropped, in timer ticks of 100 ms. Repeats occur because
@@ -59,7 +59,7 @@ impl PubSubMessage {
 }
 
 /// Parses the database number from a `__keyevent@N__` or `__keyspace@N__` channel name.
-pub(super) fn parse_event_channel_database(channel: &[u8]) -> Option<usize> {
+pub(super) fn parse_database_from_event_channel(channel: &[u8]) -> Option<usize> {
     let rest = channel.strip_prefix(b"__keyevent@").or_else(|| channel.strip_prefix(b"__keyspace@"))?;
     str::from_utf8(rest.split(|byte| *byte == b'_').next()?).ok()?.parse().ok()
 }
@@ -73,7 +73,7 @@ pub(super) struct PubSubBroker {
     has_local_subscribers: AtomicBool,
     /// The remaining time for which this node assumes that some other node has subscribers, in timer ticks of
     /// 100 ms. Each announcement from another node restarts the countdown.
-    remote_subscriber_ttl_ticks: AtomicU32,
+    ticks_until_remote_subscribers_expire: AtomicU32,
     timer_tick_count: AtomicU32,
     recent_expired_events: Mutex<RecentExpiredEvents>,
     /// Sends broadcasts to the other nodes. `None` in unit tests, which have no other nodes.
@@ -98,15 +98,18 @@ impl PubSubBroker {
     /// need to be generated.
     pub(super) fn has_no_subscribers(&self) -> bool {
         !self.has_local_subscribers.load(Ordering::Relaxed)
-            && self.remote_subscriber_ttl_ticks.load(Ordering::Relaxed) == 0
+            && self.ticks_until_remote_subscribers_expire.load(Ordering::Relaxed) == 0
     }
 
     /// Advances the broker's timers, and periodically announces to the other nodes that this node has
     /// subscribers. The server calls this ten times per second.
     pub(super) fn advance_timers(&self) {
         let decrement = |ticks: u32| ticks.checked_sub(1);
-        let _ =
-            self.remote_subscriber_ttl_ticks.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement);
+        let _ = self.ticks_until_remote_subscribers_expire.fetch_update(
+            Ordering::Relaxed,
+            Ordering::Relaxed,
+            decrement,
+        );
         let ticks = self.timer_tick_count.fetch_add(1, Ordering::Relaxed);
         if ticks.is_multiple_of(SUBSCRIBER_ANNOUNCEMENT_INTERVAL_TICKS)
             && self.has_local_subscribers.load(Ordering::Relaxed)
@@ -119,12 +122,14 @@ impl PubSubBroker {
     /// node has subscribers. `namespaces` lists the namespace of each database.
     pub(super) fn handle_broadcast(&self, broadcast: Broadcast, namespaces: &[String]) {
         let Broadcast::Message { mut namespace, channel, message: payload } = broadcast else {
-            return self.remote_subscriber_ttl_ticks.store(REMOTE_SUBSCRIBER_TTL_TICKS, Ordering::Relaxed);
+            return self
+                .ticks_until_remote_subscribers_expire
+                .store(SUBSCRIBER_ANNOUNCEMENT_TTL_TICKS, Ordering::Relaxed);
         };
         // Nodes of earlier releases send no namespace.
         if namespace.is_empty() {
             namespace = namespaces
-                .get(parse_event_channel_database(&channel).unwrap_or(0))
+                .get(parse_database_from_event_channel(&channel).unwrap_or(0))
                 .cloned()
                 .unwrap_or_default();
         }
@@ -140,7 +145,7 @@ impl PubSubBroker {
             return 0;
         }
         let received = self.subscriptions.lock().deliver_message(&message);
-        if self.remote_subscriber_ttl_ticks.load(Ordering::Relaxed) > 0 {
+        if self.ticks_until_remote_subscribers_expire.load(Ordering::Relaxed) > 0 {
             let PubSubMessage { namespace, channel, payload } = message;
             self.broadcast_to_peers(Broadcast::Message { namespace, channel, message: payload });
         }

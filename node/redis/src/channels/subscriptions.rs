@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sojourn_base::transport::{BufferAccount, BufferCharge};
+use sojourn_base::transport::{BufferAccount, BufferMemoryGuard};
 use sojourn_service::access::{Caller, Role};
 use tokio::sync::mpsc;
 
@@ -33,31 +33,31 @@ pub(crate) enum SubscriptionKind {
 
 /// A connection's subscriptions, and the receiving end of its message queue.
 pub(crate) struct Subscriber {
-    mailbox: Arc<Mailbox>,
-    message_rx: mpsc::Receiver<(Reply, BufferCharge)>,
+    mailbox: Arc<SubscriberMailbox>,
+    message_rx: mpsc::Receiver<(Reply, BufferMemoryGuard)>,
     pub(super) subscriptions: BTreeSet<(SubscriptionKind, Bytes)>,
-    channel_names_memory_charge: BufferCharge,
+    channel_names_memory_usage: BufferMemoryGuard,
 }
 
 /// The sending end of a subscriber's message queue, which publishers use.
-struct Mailbox {
+struct SubscriberMailbox {
     connection_id: i64,
     caller: Mutex<Caller>,
-    buffer_account: BufferAccount,
-    message_tx: mpsc::Sender<(Reply, BufferCharge)>,
+    buffer_memory_account: BufferAccount,
+    message_tx: mpsc::Sender<(Reply, BufferMemoryGuard)>,
 }
 
 impl Subscriber {
-    pub(crate) fn new(connection_id: i64, caller: Caller, buffer_account: BufferAccount) -> Self {
+    pub(crate) fn new(connection_id: i64, caller: Caller, buffer_memory_account: BufferAccount) -> Self {
         let (sender, message_rx) = mpsc::channel(QUEUED_MESSAGES_PER_SUBSCRIBER_MAX);
-        let channel_names_memory_charge = buffer_account.charge(0);
-        let mailbox = Arc::new(Mailbox {
+        let channel_names_memory_usage = buffer_memory_account.track_memory(0);
+        let mailbox = Arc::new(SubscriberMailbox {
             connection_id,
             caller: Mutex::new(caller),
-            buffer_account,
+            buffer_memory_account,
             message_tx: sender,
         });
-        Self { mailbox, message_rx, subscriptions: BTreeSet::new(), channel_names_memory_charge }
+        Self { mailbox, message_rx, subscriptions: BTreeSet::new(), channel_names_memory_usage }
     }
 
     /// Sets the user whose permissions decide which messages the subscriber receives. Called when a
@@ -71,37 +71,37 @@ impl Subscriber {
     }
 }
 
-impl Mailbox {
+impl SubscriberMailbox {
     /// Returns whether the subscriber is still connected and is authorized for `namespace`.
     ///
     /// Messages can contain session IDs, which are credentials. Authorization is therefore checked for each
     /// message, so that revoking a user's access also affects existing subscriptions.
     fn may_receive_from(&self, namespace: &str) -> bool {
-        !self.buffer_account.eviction_token().is_cancelled()
+        !self.buffer_memory_account.eviction_token().is_cancelled()
             && self.caller.lock().has_role(Role::App, namespace)
     }
 
     /// Queues a message, or disconnects the subscriber if its queue is full. Returns whether the subscriber
     /// is still connected.
     fn enqueue_message(&self, message: Reply) -> bool {
-        let charge = self.buffer_account.charge(message.memory_bytes());
+        let charge = self.buffer_memory_account.track_memory(message.memory_bytes());
         if self.message_tx.try_send((message, charge)).is_err() {
             self.disconnect();
         }
-        !self.buffer_account.eviction_token().is_cancelled()
+        !self.buffer_memory_account.eviction_token().is_cancelled()
     }
 
     fn disconnect(&self) {
-        self.buffer_account.eviction_token().cancel();
+        self.buffer_memory_account.eviction_token().cancel();
     }
 }
 
 #[derive(Default)]
 pub(super) struct SubscriptionTable {
-    mailboxes_by_channel: HashMap<Bytes, BTreeMap<i64, Arc<Mailbox>>>,
+    mailboxes_by_channel: HashMap<Bytes, BTreeMap<i64, Arc<SubscriberMailbox>>>,
     /// The message queue and the glob patterns of each connection that has used `PSUBSCRIBE`, by connection
     /// ID.
-    patterns_by_connection: BTreeMap<i64, (Arc<Mailbox>, BTreeSet<Bytes>)>,
+    patterns_by_connection: BTreeMap<i64, (Arc<SubscriberMailbox>, BTreeSet<Bytes>)>,
 }
 
 impl SubscriptionTable {
@@ -119,8 +119,8 @@ impl SubscriptionTable {
             return;
         }
         subscriber
-            .channel_names_memory_charge
-            .resize(subscriber.channel_names_memory_charge.bytes() + name.len());
+            .channel_names_memory_usage
+            .resize(subscriber.channel_names_memory_usage.bytes() + name.len());
         let mailbox = subscriber.mailbox.clone();
         match kind {
             SubscriptionKind::Channel => {
@@ -151,8 +151,8 @@ impl SubscriptionTable {
             return;
         }
         subscriber
-            .channel_names_memory_charge
-            .resize(subscriber.channel_names_memory_charge.bytes() - name.len());
+            .channel_names_memory_usage
+            .resize(subscriber.channel_names_memory_usage.bytes() - name.len());
         let id = subscriber.mailbox.connection_id;
         if kind == SubscriptionKind::Channel
             && let Some(mailboxes) = self.mailboxes_by_channel.get_mut(name)
@@ -172,7 +172,7 @@ impl SubscriptionTable {
 
     /// Delivers a message to all matching subscriptions, and returns the number of successful deliveries.
     pub(super) fn deliver_message(&self, message: &PubSubMessage) -> usize {
-        let send = |(mailbox, pattern): &(&Mailbox, Option<&Bytes>)| {
+        let send = |(mailbox, pattern): &(&SubscriberMailbox, Option<&Bytes>)| {
             let mut parts = vec![Reply::bulk(if pattern.is_some() { "pmessage" } else { "message" })];
             parts.extend(
                 pattern
@@ -206,7 +206,7 @@ impl SubscriptionTable {
         &'a self,
         namespace: &'a str,
         channel: &Bytes,
-    ) -> impl Iterator<Item = &'a Mailbox> {
+    ) -> impl Iterator<Item = &'a SubscriberMailbox> {
         let mailboxes = self.mailboxes_by_channel.get(channel).into_iter().flat_map(BTreeMap::values);
         mailboxes.map(Arc::as_ref).filter(move |mailbox| mailbox.may_receive_from(namespace))
     }
@@ -214,13 +214,16 @@ impl SubscriptionTable {
     fn pattern_subscribers<'a>(
         &'a self,
         namespace: &'a str,
-    ) -> impl Iterator<Item = &'a (Arc<Mailbox>, BTreeSet<Bytes>)> {
+    ) -> impl Iterator<Item = &'a (Arc<SubscriberMailbox>, BTreeSet<Bytes>)> {
         self.patterns_by_connection.values().filter(move |(mailbox, _)| mailbox.may_receive_from(namespace))
     }
 
     /// Returns the mailbox of each subscription that matches `message`, together with the matching pattern
     /// for a pattern subscription. Disconnects any subscriber whose patterns take too long to match.
-    fn find_receivers<'a>(&'a self, message: &'a PubSubMessage) -> Vec<(&'a Mailbox, Option<&'a Bytes>)> {
+    fn find_receivers<'a>(
+        &'a self,
+        message: &'a PubSubMessage,
+    ) -> Vec<(&'a SubscriberMailbox, Option<&'a Bytes>)> {
         let PubSubMessage { namespace, channel, .. } = message;
         let mut receivers: Vec<_> =
             self.channel_subscribers(namespace, channel).map(|mailbox| (mailbox, None)).collect();

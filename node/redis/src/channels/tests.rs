@@ -78,7 +78,7 @@ fn deduplicates_expired_events_only_within_window() {
     channels.remove_subscriber(subscriber);
     channels.handle_broadcast(Broadcast::Listening, &[]);
     assert!(!channels.has_no_subscribers(), "a subscriber on another node must count");
-    (0..REMOTE_SUBSCRIBER_TTL_TICKS).for_each(|_| channels.advance_timers());
+    (0..SUBSCRIBER_ANNOUNCEMENT_TTL_TICKS).for_each(|_| channels.advance_timers());
     assert!(channels.has_no_subscribers());
 }
 

@@ -8,11 +8,11 @@ use crate::error::{CommandResult, NOT_AN_INTEGER_ERROR, SYNTAX_ERROR, error};
 use crate::protocol::Reply;
 
 /// The maximum number of bytes of client input that an error message quotes.
-const QUOTED_INPUT_BYTES_MAX: usize = 64;
+const INPUT_QUOTED_IN_ERROR_BYTES_MAX: usize = 64;
 
 /// Converts a subcommand or option name to uppercase for case-insensitive matching. Truncates long input.
-pub(super) fn uppercase_keyword(part: &[u8]) -> Cow<'_, str> {
-    let mut name = String::from_utf8_lossy(&part[..part.len().min(QUOTED_INPUT_BYTES_MAX)]);
+pub(super) fn uppercase_keyword(keyword: &[u8]) -> Cow<'_, str> {
+    let mut name = String::from_utf8_lossy(&keyword[..keyword.len().min(INPUT_QUOTED_IN_ERROR_BYTES_MAX)]);
     if name.bytes().any(|byte| byte.is_ascii_lowercase()) {
         name.to_mut().make_ascii_uppercase();
     }
@@ -20,8 +20,8 @@ pub(super) fn uppercase_keyword(part: &[u8]) -> Cow<'_, str> {
 }
 
 /// Truncates and escapes a command or option name, so that an error message can quote it.
-pub(super) fn escape_for_error(part: &[u8]) -> String {
-    part[..part.len().min(QUOTED_INPUT_BYTES_MAX)].escape_ascii().to_string()
+pub(super) fn escape_for_error_message(argument: &[u8]) -> String {
+    argument[..argument.len().min(INPUT_QUOTED_IN_ERROR_BYTES_MAX)].escape_ascii().to_string()
 }
 
 pub(super) fn count_to_reply(items: usize) -> Reply {
@@ -33,9 +33,9 @@ pub(super) fn wrong_arity_error<T>(command: &str) -> CommandResult<T> {
 }
 
 /// Parses a 64-bit integer in canonical form: without a plus sign, leading zeros or spaces.
-pub(super) fn parse_integer(part: &[u8]) -> CommandResult<i64> {
-    let is_canonical = matches!(part, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
-    let number = str::from_utf8(part).ok().filter(|_| is_canonical).and_then(|text| text.parse().ok());
+pub(super) fn parse_integer(argument: &[u8]) -> CommandResult<i64> {
+    let is_canonical = matches!(argument, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    let number = str::from_utf8(argument).ok().filter(|_| is_canonical).and_then(|text| text.parse().ok());
     number.map_or_else(|| error(NOT_AN_INTEGER_ERROR), Ok)
 }
 
@@ -59,8 +59,13 @@ impl ExpiryFormat {
 
     /// Parses an expiry argument of `SET` or a similar command, which must be positive. Returns milliseconds
     /// since the Unix epoch.
-    pub(super) fn parse_positive_expiry(self, part: &[u8], now_ms: u64, command: &str) -> CommandResult<u64> {
-        match parse_integer(part)? {
+    pub(super) fn parse_positive_expiry(
+        self,
+        argument: &[u8],
+        now_ms: u64,
+        command: &str,
+    ) -> CommandResult<u64> {
+        match parse_integer(argument)? {
             time @ 1.. => Ok(self.to_unix_ms(time, now_ms, command)?.unsigned_abs()),
             _ => invalid_expiry_error(command),
         }
@@ -75,10 +80,10 @@ fn invalid_expiry_error<T>(command: &str) -> CommandResult<T> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct SetCommandOptions<'a> {
     /// `Some(true)` for `XX` (the key must exist), and `Some(false)` for `NX` (the key must not exist).
-    pub(super) must_exist: Option<bool>,
+    pub(super) key_must_exist: Option<bool>,
     pub(super) returns_old_value: bool,
     /// Whether the command has the `KEEPTTL` option (for `SET`) or the `PERSIST` option (for `GETEX`).
-    pub(super) has_keepttl_or_persist: bool,
+    pub(super) has_keepttl_or_persist_option: bool,
     pub(super) expiry_argument: Option<(ExpiryFormat, &'a [u8])>,
 }
 
@@ -95,20 +100,20 @@ impl<'a> SetCommandOptions<'a> {
         while let Some(part) = parts.next() {
             let is_option = |name: &str| part.eq_ignore_ascii_case(name.as_bytes());
             if let Some((_, expiry_format)) = EXPIRY_OPTIONS.into_iter().find(|(name, _)| is_option(name)) {
-                let is_allowed = !options.has_keepttl_or_persist
+                let is_allowed = !options.has_keepttl_or_persist_option
                     && options.expiry_argument.is_none_or(|(earlier, _)| earlier == expiry_format);
                 let Some(time) = parts.next().filter(|_| is_allowed) else { return error(SYNTAX_ERROR) };
                 options.expiry_argument = Some((expiry_format, time));
-            } else if is_set_command && is_option("NX") && options.must_exist != Some(true) {
-                options.must_exist = Some(false);
-            } else if is_set_command && is_option("XX") && options.must_exist != Some(false) {
-                options.must_exist = Some(true);
+            } else if is_set_command && is_option("NX") && options.key_must_exist != Some(true) {
+                options.key_must_exist = Some(false);
+            } else if is_set_command && is_option("XX") && options.key_must_exist != Some(false) {
+                options.key_must_exist = Some(true);
             } else if is_set_command && is_option("GET") {
                 options.returns_old_value = true;
             } else if is_option(if is_set_command { "KEEPTTL" } else { "PERSIST" })
                 && options.expiry_argument.is_none()
             {
-                options.has_keepttl_or_persist = true;
+                options.has_keepttl_or_persist_option = true;
             } else {
                 return error(SYNTAX_ERROR);
             }

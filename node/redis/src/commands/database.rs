@@ -74,7 +74,7 @@ impl ClientContext {
 
     async fn list_all_keys(&self, permit: &Permit<'_>, pattern: &[u8]) -> CommandResult {
         let mut keys = Vec::new();
-        let mut bytes = self.buffer_account.charge(0);
+        let mut bytes = self.buffer_memory_account.track_memory(0);
         let mut after = None;
         loop {
             let names;
@@ -110,10 +110,20 @@ impl ClientContext {
         }
         let permit = self.acquire_permit("SCAN", Role::Export)?;
         let list = async {
-            Ok(self.scan_key_page(&permit, pattern, (cursor > 0).then(|| cursor_to_key(cursor)), count).await)
+            Ok(self
+                .scan_key_page(
+                    &permit,
+                    pattern,
+                    (cursor > 0).then(|| scan_cursor_to_storage_key(cursor)),
+                    count,
+                )
+                .await)
         };
         let (names, last) = Service::run_audited(&permit, list).await??;
-        Ok(Reply::Array(vec![Reply::bulk(last.map_or(0, key_to_cursor).to_string()), Reply::Array(names)]))
+        Ok(Reply::Array(vec![
+            Reply::bulk(last.map_or(0, storage_key_to_scan_cursor).to_string()),
+            Reply::Array(names),
+        ]))
     }
 
     /// Scans up to `count` records, and returns the key names that match `pattern` and the position to resume
@@ -130,7 +140,7 @@ impl ClientContext {
         count: usize,
     ) -> CommandResult<(Vec<Reply>, Option<Key>)> {
         let scanned = self.server_state.key_service.scan_keys(permit, after, count).await?;
-        if scanned.unnamed_key_count > 0
+        if scanned.keys_without_stored_name > 0
             && !self.server_state.key_rules.stores_all_key_names_with_prefix(&literal_prefix(pattern))
         {
             return error(
@@ -167,14 +177,14 @@ fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
 
 /// Converts a record's 128-bit storage key to a `SCAN` cursor by keeping its leading `SCAN_CURSOR_BITS` bits.
 /// Storage keys are hashes, so two keys are extremely unlikely to share a cursor.
-fn key_to_cursor(Key(key): Key) -> u64 {
+fn storage_key_to_scan_cursor(Key(key): Key) -> u64 {
     // Cursor 0 is reserved for the start and the end of a scan.
     ((u128::from_be_bytes(key) >> (u128::BITS - SCAN_CURSOR_BITS)) as u64).max(1)
 }
 
 /// Converts a `SCAN` cursor to the storage key after which the scan resumes. A cursor contains only the
 /// leading bits of a storage key, so the remaining bits are filled with ones.
-fn cursor_to_key(cursor: u64) -> Key {
+fn scan_cursor_to_storage_key(cursor: u64) -> Key {
     let first = u128::from(cursor.min((1 << SCAN_CURSOR_BITS) - 1)) << (u128::BITS - SCAN_CURSOR_BITS);
     Key((first | u128::MAX >> SCAN_CURSOR_BITS).to_be_bytes())
 }

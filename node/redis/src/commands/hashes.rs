@@ -17,24 +17,28 @@ fn read_hash_field<'t>(
     Ok(keys.key_mut(name).as_hash()?.and_then(|fields| fields.get(field)).map(|value| &**value))
 }
 
-fn set_field_pairs(keys: &mut Transaction<'_>, args: Args<'_>, command: &str) -> CommandResult<usize> {
+fn set_hash_fields_from_args(
+    keys: &mut Transaction<'_>,
+    args: Args<'_>,
+    command: &str,
+) -> CommandResult<usize> {
     let (pairs, []) = args[2..].as_chunks() else { return wrong_arity_error(command) };
     keys.key_mut(args[1]).set_hash_fields(pairs.iter().map(|[field, value]| (*field, *value)).collect())
 }
 
 pub(super) fn hset<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    Ok(set_field_pairs(keys, args, "hset")?.into())
+    Ok(set_hash_fields_from_args(keys, args, "hset")?.into())
 }
 
 pub(super) fn hmset<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
-    set_field_pairs(keys, args, "hmset").map(|_| Reply::OK.into())
+    set_hash_fields_from_args(keys, args, "hmset").map(|_| Reply::OK.into())
 }
 
 pub(super) fn hsetnx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     if read_hash_field(keys, args[1], args[2])?.is_some() {
         return Ok(false.into());
     }
-    Ok(set_field_pairs(keys, args, "hsetnx")?.into())
+    Ok(set_hash_fields_from_args(keys, args, "hsetnx")?.into())
 }
 
 pub(super) fn hincrby<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
@@ -62,7 +66,7 @@ pub(super) fn hmget<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCom
     let mut values = Vec::with_capacity(args.len() - 2);
     for field in &args[2..] {
         let value = bulk_or_nil(read_hash_field(keys, args[1], field)?);
-        keys.charge_reply_bytes(value.memory_bytes())?;
+        keys.count_reply_bytes_against_limit(value.memory_bytes())?;
         values.push(value);
     }
     Ok(Reply::Array(values).into())

@@ -3,7 +3,7 @@
 use std::fmt::{Display, Write as _};
 
 use sojourn_base::telemetry::CommandStats;
-use sojourn_config::AfterDelete;
+use sojourn_config::WriteAfterDeleteRule;
 use sojourn_service::access::Role;
 use sojourn_service::service::keys::KeyCount;
 
@@ -11,7 +11,7 @@ use super::Args;
 use super::server::REDIS_VERSION;
 use crate::client::ClientContext;
 use crate::error::CommandResult;
-use crate::keyspace::LOGOUT_RULES_BY_TAG;
+use crate::keyspace::LOGOUT_RULES_BY_STORED_CODE;
 use crate::protocol::Reply;
 
 /// The names of the `INFO` sections, in reply order. Each name is paired with `true` if a plain `INFO`
@@ -70,8 +70,12 @@ impl ClientContext {
         let mut fields = InfoSection::default();
         match name {
             "Server" => {
-                let uptime =
-                    shared.env.clock.monotonic().saturating_sub(shared.info_stats.started_at).as_secs();
+                let uptime = shared
+                    .env
+                    .clock
+                    .monotonic()
+                    .saturating_sub(shared.info_command_stats.started_at)
+                    .as_secs();
                 fields.add_field("redis_version", REDIS_VERSION);
                 fields.add_field("redis_mode", "standalone");
                 fields.add_field("server_name", "sojourn");
@@ -128,7 +132,7 @@ impl ClientContext {
             "Cluster" => fields.add_field("cluster_enabled", 0),
             _ => {
                 for (database, KeyCount { total_keys, keys_with_ttl }) in shared
-                    .info_stats
+                    .info_command_stats
                     .key_counts(&*shared.env.clock, &shared.key_service, &shared.namespace_by_database)
                     .await
                 {
@@ -154,11 +158,11 @@ impl ClientContext {
             self.server_state.key_service.count_keys(&self.acquire_permit("INFO", Role::Read)?).await?;
         let [unrecorded, by_rule @ ..] = counted.key_counts_by_logout_rule;
         let mut text = "# Logout_rules\r\n".to_owned();
-        for (rule, keys) in LOGOUT_RULES_BY_TAG.into_iter().zip(by_rule) {
+        for (rule, keys) in LOGOUT_RULES_BY_STORED_CODE.into_iter().zip(by_rule) {
             let rule = match rule {
-                AfterDelete::Always => "always",
-                AfterDelete::IfSeenAbsent => "if_seen_absent",
-                AfterDelete::Never => "never",
+                WriteAfterDeleteRule::Always => "always",
+                WriteAfterDeleteRule::IfSeenAbsent => "if_seen_absent",
+                WriteAfterDeleteRule::Never => "never",
             };
             let _ = write!(text, "keys_{rule}:{keys}\r\n");
         }

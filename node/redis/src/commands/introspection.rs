@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::arguments::{count_to_reply, escape_for_error, uppercase_keyword};
+use super::arguments::{count_to_reply, escape_for_error_message, uppercase_keyword};
 use super::table::{COMMANDS, Command, CommandKind, CommandSpec, KeyPositions};
 use crate::error::{CommandResult, error};
 use crate::protocol::Reply;
@@ -27,7 +27,7 @@ pub(super) fn run_command_introspection(arguments: &[Bytes]) -> CommandResult {
             ))
         }
         ("DOCS", _) => Ok(Reply::Map(Vec::new())),
-        _ => error(format!("ERR unknown subcommand '{}' for COMMAND", escape_for_error(action))),
+        _ => error(format!("ERR unknown subcommand '{}' for COMMAND", escape_for_error_message(action))),
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use super::arguments::{ExpiryFormat, escape_for_error, parse_integer, uppercase_keyword};
+use super::arguments::{ExpiryFormat, escape_for_error_message, parse_integer, uppercase_keyword};
 use super::{Args, KeyCommandResult};
 use crate::error::{CommandResult, error};
 use crate::keyspace::{KeyContent, Transaction};
@@ -30,7 +30,7 @@ fn run_expire_command<'t>(
     let mut flags = [false; 4];
     for option in &args[3..] {
         let Some(index) = EXPIRE_CONDITIONS.iter().position(|flag| *flag == uppercase_keyword(option)) else {
-            return error(format!("ERR Unsupported option {}", escape_for_error(option)));
+            return error(format!("ERR Unsupported option {}", escape_for_error_message(option)));
         };
         flags[index] = true;
     }
@@ -128,8 +128,8 @@ fn rename_key(keys: &mut Transaction<'_>, from: &[u8], to: &[u8], overwrites: bo
     if from == to || !overwrites && keys.key_mut(to).exists() {
         return Ok(false);
     }
-    if let Some((content, expires_at_ms)) = keys.key_mut(from).take_for_rename() {
-        keys.key_mut(to).replace_from_rename(content, expires_at_ms);
+    if let Some((content, expires_at_ms)) = keys.key_mut(from).delete_and_take_content() {
+        keys.key_mut(to).replace_content_and_expiry(content, expires_at_ms);
     }
     Ok(true)
 }

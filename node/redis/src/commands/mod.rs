@@ -18,7 +18,7 @@ mod table;
 use bytes::Bytes;
 
 pub(super) use info::startup_info_reply;
-pub(super) use multi::MultiState;
+pub(super) use multi::MultiExecState;
 pub(super) use scripts::TransactionRunner;
 pub(super) use table::{COMMANDS, Command, CommandKind, KeyCommand};
 

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use sojourn_service::access::Role;
-use sojourn_service::service::keys::KeyAccess;
+use sojourn_service::service::keys::RedisKeyAccessMode;
 
 use super::scripts::split_keys_and_argv;
 use super::{Args, Command, CommandKind, TransactionRunner, borrow_args};
-use crate::client::{ClientContext, WatchedVersions};
+use crate::client::{ClientContext, WatchedKeyVersions};
 use crate::connection::Connection;
 use crate::error::{CommandResult, error};
 use crate::keyspace::{Transaction, check_reply_size};
@@ -24,7 +24,7 @@ const TRANSACTION_BYTES_MAX: usize = 16 << 20;
 const WATCHED_KEYS_PER_CONNECTION_MAX: usize = 10_000;
 /// The maximum number of distinct `KEYS`, `SCAN` and `DBSIZE` calls that the scripts of one transaction may
 /// make. Each such call causes the transaction to run again.
-const KEY_LISTINGS_PER_TRANSACTION_MAX: usize = 256;
+const KEY_SCANS_PER_TRANSACTION_MAX: usize = 256;
 /// The maximum number of commands in a transaction that runs directly on an async worker thread. A larger
 /// transaction may be slow, so it runs as a blocking computation and counts against the limit on concurrent
 /// scripts.
@@ -34,10 +34,10 @@ type QueuedCommand = (Command, Vec<Bytes>);
 
 /// A connection's `MULTI` and `WATCH` state: its queued commands and its watched keys.
 #[derive(Default)]
-pub(crate) struct MultiState {
+pub(crate) struct MultiExecState {
     command_queue: Option<CommandQueue>,
     /// The keys that the client has passed to `WATCH`, with their versions at that time, by database number.
-    watched_keys_by_database: BTreeMap<u32, WatchedVersions>,
+    watched_keys_by_database: BTreeMap<u32, WatchedKeyVersions>,
     watched_key_name_bytes: usize,
 }
 
@@ -48,7 +48,7 @@ struct CommandQueue {
     has_rejected_command: bool,
 }
 
-impl MultiState {
+impl MultiExecState {
     pub(crate) fn is_in_multi_block(&self) -> bool {
         self.command_queue.is_some()
     }
@@ -106,7 +106,7 @@ impl MultiState {
             // Each queued command counts against the rate limit. `EXEC` checks the grants again, for the
             // database that is selected when the command runs.
             CommandKind::KeyCommand(key_command) => {
-                client.acquire_permit(command.audit_name(), key_command.required_role()).map(drop)
+                client.acquire_permit(command.name_for_audit_log(), key_command.required_role()).map(drop)
             }
             _ => Ok(()),
         };
@@ -120,22 +120,26 @@ impl MultiState {
 }
 
 impl Connection {
-    pub(crate) async fn run_transaction_command(&mut self, name: &str, parts: &[Bytes]) -> CommandResult {
-        match (name, self.multi_state.is_in_multi_block()) {
+    pub(crate) async fn run_transaction_control_command(
+        &mut self,
+        name: &str,
+        parts: &[Bytes],
+    ) -> CommandResult {
+        match (name, self.multi_exec_state.is_in_multi_block()) {
             ("multi", true) => error("ERR MULTI calls can not be nested"),
             ("multi", false) => {
-                self.multi_state.command_queue = Some(CommandQueue::default());
+                self.multi_exec_state.command_queue = Some(CommandQueue::default());
                 Ok(Reply::OK)
             }
             ("watch", true) => error("ERR WATCH inside MULTI is not allowed"),
             ("watch", false) => self.watch_keys(parts).await,
             (_, false) => error(format!("ERR {} without MULTI", name.to_uppercase())),
             ("discard", true) => {
-                self.multi_state = MultiState::default();
+                self.multi_exec_state = MultiExecState::default();
                 Ok(Reply::OK)
             }
-            (_, true) => match std::mem::take(&mut self.multi_state) {
-                MultiState { command_queue: Some(queue), watched_keys_by_database, .. }
+            (_, true) => match std::mem::take(&mut self.multi_exec_state) {
+                MultiExecState { command_queue: Some(queue), watched_keys_by_database, .. }
                     if !queue.has_rejected_command =>
                 {
                     self.run_queued_commands(&queue.commands, watched_keys_by_database).await
@@ -146,8 +150,12 @@ impl Connection {
     }
 
     async fn watch_keys(&mut self, names: &[Bytes]) -> CommandResult {
-        let watched =
-            self.multi_state.watched_keys_by_database.values().flat_map(WatchedVersions::keys).chain(names);
+        let watched = self
+            .multi_exec_state
+            .watched_keys_by_database
+            .values()
+            .flat_map(WatchedKeyVersions::keys)
+            .chain(names);
         let (count, bytes) = watched.fold((0, 0), |(count, bytes), name| (count + 1, bytes + name.len()));
         if count > WATCHED_KEYS_PER_CONNECTION_MAX || bytes > TRANSACTION_BYTES_MAX {
             return error(format!(
@@ -158,9 +166,9 @@ impl Connection {
         let permit = self.client_context.acquire_permit("WATCH", Role::Read)?;
         let versions =
             self.client_context.read_key_versions(&permit, names.iter().cloned().collect()).await?;
-        self.multi_state.watched_key_name_bytes = bytes;
+        self.multi_exec_state.watched_key_name_bytes = bytes;
         let watched = self
-            .multi_state
+            .multi_exec_state
             .watched_keys_by_database
             .entry(self.client_context.selected_database)
             .or_default();
@@ -175,7 +183,7 @@ impl Connection {
     async fn run_queued_commands(
         &mut self,
         mut commands: &[QueuedCommand],
-        mut watched: BTreeMap<u32, WatchedVersions>,
+        mut watched: BTreeMap<u32, WatchedKeyVersions>,
     ) -> CommandResult {
         let mut watched_in_current_db =
             watched.remove(&self.client_context.selected_database).unwrap_or_default();
@@ -195,11 +203,11 @@ impl Connection {
         }
         let mut replies = Vec::with_capacity(commands.len());
         // Once the replies exceed their limit, the remaining commands fail without running.
-        let mut reply_bytes = self.client_context.buffer_account.charge(0);
+        let mut reply_bytes = self.client_context.buffer_memory_account.track_memory(0);
         // An empty block still needs one iteration to check its watched keys.
         while !commands.is_empty() || !watched_in_current_db.is_empty() {
             let splits_block = |(command, _): &QueuedCommand| {
-                matches!(command.kind, CommandKind::Database) || command.name == "select"
+                matches!(command.kind, CommandKind::DatabaseWide) || command.name == "select"
             };
             let atomic_len = commands.iter().position(splits_block).unwrap_or(commands.len());
             let outcome = match check_reply_size(reply_bytes.bytes()) {
@@ -246,7 +254,11 @@ impl Connection {
     /// Runs one command as its own transaction.
     pub(crate) async fn run_as_transaction(&mut self, command: Command, parts: &[Bytes]) -> CommandResult {
         let replies = self
-            .run_atomically(command.audit_name(), &[(command, parts.to_vec())], &WatchedVersions::new())
+            .run_atomically(
+                command.name_for_audit_log(),
+                &[(command, parts.to_vec())],
+                &WatchedKeyVersions::new(),
+            )
             .await?;
         Ok(replies.and_then(|mut replies| replies.pop()).unwrap_or(Reply::Nil))
     }
@@ -258,7 +270,7 @@ impl Connection {
         &mut self,
         audit_name: &'static str,
         commands: &[QueuedCommand],
-        watched: &WatchedVersions,
+        watched: &WatchedKeyVersions,
     ) -> CommandResult<Option<Vec<Reply>>> {
         let commands = commands
             .iter()
@@ -268,7 +280,8 @@ impl Connection {
             return Ok(Some(Vec::new()));
         }
         let mut names = Vec::new();
-        let mut access = KeyAccess { may_write: false, needs_cross_region_lookup: false, needs_locks: true };
+        let mut access =
+            RedisKeyAccessMode { may_write: false, needs_cross_region_lookup: false, needs_locks: true };
         for (command, args) in &commands {
             match &command.kind {
                 CommandKind::KeyCommand(key_command) => {
@@ -296,7 +309,7 @@ impl Connection {
         let mut listings = 0;
         // Each iteration runs the whole transaction. It is repeated after waiting for a script slot, or after
         // fetching a key listing that a script needs.
-        while listings <= KEY_LISTINGS_PER_TRANSACTION_MAX {
+        while listings <= KEY_SCANS_PER_TRANSACTION_MAX {
             let mut lacks_slot = false;
             let run = |keys: &mut Transaction<'_>| {
                 if !may_take_long {
@@ -322,7 +335,7 @@ impl Connection {
                 // Nothing has run and the keys are unlocked again, so waiting for a slot blocks no other
                 // transaction.
                 script_slot = Some(slots.acquire_slot(client.user_name()).await?);
-            } else if runner.fetch_missing_key_listing().await? {
+            } else if runner.run_pending_key_scan().await? {
                 listings += 1;
             } else {
                 runner.finish_transaction(matches!(outcome, Ok(Some(_))));
@@ -330,7 +343,7 @@ impl Connection {
             }
         }
         error(format!(
-            "ERR a script may call KEYS, SCAN and DBSIZE at most {KEY_LISTINGS_PER_TRANSACTION_MAX} times"
+            "ERR a script may call KEYS, SCAN and DBSIZE at most {KEY_SCANS_PER_TRANSACTION_MAX} times"
         ))
     }
 }

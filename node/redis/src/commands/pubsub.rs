@@ -6,9 +6,9 @@ use sojourn_service::access::Role;
 use sojourn_service::service::Permit;
 
 use super::Command;
-use super::arguments::{count_to_reply, escape_for_error, uppercase_keyword, wrong_arity_error};
+use super::arguments::{count_to_reply, escape_for_error_message, uppercase_keyword, wrong_arity_error};
 use crate::channels::{
-    CHANNEL_NAME_BYTES_MAX, PubSubMessage, Subscriber, SubscriptionKind, parse_event_channel_database,
+    CHANNEL_NAME_BYTES_MAX, PubSubMessage, Subscriber, SubscriptionKind, parse_database_from_event_channel,
 };
 use crate::client::ClientContext;
 use crate::connection::Connection;
@@ -29,7 +29,7 @@ impl Connection {
         names: &[Bytes],
     ) -> Option<Vec<Reply>> {
         let (kind, is_subscribe) = match command.name {
-            _ if self.multi_state.is_in_multi_block() => return None,
+            _ if self.multi_exec_state.is_in_multi_block() => return None,
             "subscribe" => (SubscriptionKind::Channel, true),
             "psubscribe" => (SubscriptionKind::Pattern, true),
             "unsubscribe" => (SubscriptionKind::Channel, false),
@@ -55,7 +55,7 @@ impl Connection {
             Subscriber::new(
                 self.id,
                 self.client_context.caller.clone(),
-                self.client_context.buffer_account.clone(),
+                self.client_context.buffer_memory_account.clone(),
             )
         };
         let subscribe = |name| channels.subscribe(&mut self.subscriber, create, kind, name);
@@ -79,7 +79,7 @@ impl ClientContext {
             .find(|namespace| self.caller.has_role(Role::App, namespace));
         Permit::acquire(
             &self.caller,
-            command.audit_name(),
+            command.name_for_audit_log(),
             Role::App,
             granted.map_or(self.namespace(), String::as_str),
         )?;
@@ -97,7 +97,7 @@ impl ClientContext {
         channel: Bytes,
         payload: Bytes,
     ) -> CommandResult<PubSubMessage> {
-        let event_namespace = parse_event_channel_database(&channel)
+        let event_namespace = parse_database_from_event_channel(&channel)
             .and_then(|database| self.server_state.namespace_by_database.get(database));
         let message = PubSubMessage {
             namespace: event_namespace.map_or(self.namespace(), String::as_str).to_owned(),
@@ -119,10 +119,10 @@ impl ClientContext {
         let channels = &self.server_state.pubsub_broker;
         if let ("publish", [channel, payload]) = (command.name, parts) {
             let message = self.build_pubsub_message(channel.clone(), payload.clone())?;
-            Permit::acquire(&self.caller, command.audit_name(), Role::App, &message.namespace)?;
+            Permit::acquire(&self.caller, command.name_for_audit_log(), Role::App, &message.namespace)?;
             return Ok(count_to_reply(channels.publish(message)));
         }
-        self.acquire_permit(command.audit_name(), Role::App)?;
+        self.acquire_permit(command.name_for_audit_log(), Role::App)?;
         let namespace = self.namespace();
         match parts {
             [action, names @ ..] => match uppercase_keyword(action).as_ref() {
@@ -136,7 +136,9 @@ impl ClientContext {
                     };
                     Ok(Reply::Array(names.iter().flat_map(name_and_count).collect()))
                 }
-                _ => error(format!("ERR unknown subcommand '{}' for PUBSUB", escape_for_error(action))),
+                _ => {
+                    error(format!("ERR unknown subcommand '{}' for PUBSUB", escape_for_error_message(action)))
+                }
             },
             [] => wrong_arity_error(command.name),
         }

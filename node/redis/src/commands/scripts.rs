@@ -10,7 +10,7 @@ use sojourn_service::access::Role;
 use sojourn_service::service::Permit;
 
 use super::arguments::{
-    count_to_reply, escape_for_error, parse_integer, uppercase_keyword, wrong_arity_error,
+    count_to_reply, escape_for_error_message, parse_integer, uppercase_keyword, wrong_arity_error,
 };
 use super::server::run_stateless_command;
 use super::{Args, Command, CommandKind, KeyCommand, KeyCommandReply, borrow_args};
@@ -33,8 +33,8 @@ pub(crate) struct TransactionRunner<'a> {
     /// The arguments and the reply of each `KEYS`, `SCAN` or `DBSIZE` call that a script has made. These
     /// commands are async, and a script cannot await them. The runner therefore discards the script's run,
     /// executes the command, and reruns the script with the reply cached here.
-    fetched_key_listings: Vec<(Vec<Bytes>, Reply)>,
-    key_listing_to_fetch: Option<(Command, Vec<Bytes>)>,
+    cached_key_scan_replies: Vec<(Vec<Bytes>, Reply)>,
+    pending_key_scan_command: Option<(Command, Vec<Bytes>)>,
     /// The messages that scripts have published. They are sent only after the commit.
     messages_to_publish: Vec<PubSubMessage>,
     bytes_to_publish: usize,
@@ -59,8 +59,8 @@ impl<'a> TransactionRunner<'a> {
         Self {
             client,
             permit,
-            fetched_key_listings: Vec::new(),
-            key_listing_to_fetch: None,
+            cached_key_scan_replies: Vec::new(),
+            pending_key_scan_command: None,
             messages_to_publish: Vec::new(),
             bytes_to_publish: 0,
             script_command_count: 0,
@@ -76,7 +76,7 @@ impl<'a> TransactionRunner<'a> {
         keys: &mut Transaction<'_>,
         commands: &[(Command, Vec<&[u8]>)],
     ) -> CommandResult<Vec<Reply>> {
-        self.key_listing_to_fetch = None;
+        self.pending_key_scan_command = None;
         self.messages_to_publish.clear();
         self.bytes_to_publish = 0;
         self.script_command_count = 0;
@@ -84,7 +84,7 @@ impl<'a> TransactionRunner<'a> {
         let deadline = Deadline { expires_at: clock.monotonic() + self.run_time_left, clock };
         let run = |(command, args): &(Command, Vec<&[u8]>)| {
             deadline.check_not_expired().or_else(|exceeded| error(format!("ERR {exceeded}")))?;
-            keys.run_and_charge_reply(|keys| match &command.kind {
+            keys.run_and_count_reply_bytes(|keys| match &command.kind {
                 CommandKind::KeyCommand(key_command) => self.run_key_command(keys, key_command, args),
                 _ => self.run_eval_command(keys, *command, args, &deadline),
             })
@@ -94,24 +94,24 @@ impl<'a> TransactionRunner<'a> {
         self.run_time_left = deadline.time_left();
         // The error only prevents the commit. The caller fetches the listing and reruns, so the client never
         // sees this error.
-        if self.needs_key_listing() { Err(Reply::Nil) } else { replies }
+        if self.has_pending_key_scan() { Err(Reply::Nil) } else { replies }
     }
 
-    fn needs_key_listing(&self) -> bool {
-        self.key_listing_to_fetch.is_some()
+    fn has_pending_key_scan(&self) -> bool {
+        self.pending_key_scan_command.is_some()
     }
 
     /// Runs the `KEYS`, `SCAN` or `DBSIZE` command that a script called but could not await. Caches the
     /// reply, so that the script receives it when the transaction is rerun. Returns `false` if no such
     /// command is pending.
-    pub(super) async fn fetch_missing_key_listing(&mut self) -> CommandResult<bool> {
-        let Some((command, parts)) = self.key_listing_to_fetch.take() else { return Ok(false) };
+    pub(super) async fn run_pending_key_scan(&mut self) -> CommandResult<bool> {
+        let Some((command, parts)) = self.pending_key_scan_command.take() else { return Ok(false) };
         let reply = self.client.run_database_command(command.spec().name, &borrow_args(&parts)).await;
-        self.fetched_key_listings.push((parts, reply.unwrap_or_else(|error| error)));
+        self.cached_key_scan_replies.push((parts, reply.unwrap_or_else(|error| error)));
         let bytes = |(parts, reply): &(Vec<Bytes>, Reply)| {
             parts.iter().map(Bytes::len).sum::<usize>() + reply.memory_bytes()
         };
-        check_reply_size(self.fetched_key_listings.iter().map(bytes).sum()).map(|()| true)
+        check_reply_size(self.cached_key_scan_replies.iter().map(bytes).sum()).map(|()| true)
     }
 
     /// Charges the client's rate limit for the scripts that the transaction ran, and for the commands that
@@ -140,13 +140,13 @@ impl<'a> TransactionRunner<'a> {
             keys.key_mut(args[1]).as_string().ok().flatten().map_or(0, <[u8]>::len)
         };
         let argument_bytes = args.iter().map(|part| part.len() + size_of::<Bytes>()).sum();
-        keys.charge_input_bytes(argument_bytes)?;
+        keys.count_input_bytes_against_limit(argument_bytes)?;
         let len_before = string_len(keys);
         let reply = key_command.run(keys, args).map_or_else(|error| error, KeyCommandReply::into_reply);
         // Short arguments can create a large string, for example with `SETRANGE`, so growth beyond the
         // argument size is charged too.
         let growth = string_len(keys).saturating_sub(len_before);
-        keys.charge_input_bytes(growth.saturating_sub(argument_bytes))?;
+        keys.count_input_bytes_against_limit(growth.saturating_sub(argument_bytes))?;
         Ok(reply)
     }
 
@@ -178,7 +178,7 @@ impl<'a> TransactionRunner<'a> {
         let reply = script::run_script(&script, deadline, &mut call)?;
         // Check the input limit again, because the script may have caught the error of a command that
         // exceeded it.
-        keys.charge_input_bytes(0)?;
+        keys.count_input_bytes_against_limit(0)?;
         // A script that raised an error is still cached, provided that it compiles.
         if !is_hash && (!matches!(reply, Reply::Error(_)) || script::check_syntax(&text).is_ok()) {
             scripts.insert(&text);
@@ -216,10 +216,10 @@ impl<'a> TransactionRunner<'a> {
             }
             (_, "pubsub") => self.client.run_pubsub_command(command, &owned_args()[1..]),
             (_, "keys" | "scan" | "dbsize") => {
-                match self.fetched_key_listings.iter().find(|(parts, _)| parts == args) {
+                match self.cached_key_scan_replies.iter().find(|(parts, _)| parts == args) {
                     Some((_, reply)) => Ok(reply.clone()),
                     None => {
-                        self.key_listing_to_fetch.get_or_insert_with(|| (command, owned_args()));
+                        self.pending_key_scan_command.get_or_insert_with(|| (command, owned_args()));
                         error("ERR the script will be rerun once the result of this command is available")
                     }
                 }
@@ -257,7 +257,10 @@ impl ClientContext {
                 Ok(Reply::OK)
             }
             ("LOAD" | "EXISTS", _) => wrong_arity_error(&format!("script|{}", action.to_lowercase())),
-            _ => error(format!("ERR unknown subcommand '{}'. Try SCRIPT HELP.", escape_for_error(args[1]))),
+            _ => error(format!(
+                "ERR unknown subcommand '{}'. Try SCRIPT HELP.",
+                escape_for_error_message(args[1])
+            )),
         }
     }
 }

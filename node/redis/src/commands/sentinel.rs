@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::arguments::{escape_for_error, uppercase_keyword, wrong_arity_error};
+use super::arguments::{escape_for_error_message, uppercase_keyword, wrong_arity_error};
 use crate::address::HostPort;
 use crate::connection::Connection;
 use crate::error::{CommandResult, error};
@@ -41,7 +41,7 @@ impl Connection {
                 | "SENTINELS"),
                 _,
             ) => wrong_arity_error(&format!("sentinel|{}", known.to_ascii_lowercase())),
-            _ => error(format!("ERR unknown subcommand '{}' for SENTINEL", escape_for_error(action))),
+            _ => error(format!("ERR unknown subcommand '{}' for SENTINEL", escape_for_error_message(action))),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sojourn_config::RedisConfig;
 
-use super::arguments::{escape_for_error, parse_integer, uppercase_keyword, wrong_arity_error};
+use super::arguments::{escape_for_error_message, parse_integer, uppercase_keyword, wrong_arity_error};
 use super::introspection;
 use crate::channels::{GLOB_MATCH_STEPS_MAX, glob_matches};
 use crate::client::DATABASE_COUNT;
@@ -40,7 +40,7 @@ impl Connection {
                 Ok(Reply::simple_string("RESET"))
             }
             ("unwatch", _) => {
-                self.multi_state.unwatch_all_keys();
+                self.multi_exec_state.unwatch_all_keys();
                 Ok(Reply::OK)
             }
             ("auth", [password]) => self.log_in(b"default", password).await,
@@ -163,7 +163,7 @@ fn config_get_reply(config: &RedisConfig, patterns: &[Bytes]) -> Reply {
 }
 
 fn unknown_subcommand_message(command: &str, action: &[u8]) -> String {
-    format!("ERR unknown subcommand '{}' for {command}", escape_for_error(action))
+    format!("ERR unknown subcommand '{}' for {command}", escape_for_error_message(action))
 }
 
 /// Runs `PING`, `ECHO` or `TIME`, and returns `None` for any other command. These commands need no connection

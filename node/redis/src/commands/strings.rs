@@ -20,11 +20,11 @@ pub(super) fn set<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyComma
     let expiry_ms = options.expiry_ms(keys.now_ms(), "set")?;
     let key = keys.key_mut(args[1]);
     let old = options.returns_old_value.then(|| key.as_string().map(bulk_or_nil)).transpose()?;
-    if options.must_exist.is_some_and(|must_exist| must_exist != key.exists()) {
+    if options.key_must_exist.is_some_and(|must_exist| must_exist != key.exists()) {
         return Ok(old.unwrap_or(Reply::Nil).into());
     }
     key.set_string(args[2].to_vec())?;
-    if !options.has_keepttl_or_persist {
+    if !options.has_keepttl_or_persist_option {
         key.set_expiry(expiry_ms);
     }
     Ok(old.unwrap_or(Reply::OK).into())
@@ -80,7 +80,9 @@ pub(super) fn getex<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCom
     match options.expiry_ms(now_ms, "getex")? {
         Some(at_ms) if at_ms <= now_ms => drop(key.delete()),
         Some(at_ms) => key.set_expiry(Some(at_ms)),
-        None if options.has_keepttl_or_persist && key.effective_expiry_ms().is_some() => key.set_expiry(None),
+        None if options.has_keepttl_or_persist_option && key.effective_expiry_ms().is_some() => {
+            key.set_expiry(None)
+        }
         None => {}
     }
     Ok(value.into())
@@ -91,7 +93,7 @@ pub(super) fn mget<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyComm
     for name in &args[1..] {
         // `MGET` returns nil for a key of another type, instead of an error.
         let value = bulk_or_nil(keys.key_mut(name).as_string().unwrap_or(None));
-        keys.charge_reply_bytes(value.memory_bytes())?;
+        keys.count_reply_bytes_against_limit(value.memory_bytes())?;
         values.push(value);
     }
     Ok(Reply::Array(values).into())

@@ -7,20 +7,20 @@ use std::ops::{Deref, Range};
 use std::sync::LazyLock;
 
 use sojourn_service::access::Role;
-use sojourn_service::service::keys::KeyAccess;
+use sojourn_service::service::keys::RedisKeyAccessMode;
 
 use self::KeyPositions::{AllArguments, FirstArgument, KeyValuePairs};
-use super::arguments::{escape_for_error, wrong_arity_error};
+use super::arguments::{escape_for_error_message, wrong_arity_error};
 use super::{Args, KeyCommandResult, hashes, keys, sets, strings};
 use crate::error::{CommandResult, error};
 use crate::keyspace::Transaction;
 
-const READ_ACCESS: KeyAccess =
-    KeyAccess { may_write: false, needs_cross_region_lookup: true, needs_locks: false };
-const WRITE_ACCESS: KeyAccess =
-    KeyAccess { may_write: true, needs_cross_region_lookup: false, needs_locks: false };
-const READ_WRITE_ACCESS: KeyAccess =
-    KeyAccess { may_write: true, needs_cross_region_lookup: true, needs_locks: false };
+const READ_ACCESS: RedisKeyAccessMode =
+    RedisKeyAccessMode { may_write: false, needs_cross_region_lookup: true, needs_locks: false };
+const WRITE_ACCESS: RedisKeyAccessMode =
+    RedisKeyAccessMode { may_write: true, needs_cross_region_lookup: false, needs_locks: false };
+const READ_WRITE_ACCESS: RedisKeyAccessMode =
+    RedisKeyAccessMode { may_write: true, needs_cross_region_lookup: true, needs_locks: false };
 
 /// All supported commands. The table is searched linearly, so the commands that session libraries send most
 /// often come first.
@@ -81,37 +81,37 @@ pub(crate) static COMMANDS: &[CommandSpec] = &[
     key_command_spec("renamenx", 3, WRITE_ACCESS, AllArguments, keys::renamenx),
     CommandSpec { name: "eval", arity: -3, kind: CommandKind::Eval },
     CommandSpec { name: "evalsha", arity: -3, kind: CommandKind::Eval },
-    CommandSpec { name: "script", arity: -2, kind: CommandKind::Database },
-    CommandSpec { name: "multi", arity: 1, kind: CommandKind::Transaction },
-    CommandSpec { name: "exec", arity: 1, kind: CommandKind::Transaction },
-    CommandSpec { name: "discard", arity: 1, kind: CommandKind::Transaction },
-    CommandSpec { name: "watch", arity: -2, kind: CommandKind::Transaction },
-    CommandSpec { name: "unwatch", arity: 1, kind: CommandKind::Connection },
-    CommandSpec { name: "keys", arity: 2, kind: CommandKind::Database },
-    CommandSpec { name: "scan", arity: -2, kind: CommandKind::Database },
-    CommandSpec { name: "dbsize", arity: 1, kind: CommandKind::Database },
-    CommandSpec { name: "flushdb", arity: -1, kind: CommandKind::Database },
-    CommandSpec { name: "flushall", arity: -1, kind: CommandKind::Database },
-    CommandSpec { name: "info", arity: -1, kind: CommandKind::Database },
+    CommandSpec { name: "script", arity: -2, kind: CommandKind::DatabaseWide },
+    CommandSpec { name: "multi", arity: 1, kind: CommandKind::TransactionControl },
+    CommandSpec { name: "exec", arity: 1, kind: CommandKind::TransactionControl },
+    CommandSpec { name: "discard", arity: 1, kind: CommandKind::TransactionControl },
+    CommandSpec { name: "watch", arity: -2, kind: CommandKind::TransactionControl },
+    CommandSpec { name: "unwatch", arity: 1, kind: CommandKind::ConnectionOrServer },
+    CommandSpec { name: "keys", arity: 2, kind: CommandKind::DatabaseWide },
+    CommandSpec { name: "scan", arity: -2, kind: CommandKind::DatabaseWide },
+    CommandSpec { name: "dbsize", arity: 1, kind: CommandKind::DatabaseWide },
+    CommandSpec { name: "flushdb", arity: -1, kind: CommandKind::DatabaseWide },
+    CommandSpec { name: "flushall", arity: -1, kind: CommandKind::DatabaseWide },
+    CommandSpec { name: "info", arity: -1, kind: CommandKind::DatabaseWide },
     CommandSpec { name: "publish", arity: 3, kind: CommandKind::PubSub },
     CommandSpec { name: "pubsub", arity: -2, kind: CommandKind::PubSub },
     CommandSpec { name: "subscribe", arity: -2, kind: CommandKind::Subscription },
     CommandSpec { name: "psubscribe", arity: -2, kind: CommandKind::Subscription },
     CommandSpec { name: "unsubscribe", arity: -1, kind: CommandKind::Subscription },
     CommandSpec { name: "punsubscribe", arity: -1, kind: CommandKind::Subscription },
-    CommandSpec { name: "ping", arity: -1, kind: CommandKind::Connection },
-    CommandSpec { name: "echo", arity: 2, kind: CommandKind::Connection },
-    CommandSpec { name: "time", arity: 1, kind: CommandKind::Connection },
-    CommandSpec { name: "role", arity: 1, kind: CommandKind::Connection },
-    CommandSpec { name: "sentinel", arity: -2, kind: CommandKind::Connection },
-    CommandSpec { name: "select", arity: 2, kind: CommandKind::Connection },
-    CommandSpec { name: "auth", arity: -2, kind: CommandKind::Connection },
-    CommandSpec { name: "hello", arity: -1, kind: CommandKind::Connection },
-    CommandSpec { name: "quit", arity: -1, kind: CommandKind::Connection },
-    CommandSpec { name: "reset", arity: 1, kind: CommandKind::Connection },
-    CommandSpec { name: "client", arity: -2, kind: CommandKind::Connection },
-    CommandSpec { name: "command", arity: -1, kind: CommandKind::Connection },
-    CommandSpec { name: "config", arity: -2, kind: CommandKind::Connection },
+    CommandSpec { name: "ping", arity: -1, kind: CommandKind::ConnectionOrServer },
+    CommandSpec { name: "echo", arity: 2, kind: CommandKind::ConnectionOrServer },
+    CommandSpec { name: "time", arity: 1, kind: CommandKind::ConnectionOrServer },
+    CommandSpec { name: "role", arity: 1, kind: CommandKind::ConnectionOrServer },
+    CommandSpec { name: "sentinel", arity: -2, kind: CommandKind::ConnectionOrServer },
+    CommandSpec { name: "select", arity: 2, kind: CommandKind::ConnectionOrServer },
+    CommandSpec { name: "auth", arity: -2, kind: CommandKind::ConnectionOrServer },
+    CommandSpec { name: "hello", arity: -1, kind: CommandKind::ConnectionOrServer },
+    CommandSpec { name: "quit", arity: -1, kind: CommandKind::ConnectionOrServer },
+    CommandSpec { name: "reset", arity: 1, kind: CommandKind::ConnectionOrServer },
+    CommandSpec { name: "client", arity: -2, kind: CommandKind::ConnectionOrServer },
+    CommandSpec { name: "command", arity: -1, kind: CommandKind::ConnectionOrServer },
+    CommandSpec { name: "config", arity: -2, kind: CommandKind::ConnectionOrServer },
 ];
 
 pub(crate) struct CommandSpec {
@@ -130,20 +130,20 @@ pub(crate) enum CommandKind {
     Eval,
     /// A command that operates on a whole database or on the script cache, such as `SCAN`, `INFO` or
     /// `SCRIPT`. It starts only after all earlier commands of the connection have finished.
-    Database,
+    DatabaseWide,
     /// `MULTI`, `EXEC`, `DISCARD` or `WATCH`.
-    Transaction,
+    TransactionControl,
     /// `PUBLISH` or `PUBSUB`.
     PubSub,
     /// A command that subscribes to or unsubscribes from channels or patterns.
     Subscription,
     /// A connection or server command, such as `AUTH` or `PING`. It runs immediately, even if earlier
     /// commands of the connection are still in flight.
-    Connection,
+    ConnectionOrServer,
 }
 
 pub(crate) struct KeyCommand {
-    pub(crate) access: KeyAccess,
+    pub(crate) access: RedisKeyAccessMode,
     pub(crate) key_positions: KeyPositions,
     handler: KeyCommandHandler,
 }
@@ -162,7 +162,7 @@ pub(crate) enum KeyPositions {
 const fn key_command_spec(
     name: &'static str,
     arity: i32,
-    access: KeyAccess,
+    access: RedisKeyAccessMode,
     key_positions: KeyPositions,
     handler: KeyCommandHandler,
 ) -> CommandSpec {
@@ -192,7 +192,7 @@ impl Command {
             // Redis quotes the arguments here. They are omitted because they may contain session IDs.
             return error(format!(
                 "ERR unknown command '{}', with args beginning with: ",
-                escape_for_error(name)
+                escape_for_error_message(name)
             ));
         };
         if command.accepts_argument_count(args.len()) { Ok(command) } else { wrong_arity_error(command.name) }
@@ -213,9 +213,9 @@ impl Command {
     }
 
     #[inline]
-    fn accepts_argument_count(self, part_count: usize) -> bool {
+    fn accepts_argument_count(self, argument_count: usize) -> bool {
         let arity = self.arity.unsigned_abs() as usize;
-        part_count == arity || self.arity < 0 && part_count > arity
+        argument_count == arity || self.arity < 0 && argument_count > arity
     }
 
     #[inline]
@@ -225,7 +225,7 @@ impl Command {
 
     /// Returns the command name in uppercase, as it appears in the audit log.
     #[inline]
-    pub(crate) fn audit_name(self) -> &'static str {
+    pub(crate) fn name_for_audit_log(self) -> &'static str {
         static UPPERCASE_NAMES: LazyLock<Vec<String>> =
             LazyLock::new(|| COMMANDS.iter().map(|spec| spec.name.to_uppercase()).collect());
         &UPPERCASE_NAMES[self.table_index]
@@ -253,8 +253,8 @@ impl KeyCommand {
     }
 
     #[inline]
-    fn key_argument_indexes(&self, part_count: usize) -> StepBy<Range<usize>> {
-        let end = if self.key_positions == FirstArgument { 2 } else { part_count };
+    fn key_argument_indexes(&self, argument_count: usize) -> StepBy<Range<usize>> {
+        let end = if self.key_positions == FirstArgument { 2 } else { argument_count };
         (1..end).step_by(if self.key_positions == KeyValuePairs { 2 } else { 1 })
     }
 

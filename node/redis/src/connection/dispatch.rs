@@ -20,15 +20,15 @@ impl Connection {
             .is_some_and(|name| name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:"))
         {
             self.is_closing = true;
-            return self.client_context.server_state.report_http_request(&self.peer_address);
+            return self.client_context.server_state.report_rejected_http_request(&self.peer_address);
         }
         let command = match Command::parse(&args) {
             Ok(command) => command,
             Err(error) => {
                 return self
-                    .multi_state
+                    .multi_exec_state
                     .reject_command(&args, error)
-                    .encode(self.protocol_version, &mut self.pipeline.newest_replies);
+                    .encode(self.protocol_version, &mut self.pipeline.staged_replies);
             }
         };
         if !self.is_authenticated() && !COMMANDS_ALLOWED_BEFORE_AUTH.contains(&command.name) {
@@ -38,28 +38,28 @@ impl Connection {
             let (last, others) = replies.split_last().unwrap_or((&Reply::Nil, &[]));
             others
                 .iter()
-                .for_each(|reply| reply.encode(self.protocol_version, &mut self.pipeline.newest_replies));
+                .for_each(|reply| reply.encode(self.protocol_version, &mut self.pipeline.staged_replies));
             return self.queue_reply(command, last);
         }
-        let is_queued =
-            !matches!(command.kind, CommandKind::Transaction) && !matches!(command.name, "quit" | "reset");
-        if self.multi_state.is_in_multi_block() && is_queued {
+        let is_queued = !matches!(command.kind, CommandKind::TransactionControl)
+            && !matches!(command.name, "quit" | "reset");
+        if self.multi_exec_state.is_in_multi_block() && is_queued {
             return self
-                .multi_state
+                .multi_exec_state
                 .enqueue_command(&self.client_context, command, parts)
-                .encode(self.protocol_version, &mut self.pipeline.newest_replies);
+                .encode(self.protocol_version, &mut self.pipeline.staged_replies);
         }
         let service = self.client_context.server_state.key_service.clone();
         match &command.spec().kind {
             CommandKind::KeyCommand(key_command) => {
                 return self.start_key_command(command, key_command, &args).await;
             }
-            CommandKind::Connection | CommandKind::Subscription => {}
-            CommandKind::Transaction if matches!(command.name, "multi" | "discard") => {}
-            CommandKind::Database => self.pipeline.wait_for_earlier_commands(&service, true).await,
+            CommandKind::ConnectionOrServer | CommandKind::Subscription => {}
+            CommandKind::TransactionControl if matches!(command.name, "multi" | "discard") => {}
+            CommandKind::DatabaseWide => self.pipeline.wait_for_earlier_commands(&service, true).await,
             // Wait only for earlier writes, because reads of unrelated keys may be waiting for another
             // region. `wait_for_commands_on_keys` later waits for the reads of a transaction's own keys.
-            CommandKind::Eval | CommandKind::Transaction | CommandKind::PubSub => {
+            CommandKind::Eval | CommandKind::TransactionControl | CommandKind::PubSub => {
                 self.pipeline.wait_for_earlier_commands(&service, false).await
             }
         }
@@ -71,14 +71,16 @@ impl Connection {
     /// method, because they are pipelined through `start_command_batch` or `start_key_command`.
     pub(crate) async fn run_command(&mut self, command: Command, parts: &[Bytes]) -> CommandResult {
         match command.kind {
-            CommandKind::Connection => self.run_connection_command(command.spec().name, &parts[1..]).await,
+            CommandKind::ConnectionOrServer => {
+                self.run_connection_command(command.spec().name, &parts[1..]).await
+            }
             CommandKind::PubSub => self.client_context.run_pubsub_command(command, &parts[1..]),
-            CommandKind::Database => {
+            CommandKind::DatabaseWide => {
                 Box::pin(self.client_context.run_database_command(command.spec().name, &borrow_args(parts)))
                     .await
             }
-            CommandKind::Transaction => {
-                Box::pin(self.run_transaction_command(command.spec().name, &parts[1..])).await
+            CommandKind::TransactionControl => {
+                Box::pin(self.run_transaction_control_command(command.spec().name, &parts[1..])).await
             }
             CommandKind::Eval | CommandKind::KeyCommand(_) | CommandKind::Subscription => {
                 Box::pin(self.run_as_transaction(command, parts)).await
@@ -89,7 +91,7 @@ impl Connection {
     /// Waits until this connection's in-flight commands on any of the named keys have finished, so that a
     /// transaction can write those keys without overtaking them.
     pub(crate) async fn wait_for_commands_on_keys(&mut self, names: &[Bytes]) {
-        if self.pipeline.has_queued_segments() {
+        if self.pipeline.has_queued_replies() {
             let client = &self.client_context;
             let mut keys: Vec<_> = names
                 .iter()
@@ -102,6 +104,6 @@ impl Connection {
 
     pub(super) fn queue_reply(&mut self, command: Command, reply: &Reply) {
         self.client_context.record_command_stats(command, reply);
-        reply.encode(self.protocol_version, &mut self.pipeline.newest_replies);
+        reply.encode(self.protocol_version, &mut self.pipeline.staged_replies);
     }
 }

@@ -12,18 +12,18 @@ use sojourn_service::service::keys::{AttemptError, FastPathBatch, PREFETCH_BATCH
 use tokio::sync::oneshot;
 
 use super::Connection;
-use super::pipeline::{KeyUsage, ReplyPipeline};
-use crate::client::{ClientContext, WatchedVersions};
+use super::pipeline::{InFlightKeyAccess, ReplyPipeline};
+use crate::client::{ClientContext, WatchedKeyVersions};
 use crate::commands::{Args, Command, KeyCommand, borrow_args};
 use crate::error::CommandResult;
 use crate::keyspace::Transaction;
 use crate::protocol::{CommandReader, ProtocolVersion, RawCommand, Reply};
 
 /// The connection's next step after it has started a batch of single-key commands.
-pub(super) enum StepAfterBatch {
-    Continue,
+pub(super) enum ActionAfterCommandBatch {
+    ContinueCommandLoop,
     /// Let the tasks of other connections run before continuing, because the batch of commands was large.
-    Yield,
+    YieldToOtherTasks,
     /// Run the next command outside a batch, because it is not eligible for batching or must wait for an
     /// earlier command.
     DispatchSingleCommand,
@@ -59,19 +59,22 @@ impl Connection {
     /// Starts the single-key commands at the front of `reader` as one batch. The batch ends at a command of
     /// any other kind, at a command that must wait for an in-flight command on the same key, or when the
     /// pipeline is full.
-    pub(super) fn start_command_batch(&mut self, reader: &mut CommandReader) -> StepAfterBatch {
-        if !self.is_authenticated() || self.multi_state.is_in_multi_block() || self.is_in_subscribed_mode() {
-            return StepAfterBatch::DispatchSingleCommand;
+    pub(super) fn start_command_batch(&mut self, reader: &mut CommandReader) -> ActionAfterCommandBatch {
+        if !self.is_authenticated()
+            || self.multi_exec_state.is_in_multi_block()
+            || self.is_in_subscribed_mode()
+        {
+            return ActionAfterCommandBatch::DispatchSingleCommand;
         }
         let keys = &self.client_context.server_state.key_service;
         let first = reader.commands().next().and_then(parse_single_key_command);
         let Some(mut batch) = first.and_then(|_| keys.begin_batch(self.client_context.namespace())) else {
-            return StepAfterBatch::DispatchSingleCommand;
+            return ActionAfterCommandBatch::DispatchSingleCommand;
         };
         // Reserve space for typical replies: a session for a command with one argument, such as `GET`, and a
         // short status for the others.
         let reply_bytes = |raw_command: RawCommand<'_>| if raw_command.iter().len() == 2 { 768 } else { 8 };
-        self.pipeline.newest_replies.reserve(reader.commands().map(reply_bytes).sum());
+        self.pipeline.staged_replies.reserve(reader.commands().map(reply_bytes).sum());
         let mut tally = keys.counters().redis().start_command_batch();
         let mut started = 0;
         let mut commands = reader.commands();
@@ -100,9 +103,9 @@ impl Connection {
             }
             if group.is_empty() {
                 break if started < PREFETCH_BATCH_SIZE {
-                    StepAfterBatch::Continue
+                    ActionAfterCommandBatch::ContinueCommandLoop
                 } else {
-                    StepAfterBatch::Yield
+                    ActionAfterCommandBatch::YieldToOtherTasks
                 };
             }
             batch.prefetch_records(
@@ -111,9 +114,9 @@ impl Connection {
             for &BufferedCommand { storage_key, command, key_command, raw_command } in &group {
                 if self.pipeline.has_conflicting_command(&[storage_key], key_command.access.may_write) {
                     break 'burst if started == 0 {
-                        StepAfterBatch::DispatchSingleCommand
+                        ActionAfterCommandBatch::DispatchSingleCommand
                     } else {
-                        StepAfterBatch::Continue
+                        ActionAfterCommandBatch::ContinueCommandLoop
                     };
                 }
                 args.clear();
@@ -129,7 +132,7 @@ impl Connection {
                 );
                 started += 1;
                 if !self.pipeline.has_capacity() {
-                    break 'burst StepAfterBatch::Continue;
+                    break 'burst ActionAfterCommandBatch::ContinueCommandLoop;
                 }
             }
         };
@@ -168,7 +171,7 @@ impl Connection {
                 request,
             );
         }
-        match client.acquire_permit(command.audit_name(), key_command.required_role()) {
+        match client.acquire_permit(command.name_for_audit_log(), key_command.required_role()) {
             Ok(permit) => spawn_key_command(
                 client,
                 &mut self.pipeline,
@@ -194,9 +197,9 @@ fn run_inline_or_spawn_command(
     request: KeyCommandInvocation<'_>,
 ) {
     let KeyCommandInvocation { command, key_command, args } = request;
-    let reply_start = pipeline.newest_replies.len();
+    let reply_start = pipeline.staged_replies.len();
     let mut outcome: CommandResult<()> = Ok(());
-    match client.acquire_permit(command.audit_name(), key_command.required_role()) {
+    match client.acquire_permit(command.name_for_audit_log(), key_command.required_role()) {
         Ok(permit) => {
             let mut planner = client.new_write_planner();
             let attempted = batch.attempt_request(
@@ -211,10 +214,10 @@ fn run_inline_or_spawn_command(
                         return None;
                     }
                     match key_command.run(&mut transaction, args) {
-                        Ok(output) => output.encode(version, &mut pipeline.newest_replies),
+                        Ok(output) => output.encode(version, &mut pipeline.staged_replies),
                         Err(error) => outcome = Err(error),
                     }
-                    transaction.finish_single_key(&mut planner)
+                    transaction.plan_single_key_write(&mut planner)
                 },
             );
             match attempted {
@@ -223,7 +226,7 @@ fn run_inline_or_spawn_command(
                 Err(AttemptError::MustWait(wait)) => {
                     // The attempt may already have written a reply, but it changed nothing. The task produces
                     // the real reply.
-                    pipeline.newest_replies.truncate(reply_start);
+                    pipeline.staged_replies.truncate(reply_start);
                     return spawn_key_command(
                         client,
                         pipeline,
@@ -240,8 +243,8 @@ fn run_inline_or_spawn_command(
     tally.record_call(command.table_index, outcome.is_err());
     if let Err(error) = outcome {
         // The write can fail after the handler has written a success reply, so remove that reply first.
-        pipeline.newest_replies.truncate(reply_start);
-        error.encode(version, &mut pipeline.newest_replies);
+        pipeline.staged_replies.truncate(reply_start);
+        error.encode(version, &mut pipeline.staged_replies);
     }
 }
 
@@ -268,7 +271,7 @@ fn spawn_key_command(
             Ok(key_command.run(keys, &args).map_or_else(|error| error, |output| output.into_reply()))
         };
         let outcome = task_client
-            .run_transaction(&permit, names, (key_command.access, wait), &WatchedVersions::new(), run)
+            .run_transaction(&permit, names, (key_command.access, wait), &WatchedKeyVersions::new(), run)
             .await;
         let reply = outcome.unwrap_or_else(Some).unwrap_or(Reply::Nil);
         task_client.record_command_stats(command, &reply);
@@ -276,12 +279,12 @@ fn spawn_key_command(
         reply.encode(version, &mut out);
         // The charge travels with the reply, so the reply counts against the memory budget until the pipeline
         // receives it.
-        let charge = task_client.buffer_account.charge(out.len());
+        let charge = task_client.buffer_memory_account.track_memory(out.len());
         // Sending fails only if the connection has closed.
         drop(reply_tx.send((out, charge)));
     };
     client.server_state.env.spawn.spawn("redis.command", Box::pin(run));
-    let key_usage = KeyUsage { keys, is_write: key_command.access.may_write };
+    let key_usage = InFlightKeyAccess { keys, is_write: key_command.access.may_write };
     pipeline.enqueue_pending_reply(
         &client.server_state.key_service,
         key_usage,

@@ -28,7 +28,7 @@ pub(super) struct LoginState {
 
 /// Completes when an unauthenticated connection must be closed, either because the login timeout has passed
 /// or to make room for a newer connection. Never completes once the client has logged in.
-pub(super) async fn wait_for_unauthenticated_eviction(
+pub(super) async fn wait_for_login_timeout_or_eviction(
     unauthenticated_slot: Option<ConnectionSlot>,
     first_login: CancellationToken,
 ) {
@@ -90,7 +90,7 @@ impl Connection {
         if self.login_state.user_name == user {
             return Ok(());
         }
-        let Ok(guard) = caller.acquire_redis_connection() else {
+        let Ok(guard) = caller.acquire_redis_connection_slot() else {
             self.is_closing = true;
             self.client_context.server_state.report_rejected_connection(user);
             return error(TOO_MANY_CLIENTS_ERROR);

@@ -13,17 +13,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_base::env;
-use sojourn_base::transport::BufferCharge;
+use sojourn_base::transport::BufferMemoryGuard;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
-use self::key_commands::StepAfterBatch;
-use self::login::{DEFAULT_USER, LOGIN_TIMEOUT, LoginState, wait_for_unauthenticated_eviction};
+use self::key_commands::ActionAfterCommandBatch;
+use self::login::{DEFAULT_USER, LOGIN_TIMEOUT, LoginState, wait_for_login_timeout_or_eviction};
 use self::pipeline::ReplyPipeline;
 use super::address::HostPort;
 use super::channels::Subscriber;
 use super::client::{ClientContext, SharedServerState};
-use super::commands::MultiState;
+use super::commands::MultiExecState;
 use super::listener::EstablishedConnection;
 use super::protocol::{CommandLimits, CommandReader, ProtocolVersion, Reply};
 
@@ -49,7 +49,7 @@ pub(super) struct Connection {
     pub(super) client_context: Arc<ClientContext>,
     pub(super) client_name: Bytes,
     pub(super) protocol_version: ProtocolVersion,
-    pub(super) multi_state: MultiState,
+    pub(super) multi_exec_state: MultiExecState,
     /// The connection's pub/sub subscriptions, or `None` if it has none.
     pub(super) subscriber: Option<Subscriber>,
     /// Whether the connection has stopped reading commands. It closes once the pending replies are sent.
@@ -64,7 +64,7 @@ pub(super) struct Connection {
     first_login_signal: CancellationToken,
     /// The memory that the read buffer, the unsent replies and the `MULTI` queue use, as counted against the
     /// node's limit for client buffers.
-    buffer_charge: BufferCharge,
+    buffer_memory_usage: BufferMemoryGuard,
 }
 
 impl Connection {
@@ -80,7 +80,7 @@ impl Connection {
             mut stream,
             local_address,
             peer_address,
-            unauthenticated_slot,
+            unauthenticated_connection_slot,
             _connection_slot,
         } = established;
         let caller = shared.key_service.access_control().caller_for_client(DEFAULT_USER);
@@ -88,11 +88,11 @@ impl Connection {
         let mut connection = Self {
             id,
             local_address,
-            buffer_charge: client_context.buffer_account.charge(0),
+            buffer_memory_usage: client_context.buffer_memory_account.track_memory(0),
             client_context,
             client_name: Bytes::new(),
             protocol_version: ProtocolVersion::Resp2,
-            multi_state: MultiState::default(),
+            multi_exec_state: MultiExecState::default(),
             subscriber: None,
             is_closing: false,
             pipeline: ReplyPipeline::default(),
@@ -105,11 +105,11 @@ impl Connection {
         if connection.is_authenticated()
             && let Err(rejected) = connection.enforce_user_connection_limit(&caller)
         {
-            rejected.encode(ProtocolVersion::Resp2, &mut connection.pipeline.newest_replies);
+            rejected.encode(ProtocolVersion::Resp2, &mut connection.pipeline.staged_replies);
         }
         tokio::select! {
             biased;
-            () = wait_for_unauthenticated_eviction(unauthenticated_slot, connection.first_login_signal.clone()) => {}
+            () = wait_for_login_timeout_or_eviction(unauthenticated_connection_slot, connection.first_login_signal.clone()) => {}
             () = connection.run_command_loop(&mut stream, stopping) => {}
         }
         connection.client_context.server_state.pubsub_broker.remove_subscriber(connection.subscriber.take());
@@ -136,7 +136,7 @@ impl Connection {
         });
         self.client_name = Bytes::new();
         self.protocol_version = ProtocolVersion::Resp2;
-        self.multi_state = MultiState::default();
+        self.multi_exec_state = MultiExecState::default();
         self.has_authenticated = false;
     }
 
@@ -146,18 +146,18 @@ impl Connection {
         let mut stopped = pin!(stopping.child_token().cancelled_owned());
         // Eviction interrupts only waits for the client. It never interrupts a command, because a commit at
         // several owners must not stop halfway.
-        let evicted = self.client_context.buffer_account.eviction_token().clone();
+        let evicted = self.client_context.buffer_memory_account.eviction_token().clone();
         let mut eviction = pin!(evicted.cancelled());
         loop {
             let has_commands = !self.is_closing && self.parse_input(&mut reader);
             if has_commands && self.pipeline.has_capacity() {
                 match self.start_command_batch(&mut reader) {
-                    StepAfterBatch::Continue => {}
+                    ActionAfterCommandBatch::ContinueCommandLoop => {}
                     // Let other connections run their pending commands first, so that all replies are sent
                     // together. Waking a client separately for each of its connections would cost a tenth of
                     // a pipeline's time.
-                    StepAfterBatch::Yield => tokio::task::yield_now().await,
-                    StepAfterBatch::DispatchSingleCommand => {
+                    ActionAfterCommandBatch::YieldToOtherTasks => tokio::task::yield_now().await,
+                    ActionAfterCommandBatch::DispatchSingleCommand => {
                         self.dispatch_command(reader.pop_command()).await;
                         // Yield periodically, because a pipeline of commands that never wait would otherwise
                         // starve other clients on this thread.
@@ -167,20 +167,20 @@ impl Connection {
                 continue;
             }
             // No further command can start now, so send the replies that are ready.
-            self.pipeline.enqueue_newest_replies(&self.client_context.server_state.key_service);
-            self.update_buffer_charge(&reader);
+            self.pipeline.enqueue_staged_replies(&self.client_context.server_state.key_service);
+            self.update_buffer_memory_usage(&reader);
             if !send_output(stream, self.pipeline.take_ready_replies(), &evicted).await
-                || self.is_closing && !self.pipeline.has_queued_segments()
+                || self.is_closing && !self.pipeline.has_queued_replies()
             {
                 return;
             }
-            self.update_buffer_charge(&reader);
+            self.update_buffer_memory_usage(&reader);
             let has_room = !self.is_closing && self.pipeline.has_capacity();
             if has_commands && has_room {
                 continue;
             }
             let may_run_commands = self.is_authenticated();
-            let is_waiting = self.pipeline.has_queued_segments();
+            let is_waiting = self.pipeline.has_queued_replies();
             let receive = poll_fn(|cx| reader.receive_input(|input| pin!(stream.read_buf(input)).poll(cx)));
             // Input and pub/sub messages are read only while the pipeline has capacity, which applies
             // backpressure.
@@ -188,7 +188,7 @@ impl Connection {
                 is_open = self.pipeline.wait_for_next_replies(), if is_waiting => self.is_closing |= !is_open,
                 received = receive, if has_room => self.is_closing = !received.is_ok_and(|bytes| bytes > 0),
                 message = next_pubsub_message(&mut self.subscriber), if has_room => match message {
-                    Some(message) => message.encode(self.protocol_version, &mut self.pipeline.newest_replies),
+                    Some(message) => message.encode(self.protocol_version, &mut self.pipeline.staged_replies),
                     None => return,
                 },
                 () = &mut stopped, if !self.is_closing => self.is_closing = true,
@@ -199,9 +199,10 @@ impl Connection {
         }
     }
 
-    fn update_buffer_charge(&mut self, reader: &CommandReader) {
-        self.buffer_charge
-            .resize(reader.memory_bytes() + self.pipeline.memory_bytes() + self.multi_state.memory_bytes());
+    fn update_buffer_memory_usage(&mut self, reader: &CommandReader) {
+        self.buffer_memory_usage.resize(
+            reader.memory_bytes() + self.pipeline.memory_bytes() + self.multi_exec_state.memory_bytes(),
+        );
     }
 
     /// Parses the received bytes, and returns whether a complete command is available. After a protocol
@@ -214,7 +215,7 @@ impl Connection {
         };
         reader.parse_commands(limits).unwrap_or_else(|malformed| {
             Reply::Error(format!("ERR {malformed}"))
-                .encode(self.protocol_version, &mut self.pipeline.newest_replies);
+                .encode(self.protocol_version, &mut self.pipeline.staged_replies);
             self.is_closing = true;
             false
         })

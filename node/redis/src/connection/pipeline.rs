@@ -7,14 +7,14 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use smallvec::SmallVec;
 use sojourn_model::session::Key;
-use sojourn_service::service::keys::{KeyService, UnacknowledgedWrites};
+use sojourn_service::service::keys::{RedisKeyService, UnacknowledgedWrites};
 
 /// The maximum number of reply segments that one connection can queue. A segment contains the replies of one
 /// or more consecutive commands.
 const QUEUED_REPLY_SEGMENTS_MAX: usize = 512;
 /// The maximum total size of a connection's queued replies and of the arguments of its in-flight commands, in
 /// bytes. No new command starts while the connection is at this limit.
-const QUEUED_SEGMENT_BYTES_MAX: usize = 4 << 20;
+const QUEUED_REPLY_BYTES_MAX: usize = 4 << 20;
 /// The size of the buffered replies, in bytes, at which the connection stops starting commands until it has
 /// sent those replies.
 const REPLY_FLUSH_THRESHOLD_BYTES: usize = 64 << 10;
@@ -25,12 +25,12 @@ type EncodedReplies = Option<Vec<u8>>;
 
 /// The keys that an in-flight command uses, and whether it writes them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct KeyUsage {
+pub(super) struct InFlightKeyAccess {
     pub(super) keys: SmallVec<[Key; 1]>,
     pub(super) is_write: bool,
 }
 
-impl KeyUsage {
+impl InFlightKeyAccess {
     /// Returns whether this in-flight command must finish before a new command on `keys` can start. That is
     /// the case if the two commands share a key and at least one of them writes. `keys` must be sorted.
     fn conflicts_with(&self, keys: &[Key], writes: bool) -> bool {
@@ -43,16 +43,16 @@ impl KeyUsage {
 struct ReplySegment {
     /// The encoded replies (`Ok`), or the future that will produce them (`Err`). Here, `Err` means pending
     /// and is not a failure.
-    replies: Result<EncodedReplies, BoxFuture<'static, EncodedReplies>>,
-    key_usage: KeyUsage,
+    replies_or_future: Result<EncodedReplies, BoxFuture<'static, EncodedReplies>>,
+    in_flight_key_access: InFlightKeyAccess,
     size_bytes: usize,
 }
 
 impl ReplySegment {
     async fn wait_until_complete(&mut self) {
-        if let Err(pending) = &mut self.replies {
-            self.replies = Ok(pending.await);
-            self.key_usage = KeyUsage::default();
+        if let Err(pending) = &mut self.replies_or_future {
+            self.replies_or_future = Ok(pending.await);
+            self.in_flight_key_access = InFlightKeyAccess::default();
         }
     }
 }
@@ -67,10 +67,10 @@ pub(super) struct ReplyPipeline {
     /// The encoded replies that can be sent now.
     ready_replies: Vec<u8>,
     queued_segments: VecDeque<ReplySegment>,
-    queued_segment_bytes: usize,
+    queued_reply_bytes: usize,
     /// The replies of the most recent commands. They must not be sent until the writes in
     /// `unacknowledged_writes` are acknowledged.
-    pub(super) newest_replies: Vec<u8>,
+    pub(super) staged_replies: Vec<u8>,
     pub(super) unacknowledged_writes: UnacknowledgedWrites,
 }
 
@@ -78,45 +78,50 @@ impl ReplyPipeline {
     /// Returns whether the pipeline is below its size limits, so that the connection may start another
     /// command. Otherwise, the connection must first send some replies.
     pub(super) fn has_capacity(&self) -> bool {
-        self.ready_replies.len() + self.newest_replies.len() < REPLY_FLUSH_THRESHOLD_BYTES
+        self.ready_replies.len() + self.staged_replies.len() < REPLY_FLUSH_THRESHOLD_BYTES
             && self.queued_segments.len() < QUEUED_REPLY_SEGMENTS_MAX
-            && self.queued_segment_bytes < QUEUED_SEGMENT_BYTES_MAX
+            && self.queued_reply_bytes < QUEUED_REPLY_BYTES_MAX
     }
 
     /// Returns the memory that the unsent replies and the arguments of in-flight commands use, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
         let segment_size = |segment: &ReplySegment| {
-            segment.replies.as_ref().ok().and_then(Option::as_ref).map_or(segment.size_bytes, Vec::len)
+            segment
+                .replies_or_future
+                .as_ref()
+                .ok()
+                .and_then(Option::as_ref)
+                .map_or(segment.size_bytes, Vec::len)
         };
         self.ready_replies.len()
-            + self.newest_replies.len()
+            + self.staged_replies.len()
             + self.queued_segments.iter().map(segment_size).sum::<usize>()
     }
 
-    pub(super) fn has_queued_segments(&self) -> bool {
+    pub(super) fn has_queued_replies(&self) -> bool {
         !self.queued_segments.is_empty()
     }
 
     #[inline]
     pub(super) fn has_conflicting_command(&self, keys: &[Key], writes: bool) -> bool {
-        self.queued_segments.iter().any(|segment| segment.key_usage.conflicts_with(keys, writes))
+        self.queued_segments.iter().any(|segment| segment.in_flight_key_access.conflicts_with(keys, writes))
     }
 
     /// Moves the replies of the latest commands (`staged_replies`) to the end of the send queue. If those
     /// commands made writes that the replicas have not acknowledged yet, the replies are not sent until the
     /// acknowledgment arrives.
-    pub(super) fn enqueue_newest_replies(&mut self, service: &Arc<KeyService>) {
-        if self.newest_replies.is_empty() {
+    pub(super) fn enqueue_staged_replies(&mut self, service: &Arc<RedisKeyService>) {
+        if self.staged_replies.is_empty() {
             return;
         }
-        let replies = std::mem::take(&mut self.newest_replies);
+        let replies = std::mem::take(&mut self.staged_replies);
         let size_bytes = replies.len();
         if self.unacknowledged_writes.is_empty() {
             match self.queued_segments.is_empty() {
                 true => self.append_ready_replies(replies),
                 false => self.push_segment(ReplySegment {
-                    replies: Ok(Some(replies)),
-                    key_usage: KeyUsage::default(),
+                    replies_or_future: Ok(Some(replies)),
+                    in_flight_key_access: InFlightKeyAccess::default(),
                     size_bytes,
                 }),
             }
@@ -136,25 +141,29 @@ impl ReplyPipeline {
         };
         // The writes are already applied, so later commands on their keys need not wait. The write flag only
         // makes `wait_for_earlier_commands` wait for the acknowledgment.
-        let key_usage = KeyUsage { keys: SmallVec::new(), is_write: true };
-        self.push_segment(ReplySegment { replies: Err(Box::pin(acknowledge)), key_usage, size_bytes });
+        let in_flight_key_access = InFlightKeyAccess { keys: SmallVec::new(), is_write: true };
+        self.push_segment(ReplySegment {
+            replies_or_future: Err(Box::pin(acknowledge)),
+            in_flight_key_access,
+            size_bytes,
+        });
     }
 
     /// Queues a future for the reply of a command that runs in another task. `size_bytes` is the size of the
     /// command's arguments.
     pub(super) fn enqueue_pending_reply(
         &mut self,
-        service: &Arc<KeyService>,
-        key_usage: KeyUsage,
+        service: &Arc<RedisKeyService>,
+        in_flight_key_access: InFlightKeyAccess,
         size_bytes: usize,
         reply: BoxFuture<'static, EncodedReplies>,
     ) {
-        self.enqueue_newest_replies(service);
-        self.push_segment(ReplySegment { replies: Err(reply), key_usage, size_bytes });
+        self.enqueue_staged_replies(service);
+        self.push_segment(ReplySegment { replies_or_future: Err(reply), in_flight_key_access, size_bytes });
     }
 
     fn push_segment(&mut self, segment: ReplySegment) {
-        self.queued_segment_bytes += segment.size_bytes;
+        self.queued_reply_bytes += segment.size_bytes;
         self.queued_segments.push_back(segment);
     }
 
@@ -162,8 +171,10 @@ impl ReplyPipeline {
     /// they share a key and at least one of them writes. `writes` is true if the new command writes. `keys`
     /// must be sorted.
     pub(super) async fn wait_for_conflicting_commands(&mut self, keys: &[Key], writes: bool) {
-        for segment in
-            self.queued_segments.iter_mut().filter(|segment| segment.key_usage.conflicts_with(keys, writes))
+        for segment in self
+            .queued_segments
+            .iter_mut()
+            .filter(|segment| segment.in_flight_key_access.conflicts_with(keys, writes))
         {
             segment.wait_until_complete().await;
         }
@@ -171,10 +182,16 @@ impl ReplyPipeline {
 
     /// Waits until all earlier writes are acknowledged. If `include_reads` is true, also waits for all
     /// earlier reads.
-    pub(super) async fn wait_for_earlier_commands(&mut self, service: &Arc<KeyService>, include_reads: bool) {
-        self.enqueue_newest_replies(service);
-        for segment in
-            self.queued_segments.iter_mut().filter(|segment| segment.key_usage.is_write || include_reads)
+    pub(super) async fn wait_for_earlier_commands(
+        &mut self,
+        service: &Arc<RedisKeyService>,
+        include_reads: bool,
+    ) {
+        self.enqueue_staged_replies(service);
+        for segment in self
+            .queued_segments
+            .iter_mut()
+            .filter(|segment| segment.in_flight_key_access.is_write || include_reads)
         {
             segment.wait_until_complete().await;
         }
@@ -194,14 +211,14 @@ impl ReplyPipeline {
             if futures::poll!(std::pin::pin!(segment.wait_until_complete())).is_pending() {
                 break;
             }
-            let Some(ReplySegment { replies: Ok(Some(replies)), size_bytes, .. }) =
+            let Some(ReplySegment { replies_or_future: Ok(Some(replies)), size_bytes, .. }) =
                 self.queued_segments.pop_front()
             else {
                 // Drop all later replies, because the client would match them to the wrong commands.
                 *self = Self { ready_replies: self.take_ready_replies(), ..Self::default() };
                 return false;
             };
-            self.queued_segment_bytes -= size_bytes;
+            self.queued_reply_bytes -= size_bytes;
             self.append_ready_replies(replies);
         }
         true

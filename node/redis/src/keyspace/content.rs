@@ -25,7 +25,7 @@ use sojourn_service::service::keys::{
     JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, REDIS_SET_NAME, STRING_VALUE_ATTRIBUTE,
 };
 
-use super::json::{join_object, split_object, take_members_in_order};
+use super::json::{extract_members_in_given_order, join_object, split_object};
 
 /// The attribute names that Sojourn reserves in a key's record. They store the key's string value, the order
 /// of its JSON members, and the key's name. User data with one of these names, such as a hash field, is never
@@ -37,7 +37,7 @@ const RESERVED_ATTRIBUTES: [&str; 3] =
 const ESCAPED_FIELD_PREFIX: &str = "redis.field:";
 /// The maximum number of members in a JSON object whose members are stored separately, so that concurrent
 /// changes to them can merge. A larger object is stored as one string.
-const SPLIT_JSON_MEMBERS_MAX: usize = 200;
+const MEMBERS_PER_SPLIT_JSON_OBJECT_MAX: usize = 200;
 
 pub(crate) type HashFields<'r> = BTreeMap<Cow<'r, [u8]>, Cow<'r, [u8]>>;
 pub(crate) type SetMembers = BTreeSet<Bytes>;
@@ -53,12 +53,12 @@ pub(crate) enum KeyContent<'r> {
 
 /// Flags that describe how a Redis key is stored in its record.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct RecordFlags {
+pub(super) struct KeyStorageFlags {
     pub(super) stores_key_name: bool,
     /// Whether each write must compare the key's new content with the whole stored record, to find the stored
     /// entries that it must remove. This is needed in two cases: the record stores a JSON object member by
     /// member, or concurrent writes have left it with several Redis types, such as both a string and a hash.
-    pub(super) needs_full_diff: bool,
+    pub(super) writes_must_diff_whole_record: bool,
 }
 
 impl<'r> KeyContent<'r> {
@@ -67,8 +67,8 @@ impl<'r> KeyContent<'r> {
     #[inline]
     pub(super) fn from_record(
         view: &mut SessionView<'r>,
-    ) -> Result<(Option<Self>, RecordFlags), DecodeError> {
-        let mut layout = RecordFlags::default();
+    ) -> Result<(Option<Self>, KeyStorageFlags), DecodeError> {
+        let mut layout = KeyStorageFlags::default();
         let mut string_value = None;
         let mut order = None;
         let mut attributes = Vec::new();
@@ -82,7 +82,7 @@ impl<'r> KeyContent<'r> {
             ContentEntry::Set(..) | ContentEntry::Counter(..) => {}
         })?;
         let types = [string_value.is_some(), !members.is_empty(), !attributes.is_empty()];
-        layout.needs_full_diff =
+        layout.writes_must_diff_whole_record =
             order.is_some() || types.into_iter().filter(|is_present| *is_present).count() > 1;
         let content = match (string_value, order) {
             (Some(string_value), _) => Some(Self::String(string_value.into())),
@@ -91,7 +91,8 @@ impl<'r> KeyContent<'r> {
                 // concurrently.
                 let json = attributes.into_iter().filter(|(_, kind, _)| *kind == ValueKind::Json);
                 let mut others = json.map(|(name, _, value)| (name, value)).collect();
-                let ordered = take_members_in_order(str::from_utf8(order).unwrap_or_default(), &mut others);
+                let ordered =
+                    extract_members_in_given_order(str::from_utf8(order).unwrap_or_default(), &mut others);
                 Some(Self::String(join_object(ordered.iter().chain(&others).copied()).into()))
             }
             _ if !members.is_empty() => Some(Self::Set(members.into_iter().collect())),
@@ -120,7 +121,7 @@ impl<'r> KeyContent<'r> {
         match self {
             Self::String(value) => value.len(),
             Self::Hash(fields) => {
-                fields.iter().map(|(field, value)| attribute_name_len(field) + value.len()).sum()
+                fields.iter().map(|(field, value)| stored_field_name_len(field) + value.len()).sum()
             }
             Self::Set(members) => members.iter().map(Bytes::len).sum(),
         }
@@ -162,9 +163,9 @@ impl<'r> KeyContent<'r> {
 fn json_object_to_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
     let members = split_object(value)?;
     let is_valid_name = |name: &str| !name.is_empty() && !RESERVED_ATTRIBUTES.contains(&name);
-    let by_name = members
-        .to_map()
-        .filter(|all| all.len() <= SPLIT_JSON_MEMBERS_MAX && all.keys().all(|name| is_valid_name(name)))?;
+    let by_name = members.to_map().filter(|all| {
+        all.len() <= MEMBERS_PER_SPLIT_JSON_OBJECT_MAX && all.keys().all(|name| is_valid_name(name))
+    })?;
     let json = |text: String| Value { kind: ValueKind::Json, bytes: text.into() };
     let order = serde_json::Value::from_iter(members.0.iter().map(|(name, _)| &**name)).to_string();
     // The order attribute stores all names a second time. Limit its size, so that the record stays within its
@@ -185,21 +186,21 @@ pub(super) fn field_to_attribute(field: &[u8], value: &[u8]) -> (Name, Value) {
 
 /// Returns the hash field's name as a string, or `None` if the name must be escaped before it can be stored
 /// in a record.
-fn unescaped_attribute_name(field: &[u8]) -> Option<&str> {
+fn field_as_valid_attribute_name(field: &[u8]) -> Option<&str> {
     str::from_utf8(field).ok().filter(|name| {
         !name.is_empty() && !RESERVED_ATTRIBUTES.contains(name) && !name.starts_with(ESCAPED_FIELD_PREFIX)
     })
 }
 
 pub(super) fn field_to_attribute_name(field: &[u8]) -> Name {
-    unescaped_attribute_name(field)
+    field_as_valid_attribute_name(field)
         .map_or_else(|| format!("{ESCAPED_FIELD_PREFIX}{}", URL_SAFE_NO_PAD.encode(field)).into(), Name::from)
 }
 
 /// Returns the length, in bytes, of the attribute name under which a hash field is stored. This includes any
 /// escaping.
-pub(super) fn attribute_name_len(field: &[u8]) -> usize {
-    unescaped_attribute_name(field)
+pub(super) fn stored_field_name_len(field: &[u8]) -> usize {
+    field_as_valid_attribute_name(field)
         .map_or(ESCAPED_FIELD_PREFIX.len() + (4 * field.len()).div_ceil(3), str::len)
 }
 

@@ -29,7 +29,7 @@ pub(super) type JsonMember<'a> = (&'a str, &'a [u8]);
 
 /// Removes the members that `order` names from `members`, and returns them in the order in which it names
 /// them. `order` is the text of a JSON array of member names. `members` must be sorted by name.
-pub(super) fn take_members_in_order<'a>(
+pub(super) fn extract_members_in_given_order<'a>(
     order: &str,
     members: &mut Vec<JsonMember<'a>>,
 ) -> Vec<JsonMember<'a>> {

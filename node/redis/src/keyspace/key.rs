@@ -10,21 +10,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::session::Generation;
-use sojourn_service::service::keys::{KeyRequestContext, KeyStatus, KeyView};
+use sojourn_service::service::keys::{KeyRequestContext, KeyStatus, RedisKeyView};
 
-use super::content::{HashFields, KeyContent, RecordFlags, SetMembers, attribute_name_len};
+use super::content::{HashFields, KeyContent, KeyStorageFlags, SetMembers, stored_field_name_len};
 use crate::error::{CommandResult, WRONG_TYPE_ERROR, error};
 
 /// The state of one Redis key during a transaction, including the changes that have not been committed yet.
 pub(crate) struct TransactionKey<'r> {
     pub(super) name: &'r [u8],
-    pub(super) key_context: &'r KeyRequestContext<'r>,
+    pub(super) request_context: &'r KeyRequestContext<'r>,
     pub(super) stored_state: StoredKeyState<'r>,
     pub(super) content: Option<KeyContent<'r>>,
     /// The time at which the key's TTL expires, in milliseconds since the Unix epoch. `None` if the key has
     /// no TTL.
     pub(super) expires_at_ms: Option<u64>,
-    pub(super) edits: KeyChanges,
+    pub(super) pending_changes: PendingKeyChanges,
 }
 
 /// The state of a key at the start of the transaction.
@@ -34,13 +34,13 @@ pub(super) struct StoredKeyState<'r> {
     /// Whether the same storage record can be used again if the key is recreated after a delete or an expiry.
     /// `false` if nodes of the previous release must still be able to read the record, because they cannot
     /// decode a reused record.
-    pub(super) is_record_reusable: bool,
+    pub(super) can_reuse_record_after_delete: bool,
     /// The key's encoded record, or `None` if the key is not live, for example because it has expired or was
     /// deleted. The record can be present but empty, if its last hash field or set member was removed.
-    pub(super) live_record: Option<&'r Bytes>,
+    pub(super) encoded_record_if_live: Option<&'r Bytes>,
     pub(super) has_content: bool,
     pub(super) has_ttl: bool,
-    pub(super) record_flags: RecordFlags,
+    pub(super) storage_flags: KeyStorageFlags,
     pub(super) principal: &'r str,
     /// The end of the key's maximum lifetime, in milliseconds since the Unix epoch. The key expires at this
     /// time even if its TTL is extended. If the key does not exist, this is an upper bound for the deadline
@@ -49,63 +49,63 @@ pub(super) struct StoredKeyState<'r> {
 }
 
 #[derive(Default)]
-pub(super) struct KeyChanges {
+pub(super) struct PendingKeyChanges {
     /// Whether a read command used the key before any command of this transaction wrote it.
     pub(super) was_read_before_write: bool,
     pub(super) is_content_written: bool,
     /// Whether the stored content was replaced as a whole, for example by a delete, a rename or a change of
     /// type.
-    pub(super) is_content_replaced: bool,
+    pub(super) is_content_fully_replaced: bool,
     /// The names of the hash fields or set members that were written or removed.
     pub(super) changed_fields_or_members: BTreeSet<Bytes>,
     pub(super) is_ttl_changed: bool,
     /// Whether the transaction expired the key by setting its expiry time in the past. This is tracked
     /// separately from a delete, because only a delete counts as a session logout, which can block later
     /// writes to the key.
-    pub(super) has_expired: bool,
+    pub(super) is_expiry_set_in_past: bool,
     pub(super) is_deleted: bool,
     /// Whether the key had content when it was deleted.
-    pub(super) was_deleted_with_content: bool,
+    pub(super) existed_when_deleted: bool,
     /// Whether subscribers should receive a `del` event for the key.
     pub(super) emits_del_event: bool,
 }
 
 impl<'r> TransactionKey<'r> {
     #[inline(always)]
-    pub(super) fn new_absent(name: &'r [u8], key_context: &'r KeyRequestContext<'r>) -> Self {
+    pub(super) fn new_absent(name: &'r [u8], request_context: &'r KeyRequestContext<'r>) -> Self {
         let stored_state = StoredKeyState {
             status: KeyStatus::NoRecord,
             generation: Generation::NONE,
-            is_record_reusable: true,
-            live_record: None,
+            can_reuse_record_after_delete: true,
+            encoded_record_if_live: None,
             has_content: false,
             has_ttl: false,
-            record_flags: RecordFlags::default(),
+            storage_flags: KeyStorageFlags::default(),
             principal: "",
             absolute_deadline_ms: None,
         };
         Self {
             name,
-            key_context,
+            request_context,
             stored_state,
             content: None,
             expires_at_ms: None,
-            edits: KeyChanges::default(),
+            pending_changes: PendingKeyChanges::default(),
         }
     }
 
     /// Loads the key's stored content, TTL and status from `key_view`. The key must have just been created by
     /// [`Self::new_absent`].
     #[inline]
-    pub(crate) fn load_stored_state<'o: 'r>(&mut self, key_view: &mut KeyView<'o>) -> CommandResult<()> {
+    pub(crate) fn load_stored_state<'o: 'r>(&mut self, key_view: &mut RedisKeyView<'o>) -> CommandResult<()> {
         self.stored_state.status = key_view.status;
         self.stored_state.generation = key_view.generation;
-        self.stored_state.is_record_reusable = key_view.is_record_reusable;
-        self.stored_state.absolute_deadline_ms = key_view.absolute_deadline_ms_max;
+        self.stored_state.can_reuse_record_after_delete = key_view.can_recreate_key_in_same_record;
+        self.stored_state.absolute_deadline_ms = key_view.new_record_deadline_ms_max;
         if let Some(live) = &mut key_view.live_key {
-            (self.content, self.stored_state.record_flags) =
+            (self.content, self.stored_state.storage_flags) =
                 KeyContent::from_record(&mut live.record_view).map_err(Failure::from)?;
-            self.stored_state.live_record = Some(live.record_view.record());
+            self.stored_state.encoded_record_if_live = Some(live.record_view.record());
             self.stored_state.has_content = self.content.is_some();
             self.stored_state.principal = live.principal;
             self.stored_state.absolute_deadline_ms = live.absolute_deadline_ms();
@@ -119,7 +119,7 @@ impl<'r> TransactionKey<'r> {
     /// nothing if the transaction has already written the key, because the command then read the
     /// transaction's own value.
     pub(crate) fn mark_as_read(&mut self) {
-        self.edits.was_read_before_write |= !self.edits.is_content_written;
+        self.pending_changes.was_read_before_write |= !self.pending_changes.is_content_written;
     }
 
     pub(crate) fn content(&self) -> Option<&KeyContent<'r>> {
@@ -158,9 +158,12 @@ impl<'r> TransactionKey<'r> {
     /// earliest of three times: the end of its TTL, the end of its maximum lifetime, and the timeout that its
     /// namespace's policy sets.
     pub(crate) fn effective_expiry_ms(&self) -> Option<u64> {
-        let is_same_generation = self.stored_state.live_record.is_some() && !self.edits.is_deleted;
+        let is_same_generation =
+            self.stored_state.encoded_record_if_live.is_some() && !self.pending_changes.is_deleted;
         let by_policy = match self.stored_state.status {
-            KeyStatus::Live { policy_expires_at_ms } if !self.edits.is_ttl_changed => policy_expires_at_ms,
+            KeyStatus::Live { policy_imposed_expiry_ms } if !self.pending_changes.is_ttl_changed => {
+                policy_imposed_expiry_ms
+            }
             _ => None,
         };
         let absolute = self.stored_state.absolute_deadline_ms.filter(|_| is_same_generation);
@@ -171,40 +174,41 @@ impl<'r> TransactionKey<'r> {
     /// TTL, the expiry is capped at that TTL, even if `at_ms` is `None`. A time in the past expires the key
     /// immediately.
     pub(crate) fn set_expiry(&mut self, at_ms: Option<u64>) {
-        let KeyRequestContext { now_ms, limits, .. } = self.key_context;
+        let KeyRequestContext { now_ms, limits, .. } = self.request_context;
         let latest_ms = limits.ttl_ms_max.map(|ttl_ms| now_ms.saturating_add(ttl_ms));
         self.expires_at_ms = at_ms.into_iter().chain(latest_ms).min();
-        self.edits.is_ttl_changed = true;
+        self.pending_changes.is_ttl_changed = true;
         if self.expires_at_ms.is_some_and(|at_ms| at_ms <= *now_ms) {
             self.take_content();
-            self.edits.has_expired = true;
+            self.pending_changes.is_expiry_set_in_past = true;
         }
     }
 
     pub(crate) fn check_string_size(&self, bytes: usize) -> CommandResult<()> {
-        let limits = &self.key_context.limits;
+        let limits = &self.request_context.limits;
         check_size_limit("a string", bytes, limits.value_bytes_max.min(limits.content_bytes_max), "bytes")
     }
 
     /// Replaces the key's content with a string. An existing key keeps its TTL.
     pub(crate) fn set_string(&mut self, value: Vec<u8>) -> CommandResult<()> {
         self.check_string_size(value.len())?;
-        self.edits.is_content_replaced |= !matches!(self.content, Some(KeyContent::String(_)));
-        self.begin_write();
+        self.pending_changes.is_content_fully_replaced |=
+            !matches!(self.content, Some(KeyContent::String(_)));
+        self.prepare_for_content_write();
         self.content = Some(KeyContent::String(Cow::Owned(value)));
         Ok(())
     }
 
     /// Sets hash fields, and returns the number of fields that did not exist before.
     pub(crate) fn set_hash_fields(&mut self, pairs: BTreeMap<&[u8], &[u8]>) -> CommandResult<usize> {
-        let limits = self.key_context.limits;
+        let limits = self.request_context.limits;
         let fields = self.as_hash()?;
         let mut bytes = self.content.as_ref().map_or(0, KeyContent::size_bytes);
         let mut added = 0;
         for (field, value) in &pairs {
             check_size_limit("a hash field value", value.len(), limits.value_bytes_max, "bytes")?;
             let old = fields.and_then(|fields| fields.get(*field));
-            bytes = bytes + value.len() + old.map_or(attribute_name_len(field), |_| 0)
+            bytes = bytes + value.len() + old.map_or(stored_field_name_len(field), |_| 0)
                 - old.map_or(0, |old| old.len());
             added += usize::from(old.is_none());
         }
@@ -219,8 +223,10 @@ impl<'r> TransactionKey<'r> {
                 "fields",
             )?;
         }
-        self.begin_write();
-        self.edits.changed_fields_or_members.extend(pairs.keys().map(|field| Bytes::copy_from_slice(field)));
+        self.prepare_for_content_write();
+        self.pending_changes
+            .changed_fields_or_members
+            .extend(pairs.keys().map(|field| Bytes::copy_from_slice(field)));
         if let KeyContent::Hash(fields) = self.content.get_or_insert(KeyContent::Hash(HashFields::new())) {
             fields.extend(
                 pairs.into_iter().map(|(field, value)| (field.to_vec().into(), value.to_vec().into())),
@@ -231,7 +237,7 @@ impl<'r> TransactionKey<'r> {
 
     /// Adds members to a set, and returns the number of members that were not present before.
     pub(crate) fn add_set_members(&mut self, members: &[&[u8]]) -> CommandResult<usize> {
-        let limits = self.key_context.limits;
+        let limits = self.request_context.limits;
         let present = self.as_set()?;
         let is_new = |member: &&&[u8]| present.is_none_or(|present| !present.contains(**member));
         let new: SetMembers =
@@ -249,8 +255,8 @@ impl<'r> TransactionKey<'r> {
             limits.set_members_max,
             "members",
         )?;
-        self.begin_write();
-        self.edits.changed_fields_or_members.extend(new.iter().cloned());
+        self.prepare_for_content_write();
+        self.pending_changes.changed_fields_or_members.extend(new.iter().cloned());
         if let KeyContent::Set(present) = self.content.get_or_insert(KeyContent::Set(SetMembers::new())) {
             present.extend(new);
         }
@@ -269,12 +275,12 @@ impl<'r> TransactionKey<'r> {
             };
             if was_present {
                 removed += 1;
-                self.edits.is_content_written = true;
-                self.edits.changed_fields_or_members.insert(Bytes::copy_from_slice(name));
+                self.pending_changes.is_content_written = true;
+                self.pending_changes.changed_fields_or_members.insert(Bytes::copy_from_slice(name));
             }
             if is_empty {
                 self.take_content();
-                self.edits.emits_del_event = true;
+                self.pending_changes.emits_del_event = true;
             }
         }
         removed
@@ -283,40 +289,40 @@ impl<'r> TransactionKey<'r> {
     /// Deletes the key, and returns whether it existed. If the key stores a web session, this logs the
     /// session out.
     pub(crate) fn delete(&mut self) -> bool {
-        let existed = self.take_for_rename().is_some();
-        self.edits.emits_del_event |= existed;
+        let existed = self.delete_and_take_content().is_some();
+        self.pending_changes.emits_del_event |= existed;
         existed
     }
 
     /// Deletes the key, and returns its content and expiry time so that they can be moved to another key.
-    pub(crate) fn take_for_rename(&mut self) -> Option<(KeyContent<'r>, Option<u64>)> {
+    pub(crate) fn delete_and_take_content(&mut self) -> Option<(KeyContent<'r>, Option<u64>)> {
         let expires_at_ms = self.expires_at_ms;
-        self.edits.is_deleted = true;
-        self.edits.was_deleted_with_content |= self.exists();
+        self.pending_changes.is_deleted = true;
+        self.pending_changes.existed_when_deleted |= self.exists();
         Some((self.take_content()?, expires_at_ms))
     }
 
     /// Replaces the key's content and expiry time. `RENAME` calls this on its destination key.
-    pub(crate) fn replace_from_rename(&mut self, content: KeyContent<'r>, expires_at_ms: Option<u64>) {
-        self.begin_write();
-        self.edits.is_content_replaced = true;
+    pub(crate) fn replace_content_and_expiry(&mut self, content: KeyContent<'r>, expires_at_ms: Option<u64>) {
+        self.prepare_for_content_write();
+        self.pending_changes.is_content_fully_replaced = true;
         self.content = Some(content);
         self.set_expiry(expires_at_ms);
     }
 
     fn take_content(&mut self) -> Option<KeyContent<'r>> {
-        self.edits.is_content_replaced = true;
+        self.pending_changes.is_content_fully_replaced = true;
         self.content.take()
     }
 
-    fn begin_write(&mut self) {
+    fn prepare_for_content_write(&mut self) {
         if self.content.is_none() {
             // A new key must not inherit the TTL of content that was deleted earlier. This also applies the
             // namespace's maximum TTL.
             self.set_expiry(None);
         }
-        self.edits.is_content_written = true;
-        self.edits.has_expired = false;
+        self.pending_changes.is_content_written = true;
+        self.pending_changes.is_expiry_set_in_past = false;
     }
 }
 

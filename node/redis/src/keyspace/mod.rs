@@ -21,12 +21,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
-use sojourn_model::command::KeyWrite;
-use sojourn_service::service::keys::{HandlerOutcome, KeyRequestContext, KeyView};
+use sojourn_model::command::RedisKeyWrite;
+use sojourn_service::service::keys::{CommandHandlerOutcome, KeyRequestContext, RedisKeyView};
 
 pub(super) use content::{HashFields, KeyContent, SetMembers};
 pub(super) use key::TransactionKey;
-pub(super) use plan::{CommitEffects, LOGOUT_RULES_BY_TAG, WritePlanner};
+pub(super) use plan::{CommitEffects, LOGOUT_RULES_BY_STORED_CODE, WritePlanner};
 pub(super) use read_history::ReadHistory;
 
 use super::error::{CommandResult, error};
@@ -49,7 +49,7 @@ pub(super) fn check_reply_size(bytes: usize) -> CommandResult<()> {
 /// The working set of keys for one command, script or `MULTI` block. Changes stay in memory until the
 /// transaction finishes.
 pub(super) struct Transaction<'r> {
-    key_context: &'r KeyRequestContext<'r>,
+    request_context: &'r KeyRequestContext<'r>,
     keys: SmallVec<[TransactionKey<'r>; 1]>,
     /// The position of each key in `keys`, by name. Empty if the transaction has only one key.
     key_index_by_name: BTreeMap<&'r [u8], usize>,
@@ -62,11 +62,11 @@ pub(super) struct Transaction<'r> {
 
 impl<'r> Transaction<'r> {
     pub(super) fn from_key_views(
-        keys: Vec<(&'r [u8], KeyView<'r>)>,
-        key_context: &'r KeyRequestContext<'r>,
+        keys: Vec<(&'r [u8], RedisKeyView<'r>)>,
+        request_context: &'r KeyRequestContext<'r>,
     ) -> CommandResult<Self> {
         let open = |(name, mut key_view)| {
-            let mut key = TransactionKey::new_absent(name, key_context);
+            let mut key = TransactionKey::new_absent(name, request_context);
             key.load_stored_state(&mut key_view).map(|()| key)
         };
         let keys: SmallVec<[TransactionKey<'r>; 1]> =
@@ -80,7 +80,7 @@ impl<'r> Transaction<'r> {
                 .collect(),
         };
         Ok(Self {
-            key_context,
+            request_context,
             keys,
             key_index_by_name,
             undeclared_keys: BTreeMap::new(),
@@ -92,10 +92,10 @@ impl<'r> Transaction<'r> {
     /// Creates a transaction for a single key, without loading the key's stored state. The caller must load
     /// that state afterward. Loading it in place avoids moving a large struct, which would slow down `GET`.
     #[inline(always)]
-    pub(super) fn for_single_key(name: &'r [u8], key_context: &'r KeyRequestContext<'r>) -> Self {
-        let keys = SmallVec::from_buf([TransactionKey::new_absent(name, key_context)]);
+    pub(super) fn for_single_key(name: &'r [u8], request_context: &'r KeyRequestContext<'r>) -> Self {
+        let keys = SmallVec::from_buf([TransactionKey::new_absent(name, request_context)]);
         Self {
-            key_context,
+            request_context,
             keys,
             key_index_by_name: BTreeMap::new(),
             undeclared_keys: BTreeMap::new(),
@@ -107,7 +107,7 @@ impl<'r> Transaction<'r> {
     /// Returns the current time that all commands of the transaction use, in milliseconds since the Unix
     /// epoch.
     pub(super) fn now_ms(&self) -> u64 {
-        self.key_context.now_ms
+        self.request_context.now_ms
     }
 
     #[inline]
@@ -123,19 +123,19 @@ impl<'r> Transaction<'r> {
             None => self
                 .undeclared_keys
                 .entry(Bytes::copy_from_slice(name))
-                .or_insert_with(|| TransactionKey::new_absent(&[], self.key_context)),
+                .or_insert_with(|| TransactionKey::new_absent(&[], self.request_context)),
         }
     }
 
     /// Counts `bytes` against the reply size limit, and fails if the limit is exceeded.
-    pub(super) fn charge_reply_bytes(&mut self, bytes: usize) -> CommandResult<()> {
+    pub(super) fn count_reply_bytes_against_limit(&mut self, bytes: usize) -> CommandResult<()> {
         self.total_reply_bytes += bytes;
         check_reply_size(self.total_reply_bytes)
     }
 
     /// Counts `bytes` against the limit on the data that a script or `MULTI` block may pass to its commands.
     /// Fails if the limit is exceeded.
-    pub(super) fn charge_input_bytes(&mut self, bytes: usize) -> CommandResult<()> {
+    pub(super) fn count_input_bytes_against_limit(&mut self, bytes: usize) -> CommandResult<()> {
         self.total_input_bytes += bytes;
         if self.total_input_bytes > TRANSACTION_INPUT_BYTES_MAX {
             return error(format!(
@@ -148,19 +148,19 @@ impl<'r> Transaction<'r> {
     /// Runs one command of a script or `MULTI` block, and adds the size of its reply to the transaction's
     /// total. Fails if the total exceeds the reply size limit. Some commands add to that total themselves
     /// while they run. Their additions are undone, so that no reply is counted twice.
-    pub(super) fn run_and_charge_reply(
+    pub(super) fn run_and_count_reply_bytes(
         &mut self,
         run: impl FnOnce(&mut Self) -> CommandResult<Reply>,
     ) -> CommandResult<Reply> {
         let before = self.total_reply_bytes;
         let reply = run(self)?;
         check_reply_size(std::mem::replace(&mut self.total_reply_bytes, before))?;
-        self.charge_reply_bytes(reply.memory_bytes())?;
+        self.count_reply_bytes_against_limit(reply.memory_bytes())?;
         Ok(reply)
     }
 
     /// Returns the total size of the transaction's replies and command inputs so far, in bytes.
-    pub(super) fn charged_bytes(&self) -> usize {
+    pub(super) fn total_input_and_reply_bytes(&self) -> usize {
         self.total_reply_bytes + self.total_input_bytes
     }
 
@@ -172,22 +172,22 @@ impl<'r> Transaction<'r> {
 
     /// Returns the storage writes that commit the transaction. If a script used keys that it did not declare,
     /// returns their names instead, so that the caller can load them and rerun the transaction.
-    pub(super) fn finish(self, planner: &mut WritePlanner<'_>) -> HandlerOutcome {
+    pub(super) fn plan_writes_to_commit(self, planner: &mut WritePlanner<'_>) -> CommandHandlerOutcome {
         if !self.are_all_used_keys_loaded() {
-            return HandlerOutcome::NeedsMoreKeys(self.undeclared_keys.into_keys().collect());
+            return CommandHandlerOutcome::NeedsMoreKeys(self.undeclared_keys.into_keys().collect());
         }
         let mut keys = self.keys;
-        HandlerOutcome::Commit(
+        CommandHandlerOutcome::Commit(
             keys.iter_mut()
                 .enumerate()
-                .filter_map(|(index, key)| Some((index, planner.plan_key(key)?)))
+                .filter_map(|(index, key)| Some((index, planner.plan_key_write(key)?)))
                 .collect(),
         )
     }
 
     /// Returns the write to commit for a single-key transaction, if there is one.
     #[inline]
-    pub(super) fn finish_single_key(&mut self, planner: &mut WritePlanner<'_>) -> Option<KeyWrite> {
-        planner.plan_key(self.keys.first_mut()?)
+    pub(super) fn plan_single_key_write(&mut self, planner: &mut WritePlanner<'_>) -> Option<RedisKeyWrite> {
+        planner.plan_key_write(self.keys.first_mut()?)
     }
 }

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sojourn_config::AfterDelete;
+use sojourn_config::WriteAfterDeleteRule;
 use sojourn_model::command::{
-    Changes, GenerationCause, KeyAction, KeyWrite, NewGeneration, SetChange, TtlChange,
+    Changes, GenerationCause, NewGeneration, RedisKeyAction, RedisKeyWrite, SetChange, TtlChange,
 };
-use sojourn_model::session::retention::{OPEN_ENDED_TIMEOUT_MS, RECORD_RETENTION_MS};
+use sojourn_model::session::retention::{RECORD_RETENTION_MS, UNLIMITED_TIMEOUT_MS};
 use sojourn_model::session::view::ContentEntry;
 use sojourn_model::session::{AuthBlock, DecodeLimits, SessionView, Value, ValueKind};
 use sojourn_service::coordinator::check_principal;
@@ -20,16 +20,16 @@ use super::content::{KeyContent, SetMembers, field_to_attribute, field_to_attrib
 use super::key::TransactionKey;
 use super::principal::{extract_principal_from_hash_field, extract_principal_from_value};
 use super::read_history::ReadHistory;
-use crate::rules::{KeyFamilyCounter, KeyRules};
+use crate::rules::{KeyPrefixCounter, KeyRules};
 
 /// The rules for whether a deleted key can be written again, in the order of their numeric codes 1, 2 and 3.
 /// When a key is created, its record stores the code of its rule. Keys that were created before on-disk
 /// format version 6 have the code 0.
-pub(crate) const LOGOUT_RULES_BY_TAG: [AfterDelete; 3] =
-    [AfterDelete::Always, AfterDelete::IfSeenAbsent, AfterDelete::Never];
+pub(crate) const LOGOUT_RULES_BY_STORED_CODE: [WriteAfterDeleteRule; 3] =
+    [WriteAfterDeleteRule::Always, WriteAfterDeleteRule::IfSeenAbsent, WriteAfterDeleteRule::Never];
 /// The maximum size of the tombstones that removed hash fields and set members leave in one record, in bytes.
 /// Above this limit, the next write compacts the record by rewriting it without those tombstones.
-const REMOVAL_MARKER_BYTES_MAX: usize = 32 << 10;
+const FIELD_TOMBSTONE_BYTES_MAX: usize = 32 << 10;
 /// The maximum length of a stored key name, in bytes. A key with a longer name does not appear in `KEYS` and
 /// `SCAN`.
 const STORED_KEY_NAME_BYTES_MAX: usize = 64 << 10;
@@ -40,7 +40,7 @@ pub(crate) struct CommitEffects {
     /// The reason for each write that was discarded because its key had been deleted or its user logged out.
     /// The reason is the `after_delete` setting that forbade the write. It is reported in the metrics and the
     /// log.
-    pub(crate) rules_of_discarded_writes: Vec<AfterDelete>,
+    pub(crate) discarded_write_reasons: Vec<WriteAfterDeleteRule>,
     pub(crate) deleted_keys: Vec<Bytes>,
     /// The names of the keys whose TTL was set, with their expiry times in milliseconds since the Unix epoch.
     pub(crate) expiring_keys: Vec<(Bytes, u64)>,
@@ -50,13 +50,13 @@ pub(crate) struct CommitEffects {
 /// it discards a write that would bring back a logged-out session.
 pub(crate) struct WritePlanner<'a> {
     pub(crate) key_rules: &'a KeyRules,
-    pub(crate) key_family_counter: &'a Mutex<KeyFamilyCounter>,
+    pub(crate) key_prefix_counter: &'a Mutex<KeyPrefixCounter>,
     /// The version of each key that this connection last read. For keys with `after_delete =
     /// "if_seen_absent"`, a write is discarded if the key was deleted after this connection read it.
     pub(crate) read_history: &'a Mutex<ReadHistory>,
     pub(crate) selected_database: u32,
     /// Whether to collect keyspace notifications. They are needed only if some client is subscribed.
-    pub(crate) collects_key_events: bool,
+    pub(crate) collects_keyspace_events: bool,
     pub(crate) commit_effects: CommitEffects,
 }
 
@@ -67,10 +67,10 @@ impl WritePlanner<'_> {
     /// For keys with `after_delete = "if_seen_absent"`, also records which version of the key this connection
     /// read. The connection's later write is then discarded if the key was deleted in between.
     #[inline]
-    pub(super) fn plan_key(&mut self, key: &mut TransactionKey<'_>) -> Option<KeyWrite> {
-        let edits = &key.edits;
+    pub(super) fn plan_key_write(&mut self, key: &mut TransactionKey<'_>) -> Option<RedisKeyWrite> {
+        let edits = &key.pending_changes;
         if (edits.was_read_before_write || edits.is_deleted)
-            && self.key_rules.logout_rule(key.name) == AfterDelete::IfSeenAbsent
+            && self.key_rules.logout_rule(key.name) == WriteAfterDeleteRule::IfSeenAbsent
         {
             let saw_content = key.stored_state.has_content && !edits.is_deleted;
             self.read_history.lock().record_read(
@@ -86,57 +86,62 @@ impl WritePlanner<'_> {
         }
     }
 
-    fn plan_write_for_changed_key(&mut self, key: &mut TransactionKey<'_>) -> Option<KeyWrite> {
+    fn plan_write_for_changed_key(&mut self, key: &mut TransactionKey<'_>) -> Option<RedisKeyWrite> {
         // Deleting an absent key can still need a tombstone, which wins over writes that have not been
         // replicated here yet.
-        let leaves_tombstone = key.edits.was_deleted_with_content
-            || key.edits.is_deleted && key.key_context.may_have_unreachable_keys;
+        let leaves_tombstone = key.pending_changes.existed_when_deleted
+            || key.pending_changes.is_deleted && key.request_context.keys_may_exist_on_other_nodes;
         if let Some(rule) = self.find_rule_that_discards_write(key, leaves_tombstone) {
-            self.commit_effects.rules_of_discarded_writes.push(rule);
+            self.commit_effects.discarded_write_reasons.push(rule);
             if !leaves_tombstone {
                 return None;
             }
             // The transaction deleted the key and then wrote it. Discard the write, but keep the delete.
             key.content = None;
         }
-        if self.collects_key_events {
+        if self.collects_keyspace_events {
             let name = || Bytes::copy_from_slice(key.name);
-            self.commit_effects.deleted_keys.extend(key.edits.emits_del_event.then(name));
-            let expiry = key.expires_at_ms.filter(|_| key.edits.is_ttl_changed && key.exists());
+            self.commit_effects.deleted_keys.extend(key.pending_changes.emits_del_event.then(name));
+            let expiry = key.expires_at_ms.filter(|_| key.pending_changes.is_ttl_changed && key.exists());
             self.commit_effects.expiring_keys.extend(expiry.map(|at_ms| (name(), at_ms)));
         }
         let (action, changes, ttl_change) = match key.content.take() {
             Some(content) => self.plan_content_write(key, content, leaves_tombstone),
             None if leaves_tombstone => {
                 // A record in the previous release's format can be deleted only once.
-                let can_delete =
-                    key.stored_state.live_record.is_some() || key.stored_state.status == KeyStatus::NoRecord;
-                let namespace = (key.stored_state.is_record_reusable || can_delete)
-                    .then(|| key.key_context.namespace.into())?;
+                let can_delete = key.stored_state.encoded_record_if_live.is_some()
+                    || key.stored_state.status == KeyStatus::NoRecord;
+                let namespace = (key.stored_state.can_reuse_record_after_delete || can_delete)
+                    .then(|| key.request_context.namespace.into())?;
                 (
-                    KeyAction::Delete { namespace, assigns_generation: key.stored_state.is_record_reusable },
+                    RedisKeyAction::Delete {
+                        namespace,
+                        should_assign_generation: key.stored_state.can_reuse_record_after_delete,
+                    },
                     Changes::default(),
                     TtlChange::Keep,
                 )
             }
             None if !key.stored_state.has_content => return None,
-            None if key.edits.has_expired => (KeyAction::Update, Changes::default(), TtlChange::Set(0)),
+            None if key.pending_changes.is_expiry_set_in_past => {
+                (RedisKeyAction::Update, Changes::default(), TtlChange::Set(0))
+            }
             // The last field or member was removed. Keep the record, so that fields that another region adds
             // concurrently survive.
             None => {
                 let ttl_change =
                     if key.stored_state.has_ttl { TtlChange::Keep } else { TtlChange::RestoreInitial };
                 let changes = Changes {
-                    set_auth: auth_block_if_user_changed(key, Some(String::new())),
-                    ..changes_to_replace_content(key, None, false)
+                    set_auth: build_auth_state_if_user_changed(key, Some(String::new())),
+                    ..build_changes_to_replace_content(key, None, false)
                 };
-                (KeyAction::Update, changes, ttl_change)
+                (RedisKeyAction::Update, changes, ttl_change)
             }
         };
-        Some(KeyWrite {
+        Some(RedisKeyWrite {
             action,
             observed_generation: key.stored_state.generation,
-            now_ms: key.key_context.now_ms,
+            now_ms: key.request_context.now_ms,
             changes,
             ttl_change,
         })
@@ -149,19 +154,19 @@ impl WritePlanner<'_> {
         &self,
         key: &TransactionKey<'_>,
         leaves_tombstone: bool,
-    ) -> Option<AfterDelete> {
+    ) -> Option<WriteAfterDeleteRule> {
         if leaves_tombstone && !key.exists() || sojourn_model::injected_bug!(LateSaveBeginsAnew) {
             return None;
         }
         let is_logged_out = matches!(key.stored_state.status, KeyStatus::Deleted | KeyStatus::LoggedOut);
         if key.exists()
             && (is_logged_out || leaves_tombstone)
-            && self.logout_rule(key.name, key.content()) == AfterDelete::Never
+            && self.logout_rule(key.name, key.content()) == WriteAfterDeleteRule::Never
         {
-            return Some(AfterDelete::Never);
+            return Some(WriteAfterDeleteRule::Never);
         }
         if !key.exists() && !key.stored_state.has_content
-            || self.key_rules.logout_rule(key.name) != AfterDelete::IfSeenAbsent
+            || self.key_rules.logout_rule(key.name) != WriteAfterDeleteRule::IfSeenAbsent
             || sojourn_model::injected_bug!(StaleSaveIsStored)
         {
             return None;
@@ -171,10 +176,10 @@ impl WritePlanner<'_> {
         let read_generation =
             self.read_history.lock().last_read_generation(self.selected_database, key.name)?;
         (is_logged_out || key.stored_state.generation.was_deleted_since(read_generation))
-            .then_some(AfterDelete::IfSeenAbsent)
+            .then_some(WriteAfterDeleteRule::IfSeenAbsent)
     }
 
-    fn logout_rule(&self, name: &[u8], content: Option<&KeyContent<'_>>) -> AfterDelete {
+    fn logout_rule(&self, name: &[u8], content: Option<&KeyContent<'_>>) -> WriteAfterDeleteRule {
         match content {
             Some(KeyContent::String(value)) => self.key_rules.logout_rule_for_value(name, value),
             _ => self.key_rules.logout_rule(name),
@@ -189,32 +194,32 @@ impl WritePlanner<'_> {
         key: &TransactionKey<'_>,
         content: KeyContent<'_>,
         follows_delete: bool,
-    ) -> (KeyAction, Changes, TtlChange) {
-        let generation_cause = new_generation_cause(key, &content, follows_delete);
+    ) -> (RedisKeyAction, Changes, TtlChange) {
+        let generation_cause = find_cause_for_new_generation(key, &content, follows_delete);
         let is_collection = !matches!(content, KeyContent::String(_));
         let ttl_ms = key.expires_at_ms.map(|at_ms| {
-            // A TTL of exactly `OPEN_ENDED_TIMEOUT_MS` would mean "no TTL", so add one millisecond in that case.
-            let ttl_ms = at_ms.saturating_sub(key.key_context.now_ms);
-            ttl_ms + u64::from(ttl_ms == OPEN_ENDED_TIMEOUT_MS)
+            // A TTL of exactly `UNLIMITED_TIMEOUT_MS` would mean "no TTL", so add one millisecond in that case.
+            let ttl_ms = at_ms.saturating_sub(key.request_context.now_ms);
+            ttl_ms + u64::from(ttl_ms == UNLIMITED_TIMEOUT_MS)
         });
         let principal = self.extract_principal(key, &content, generation_cause.is_some());
         let merges_json = !is_collection && self.key_rules.merges_json_members(key.name);
         let (action, mut changes, ttl) = match generation_cause {
             None => {
                 let ttl = match ttl_ms {
-                    Some(ttl_ms) if key.edits.is_ttl_changed => TtlChange::Set(ttl_ms),
+                    Some(ttl_ms) if key.pending_changes.is_ttl_changed => TtlChange::Set(ttl_ms),
                     Some(_) => TtlChange::Keep,
                     None if is_collection => TtlChange::Persist,
-                    None => TtlChange::Set(OPEN_ENDED_TIMEOUT_MS),
+                    None => TtlChange::Set(UNLIMITED_TIMEOUT_MS),
                 };
                 let changes = Changes {
-                    set_auth: auth_block_if_user_changed(key, principal),
-                    ..changes_to_update_content(key, content, merges_json)
+                    set_auth: build_auth_state_if_user_changed(key, principal),
+                    ..build_changes_to_update_content(key, content, merges_json)
                 };
-                (KeyAction::Update, changes, ttl)
+                (RedisKeyAction::Update, changes, ttl)
             }
             Some(generation_cause) => {
-                let new_generation = self.plan_new_generation(key, &content, generation_cause, ttl_ms);
+                let new_generation = self.plan_new_key_generation(key, &content, generation_cause, ttl_ms);
                 let ttl =
                     if ttl_ms.is_none() && is_collection { TtlChange::Persist } else { TtlChange::Keep };
                 // Compaction only rewrites the record, so the key keeps its principal unless the content
@@ -224,15 +229,15 @@ impl WritePlanner<'_> {
                 let set_auth = principal
                     .or(previous_principal)
                     .filter(|name| !name.is_empty())
-                    .and_then(|name| build_auth_block(key, name));
+                    .and_then(|name| build_auth_state(key, name));
                 (
-                    KeyAction::StartGeneration(new_generation),
-                    Changes { set_auth, ..changes_to_write_all_content(content, merges_json) },
+                    RedisKeyAction::StartGeneration(new_generation),
+                    Changes { set_auth, ..build_changes_to_write_content(content, merges_json) },
                     ttl,
                 )
             }
         };
-        let has_name = generation_cause.is_none() && key.stored_state.record_flags.stores_key_name;
+        let has_name = generation_cause.is_none() && key.stored_state.storage_flags.stores_key_name;
         if !has_name
             && key.name.len() <= STORED_KEY_NAME_BYTES_MAX
             && self.key_rules.stores_key_name(key.name)
@@ -243,7 +248,7 @@ impl WritePlanner<'_> {
         (action, changes, ttl)
     }
 
-    fn plan_new_generation(
+    fn plan_new_key_generation(
         &self,
         key: &TransactionKey<'_>,
         content: &KeyContent<'_>,
@@ -252,31 +257,28 @@ impl WritePlanner<'_> {
     ) -> NewGeneration {
         let rule = self.logout_rule(key.name, Some(content));
         // This is only a statistic, so skip the key instead of waiting for the lock.
-        if rule == AfterDelete::Always
+        if rule == WriteAfterDeleteRule::Always
             && !self.key_rules.has_configured_logout_rule(key.name)
-            && let Some(mut families) = self.key_family_counter.try_lock()
+            && let Some(mut families) = self.key_prefix_counter.try_lock()
         {
             families.record_created_key(key.name);
         }
         let inherits_deadline =
-            matches!(cause, GenerationCause::Compaction | GenerationCause::UnversionedCreation);
+            matches!(cause, GenerationCause::Compaction | GenerationCause::CreationWithoutGeneration);
         let deadline_ms = key.stored_state.absolute_deadline_ms.filter(|_| inherits_deadline);
         let remaining_ms =
-            deadline_ms.map_or(u64::MAX, |at_ms| at_ms.saturating_sub(key.key_context.now_ms).max(1));
+            deadline_ms.map_or(u64::MAX, |at_ms| at_ms.saturating_sub(key.request_context.now_ms).max(1));
         // A hash or set without a TTL is pinned. Its idle timeout applies only once it is empty, and sets how
         // long the record is kept.
-        let default_idle_timeout_ms = if matches!(content, KeyContent::String(_)) {
-            OPEN_ENDED_TIMEOUT_MS
-        } else {
-            RECORD_RETENTION_MS
-        };
+        let default_idle_timeout_ms =
+            if matches!(content, KeyContent::String(_)) { UNLIMITED_TIMEOUT_MS } else { RECORD_RETENTION_MS };
         NewGeneration {
-            namespace: key.key_context.namespace.into(),
+            namespace: key.request_context.namespace.into(),
             cause,
             idle_timeout_ms: ttl_ms.unwrap_or(default_idle_timeout_ms),
-            absolute_timeout_ms: remaining_ms.min(key.key_context.limits.absolute_timeout_ms),
-            logout_rule_tag: (1..)
-                .zip(LOGOUT_RULES_BY_TAG)
+            absolute_timeout_ms: remaining_ms.min(key.request_context.limits.absolute_timeout_ms),
+            redis_logout_rule_code: (1..)
+                .zip(LOGOUT_RULES_BY_STORED_CODE)
                 .find(|(_, tagged)| *tagged == rule)
                 .map_or(0, |(tag, _)| tag),
         }
@@ -291,19 +293,19 @@ impl WritePlanner<'_> {
         content: &KeyContent<'_>,
         is_new_generation: bool,
     ) -> Option<String> {
-        if !key.edits.is_content_written && !is_new_generation {
+        if !key.pending_changes.is_content_written && !is_new_generation {
             return None;
         }
         match content {
             KeyContent::String(value) => {
-                let path = self.key_rules.principal_path(key.name, Some(value));
+                let path = self.key_rules.user_field_path(key.name, Some(value));
                 if path.is_empty() { None } else { extract_principal_from_value(value, path) }
             }
             KeyContent::Hash(fields) => {
-                let (field, path) = self.key_rules.principal_path(key.name, None).split_first()?;
+                let (field, path) = self.key_rules.user_field_path(key.name, None).split_first()?;
                 if !is_new_generation
-                    && !key.edits.is_content_replaced
-                    && !key.edits.changed_fields_or_members.contains(field.as_bytes())
+                    && !key.pending_changes.is_content_fully_replaced
+                    && !key.pending_changes.changed_fields_or_members.contains(field.as_bytes())
                 {
                     return None;
                 }
@@ -319,33 +321,36 @@ impl WritePlanner<'_> {
 /// Returns the reason why this write must replace the key's whole record with a fresh version (a new
 /// *generation*). For example, the key may be new, or its record may need compaction. Returns `None` if the
 /// write can update the existing record.
-fn new_generation_cause(
+fn find_cause_for_new_generation(
     key: &TransactionKey<'_>,
     content: &KeyContent<'_>,
     follows_delete: bool,
 ) -> Option<GenerationCause> {
     let stored = &key.stored_state;
-    match stored.live_record {
-        Some(_) if !stored.is_record_reusable => None,
-        None if !stored.is_record_reusable => Some(GenerationCause::UnversionedCreation),
+    match stored.encoded_record_if_live {
+        Some(_) if !stored.can_reuse_record_after_delete => None,
+        None if !stored.can_reuse_record_after_delete => Some(GenerationCause::CreationWithoutGeneration),
         _ if follows_delete || stored.status == KeyStatus::LoggedOut => {
             Some(GenerationCause::DeleteAndRecreate)
         }
-        None => Some(GenerationCause::Recreation),
+        None => Some(GenerationCause::WriteToAbsentKey),
         Some(record) => {
             // Removed fields leave markers that other regions need, and so does replacing large content.
             // Compact the record once the markers take too much space.
             let is_string = matches!(content, KeyContent::String(_));
-            if record.len() <= REMOVAL_MARKER_BYTES_MAX
-                || !key.edits.is_content_written
-                || is_string && !has_excess_removal_markers(key, record)
+            if record.len() <= FIELD_TOMBSTONE_BYTES_MAX
+                || !key.pending_changes.is_content_written
+                || is_string && !has_excess_field_tombstones(key, record)
             {
                 return None;
             }
             let live_bytes = content.size_bytes() + content.encoding_overhead_bytes() + key.name.len();
             let has_garbage = is_string
-                || key.edits.is_content_replaced
-                || record.len() > live_bytes + REMOVAL_MARKER_BYTES_MAX + changed_field_bytes(key, record);
+                || key.pending_changes.is_content_fully_replaced
+                || record.len()
+                    > live_bytes
+                        + FIELD_TOMBSTONE_BYTES_MAX
+                        + sum_stored_bytes_of_changed_fields(key, record);
             has_garbage.then_some(GenerationCause::Compaction)
         }
     }
@@ -354,16 +359,19 @@ fn new_generation_cause(
 /// Returns whether the record of a string key needs compaction, because its tombstones exceed
 /// `FIELD_TOMBSTONE_BYTES_MAX`. A string key can have tombstones if it stores a JSON object member by member,
 /// or if it used to be a hash.
-fn has_excess_removal_markers(key: &TransactionKey<'_>, record: &Bytes) -> bool {
-    (key.stored_state.record_flags.needs_full_diff || key.edits.is_content_replaced)
-        && record.len() > sum_attribute_bytes(record, |_| true) + REMOVAL_MARKER_BYTES_MAX
+fn has_excess_field_tombstones(key: &TransactionKey<'_>, record: &Bytes) -> bool {
+    (key.stored_state.storage_flags.writes_must_diff_whole_record
+        || key.pending_changes.is_content_fully_replaced)
+        && record.len() > sum_attribute_bytes(record, |_| true) + FIELD_TOMBSTONE_BYTES_MAX
 }
 
 /// Returns the number of bytes that `record` uses for the hash fields that this write overwrites or removes.
 /// The caller excludes these bytes when it estimates the record's wasted space, so that an ordinary overwrite
 /// does not trigger a compaction.
-fn changed_field_bytes(key: &TransactionKey<'_>, record: &Bytes) -> usize {
-    sum_attribute_bytes(record, |name| key.edits.changed_fields_or_members.contains(name.as_bytes()))
+fn sum_stored_bytes_of_changed_fields(key: &TransactionKey<'_>, record: &Bytes) -> usize {
+    sum_attribute_bytes(record, |name| {
+        key.pending_changes.changed_fields_or_members.contains(name.as_bytes())
+    })
 }
 
 fn sum_attribute_bytes(record: &Bytes, is_included: impl Fn(&str) -> bool) -> usize {
@@ -382,31 +390,31 @@ fn for_each_record_entry<'r>(record: &'r Bytes, visit: impl FnMut(ContentEntry<'
 }
 
 /// Returns the changes that write all of `content`, without removing anything from the record.
-fn changes_to_write_all_content(content: KeyContent<'_>, merges_json: bool) -> Changes {
+fn build_changes_to_write_content(content: KeyContent<'_>, merges_json: bool) -> Changes {
     match content {
-        KeyContent::Set(members) => changes_to_set_members(members.into_iter().collect(), Vec::new()),
+        KeyContent::Set(members) => build_set_member_changes(members.into_iter().collect(), Vec::new()),
         content => Changes { set_attributes: content.into_attributes(merges_json), ..Changes::default() },
     }
 }
 
 /// Returns the changes that turn the stored content into `content`. Unchanged fields are omitted, so that
 /// concurrent changes from other regions survive.
-fn changes_to_update_content(
+fn build_changes_to_update_content(
     key: &TransactionKey<'_>,
     content: KeyContent<'_>,
     merges_json: bool,
 ) -> Changes {
-    let touched = key.edits.changed_fields_or_members.iter();
+    let touched = key.pending_changes.changed_fields_or_members.iter();
     match content {
-        _ if !key.edits.is_content_written => Changes::default(),
+        _ if !key.pending_changes.is_content_written => Changes::default(),
         content
-            if key.edits.is_content_replaced
-                || key.stored_state.record_flags.needs_full_diff
+            if key.pending_changes.is_content_fully_replaced
+                || key.stored_state.storage_flags.writes_must_diff_whole_record
                 || merges_json =>
         {
-            changes_to_replace_content(key, Some(content), merges_json)
+            build_changes_to_replace_content(key, Some(content), merges_json)
         }
-        KeyContent::String(_) => changes_to_write_all_content(content, false),
+        KeyContent::String(_) => build_changes_to_write_content(content, false),
         KeyContent::Hash(fields) => {
             let mut changes = Changes::default();
             for field in touched {
@@ -419,21 +427,21 @@ fn changes_to_update_content(
         }
         KeyContent::Set(members) => {
             let (add, remove) = touched.cloned().partition(|member| members.contains(member));
-            changes_to_set_members(add, remove)
+            build_set_member_changes(add, remove)
         }
     }
 }
 
 /// Returns the changes that write `content` and remove all other content from the key's record. If a JSON
 /// object is stored member by member, members whose values are unchanged are not rewritten.
-fn changes_to_replace_content(
+fn build_changes_to_replace_content(
     key: &TransactionKey<'_>,
     content: Option<KeyContent<'_>>,
     merges_json: bool,
 ) -> Changes {
     let mut attributes = BTreeMap::new();
     let mut members = SetMembers::new();
-    if let Some(record) = key.stored_state.live_record {
+    if let Some(record) = key.stored_state.encoded_record_if_live {
         for_each_record_entry(record, |entry| match entry {
             ContentEntry::Attribute(name, value) if name != KEY_NAME_ATTRIBUTE => {
                 attributes.insert(name, (value.kind, value.bytes));
@@ -443,7 +451,7 @@ fn changes_to_replace_content(
         });
     }
     let mut changes =
-        content.map(|content| changes_to_write_all_content(content, merges_json)).unwrap_or_default();
+        content.map(|content| build_changes_to_write_content(content, merges_json)).unwrap_or_default();
     // This also removes every new attribute from `attributes`, which leaves only the stored attributes that
     // must be deleted.
     changes.set_attributes.retain(|(name, value)| {
@@ -455,10 +463,13 @@ fn changes_to_replace_content(
     for member in &add {
         members.remove(member);
     }
-    Changes { change_sets: changes_to_set_members(add, members.into_iter().collect()).change_sets, ..changes }
+    Changes {
+        change_sets: build_set_member_changes(add, members.into_iter().collect()).change_sets,
+        ..changes
+    }
 }
 
-fn changes_to_set_members(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
+fn build_set_member_changes(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
     let change = (!add.is_empty() || !remove.is_empty()).then(|| SetChange {
         name: REDIS_SET_NAME.into(),
         add,
@@ -469,17 +480,20 @@ fn changes_to_set_members(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
 
 /// Builds the authentication state that records `principal` as the session's logged-in user. Returns `None`
 /// if `principal` is missing or invalid, or if the session already belongs to that user.
-fn auth_block_if_user_changed(key: &TransactionKey<'_>, principal: Option<String>) -> Option<AuthBlock> {
-    build_auth_block(key, principal.filter(|name| name != key.stored_state.principal)?)
+fn build_auth_state_if_user_changed(
+    key: &TransactionKey<'_>,
+    principal: Option<String>,
+) -> Option<AuthBlock> {
+    build_auth_state(key, principal.filter(|name| name != key.stored_state.principal)?)
 }
 
 /// Builds a session's authentication state for the user `principal`. An empty name means that nobody is
 /// logged in. Returns `None` if the name is not a valid principal name.
-fn build_auth_block(key: &TransactionKey<'_>, principal: String) -> Option<AuthBlock> {
+fn build_auth_state(key: &TransactionKey<'_>, principal: String) -> Option<AuthBlock> {
     (principal.is_empty() || check_principal(&principal).is_ok()).then(|| AuthBlock {
         level: u32::from(!principal.is_empty()),
         principal: principal.into(),
-        auth_time_ms: key.key_context.now_ms,
+        auth_time_ms: key.request_context.now_ms,
         ..AuthBlock::default()
     })
 }

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 /// The minimum number of recently read keys that each connection remembers. The history is used to detect
 /// that a key was deleted between the connection's read and its write. A typical web request reads only one
 /// key.
-const REMEMBERED_KEYS_MIN: usize = 1_024;
+const READ_HISTORY_CAPACITY_MIN: usize = 1_024;
 
 /// The keys that one connection has recently read, each with the version (generation) that the connection
 /// saw.
@@ -32,7 +32,7 @@ impl ReadHistory {
             Some(generation) => self.recent_reads.insert(id, generation),
             None => self.recent_reads.remove(&id),
         };
-        if self.recent_reads.len() >= REMEMBERED_KEYS_MIN {
+        if self.recent_reads.len() >= READ_HISTORY_CAPACITY_MIN {
             self.older_reads = std::mem::take(&mut self.recent_reads);
         }
     }

@@ -43,9 +43,9 @@ pub(crate) struct CommandReader {
     complete_commands: VecDeque<Range<usize>>,
     /// The index in `argument_ranges` at which the partially received command starts. All earlier entries
     /// belong to complete commands.
-    partial_command_start_index: usize,
+    partial_command_first_arg_index: usize,
     /// The number of arguments that have yet to be parsed for the command that is still being received.
-    missing_argument_count: usize,
+    arguments_left_to_parse: usize,
     partial_command_bytes: usize,
     /// A protocol error in the input after the last complete command. It is reported only once the commands
     /// before it have been consumed.
@@ -97,7 +97,7 @@ impl CommandReader {
     /// cannot be parsed after an error.
     pub(crate) fn parse_commands(&mut self, limits: CommandLimits) -> Result<bool, String> {
         if self.complete_commands.is_empty() && self.pending_protocol_error.is_none() {
-            self.argument_ranges.drain(..std::mem::take(&mut self.partial_command_start_index));
+            self.argument_ranges.drain(..std::mem::take(&mut self.partial_command_first_arg_index));
             self.pending_protocol_error = self.parse_buffered_commands(limits).err();
         }
         if self.complete_commands.is_empty() {
@@ -135,14 +135,14 @@ impl CommandReader {
 
     fn parse_buffered_commands(&mut self, limits: CommandLimits) -> Result<(), String> {
         while self.complete_commands.len() < limits.read_ahead_commands_max
-            && (self.missing_argument_count > 0 || self.parse_first_command_line(limits)?)
+            && (self.arguments_left_to_parse > 0 || self.parse_first_command_line(limits)?)
             && self.parse_bulk_strings(limits)?
         {
             // Redis ignores empty commands.
-            if self.partial_command_start_index < self.argument_ranges.len() {
+            if self.partial_command_first_arg_index < self.argument_ranges.len() {
                 self.complete_commands
-                    .push_back(self.partial_command_start_index..self.argument_ranges.len());
-                self.partial_command_start_index = self.argument_ranges.len();
+                    .push_back(self.partial_command_first_arg_index..self.argument_ranges.len());
+                self.partial_command_first_arg_index = self.argument_ranges.len();
             }
         }
         Ok(())
@@ -158,7 +158,7 @@ impl CommandReader {
             let count =
                 parse_header_number(line).filter(|count| *count <= limits.arguments_per_command_max as i64);
             let count = count.ok_or("Protocol error: invalid multibulk length")?;
-            (self.missing_argument_count, self.partial_command_bytes) =
+            (self.arguments_left_to_parse, self.partial_command_bytes) =
                 (usize::try_from(count).unwrap_or(0), 0);
         } else {
             let line = self.parse_offset..self.parse_offset + line.len();
@@ -173,7 +173,7 @@ impl CommandReader {
 
     /// Parses the remaining bulk strings of the current command. Returns `false` if more input is needed.
     fn parse_bulk_strings(&mut self, limits: CommandLimits) -> Result<bool, String> {
-        while self.missing_argument_count > 0 {
+        while self.arguments_left_to_parse > 0 {
             let Some((length, line_bytes)) = parse_bulk_header(&self.receive_buffer[self.parse_offset..])?
             else {
                 return Ok(false);
@@ -192,8 +192,8 @@ impl CommandReader {
                 }
                 None => return Ok(false),
             }
-            (self.parse_offset, self.partial_command_bytes, self.missing_argument_count) =
-                (part.end + 2, self.partial_command_bytes + length, self.missing_argument_count - 1);
+            (self.parse_offset, self.partial_command_bytes, self.arguments_left_to_parse) =
+                (part.end + 2, self.partial_command_bytes + length, self.arguments_left_to_parse - 1);
             self.argument_ranges.push(part);
         }
         Ok(true)

@@ -92,14 +92,14 @@ impl Reply {
             Self::Nil | Self::NilArray if version == ProtocolVersion::Resp3 => out.put_slice(b"_\r\n"),
             Self::Nil => out.put_slice(b"$-1\r\n"),
             Self::NilArray => out.put_slice(b"*-1\r\n"),
-            Self::Array(items) => append_aggregate(out, b'*', items, version),
-            Self::Set(items) => append_aggregate(
+            Self::Array(items) => append_resp_collection(out, b'*', items, version),
+            Self::Set(items) => append_resp_collection(
                 out,
                 if version == ProtocolVersion::Resp3 { b'~' } else { b'*' },
                 items,
                 version,
             ),
-            Self::Push(items) => append_aggregate(
+            Self::Push(items) => append_resp_collection(
                 out,
                 if version == ProtocolVersion::Resp3 { b'>' } else { b'*' },
                 items,
@@ -125,7 +125,7 @@ impl Reply {
     }
 }
 
-fn append_aggregate(out: &mut Vec<u8>, type_byte: u8, items: &[Reply], version: ProtocolVersion) {
+fn append_resp_collection(out: &mut Vec<u8>, type_byte: u8, items: &[Reply], version: ProtocolVersion) {
     append_number_line(out, type_byte, items.len());
     items.iter().for_each(|item| item.encode(version, out));
 }

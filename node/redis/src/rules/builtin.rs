@@ -10,7 +10,7 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use sojourn_config::AfterDelete;
+use sojourn_config::WriteAfterDeleteRule;
 
 use super::id_format::{
     UUID_LEN, contains_subslice, has_id_format, is_base64url, is_lower_alphanumeric, is_lower_hex, is_uuid,
@@ -19,7 +19,7 @@ use super::id_format::{
 
 /// The number of bytes at the start of a value that are searched for the JSON structure of a known session
 /// library.
-const VALUE_SEARCH_BYTES_MAX: usize = 1024;
+const LIBRARY_DETECTION_SCAN_BYTES_MAX: usize = 1024;
 /// The minimum length of a session ID at the end of a key name. If a key name does not end with such an ID,
 /// the key's value is not inspected to detect which session library wrote it.
 const TRAILING_SESSION_ID_LEN_MIN: usize = 24;
@@ -59,7 +59,7 @@ impl SessionLibrary {
             .or_else(|| detect_by_json_structure(name, value))
     }
 
-    pub(super) fn logout_rule(self) -> AfterDelete {
+    pub(super) fn logout_rule(self) -> WriteAfterDeleteRule {
         match self {
             // These libraries generate a new ID when the cookie's session is missing, so only a stale request
             // writes a deleted key.
@@ -72,11 +72,11 @@ impl SessionLibrary {
             | Self::Koa
             | Self::Rack
             | Self::GoScs
-            | Self::Spring => AfterDelete::Never,
+            | Self::Spring => WriteAfterDeleteRule::Never,
             // These libraries can reuse the cookie's ID. A PHP request has its own connection, so that
             // connection's reads reveal whether a write is stale.
             Self::Laravel | Self::Magento | Self::MediaWiki | Self::Php | Self::Symfony => {
-                AfterDelete::IfSeenAbsent
+                WriteAfterDeleteRule::IfSeenAbsent
             }
         }
     }
@@ -183,12 +183,12 @@ fn detect_by_json_structure(name: &[u8], value: &[u8]) -> Option<SessionLibrary>
     if !id.iter().all(is_base64url) {
         return None;
     }
-    let start = value.get(..VALUE_SEARCH_BYTES_MAX).unwrap_or(value);
-    if has_express_cookie(start) {
+    let start = value.get(..LIBRARY_DETECTION_SCAN_BYTES_MAX).unwrap_or(value);
+    if starts_with_express_cookie_json(start) {
         Some(SessionLibrary::Express)
-    } else if has_koa_expiry(value) {
+    } else if ends_with_koa_expiry_fields(value) {
         Some(SessionLibrary::Koa)
-    } else if has_better_auth_token(name, start) {
+    } else if is_better_auth_library_session(name, start) {
         Some(SessionLibrary::BetterAuth)
     } else {
         None
@@ -197,7 +197,7 @@ fn detect_by_json_structure(name: &[u8], value: &[u8]) -> Option<SessionLibrary>
 
 /// Returns whether `value` starts like a session of the express-session library: JSON whose first member is a
 /// `cookie` object that contains `originalMaxAge`.
-fn has_express_cookie(value: &[u8]) -> bool {
+fn starts_with_express_cookie_json(value: &[u8]) -> bool {
     let members =
         value.strip_prefix(br#"{"cookie":{"#).and_then(|rest| rest.split(|byte| *byte == b'}').next());
     members.is_some_and(|members| contains_subslice(members, br#""originalMaxAge":"#))
@@ -205,7 +205,7 @@ fn has_express_cookie(value: &[u8]) -> bool {
 
 /// Returns whether `value` ends with the members that koa-session appends: `_expire` and `_maxAge`, or
 /// `_session` for a cookie without an expiry.
-fn has_koa_expiry(value: &[u8]) -> bool {
+fn ends_with_koa_expiry_fields(value: &[u8]) -> bool {
     let Some(members) = value.strip_suffix(b"}") else { return false };
     let before_max_age = strip_trailing_digits(members).strip_suffix(br#","_maxAge":"#);
     before_max_age.is_some_and(|rest| strip_trailing_digits(rest).ends_with(br#""_expire":"#))
@@ -219,7 +219,7 @@ fn strip_trailing_digits(text: &[u8]) -> &[u8] {
 
 /// Returns whether `value` is a session of the Better Auth library. The `token` member of such a session
 /// equals the last 32 bytes of the key's `name`.
-fn has_better_auth_token(name: &[u8], value: &[u8]) -> bool {
+fn is_better_auth_library_session(name: &[u8], value: &[u8]) -> bool {
     const TOKEN_MEMBER_PREFIX: &[u8] = br#""token":""#;
     const TOKEN_LEN: usize = 32;
     let Some(session) = value.strip_prefix(br#"{"session":{"#) else { return false };
@@ -230,17 +230,17 @@ fn has_better_auth_token(name: &[u8], value: &[u8]) -> bool {
 }
 
 /// The field paths at which Passport, Django and Spring Security store the logged-in user in a session.
-pub(super) struct BuiltinPrincipalPaths {
-    passport_path: Vec<String>,
+pub(super) struct BuiltinUserFieldPaths {
+    passport_js_path: Vec<String>,
     django_path: Vec<String>,
     spring_path: Vec<String>,
 }
 
-impl BuiltinPrincipalPaths {
+impl BuiltinUserFieldPaths {
     pub(super) fn new() -> Self {
         let path = |parts: &[&str]| parts.iter().map(|part| (*part).to_owned()).collect();
         Self {
-            passport_path: path(&["passport", "user"]),
+            passport_js_path: path(&["passport", "user"]),
             django_path: path(&["_auth_user_id"]),
             spring_path: path(&["sessionAttr:SPRING_SECURITY_CONTEXT", "authentication", "principal"]),
         }
@@ -248,12 +248,12 @@ impl BuiltinPrincipalPaths {
 
     pub(super) fn path_for_key(&self, name: &[u8], value: &[u8]) -> &[String] {
         match SessionLibrary::detect(name, value) {
-            Some(SessionLibrary::Express) => &self.passport_path,
+            Some(SessionLibrary::Express) => &self.passport_js_path,
             Some(SessionLibrary::Django) => &self.django_path,
             Some(SessionLibrary::Spring) => &self.spring_path,
             // A default prefix is enough here, because extracting a user never discards a write. A global
             // logout must also find sessions with custom IDs.
-            _ if name.starts_with(EXPRESS_KEY_PREFIX) => &self.passport_path,
+            _ if name.starts_with(EXPRESS_KEY_PREFIX) => &self.passport_js_path,
             _ if name.starts_with(b":1:django.contrib.sessions.") => &self.django_path,
             _ if name.starts_with(SPRING_KEY_PREFIX) => &self.spring_path,
             _ => &[],

@@ -12,51 +12,50 @@ mod id_format;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::families::KeyFamilyCounter;
+pub(crate) use self::families::KeyPrefixCounter;
 
-use sojourn_config::{AfterDelete, PrefixConfig};
+use sojourn_config::{PrefixConfig, WriteAfterDeleteRule};
 
-use self::builtin::{BuiltinPrincipalPaths, SessionLibrary};
+use self::builtin::{BuiltinUserFieldPaths, SessionLibrary};
 
 /// The settings that apply to each Redis key, such as whether it can be written again after a delete. They
 /// come from the `[[redis.prefix]]` configuration sections, with built-in defaults for well-known session
 /// libraries.
 pub(crate) struct KeyRules {
-    logout_rules: PrefixTable<AfterDelete>,
-    json_merge_flags: PrefixTable<bool>,
-    principal_paths: PrefixTable<Vec<String>>,
-    store_name_flags: PrefixTable<bool>,
-    builtin_principal_paths: BuiltinPrincipalPaths,
+    logout_rule_by_prefix: PrefixTable<WriteAfterDeleteRule>,
+    merges_json_by_prefix: PrefixTable<bool>,
+    user_field_path_by_prefix: PrefixTable<Vec<String>>,
+    stores_key_name_by_prefix: PrefixTable<bool>,
+    builtin_user_field_paths: BuiltinUserFieldPaths,
 }
 
 impl KeyRules {
     pub(crate) fn new(configured: &[PrefixConfig]) -> Self {
         Self {
-            logout_rules: PrefixTable::new(configured, |prefix| prefix.after_delete),
-            json_merge_flags: PrefixTable::new(configured, |prefix| prefix.json),
-            principal_paths: PrefixTable::new(configured, |prefix| {
+            logout_rule_by_prefix: PrefixTable::new(configured, |prefix| prefix.after_delete),
+            merges_json_by_prefix: PrefixTable::new(configured, |prefix| prefix.json),
+            user_field_path_by_prefix: PrefixTable::new(configured, |prefix| {
                 prefix.principal.as_deref().map(split_dotted_path)
             }),
-            store_name_flags: PrefixTable::new(configured, |prefix| Some(prefix.listed)),
-            builtin_principal_paths: BuiltinPrincipalPaths::new(),
+            stores_key_name_by_prefix: PrefixTable::new(configured, |prefix| Some(prefix.listed)),
+            builtin_user_field_paths: BuiltinUserFieldPaths::new(),
         }
     }
 
     /// Returns the key's logout rule, which decides whether the key can be written again after a delete. Only
     /// the key's name is considered. This runs on every read, so it must not allocate.
-    pub(crate) fn logout_rule(&self, name: &[u8]) -> AfterDelete {
+    pub(crate) fn logout_rule(&self, name: &[u8]) -> WriteAfterDeleteRule {
         self.logout_rule_for_value(name, &[])
     }
 
     /// Returns the logout rule of a string key, which decides whether the key can be written again after a
     /// delete. The rule depends on the key's name, and on whether `value` has the format of a known session
     /// library.
-    pub(crate) fn logout_rule_for_value(&self, name: &[u8], value: &[u8]) -> AfterDelete {
-        match self.logout_rules.get(name) {
+    pub(crate) fn logout_rule_for_value(&self, name: &[u8], value: &[u8]) -> WriteAfterDeleteRule {
+        match self.logout_rule_by_prefix.get(name) {
             Some(configured) => *configured,
-            None => {
-                SessionLibrary::detect(name, value).map_or(AfterDelete::Always, SessionLibrary::logout_rule)
-            }
+            None => SessionLibrary::detect(name, value)
+                .map_or(WriteAfterDeleteRule::Always, SessionLibrary::logout_rule),
         }
     }
 
@@ -64,22 +63,22 @@ impl KeyRules {
     /// setting decides whether a deleted key can be written again. Explicitly setting it to its default,
     /// `always`, also counts.
     pub(crate) fn has_configured_logout_rule(&self, name: &[u8]) -> bool {
-        self.logout_rules.get(name).is_some()
+        self.logout_rule_by_prefix.get(name).is_some()
     }
 
     /// Returns whether the key's JSON object is stored member by member, so that concurrent changes to
     /// different members are all kept. Only the configuration can enable this.
     pub(crate) fn merges_json_members(&self, name: &[u8]) -> bool {
-        self.json_merge_flags.get(name).is_some_and(|merges| *merges)
+        self.merges_json_by_prefix.get(name).is_some_and(|merges| *merges)
     }
 
     /// Returns the nested field names that lead to the logged-in user's name within the key's content, such
     /// as `["passport", "user"]`. Returns an empty path if the location is unknown. For a hash, the first
     /// name is a hash field. `value` is the key's string value, or `None` for a hash.
-    pub(crate) fn principal_path(&self, name: &[u8], value: Option<&[u8]>) -> &[String] {
-        match self.principal_paths.get(name) {
+    pub(crate) fn user_field_path(&self, name: &[u8], value: Option<&[u8]>) -> &[String] {
+        match self.user_field_path_by_prefix.get(name) {
             Some(configured) => configured,
-            None => self.builtin_principal_paths.path_for_key(name, value.unwrap_or_default()),
+            None => self.builtin_user_field_paths.path_for_key(name, value.unwrap_or_default()),
         }
     }
 
@@ -87,13 +86,13 @@ impl KeyRules {
     /// `listed` setting of the first configured prefix that matches the key decides. For example, an entry
     /// for `app:secret:` overrides a later entry for `app:`.
     pub(crate) fn stores_key_name(&self, name: &[u8]) -> bool {
-        self.store_name_flags.get(name).is_some_and(|listed| *listed)
+        self.stores_key_name_by_prefix.get(name).is_some_and(|listed| *listed)
     }
 
     /// Returns whether the names of all keys that start with `prefix` are stored, so that `KEYS` and `SCAN`
     /// can return all of them.
     pub(crate) fn stores_all_key_names_with_prefix(&self, prefix: &[u8]) -> bool {
-        for (configured, listed) in &self.store_name_flags.0 {
+        for (configured, listed) in &self.stores_key_name_by_prefix.0 {
             if prefix.starts_with(configured.as_bytes()) {
                 return *listed;
             }

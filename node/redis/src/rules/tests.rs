@@ -1,4 +1,4 @@
-use sojourn_config::AfterDelete::{Always, IfSeenAbsent, Never};
+use sojourn_config::WriteAfterDeleteRule::{Always, IfSeenAbsent, Never};
 
 use super::*;
 
@@ -14,7 +14,7 @@ const UUID: &str = "0b5b0a3e-3a0c-4f0b-9e0a-6d1c1c1c1c1c";
 const EXPRESS_SESSION_JSON: &str =
     r#"{"cookie":{"originalMaxAge":null,"expires":null,"path":"/"},"user":"ada"}"#;
 
-const SESSION_KEYS: [(&str, &str, AfterDelete); 27] = [
+const SESSION_KEYS: [(&str, &str, WriteAfterDeleteRule); 27] = [
     ("sess:", BASE64_ID_32, Never),
     ("koa:sess:", BASE64_ID_32, Never),
     ("session:", BASE64_ID_43, Never),
@@ -44,11 +44,11 @@ const SESSION_KEYS: [(&str, &str, AfterDelete); 27] = [
     ("shop-database-", MIXED_CASE_ID_40, IfSeenAbsent),
 ];
 
-fn builtin_rule(name: &str) -> AfterDelete {
+fn builtin_rule(name: &str) -> WriteAfterDeleteRule {
     KeyRules::new(&[]).logout_rule(name.as_bytes())
 }
 
-fn builtin_rule_for_value(name: &str, value: &str) -> AfterDelete {
+fn builtin_rule_for_value(name: &str, value: &str) -> WriteAfterDeleteRule {
     KeyRules::new(&[]).logout_rule_for_value(name.as_bytes(), value.as_bytes())
 }
 
@@ -150,9 +150,9 @@ fn resolves_each_setting_independently() {
     assert_eq!(rules.logout_rule(name.as_bytes()), Never);
     assert!(rules.stores_key_name(name.as_bytes()));
     assert!(rules.merges_json_members(name.as_bytes()));
-    assert_eq!(rules.principal_path(name.as_bytes(), None), ["user", "id"]);
+    assert_eq!(rules.user_field_path(name.as_bytes(), None), ["user", "id"]);
     assert!(!rules.merges_json_members(b"sess:guest:1"));
-    assert!(rules.principal_path(b"sess:guest:1", None).is_empty());
+    assert!(rules.user_field_path(b"sess:guest:1", None).is_empty());
     assert!(!KeyRules::new(&[]).merges_json_members(name.as_bytes()));
 }
 
@@ -160,7 +160,7 @@ fn resolves_each_setting_independently() {
 fn finds_principal_path_by_key_format_signature_or_default_prefix() {
     let rules = KeyRules::new(&[]);
     let field = |name: &str, value: Option<&str>| {
-        rules.principal_path(name.as_bytes(), value.map(str::as_bytes)).first().map(String::as_str)
+        rules.user_field_path(name.as_bytes(), value.map(str::as_bytes)).first().map(String::as_str)
     };
     assert_eq!(field("sess:1", Some("{}")), Some("passport"));
     assert_eq!(field(&format!("shop:{BASE64_ID_32}"), Some(EXPRESS_SESSION_JSON)), Some("passport"));

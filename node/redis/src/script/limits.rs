@@ -46,12 +46,12 @@ impl Deadline {
 /// The deadline and the remaining instruction budget of the running script.
 struct ScriptBudget {
     deadline: Deadline,
-    instruction_batches_left: Cell<u32>,
+    instruction_budget_in_batches: Cell<u32>,
 }
 
 impl ScriptBudget {
     fn check_not_exhausted(&self) -> mlua::Result<()> {
-        if self.instruction_batches_left.get() == 0 {
+        if self.instruction_budget_in_batches.get() == 0 {
             return Err(mlua::Error::runtime(format!(
                 "the script exceeded the limit of {INSTRUCTIONS_PER_SCRIPT_MAX} instructions"
             )));
@@ -62,11 +62,11 @@ impl ScriptBudget {
 
 /// Starts enforcing the instruction limit and `deadline` on `lua`.
 pub(super) fn start_enforcing_limits(lua: &Lua, deadline: &Deadline) -> mlua::Result<()> {
-    let instruction_batches_left = Cell::new(INSTRUCTIONS_PER_SCRIPT_MAX / INSTRUCTIONS_PER_LIMIT_CHECK);
-    lua.set_app_data(ScriptBudget { deadline: deadline.clone(), instruction_batches_left });
+    let instruction_budget_in_batches = Cell::new(INSTRUCTIONS_PER_SCRIPT_MAX / INSTRUCTIONS_PER_LIMIT_CHECK);
+    lua.set_app_data(ScriptBudget { deadline: deadline.clone(), instruction_budget_in_batches });
     lua.set_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_LIMIT_CHECK), |lua, _| {
         if let Some(limits) = lua.app_data_ref::<ScriptBudget>() {
-            limits.instruction_batches_left.update(|left| left.saturating_sub(1));
+            limits.instruction_budget_in_batches.update(|left| left.saturating_sub(1));
         }
         if let Err(exceeded) = check_limits(lua) {
             // The script can catch the error with `pcall`, so raise it again on every following instruction.

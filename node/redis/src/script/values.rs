@@ -68,7 +68,7 @@ struct ReplyBuilder<'a> {
 }
 
 impl ReplyBuilder<'_> {
-    fn charge_reply_bytes(&mut self, bytes: usize) -> mlua::Result<()> {
+    fn count_bytes_against_limit(&mut self, bytes: usize) -> mlua::Result<()> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| {
             mlua::Error::runtime(format!("the script's reply is larger than {SCRIPT_MEMORY_BYTES_MAX} bytes"))
         })?;
@@ -77,12 +77,12 @@ impl ReplyBuilder<'_> {
 
     fn build_from_value(&mut self, value: &Value, depth: usize) -> mlua::Result<Reply> {
         limits::check_limits(self.lua)?;
-        self.charge_reply_bytes(size_of::<Reply>())?;
+        self.count_bytes_against_limit(size_of::<Reply>())?;
         Ok(match value {
             Value::Boolean(true) => Reply::Integer(1),
             Value::String(text) => {
                 let bytes = text.as_bytes();
-                self.charge_reply_bytes(bytes.len())?;
+                self.count_bytes_against_limit(bytes.len())?;
                 Reply::BulkString(Bytes::copy_from_slice(&bytes))
             }
             Value::Table(_) if depth == REPLY_DEPTH_MAX => {
@@ -96,7 +96,7 @@ impl ReplyBuilder<'_> {
     fn read_string_field(&mut self, table: &Table, name: &str) -> mlua::Result<Option<String>> {
         let Value::String(text) = table.raw_get(name)? else { return Ok(None) };
         let text = text.to_string_lossy();
-        self.charge_reply_bytes(text.len())?;
+        self.count_bytes_against_limit(text.len())?;
         Ok(Some(text))
     }
 

@@ -1,15 +1,16 @@
 //! Decodes batches of log entries that were received on a link.
 
 use bytes::Bytes;
-use sojourn_model::session::codec::split_fragment;
+use sojourn_model::session::codec::split_into_template_and_values;
 use sojourn_model::session::{Key, Origin, ReplicaId};
 use sojourn_storage::engine::LogEntry;
 
 use super::history::CompressionHistory;
 use super::{
     BATCH_FLAG_COMPRESSED, BATCH_FLAG_HAS_ORIGIN_TABLE, BATCH_FLAG_RELAY_REQUESTED, BatchContext, BatchError,
-    BatchLimits, DecodedBatch, ENTRY_FLAG_CONFIRMATION_REQUESTED, ENTRY_FLAG_HAS_SHAPE_ID,
-    ENTRY_FLAG_LAST_IN_BATCH, ENTRY_FLAG_SAME_KEY_AS_PREVIOUS, ORIGIN_INDEX_SHIFT, VERSION, entry_fields,
+    BatchLimits, DecodedBatch, ENTRY_FLAG_CONFIRMATION_REQUESTED, ENTRY_FLAG_HAS_TEMPLATE_ID,
+    ENTRY_FLAG_LAST_IN_BATCH, ENTRY_FLAG_SAME_KEY_AS_PREVIOUS, ENTRY_FLAGS_ORIGIN_INDEX_SHIFT, VERSION,
+    entry_fields,
 };
 use crate::varint::{self, Reader};
 
@@ -90,11 +91,13 @@ impl Decoder {
             return Err(BatchError::Malformed);
         }
         self.compression_history.replace_last_seq(origin, partition, seq);
-        let fragment = match header.shape_id {
-            Some(shape) => self.decode_fragment_with_cached_shape(reader, shape, seq, header.length_bytes)?,
+        let fragment = match header.template_id {
+            Some(template_id) => {
+                self.decode_fragment_from_template(reader, template_id, seq, header.content_length_bytes)?
+            }
             None => {
-                let length = header.length_bytes.unwrap_or(reader.remaining_len());
-                self.update_history_for_full_fragment(reader.read_bytes(length)?, seq)
+                let length = header.content_length_bytes.unwrap_or(reader.remaining_len());
+                self.add_fragment_to_history(reader.read_bytes(length)?, seq)
             }
         };
         Ok(LogEntry {
@@ -107,32 +110,32 @@ impl Decoder {
         })
     }
 
-    fn decode_fragment_with_cached_shape(
+    fn decode_fragment_from_template(
         &mut self,
         reader: &mut Reader,
-        shape: u64,
+        template: u64,
         seq: u64,
         length: Option<usize>,
     ) -> Result<Bytes, BatchError> {
-        let shape = self.compression_history.shape_by_id(shape).ok_or(BatchError::Malformed)?;
-        let fields = entry_fields::read_variable_fields(
+        let template = self.compression_history.template_by_id(template).ok_or(BatchError::Malformed)?;
+        let fields = entry_fields::read_placeholder_values(
             reader,
-            shape,
+            template,
             seq,
             self.compression_history.last_timestamp_hlc,
             length,
         )?;
-        let fragment = shape.fill_placeholders(&fields);
+        let fragment = template.fill_placeholders(&fields);
         self.compression_history.last_timestamp_hlc = fields.timestamp_hlc;
         Ok(fragment)
     }
 
     /// Adds a log entry's payload that was sent in full to the link's compression history, so that the
     /// history keeps matching the encoder's. Returns the payload unchanged.
-    fn update_history_for_full_fragment(&mut self, fragment: Bytes, seq: u64) -> Bytes {
-        if let Some((shape, fields)) = split_fragment(&fragment, seq) {
+    fn add_fragment_to_history(&mut self, fragment: Bytes, seq: u64) -> Bytes {
+        if let Some((template, fields)) = split_into_template_and_values(&fragment, seq) {
             self.compression_history.last_timestamp_hlc = fields.timestamp_hlc;
-            self.compression_history.cache_shape(shape);
+            self.compression_history.cache_template(template);
         }
         fragment
     }
@@ -171,11 +174,11 @@ struct EntryHeader {
     flags: u64,
     origin: Origin,
     seq_delta: u64,
-    shape_id: Option<u64>,
+    template_id: Option<u64>,
     /// The length of the entry's payload in bytes. For a payload that was compressed with a template, it is
     /// the length of the last attribute value. `None` for the batch's last entry, which extends to the end of
     /// the batch.
-    length_bytes: Option<usize>,
+    content_length_bytes: Option<usize>,
 }
 
 fn read_headers(
@@ -189,13 +192,15 @@ fn read_headers(
     {
         check_size_limit("entries", headers.len() as u64 + 1, limits.entries_max)?;
         let flags = reader.read_varint()?;
-        let origin_index = usize::try_from(flags >> ORIGIN_INDEX_SHIFT).map_err(|_| BatchError::Malformed)?;
+        let origin_index =
+            usize::try_from(flags >> ENTRY_FLAGS_ORIGIN_INDEX_SHIFT).map_err(|_| BatchError::Malformed)?;
         let origin = *origins.get(origin_index).ok_or(BatchError::Malformed)?;
         let seq_delta = varint::zigzag_decode(reader.read_varint()?) as u64;
-        let shape_id = if flags & ENTRY_FLAG_HAS_SHAPE_ID != 0 { Some(reader.read_varint()?) } else { None };
-        let length_bytes =
+        let template_id =
+            if flags & ENTRY_FLAG_HAS_TEMPLATE_ID != 0 { Some(reader.read_varint()?) } else { None };
+        let content_length_bytes =
             if flags & ENTRY_FLAG_LAST_IN_BATCH != 0 { None } else { Some(reader.read_varint_as()?) };
-        headers.push(EntryHeader { flags, origin, seq_delta, shape_id, length_bytes });
+        headers.push(EntryHeader { flags, origin, seq_delta, template_id, content_length_bytes });
     }
     Ok(headers)
 }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_model::session::Origin;
-use sojourn_model::session::codec::split_fragment;
+use sojourn_model::session::codec::split_into_template_and_values;
 use sojourn_storage::engine::LogEntry;
 
 use super::history::CompressionHistory;
 use super::{
     BATCH_FLAG_COMPRESSED, BATCH_FLAG_HAS_ORIGIN_TABLE, BATCH_FLAG_RELAY_REQUESTED, BatchContext,
-    ENTRY_FLAG_CONFIRMATION_REQUESTED, ENTRY_FLAG_HAS_SHAPE_ID, ENTRY_FLAG_LAST_IN_BATCH,
-    ENTRY_FLAG_SAME_KEY_AS_PREVIOUS, ORIGIN_INDEX_SHIFT, VERSION, entry_fields,
+    ENTRY_FLAG_CONFIRMATION_REQUESTED, ENTRY_FLAG_HAS_TEMPLATE_ID, ENTRY_FLAG_LAST_IN_BATCH,
+    ENTRY_FLAG_SAME_KEY_AS_PREVIOUS, ENTRY_FLAGS_ORIGIN_INDEX_SHIFT, VERSION, entry_fields,
 };
 use crate::varint;
 
@@ -76,12 +76,13 @@ impl Encoder {
         for (position, entry) in entries.iter().enumerate() {
             let last = position + 1 == entries.len();
             let same_key = previous_key.replace(entry.key) == Some(entry.key);
-            let (shape, length) = self.encode_fragment(&mut contents, entry);
-            let mut flags = origins.get(&entry.origin).copied().unwrap_or_default() << ORIGIN_INDEX_SHIFT;
+            let (template_id, length) = self.encode_fragment(&mut contents, entry);
+            let mut flags =
+                origins.get(&entry.origin).copied().unwrap_or_default() << ENTRY_FLAGS_ORIGIN_INDEX_SHIFT;
             flags |= if entry.ack { ENTRY_FLAG_CONFIRMATION_REQUESTED } else { 0 };
             flags |= if last { ENTRY_FLAG_LAST_IN_BATCH } else { 0 };
             flags |= if same_key { ENTRY_FLAG_SAME_KEY_AS_PREVIOUS } else { 0 };
-            flags |= if shape.is_some() { ENTRY_FLAG_HAS_SHAPE_ID } else { 0 };
+            flags |= if template_id.is_some() { ENTRY_FLAG_HAS_TEMPLATE_ID } else { 0 };
             varint::write_varint(&mut out, flags);
             let partition = entry.key.partition(self.context.partition_count);
             let previous_seq = self.compression_history.replace_last_seq(entry.origin, partition, entry.seq);
@@ -89,8 +90,8 @@ impl Encoder {
                 &mut out,
                 varint::zigzag_encode(entry.seq.wrapping_sub(previous_seq) as i64),
             );
-            if let Some(shape) = shape {
-                varint::write_varint(&mut out, shape);
+            if let Some(template_id) = template_id {
+                varint::write_varint(&mut out, template_id);
             }
             if !last {
                 varint::write_varint(&mut out, length as u64);
@@ -109,16 +110,19 @@ impl Encoder {
     ///
     /// Returns the template ID, if one was used, and the length to write in the entry's header.
     fn encode_fragment(&mut self, out: &mut Vec<u8>, entry: &LogEntry) -> (Option<u64>, usize) {
-        if let Some((shape, fields)) = split_fragment(&entry.fragment, entry.seq) {
+        if let Some((template, fields)) = split_into_template_and_values(&entry.fragment, entry.seq) {
             let previous_hlc =
                 std::mem::replace(&mut self.compression_history.last_timestamp_hlc, fields.timestamp_hlc);
-            if let Some(shape_id) = self.compression_history.shape_id(&shape) {
-                entry_fields::write_variable_fields(out, &shape, &fields, previous_hlc);
-                return (Some(shape_id), fields.attribute_values.last().map(Bytes::len).unwrap_or_default());
+            if let Some(cached_template_id) = self.compression_history.template_id(&template) {
+                entry_fields::write_placeholder_values(out, &template, &fields, previous_hlc);
+                return (
+                    Some(cached_template_id),
+                    fields.attribute_values.last().map(Bytes::len).unwrap_or_default(),
+                );
             }
             // The decoder derives the same template from the full fragment below, so the template needs no
             // message of its own.
-            self.compression_history.cache_shape(shape);
+            self.compression_history.cache_template(template);
         }
         out.extend_from_slice(&entry.fragment);
         (None, entry.fragment.len())

@@ -12,7 +12,7 @@
 //! zigzag-encoded. Each value is prefixed with its length, except for the last value, whose length is in the
 //! entry's header.
 
-use sojourn_model::session::codec::{FragmentShape, VariableFields};
+use sojourn_model::session::codec::{FragmentTemplate, PlaceholderValues};
 
 use crate::varint::{self, ReadError, Reader};
 
@@ -26,16 +26,16 @@ const SINGLE_VARINT_TIMESTAMP_DELTA_MAX: u64 = 0x3fff;
 
 /// Appends to `out` the timestamps, sequence numbers and values that fill the placeholders of `template`. The
 /// timestamp is encoded relative to `previous_hlc`, the last timestamp sent on the link.
-pub(super) fn write_variable_fields(
+pub(super) fn write_placeholder_values(
     out: &mut Vec<u8>,
-    shape: &FragmentShape,
-    fields: &VariableFields,
+    template: &FragmentTemplate,
+    fields: &PlaceholderValues,
     previous_hlc: u64,
 ) {
     write_timestamp(out, fields.timestamp_hlc, previous_hlc);
     let age_ms = (fields.timestamp_hlc >> 16).wrapping_sub(fields.created_hlc >> 16) & WALL_CLOCK_MS_MASK;
-    write_varint_with_optional_counter(out, age_ms << 1, 0, fields.created_hlc & 0xffff);
-    if shape.has_last_seen_placeholder() {
+    write_varint_and_hlc_counter(out, age_ms << 1, 0, fields.created_hlc & 0xffff);
+    if template.has_last_seen_placeholder() {
         varint::write_varint(
             out,
             varint::zigzag_encode(fields.last_seen_ms.wrapping_sub(fields.timestamp_hlc >> 16) as i64),
@@ -52,29 +52,29 @@ pub(super) fn write_variable_fields(
 
 /// Reads the timestamps, sequence numbers and values that [`write_placeholder_values`] wrote. The last value
 /// has `length` bytes, or extends to the end of the input if `length` is `None`.
-pub(super) fn read_variable_fields(
+pub(super) fn read_placeholder_values(
     reader: &mut Reader,
-    shape: &FragmentShape,
+    template: &FragmentTemplate,
     write_seq: u64,
     previous_hlc: u64,
     length: Option<usize>,
-) -> Result<VariableFields, ReadError> {
-    let mut fields = VariableFields {
+) -> Result<PlaceholderValues, ReadError> {
+    let mut fields = PlaceholderValues {
         write_seq,
         timestamp_hlc: read_timestamp(reader, previous_hlc)?,
-        ..VariableFields::default()
+        ..PlaceholderValues::default()
     };
     let age = reader.read_varint()?;
     let created_ms = (fields.timestamp_hlc >> 16).wrapping_sub(age >> 1) & WALL_CLOCK_MS_MASK;
-    fields.created_hlc = created_ms << 16 | read_optional_counter(reader, age & 1 != 0)?;
-    if shape.has_last_seen_placeholder() {
+    fields.created_hlc = created_ms << 16 | read_optional_hlc_counter(reader, age & 1 != 0)?;
+    if template.has_last_seen_placeholder() {
         let after_ms = varint::zigzag_decode(reader.read_varint()?) as u64;
         fields.last_seen_ms = (fields.timestamp_hlc >> 16).wrapping_add(after_ms);
     }
-    for _ in 0..shape.causal_context_seq_count() {
+    for _ in 0..template.causal_context_seq_count() {
         fields.causal_context_seqs.push(reader.read_varint()?);
     }
-    let values = shape.attribute_value_count();
+    let values = template.attribute_value_count();
     for position in 1..=values {
         let rest = reader.remaining_len();
         let length = if position < values { reader.read_varint_as()? } else { length.unwrap_or(rest) };
@@ -90,7 +90,7 @@ fn write_timestamp(out: &mut Vec<u8>, stamp: u64, previous_hlc: u64) {
     }
     // The delta is signed, because entries from different origins are not in timestamp order.
     let after_ms = varint::zigzag_encode((stamp >> 16) as i64 - (previous_hlc >> 16) as i64);
-    write_varint_with_optional_counter(out, after_ms << 2 | 1, 1, stamp & 0xffff);
+    write_varint_and_hlc_counter(out, after_ms << 2 | 1, 1, stamp & 0xffff);
 }
 
 fn read_timestamp(reader: &mut Reader, previous_hlc: u64) -> Result<u64, ReadError> {
@@ -100,18 +100,18 @@ fn read_timestamp(reader: &mut Reader, previous_hlc: u64) -> Result<u64, ReadErr
     }
     let wall_ms =
         (previous_hlc >> 16).wrapping_add(varint::zigzag_decode(head >> 2) as u64) & WALL_CLOCK_MS_MASK;
-    Ok(wall_ms << 16 | read_optional_counter(reader, head & 2 != 0)?)
+    Ok(wall_ms << 16 | read_optional_hlc_counter(reader, head & 2 != 0)?)
 }
 
 /// Appends `number` as a varint, followed by the logical `counter` of an HLC timestamp unless it is zero. Bit
 /// `presence_bit` of `number` must be clear, because this function sets it to signal that a counter follows.
-fn write_varint_with_optional_counter(out: &mut Vec<u8>, number: u64, bit: u32, counter: u64) {
-    varint::write_varint(out, number | u64::from(counter != 0) << bit);
+fn write_varint_and_hlc_counter(out: &mut Vec<u8>, number: u64, presence_bit: u32, counter: u64) {
+    varint::write_varint(out, number | u64::from(counter != 0) << presence_bit);
     if counter != 0 {
         varint::write_varint(out, counter);
     }
 }
 
-fn read_optional_counter(reader: &mut Reader, is_present: bool) -> Result<u64, ReadError> {
+fn read_optional_hlc_counter(reader: &mut Reader, is_present: bool) -> Result<u64, ReadError> {
     Ok(if is_present { u64::from(reader.read_varint_as::<u16>()?) } else { 0 })
 }

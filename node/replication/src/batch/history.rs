@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use sojourn_model::session::codec::FragmentShape;
+use sojourn_model::session::codec::FragmentTemplate;
 use sojourn_model::session::{Origin, Partition};
 
 /// The maximum number of templates that a link caches for compression. A template contains the bytes that
 /// similar writes share, such as their attribute names. A full cache takes at most 1 MiB, and about 100 KiB
 /// with typical attribute names.
-const CACHED_SHAPES_MAX: usize = 1024;
+const CACHED_TEMPLATES_MAX: usize = 1024;
 
 /// The maximum number of cached sequence numbers. One is cached per partition and origin (writing node).
 const CACHED_SEQUENCE_NUMBERS_MAX: usize = 32_768;
@@ -24,9 +24,9 @@ pub(super) struct CompressionHistory {
     /// that cannot be compressed with a template do not update it.
     pub(super) last_timestamp_hlc: u64,
     last_seq_by_origin_and_partition: BTreeMap<(Origin, Partition), u64>,
-    shapes_by_id: Vec<FragmentShape>,
-    ids_by_shape: BTreeMap<FragmentShape, usize>,
-    total_shapes_inserted: usize,
+    templates_by_id: Vec<FragmentTemplate>,
+    ids_by_template: BTreeMap<FragmentTemplate, usize>,
+    total_templates_inserted: usize,
 }
 
 impl CompressionHistory {
@@ -47,67 +47,67 @@ impl CompressionHistory {
         self.last_seq_by_origin_and_partition.get(&(origin, partition)).copied().unwrap_or_default()
     }
 
-    pub(super) fn shape_id(&self, shape: &FragmentShape) -> Option<u64> {
-        self.ids_by_shape.get(shape).map(|&number| number as u64)
+    pub(super) fn template_id(&self, template: &FragmentTemplate) -> Option<u64> {
+        self.ids_by_template.get(template).map(|&number| number as u64)
     }
 
-    pub(super) fn shape_by_id(&self, id: u64) -> Option<&FragmentShape> {
-        self.shapes_by_id.get(usize::try_from(id).ok()?)
+    pub(super) fn template_by_id(&self, id: u64) -> Option<&FragmentTemplate> {
+        self.templates_by_id.get(usize::try_from(id).ok()?)
     }
 
     /// Caches a payload template, so that later log entries that match it can refer to it by ID. Evicts the
     /// oldest template if the cache is full.
-    pub(super) fn cache_shape(&mut self, shape: FragmentShape) {
-        if self.ids_by_shape.contains_key(&shape) {
+    pub(super) fn cache_template(&mut self, template: FragmentTemplate) {
+        if self.ids_by_template.contains_key(&template) {
             return;
         }
-        let id = self.total_shapes_inserted % CACHED_SHAPES_MAX;
-        self.total_shapes_inserted += 1;
-        self.ids_by_shape.insert(shape.clone(), id);
-        match self.shapes_by_id.get_mut(id) {
+        let id = self.total_templates_inserted % CACHED_TEMPLATES_MAX;
+        self.total_templates_inserted += 1;
+        self.ids_by_template.insert(template.clone(), id);
+        match self.templates_by_id.get_mut(id) {
             Some(slot) => {
-                let oldest = std::mem::replace(slot, shape);
-                self.ids_by_shape.remove(&oldest);
+                let oldest = std::mem::replace(slot, template);
+                self.ids_by_template.remove(&oldest);
             }
-            None => self.shapes_by_id.push(shape),
+            None => self.templates_by_id.push(template),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use sojourn_model::session::codec::split_fragment;
+    use sojourn_model::session::codec::split_into_template_and_values;
     use sojourn_model::session::{CreationMetadata, ReplicaId, Session, Stamp};
 
     use super::*;
 
-    fn shape_for_namespace(namespace: usize) -> FragmentShape {
+    fn shape_for_namespace(namespace: usize) -> FragmentTemplate {
         let birth = CreationMetadata {
             namespace: namespace.to_string().into(),
             created: Stamp::default(),
             absolute_deadline_ms: 1,
             idle_timeout_ms: 1,
             generation: sojourn_model::session::Generation::NONE,
-            logout_rule_tag: 0,
+            redis_logout_rule_code: 0,
         };
-        split_fragment(&Session::new(birth).encode(), 1).unwrap().0
+        split_into_template_and_values(&Session::new(birth).encode(), 1).unwrap().0
     }
 
     #[test]
     fn evicts_oldest_shape_when_full() {
         let mut history = CompressionHistory::default();
-        for namespace in 0..=CACHED_SHAPES_MAX {
-            history.cache_shape(shape_for_namespace(namespace));
-            history.cache_shape(shape_for_namespace(namespace));
+        for namespace in 0..=CACHED_TEMPLATES_MAX {
+            history.cache_template(shape_for_namespace(namespace));
+            history.cache_template(shape_for_namespace(namespace));
         }
         assert_eq!(
-            (history.shapes_by_id.len(), history.ids_by_shape.len()),
-            (CACHED_SHAPES_MAX, CACHED_SHAPES_MAX)
+            (history.templates_by_id.len(), history.ids_by_template.len()),
+            (CACHED_TEMPLATES_MAX, CACHED_TEMPLATES_MAX)
         );
-        assert_eq!(history.shape_id(&shape_for_namespace(0)), None);
-        assert_eq!(history.shape_id(&shape_for_namespace(1)), Some(1));
-        assert_eq!(history.shape_id(&shape_for_namespace(CACHED_SHAPES_MAX)), Some(0));
-        assert!(history.shape_by_id(0) == Some(&shape_for_namespace(CACHED_SHAPES_MAX)));
+        assert_eq!(history.template_id(&shape_for_namespace(0)), None);
+        assert_eq!(history.template_id(&shape_for_namespace(1)), Some(1));
+        assert_eq!(history.template_id(&shape_for_namespace(CACHED_TEMPLATES_MAX)), Some(0));
+        assert!(history.template_by_id(0) == Some(&shape_for_namespace(CACHED_TEMPLATES_MAX)));
     }
 
     #[test]

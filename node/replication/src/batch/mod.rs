@@ -44,8 +44,8 @@ const BATCH_FLAG_HAS_ORIGIN_TABLE: u8 = 4;
 const ENTRY_FLAG_CONFIRMATION_REQUESTED: u64 = 1;
 const ENTRY_FLAG_LAST_IN_BATCH: u64 = 2;
 const ENTRY_FLAG_SAME_KEY_AS_PREVIOUS: u64 = 4;
-const ENTRY_FLAG_HAS_SHAPE_ID: u64 = 8;
-const ORIGIN_INDEX_SHIFT: u32 = 4;
+const ENTRY_FLAG_HAS_TEMPLATE_ID: u64 = 8;
+const ENTRY_FLAGS_ORIGIN_INDEX_SHIFT: u32 = 4;
 
 /// The parameters for encoding and decoding batches of log entries. Both ends of a replication link know them
 /// in advance, so batches omit them.

@@ -76,7 +76,7 @@ impl TestWrite {
             absolute_deadline_ms: (self.created_hlc >> 16) + 86_400_000,
             idle_timeout_ms: 1_800_000,
             generation: sojourn_model::session::Generation::NONE,
-            logout_rule_tag: 0,
+            redis_logout_rule_code: 0,
         };
         Session { birth, complete: false, root: SessionState::Live(body) }.encode()
     }

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::link::Link;
-use super::readiness::SERVING_LAG_MAX;
+use super::readiness::REPLICATION_LAG_WHILE_SERVING_MAX;
 use super::{Effect, EventContext, LEASE_DURATION, ReplicationCore};
 
 impl ReplicationCore {
@@ -34,6 +34,6 @@ fn write_throttle_deadline(link: &Link, backlog_bytes_max: usize) -> Option<Dura
     }
     let oldest = link.in_flight_entries.front().or(link.send_queue.front())?.queued_at;
     // Each acknowledgment extends the throttling by one lease, so a frozen neighbor soon stops blocking
-    // writers. The `SERVING_LAG_MAX` cap does the same for a neighbor that is very slow.
-    Some((oldest.max(link.last_ack_at) + LEASE_DURATION).min(oldest + SERVING_LAG_MAX))
+    // writers. The `REPLICATION_LAG_WHILE_SERVING_MAX` cap does the same for a neighbor that is very slow.
+    Some((oldest.max(link.last_ack_at) + LEASE_DURATION).min(oldest + REPLICATION_LAG_WHILE_SERVING_MAX))
 }

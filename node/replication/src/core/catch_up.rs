@@ -64,10 +64,11 @@ impl ReplicationCore {
         if !page.is_full {
             link.buffer_overflowed_at = None;
         }
-        if !page.truncated_partitions.is_empty() {
-            link.catch_up_ranges.retain(|(partition, _), _| !page.truncated_partitions.contains(partition));
+        if !page.partitions_with_truncated_log.is_empty() {
+            link.catch_up_ranges
+                .retain(|(partition, _), _| !page.partitions_with_truncated_log.contains(partition));
             if !sojourn_model::injected_bug!(TruncationIsNotTold) {
-                context.send_message(to, Message::LogTruncated(page.truncated_partitions));
+                context.send_message(to, Message::LogTruncated(page.partitions_with_truncated_log));
             }
         }
         self.send_queued_entries(to, context);

@@ -33,10 +33,10 @@ impl ReplicationCore {
         let (linked, missing): (Vec<_>, Vec<_>) = neighbors.partition(|(_, peer)| peer.link.is_some());
         // This node counts toward both the majority and the total.
         let has_majority = 2 * (linked.len() + 1) > linked.len() + missing.len() + 1;
-        self.has_reached_region_majority |= has_majority;
+        self.has_connected_to_region_majority |= has_majority;
         let missing = missing.into_iter().map(|(id, _)| *id).filter(|_| !has_majority).collect();
         RegionConnectivity {
-            is_awaited: !self.has_reached_region_majority && now < self.region_majority_wait_deadline,
+            is_awaited: !self.has_connected_to_region_majority && now < self.region_majority_wait_deadline,
             missing,
         }
     }

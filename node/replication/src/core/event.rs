@@ -76,7 +76,7 @@ pub enum Event {
         brought: Option<Vec<(Partition, Dot)>>,
     },
     /// The comparison that [`Effect::CompareRecords`] requested has finished, with one result per partition.
-    RecordsCompared(Vec<(Partition, RecordComparison)>),
+    RecordsCompared(Vec<(Partition, RecordComparisonOutcome)>),
     /// Reports which features a connecting peer's release supports. The caller delivers this event before
     /// [`Self::Connected`].
     PeerCapabilitiesReported {
@@ -87,7 +87,7 @@ pub enum Event {
         /// Whether the peer's release supports the recovery protocol. That protocol prunes old node
         /// incarnations from version vectors, transfers only the records that differ, and detects disk
         /// rollbacks.
-        supports_retirement_and_reconciliation: bool,
+        supports_recovery_protocol: bool,
     },
     /// Reports whether this node can open connections to a peer. An open link is no proof, because the peer
     /// may have opened it.
@@ -105,7 +105,7 @@ pub enum Event {
     ServingStatusChanged(bool),
     /// A client is reading or writing Redis keys on this node. The node must keep renewing its leases, which
     /// permit it to serve those keys from its own copy.
-    LeasesNeeded,
+    ReadLeasesNeeded,
     /// The timer that was set for [`super::ReplicationCore::next_tick_at`] has fired, so the core runs its
     /// periodic work.
     Tick,
@@ -113,7 +113,7 @@ pub enum Event {
 
 /// The result of checking whether a replica has all of this node's records of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RecordComparison {
+pub enum RecordComparisonOutcome {
     /// The other replica has all the data that this node stores for the partition.
     Whole,
     /// The given replica lacks some of this node's data.
@@ -246,7 +246,7 @@ pub struct Heartbeat {
     /// The sender's wall clock in milliseconds since the Unix epoch, or 0 if not reported.
     pub wall_ms: u64,
     /// The number of the first log block that the sender has not yet synced to disk, or 0 if not reported.
-    pub first_unsynced_block: u64,
+    pub first_unsynced_log_block: u64,
 }
 
 /// The reason why this node closes a link.
@@ -255,7 +255,7 @@ pub enum CloseReason {
     /// No message arrived within the heartbeat timeout.
     Silent,
     /// This process was suspended for so long that the messages queued on the link are stale.
-    Paused,
+    LocalProcessPaused,
     /// The peer is no longer part of the cluster.
     Removed,
     /// The peer violated the protocol by acknowledging entries that were never sent.
@@ -345,9 +345,9 @@ pub enum Effect {
     },
 }
 
-#[deprecated(note = "renamed to `RecordComparison`")]
+#[deprecated(note = "renamed to `RecordComparisonOutcome`")]
 #[doc(hidden)]
-pub type Contained = RecordComparison;
+pub type Contained = RecordComparisonOutcome;
 
 #[deprecated(note = "renamed to `GossipHashes`")]
 #[doc(hidden)]

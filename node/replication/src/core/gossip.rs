@@ -15,7 +15,7 @@ use sojourn_base::env::Rng;
 use sojourn_model::session::{Origin, Partition, ReplicaId};
 
 use super::topology::pick_by_rendezvous_hash;
-use super::{EventContext, GossipHashes, LocalState, Message, ReplicationCore, StallTracker};
+use super::{EventContext, GossipHashes, LocalState, Message, PeerStallTracker, ReplicationCore};
 use crate::vectors::{self, PartitionVectors};
 
 impl ReplicationCore {
@@ -53,7 +53,7 @@ impl ReplicationCore {
     ) {
         let vectors = self.vectors_of_shared_partitions(peer, context.local_state);
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
-        link.has_compared_vectors = false;
+        link.has_compared_version_vectors = false;
         context.send_message(peer, Message::Vectors { vectors, reply_wanted });
     }
 
@@ -111,8 +111,8 @@ impl ReplicationCore {
         }
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Some(link) = &mut peer.link else { return };
-        let is_new_exchange = !std::mem::replace(&mut link.has_compared_vectors, true);
-        let is_first = !std::mem::replace(&mut link.has_received_vectors, true);
+        let is_new_exchange = !std::mem::replace(&mut link.has_compared_version_vectors, true);
+        let is_first = !std::mem::replace(&mut link.has_received_version_vectors, true);
         if is_first {
             self.add_initial_catch_up_target(from, &peer_vectors, context);
         }
@@ -164,21 +164,23 @@ impl ReplicationCore {
         &mut self,
         to: ReplicaId,
         key: (Partition, Origin),
-        reached_seq: u64,
+        peer_last_received_seq: u64,
         until: u64,
         is_new_exchange: bool,
         now: Duration,
     ) -> bool {
         let send_immediately = is_new_exchange && self.is_designated_catch_up_sender(to, key);
         let Some(peer) = self.peers.get_mut(&to) else { return false };
-        if reached_seq >= until {
+        if peer_last_received_seq >= until {
             peer.stall_trackers.remove(&key);
             return false;
         }
-        let stall =
-            peer.stall_trackers.entry(key).or_insert(StallTracker { reached_seq, stalled_since: now });
-        if stall.reached_seq != reached_seq {
-            *stall = StallTracker { reached_seq, stalled_since: now };
+        let stall = peer
+            .stall_trackers
+            .entry(key)
+            .or_insert(PeerStallTracker { peer_last_received_seq, stalled_since: now });
+        if stall.peer_last_received_seq != peer_last_received_seq {
+            *stall = PeerStallTracker { peer_last_received_seq, stalled_since: now };
         }
         let stalled =
             now.saturating_sub(stall.stalled_since) >= Duration::from_millis(self.config.gossip_stall_ms);
@@ -196,7 +198,7 @@ impl ReplicationCore {
         let local_region = self.topology.region();
         let peer_region = self.topology.region_of(to);
         let Some(peer_region) = peer_region.filter(|peer_region| *peer_region != local_region) else {
-            return self.should_send_to_neighbor(to, partition, origin);
+            return self.should_send_entries_within_region(to, partition, origin);
         };
         let regions = self.topology.write_replicas(partition);
         // One copy per region is enough: send only to the relay, and only if no other replica there is
@@ -207,12 +209,12 @@ impl ReplicationCore {
                     .iter()
                     .any(|other| *other != to && self.is_peer_catching_up(*other, (partition, origin)))
         });
-        is_relay && self.should_send_to_other_regions(partition, origin)
+        is_relay && self.should_send_entries_across_regions(partition, origin)
     }
 
     /// Returns whether this node should send the entries written by `origin` to `to`, a node in the same
     /// region. The writer sends them if it can. Otherwise, another replica in the region is chosen by hash.
-    fn should_send_to_neighbor(&self, to: ReplicaId, partition: Partition, origin: Origin) -> bool {
+    fn should_send_entries_within_region(&self, to: ReplicaId, partition: Partition, origin: Origin) -> bool {
         let me = self.topology.local_origin().replica;
         if origin.replica == me || !self.topology.serves_reads(me, partition) {
             return true;
@@ -220,7 +222,7 @@ impl ReplicationCore {
         let can_send = |replica: &ReplicaId| {
             *replica != to && self.is_connected(*replica) && self.topology.serves_reads(*replica, partition)
         };
-        let others = || self.topology.neighbor_replicas(partition).filter(can_send);
+        let others = || self.topology.other_replicas_in_region(partition).filter(can_send);
         others().all(|other| other != origin.replica)
             && pick_by_rendezvous_hash(partition, origin.replica, others().chain([me])) == Some(me)
     }
@@ -232,7 +234,7 @@ impl ReplicationCore {
 
     /// Returns whether this node should send the entries written by `origin` to other regions. Normally, the
     /// writer sends them. While the writer is unreachable, one replica in its region takes over.
-    fn should_send_to_other_regions(&self, partition: Partition, origin: Origin) -> bool {
+    fn should_send_entries_across_regions(&self, partition: Partition, origin: Origin) -> bool {
         let me = self.topology.local_origin().replica;
         if origin.replica == me {
             return true;
@@ -243,7 +245,7 @@ impl ReplicationCore {
             return false;
         }
         let connected =
-            self.topology.neighbor_replicas(partition).filter(|replica| self.is_connected(*replica));
+            self.topology.other_replicas_in_region(partition).filter(|replica| self.is_connected(*replica));
         pick_by_rendezvous_hash(partition, origin.replica, connected.chain([me])) == Some(me)
     }
 }

@@ -20,8 +20,8 @@ pub(super) const PARTITION_COUNT: u32 = 4;
 pub(super) const CLOCK_BOUNDS: ClockBounds = ClockBounds { offset_max_ms: 500, wall_ms_min: 0 };
 
 /// Returns a clock reading for the given monotonic time, with a correct wall clock.
-pub(super) fn clock_at(monotonic: Duration) -> Now {
-    Now { monotonic, wall_ms: 1_800_000_000_000 + u64::try_from(monotonic.as_millis()).unwrap() }
+pub(super) fn clock_at(monotonic: Duration) -> ClockReading {
+    ClockReading { monotonic, wall_ms: 1_800_000_000_000 + u64::try_from(monotonic.as_millis()).unwrap() }
 }
 
 pub(super) fn origin(replica: u16) -> Origin {
@@ -98,7 +98,7 @@ impl FakeEngine {
         for &LogRange { partition, origin, after_seq, last_seq } in ranges {
             let key = (partition, origin);
             if self.truncated_through.get(&key).is_some_and(|first| after_seq < *first) {
-                page.truncated_partitions.push(partition);
+                page.partitions_with_truncated_log.push(partition);
                 continue;
             }
             for (seq, entry) in
@@ -201,11 +201,11 @@ impl LocalState for FakeEngine {
         self.retired_floors.get(&partition).cloned().unwrap_or_default()
     }
 
-    fn deferred_origins(&self) -> BTreeSet<Origin> {
+    fn origins_with_deferred_writes(&self) -> BTreeSet<Origin> {
         self.deferred_origins.clone()
     }
 
-    fn first_unsynced_block(&self) -> u64 {
+    fn first_unsynced_log_block(&self) -> u64 {
         0
     }
 
@@ -465,7 +465,14 @@ impl TestCluster {
                     let other =
                         self.nodes[&node_id].core.topology.serving_replicas(partition).next().unwrap();
                     let is_whole = unlogged(node_id, partition) & !unlogged(other.0, partition) == 0;
-                    (partition, if is_whole { RecordComparison::Whole } else { RecordComparison::Not(other) })
+                    (
+                        partition,
+                        if is_whole {
+                            RecordComparisonOutcome::Whole
+                        } else {
+                            RecordComparisonOutcome::Not(other)
+                        },
+                    )
                 };
                 let compared = partitions.into_iter().map(compare).collect();
                 self.nodes
@@ -643,11 +650,11 @@ impl LocalState for FixedVectorEngine {
         Default::default()
     }
 
-    fn deferred_origins(&self) -> std::collections::BTreeSet<sojourn_model::session::Origin> {
+    fn origins_with_deferred_writes(&self) -> std::collections::BTreeSet<sojourn_model::session::Origin> {
         Default::default()
     }
 
-    fn first_unsynced_block(&self) -> u64 {
+    fn first_unsynced_log_block(&self) -> u64 {
         0
     }
 

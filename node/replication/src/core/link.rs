@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_base::env::Now;
+use sojourn_base::env::ClockReading;
 use sojourn_model::session::{Origin, Partition};
 use sojourn_storage::engine::LogEntry;
 
@@ -136,12 +136,12 @@ pub(super) struct Link {
     pub(super) bytes_reserved_for_log_read: Option<usize>,
     /// The highest sequence number per partition and writing node that this node has told the peer that it
     /// has. These numbers are sent with the heartbeats on this link.
-    pub(super) vectors_reported_to_peer: PartitionVectors,
+    pub(super) latest_seqs_reported_to_peer: PartitionVectors,
     /// Whether the peer's version vectors have arrived and been compared since this node last sent its own to
     /// start an exchange.
-    pub(super) has_compared_vectors: bool,
+    pub(super) has_compared_version_vectors: bool,
     /// Whether the peer has sent its version vectors on this link.
-    pub(super) has_received_vectors: bool,
+    pub(super) has_received_version_vectors: bool,
     /// Whether this node can open connections to the peer. Forwarding requests to the peer requires such a
     /// connection.
     pub(super) is_dialable: bool,
@@ -149,7 +149,7 @@ pub(super) struct Link {
     pub(super) round_trip_time: Option<Duration>,
     /// Two times for the peer's last heartbeat: when the peer sent it, in microseconds on the peer's clock,
     /// and when it arrived, on the local monotonic clock. `None` before the first heartbeat.
-    heartbeat_to_echo: Option<(u64, Duration)>,
+    last_peer_heartbeat_times: Option<(u64, Duration)>,
 }
 
 impl Link {
@@ -166,13 +166,13 @@ impl Link {
             buffer_overflowed_at: None,
             catch_up_ranges: BTreeMap::new(),
             bytes_reserved_for_log_read: None,
-            vectors_reported_to_peer: PartitionVectors::new(),
-            has_compared_vectors: false,
-            has_received_vectors: false,
+            latest_seqs_reported_to_peer: PartitionVectors::new(),
+            has_compared_version_vectors: false,
+            has_received_version_vectors: false,
             is_dialable: true,
             last_message_at: now,
             round_trip_time: None,
-            heartbeat_to_echo: None,
+            last_peer_heartbeat_times: None,
         }
     }
 
@@ -266,23 +266,24 @@ impl Link {
 
     /// Builds the next heartbeat for this link. It includes the send time of the peer's last heartbeat, so
     /// that the peer can measure the round-trip time.
-    pub(super) fn build_heartbeat(&self, now: Now, engine: &dyn LocalState) -> Heartbeat {
+    pub(super) fn build_heartbeat(&self, now: ClockReading, engine: &dyn LocalState) -> Heartbeat {
         let echo_delay = |at: Duration| now.monotonic.saturating_sub(at);
-        let (echo_us, echo_delay) =
-            self.heartbeat_to_echo.map_or((0, Duration::ZERO), |(sent_us, at)| (sent_us, echo_delay(at)));
+        let (echo_us, echo_delay) = self
+            .last_peer_heartbeat_times
+            .map_or((0, Duration::ZERO), |(sent_us, at)| (sent_us, echo_delay(at)));
         Heartbeat {
             sent_us: duration_to_micros(now.monotonic),
             echo_us,
             held_us: duration_to_micros(echo_delay),
             wall_ms: now.wall_ms,
-            first_unsynced_block: engine.first_unsynced_block(),
+            first_unsynced_log_block: engine.first_unsynced_log_block(),
         }
     }
 
     /// Records a received heartbeat, and returns the measured round-trip time. Returns `None` if the peer has
     /// not yet received a heartbeat from this node, because the measurement needs one.
     pub(super) fn record_heartbeat(&mut self, heartbeat: Heartbeat, now: Duration) -> Option<Duration> {
-        self.heartbeat_to_echo = Some((heartbeat.sent_us, now));
+        self.last_peer_heartbeat_times = Some((heartbeat.sent_us, now));
         if heartbeat.echo_us == 0 {
             return None;
         }
@@ -296,7 +297,7 @@ impl Link {
 
     /// Returns whether no heartbeat has arrived on this link yet.
     pub(super) fn is_awaiting_first_heartbeat(&self) -> bool {
-        self.heartbeat_to_echo.is_none()
+        self.last_peer_heartbeat_times.is_none()
     }
 
     /// Consumes the link and returns its in-flight and queued entries, so that they can be sent through

@@ -56,7 +56,7 @@ pub use clock::ClockBounds;
 pub use connectivity::RegionConnectivity;
 pub(crate) use digests::PartitionDigests;
 pub use event::{
-    CloseReason, Effect, Event, GossipHashes, Heartbeat, Message, RecordComparison, WriteConfirmation,
+    CloseReason, Effect, Event, GossipHashes, Heartbeat, Message, RecordComparisonOutcome, WriteConfirmation,
 };
 pub use handover::HandoverProgress;
 pub use lease::{LEASE_DURATION, LeaseGrant, LeaseRequest, LeaseState, NEIGHBOR_TIMEOUT, WriteAckStatus};
@@ -77,7 +77,7 @@ pub use {
 #[doc(hidden)]
 pub use self::handover::Handover;
 
-use sojourn_base::env::{Now, StdRng};
+use sojourn_base::env::{ClockReading, StdRng};
 use sojourn_model::session::{Origin, Partition, ReplicaId, RetiredOrigins, VersionVector};
 use sojourn_storage::engine::{ClockVerdict, DiskWatermark, Gap};
 
@@ -89,8 +89,8 @@ use self::lease::LeaseTracker;
 use self::link::Link;
 use self::priority::RecentUrgentEntries;
 use self::readiness::Readiness;
-use self::retire::OriginRetirementRound;
-use self::staleness::PeerFreshness;
+use self::retire::OriginRetirementVotingRound;
+use self::staleness::PeerStalenessTracker;
 use self::sync::RebalancingSyncProgress;
 use super::config::ReplicationConfig;
 use super::vectors::PartitionVectors;
@@ -103,7 +103,7 @@ pub trait LocalState {
 
     /// Returns how many of the log entries in `wanted` this node lacks in the partition. Ignores retired
     /// origins, which are past runs of nodes whose writes have reached every replica.
-    fn count_missing(&self, partition: Partition, wanted: &VersionVector) -> u64 {
+    fn count_missing_entries(&self, partition: Partition, wanted: &VersionVector) -> u64 {
         let local = self.vector(partition);
         let retired = self.retired_origins(partition);
         let wanted = wanted.dots.iter().filter(|(origin, _)| !retired.contains(**origin));
@@ -116,7 +116,7 @@ pub trait LocalState {
 
     /// Returns the origins (writing nodes) of the log entries that this node is holding back because their
     /// timestamps are too far in the future.
-    fn deferred_origins(&self) -> BTreeSet<Origin>;
+    fn origins_with_deferred_writes(&self) -> BTreeSet<Origin>;
 
     /// Returns the highest sequence number received from each origin (writing node) in the partition, even if
     /// some earlier entries are still missing.
@@ -134,7 +134,7 @@ pub trait LocalState {
 
     /// Returns the number of the first log block that is not yet synced to disk. All earlier blocks survive a
     /// power loss.
-    fn first_unsynced_block(&self) -> u64;
+    fn first_unsynced_log_block(&self) -> u64;
 
     /// Returns whether this node stores any data of the partition.
     fn is_kept(&self, partition: Partition) -> bool;
@@ -172,13 +172,13 @@ pub struct ReplicationCore {
     next_heartbeat_at: Duration,
     clock_monitor: ClockMonitor,
     /// Whether this node has been connected to a majority of its region at any time since it started.
-    has_reached_region_majority: bool,
+    has_connected_to_region_majority: bool,
     /// The monotonic time at which a starting node stops waiting to connect to a majority of the nodes in its
     /// region.
     region_majority_wait_deadline: Duration,
     leases: LeaseTracker,
     readiness: Readiness,
-    origin_retirement_round: OriginRetirementRound,
+    origin_retirement_round: OriginRetirementVotingRound,
     recent_urgent_entries: RecentUrgentEntries,
     /// The monotonic time until which local writes are blocked, as last emitted in [`Effect::ThrottleWrites`].
     writes_throttled_until: Duration,
@@ -191,10 +191,10 @@ struct Peer {
     last_known_origin: Option<Origin>,
     /// Whether the peer's release supports the recovery protocol. That protocol prunes old node incarnations
     /// from version vectors, transfers only the records that differ, and detects disk rollbacks.
-    supports_retirement_and_reconciliation: bool,
+    supports_recovery_protocol: bool,
     /// The first log block that the peer has not yet synced to disk, according to its latest heartbeat. Reset
     /// when the peer restarts.
-    first_unsynced_block: u64,
+    first_unsynced_log_block: u64,
     /// How far the peer had written its disk before its last restart. It is sent to the peer, which uses it
     /// to detect a restore from an old snapshot.
     disk_watermark_before_restart: DiskWatermark,
@@ -211,10 +211,10 @@ struct Peer {
     /// or rejects.
     applied_version_vectors: PartitionVectors,
     /// Tracks the last time at which this node had all of the peer's log entries.
-    freshness: PeerFreshness,
+    staleness_tracker: PeerStalenessTracker,
     /// Tracks how long the peer has made no progress in catching up. There is one tracker per partition and
     /// origin (writing node) in which the peer is behind.
-    stall_trackers: BTreeMap<(Partition, Origin), StallTracker>,
+    stall_trackers: BTreeMap<(Partition, Origin), PeerStallTracker>,
     /// The most recent confirmations that this node has synced the peer's writes to disk, kept for resending
     /// after a reconnect.
     recent_confirmations: RecentConfirmations,
@@ -222,8 +222,8 @@ struct Peer {
 }
 
 /// Measures how long a lagging peer has received no further log entries from one writing node.
-struct StallTracker {
-    reached_seq: u64,
+struct PeerStallTracker {
+    peer_last_received_seq: u64,
     stalled_since: Duration,
 }
 
@@ -241,15 +241,20 @@ impl EventContext<'_> {
         self.effects.push(Effect::Send { to, message });
     }
 
-    fn clock_reading(&self) -> Now {
-        Now { monotonic: self.now, wall_ms: self.wall_clock_ms }
+    fn clock_reading(&self) -> ClockReading {
+        ClockReading { monotonic: self.now, wall_ms: self.wall_clock_ms }
     }
 }
 
 impl ReplicationCore {
     /// Creates the state of a node that has just started and has no links yet.
     #[must_use]
-    pub fn new(config: ReplicationConfig, topology: Topology, clock_bounds: ClockBounds, now: Now) -> Self {
+    pub fn new(
+        config: ReplicationConfig,
+        topology: Topology,
+        clock_bounds: ClockBounds,
+        now: ClockReading,
+    ) -> Self {
         let started_at = now.monotonic;
         let next_gossip_at = started_at + Duration::from_millis(config.gossip_interval_ms);
         let next_heartbeat_at = started_at + Duration::from_millis(config.heartbeat_ms);
@@ -276,18 +281,18 @@ impl ReplicationCore {
             next_gossip_at,
             next_heartbeat_at,
             clock_monitor,
-            has_reached_region_majority: false,
+            has_connected_to_region_majority: false,
             region_majority_wait_deadline,
             leases: LeaseTracker::new(started_at),
             readiness,
-            origin_retirement_round: OriginRetirementRound::new(started_at),
+            origin_retirement_round: OriginRetirementVotingRound::new(started_at),
             recent_urgent_entries: RecentUrgentEntries::default(),
             writes_throttled_until: Duration::ZERO,
         };
         core.update_shared_partitions(started_at);
         core.update_lease_neighbors(false, started_at);
         core.plan_rebalancing_sync();
-        core.finish_recovery_if_ready(started_at);
+        core.finish_initial_catch_up_if_done(started_at);
         core.clock_monitor.evaluate_local_clock(now, core.peers.is_empty());
         core
     }
@@ -297,7 +302,7 @@ impl ReplicationCore {
     /// [`Effect::Clock`].
     #[must_use]
     pub fn clock_verdict(&self) -> ClockVerdict {
-        self.clock_monitor.verdict()
+        self.clock_monitor.local_clock_status()
     }
 
     /// Returns the monotonic time at which the core's next timer expires. The caller must then deliver
@@ -316,16 +321,16 @@ impl ReplicationCore {
     pub fn handle_event(
         &mut self,
         event: Event,
-        now: Now,
+        now: ClockReading,
         local_state: &dyn LocalState,
         rng: &mut StdRng,
     ) -> Vec<Effect> {
-        let Now { monotonic, wall_ms: wall_clock_ms } = now;
+        let ClockReading { monotonic, wall_ms: wall_clock_ms } = now;
         let mut context =
             EventContext { now: monotonic, wall_clock_ms, local_state, rng, effects: Vec::new() };
         // Check for a pause first, so that a message that was queued during the pause is not taken as
         // current.
-        self.recover_if_paused(&mut context);
+        self.recover_if_process_was_paused(&mut context);
         match event {
             Event::Topology(topology) => self.change_topology(topology, &mut context),
             Event::Connected { peer, link: link_id } => self.on_connected(peer, link_id, &mut context),
@@ -335,7 +340,7 @@ impl ReplicationCore {
             Event::EntriesApplied { from, link: link_id, taken, pass_on } => {
                 self.acknowledge_batch(from, link_id, taken, &mut context);
                 self.relay_to_neighbors(from, pass_on, &mut context);
-                self.activate_pending_grants(&mut context);
+                self.activate_pending_leases(&mut context);
             }
             Event::EntriesSynced(dots) => self.send_write_confirmations(dots, &mut context),
             Event::Received { from, link: link_id, message } => {
@@ -348,15 +353,11 @@ impl ReplicationCore {
                 self.on_transfer_ended(partition, brought, &mut context);
             }
             Event::RecordsCompared(compared) => self.on_records_compared(compared, &mut context),
-            Event::PeerCapabilitiesReported {
-                peer,
-                lacks_lease_support,
-                supports_retirement_and_reconciliation,
-            } => {
+            Event::PeerCapabilitiesReported { peer, lacks_lease_support, supports_recovery_protocol } => {
                 self.set_lacks_lease_support(peer, lacks_lease_support);
-                self.peers.entry(peer).and_modify(|peer| {
-                    peer.supports_retirement_and_reconciliation = supports_retirement_and_reconciliation
-                });
+                self.peers
+                    .entry(peer)
+                    .and_modify(|peer| peer.supports_recovery_protocol = supports_recovery_protocol);
             }
             Event::OutboundConnectivityChanged { peer, link_id, is_dialable } => {
                 self.current_link(peer, link_id)
@@ -366,7 +367,7 @@ impl ReplicationCore {
             Event::ServingStatusChanged(is_serving) => {
                 self.on_serving_status_changed(is_serving, &mut context)
             }
-            Event::LeasesNeeded => self.on_leases_needed(&mut context),
+            Event::ReadLeasesNeeded => self.on_leases_needed(&mut context),
             Event::Tick => self.on_tick(&mut context),
         }
         self.update_write_throttle(&mut context);
@@ -399,7 +400,7 @@ impl ReplicationCore {
             self.start_version_vector_exchange(peer, true, context);
         }
         self.plan_rebalancing_sync();
-        self.request_sync_points(context);
+        self.request_sync_target_vectors(context);
     }
 
     /// Recomputes which partitions this node shares with each peer, and starts tracking new peers. Returns
@@ -433,14 +434,16 @@ impl ReplicationCore {
             origin.replica,
             Message::Heartbeat(link.build_heartbeat(context.clock_reading(), context.local_state)),
         );
-        if let Some(replaced) = peer.link.replace(link).filter(|replaced| replaced.has_received_vectors) {
+        if let Some(replaced) =
+            peer.link.replace(link).filter(|replaced| replaced.has_received_version_vectors)
+        {
             peer.last_contact_before_disconnect_at = replaced.last_message_at;
         }
         peer.last_known_origin = Some(origin);
         // The peer may have crashed and lost unsynced entries, so its earlier reports no longer apply.
         peer.delivered_version_vectors.clear();
         peer.applied_version_vectors.clear();
-        peer.freshness.reset_for_new_link(context.local_state);
+        peer.staleness_tracker.reset_for_new_link(context.local_state);
         peer.stall_trackers.clear();
         let confirmation_to_resend = peer.recent_confirmations.confirmation_to_resend(origin);
         context.send_message(origin.replica, Message::LayoutVersion(self.topology.newest_layout_version()));
@@ -450,14 +453,14 @@ impl ReplicationCore {
         // The peer also sends its vectors when the link opens, so no reply is needed.
         self.start_version_vector_exchange(origin.replica, false, context);
         self.reset_neighbor_lease_state(origin.replica, true, context.now);
-        self.request_sync_points(context);
+        self.request_sync_target_vectors(context);
     }
 
     fn on_disconnected(&mut self, replica: ReplicaId, link_id: u64, context: &mut EventContext<'_>) {
         let Some(peer) = self.peers.get_mut(&replica) else { return };
         let Some(link) = peer.link.take_if(|link| link.id == link_id) else { return };
         peer.disconnected_since = context.now;
-        if link.has_received_vectors {
+        if link.has_received_version_vectors {
             peer.last_contact_before_disconnect_at = link.last_message_at;
         }
         self.stop_waiting_for_peer_entries(replica);
@@ -483,16 +486,16 @@ impl ReplicationCore {
                 self.on_version_vectors(from, vectors, reply_wanted, context);
             }
             Message::LogTruncated(partitions) => self.queue_transfers(from, partitions, context),
-            Message::LayoutVersion(_) => self.request_sync_points(context),
+            Message::LayoutVersion(_) => self.request_sync_target_vectors(context),
             Message::SyncRequest { layout_version, partitions } => {
                 self.on_sync_request(from, layout_version, partitions, context);
             }
             Message::SyncPoint { layout_version, vectors } => {
-                self.on_sync_points(from, layout_version, vectors, context);
+                self.on_sync_target_vectors(from, layout_version, vectors, context);
             }
             Message::GapsAsked(gaps) => Self::on_gap_query(from, gaps, context),
             Message::GapsShared(gaps) => self.on_gap_response(from, &gaps, context),
-            Message::Seen(vectors) => self.on_latest_entries_report(from, vectors, context),
+            Message::Seen(vectors) => self.on_peer_latest_seqs(from, vectors, context),
             Message::Heartbeat(beat) => self.on_heartbeat(from, beat, context),
             Message::LeaseRequest(request) => self.on_lease_request(from, request, context),
             Message::LeaseGrant(grant) => self.on_lease_grant(from, grant, context),
@@ -514,7 +517,7 @@ impl ReplicationCore {
         }
     }
 
-    fn on_latest_entries_report(
+    fn on_peer_latest_seqs(
         &mut self,
         from: ReplicaId,
         vectors: PartitionVectors,
@@ -522,21 +525,21 @@ impl ReplicationCore {
     ) {
         self.add_peer_writes_as_catch_up_target(from, &vectors, context);
         if let Some(peer) = self.peers.get_mut(&from) {
-            peer.freshness.record_report(vectors);
+            peer.staleness_tracker.record_peer_latest_seqs(vectors);
         }
     }
 
     fn on_heartbeat(&mut self, from: ReplicaId, heartbeat: Heartbeat, context: &mut EventContext<'_>) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Some(link) = &mut peer.link else { return };
-        peer.first_unsynced_block = heartbeat.first_unsynced_block;
+        peer.first_unsynced_log_block = heartbeat.first_unsynced_log_block;
         let is_first = link.is_awaiting_first_heartbeat();
         let round_trip = link.record_heartbeat(heartbeat, context.now);
         let echoed_sent_at = Duration::from_micros(heartbeat.echo_us);
         // The link is ordered, so the peer has by now reported everything that it had when it received the
         // echoed heartbeat.
         if round_trip.is_some() && echoed_sent_at <= context.now {
-            peer.freshness.mark_reports_complete_as_of(echoed_sent_at, context.local_state);
+            peer.staleness_tracker.mark_peer_seqs_current_as_of(echoed_sent_at, context.local_state);
         }
         // Echo the first heartbeat immediately, so that the peer can measure the round trip without waiting
         // for the next interval.
@@ -587,9 +590,9 @@ impl ReplicationCore {
         }
         if context.now >= self.next_gossip_at {
             self.start_gossip_round(context);
-            self.request_sync_points(context);
+            self.request_sync_target_vectors(context);
             self.check_sync_progress(context);
-            self.query_and_skip_log_gaps(context);
+            self.detect_and_resolve_log_gaps(context);
             self.propose_origin_retirement(context);
         }
     }
@@ -620,14 +623,14 @@ impl Peer {
         Self {
             link: None,
             last_known_origin: None,
-            supports_retirement_and_reconciliation: true,
-            first_unsynced_block: 0,
+            supports_recovery_protocol: true,
+            first_unsynced_log_block: 0,
             disk_watermark_before_restart: DiskWatermark::default(),
             last_contact_before_disconnect_at: now,
             shared_partitions: Vec::new(),
             delivered_version_vectors: PartitionVectors::new(),
             applied_version_vectors: PartitionVectors::new(),
-            freshness: PeerFreshness::default(),
+            staleness_tracker: PeerStalenessTracker::default(),
             stall_trackers: BTreeMap::new(),
             recent_confirmations: RecentConfirmations::default(),
             disconnected_since: now,
@@ -662,7 +665,7 @@ impl ReplicationCore {
     pub fn handle(
         &mut self,
         event: Event,
-        now: Now,
+        now: ClockReading,
         local_state: &dyn LocalState,
         rng: &mut StdRng,
     ) -> Vec<Effect> {

@@ -16,7 +16,7 @@ use super::{EventContext, ReplicationCore};
 
 /// The number of entries that a reconnecting peer must be missing before urgent entries, such as revocations,
 /// are sent ahead of the rest. A shorter backlog arrives after about one log read anyway.
-const PRIORITIZATION_BACKLOG_ENTRIES_MIN: u64 = 256;
+const BACKLOG_TO_SEND_URGENT_FIRST_MIN: u64 = 256;
 
 /// This node's most recent urgent log entries (revocations, and writes that wait for confirmation), which are
 /// sent first to a peer that reconnects. They are kept in memory because the log has no index of urgent
@@ -54,7 +54,7 @@ impl ReplicationCore {
         let bytes_max = self.config.buffer_bytes_max.saturating_sub(link.buffered_bytes());
         let backlog: u64 =
             link.catch_up_ranges.values().map(|range| range.until_seq.saturating_sub(range.after_seq)).sum();
-        if backlog < PRIORITIZATION_BACKLOG_ENTRIES_MIN {
+        if backlog < BACKLOG_TO_SEND_URGENT_FIRST_MIN {
             return;
         }
         for entry in &self.recent_urgent_entries.entries {

@@ -34,7 +34,7 @@ impl ReplicationCore {
     fn push_destinations(&self, partition: Partition, origin: ReplicaId) -> Vec<(ReplicaId, bool)> {
         let Some(regions) = self.topology.write_replicas(partition) else { return Vec::new() };
         let mut destinations: Vec<(ReplicaId, bool)> =
-            self.topology.neighbor_replicas(partition).map(|neighbor| (neighbor, false)).collect();
+            self.topology.other_replicas_in_region(partition).map(|neighbor| (neighbor, false)).collect();
         for (region, replicas) in regions {
             if region != self.topology.region()
                 && let Some(relay) = self.choose_relay(partition, origin, replicas)
@@ -139,7 +139,7 @@ impl ReplicationCore {
         let mut peers_to_flush = BTreeSet::new();
         for entry in entries {
             let partition = entry.key.partition(self.topology.partition_count());
-            let neighbors: Vec<ReplicaId> = self.topology.neighbor_replicas(partition).collect();
+            let neighbors: Vec<ReplicaId> = self.topology.other_replicas_in_region(partition).collect();
             for to in neighbors.into_iter().filter(|to| *to != from && *to != entry.origin.replica) {
                 self.enqueue_entry(to, partition, &entry, false, context);
                 peers_to_flush.insert(to);

@@ -30,7 +30,7 @@ impl ReplicationCore {
                 let retired = context
                     .local_state
                     .retired_origins(*partition)
-                    .retirement_floor(new_origin.replica)
+                    .retired_incarnations(new_origin.replica)
                     .highest_incarnation;
                 earlier.map(|origin| origin.incarnation).chain([retired])
             });
@@ -40,13 +40,11 @@ impl ReplicationCore {
                 .unwrap_or(0);
             peer.disk_watermark_before_restart = DiskWatermark {
                 incarnation,
-                first_unsynced_block: std::mem::take(&mut peer.first_unsynced_block),
+                first_unsynced_block: std::mem::take(&mut peer.first_unsynced_log_block),
             };
         }
         // Send the mark on every link, because the first link may break before the message arrives.
-        if peer.supports_retirement_and_reconciliation
-            && peer.disk_watermark_before_restart != DiskWatermark::default()
-        {
+        if peer.supports_recovery_protocol && peer.disk_watermark_before_restart != DiskWatermark::default() {
             context.send_message(
                 new_origin.replica,
                 Message::DiskWatermarkBeforeRestart(peer.disk_watermark_before_restart),

@@ -137,12 +137,12 @@ impl Topology {
 
     /// Returns the partitions that are not assigned to this node.
     pub(super) fn partitions_not_assigned_locally(&self) -> impl Iterator<Item = Partition> {
-        self.all_partitions().filter(|partition| self.is_assigned_only_elsewhere(*partition))
+        self.all_partitions().filter(|partition| self.is_not_assigned_to_this_node(*partition))
     }
 
     /// Returns whether this node is not a replica of the partition, and is not becoming one through
     /// rebalancing.
-    pub(super) fn is_assigned_only_elsewhere(&self, partition: Partition) -> bool {
+    pub(super) fn is_not_assigned_to_this_node(&self, partition: Partition) -> bool {
         let me = self.local_origin.replica;
         if sojourn_model::injected_bug!(NextLayoutIsForgotten) {
             !self.serves_reads(me, partition)
@@ -183,7 +183,7 @@ impl Topology {
     }
 
     /// Returns the other replicas of a partition in this node's region.
-    pub(super) fn neighbor_replicas(&self, partition: Partition) -> impl Iterator<Item = ReplicaId> {
+    pub(super) fn other_replicas_in_region(&self, partition: Partition) -> impl Iterator<Item = ReplicaId> {
         let replicas = self.write_replicas(partition).and_then(|regions| regions.get(&self.local_region));
         replicas.into_iter().flatten().copied().filter(|replica| *replica != self.local_origin.replica)
     }

@@ -48,7 +48,7 @@ impl ReplicationContext {
             for mut request in group_into_requests(batch.iter().map(|queued| queued.broadcast.clone())) {
                 request.caller = Some(self.caller_identity());
                 let sends = self
-                    .linked_peers()
+                    .connected_peers()
                     .into_iter()
                     .map(|peer| self.send_broadcast_request(peer, request.clone()));
                 futures::future::join_all(sends).await;

@@ -31,7 +31,7 @@ impl Replication {
             write,
             level,
             timeout,
-            || shared.linked_peers(),
+            || shared.connected_peers(),
         )
         .await
     }
@@ -39,16 +39,16 @@ impl Replication {
     /// Returns how long a forwarded request may go without a response before `replica` is suspected to be
     /// down.
     #[must_use]
-    pub fn suspicion_timeout(&self, replica: ReplicaId) -> Duration {
+    pub fn failure_suspicion_timeout(&self, replica: ReplicaId) -> Duration {
         self.context.state.lock().core.round_trip_time(replica) + UNRESPONSIVE_PEER_WAIT_MAX
     }
 }
 
 impl Replication {
-    #[deprecated(note = "renamed to `suspicion_timeout`")]
+    #[deprecated(note = "renamed to `failure_suspicion_timeout`")]
     #[doc(hidden)]
     pub fn patience(&self, replica: ReplicaId) -> Duration {
-        self.suspicion_timeout(replica)
+        self.failure_suspicion_timeout(replica)
     }
 }
 

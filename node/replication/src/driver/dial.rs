@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use sojourn_base::env::Rng;
 use sojourn_base::security::PeerIdentity;
-use sojourn_base::transport::PeerExpectation;
+use sojourn_base::transport::ExpectedPeerIdentity;
 use sojourn_membership::{Node, NodeState};
 use sojourn_model::session::{Origin, ReplicaId};
 use sojourn_proto::replication::v1::replication_service_client::ReplicationServiceClient;
@@ -21,7 +21,7 @@ use super::link::LinkCloseReason;
 use crate::core::{Event, NEIGHBOR_TIMEOUT, Topology};
 
 /// How long a link to another region must stay open for the reconnect backoff to be reset.
-const STABLE_LINK_DURATION: Duration = Duration::from_secs(10);
+const LINK_UPTIME_TO_RESET_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The peer that a link connects to, and the node that dialed it. These two values decide which link is kept
 /// when there are two to the same peer.
@@ -87,7 +87,7 @@ impl ReplicationContext {
             let is_neighbor = self
                 .find_member(self.local_origin.replica)
                 .is_some_and(|local_node| local_node.region == node.region);
-            let stable_after = if is_neighbor { NEIGHBOR_TIMEOUT } else { STABLE_LINK_DURATION };
+            let stable_after = if is_neighbor { NEIGHBOR_TIMEOUT } else { LINK_UPTIME_TO_RESET_BACKOFF };
             if self.env.clock.monotonic().saturating_sub(started_at) >= stable_after {
                 wait_ms = min_ms;
             }
@@ -168,6 +168,6 @@ impl ReplicationContext {
     }
 }
 
-pub(super) fn expected_certificate_identity(node: &Node) -> PeerExpectation {
-    PeerExpectation::Node { name: node.name.clone(), region: node.region.clone() }
+pub(super) fn expected_certificate_identity(node: &Node) -> ExpectedPeerIdentity {
+    ExpectedPeerIdentity::Node { name: node.name.clone(), region: node.region.clone() }
 }

@@ -13,7 +13,7 @@ use crate::fetch::{
     FetchError, FetchScope, PeerRecord, ReadShortfall, decode_fetch_response, read_from_quorum,
     replicas_nearest_first,
 };
-use crate::reachability::timeout_if_unlinked;
+use crate::reachability::await_with_timeout_if_disconnected;
 
 impl Replication {
     /// Fetches a record from enough replicas to satisfy the consistency `level`, counting this node as one of
@@ -108,6 +108,6 @@ impl ReplicationContext {
     ) -> Option<(u64, Vec<PeerRecord>)> {
         let keys = [key];
         let fetched = async { self.fetch_from_replica(replica, &keys, FetchScope::State).await.ok() };
-        timeout_if_unlinked(self.linked_peers().contains(&replica), fetched).await
+        await_with_timeout_if_disconnected(self.connected_peers().contains(&replica), fetched).await
     }
 }

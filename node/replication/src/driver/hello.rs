@@ -148,8 +148,8 @@ pub fn check_caller(
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PeerFeatures {
     pub(super) supports_encrypted_session_ids: bool,
-    pub(super) supports_key_generations: bool,
-    pub(super) supports_retirement_and_reconciliation: bool,
+    pub(super) supports_redis_key_generations: bool,
+    pub(super) supports_recovery_protocol: bool,
 }
 
 impl PeerFeatures {
@@ -157,8 +157,8 @@ impl PeerFeatures {
         match first.and_then(|frame| frame.kind.as_ref()) {
             Some(pb::frame::Kind::Hello(hello)) => Self {
                 supports_encrypted_session_ids: hello.opens_sealed_ids,
-                supports_key_generations: hello.supports_generations,
-                supports_retirement_and_reconciliation: hello.supports_recovery,
+                supports_redis_key_generations: hello.supports_generations,
+                supports_recovery_protocol: hello.supports_recovery,
             },
             _ => Self::default(),
         }

@@ -88,8 +88,8 @@ impl ReplicationContext {
         mut inbound: Streaming<pb::Frame>,
     ) -> LinkCloseReason {
         let closed = pending_link.close_token.clone();
-        if !pending_link.peer_features.supports_key_generations
-            && self.requires_key_generation_support.load(Ordering::Acquire)
+        if !pending_link.peer_features.supports_redis_key_generations
+            && self.requires_redis_key_generations.load(Ordering::Acquire)
         {
             sojourn_base::error!(peer = %peer.replica, "rejected a node that cannot read data format 6; upgrade it");
             closed.cancel();
@@ -117,7 +117,7 @@ impl ReplicationContext {
     fn register_link(self: &Arc<Self>, peer: Origin, pending_link: PendingLink) -> Option<u64> {
         let PendingLink { peer_features, dialer, outgoing_sender, close_token } = pending_link;
         let identity = LinkIdentity { peer, dialer };
-        let lacks_lease_support = !peer_features.supports_key_generations;
+        let lacks_lease_support = !peer_features.supports_redis_key_generations;
         // The core must see concurrent links in the order in which they replace each other. The state lock
         // cannot ensure that, because it is released before the events are handled.
         let _registration_guard = self.link_registration_lock.lock();
@@ -127,7 +127,7 @@ impl ReplicationContext {
             if open.is_some_and(|open| !identity.should_replace(open.identity)) {
                 return None;
             }
-            state.lacks_key_generation_support_by_peer.insert(peer.replica, lacks_lease_support);
+            state.peer_lacks_redis_key_generations.insert(peer.replica, lacks_lease_support);
             state.last_link_id += 1;
             let id = state.last_link_id;
             let link = OpenLink {
@@ -147,7 +147,7 @@ impl ReplicationContext {
         self.handle_event(Event::PeerCapabilitiesReported {
             peer: peer.replica,
             lacks_lease_support,
-            supports_retirement_and_reconciliation: peer_features.supports_retirement_and_reconciliation,
+            supports_recovery_protocol: peer_features.supports_recovery_protocol,
         });
         self.handle_event(Event::Connected { peer, link: id });
         // The peer dialed this link, which does not prove that this node can dial the peer. A probe checks
@@ -223,7 +223,7 @@ impl ReplicationContext {
             InboundFrame::Message(message) => {
                 // Record confirmations before handling the event, which wakes the tasks that wait for
                 // coverage.
-                self.confirmation_tracker.record_message(self.local_origin, peer.replica, &message);
+                self.confirmation_tracker.record_peer_message(self.local_origin, peer.replica, &message);
                 self.handle_event(Event::Received { from: peer.replica, link: id, message });
                 Ok(())
             }
@@ -242,7 +242,7 @@ impl ReplicationContext {
         let spans: Vec<Span> = traced.map(traces::replicated_write_span).collect();
         let applied = self.local_replica.apply(decoded.entries).await?;
         drop(spans);
-        let (event, dots_to_confirm) = incoming.into_event_and_confirmations(peer.replica, id, applied);
+        let (event, dots_to_confirm) = incoming.into_event_and_writes_to_confirm(peer.replica, id, applied);
         self.handle_event(event);
         if !dots_to_confirm.is_empty() {
             self.spawn("replication.confirm", self.clone().confirm_writes_after_disk_sync(dots_to_confirm));

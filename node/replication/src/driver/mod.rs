@@ -87,17 +87,17 @@ pub(crate) struct ReplicationContext {
     pub(crate) region_ownership: RegionOwnershipState,
     /// Whether peers must support key generations, the version numbers of Redis keys that were deleted and
     /// created again. Set once the cluster stores such records, which the previous release cannot read.
-    requires_key_generation_support: AtomicBool,
+    requires_redis_key_generations: AtomicBool,
     pub(crate) broadcast_queues: super::broadcast::BroadcastQueues,
     pub(crate) shutdown_token: CancellationToken,
     /// Sends flush requests to the task that pushes writes to peers. Each request is a one-shot sender, which
     /// the task signals once it has pushed all committed writes.
-    push_barrier_sender: mpsc::UnboundedSender<oneshot::Sender<()>>,
+    flush_request_sender: mpsc::UnboundedSender<oneshot::Sender<()>>,
     peer_channels: Arc<dyn PeerChannels>,
     membership_reporter: Arc<dyn MembershipReporter>,
     /// Whether this node is currently reporting to the membership module that it has synced its new
     /// partitions.
-    is_sync_report_in_progress: AtomicBool,
+    is_reporting_partitions_synced: AtomicBool,
     pub(crate) sent_byte_counters: Arc<SentBytes>,
     link_registration_lock: Mutex<()>,
     region_connectivity_sender: watch::Sender<RegionConnectivity>,
@@ -113,7 +113,7 @@ pub(crate) struct DriverState {
     /// For each peer, whether it ran a release without Redis key generations when it last connected. A
     /// generation is a version number that increases when a key is deleted and created again. The map has
     /// every peer that has connected since this node started.
-    lacks_key_generation_support_by_peer: BTreeMap<ReplicaId, bool>,
+    peer_lacks_redis_key_generations: BTreeMap<ReplicaId, bool>,
 }
 
 struct OpenLink {
@@ -124,7 +124,7 @@ struct OpenLink {
     close_token: CancellationToken,
     /// The monotonic time at which the peer last responded to a forwarded request or a health check.
     last_response_at: Duration,
-    active_probe: Option<probe::Probe>,
+    active_probe: Option<probe::PeerHealthProbe>,
 }
 
 impl Replication {
@@ -154,9 +154,9 @@ impl Replication {
             rng,
             links: BTreeMap::new(),
             last_link_id: 0,
-            lacks_key_generation_support_by_peer: BTreeMap::new(),
+            peer_lacks_redis_key_generations: BTreeMap::new(),
         };
-        let (push_barrier_sender, barriers) = mpsc::unbounded_channel();
+        let (flush_request_sender, barriers) = mpsc::unbounded_channel();
         let (broadcast_queues, broadcast_queue) = super::broadcast::BroadcastQueues::new();
         let context = Arc::new(ReplicationContext {
             local_origin,
@@ -170,13 +170,13 @@ impl Replication {
             redis_key_request_streams: RequestStreams::default(),
             redis_key_request_handler: OnceLock::new(),
             region_ownership,
-            requires_key_generation_support: AtomicBool::new(false),
+            requires_redis_key_generations: AtomicBool::new(false),
             broadcast_queues,
             shutdown_token: CancellationToken::new(),
-            push_barrier_sender,
+            flush_request_sender,
             peer_channels,
             membership_reporter,
-            is_sync_report_in_progress: AtomicBool::new(false),
+            is_reporting_partitions_synced: AtomicBool::new(false),
             sent_byte_counters: Arc::default(),
             link_registration_lock: Mutex::new(()),
             region_connectivity_sender,
@@ -186,7 +186,7 @@ impl Replication {
         context.spawn("replication.timer", context.clone().run_tick_loop());
         context.spawn("replication.push", context.clone().run_push_loop(barriers));
         context.spawn("replication.partials", context.clone().run_partial_record_repair());
-        context.spawn("replication.lapse", context.clone().run_idle_expiry());
+        context.spawn("replication.lapse", context.clone().run_idle_session_expiry_loop());
         context.spawn("replication.broadcast", context.clone().send_broadcasts(broadcast_queue));
         Arc::new(Self { context })
     }
@@ -217,20 +217,20 @@ impl Replication {
     ///
     /// An offline peer's report remains valid. The peer cannot be downgraded, because the previous release
     /// does not open its data directory.
-    pub fn all_peers_support_key_generations(&self) -> bool {
+    pub fn peers_support_redis_key_generations(&self) -> bool {
         let state = self.context.state.lock();
         state
             .core
             .topology()
             .peers()
             .iter()
-            .all(|peer| state.lacks_key_generation_support_by_peer.get(peer) == Some(&false))
+            .all(|peer| state.peer_lacks_redis_key_generations.get(peer) == Some(&false))
     }
 
     /// Rejects all future links with nodes whose release does not support key generations (version numbers of
     /// recreated Redis keys).
-    pub fn require_key_generation_support(&self) {
-        self.context.requires_key_generation_support.store(true, Ordering::Release);
+    pub fn require_redis_key_generations(&self) {
+        self.context.requires_redis_key_generations.store(true, Ordering::Release);
     }
 
     /// Returns the number of partitions whose records differ from a peer's even though both nodes have
@@ -278,7 +278,7 @@ impl Replication {
         let shared = &self.context;
         let (pushed, barrier) = oneshot::channel();
         // An error means that replication has stopped, so there is nothing to wait for.
-        if shared.push_barrier_sender.send(pushed).is_err() || barrier.await.is_err() {
+        if shared.flush_request_sender.send(pushed).is_err() || barrier.await.is_err() {
             return;
         }
         // Read the clock after the barrier, because a peer's lag is measured from the time at which an entry
@@ -332,22 +332,18 @@ impl ReplicationContext {
     }
 
     /// Returns the IDs of the peers that have an open link.
-    pub(crate) fn linked_peers(&self) -> Vec<ReplicaId> {
+    pub(crate) fn connected_peers(&self) -> Vec<ReplicaId> {
         self.state.lock().links.keys().copied().collect()
     }
 
-    pub(crate) fn is_linked(&self, peer: ReplicaId) -> bool {
+    pub(crate) fn has_open_link(&self, peer: ReplicaId) -> bool {
         self.state.lock().links.contains_key(&peer)
     }
 
     /// Returns whether `peer` has an open link and implements the `Reconcile` RPC, which transfers only the
     /// records that differ.
-    pub(crate) fn peer_supports_reconciliation(&self, peer: ReplicaId) -> bool {
-        self.state
-            .lock()
-            .links
-            .get(&peer)
-            .is_some_and(|link| link.peer_features.supports_retirement_and_reconciliation)
+    pub(crate) fn peer_supports_incremental_transfer(&self, peer: ReplicaId) -> bool {
+        self.state.lock().links.get(&peer).is_some_and(|link| link.peer_features.supports_recovery_protocol)
     }
 
     /// Returns whether `peer` has an open link and reported in its handshake that it can decrypt encrypted

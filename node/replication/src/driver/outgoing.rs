@@ -31,10 +31,10 @@ pub(super) struct LinkWriter {
     pub(super) is_cross_region: bool,
 }
 
-struct FrameStreamState {
+struct OutgoingFrameStreamState {
     queue: mpsc::Receiver<OutgoingItem>,
     /// An item that was dequeued but could not join the previous batch. It is sent next.
-    carried_over_item: Option<OutgoingItem>,
+    item_deferred_to_next_frame: Option<OutgoingItem>,
     writer: LinkWriter,
     close_token: CancellationToken,
 }
@@ -47,7 +47,7 @@ pub(super) fn outgoing_frames(
     writer: LinkWriter,
     close_token: CancellationToken,
 ) -> impl Stream<Item = pb::Frame> + Send + 'static {
-    let state = FrameStreamState { queue, carried_over_item: None, writer, close_token };
+    let state = OutgoingFrameStreamState { queue, item_deferred_to_next_frame: None, writer, close_token };
     let rest = futures::stream::unfold(state, |mut state| async move {
         let frame = state.next_frame().await?;
         state.writer.sent_byte_counters.record_sent_frame(&frame, state.writer.is_cross_region);
@@ -56,9 +56,9 @@ pub(super) fn outgoing_frames(
     futures::StreamExt::chain(futures::stream::iter([first]), rest)
 }
 
-impl FrameStreamState {
+impl OutgoingFrameStreamState {
     async fn next_frame(&mut self) -> Option<pb::Frame> {
-        let outgoing = match self.carried_over_item.take() {
+        let outgoing = match self.item_deferred_to_next_frame.take() {
             Some(next) => next,
             None => tokio::select! {
                 () = self.close_token.cancelled() => return None,
@@ -92,7 +92,7 @@ impl FrameStreamState {
                 other => {
                     // Stop at the first item that cannot join the batch, which preserves the order of the
                     // queue.
-                    self.carried_over_item = Some(other);
+                    self.item_deferred_to_next_frame = Some(other);
                     break;
                 }
             }

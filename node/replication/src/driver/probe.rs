@@ -20,7 +20,7 @@ use crate::reachability::UNRESPONSIVE_PEER_WAIT_MAX;
 
 /// How long a peer in the same region may be silent before this node checks its health, prior to forwarding
 /// it a request. If that peer freezes, only the writes forwarded within this time can hang.
-const NEIGHBOR_SILENCE_BEFORE_PROBE_MAX: Duration = Duration::from_millis(20);
+const SAME_REGION_SILENCE_BEFORE_PROBE_MAX: Duration = Duration::from_millis(20);
 
 /// The initial backoff between health checks of a peer. It is short because a starting peer connects just
 /// before it accepts requests, so an early failure soon clears.
@@ -28,16 +28,16 @@ const INITIAL_PROBE_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The state of an in-progress health check, which tests whether a connected peer responds to requests.
 #[derive(Clone)]
-pub(crate) struct Probe {
+pub(crate) struct PeerHealthProbe {
     /// The monotonic time since which this node has been waiting for a response from the peer.
     waiting_since: Duration,
     pub(super) has_failed_attempt: bool,
-    success_token: CancellationToken,
+    success_signal: CancellationToken,
 }
 
 impl Replication {
     /// Returns whether `peer` has an open link and is responding. If the peer has been silent, sends it a
-    /// health check and waits at most [`Self::suspicion_timeout`] for the response.
+    /// health check and waits at most [`Self::failure_suspicion_timeout`] for the response.
     pub async fn is_responsive(&self, peer: ReplicaId) -> bool {
         let shared = &self.context;
         let now = shared.env.clock.monotonic();
@@ -47,7 +47,7 @@ impl Replication {
             // A probe would double the latency of a cross-region request, so probe such a peer only after a
             // missed heartbeat.
             let silence_max = match state.core.topology().is_neighbor(peer) {
-                true => NEIGHBOR_SILENCE_BEFORE_PROBE_MAX,
+                true => SAME_REGION_SILENCE_BEFORE_PROBE_MAX,
                 false => Duration::from_millis(shared.config.heartbeat_ms) + UNRESPONSIVE_PEER_WAIT_MAX,
             };
             let last_seen_at =
@@ -58,19 +58,19 @@ impl Replication {
         }
         let Some(probe) = shared.get_or_start_probe(peer, now) else { return false };
         // The timeout runs from the start of the probe, so later requests do not each wait for the full time.
-        let time_left = (probe.waiting_since + self.suspicion_timeout(peer)).saturating_sub(now);
-        tokio::time::timeout(time_left, probe.success_token.cancelled()).await.is_ok()
+        let time_left = (probe.waiting_since + self.failure_suspicion_timeout(peer)).saturating_sub(now);
+        tokio::time::timeout(time_left, probe.success_signal.cancelled()).await.is_ok()
     }
 
     /// Marks `peer` as possibly down until it passes a health check. Call this after the peer has left a
-    /// request unanswered for [`Self::suspicion_timeout`].
+    /// request unanswered for [`Self::failure_suspicion_timeout`].
     pub fn mark_suspected_down(&self, peer: ReplicaId) {
         // Backdate the probe, so that the peer counts as suspect immediately.
-        let since = self.context.env.clock.monotonic().saturating_sub(self.suspicion_timeout(peer));
+        let since = self.context.env.clock.monotonic().saturating_sub(self.failure_suspicion_timeout(peer));
         self.context.get_or_start_probe(peer, since);
     }
 
-    /// Returns whether `peer` has failed to respond for longer than [`Self::suspicion_timeout`].
+    /// Returns whether `peer` has failed to respond for longer than [`Self::failure_suspicion_timeout`].
     pub fn is_suspected_down(&self, peer: ReplicaId) -> bool {
         let since = self
             .context
@@ -79,7 +79,9 @@ impl Replication {
             .links
             .get(&peer)
             .and_then(|link| Some(link.active_probe.as_ref()?.waiting_since));
-        since.is_some_and(|since| self.context.env.clock.monotonic() >= since + self.suspicion_timeout(peer))
+        since.is_some_and(|since| {
+            self.context.env.clock.monotonic() >= since + self.failure_suspicion_timeout(peer)
+        })
     }
 }
 
@@ -116,14 +118,14 @@ impl ReplicationContext {
         self: &Arc<Self>,
         peer: ReplicaId,
         waiting_since: Duration,
-    ) -> Option<Probe> {
+    ) -> Option<PeerHealthProbe> {
         let mut state = self.state.lock();
         let link = state.links.get_mut(&peer)?;
         if link.active_probe.is_none() {
-            link.active_probe = Some(Probe {
+            link.active_probe = Some(PeerHealthProbe {
                 waiting_since,
                 has_failed_attempt: false,
-                success_token: CancellationToken::new(),
+                success_signal: CancellationToken::new(),
             });
             let probing =
                 link.close_token.clone().run_until_cancelled_owned(self.clone().run_probe(peer, link.id));
@@ -158,7 +160,7 @@ impl ReplicationContext {
             .get_mut(&peer)
             .filter(|open| open.id == link_id)
             .and_then(|open| open.active_probe.take());
-        probe.iter().for_each(|probe| probe.success_token.cancel());
+        probe.iter().for_each(|probe| probe.success_signal.cancel());
         self.handle_event(Event::OutboundConnectivityChanged { peer, link_id, is_dialable: true });
     }
 }

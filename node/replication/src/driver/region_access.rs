@@ -23,7 +23,7 @@ impl Replication {
     ///
     /// Do not hold the guard across an await, or while calling any other method of `Replication`. Those
     /// methods may need the write lock to update the view.
-    pub fn region_view(&self, now: Duration) -> RwLockReadGuard<'_, RegionOwnershipView> {
+    pub fn region_ownership_view(&self, now: Duration) -> RwLockReadGuard<'_, RegionOwnershipView> {
         let region = &self.context.region_ownership;
         let view = region.view.read();
         if now + LEASE_RENEWAL_LEAD_TIME < view.leases.renew_leases_until {
@@ -32,13 +32,13 @@ impl Replication {
         // Release the read lock first, because handling the event takes the write lock to publish the new
         // view.
         drop(view);
-        self.context.handle_event(Event::LeasesNeeded);
+        self.context.handle_event(Event::ReadLeasesNeeded);
         region.view.read()
     }
 
     /// Returns whether this node has an open link to `peer`.
-    pub fn is_linked(&self, peer: ReplicaId) -> bool {
-        self.context.is_linked(peer)
+    pub fn has_open_link(&self, peer: ReplicaId) -> bool {
+        self.context.has_open_link(peer)
     }
 
     /// Fetches the record for `key` from another replica. Returns empty bytes if the replica has no such
@@ -51,7 +51,7 @@ impl Replication {
 
     /// Returns a future that completes the next time the region's partition owners or this node's leases
     /// change.
-    pub fn region_view_changed(&self) -> Notified<'_> {
+    pub fn wait_for_region_ownership_change(&self) -> Notified<'_> {
         self.context.region_ownership.view_change_notifier.notified()
     }
 

@@ -26,7 +26,7 @@ impl ReplicationContext {
         partitions: Vec<Partition>,
     ) {
         // Only one attempt runs at a time. Skipping is safe, because the core repeats its request.
-        if self.is_sync_report_in_progress.swap(true, Ordering::AcqRel) {
+        if self.is_reporting_partitions_synced.swap(true, Ordering::AcqRel) {
             return;
         }
         match self.try_report_partitions_synced(layout_version, &partitions).await {
@@ -41,7 +41,7 @@ impl ReplicationContext {
                 sojourn_base::info!(layout_version, reason, "cannot report the new layout as synced yet")
             }
         }
-        self.is_sync_report_in_progress.store(false, Ordering::Release);
+        self.is_reporting_partitions_synced.store(false, Ordering::Release);
     }
 
     async fn try_report_partitions_synced(
@@ -80,12 +80,12 @@ pub async fn repair_partial_records_in_partition<Completed: Future<Output = (Vec
     membership: &Membership,
     me: ReplicaId,
     partition: Partition,
-    complete: impl Fn(Vec<Key>) -> Completed,
+    fetch_batch: impl Fn(Vec<Key>) -> Completed,
 ) -> Result<(), String> {
     let partials = replica.partials(partition, PARTIAL_RECORDS_PER_ATTEMPT_MAX);
     for keys in partials.chunks(PARTIAL_RECORDS_PER_FETCH_MAX) {
-        let (missing, responders) = complete(keys.to_vec()).await;
-        if !missing.is_empty() && !has_majority_responded(membership, me, partition, &responders) {
+        let (missing, responders) = fetch_batch(keys.to_vec()).await;
+        if !missing.is_empty() && !has_replica_majority_responded(membership, me, partition, &responders) {
             return Err(format!("{partition:?} has incomplete records, and too few replicas are responding"));
         }
     }
@@ -107,7 +107,7 @@ fn are_partial_records_repaired(replica: &dyn Replica, partition: Partition, key
 
 /// Returns whether `responders` and `me` together are a majority of the partition's replicas in the local
 /// region. If that region has no replicas of the partition yet, a majority in any region suffices.
-fn has_majority_responded(
+fn has_replica_majority_responded(
     membership: &Membership,
     me: ReplicaId,
     partition: Partition,

@@ -85,21 +85,21 @@ pub(super) fn encode_message(message: Message) -> pb::Frame {
         Message::LeaseRequest(LeaseRequest {
             sent_at_us,
             ownership_claim_id,
-            vectors_of_lagging_partitions,
+            lagging_partition_version_vectors,
         }) => Kind::LeaseRequest(pb::LeaseRequest {
             sent_us: sent_at_us,
             claim: ownership_claim_id,
-            lacking: vectors::encode(&vectors_of_lagging_partitions).into(),
+            lacking: vectors::encode(&lagging_partition_version_vectors).into(),
         }),
         Message::LeaseGrant(grant) => Kind::LeaseGrant(pb::LeaseGrant {
             requested_us: grant.request_sent_at_us,
             cannot_dial: grant.cannot_dial_requester,
             is_granted: grant.is_granted,
-            respected_claim: grant.accepted_requester_claim_id,
-            claim: grant.grantor_claim_id,
+            respected_claim: grant.acked_ownership_claim_id,
+            claim: grant.grantor_ownership_claim_id,
             layout_version: grant.layout_version,
             placement: grant.region_placement_hash,
-            held: vectors::encode(&grant.required_writes).into(),
+            held: vectors::encode(&grant.writes_required_before_use).into(),
         }),
         Message::OriginRetirementProposal { round, retired_origins } => {
             Kind::RetireProposal(pb::RetireProposal {
@@ -115,22 +115,23 @@ pub(super) fn encode_message(message: Message) -> pb::Frame {
         Message::OriginsRetired(retired_origins) => {
             Kind::Retired(pb::Retired { floors: encode_retired_origins(&retired_origins) })
         }
-        Message::DiskWatermarkBeforeRestart(DiskWatermark { incarnation, first_unsynced_block }) => {
-            Kind::Remembered(pb::Remembered { incarnation, synced_block: first_unsynced_block })
-        }
+        Message::DiskWatermarkBeforeRestart(DiskWatermark {
+            incarnation,
+            first_unsynced_block: first_unsynced_log_block,
+        }) => Kind::Remembered(pb::Remembered { incarnation, synced_block: first_unsynced_log_block }),
         Message::Seen(seen) => Kind::Seen(pb::Seen { partitions: vectors::encode(&seen).into() }),
         Message::Heartbeat(Heartbeat {
             sent_us: sent_at_us,
             echo_us,
             held_us,
             wall_ms,
-            first_unsynced_block,
+            first_unsynced_log_block,
         }) => Kind::Heartbeat(pb::Heartbeat {
             sent_us: sent_at_us,
             echo_us,
             held_us,
             wall_ms,
-            synced_block: first_unsynced_block,
+            synced_block: first_unsynced_log_block,
         }),
     })
 }
@@ -176,25 +177,25 @@ pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError>
         Kind::LeaseRequest(pb::LeaseRequest {
             sent_us: sent_at_us,
             claim: ownership_claim_id,
-            lacking: vectors_of_lagging_partitions,
+            lacking: lagging_partition_version_vectors,
         }) => {
-            let vectors_of_lagging_partitions =
-                vectors::decode(vectors_of_lagging_partitions).map_err(|_| FrameError)?;
+            let lagging_partition_version_vectors =
+                vectors::decode(lagging_partition_version_vectors).map_err(|_| FrameError)?;
             Message::LeaseRequest(LeaseRequest {
                 sent_at_us,
                 ownership_claim_id,
-                vectors_of_lagging_partitions,
+                lagging_partition_version_vectors,
             })
         }
         Kind::LeaseGrant(grant) => Message::LeaseGrant(LeaseGrant {
             request_sent_at_us: grant.requested_us,
             cannot_dial_requester: grant.cannot_dial,
             is_granted: grant.is_granted,
-            accepted_requester_claim_id: grant.respected_claim,
-            grantor_claim_id: grant.claim,
+            acked_ownership_claim_id: grant.respected_claim,
+            grantor_ownership_claim_id: grant.claim,
             layout_version: grant.layout_version,
             region_placement_hash: grant.placement,
-            required_writes: vectors::decode(grant.held).map_err(|_| FrameError)?,
+            writes_required_before_use: vectors::decode(grant.held).map_err(|_| FrameError)?,
         }),
         Kind::RetireProposal(pb::RetireProposal { round, floors }) => {
             Message::OriginRetirementProposal { round, retired_origins: decode_retired_origins(floors)? }
@@ -203,8 +204,11 @@ pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError>
             Message::OriginRetirementVote { round, rejected_partitions: decode_partitions(rejected)? }
         }
         Kind::Retired(pb::Retired { floors }) => Message::OriginsRetired(decode_retired_origins(floors)?),
-        Kind::Remembered(pb::Remembered { incarnation, synced_block: first_unsynced_block }) => {
-            Message::DiskWatermarkBeforeRestart(DiskWatermark { incarnation, first_unsynced_block })
+        Kind::Remembered(pb::Remembered { incarnation, synced_block: first_unsynced_log_block }) => {
+            Message::DiskWatermarkBeforeRestart(DiskWatermark {
+                incarnation,
+                first_unsynced_block: first_unsynced_log_block,
+            })
         }
         Kind::Seen(pb::Seen { partitions }) => {
             Message::Seen(vectors::decode(partitions).map_err(|_| FrameError)?)
@@ -214,21 +218,26 @@ pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError>
             echo_us,
             held_us,
             wall_ms,
-            synced_block: first_unsynced_block,
+            synced_block: first_unsynced_log_block,
         }) => Message::Heartbeat(Heartbeat {
             sent_us: sent_at_us,
             echo_us,
             held_us,
             wall_ms,
-            first_unsynced_block,
+            first_unsynced_log_block,
         }),
     };
     Ok(InboundFrame::Message(message))
 }
 
-fn encode_retired_origins(floors: &RetiredOriginsByPartition) -> Bytes {
-    vectors::encode(&floors.iter().map(|(partition, floors)| (*partition, floors.to_vector())).collect())
-        .into()
+fn encode_retired_origins(retired_origins: &RetiredOriginsByPartition) -> Bytes {
+    vectors::encode(
+        &retired_origins
+            .iter()
+            .map(|(partition, retired_origins)| (*partition, retired_origins.to_vector()))
+            .collect(),
+    )
+    .into()
 }
 
 fn decode_retired_origins(bytes: Bytes) -> Result<RetiredOriginsByPartition, FrameError> {
@@ -327,7 +336,7 @@ mod tests {
                 echo_us: 2,
                 held_us: 3,
                 wall_ms: 4,
-                first_unsynced_block: 5,
+                first_unsynced_log_block: 5,
             }),
             Message::DiskWatermarkBeforeRestart(DiskWatermark { incarnation: 7, first_unsynced_block: 8 }),
         ];

@@ -44,9 +44,13 @@ impl ReplicationContext {
     /// Pushes this node's writes to its peers as they are committed, until shutdown.
     pub(super) async fn run_push_loop(
         self: Arc<Self>,
-        mut barriers: mpsc::UnboundedReceiver<oneshot::Sender<()>>,
+        mut flush_requests: mpsc::UnboundedReceiver<oneshot::Sender<()>>,
     ) {
-        if self.shutdown_token.run_until_cancelled(self.wait_for_second_member(&mut barriers)).await.is_none()
+        if self
+            .shutdown_token
+            .run_until_cancelled(self.wait_until_cluster_has_peers(&mut flush_requests))
+            .await
+            .is_none()
         {
             return;
         }
@@ -59,7 +63,7 @@ impl ReplicationContext {
                 biased;
                 () = self.shutdown_token.cancelled() => return,
                 committed = commits.next() => committed,
-                Some(barrier) = barriers.recv() => {
+                Some(barrier) = flush_requests.recv() => {
                     // An error only means that the caller has stopped waiting.
                     let _ = barrier.send(());
                     continue;
@@ -83,7 +87,10 @@ impl ReplicationContext {
     /// Waits until the cluster has a second member, so that a single node does not copy its writes for
     /// replication. In the meantime, completes all `flush_requests` immediately, because there is nothing to
     /// send.
-    async fn wait_for_second_member(&self, barriers: &mut mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
+    async fn wait_until_cluster_has_peers(
+        &self,
+        flush_requests: &mut mpsc::UnboundedReceiver<oneshot::Sender<()>>,
+    ) {
         let mut membership = self.membership.clone();
         let has_peer = |membership: &Arc<Membership>| {
             membership.nodes.values().any(|node| node.replica != self.local_origin.replica)
@@ -92,7 +99,7 @@ impl ReplicationContext {
             tokio::select! {
                 biased;
                 _ = membership.wait_for(has_peer) => return,
-                Some(barrier) = barriers.recv() => drop(barrier.send(())),
+                Some(barrier) = flush_requests.recv() => drop(barrier.send(())),
             }
         }
     }
@@ -118,7 +125,7 @@ impl ReplicationContext {
     }
 
     /// Expires the idle sessions that this node is responsible for, until shutdown.
-    pub(super) async fn run_idle_expiry(self: Arc<Self>) {
+    pub(super) async fn run_idle_session_expiry_loop(self: Arc<Self>) {
         let mut idle_keys = self.local_replica.idle_keys();
         loop {
             let keys = tokio::select! {
@@ -166,7 +173,7 @@ impl ReplicationContext {
         partition: Partition,
         missing: Vec<Key>,
     ) -> (Vec<Key>, Vec<ReplicaId>) {
-        let connected = self.linked_peers();
+        let connected = self.connected_peers();
         let mut replicas = replicas_nearest_first(&self.membership(), self.local_origin.replica, partition);
         replicas.retain(|replica| connected.contains(replica));
         let fetch_from = |replica, keys: Vec<Key>| async move {

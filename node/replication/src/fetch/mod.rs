@@ -67,7 +67,7 @@ impl PeerRecord {
     /// Returns the encoded record and a description of the writes that it contains, ready for merging.
     /// Returns `None` if the replica did not return the record.
     #[must_use]
-    pub fn into_record_and_write_coverage(self) -> Option<(Bytes, WriteCoverage)> {
+    pub fn into_record_and_included_writes(self) -> Option<(Bytes, WriteCoverage)> {
         Some((self.state?, WriteCoverage::EachRecord { whole: self.vector, seen: self.seen }))
     }
 }
@@ -206,9 +206,9 @@ pub async fn answer(
 }
 
 impl PeerRecord {
-    #[deprecated(note = "renamed to `into_record_and_write_coverage`")]
+    #[deprecated(note = "renamed to `into_record_and_included_writes`")]
     #[doc(hidden)]
     pub fn into_state(self) -> Option<(Bytes, WriteCoverage)> {
-        self.into_record_and_write_coverage()
+        self.into_record_and_included_writes()
     }
 }

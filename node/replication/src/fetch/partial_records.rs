@@ -32,7 +32,7 @@ pub async fn repair_partial_records<FetchFuture: Future<Output = Option<(u64, Ve
             if fetched.state.is_none() {
                 still_missing.push(key);
                 absent_at_peer.extend((!fetched.held_in_part).then_some((key, fetched.vector)));
-            } else if let Some((state, covered)) = fetched.into_record_and_write_coverage()
+            } else if let Some((state, covered)) = fetched.into_record_and_included_writes()
                 && let Err(error) = engine.merge_states(partition, vec![(key, state)], covered).await
             {
                 sojourn_base::warn!(%error, partition = partition.0, "cannot merge a fetched record");
@@ -46,14 +46,14 @@ pub async fn repair_partial_records<FetchFuture: Future<Output = Option<(u64, Ve
     // Abandon a repair only after all replicas have been tried, because a later replica may still have the
     // record.
     for (key, vector) in absent_at_peer {
-        if missing.contains(&key) && try_abandon_repair(engine, key, &vector).await {
+        if missing.contains(&key) && abandon_repair_if_deleted_on_peer(engine, key, &vector).await {
             missing.retain(|still_missing| *still_missing != key);
         }
     }
     (missing, responded)
 }
 
-async fn try_abandon_repair(engine: &dyn Replica, key: Key, vector: &VersionVector) -> bool {
+async fn abandon_repair_if_deleted_on_peer(engine: &dyn Replica, key: Key, vector: &VersionVector) -> bool {
     let result = engine.forgo(key, vector).await;
     result
         .inspect_err(

@@ -14,7 +14,7 @@ impl From<LookupMiss> for Failure {
                      queried: {}",
                     regions.join(", ")
                 );
-                Self::new(Reason::NotYet, message).with(UNREACHABLE_REGIONS_KEY, regions.join(","))
+                Self::new(Reason::NotYet, message).with_metadata(UNREACHABLE_REGIONS_KEY, regions.join(","))
             }
             LookupMiss::TooMany => {
                 let message = "no live session with this ID was found locally, and lookups on other replicas \

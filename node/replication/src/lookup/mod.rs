@@ -26,7 +26,7 @@ use sojourn_membership::MembershipWatch;
 use sojourn_model::session::{Key, Partition, ReplicaId, SecretHash};
 use tokio::sync::watch;
 
-pub use peers::PeerAccess;
+pub use peers::LookupPeerClient;
 pub use response_tracker::{LookupMiss, ReplicaResponseTracker};
 pub use stale_denial::{PossiblyStaleDenial, detect_possibly_stale_denial};
 
@@ -66,29 +66,29 @@ const CONCURRENT_REQUESTS_PER_REPLICA_MAX: usize = 8;
 /// lookups of the same ID are shared, and new lookups are rate limited.
 pub struct LookupService {
     local_replica: Arc<dyn Replica>,
-    peer_access: Arc<dyn PeerAccess>,
+    peer_client: Arc<dyn LookupPeerClient>,
     membership: MembershipWatch,
     env: Environment,
     state: Mutex<LookupServiceState>,
 }
 
 struct LookupServiceState {
-    in_flight_lookups: BTreeMap<LookupKey, Arc<Lookup>>,
+    in_flight_lookups: BTreeMap<LookupKey, Arc<InFlightSessionLookup>>,
     negative_cache: NegativeCache,
     rate_limiter: RateLimiter,
     lookups_per_second_max: u32,
-    replica_queues: BTreeMap<ReplicaId, ReplicaQueue>,
+    replica_queues: BTreeMap<ReplicaId, ReplicaLookupQueue>,
 }
 
 /// The lookups that are waiting to be sent to one replica, and the number of tasks that send them.
 #[derive(Default)]
-struct ReplicaQueue {
-    queued_lookups: VecDeque<Arc<Lookup>>,
+struct ReplicaLookupQueue {
+    queued_lookups: VecDeque<Arc<InFlightSessionLookup>>,
     worker_count: usize,
 }
 
 /// An in-flight search for one session ID on the other replicas, shared by all requests that present that ID.
-struct Lookup {
+struct InFlightSessionLookup {
     lookup_key: LookupKey,
     partition: Partition,
     progress: watch::Sender<LookupProgress>,
@@ -106,7 +106,7 @@ impl LookupService {
     #[must_use]
     pub fn new(
         local_replica: Arc<dyn Replica>,
-        peer_access: Arc<dyn PeerAccess>,
+        peer_client: Arc<dyn LookupPeerClient>,
         membership: MembershipWatch,
         env: Environment,
         lookups_per_second_max: u32,
@@ -118,7 +118,7 @@ impl LookupService {
             lookups_per_second_max,
             replica_queues: BTreeMap::new(),
         };
-        Arc::new(Self { local_replica, peer_access, membership, env, state: Mutex::new(state) })
+        Arc::new(Self { local_replica, peer_client, membership, env, state: Mutex::new(state) })
     }
 
     /// Double-checks a session that this node would reject as unknown or expired, by querying all other
@@ -130,7 +130,9 @@ impl LookupService {
     /// # Errors
     /// Returns why the session was not found, if it is still rejected after all replicas have responded or
     /// `timeout` has elapsed. Also fails if the lookup limits are exceeded.
-    pub async fn verify_denial_with_replicas<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
+    pub async fn recheck_rejected_session_on_replicas<
+        Judged: Future<Output = Option<PossiblyStaleDenial>>,
+    >(
         self: &Arc<Self>,
         id: LookupKey,
         timeout: Duration,
@@ -140,11 +142,11 @@ impl LookupService {
             return Err(LookupMiss::Everywhere);
         }
         let Some(mut denial) = check_denial().await else { return Ok(()) };
-        let (partition, empty_poll) = self.new_response_tracker(id.0, |_| false);
+        let (partition, unqueried) = self.new_response_tracker(id.0, |_| false);
         // An idle session needs no lookup if this node is known to have every region's writes up to the
         // expiry.
         if denial.idle_from_ms.is_some()
-            && self.exclude_up_to_date_regions(empty_poll.outcome_without_queries(), partition, denial)
+            && self.exclude_up_to_date_regions(unqueried.outcome_without_queries(), partition, denial)
                 == LookupMiss::Everywhere
         {
             return Err(LookupMiss::Everywhere);
@@ -179,8 +181,8 @@ impl LookupService {
     /// Returns why a lookup of `id` would fail without querying any replica: a recent lookup found nothing,
     /// or the lookup limits are exceeded. Returns `None` if the lookup may proceed.
     #[must_use]
-    pub fn cached_or_rate_limited_miss(&self, id: &LookupKey) -> Option<LookupMiss> {
-        self.state.lock().find_in_flight_or_check_limits(id, self.env.clock.monotonic()).err()
+    pub fn check_negative_cache_and_limits(&self, id: &LookupKey) -> Option<LookupMiss> {
+        self.state.lock().find_running_lookup_or_admit_new(id, self.env.clock.monotonic()).err()
     }
 
     /// Joins the in-flight lookup for a session ID, or starts a new one. Fails if a recent lookup found
@@ -188,8 +190,8 @@ impl LookupService {
     fn join_or_start_lookup_within_limits(
         self: &Arc<Self>,
         id: LookupKey,
-    ) -> Result<Arc<Lookup>, LookupMiss> {
-        let existing = self.state.lock().find_in_flight_or_check_limits(&id, self.env.clock.monotonic())?;
+    ) -> Result<Arc<InFlightSessionLookup>, LookupMiss> {
+        let existing = self.state.lock().find_running_lookup_or_admit_new(&id, self.env.clock.monotonic())?;
         Ok(existing.unwrap_or_else(|| self.join_or_start_lookup(id, true)))
     }
 
@@ -197,13 +199,17 @@ impl LookupService {
     ///
     /// If `is_rate_limited` is `true`, a new lookup counts against the rate limit. Lookups that repair
     /// incomplete records pass `false`, because the number of stored records already bounds them.
-    fn join_or_start_lookup(self: &Arc<Self>, lookup_key: LookupKey, is_rate_limited: bool) -> Arc<Lookup> {
-        let reachable = self.peer_access.round_trips();
+    fn join_or_start_lookup(
+        self: &Arc<Self>,
+        lookup_key: LookupKey,
+        is_rate_limited: bool,
+    ) -> Arc<InFlightSessionLookup> {
+        let reachable = self.peer_client.round_trips();
         let (partition, response_tracker) =
             self.new_response_tracker(lookup_key.0, |replica| reachable.contains_key(&replica));
         let replicas_to_query: Vec<ReplicaId> = response_tracker.pending_replicas().collect();
         let progress = watch::Sender::new(LookupProgress { response_tracker, merged_record_count: 0 });
-        let lookup = Arc::new(Lookup { lookup_key, partition, progress });
+        let lookup = Arc::new(InFlightSessionLookup { lookup_key, partition, progress });
         if replicas_to_query.is_empty() {
             return lookup;
         }
@@ -263,7 +269,7 @@ impl LookupService {
         denial: PossiblyStaleDenial,
     ) -> LookupMiss {
         let Some(idle_from_ms) = denial.idle_from_ms else { return miss };
-        let fresh_times = self.peer_access.fresh_as_of(partition);
+        let fresh_times = self.peer_client.fresh_as_of(partition);
         let now = self.env.clock.now();
         // Allow for skew twice: both the local clock and the clock of the node that accepted a touch may be
         // off.
@@ -287,7 +293,7 @@ impl LookupService {
         }
     }
 
-    fn take_next_batch(&self, replica: ReplicaId) -> Option<Vec<Arc<Lookup>>> {
+    fn take_next_batch(&self, replica: ReplicaId) -> Option<Vec<Arc<InFlightSessionLookup>>> {
         let mut state = self.state.lock();
         let queue = state.replica_queues.get_mut(&replica)?;
         if queue.queued_lookups.is_empty() {
@@ -305,13 +311,13 @@ impl LookupService {
     async fn send_lookup_batch(
         &self,
         replica: ReplicaId,
-        lookups: Vec<Arc<Lookup>>,
-    ) -> Option<Vec<Arc<Lookup>>> {
+        lookups: Vec<Arc<InFlightSessionLookup>>,
+    ) -> Option<Vec<Arc<InFlightSessionLookup>>> {
         let keys: Vec<Key> = lookups.iter().map(|lookup| lookup.lookup_key.0).collect();
-        let round_trip = self.peer_access.round_trips().get(&replica).copied().unwrap_or_default();
+        let round_trip = self.peer_client.round_trips().get(&replica).copied().unwrap_or_default();
         let response = tokio::time::timeout(
             round_trip + UNRESPONSIVE_PEER_WAIT_MAX,
-            self.peer_access.fetch_states(replica, &keys),
+            self.peer_client.fetch_states(replica, &keys),
         );
         let Ok(Some(response)) = response.await else {
             lookups.iter().for_each(|lookup| self.record_response(lookup, replica, false, false));
@@ -341,8 +347,8 @@ impl LookupService {
         None
     }
 
-    async fn merge_record(&self, lookup: &Lookup, fetched: PeerRecord) -> bool {
-        let Some((state, covered)) = fetched.into_record_and_write_coverage() else { return false };
+    async fn merge_record(&self, lookup: &InFlightSessionLookup, fetched: PeerRecord) -> bool {
+        let Some((state, covered)) = fetched.into_record_and_included_writes() else { return false };
         let merged = self
             .local_replica
             .merge_states(lookup.partition, vec![(lookup.lookup_key.0, state)], covered)
@@ -352,7 +358,13 @@ impl LookupService {
             .is_ok()
     }
 
-    fn record_response(&self, lookup: &Lookup, replica: ReplicaId, has_responded: bool, has_merged: bool) {
+    fn record_response(
+        &self,
+        lookup: &InFlightSessionLookup,
+        replica: ReplicaId,
+        has_responded: bool,
+        has_merged: bool,
+    ) {
         let mut is_finished = false;
         lookup.progress.send_modify(|progress| {
             progress.response_tracker.record_response(replica, has_responded);
@@ -365,7 +377,7 @@ impl LookupService {
     }
 }
 
-impl Lookup {
+impl InFlightSessionLookup {
     /// Waits until records from other replicas settle whether the session is valid, which `check_denial`
     /// signals by returning `None`. The check runs again after each merged record, and its latest `Some`
     /// result is stored in `last_denial`.
@@ -409,11 +421,11 @@ impl Lookup {
 impl LookupServiceState {
     /// Returns the in-flight lookup for a session ID, or `None` if a new one may start. Fails if a recent
     /// lookup found nothing, or if the lookup limits are exceeded.
-    fn find_in_flight_or_check_limits(
+    fn find_running_lookup_or_admit_new(
         &mut self,
         id: &LookupKey,
         now: Duration,
-    ) -> Result<Option<Arc<Lookup>>, LookupMiss> {
+    ) -> Result<Option<Arc<InFlightSessionLookup>>, LookupMiss> {
         if let Some(lookup) = self.in_flight_lookups.get(id) {
             return Ok(Some(lookup.clone()));
         }
@@ -427,7 +439,7 @@ impl LookupServiceState {
 }
 
 impl LookupService {
-    #[deprecated(note = "renamed to `verify_denial_with_replicas`")]
+    #[deprecated(note = "renamed to `recheck_rejected_session_on_replicas`")]
     #[doc(hidden)]
     pub async fn ask<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
         self: &Arc<Self>,
@@ -435,7 +447,7 @@ impl LookupService {
         timeout: Duration,
         check_denial: impl Fn() -> Judged,
     ) -> Result<(), LookupMiss> {
-        self.verify_denial_with_replicas(id, timeout, check_denial).await
+        self.recheck_rejected_session_on_replicas(id, timeout, check_denial).await
     }
 
     #[deprecated(note = "renamed to `repair_partial_record`")]
@@ -449,10 +461,10 @@ impl LookupService {
         self.repair_partial_record(id, timeout, is_partial).await
     }
 
-    #[deprecated(note = "renamed to `cached_or_rate_limited_miss`")]
+    #[deprecated(note = "renamed to `check_negative_cache_and_limits`")]
     #[doc(hidden)]
     pub fn known(&self, id: &LookupKey) -> Option<LookupMiss> {
-        self.cached_or_rate_limited_miss(id)
+        self.check_negative_cache_and_limits(id)
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use sojourn_model::session::{IdVerdict, SecretHash, SessionView};
+use sojourn_model::session::{SecretHash, SessionIdStatus, SessionView};
 
 /// Indicates that this replica considers a session unknown or expired, but that another replica may have
 /// newer data that shows it to be valid.
@@ -42,11 +42,11 @@ pub fn detect_possibly_stale_denial(
     }
     let idle_from_ms = view.expires_at_ms().min(policy_deadline_ms(view.last_seen_ms()));
     match view.check_id(presented, now_ms) {
-        IdVerdict::Unknown => Some(PossiblyStaleDenial::default()),
-        IdVerdict::Current | IdVerdict::Alias if now_ms >= idle_from_ms => {
+        SessionIdStatus::Unknown => Some(PossiblyStaleDenial::default()),
+        SessionIdStatus::Current | SessionIdStatus::Alias if now_ms >= idle_from_ms => {
             Some(PossiblyStaleDenial { idle_from_ms: Some(idle_from_ms) })
         }
-        IdVerdict::Replaced | IdVerdict::Current | IdVerdict::Alias => None,
+        SessionIdStatus::Replaced | SessionIdStatus::Current | SessionIdStatus::Alias => None,
     }
 }
 
@@ -90,7 +90,7 @@ mod tests {
             absolute_deadline_ms,
             idle_timeout_ms,
             generation: Default::default(),
-            logout_rule_tag: 0,
+            redis_logout_rule_code: 0,
         };
         Session::new(birth)
     }
@@ -139,9 +139,9 @@ mod tests {
         );
         assert!(!is_possibly_stale(&rotated_session(), &SECRET, 1_500, None));
         let revocation = Revocation { stamp: CREATED_AT, seq: 3, reason: "logout".into() };
-        assert!(!is_possibly_stale(&session().revoked(revocation), &first, 2_000, None));
+        assert!(!is_possibly_stale(&session().to_tombstone(revocation), &first, 2_000, None));
         assert!(
-            !is_possibly_stale(&session().lapsed(1_000, CREATED_AT), &first, 2_000, None),
+            !is_possibly_stale(&session().to_idle_expired(1_000, CREATED_AT), &first, 2_000, None),
             "an expiry confirmed by all replicas must be final"
         );
         let part = Session { complete: false, ..session() };

@@ -8,7 +8,7 @@ use sojourn_proto::replication::v1 as pb;
 use sojourn_storage::engine::WriteCoverage;
 
 use super::RECORDS_PER_SKETCH_SCAN;
-use super::sketch::{ENCODED_SYMBOL_BYTES, SYMBOLS_PER_SKETCH_MIN, Sketch};
+use super::sketch::{ENCODED_SKETCH_SYMBOL_BYTES, SYMBOLS_PER_SKETCH_MIN, SetReconciliationSketch};
 use crate::fetch::FetchError;
 use crate::replica::Replica;
 use crate::vectors;
@@ -25,7 +25,7 @@ pub struct IncomingTransfer<'a> {
     vector_before_transfer: VersionVector,
     /// The compact summary (sketch) of this replica's records, and how many of its cells (symbols) have been
     /// sent to the peer. `None` if no summary was built.
-    sketch_and_sent_symbol_count: Option<(Sketch, usize)>,
+    sketch_and_sent_symbol_count: Option<(SetReconciliationSketch, usize)>,
 }
 
 impl<'a> IncomingTransfer<'a> {
@@ -54,7 +54,7 @@ impl<'a> IncomingTransfer<'a> {
         // disk counts as restored only once a peer has sent it, even if the bytes are equal.
         let partials: BTreeSet<Key> =
             self.local_replica.partials(self.partition, usize::MAX).into_iter().collect();
-        let mut sketch = Sketch::new(seed, records);
+        let mut sketch = SetReconciliationSketch::new(seed, records);
         let mut after = None;
         loop {
             let page = self.local_replica.scan(self.partition, after, RECORDS_PER_SKETCH_SCAN).await?;
@@ -68,7 +68,7 @@ impl<'a> IncomingTransfer<'a> {
         }
         self.sketch_and_sent_symbol_count = Some((sketch, 0));
         let partition = self.partition.0.into();
-        Ok(self.build_request_with_next_symbols(SYMBOLS_PER_SKETCH_MIN).map(|request| pb::ReconcileRequest {
+        Ok(self.build_next_sketch_part(SYMBOLS_PER_SKETCH_MIN).map(|request| pb::ReconcileRequest {
             partition,
             seed,
             records,
@@ -78,19 +78,14 @@ impl<'a> IncomingTransfer<'a> {
 
     /// Returns a request with the next part of this replica's record summary, if the sender has asked for
     /// more in `chunk`.
-    pub fn reply_with_requested_symbols(
-        &mut self,
-        chunk: &pb::TransferChunk,
-    ) -> Option<pb::ReconcileRequest> {
-        self.build_request_with_next_symbols(
-            usize::try_from(chunk.symbols_wanted).ok().filter(|wanted| *wanted > 0)?,
-        )
+    pub fn build_requested_sketch_part(&mut self, chunk: &pb::TransferChunk) -> Option<pb::ReconcileRequest> {
+        self.build_next_sketch_part(usize::try_from(chunk.symbols_wanted).ok().filter(|wanted| *wanted > 0)?)
     }
 
-    fn build_request_with_next_symbols(&mut self, count: usize) -> Option<pb::ReconcileRequest> {
+    fn build_next_sketch_part(&mut self, count: usize) -> Option<pb::ReconcileRequest> {
         let (sketch, sent_count) = self.sketch_and_sent_symbol_count.as_mut()?;
         let symbols = sketch.encode_symbols(*sent_count, count);
-        *sent_count += symbols.len() / ENCODED_SYMBOL_BYTES;
+        *sent_count += symbols.len() / ENCODED_SKETCH_SYMBOL_BYTES;
         Some(pb::ReconcileRequest { symbols, ..pb::ReconcileRequest::default() })
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use sojourn_model::session::{Key, Partition, RetiredOrigins, VersionVector};
 use sojourn_proto::replication::v1 as pb;
 
-use super::sketch::Sketch;
+use super::sketch::SetReconciliationSketch;
 use super::{RECORDS_PER_SKETCH_SCAN, TransferError};
 use crate::replica::{Replica, ReplicaError};
 use crate::vectors;
@@ -17,12 +17,12 @@ const RECORDS_PER_SCAN: usize = 64;
 
 /// The number of engine scans after which the sender emits an empty chunk while it is still summarizing its
 /// records. The chunk keeps the receiver from timing out.
-const SCANS_PER_KEEPALIVE_CHUNK: usize = 64;
+const SCANS_BETWEEN_KEEPALIVES: usize = 64;
 
 /// The factor by which the sender's requests for the receiver's record summary (sketch) grow. While the
 /// sender cannot tell which records differ, it asks for this many times the amount that it already has.
 /// Saving round trips matters more than saving a few bytes.
-const SYMBOL_REQUEST_GROWTH_FACTOR: usize = 3;
+const SKETCH_REQUEST_GROWTH_FACTOR: usize = 3;
 
 /// The sending side of a partition transfer. It produces the records in chunks of limited size.
 pub struct OutgoingTransfer {
@@ -46,11 +46,11 @@ enum TransferPhase {
     /// The sender is scanning its records and XORing them into the receiver's summary (sketch), so that equal
     /// records cancel out.
     BuildingSketch {
-        sketch: Sketch,
+        sketch: SetReconciliationSketch,
         received_symbol_count: usize,
     },
     AwaitingSketchSymbols {
-        sketch: Sketch,
+        sketch: SetReconciliationSketch,
         received_symbol_count: usize,
     },
     /// The sender is sending only the records with these keys. The receiver needs no others, because they
@@ -102,7 +102,7 @@ impl OutgoingTransfer {
         let (mut sketch, received_symbol_count) =
             match std::mem::replace(&mut self.phase, TransferPhase::Done) {
                 TransferPhase::SendingAllRecords if is_first => {
-                    (Sketch::new(request.seed, request.records), 0)
+                    (SetReconciliationSketch::new(request.seed, request.records), 0)
                 }
                 TransferPhase::AwaitingSketchSymbols { sketch, received_symbol_count } => {
                     (sketch, received_symbol_count)
@@ -118,7 +118,7 @@ impl OutgoingTransfer {
         self.phase = if is_first {
             TransferPhase::BuildingSketch { sketch, received_symbol_count }
         } else {
-            decode_sketch_into_next_phase(sketch, received_symbol_count)
+            decode_sketch_and_pick_next_phase(sketch, received_symbol_count)
         };
         Ok(())
     }
@@ -143,7 +143,7 @@ impl OutgoingTransfer {
             TransferPhase::BuildingSketch { .. } => Some(pb::TransferChunk::default()),
             TransferPhase::AwaitingSketchSymbols { received_symbol_count, .. } => {
                 let symbols_wanted =
-                    u32::try_from(received_symbol_count * SYMBOL_REQUEST_GROWTH_FACTOR).unwrap_or(u32::MAX);
+                    u32::try_from(received_symbol_count * SKETCH_REQUEST_GROWTH_FACTOR).unwrap_or(u32::MAX);
                 Some(pb::TransferChunk { symbols_wanted, ..pb::TransferChunk::default() })
             }
             TransferPhase::SendingDifferingRecords(_) | TransferPhase::SendingAllRecords => {
@@ -154,7 +154,7 @@ impl OutgoingTransfer {
     }
 
     async fn continue_building_sketch(&mut self) -> Result<(), ReplicaError> {
-        for _ in 0..SCANS_PER_KEEPALIVE_CHUNK {
+        for _ in 0..SCANS_BETWEEN_KEEPALIVES {
             if !matches!(self.phase, TransferPhase::BuildingSketch { .. }) {
                 break;
             }
@@ -169,7 +169,7 @@ impl OutgoingTransfer {
                 // The scan is complete. Reset the cursor, in case the transfer falls back to sending all
                 // records.
                 self.scan_cursor = None;
-                decode_sketch_into_next_phase(sketch, received_symbol_count)
+                decode_sketch_and_pick_next_phase(sketch, received_symbol_count)
             } else {
                 TransferPhase::BuildingSketch { sketch, received_symbol_count }
             };
@@ -238,7 +238,10 @@ impl OutgoingTransfer {
 /// Tries to find the differing records from the first `received_symbol_count` cells of `sketch`, and returns the
 /// transfer's next phase. Those cells must already combine the records of both replicas. Falls back to
 /// sending all records if even the whole sketch is not enough.
-fn decode_sketch_into_next_phase(sketch: Sketch, received_symbol_count: usize) -> TransferPhase {
+fn decode_sketch_and_pick_next_phase(
+    sketch: SetReconciliationSketch,
+    received_symbol_count: usize,
+) -> TransferPhase {
     match sketch.differing_keys(received_symbol_count) {
         Some(keys) => TransferPhase::SendingDifferingRecords(keys),
         None if received_symbol_count < sketch.len() => {

@@ -14,7 +14,7 @@ use bytes::{Buf, BufMut, Bytes};
 use sojourn_model::session::Key;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-pub(super) const ENCODED_SYMBOL_BYTES: usize = 32;
+pub(super) const ENCODED_SKETCH_SYMBOL_BYTES: usize = 32;
 
 /// The number of symbols (cells of the invertible Bloom lookup table) that the receiver of a transfer sends
 /// in its first request. That is usually enough to find one changed record.
@@ -36,7 +36,7 @@ struct SketchSymbol {
 }
 
 impl SketchSymbol {
-    fn from_item(xor_of_keys: u128, xor_of_record_hashes: u64) -> Self {
+    fn from_single_record(xor_of_keys: u128, xor_of_record_hashes: u64) -> Self {
         Self {
             xor_of_keys,
             xor_of_record_hashes,
@@ -44,8 +44,9 @@ impl SketchSymbol {
         }
     }
 
-    fn has_single_item(self) -> bool {
-        self != Self::default() && self == Self::from_item(self.xor_of_keys, self.xor_of_record_hashes)
+    fn contains_single_record(self) -> bool {
+        self != Self::default()
+            && self == Self::from_single_record(self.xor_of_keys, self.xor_of_record_hashes)
     }
 
     fn xor(&mut self, other: Self) {
@@ -56,7 +57,7 @@ impl SketchSymbol {
 
     /// Returns the positions in the sketch that a record is XORed into, in ascending order. Position `i` is
     /// chosen with probability `1 / (1 + i / 2)`. `self` must be the symbol of a single record.
-    fn symbol_indexes(self) -> impl Iterator<Item = usize> {
+    fn sketch_positions_of_item(self) -> impl Iterator<Item = usize> {
         // Seed the sequence from the item, so that both replicas map the item to the same symbols.
         let mut random = self.xor_of_checksums;
         std::iter::successors(Some(0_usize), move |index| {
@@ -70,14 +71,14 @@ impl SketchSymbol {
 
 /// A compact summary of a partition's records (an invertible Bloom lookup table). XORing two replicas'
 /// summaries reveals which records differ.
-pub(super) struct Sketch {
+pub(super) struct SetReconciliationSketch {
     /// The seed for record hashes. Each transfer uses a new seed, so that a hash collision cannot hide the
     /// same difference twice.
     seed: u64,
     symbols: Vec<SketchSymbol>,
 }
 
-impl Sketch {
+impl SetReconciliationSketch {
     /// Creates an empty sketch, sized for a receiving replica that has `record_count` records. If more
     /// records differ than this size can identify, sending all records costs about as much as a larger sketch
     /// would.
@@ -93,9 +94,12 @@ impl Sketch {
     }
 
     pub(super) fn add_record(&mut self, key: Key, record: &[u8]) {
-        let item = SketchSymbol::from_item(u128::from_be_bytes(key.0), xxh3_64_with_seed(record, self.seed));
+        let item = SketchSymbol::from_single_record(
+            u128::from_be_bytes(key.0),
+            xxh3_64_with_seed(record, self.seed),
+        );
         let len = self.len();
-        item.symbol_indexes()
+        item.sketch_positions_of_item()
             .take_while(|index| *index < len)
             .for_each(|index| self.symbols[index].xor(item));
     }
@@ -115,8 +119,8 @@ impl Sketch {
     /// that equal records cancel out. Returns the number of cells. Returns `None` if the input is empty, ends
     /// in an incomplete cell, or extends past the end of this sketch.
     pub(super) fn subtract_encoded_symbols(&mut self, first: usize, mut encoded: &[u8]) -> Option<usize> {
-        let count = encoded.len() / ENCODED_SYMBOL_BYTES;
-        if count == 0 || !encoded.len().is_multiple_of(ENCODED_SYMBOL_BYTES) {
+        let count = encoded.len() / ENCODED_SKETCH_SYMBOL_BYTES;
+        if count == 0 || !encoded.len().is_multiple_of(ENCODED_SKETCH_SYMBOL_BYTES) {
             return None;
         }
         for symbol in self.symbols.get_mut(first..first.checked_add(count)?)? {
@@ -141,14 +145,14 @@ impl Sketch {
         let mut items_left = count;
         while let Some(candidate) = candidates.pop() {
             let item = symbols[candidate];
-            if !item.has_single_item() {
+            if !item.contains_single_record() {
                 continue;
             }
             items_left = items_left.checked_sub(1)?;
             keys.insert(Key(item.xor_of_keys.to_be_bytes()));
             // Remove the decoded item from every symbol that includes it. That may leave more symbols with a
             // single item.
-            for index in item.symbol_indexes().take_while(|index| *index < count) {
+            for index in item.sketch_positions_of_item().take_while(|index| *index < count) {
                 symbols[index].xor(item);
                 candidates.push(index);
             }
@@ -170,9 +174,9 @@ mod tests {
 
     /// Returns the XOR of two sketches of 3,000 records. The first `changed` records differ, and each side
     /// has `unique` extra records that the other lacks.
-    fn subtracted_sketch(seed: u64, changed: u32, unique: u32) -> Sketch {
-        let mut local = Sketch::new(seed, 3_000);
-        let mut remote = Sketch::new(seed, 3_000);
+    fn subtracted_sketch(seed: u64, changed: u32, unique: u32) -> SetReconciliationSketch {
+        let mut local = SetReconciliationSketch::new(seed, 3_000);
+        let mut remote = SetReconciliationSketch::new(seed, 3_000);
         for number in 0..3_000 {
             local.add_record(key(number), b"record");
             remote.add_record(key(number), if number < changed { b"changed" } else { b"record" });
@@ -211,8 +215,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn fuzz_arbitrary_symbols_never_panic(first in 0..20_usize, symbols: Vec<[u8; ENCODED_SYMBOL_BYTES]>, rest in 0..2_usize) {
-            let mut sketch = Sketch::new(1, 16);
+        fn fuzz_arbitrary_symbols_never_panic(first in 0..20_usize, symbols: Vec<[u8; ENCODED_SKETCH_SYMBOL_BYTES]>, rest in 0..2_usize) {
+            let mut sketch = SetReconciliationSketch::new(1, 16);
             let bytes = [symbols.concat(), vec![0; rest]].concat();
             if let Some(count) = sketch.subtract_encoded_symbols(first, &bytes) {
                 sketch.differing_keys(first + count);

@@ -28,7 +28,7 @@ impl ReplicationContext {
         let mut incoming = IncomingTransfer::new(&*self.local_replica, partition);
         // Without a sketch, use the plain `Transfer` RPC, which sends all records. Older releases support
         // only that RPC.
-        let first = match self.peer_supports_reconciliation(from) {
+        let first = match self.peer_supports_incremental_transfer(from) {
             true => incoming.build_sketch(self.env.rng.with(|rng| rng.random())).await?,
             false => None,
         };
@@ -54,7 +54,7 @@ impl ReplicationContext {
             let chunk =
                 tokio::time::timeout(stall_timeout, chunks.message()).await.map_err(timeout_error)??;
             let chunk = chunk.ok_or(FetchError::Incomplete)?;
-            incoming.reply_with_requested_symbols(&chunk).into_iter().for_each(send);
+            incoming.build_requested_sketch_part(&chunk).into_iter().for_each(send);
             if let Some(dots_to_confirm) = incoming.merge_chunk(chunk).await? {
                 sojourn_base::debug!(peer = %from, partition = partition.0, "received a partition");
                 return Ok(dots_to_confirm);

@@ -30,7 +30,7 @@ async fn transfer(from: &Arc<Engine>, to: &Engine) -> usize {
         outgoing.next_chunk().await.unwrap()
     } {
         sent += chunk.keys_and_states.len() / 2;
-        request = incoming.reply_with_requested_symbols(&chunk);
+        request = incoming.build_requested_sketch_part(&chunk);
         assert_eq!(request.is_some(), outgoing.is_awaiting_sketch_symbols());
         incoming.merge_chunk(chunk).await.unwrap();
     }

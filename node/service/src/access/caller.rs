@@ -32,7 +32,12 @@ impl Caller {
     ///
     /// # Errors
     /// Fails if the grant is missing or the rate limit is exceeded.
-    pub fn admit_request(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
+    pub fn check_role_and_rate_limit(
+        &self,
+        method: &str,
+        role: Role,
+        namespace: &str,
+    ) -> Result<(), Failure> {
         let Some((client, grants)) = self.client_and_grants() else { return Ok(()) };
         self.check_grant(client, &grants, method, role, namespace)?;
         self.check_client_rate_limit(client, &grants)
@@ -52,7 +57,7 @@ impl Caller {
             |wait| {
                 let message =
                     format!("{client} exceeded its rate limit of {limit} requests per second on this node");
-                Failure::new(Reason::TooManyCalls, message).with("limit", limit).retry_after(wait)
+                Failure::new(Reason::TooManyCalls, message).with_metadata("limit", limit).retry_after(wait)
             },
         )
     }
@@ -92,7 +97,7 @@ impl Caller {
 
     /// Counts a new Redis connection until the returned guard is dropped. Fails if the client has reached its
     /// connection limit.
-    pub fn acquire_redis_connection(&self) -> Result<Option<ConcurrencyGuard>, Failure> {
+    pub fn acquire_redis_connection_slot(&self) -> Result<Option<ConcurrencyGuard>, Failure> {
         let Some(((client, grants), usage)) = self.client_and_grants().zip(self.usage.as_ref()) else {
             return Ok(None);
         };
@@ -134,7 +139,7 @@ impl Caller {
         usage.in_flight_requests.try_acquire(limit).map(Some).ok_or_else(|| {
             let message =
                 format!("{client} has reached its limit of {limit} in-flight requests on this node");
-            Failure::new(Reason::TooManyCalls, message).with("limit", limit)
+            Failure::new(Reason::TooManyCalls, message).with_metadata("limit", limit)
         })
     }
 
@@ -161,8 +166,9 @@ impl Caller {
             "namespace {namespace} has reached its quota on this node: it has {current_usage} {unit}, and the limit \
              is {limit}"
         );
-        let failure =
-            Failure::new(Reason::NamespaceFull, message).with("limit", limit).with("actual", current_usage);
+        let failure = Failure::new(Reason::NamespaceFull, message)
+            .with_metadata("limit", limit)
+            .with_metadata("actual", current_usage);
         self.access_control.record_denial(client, "Create", namespace, failure.reason().as_str());
         Err(failure)
     }
@@ -177,7 +183,7 @@ impl Caller {
         else {
             return Ok(None);
         };
-        audit.admit_audited_request()?;
+        audit.enforce_write_failure_policy()?;
         let client = self.client_name.as_deref().unwrap_or_default().to_owned();
         let method = method.to_owned();
         let namespace = sanitize_namespace(namespace).to_owned();
@@ -230,10 +236,10 @@ impl Caller {
 }
 
 impl Caller {
-    #[deprecated(note = "renamed to `admit_request`")]
+    #[deprecated(note = "renamed to `check_role_and_rate_limit`")]
     #[doc(hidden)]
     pub fn admit(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
-        self.admit_request(method, role, namespace)
+        self.check_role_and_rate_limit(method, role, namespace)
     }
 
     #[deprecated(note = "renamed to `check_session_quota`")]

@@ -59,7 +59,8 @@ struct Grant {
 struct ClientLimits {
     client: String,
     calls_per_second_max: Option<u32>,
-    calls_under_way_max: Option<u32>,
+    #[serde(rename = "calls_under_way_max")]
+    in_flight_requests_max: Option<u32>,
     connections_max: Option<u32>,
 }
 
@@ -189,7 +190,7 @@ impl Grants {
     /// Returns the maximum number of in-flight requests that the client may have on each node, or `None` if
     /// it has no per-client limit.
     pub(super) fn in_flight_requests_max(&self, client: &str) -> Option<u32> {
-        self.limits_for_client(client)?.calls_under_way_max
+        self.limits_for_client(client)?.in_flight_requests_max
     }
 
     fn limits_for_client(&self, client: &str) -> Option<&ClientLimits> {
@@ -214,7 +215,7 @@ impl ClientLimits {
     fn with_unset_limits_from(self, earlier: &Self) -> Self {
         Self {
             calls_per_second_max: self.calls_per_second_max.or(earlier.calls_per_second_max),
-            calls_under_way_max: self.calls_under_way_max.or(earlier.calls_under_way_max),
+            in_flight_requests_max: self.in_flight_requests_max.or(earlier.in_flight_requests_max),
             connections_max: self.connections_max.or(earlier.connections_max),
             client: self.client,
         }
@@ -224,7 +225,7 @@ impl ClientLimits {
         validate_client_name("limit", entry_number, &self.client)?;
         let limits = [
             ("calls_per_second_max", self.calls_per_second_max),
-            ("calls_under_way_max", self.calls_under_way_max),
+            ("calls_under_way_max", self.in_flight_requests_max),
             ("connections_max", self.connections_max),
         ];
         if let Some((field, _)) = limits.iter().find(|(_, limit)| *limit == Some(0)) {

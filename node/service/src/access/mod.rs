@@ -115,7 +115,7 @@ impl AccessControl {
             .try_acquire(self.clock.monotonic(), 1, AUDITED_DENIALS_BURST_MAX)
             .is_err()
         {
-            return audit.count_omitted_denial();
+            return audit.count_unlogged_denial();
         }
         audit.record(Entry {
             client: client.to_owned(),
@@ -211,9 +211,11 @@ fn sanitize_namespace(namespace: &str) -> &str {
 fn not_granted_error(client: &str, role: Role, namespace: Option<&str>) -> Failure {
     let scope = namespace.map_or_else(String::new, |namespace| format!(" in namespace {namespace}"));
     let message = format!("client {client} has not been granted the {} role{scope}", role.name());
-    let failure = Failure::new(Reason::NotGranted, message).with("client", client).with("role", role.name());
+    let failure = Failure::new(Reason::NotGranted, message)
+        .with_metadata("client", client)
+        .with_metadata("role", role.name());
     match namespace {
-        Some(namespace) => failure.with("namespace", namespace),
+        Some(namespace) => failure.with_metadata("namespace", namespace),
         None => failure,
     }
 }

@@ -41,7 +41,7 @@ fn access_with_grants(text: &str) -> Arc<AccessControl> {
 fn allows_only_granted_roles_and_namespaces() {
     let access = access_with_grants(GRANTS_FILE);
     let is_allowed = |client: &str, role, namespace| {
-        access.caller_for_client(client).admit_request("Get", role, namespace).is_ok()
+        access.caller_for_client(client).check_role_and_rate_limit("Get", role, namespace).is_ok()
     };
     assert!(is_allowed("shop", Role::App, "shop") && is_allowed("shop", Role::Read, "cart-eu"));
     assert!(!is_allowed("shop", Role::Admin, "shop") && !is_allowed("shop", Role::App, "bank"));
@@ -51,10 +51,11 @@ fn allows_only_granted_roles_and_namespaces() {
             && !access.caller_for_client("shop").can_see_namespace("bank")
     );
     assert!(
-        access.caller(None).admit_request("Get", Role::Admin, "bank").is_ok(),
+        access.caller(None).check_role_and_rate_limit("Get", Role::Admin, "bank").is_ok(),
         "an in-process caller must be admitted"
     );
-    let denial = access.caller_for_client("shop").admit_request("Get", Role::Export, "shop").unwrap_err();
+    let denial =
+        access.caller_for_client("shop").check_role_and_rate_limit("Get", Role::Export, "shop").unwrap_err();
     assert_eq!((denial.reason(), denial.metadata_value("role")), (Reason::NotGranted, Some("export")));
 }
 
@@ -96,17 +97,17 @@ fn rate_limited_client_gets_retry_delay() {
     let first = access.caller_for_client("shop");
     let second = access.caller_for_client("shop");
     assert!(
-        first.admit_request("Get", Role::Read, "shop").is_ok()
-            && second.admit_request("Get", Role::Read, "shop").is_ok()
+        first.check_role_and_rate_limit("Get", Role::Read, "shop").is_ok()
+            && second.check_role_and_rate_limit("Get", Role::Read, "shop").is_ok()
     );
-    assert!(first.admit_request("Get", Role::Read, "shop").is_ok());
-    let rejection = second.admit_request("Get", Role::Read, "shop").unwrap_err();
+    assert!(first.check_role_and_rate_limit("Get", Role::Read, "shop").is_ok());
+    let rejection = second.check_role_and_rate_limit("Get", Role::Read, "shop").unwrap_err();
     assert_eq!(rejection.reason(), Reason::TooManyCalls);
     assert_eq!(rejection.into_error().retry_after_ms, 334);
     assert!(
         access
             .caller_for_client("ops")
-            .admit_request("Get", Role::Read, "shop")
+            .check_role_and_rate_limit("Get", Role::Read, "shop")
             .is_err_and(|it| it.reason() == Reason::NotGranted)
     );
 }

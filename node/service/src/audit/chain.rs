@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 /// The JSON text that starts the last field of each audit log line. The field, named `seal`, contains the MAC
 /// that links the line to the previous line.
-const SEAL_FIELD_PREFIX: &str = ",\"seal\":\"";
+const MAC_FIELD_JSON_PREFIX: &str = ",\"seal\":\"";
 /// The length of an audit log line's MAC (keyed hash), in hexadecimal digits.
-const SEAL_HEX_DIGITS: usize = 64;
+const LINE_MAC_HEX_DIGITS: usize = 64;
 /// The text with which every audit log line starts.
 const LINE_PREFIX: &str = "{\"number\":";
 /// The format version of newly written audit log lines.
@@ -52,7 +52,8 @@ pub struct Entry {
     /// The number of earlier denied requests that were not logged individually, because their clients
     /// exceeded the rate limit on logged denials.
     #[serde(skip_serializing_if = "is_zero")]
-    pub omitted_denials: u64,
+    #[serde(rename = "omitted_denials")]
+    pub unlogged_denial_count: u64,
 }
 
 fn is_zero(count: &u64) -> bool {
@@ -62,50 +63,55 @@ fn is_zero(count: &u64) -> bool {
 /// The JSON form of an audit log line before its MAC (keyed hash) is appended: the entry, and its position in
 /// the hash chain.
 #[derive(Serialize)]
-struct UnsealedLine<'a> {
+struct LineWithoutMac<'a> {
     number: u64,
     node: &'a str,
     format: u32,
     #[serde(flatten)]
     entry: &'a Entry,
     #[serde(skip_serializing_if = "Option::is_none")]
-    previous: Option<&'a str>,
+    #[serde(rename = "previous")]
+    previous_line_mac: Option<&'a str>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    after_format_1: bool,
+    #[serde(rename = "after_format_1")]
+    follows_legacy_format_lines: bool,
 }
 
 /// A line that was parsed from the audit log. Its fields cannot be trusted until its MAC (keyed hash) has
 /// been verified.
 #[derive(Deserialize)]
-pub(super) struct SealedLine<'a> {
+pub(super) struct ParsedLine<'a> {
     pub(super) number: u64,
     format: Option<u32>,
     /// The previous line's keyed hash. The first line of each file includes it, so that the file can be
     /// verified after older files are deleted.
-    previous: Option<&'a str>,
+    #[serde(rename = "previous")]
+    previous_line_mac: Option<&'a str>,
     /// Whether the lines before this one use the legacy log format (version 1), which is verified less
     /// strictly. The line's MAC covers this flag, so an attacker cannot set it to hide edits.
     #[serde(default)]
-    pub(super) after_format_1: bool,
+    #[serde(rename = "after_format_1")]
+    pub(super) follows_legacy_format_lines: bool,
     /// The text that the line's keyed hash authenticates: everything before the `seal` field.
     #[serde(skip)]
-    text: &'a str,
+    authenticated_text: &'a str,
     #[serde(skip)]
-    seal: &'a str,
+    mac: &'a str,
 }
 
-impl<'a> SealedLine<'a> {
+impl<'a> ParsedLine<'a> {
     /// Parses an audit log line, given without its line break. Returns `None` unless the line is valid JSON
     /// whose last field, `seal`, contains a well-formed MAC.
     pub(super) fn parse(line: &'a [u8]) -> Option<Self> {
         let line = str::from_utf8(line).ok()?;
-        let (text, rest) = line.rsplit_once(SEAL_FIELD_PREFIX)?;
-        let seal = rest.strip_suffix("\"}")?;
-        let is_seal = seal.len() == SEAL_HEX_DIGITS && seal.bytes().all(|digit| digit.is_ascii_hexdigit());
-        is_seal.then_some(Self { text, seal, ..serde_json::from_str(line).ok()? })
+        let (authenticated_text, rest) = line.rsplit_once(MAC_FIELD_JSON_PREFIX)?;
+        let mac = rest.strip_suffix("\"}")?;
+        let is_well_formed_mac =
+            mac.len() == LINE_MAC_HEX_DIGITS && mac.bytes().all(|digit| digit.is_ascii_hexdigit());
+        is_well_formed_mac.then_some(Self { authenticated_text, mac, ..serde_json::from_str(line).ok()? })
     }
 
-    pub(super) fn is_format_1(&self) -> bool {
+    pub(super) fn has_legacy_format(&self) -> bool {
         self.format.is_none()
     }
 }
@@ -126,8 +132,8 @@ pub(super) struct HashChain {
     hash_key: [u8; 32],
     node_name: String,
     pub(super) last_line_number: u64,
-    last_seal: String,
-    pub(super) ends_in_format_1: bool,
+    last_line_mac: String,
+    pub(super) last_line_has_legacy_format: bool,
 }
 
 impl HashChain {
@@ -137,8 +143,8 @@ impl HashChain {
             hash_key,
             node_name: node.to_owned(),
             last_line_number: 0,
-            last_seal: String::new(),
-            ends_in_format_1: false,
+            last_line_mac: String::new(),
+            last_line_has_legacy_format: false,
         }
     }
 
@@ -147,49 +153,49 @@ impl HashChain {
     /// line's MAC.
     pub(super) fn append_line(&mut self, entry: &Entry, starts_file: bool) -> String {
         self.last_line_number += 1;
-        let line = UnsealedLine {
+        let line = LineWithoutMac {
             number: self.last_line_number,
             node: &self.node_name,
             format: FORMAT_VERSION,
             entry,
-            previous: (starts_file && self.last_line_number > 1).then_some(&self.last_seal),
-            after_format_1: std::mem::take(&mut self.ends_in_format_1),
+            previous_line_mac: (starts_file && self.last_line_number > 1).then_some(&self.last_line_mac),
+            follows_legacy_format_lines: std::mem::take(&mut self.last_line_has_legacy_format),
         };
         let mut text = serde_json::to_string(&line).unwrap_or_default();
         // Remove the closing brace, which is added back after the MAC.
         text.pop();
-        self.last_seal = self.compute_seal(&text);
-        let _ = writeln!(text, "{SEAL_FIELD_PREFIX}{}\"}}", self.last_seal);
+        self.last_line_mac = self.compute_line_mac(&text);
+        let _ = writeln!(text, "{MAC_FIELD_JSON_PREFIX}{}\"}}", self.last_line_mac);
         text
     }
 
-    fn compute_seal(&self, text: &str) -> String {
+    fn compute_line_mac(&self, text: &str) -> String {
         let mut hasher = blake3::Hasher::new_keyed(&self.hash_key);
-        hasher.update(self.last_seal.as_bytes()).update(text.as_bytes()).finalize().to_hex().to_string()
+        hasher.update(self.last_line_mac.as_bytes()).update(text.as_bytes()).finalize().to_hex().to_string()
     }
 
     /// Starts verifying the hash chain at `line`, the oldest line that remains in the audit log. Returns
     /// whether the line's MAC is valid.
-    pub(super) fn verify_first_line(&mut self, line: &SealedLine<'_>) -> bool {
-        if let Some(previous) = line.previous {
-            previous.clone_into(&mut self.last_seal);
+    pub(super) fn verify_first_line(&mut self, line: &ParsedLine<'_>) -> bool {
+        if let Some(previous) = line.previous_line_mac {
+            previous.clone_into(&mut self.last_line_mac);
             self.last_line_number = line.number.saturating_sub(1);
         }
         self.verify_next_line(line)
     }
 
     /// Advances the chain to `line`. Returns whether the line has the expected number and a valid keyed hash.
-    pub(super) fn verify_next_line(&mut self, line: &SealedLine<'_>) -> bool {
+    pub(super) fn verify_next_line(&mut self, line: &ParsedLine<'_>) -> bool {
         let is_valid = self.last_line_number.checked_add(1) == Some(line.number)
-            && self.compute_seal(line.text) == line.seal;
+            && self.compute_line_mac(line.authenticated_text) == line.mac;
         self.resume_after_line(line);
         is_valid
     }
 
     /// Makes `line` the last line of the hash chain without verifying it, so that the next line links to it.
-    pub(super) fn resume_after_line(&mut self, line: &SealedLine<'_>) {
-        line.seal.clone_into(&mut self.last_seal);
+    pub(super) fn resume_after_line(&mut self, line: &ParsedLine<'_>) {
+        line.mac.clone_into(&mut self.last_line_mac);
         self.last_line_number = line.number;
-        self.ends_in_format_1 = line.is_format_1();
+        self.last_line_has_legacy_format = line.has_legacy_format();
     }
 }

@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use super::AuditConfig;
-use super::chain::{Entry, HashChain, SealedLine, is_torn_line};
+use super::chain::{Entry, HashChain, ParsedLine, is_torn_line};
 
 /// The number of bytes that are first read from the end of a file to find its last line. More are read if
 /// needed, because earlier releases could write longer lines.
@@ -63,13 +63,13 @@ impl AuditFileWriter {
             };
             self.repair_tail(&path, &tail)?;
             has_torn_lines |= tail.has_torn_lines;
-            if let Some(line) = tail.last_complete_line.as_deref().and_then(SealedLine::parse) {
+            if let Some(line) = tail.last_complete_line.as_deref().and_then(ParsedLine::parse) {
                 self.chain.resume_after_line(&line);
                 self.has_complete_line = index == 0;
                 break;
             }
         }
-        self.chain.ends_in_format_1 |= has_torn_lines;
+        self.chain.last_line_has_legacy_format |= has_torn_lines;
         Ok(())
     }
 
@@ -202,8 +202,8 @@ impl FileTail {
     /// `length` is the file's size in bytes. The last element of `lines` is the text after the last line
     /// break.
     fn from_lines(lines: &[&[u8]], length: u64) -> io::Result<Self> {
-        let last_sealed = lines.iter().rposition(|line| SealedLine::parse(line).is_some());
-        let rest = &lines[last_sealed.map_or(0, |index| index + 1)..];
+        let last_complete_index = lines.iter().rposition(|line| ParsedLine::parse(line).is_some());
+        let rest = &lines[last_complete_index.map_or(0, |index| index + 1)..];
         if !rest.iter().all(|line| is_torn_line(line)) {
             let problem = "its last line is not an audit log entry; move the file away to start a new log";
             return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
@@ -214,7 +214,7 @@ impl FileTail {
             Some(torn) => FileEnding::TornLine { start_offset: length - torn.len() as u64 },
         };
         Ok(Self {
-            last_complete_line: last_sealed.map(|index| lines[index].to_vec()),
+            last_complete_line: last_complete_index.map(|index| lines[index].to_vec()),
             has_torn_lines: rest.len() > 1,
             ending,
         })

@@ -48,7 +48,7 @@ pub struct AuditLog {
 struct WriterState {
     is_failing: AtomicBool,
     lost_line_count: AtomicU64,
-    omitted_denial_count: AtomicU64,
+    unlogged_denial_count: AtomicU64,
 }
 
 impl AuditLog {
@@ -85,7 +85,7 @@ impl AuditLog {
     ///
     /// # Errors
     /// Fails if the log cannot be written and `audit.on_failure` is `refuse`.
-    pub fn admit_audited_request(&self) -> Result<(), Failure> {
+    pub fn enforce_write_failure_policy(&self) -> Result<(), Failure> {
         if self.write_failure_policy == AuditFailureAction::Refuse
             && self.writer_state.is_failing.load(Ordering::Relaxed)
         {
@@ -98,15 +98,15 @@ impl AuditLog {
 
     /// Counts a denied request that gets no audit entry, because its client has exceeded the rate limit on
     /// logged denials. The next audit entry reports the count.
-    pub fn count_omitted_denial(&self) {
-        self.writer_state.omitted_denial_count.fetch_add(1, Ordering::Relaxed);
+    pub fn count_unlogged_denial(&self) {
+        self.writer_state.unlogged_denial_count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Timestamps an entry and queues it for writing. If the queue is full, the entry is dropped and counted
     /// as lost.
     pub fn record(&self, entry: Entry) {
-        let omitted_denials = self.writer_state.omitted_denial_count.swap(0, Ordering::Relaxed);
-        let entry = Entry { at_ms: self.clock.wall_ms(), omitted_denials, ..entry };
+        let unlogged_denial_count = self.writer_state.unlogged_denial_count.swap(0, Ordering::Relaxed);
+        let entry = Entry { at_ms: self.clock.wall_ms(), unlogged_denial_count, ..entry };
         if self.queue.try_send(entry).is_err() {
             self.writer_state.lost_line_count.fetch_add(1, Ordering::Relaxed);
             self.writer_state.is_failing.store(true, Ordering::Relaxed);
@@ -117,7 +117,7 @@ impl AuditLog {
 impl Drop for AuditLog {
     fn drop(&mut self) {
         // Write a final line, so that the count of omitted denials is not lost.
-        if self.writer_state.omitted_denial_count.load(Ordering::Relaxed) > 0 {
+        if self.writer_state.unlogged_denial_count.load(Ordering::Relaxed) > 0 {
             self.record(Entry::default());
         }
     }
@@ -164,10 +164,10 @@ fn run_writer(
 pub type Audit = AuditLog;
 
 impl AuditLog {
-    #[deprecated(note = "renamed to `admit_audited_request`")]
+    #[deprecated(note = "renamed to `enforce_write_failure_policy`")]
     #[doc(hidden)]
     pub fn admit(&self) -> Result<(), Failure> {
-        self.admit_audited_request()
+        self.enforce_write_failure_policy()
     }
 }
 

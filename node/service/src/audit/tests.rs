@@ -26,7 +26,7 @@ fn write_across_restarts(config: &AuditConfig, runs: u64, lines: u64) {
 }
 
 fn intact_log(last: u64) -> VerifiedLog {
-    VerifiedLog { first: 1, last, files: 1, torn: 0, first_is_verified: true }
+    VerifiedLog { first: 1, last, files: 1, torn: 0, is_first_line_verified: true }
 }
 
 fn join_lines(lines: &[impl AsRef<str>]) -> String {
@@ -46,7 +46,7 @@ fn chain_continues_across_restarts_and_rotation() {
     write_across_restarts(&config, 2, 30);
     let verified = verify(&config.file, KEY).unwrap();
     assert_eq!((verified.last, verified.files), (66, 3));
-    assert!(verified.first > 1 && verified.first_is_verified);
+    assert!(verified.first > 1 && verified.is_first_line_verified);
     assert!(matches!(verify(&config.file, [8; 32]), Err(VerifyError::Changed { line: 1, .. })));
     std::fs::remove_file(file::rotated_path(&config.file, 1)).unwrap();
     assert!(matches!(verify(&config.file, KEY), Err(VerifyError::Changed { line: 1, .. })));
@@ -134,7 +134,7 @@ fn verifies_and_extends_format_1_log() {
     for rotated_away in [0, 2] {
         std::fs::write(&config.file, join_lines(&lines[rotated_away..])).unwrap();
         let first = rotated_away as u64 + 1;
-        let expected = VerifiedLog { first, torn: 2, first_is_verified: first == 1, ..intact_log(4) };
+        let expected = VerifiedLog { first, torn: 2, is_first_line_verified: first == 1, ..intact_log(4) };
         assert_eq!(verify(&config.file, key).unwrap(), expected);
         AuditFileWriter::open(&config, HashChain::new(key, "eu-1"))
             .unwrap()
@@ -168,10 +168,11 @@ async fn on_failure_setting_applies_while_log_is_unwritable() {
         std::fs::remove_dir_all(&log_dir).unwrap();
         audit.record(sample_entry("Revoke"));
         wait_until(&|| audit.writer_state.is_failing.load(Ordering::Relaxed)).await;
-        assert_eq!(audit.admit_audited_request().is_err(), is_rejected);
+        assert_eq!(audit.enforce_write_failure_policy().is_err(), is_rejected);
         std::fs::create_dir(&log_dir).unwrap();
         wait_until(&|| {
-            audit.admit_audited_request().is_ok() && !audit.writer_state.is_failing.load(Ordering::Relaxed)
+            audit.enforce_write_failure_policy().is_ok()
+                && !audit.writer_state.is_failing.load(Ordering::Relaxed)
         })
         .await;
         assert_eq!(verify(&file, KEY).unwrap().last, 2);

@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
-use super::chain::{HashChain, SealedLine, is_torn_line};
+use super::chain::{HashChain, ParsedLine, is_torn_line};
 use super::file::rotated_path;
-use sojourn_config::AUDIT_FILES_MAX_CEILING;
+use sojourn_config::AUDIT_FILE_COUNT_UPPER_BOUND;
 
 /// A summary of an audit log that passed verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct VerifiedLog {
     pub torn: u64,
     /// Whether the log's first line could be verified. It cannot be if older files were deleted and the line
     /// uses the legacy log format (version 1), which omits the previous line's hash.
-    pub first_is_verified: bool,
+    pub is_first_line_verified: bool,
 }
 
 /// The reason why an audit log failed verification.
@@ -55,13 +55,13 @@ pub enum VerifyError {
 pub fn verify(path: &Path, key: [u8; 32]) -> Result<VerifiedLog, VerifyError> {
     // Check every index instead of stopping at the first missing one, so that deleting a file cannot hide the
     // older ones.
-    let older_files = (1..AUDIT_FILES_MAX_CEILING)
+    let older_files = (1..AUDIT_FILE_COUNT_UPPER_BOUND)
         .rev()
         .map(|index| rotated_path(path, index))
         .filter(|path| path.exists());
     let paths: Vec<PathBuf> = older_files.chain([path.to_owned()]).collect();
     let summary =
-        VerifiedLog { first: 0, last: 0, files: paths.len() as u32, torn: 0, first_is_verified: true };
+        VerifiedLog { first: 0, last: 0, files: paths.len() as u32, torn: 0, is_first_line_verified: true };
     let mut verifier = Verifier { chain: HashChain::new(key, ""), summary, deferred_error: None };
     for path in &paths {
         verifier.verify_file(path)?;
@@ -99,7 +99,7 @@ impl Verifier {
         tamper_error: impl Fn() -> VerifyError,
     ) -> Result<(), VerifyError> {
         let text = bytes.strip_suffix(b"\n").unwrap_or(bytes);
-        let Some(line) = SealedLine::parse(text) else {
+        let Some(line) = ParsedLine::parse(text) else {
             if !is_torn_line(text) {
                 return Err(tamper_error());
             }
@@ -118,24 +118,24 @@ impl Verifier {
         let is_authentic =
             if is_first { self.chain.verify_first_line(&line) } else { self.chain.verify_next_line(&line) };
         if is_authentic {
-            let proves_format_1 = line.is_format_1() || line.after_format_1;
+            let proves_format_1 = line.has_legacy_format() || line.follows_legacy_format_lines;
             return self.deferred_error.take().filter(|_| !proves_format_1).map_or(Ok(()), Err);
         }
         // The only line that may fail verification is the first line of a rotated format 1 log, which lacks
         // the previous line's MAC.
-        if !(is_first && line.is_format_1() && line.number > 1) {
+        if !(is_first && line.has_legacy_format() && line.number > 1) {
             return Err(tamper_error());
         }
-        self.summary.first_is_verified = false;
+        self.summary.is_first_line_verified = false;
         self.deferred_error.get_or_insert_with(tamper_error);
         Ok(())
     }
 
     fn finish(self) -> Result<VerifiedLog, VerifyError> {
         let verified = VerifiedLog { last: self.chain.last_line_number, ..self.summary };
-        let has_authentic_line = verified.first_is_verified || verified.last > verified.first;
+        let has_authentic_line = verified.is_first_line_verified || verified.last > verified.first;
         match self.deferred_error {
-            Some(error) if !(self.chain.ends_in_format_1 && has_authentic_line) => Err(error),
+            Some(error) if !(self.chain.last_line_has_legacy_format && has_authentic_line) => Err(error),
             _ => Ok(verified),
         }
     }

@@ -35,7 +35,7 @@ pub enum WaitReason {
     /// Waits for a policy or principal record to load from disk or from another replica.
     GlobalRecordLoad(Key),
     /// Waits until this replica has the writes that a causal token covers.
-    CausalTokenWrites(SessionTarget, Bytes),
+    CatchUpToCausalToken(SessionTarget, Bytes),
     /// Waits for the session's state from as many other replicas as the read's consistency level requires.
     QuorumRead(SessionTarget, Consistency),
     /// Waits while the other replicas are queried for a session that is unknown or expired on this replica.
@@ -45,7 +45,7 @@ pub enum WaitReason {
     PartialRecordFetch(SessionTarget),
     /// The client used a session ID that a rotation has replaced. Waits until this use is recorded in the
     /// session, and then fails the request with the given error.
-    ReplacedIdUseWrite(SessionTarget, Box<Failure>),
+    RecordUseOfReplacedId(SessionTarget, Box<Failure>),
     /// A principal (user) has more sessions than its limit allows. Waits for the write that permanently
     /// revokes the excess sessions.
     SessionEviction(Box<PendingEviction>),
@@ -54,7 +54,7 @@ pub enum WaitReason {
     SessionListAddition(Box<PendingLogin>),
     /// Waits until a long-lived session has been added again to the list of its principal's (user's)
     /// sessions. This is needed because a new list is started every 100 days.
-    SessionListRenewal(Box<SessionListEntryId>),
+    SessionListEntryRenewal(Box<SessionListEntryId>),
     /// Waits for the write that removes a session from its principal's session list.
     SessionListRemoval(Box<SessionListEntryId>),
     /// Waits for a write that the storage engine could not commit immediately, because the log is full or the

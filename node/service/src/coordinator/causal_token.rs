@@ -53,7 +53,7 @@ impl CausalToken {
     pub fn decode(token: &[u8]) -> Result<Self, Failure> {
         parse_token(token).ok_or_else(|| {
             let message = "causal_token is not a token that this cluster returned";
-            Failure::new(Reason::MalformedToken, message).with("field", "options.causal_token")
+            Failure::new(Reason::MalformedToken, message).with_metadata("field", "options.causal_token")
         })
     }
 }

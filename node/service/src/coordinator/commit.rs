@@ -27,10 +27,10 @@ pub struct ResolvedWriteOptions {
     pub session_limits: Option<Arc<SessionLimits>>,
     /// Whether the response reports which regions have applied the write, which is a revocation. If so, other
     /// replicas must confirm the write even if its consistency level does not require that.
-    pub(crate) needs_receipt: bool,
+    pub(crate) needs_revocation_receipt: bool,
     /// Whether the session ID was randomly generated for this write. No record can exist for such an ID, so
     /// the engine skips the disk read.
-    pub(crate) is_new_key: bool,
+    pub(crate) is_newly_generated_id: bool,
 }
 
 impl ResolvedWriteOptions {
@@ -40,11 +40,11 @@ impl ResolvedWriteOptions {
         ExecuteOptions {
             durability: durability.unwrap_or_default(),
             idempotency_key: Some(idempotency_key.clone()).filter(|key| !key.is_empty()),
-            ack: self.needs_receipt || consistency.unwrap_or_default() != Consistency::LocalOne,
+            ack: self.needs_revocation_receipt || consistency.unwrap_or_default() != Consistency::LocalOne,
             shown: target.shown,
             limits: self.session_limits.clone(),
             trace: traces::current_traceparent(),
-            is_new_key: self.is_new_key,
+            is_new_key: self.is_newly_generated_id,
         }
     }
 }
@@ -77,7 +77,7 @@ impl Coordinator {
     ) -> Result<Committed, Failure> {
         let attempt = |progress: &mut RequestProgress| {
             self.try_commit_command(target, &command, &resolved_options, progress)?;
-            Self::require_acknowledgment(target, &resolved_options, progress).cloned()
+            Self::require_write_acknowledged(target, &resolved_options, progress).cloned()
         };
         self.drive_to_completion(WaitReason::Admission, deadline, attempt).await
     }
@@ -96,7 +96,11 @@ impl Coordinator {
             return Ok(());
         }
         check_idempotency_key(&resolved_options.client_options.idempotency_key)?;
-        Self::require_causal_token_writes(&resolved_options.client_options.causal_token, target, progress)?;
+        Self::require_caught_up_to_causal_token(
+            &resolved_options.client_options.causal_token,
+            target,
+            progress,
+        )?;
         let options = resolved_options.to_execute_options(target);
         let Some((committed, block)) = self.engine.try_execute(target.key, command, &options) else {
             progress.require_admission()?;
@@ -112,7 +116,7 @@ impl Coordinator {
 
     /// Returns the result of [`Self::try_commit_command`] if the write has been synced and replicated as its
     /// options require. Otherwise, returns `MustWait` for the fsync or for the other replicas' confirmations.
-    pub(super) fn require_acknowledgment<'p>(
+    pub(super) fn require_write_acknowledged<'p>(
         target: SessionTarget,
         resolved_options: &ResolvedWriteOptions,
         progress: &'p RequestProgress,
@@ -126,7 +130,7 @@ impl Coordinator {
             let confirmation =
                 || PendingConfirmation { target, committed_write: committed.clone(), consistency };
             progress
-                .confirmation_result
+                .replica_confirmation_result
                 .get_or_wait(|| WaitReason::ReplicaConfirmations(Box::new(confirmation())))?;
         }
         Ok(committed)
@@ -145,7 +149,7 @@ impl Coordinator {
         let is_session_record = target.partition != self.global_partition();
         let committed = match self.engine.execute(target.key, command.clone(), &options).await {
             Err(EngineError::Refused(StepError::Partial)) => {
-                self.complete_partial_record(target, deadline).await;
+                self.fetch_rest_of_partial_record(target, deadline).await;
                 self.engine.execute(target.key, command, &options).await
             }
             Err(EngineError::Refused(StepError::NotFound | StepError::Expired)) if is_session_record => {

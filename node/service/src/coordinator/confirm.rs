@@ -53,8 +53,9 @@ impl Coordinator {
         level: Consistency,
         wait: Duration,
     ) -> Result<(), Failure> {
-        let all_replicated =
-            |fetched: &[PeerRecord]| fetched.iter().all(|fetched| has_committed_state(fetched, committed));
+        let all_replicated = |fetched: &[PeerRecord]| {
+            fetched.iter().all(|fetched| peer_has_committed_writes(fetched, committed))
+        };
         let mut reached = BTreeMap::new();
         let mut missing = BTreeMap::new();
         let poll = async {
@@ -88,7 +89,8 @@ impl Coordinator {
         up_to_date.insert(self.router.region().to_owned(), 1);
         for fetched in fetched {
             let Some(node) = membership.nodes.get(&fetched.replica) else { continue };
-            let counts = if has_committed_state(fetched, committed) { &mut up_to_date } else { &mut behind };
+            let counts =
+                if peer_has_committed_writes(fetched, committed) { &mut up_to_date } else { &mut behind };
             *counts.entry(node.region.clone()).or_default() += 1;
         }
         (up_to_date, behind)
@@ -107,14 +109,14 @@ impl Coordinator {
         let token = CausalToken::encode(target.partition, &committed.vector);
         let only_region = (level == Consistency::LocalQuorum).then(|| self.router.region());
         consistency_not_reached_error(reached, missing, only_region)
-            .with("replica_id", self.router.local_replica().0)
-            .with("causal_token", URL_SAFE_NO_PAD.encode(token))
+            .with_metadata("replica_id", self.router.local_replica().0)
+            .with_metadata("causal_token", URL_SAFE_NO_PAD.encode(token))
     }
 }
 
 /// Returns whether the record fetched from another replica includes all the writes in `committed`. The record
 /// may also include newer writes, because the two states might never be equal while clients keep writing.
-fn has_committed_state(fetched: &PeerRecord, committed: &Committed) -> bool {
+fn peer_has_committed_writes(fetched: &PeerRecord, committed: &Committed) -> bool {
     let covers_writes = || !fetched.held_in_part && covers(&fetched.vector, &committed.vector);
     fetched.state.as_ref() == Some(&committed.state) || covers_writes()
 }
@@ -139,11 +141,11 @@ fn consistency_not_reached_error(
         pending.join(", ")
     );
     Failure::new(Reason::ConsistencyNotReached, message)
-        .with("applied", true)
-        .with("applied_regions", applied.join(","))
-        .with("pending_regions", pending.join(","))
-        .with("reached", format_region_counts(reached))
-        .with("missing", format_region_counts(missing))
+        .with_metadata("applied", true)
+        .with_metadata("applied_regions", applied.join(","))
+        .with_metadata("pending_regions", pending.join(","))
+        .with_metadata("reached", format_region_counts(reached))
+        .with_metadata("missing", format_region_counts(missing))
 }
 
 /// Formats per-region counts, for example as `eu=2,us=0`.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use sojourn_model::command::{Command, Create};
-use sojourn_model::session::retention::OPEN_ENDED_TIMEOUT_MS;
+use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
 
 use super::principals::check_device_name;
 use super::write::{StateBeforeWrite, WritePlan, get_or_create_plan};
@@ -68,9 +68,9 @@ impl Coordinator {
             create.idle_timeout_ms = limits.nearest_idle_timeout_ms(create.idle_timeout_ms);
             create.absolute_timeout_ms = limits.nearest_absolute_timeout_ms(create.absolute_timeout_ms);
         }
-        if request.open_ended && policy.absolute_timeout_ms.is_none() && limits.allows_open_ended_sessions() {
+        if request.open_ended && policy.absolute_timeout_ms.is_none() && limits.allows_unlimited_lifetime() {
             (create.absolute_timeout_ms, limits.absolute_timeout_ms_max) =
-                (OPEN_ENDED_TIMEOUT_MS, OPEN_ENDED_TIMEOUT_MS);
+                (UNLIMITED_TIMEOUT_MS, UNLIMITED_TIMEOUT_MS);
         }
         let absolute_deadline_ms = self.engine.trusted_wall_ms()?.saturating_add(create.absolute_timeout_ms);
         check_device_name(&request.changes.device)?;
@@ -80,8 +80,8 @@ impl Coordinator {
             resolved_options: ResolvedWriteOptions {
                 client_options,
                 session_limits: Some(limits.into()),
-                needs_receipt: false,
-                is_new_key: request.is_new_id,
+                needs_revocation_receipt: false,
+                is_newly_generated_id: request.is_new_id,
             },
             device_name: &request.changes.device,
             state_before_write: StateBeforeWrite { principal: None, absolute_deadline_ms },

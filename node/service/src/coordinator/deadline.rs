@@ -8,13 +8,13 @@ use sojourn_config::ApiConfig;
 /// The maximum time that is reserved at the end of a request's timeout for delivering the response, so that
 /// the client receives a specific error before it times out. It covers a round trip between regions, plus
 /// delays on a busy client or node.
-const RESPONSE_MARGIN_MAX: Duration = Duration::from_millis(100);
+const TIME_RESERVED_FOR_RESPONSE_MAX: Duration = Duration::from_millis(100);
 
 /// The time by which a request must complete, on the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadline {
     expires_at: Duration,
-    response_margin: Duration,
+    time_reserved_for_response: Duration,
 }
 
 impl Deadline {
@@ -25,8 +25,8 @@ impl Deadline {
         let timeout_max = Duration::from_millis(config.call_timeout_max_ms);
         let timeout =
             timeout.unwrap_or(Duration::from_millis(config.call_timeout_default_ms)).min(timeout_max);
-        let response_margin = (timeout / 10).min(RESPONSE_MARGIN_MAX);
-        Self { expires_at: clock.monotonic() + timeout, response_margin }
+        let time_reserved_for_response = (timeout / 10).min(TIME_RESERVED_FOR_RESPONSE_MAX);
+        Self { expires_at: clock.monotonic() + timeout, time_reserved_for_response }
     }
 
     /// Returns the time remaining until the deadline.
@@ -39,7 +39,7 @@ impl Deadline {
     /// delivering the response.
     #[must_use]
     pub fn remaining_wait_time(self, clock: &dyn Clock) -> Duration {
-        self.remaining(clock).saturating_sub(self.response_margin)
+        self.remaining(clock).saturating_sub(self.time_reserved_for_response)
     }
 }
 

@@ -18,7 +18,7 @@ pub(super) struct DenialHandler<'a> {
 impl DenialHandler<'_> {
     /// Fails if an earlier attempt of this request has already denied access to the session, and returns that
     /// attempt's error.
-    pub(super) fn check_earlier_denial(self) -> Attempt<()> {
+    pub(super) fn fail_if_already_denied(self) -> Attempt<()> {
         self.progress.final_denial_error.clone().map_or(Ok(()), |denial| Err(denial.into()))
     }
 
@@ -29,7 +29,7 @@ impl DenialHandler<'_> {
         match denial {
             DenialReason::Expired | DenialReason::UnknownSessionId => self.handle_not_found(),
             DenialReason::PartiallyReplicated => self.handle_partial_record(),
-            DenialReason::ReplacedId { .. } => AttemptError::MustWait(WaitReason::ReplacedIdUseWrite(
+            DenialReason::ReplacedId { .. } => AttemptError::MustWait(WaitReason::RecordUseOfReplacedId(
                 self.target,
                 denial.to_failure(now_ms).into(),
             )),
@@ -71,6 +71,6 @@ impl DenialHandler<'_> {
             .progress
             .partial_record_fetch_result
             .get_or_wait(|| WaitReason::PartialRecordFetch(self.target));
-        fetched.err().unwrap_or_else(|| Failure::incomplete().into())
+        fetched.err().unwrap_or_else(|| Failure::session_incomplete().into())
     }
 }

@@ -72,10 +72,10 @@ impl Coordinator {
                 WaitReason::GlobalRecordLoad(key) => {
                     progress.loaded_records.add(key, self.global_records.load_record(key).await)
                 }
-                WaitReason::CausalTokenWrites(target, token) => {
+                WaitReason::CatchUpToCausalToken(target, token) => {
                     progress
                         .causal_token_wait_result
-                        .set_result(self.wait_for_causal_token_writes(&token, target, deadline).await);
+                        .set_result(self.catch_up_to_causal_token(&token, target, deadline).await);
                     // The request's copies of records may predate the writes that just arrived. The same
                     // applies to the waits below.
                     progress.loaded_records.clear();
@@ -95,11 +95,11 @@ impl Coordinator {
                     progress.partial_record_fetch_result = Default::default();
                 }
                 WaitReason::PartialRecordFetch(target) => {
-                    self.complete_partial_record(target, deadline).await;
+                    self.fetch_rest_of_partial_record(target, deadline).await;
                     progress.partial_record_fetch_result.set_result(Ok(()));
                     progress.loaded_records.clear();
                 }
-                WaitReason::ReplacedIdUseWrite(target, denial) => {
+                WaitReason::RecordUseOfReplacedId(target, denial) => {
                     self.record_replaced_id_use(target).await;
                     progress.final_denial_error = Some(*denial);
                 }
@@ -107,16 +107,16 @@ impl Coordinator {
                     progress.final_denial_error = Some(self.evict_excess_sessions(*eviction).await)
                 }
                 WaitReason::SessionListAddition(login) => progress
-                    .list_addition_result
+                    .session_list_addition_result
                     .set_result(self.add_login_to_session_list(&login, deadline).await),
-                WaitReason::SessionListRenewal(listing) => {
+                WaitReason::SessionListEntryRenewal(listing) => {
                     progress
-                        .list_renewal_result
+                        .session_list_renewal_result
                         .set_result(self.renew_session_list_entry(&listing, deadline).await);
                 }
                 WaitReason::SessionListRemoval(listing) => {
                     self.remove_from_session_list(&listing, deadline).await;
-                    progress.list_removal_result.set_result(Ok(()));
+                    progress.session_list_removal_result.set_result(Ok(()));
                 }
                 WaitReason::SlowPathCommit(commit) => {
                     progress.commit_result.set_result(self.commit_on_slow_path(*commit, deadline).await)
@@ -129,13 +129,13 @@ impl Coordinator {
                         deadline,
                     );
                     progress
-                        .confirmation_result
+                        .replica_confirmation_result
                         .set_result(confirmed.instrument(traces::child_span("confirm")).await);
                 }
                 WaitReason::RevocationReceipt(partition, vector, awaited) => {
-                    progress
-                        .receipt_result
-                        .set_result(Ok(self.wait_for_receipt(partition, &vector, &awaited, deadline).await));
+                    progress.revocation_receipt_result.set_result(Ok(self
+                        .wait_for_revocation_receipt(partition, &vector, &awaited, deadline)
+                        .await));
                 }
             }
         })

@@ -26,7 +26,7 @@ pub enum KeyStatus {
     Live {
         /// When the key expires under the timeouts in its namespace's policy, in milliseconds since the Unix
         /// epoch. `None` unless the policy applies its timeouts to existing keys.
-        policy_expires_at_ms: Option<u64>,
+        policy_imposed_expiry_ms: Option<u64>,
     },
     /// This replica has no record for the key.
     NoRecord,
@@ -82,7 +82,7 @@ impl Coordinator {
     /// Returns a Redis key's status and its logged-in principal (user), using only records in memory. Returns
     /// `MustWait` if that is not possible, in which case use [`Self::load_key_status`].
     #[inline(always)]
-    pub(crate) fn try_key_status<'r>(
+    pub(crate) fn try_get_key_status<'r>(
         &self,
         key: Key,
         view: &mut SessionView<'r>,
@@ -127,7 +127,7 @@ impl Coordinator {
         let status =
             match self.check_validity(view, key, purpose, policy.namespace_policy(), now_ms, loaded)? {
                 Ok(valid) => {
-                    let status = KeyStatus::Live { policy_expires_at_ms: valid.policy_expires_at_ms };
+                    let status = KeyStatus::Live { policy_imposed_expiry_ms: valid.policy_imposed_expiry_ms };
                     return Ok((status, valid.principal().unwrap_or_default()));
                 }
                 Err(DenialReason::PartiallyReplicated) => KeyStatus::PartiallyReplicated,
@@ -173,7 +173,7 @@ impl Coordinator {
     /// Fetches a Redis key from as many other replicas as the namespace's read consistency level requires,
     /// and merges their records into this replica. If the key is still unknown and `look_up_if_unknown` is
     /// set, queries all reachable replicas. Concurrent queries to the same replica share one message.
-    pub(crate) async fn look_up_key(
+    pub(crate) async fn fetch_key_from_replicas(
         &self,
         key: Key,
         policy: &RedisKeyPolicy,
@@ -227,14 +227,15 @@ impl Coordinator {
     /// Keeps a Redis key that has no absolute timeout in the list of its principal's (user's) sessions. A new
     /// list is started every 100 days, so the key is added again if it was last used before the current list
     /// was started.
-    pub(crate) async fn renew_key_list_entry(
+    pub(crate) async fn renew_key_in_session_list(
         &self,
         key: Key,
         view: &SessionView<'_>,
         principal: &str,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        if principal.is_empty() || !period::needs_relisting(view, self.engine.trusted_wall_ms()?) {
+        if principal.is_empty() || !period::needs_new_session_list_entry(view, self.engine.trusted_wall_ms()?)
+        {
             return Ok(());
         }
         self.renew_session_list_entry(&SessionListEntryId::new(view.namespace(), principal, key), deadline)
@@ -243,7 +244,7 @@ impl Coordinator {
 
     /// Creates a permanent, empty record in the global partition. The record's existence serves as a
     /// cluster-wide flag.
-    pub(crate) async fn create_marker_record(
+    pub(crate) async fn create_cluster_flag_record(
         &self,
         key: Key,
         namespace: &str,

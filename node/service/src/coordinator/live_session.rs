@@ -101,7 +101,7 @@ pub struct LiveSessionRecord<'r> {
     pub expires_at_ms: u64,
     /// Whether a rotation has replaced the session ID that the client presented. Such an ID is accepted only
     /// during its grace period.
-    pub is_id_replaced: bool,
+    pub is_presented_id_replaced: bool,
     /// When the session's validity was checked, in milliseconds since the Unix epoch.
     pub checked_at_ms: u64,
     /// The names of the attributes to return. If empty, the whole content is returned.

@@ -22,22 +22,22 @@ impl ReadOptions {
             return Ok(());
         }
         let login_needed = |missing: &str, message: &str| {
-            let failure = Failure::new(Reason::LoginNeeded, message).with("missing", missing);
-            failure.with("level_min", self.login_level_min)
+            let failure = Failure::new(Reason::LoginNeeded, message).with_metadata("missing", missing);
+            failure.with_metadata("level_min", self.login_level_min)
         };
         let Some(auth) = auth.filter(|auth| !auth.principal.is_empty()) else {
             return Err(login_needed("login", "the session is not logged in"));
         };
         if auth.assurance_level < self.login_level_min {
             return Err(login_needed("level", "the session's authentication level is lower than required")
-                .with("level", auth.assurance_level));
+                .with_metadata("level", auth.assurance_level));
         }
         let age_ms = now_ms.saturating_sub(auth.auth_time_ms);
         match self.login_age_ms_max {
             Some(age_ms_max) if age_ms > age_ms_max => {
                 let failure =
                     login_needed("age", "the session's login is older than the allowed maximum age");
-                Err(failure.with("age_ms", age_ms).with("age_ms_max", age_ms_max))
+                Err(failure.with_metadata("age_ms", age_ms).with_metadata("age_ms_max", age_ms_max))
             }
             _ => Ok(()),
         }

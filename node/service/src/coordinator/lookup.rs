@@ -23,7 +23,7 @@ impl Coordinator {
         causal_token: &[u8],
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        if self.check_for_stale_denial(target).await.is_none() {
+        if self.find_possibly_stale_denial(target).await.is_none() {
             return Ok(());
         }
         // A node that cannot write also cannot merge the other replicas' states, so the client must try
@@ -32,8 +32,8 @@ impl Coordinator {
         let wait = deadline.remaining_wait_time(&*self.env.clock);
         let lookup = self
             .lookups
-            .verify_denial_with_replicas((target.key, target.shown), wait, || {
-                self.check_for_stale_denial(target)
+            .recheck_rejected_session_on_replicas((target.key, target.shown), wait, || {
+                self.find_possibly_stale_denial(target)
             })
             .await;
         if lookup.is_err() {
@@ -45,9 +45,9 @@ impl Coordinator {
         // the client's token covers, the session is not merely late to replicate.
         match lookup {
             Err(LookupMiss::Unasked(regions))
-                if self.has_writes_in_causal_token(target, causal_token).await =>
+                if self.is_caught_up_to_causal_token(target, causal_token).await =>
             {
-                Err(Failure::not_found().with(UNREACHABLE_REGIONS_KEY, regions.join(",")))
+                Err(Failure::not_found().with_metadata(UNREACHABLE_REGIONS_KEY, regions.join(",")))
             }
             lookup => Ok(lookup?),
         }
@@ -56,7 +56,7 @@ impl Coordinator {
     /// Checks whether the session might be invalid here only because this replica is missing writes, and
     /// returns `Some` if so. Returns `None` if the record or the policy cannot be read, because the request
     /// reports that error itself.
-    async fn check_for_stale_denial(&self, target: SessionTarget) -> Option<PossiblyStaleDenial> {
+    async fn find_possibly_stale_denial(&self, target: SessionTarget) -> Option<PossiblyStaleDenial> {
         let now_ms = self.engine.trusted_wall_ms().ok()?;
         let Some(record) = self.engine.read(target.key).await.ok()? else {
             return Some(PossiblyStaleDenial::default());
@@ -64,13 +64,13 @@ impl Coordinator {
         let view = SessionView::open(&record.state, &self.decode_limits).ok()?;
         let policy = self.load_policy(view.namespace()).await.ok()?;
         let policy_expiry_ms =
-            |last_seen_ms| policy.tightened_deadline_ms(view.created().wall_ms(), last_seen_ms);
+            |last_seen_ms| policy.existing_session_deadline_ms(view.created().wall_ms(), last_seen_ms);
         detect_possibly_stale_denial(Some(&view), &target.shown, now_ms, policy_expiry_ms)
     }
 
     /// Fetches the rest of a record that this replica has received only in part. If no other replica has the
     /// record, it stays incomplete, and the request's next attempt reports the error.
-    pub(super) async fn complete_partial_record(&self, target: SessionTarget, deadline: Deadline) {
+    pub(super) async fn fetch_rest_of_partial_record(&self, target: SessionTarget, deadline: Deadline) {
         let wait = deadline.remaining_wait_time(&*self.env.clock);
         self.lookups
             .repair_partial_record((target.key, target.shown), wait, || self.has_partial_record(target))
@@ -88,7 +88,7 @@ impl Coordinator {
 
     /// Returns whether this replica has all the writes that `causal_token` covers. Returns `false` if the
     /// token is empty or malformed, or belongs to another partition than the session.
-    async fn has_writes_in_causal_token(&self, target: SessionTarget, causal_token: &[u8]) -> bool {
+    async fn is_caught_up_to_causal_token(&self, target: SessionTarget, causal_token: &[u8]) -> bool {
         let Ok(CausalToken { partition, vector }) = CausalToken::decode(causal_token) else { return false };
         partition == target.partition
             && !vector.dots.is_empty()

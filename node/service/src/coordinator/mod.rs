@@ -63,7 +63,7 @@ pub use policies::PolicyPage;
 pub use principals::{ListedSession, PrincipalName};
 pub use progress::RequestProgress;
 pub use read::ReadResult;
-pub use receipt::{Receipt, ReceiptQuery, ReceiptWait};
+pub use receipt::{RevocationReceipt, RevocationReceiptQuery, RevocationWaitOptions};
 pub use replicas::ReplicaClient;
 pub use revoke::{RevokeResult, RevokeSession};
 pub use rotate::RotateSession;
@@ -81,6 +81,7 @@ pub use {
     self::options::{consistency, durability},
     self::progress::Progress,
     self::read::ReadAnswer,
+    self::receipt::{Receipt, ReceiptWait},
     self::replicas::Replicas,
     self::revoke::Revoked,
     self::router::Place,

@@ -6,8 +6,8 @@ use sojourn_model::session::DecodeError;
 use super::write::WritePlan;
 use super::{
     Attempt, AttemptError, Coordinator, CreateSession, Deadline, LiveSessionRecord, ReadOptions, ReadResult,
-    Receipt, ReceiptQuery, RequestProgress, RevokeResult, RevokeSession, RotateSession, SessionTarget,
-    TouchSession, UpdateSession, WaitReason, WriteResult,
+    RequestProgress, RevocationReceipt, RevocationReceiptQuery, RevokeResult, RevokeSession, RotateSession,
+    SessionTarget, TouchSession, UpdateSession, WaitReason, WriteResult,
 };
 
 /// An operation on one session.
@@ -26,7 +26,7 @@ pub enum SessionOperation {
     /// Revokes the session permanently.
     Revoke(RevokeSession),
     /// Reports which regions have applied the session's revocation.
-    GetReceipt(ReceiptQuery),
+    GetReceipt(RevocationReceiptQuery),
 }
 
 /// The result of a [`SessionOperation`]. `R` is the type into which the caller encodes the session that a
@@ -45,7 +45,7 @@ pub enum OperationOutcome<R = ReadResult> {
     /// The result of revoking a session.
     Revoked(RevokeResult),
     /// The report of which regions have applied an earlier revocation.
-    Receipt(Receipt),
+    Receipt(RevocationReceipt),
 }
 
 /// The namespace, target session and operation of a request that this node serves locally.
@@ -138,7 +138,7 @@ impl Coordinator {
                 self.try_revoke_session(context, revoke, plan, progress).map(OperationOutcome::Revoked)
             }
             SessionOperation::GetReceipt(query) => {
-                self.query_receipt(context.target, query, progress).map(OperationOutcome::Receipt)
+                self.query_revocation_receipt(context.target, query, progress).map(OperationOutcome::Receipt)
             }
         }
     }

@@ -9,7 +9,8 @@ use sojourn_model::directory::Policy;
 use sojourn_model::session::{Key, SessionLimits, SessionView};
 
 use super::{
-    Coordinator, Deadline, Receipt, ReceiptWait, ResolvedWriteOptions, WriteOptions, check_namespace,
+    Coordinator, Deadline, ResolvedWriteOptions, RevocationReceipt, RevocationWaitOptions, WriteOptions,
+    check_namespace,
 };
 
 /// The maximum number of records that are scanned to build one page of policies. Principal records are stored
@@ -58,8 +59,11 @@ impl Coordinator {
     ) -> Result<Arc<Policy>, Failure> {
         check_namespace(namespace)?;
         policy.validate(&self.session_limits).map_err(|error| {
-            let failure = Failure::new(Reason::InvalidField, error.to_string()).with("field", error.field);
-            failure.with("actual", error.actual).with("allowed", format!("{} to {}", error.min, error.max))
+            let failure =
+                Failure::new(Reason::InvalidField, error.to_string()).with_metadata("field", error.field);
+            failure
+                .with_metadata("actual", error.actual)
+                .with_metadata("allowed", format!("{} to {}", error.min, error.max))
         })?;
         let create = policy.to_create_command(namespace.into(), &SessionLimits::for_global_partition());
         let resolved_options = ResolvedWriteOptions { client_options, ..ResolvedWriteOptions::default() };
@@ -83,9 +87,9 @@ impl Coordinator {
         &self,
         namespace: &str,
         client_options: WriteOptions,
-        wait: ReceiptWait,
+        wait: RevocationWaitOptions,
         deadline: Deadline,
-    ) -> Result<Receipt, Failure> {
+    ) -> Result<RevocationReceipt, Failure> {
         check_namespace(namespace)?;
         let awaited_regions = self.resolve_awaited_regions(wait, self.global_partition())?;
         // Another region's clock may be ahead. Add the maximum clock offset to cover the sessions that it has
@@ -100,8 +104,11 @@ impl Coordinator {
             ..Policy::default().to_create_command(namespace.into(), &SessionLimits::for_global_partition())
         };
         let client_options = self.resolve_write_options(namespace, client_options).await?;
-        let resolved_options =
-            ResolvedWriteOptions { client_options, needs_receipt: true, ..ResolvedWriteOptions::default() };
+        let resolved_options = ResolvedWriteOptions {
+            client_options,
+            needs_revocation_receipt: true,
+            ..ResolvedWriteOptions::default()
+        };
         let committed = self
             .upsert_global_record(
                 self.global_records.policy_key(namespace),
@@ -111,9 +118,9 @@ impl Coordinator {
             )
             .await?;
         let receipt = self
-            .wait_for_receipt(
+            .wait_for_revocation_receipt(
                 self.global_partition(),
-                &committed.receipt_vector(),
+                &committed.vector_required_for_confirmation(),
                 &awaited_regions,
                 deadline,
             )
@@ -174,9 +181,9 @@ impl Coordinator {
         &self,
         namespace: &str,
         options: WriteOptions,
-        wait: ReceiptWait,
+        wait: RevocationWaitOptions,
         deadline: Deadline,
-    ) -> Result<Receipt, Failure> {
+    ) -> Result<RevocationReceipt, Failure> {
         self.revoke_namespace(namespace, options, wait, deadline).await
     }
 }

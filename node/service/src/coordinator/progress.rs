@@ -8,8 +8,8 @@ use sojourn_base::status::Failure;
 use sojourn_model::session::{Key, VersionVector};
 use sojourn_storage::engine::{Committed, Engine, Record};
 
-use super::staleness::FreshnessSnapshot;
-use super::{Attempt, AttemptError, Receipt, WaitReason};
+use super::staleness::ReplicationProgressSnapshot;
+use super::{Attempt, AttemptError, RevocationReceipt, WaitReason};
 
 /// The state that a request keeps between its attempts: the result of each operation that it has waited for,
 /// such as a disk read. The default value, used for a first attempt, does not allocate.
@@ -19,7 +19,7 @@ pub struct RequestProgress {
     pub(super) is_admitted: bool,
     pub(super) loaded_records: LoadedRecords,
     pub(super) causal_token_wait_result: WaitResult,
-    pub(super) freshness_snapshot: Option<FreshnessSnapshot>,
+    pub(super) replication_progress: Option<ReplicationProgressSnapshot>,
     pub(super) quorum_read_result: WaitResult,
     pub(super) replica_lookup_result: WaitResult,
     pub(super) partial_record_fetch_result: WaitResult,
@@ -29,15 +29,15 @@ pub struct RequestProgress {
     pub(super) final_denial_error: Option<Failure>,
     /// The result of adding the session to the list of its principal's (user's) sessions at login. The
     /// version vector identifies the principal's earlier global logouts, which must not revoke this login.
-    pub(super) list_addition_result: WaitResult<VersionVector>,
-    pub(super) list_renewal_result: WaitResult,
-    pub(super) list_removal_result: WaitResult,
+    pub(super) session_list_addition_result: WaitResult<VersionVector>,
+    pub(super) session_list_renewal_result: WaitResult,
+    pub(super) session_list_removal_result: WaitResult,
     pub(super) commit_result: WaitResult<Committed>,
     /// The number of the replication log block that must be synced to disk before the response is sent.
     pub(super) unsynced_log_block: Option<u64>,
     pub(super) log_sync_result: WaitResult,
-    pub(super) confirmation_result: WaitResult,
-    pub(super) receipt_result: WaitResult<Receipt>,
+    pub(super) replica_confirmation_result: WaitResult,
+    pub(super) revocation_receipt_result: WaitResult<RevocationReceipt>,
 }
 
 impl RequestProgress {

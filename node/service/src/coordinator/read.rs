@@ -2,7 +2,7 @@
 //! requires it.
 
 use bytes::Bytes;
-use sojourn_base::status::{Failure, ID_RESERVED_UNTIL_MS_KEY, Reason};
+use sojourn_base::status::{Failure, ID_RESERVED_UNTIL_MS_METADATA_KEY, Reason};
 use sojourn_model::session::{DecodeError, SessionView};
 use sojourn_replication::{Consistency, PeerRecord, ReadShortfall};
 use sojourn_storage::engine::Durability;
@@ -42,12 +42,12 @@ impl Coordinator {
         progress: &mut RequestProgress,
         encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8]) -> Result<R, DecodeError>,
     ) -> Attempt<R> {
-        Self::require_causal_token_writes(&options.causal_token, context.target, progress)?;
-        if options.needs_revocation_lag() && progress.freshness_snapshot.is_none() {
+        Self::require_caught_up_to_causal_token(&options.causal_token, context.target, progress)?;
+        if options.needs_revocation_lag() && progress.replication_progress.is_none() {
             // The snapshot of the replication progress must predate every record that the read loads. Require
             // admission first, because a first attempt's progress is discarded.
             progress.require_admission()?;
-            progress.freshness_snapshot = Some(self.capture_freshness(options, context.target));
+            progress.replication_progress = Some(self.snapshot_replication_progress(options, context.target));
         }
         if options.touch_session {
             self.touch_before_read(context, options, plan, progress)?;
@@ -109,14 +109,15 @@ impl Coordinator {
             // If the lookup's outcome is already known, fail immediately, so that a flood of unknown IDs does
             // not use up in-flight slots.
             if !progress.is_admitted
-                && let Some(unknown) = self.lookups.cached_or_rate_limited_miss(&(target.key, target.shown))
+                && let Some(unknown) =
+                    self.lookups.check_negative_cache_and_limits(&(target.key, target.shown))
             {
                 return Err(AttemptError::Failed(unknown.into()));
             }
             return Err(denials.handle_not_found());
         };
-        let add_retention = |error| self.add_id_retention_time(error, &record.state);
-        denials.check_earlier_denial().map_err(add_retention)?;
+        let add_retention = |error| self.add_id_reuse_time_to_error(error, &record.state);
+        denials.fail_if_already_denied().map_err(add_retention)?;
 
         let mut view = SessionView::open(&record.state, &self.decode_limits)?;
         let purpose = AccessKind::Read(target.shown);
@@ -126,7 +127,7 @@ impl Coordinator {
         let has_principal = valid.principal().is_some();
         let mut live = valid.into_record(view, now_ms);
         options.check_login_requirements(live.auth.as_ref(), now_ms)?;
-        if let Some(freshness) = &progress.freshness_snapshot {
+        if let Some(freshness) = &progress.replication_progress {
             live.revocation_lags = self.check_revocation_lag(freshness, has_principal)?;
         }
         let causal_token = CausalToken::encode_to_vec(target.partition, &record.vector);
@@ -135,12 +136,17 @@ impl Coordinator {
 
     /// Adds to a not-found or revoked error the time at which the session ID can be reused, which is when the
     /// record in `state` is garbage-collected. Returns other errors unchanged.
-    fn add_id_retention_time(&self, error: AttemptError, state: &Bytes) -> AttemptError {
+    fn add_id_reuse_time_to_error(&self, error: AttemptError, state: &Bytes) -> AttemptError {
         match (error, SessionView::open(state, &self.decode_limits)) {
             (AttemptError::Failed(failure), Ok(view))
                 if matches!(failure.reason(), Reason::SessionNotFound | Reason::SessionRevoked) =>
             {
-                failure.with(ID_RESERVED_UNTIL_MS_KEY, view.without_content().retained_until_ms()).into()
+                failure
+                    .with_metadata(
+                        ID_RESERVED_UNTIL_MS_METADATA_KEY,
+                        view.without_content().retained_until_ms(),
+                    )
+                    .into()
             }
             (error, _) => error,
         }
@@ -160,7 +166,7 @@ impl Coordinator {
         if sojourn_model::injected_bug!(QuorumReadIsNotMerged) {
             return Ok(());
         }
-        for (state, covered) in fetched.into_iter().filter_map(PeerRecord::into_record_and_write_coverage) {
+        for (state, covered) in fetched.into_iter().filter_map(PeerRecord::into_record_and_included_writes) {
             self.engine.merge_states(target.partition, vec![(target.key, state)], covered).await?;
         }
         Ok(())
@@ -175,7 +181,7 @@ impl ReadResult {
     pub fn from_record(mut record: LiveSessionRecord<'_>, causal_token: &[u8]) -> Result<Self, DecodeError> {
         Ok(Self {
             causal_token: Bytes::copy_from_slice(causal_token),
-            id_replaced: record.is_id_replaced,
+            id_replaced: record.is_presented_id_replaced,
             staleness: std::mem::take(&mut record.revocation_lags),
             answered_at_ms: record.checked_at_ms,
             session: record.into_session()?,
@@ -187,8 +193,8 @@ fn read_consistency_not_reached_error(shortfall: &ReadShortfall) -> Failure {
     let message = "too few replicas responded in time";
     let failure = Failure::new(Reason::ReadConsistencyNotReached, message);
     failure
-        .with("reached", super::confirm::format_region_counts(&shortfall.reached))
-        .with("missing", super::confirm::format_region_counts(&shortfall.missing))
+        .with_metadata("reached", super::confirm::format_region_counts(&shortfall.reached))
+        .with_metadata("missing", super::confirm::format_region_counts(&shortfall.missing))
 }
 
 #[deprecated(note = "renamed to `ReadResult`")]

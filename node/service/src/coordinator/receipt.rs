@@ -11,7 +11,7 @@ use super::{Attempt, CausalToken, Coordinator, Deadline, RequestProgress, Sessio
 
 /// The regions that must apply a revocation before the response is sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReceiptWait {
+pub struct RevocationWaitOptions {
     /// Whether to wait for all regions.
     pub all: bool,
     /// The names of the regions to wait for. Must be empty if `all` is set.
@@ -20,7 +20,7 @@ pub struct ReceiptWait {
 
 /// A report of which regions have applied a revocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Receipt {
+pub struct RevocationReceipt {
     /// The revocation's progress in each region, by region name.
     pub regions: Coverage,
     /// A token that identifies the revocation in later receipt requests.
@@ -29,11 +29,11 @@ pub struct Receipt {
 
 /// A request to report which regions have applied an earlier revocation of a session.
 #[derive(Clone)]
-pub struct ReceiptQuery {
+pub struct RevocationReceiptQuery {
     /// The [`RevocationReceipt::token`] that identifies the revocation.
     pub token: Bytes,
     /// The regions that must apply the revocation before the response is sent.
-    pub regions_to_await: ReceiptWait,
+    pub regions_to_await: RevocationWaitOptions,
 }
 
 /// The names of the regions that must apply a revocation before the response is sent.
@@ -54,7 +54,7 @@ impl Coordinator {
     /// `wait` sets both of its fields, or names a region that does not store the partition.
     pub(super) fn resolve_awaited_regions(
         &self,
-        wait: ReceiptWait,
+        wait: RevocationWaitOptions,
         partition: Partition,
     ) -> Result<AwaitedRegions, Failure> {
         let known_regions = self.regions_storing_partition(partition);
@@ -73,7 +73,7 @@ impl Coordinator {
     /// cluster since then is not waited for.
     pub(super) fn awaited_regions_unchecked(
         &self,
-        wait: &ReceiptWait,
+        wait: &RevocationWaitOptions,
         partition: Partition,
     ) -> AwaitedRegions {
         AwaitedRegions(if wait.all {
@@ -87,18 +87,18 @@ impl Coordinator {
         self.replica_client.coverage(partition, &VersionVector::new()).into_keys().collect()
     }
 
-    pub(super) fn query_receipt(
+    pub(super) fn query_revocation_receipt(
         &self,
         target: SessionTarget,
-        query: &ReceiptQuery,
+        query: &RevocationReceiptQuery,
         progress: &RequestProgress,
-    ) -> Attempt<Receipt> {
+    ) -> Attempt<RevocationReceipt> {
         progress.require_admission()?;
         let partition = target.partition;
         let vector = decode_receipt_token(&query.token, partition)?;
         // Validate only before the wait, so that a region that leaves in the meantime does not fail the
         // request.
-        if !progress.receipt_result.is_finished() {
+        if !progress.revocation_receipt_result.is_finished() {
             self.resolve_awaited_regions(query.regions_to_await.clone(), partition)?;
         }
         let wait = || {
@@ -108,7 +108,7 @@ impl Coordinator {
                 self.awaited_regions_unchecked(&query.regions_to_await, partition),
             )
         };
-        let mut receipt = progress.receipt_result.get_or_wait(wait)?.clone();
+        let mut receipt = progress.revocation_receipt_result.get_or_wait(wait)?.clone();
         // Version vectors also cover skipped writes. If the revocation was lost, no region may be reported as
         // having applied it.
         if self.is_revocation_lost(target, &vector, progress)? {
@@ -124,33 +124,33 @@ impl Coordinator {
     ///
     /// # Errors
     /// The token does not belong to such a revocation, or `wait` names an unknown region.
-    pub async fn principal_receipt(
+    pub async fn query_principal_revocation_receipt(
         &self,
         token: &[u8],
-        wait: ReceiptWait,
+        wait: RevocationWaitOptions,
         deadline: Deadline,
-    ) -> Result<Receipt, Failure> {
+    ) -> Result<RevocationReceipt, Failure> {
         let partition = self.global_partition();
         let vector = decode_receipt_token(token, partition)?;
         let awaited = self.resolve_awaited_regions(wait, partition)?;
-        Ok(self.wait_for_receipt(partition, &vector, &awaited, deadline).await)
+        Ok(self.wait_for_revocation_receipt(partition, &vector, &awaited, deadline).await)
     }
 
     /// Waits until the `awaited` regions have the writes in `vector` or the deadline is near, and reports
     /// which regions have the writes.
-    pub(super) async fn wait_for_receipt(
+    pub(super) async fn wait_for_revocation_receipt(
         &self,
         partition: Partition,
         vector: &VersionVector,
         awaited: &AwaitedRegions,
         deadline: Deadline,
-    ) -> Receipt {
+    ) -> RevocationReceipt {
         let wait = deadline.remaining_wait_time(&*self.env.clock);
         let is_complete = |coverage: &Coverage| awaited.have_all_applied_revocation(coverage);
-        let required_vector = self.engine.normalize_receipt_vector(partition, vector.clone());
+        let required_vector = self.engine.normalize_logout_receipt_vector(partition, vector.clone());
         let regions =
             self.replica_client.wait_coverage(partition, &required_vector, &is_complete, wait).await;
-        Receipt { regions, token: CausalToken::encode(partition, vector) }
+        RevocationReceipt { regions, token: CausalToken::encode(partition, vector) }
     }
 
     /// Returns whether a revocation was lost, which means that this replica's version vector includes the
@@ -177,11 +177,32 @@ impl Coordinator {
 /// token does not belong to `partition`.
 fn decode_receipt_token(token: &[u8], partition: Partition) -> Result<VersionVector, Failure> {
     let wrong_token = || Failure::invalid_field("token", "the token from a revocation response");
-    let token = CausalToken::decode(token).map_err(|failure| failure.with("field", "token"))?;
+    let token = CausalToken::decode(token).map_err(|failure| failure.with_metadata("field", "token"))?;
     if token.partition == partition && !token.vector.dots.is_empty() {
         Ok(token.vector)
     } else {
         Err(wrong_token())
+    }
+}
+
+#[deprecated(note = "renamed to `RevocationWaitOptions`")]
+#[doc(hidden)]
+pub type ReceiptWait = RevocationWaitOptions;
+
+#[deprecated(note = "renamed to `RevocationReceipt`")]
+#[doc(hidden)]
+pub type Receipt = RevocationReceipt;
+
+impl Coordinator {
+    #[deprecated(note = "renamed to `query_principal_revocation_receipt`")]
+    #[doc(hidden)]
+    pub async fn principal_receipt(
+        &self,
+        token: &[u8],
+        wait: RevocationWaitOptions,
+        deadline: Deadline,
+    ) -> Result<RevocationReceipt, Failure> {
+        self.query_principal_revocation_receipt(token, wait, deadline).await
     }
 }
 

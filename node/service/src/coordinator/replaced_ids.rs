@@ -33,7 +33,7 @@ impl Coordinator {
     /// in the metrics. It is also written to the session's record, unless this node has recently written such
     /// a use.
     pub(super) async fn record_replaced_id_use(&self, target: SessionTarget) {
-        self.counters.add_replay();
+        self.counters.record_session_id_replay();
         if !self.router.serves_partition(target.partition)
             || !self.should_record_replaced_id_use(target).await
         {

@@ -67,7 +67,7 @@ impl ReplicaClient for Replication {
     }
 
     fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
-        Self::replica_coverage(self, partition, vector)
+        Self::replication_status_by_region(self, partition, vector)
     }
 
     async fn wait_coverage(
@@ -77,7 +77,7 @@ impl ReplicaClient for Replication {
         is_wanted: &(dyn for<'a> Fn(&'a Coverage) -> bool + Sync),
         timeout: Duration,
     ) -> Coverage {
-        Self::wait_for_replica_coverage(self, partition, vector, is_wanted, timeout).await
+        Self::wait_until_writes_are_replicated(self, partition, vector, is_wanted, timeout).await
     }
 
     fn fresh_as_of(&self, partition: Partition) -> BTreeMap<String, Option<Duration>> {

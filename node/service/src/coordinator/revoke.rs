@@ -11,8 +11,8 @@ use super::attempt::catch_failure;
 use super::validation::check_revocation_reason;
 use super::write::{StateBeforeWrite, WritePlan, get_or_create_plan};
 use super::{
-    Attempt, CausalToken, Coordinator, Receipt, ReceiptWait, RequestContext, RequestProgress,
-    ResolvedWriteOptions, WaitReason, WriteOptions,
+    Attempt, CausalToken, Coordinator, RequestContext, RequestProgress, ResolvedWriteOptions,
+    RevocationReceipt, RevocationWaitOptions, WaitReason, WriteOptions,
 };
 
 /// A request to revoke a session permanently.
@@ -21,7 +21,7 @@ pub struct RevokeSession {
     /// The reason for the revocation, which is stored in the tombstone and returned to later requests.
     pub reason: String,
     /// The regions that must apply the revocation before the response is sent.
-    pub wait: ReceiptWait,
+    pub wait: RevocationWaitOptions,
     /// The write's consistency level, durability, idempotency key and causal token.
     pub options: WriteOptions,
 }
@@ -37,7 +37,7 @@ pub struct RevokeResult {
     /// revocation.
     pub causal_token: Bytes,
     /// The regions that have applied the revocation so far.
-    pub receipt: Receipt,
+    pub receipt: RevocationReceipt,
 }
 
 impl Coordinator {
@@ -53,8 +53,12 @@ impl Coordinator {
         let plan = get_or_create_plan(plan, || self.plan_revocation(context, request, progress))?;
         let (committed, progress) = self.commit_plan(context.namespace, plan, progress)?;
         let awaited_regions = || self.awaited_regions_unchecked(&request.wait, partition);
-        let receipt = progress.receipt_result.get_or_wait(|| {
-            WaitReason::RevocationReceipt(partition, committed.receipt_vector(), awaited_regions())
+        let receipt = progress.revocation_receipt_result.get_or_wait(|| {
+            WaitReason::RevocationReceipt(
+                partition,
+                committed.vector_required_for_confirmation(),
+                awaited_regions(),
+            )
         })?;
         let view = SessionView::open(&committed.state, &self.decode_limits)?;
         let (revoked_at_ms, reason) = view.revocation().map_or_else(Default::default, |revocation| {
@@ -99,8 +103,11 @@ impl Coordinator {
             Err(_) => StateBeforeWrite::default(),
         };
         let command = Cow::Owned(Command::Revoke { reason: request.reason.as_str().into() });
-        let resolved_options =
-            ResolvedWriteOptions { client_options, needs_receipt: true, ..ResolvedWriteOptions::default() };
+        let resolved_options = ResolvedWriteOptions {
+            client_options,
+            needs_revocation_receipt: true,
+            ..ResolvedWriteOptions::default()
+        };
         Ok(WritePlan { target, command, resolved_options, device_name: "", state_before_write })
     }
 }

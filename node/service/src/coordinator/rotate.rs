@@ -58,7 +58,7 @@ impl Coordinator {
         if committed.reply != (Reply::Rotated { secret: request.new_id }) {
             let message = "options.idempotency_key was already used for a different change to this session";
             let failure = Failure::new(Reason::IdempotencyKeyReused, message);
-            return Err(failure.with("field", "options.idempotency_key").into());
+            return Err(failure.with_metadata("field", "options.idempotency_key").into());
         }
         self.build_write_result(rotated, committed, request.return_session, progress)
     }
@@ -73,7 +73,7 @@ impl Coordinator {
         let RotateSession { changes: SessionChanges { changes, device }, options, .. } = request;
         let grace_ms = resolve_grace_ms(request.grace_ms, changes.set_auth.is_some())?;
         // The client may be retrying a rotation that another node has applied. Then the old ID is not a replay.
-        Self::require_causal_token_writes(&options.causal_token, context.target, progress)?;
+        Self::require_caught_up_to_causal_token(&options.causal_token, context.target, progress)?;
         progress
             .replica_lookup_result
             .get_or_wait(|| WaitReason::ReplicaLookup(context.target, options.causal_token.clone()))?;
@@ -108,7 +108,7 @@ fn resolve_grace_ms(requested_ms: Option<u64>, is_login: bool) -> Result<u64, Fa
         Some(grace_ms) if grace_ms <= GRACE_MS_MAX => Ok(grace_ms),
         Some(actual) => {
             let allowed = format!("at most {GRACE_MS_MAX}");
-            Err(Failure::invalid_field("grace_ms", &allowed).with("actual", actual))
+            Err(Failure::invalid_field("grace_ms", &allowed).with_metadata("actual", actual))
         }
     }
 }

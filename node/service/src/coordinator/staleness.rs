@@ -9,7 +9,7 @@ use super::{Coordinator, ReadOptions, SessionTarget};
 
 /// For each region, the time up to which this node has received all of that region's writes, on this node's
 /// monotonic clock. `None` means unknown.
-type FreshnessByRegion = BTreeMap<String, Option<Duration>>;
+type CaughtUpTimeByRegion = BTreeMap<String, Option<Duration>>;
 
 /// The replication lag of revocations from one region to this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,11 +22,11 @@ pub struct RegionStaleness {
 }
 
 /// A snapshot, taken before a read, of how up to date this node is with each region's writes.
-pub(super) struct FreshnessSnapshot {
-    session_partition_freshness: FreshnessByRegion,
+pub(super) struct ReplicationProgressSnapshot {
+    session_partition_caught_up_to: CaughtUpTimeByRegion,
     /// For each region, the time up to which this node has received its writes to the global partition. That
     /// partition stores global logouts, which can revoke the session too.
-    global_partition_freshness: FreshnessByRegion,
+    global_partition_caught_up_to: CaughtUpTimeByRegion,
     revocation_lag_ms_max: Option<u64>,
 }
 
@@ -42,14 +42,14 @@ impl Coordinator {
     /// Records, for each region, the time up to which this node has received its writes. Call this before
     /// reading the session and its principal, so that the data that is read is at least as new as the
     /// snapshot.
-    pub(super) fn capture_freshness(
+    pub(super) fn snapshot_replication_progress(
         &self,
         options: &ReadOptions,
         target: SessionTarget,
-    ) -> FreshnessSnapshot {
-        FreshnessSnapshot {
-            session_partition_freshness: self.replica_client.fresh_as_of(target.partition),
-            global_partition_freshness: self.replica_client.fresh_as_of(self.global_partition()),
+    ) -> ReplicationProgressSnapshot {
+        ReplicationProgressSnapshot {
+            session_partition_caught_up_to: self.replica_client.fresh_as_of(target.partition),
+            global_partition_caught_up_to: self.replica_client.fresh_as_of(self.global_partition()),
             revocation_lag_ms_max: options.revocations_staleness_ms_max,
         }
     }
@@ -61,11 +61,11 @@ impl Coordinator {
     /// The request sets a limit, and some region's lag exceeds it or is unknown.
     pub(super) fn check_revocation_lag(
         &self,
-        freshness: &FreshnessSnapshot,
+        snapshot: &ReplicationProgressSnapshot,
         has_principal: bool,
     ) -> Result<Vec<RegionStaleness>, Failure> {
-        let lags = freshness.revocation_lag_by_region(has_principal, self.env.clock.monotonic());
-        match freshness.revocation_lag_ms_max {
+        let lags = snapshot.revocation_lag_by_region(has_principal, self.env.clock.monotonic());
+        match snapshot.revocation_lag_ms_max {
             Some(bound_ms) if !are_lags_within_limit(&lags, bound_ms) => {
                 Err(revocations_too_stale_error(&lags, bound_ms))
             }
@@ -74,13 +74,13 @@ impl Coordinator {
     }
 }
 
-impl FreshnessSnapshot {
+impl ReplicationProgressSnapshot {
     fn revocation_lag_by_region(&self, has_principal: bool, now: Duration) -> Vec<RegionStaleness> {
-        let mut as_of = self.session_partition_freshness.clone();
+        let mut as_of = self.session_partition_caught_up_to.clone();
         // A global logout can also revoke this session, so the older of the two times counts. `None` sorts
         // first, so an unknown time wins.
         if has_principal {
-            for (region, principals) in &self.global_partition_freshness {
+            for (region, principals) in &self.global_partition_caught_up_to {
                 let oldest = as_of.entry(region.clone()).or_insert(*principals);
                 *oldest = (*oldest).min(*principals);
             }
@@ -113,9 +113,9 @@ fn revocations_too_stale_error(lags: &[RegionStaleness], bound_ms: u64) -> Failu
          {oldest}, and the limit is {bound_ms}"
     );
     Failure::new(Reason::RevocationsTooStale, message)
-        .with("staleness_ms", oldest)
-        .with("staleness_ms_max", bound_ms)
-        .with("regions", regions.collect::<Vec<_>>().join(","))
+        .with_metadata("staleness_ms", oldest)
+        .with_metadata("staleness_ms_max", bound_ms)
+        .with_metadata("regions", regions.collect::<Vec<_>>().join(","))
 }
 
 #[cfg(test)]
@@ -124,15 +124,15 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(10);
 
-    fn freshness_by_region(regions: &[(&str, Option<u64>)]) -> FreshnessByRegion {
+    fn freshness_by_region(regions: &[(&str, Option<u64>)]) -> CaughtUpTimeByRegion {
         let as_of = |(name, ms): &(&str, Option<u64>)| ((*name).to_owned(), ms.map(Duration::from_millis));
         regions.iter().map(as_of).collect()
     }
 
-    fn sample_freshness() -> FreshnessSnapshot {
-        FreshnessSnapshot {
-            session_partition_freshness: freshness_by_region(&[("eu", Some(9_999)), ("us", Some(9_500))]),
-            global_partition_freshness: freshness_by_region(&[
+    fn sample_freshness() -> ReplicationProgressSnapshot {
+        ReplicationProgressSnapshot {
+            session_partition_caught_up_to: freshness_by_region(&[("eu", Some(9_999)), ("us", Some(9_500))]),
+            global_partition_caught_up_to: freshness_by_region(&[
                 ("eu", Some(9_999)),
                 ("us", Some(9_000)),
                 ("ap", None),

@@ -8,7 +8,7 @@ use super::{Attempt, CausalToken, Coordinator, Deadline, RequestProgress, Sessio
 impl Coordinator {
     /// Ensures that this replica has the writes that a causal token covers before the request continues.
     /// Returns `MustWait` if the request has not waited for those writes yet. An empty token needs no wait.
-    pub(super) fn require_causal_token_writes(
+    pub(super) fn require_caught_up_to_causal_token(
         token: &Bytes,
         target: SessionTarget,
         progress: &RequestProgress,
@@ -16,13 +16,13 @@ impl Coordinator {
         if !token.is_empty() {
             progress
                 .causal_token_wait_result
-                .get_or_wait(|| WaitReason::CausalTokenWrites(target, token.clone()))?;
+                .get_or_wait(|| WaitReason::CatchUpToCausalToken(target, token.clone()))?;
         }
         Ok(())
     }
 
     /// Waits until this replica has all the writes that a causal token covers.
-    pub(super) async fn wait_for_causal_token_writes(
+    pub(super) async fn catch_up_to_causal_token(
         &self,
         token: &[u8],
         target: SessionTarget,

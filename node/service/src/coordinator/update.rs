@@ -7,7 +7,7 @@ use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
 use super::principals::check_device_name;
-use super::write::{WritePlan, get_or_create_plan, login_principal};
+use super::write::{WritePlan, get_or_create_plan, principal_set_by_command};
 use super::{
     Attempt, Coordinator, RequestContext, RequestProgress, ResolvedWriteOptions, WriteOptions, WriteResult,
 };
@@ -73,7 +73,7 @@ impl Coordinator {
     ) -> Attempt<WriteResult> {
         // Listing a login and reading the session back may both need a wait, so admission must come before
         // the write.
-        if request.return_session || login_principal(&request.command).is_some() {
+        if request.return_session || principal_set_by_command(&request.command).is_some() {
             progress.require_admission()?;
         }
         let command = Cow::Borrowed(&request.command);

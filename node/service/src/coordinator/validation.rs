@@ -32,7 +32,7 @@ pub fn check_principal(principal: &str) -> Result<(), Failure> {
     if (1..=PRINCIPAL_BYTES_MAX).contains(&principal.len()) {
         return Ok(());
     }
-    Err(Failure::invalid_field("principal", "1 to 4096 bytes long").with("actual", principal.len()))
+    Err(Failure::invalid_field("principal", "1 to 4096 bytes long").with_metadata("actual", principal.len()))
 }
 
 /// Validates the reason given for a revocation.
@@ -52,7 +52,8 @@ pub(super) fn check_idempotency_key(key: &[u8]) -> Result<(), Failure> {
     if key.len() <= IDEMPOTENCY_KEY_BYTES_MAX {
         return Ok(());
     }
-    Err(Failure::invalid_field("options.idempotency_key", "at most 64 bytes long").with("actual", key.len()))
+    Err(Failure::invalid_field("options.idempotency_key", "at most 64 bytes long")
+        .with_metadata("actual", key.len()))
 }
 
 #[deprecated(note = "renamed to `check_revocation_reason`")]

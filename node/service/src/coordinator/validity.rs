@@ -1,10 +1,11 @@
 //! Decides whether a session is valid, based on its record, the presented ID, its policy and its principal.
 
 use bytes::Bytes;
-use sojourn_base::status::{Failure, REVOKE_REASON_KEY, REVOKE_REASON_NAMESPACE, Reason};
+use sojourn_base::status::{Failure, REVOKE_REASON_KEY, REVOKE_REASON_NAMESPACE_LOGOUT, Reason};
 use sojourn_model::directory::{Policy, SessionEndCause};
 use sojourn_model::session::{
-    AuthView, DecodeError, IdVerdict, Key, Liveness, Register, Revocation, Rotation, SecretHash, SessionView,
+    AuthView, DecodeError, Key, Liveness, Register, Revocation, Rotation, SecretHash, SessionIdStatus,
+    SessionView,
 };
 
 use super::principals::{PendingEviction, PrincipalLoadScope};
@@ -34,10 +35,10 @@ pub(super) struct ValidSession<'r> {
     pub(super) auth: Option<AuthView<'r>>,
     /// Whether the client presented an old session ID, which a rotation has replaced but which is still
     /// accepted during a grace period.
-    is_id_replaced: bool,
+    is_presented_id_replaced: bool,
     /// When the session expires under the timeouts in its namespace's policy, in milliseconds since the Unix
     /// epoch.
-    pub(super) policy_expires_at_ms: Option<u64>,
+    pub(super) policy_imposed_expiry_ms: Option<u64>,
 }
 
 impl<'r> ValidSession<'r> {
@@ -50,10 +51,10 @@ impl<'r> ValidSession<'r> {
     /// returns. `view` must be the view that was checked at `checked_at_ms`.
     pub(super) fn into_record(self, view: SessionView<'r>, checked_at_ms: u64) -> LiveSessionRecord<'r> {
         LiveSessionRecord {
-            expires_at_ms: view.expires_at_ms().min(self.policy_expires_at_ms.unwrap_or(u64::MAX)),
+            expires_at_ms: view.expires_at_ms().min(self.policy_imposed_expiry_ms.unwrap_or(u64::MAX)),
             view,
             auth: self.auth,
-            is_id_replaced: self.is_id_replaced,
+            is_presented_id_replaced: self.is_presented_id_replaced,
             checked_at_ms,
             selected_attributes: &[],
             revocation_lags: Vec::new(),
@@ -116,7 +117,7 @@ impl Coordinator {
             return Ok(Ok(valid));
         };
         Ok(
-            match principal.end_cause_given_seen_logouts(
+            match principal.session_end_cause_given_logouts(
                 &key,
                 &auth.seen_global_logouts,
                 sessions_max,
@@ -212,8 +213,8 @@ pub(super) fn check_record_validity<'r>(
         Liveness::Revoked => return Ok(Err(DenialReason::for_revoked_session(view))),
         Liveness::Partial => return Ok(Err(DenialReason::PartiallyReplicated)),
     }
-    let is_id_replaced = match check_presented_id(view.rotations(), access, now_ms) {
-        Ok(is_id_replaced) => is_id_replaced,
+    let is_presented_id_replaced = match check_presented_id(view.rotations(), access, now_ms) {
+        Ok(is_presented_id_replaced) => is_presented_id_replaced,
         Err(denial) => return Ok(Err(denial)),
     };
 
@@ -221,11 +222,11 @@ pub(super) fn check_record_validity<'r>(
     if created_ms < policy.ended_before_ms && !sojourn_model::injected_bug!(NamespaceEndIsNotJudged) {
         return Ok(Err(DenialReason::NamespaceRevoked));
     }
-    let policy_expires_at_ms = policy.tightened_deadline_ms(created_ms, view.last_seen_ms());
-    if policy_expires_at_ms.is_some_and(|expiry_ms| now_ms >= expiry_ms) {
+    let policy_imposed_expiry_ms = policy.existing_session_deadline_ms(created_ms, view.last_seen_ms());
+    if policy_imposed_expiry_ms.is_some_and(|expiry_ms| now_ms >= expiry_ms) {
         return Ok(Err(DenialReason::Expired));
     }
-    Ok(Ok(ValidSession { auth: view.take_login()?, is_id_replaced, policy_expires_at_ms }))
+    Ok(Ok(ValidSession { auth: view.take_login()?, is_presented_id_replaced, policy_imposed_expiry_ms }))
 }
 
 /// Checks that the session ID that the client presented is accepted. Returns `true` if it is an old ID that a
@@ -237,15 +238,15 @@ pub(super) fn check_presented_id(
 ) -> Result<bool, DenialReason> {
     let (AccessKind::Read(presented) | AccessKind::Write(presented)) = access else { return Ok(false) };
     match ids.check_id(&presented, now_ms) {
-        IdVerdict::Current => Ok(false),
-        IdVerdict::Alias => Ok(true),
-        IdVerdict::Replaced
+        SessionIdStatus::Current => Ok(false),
+        SessionIdStatus::Alias => Ok(true),
+        SessionIdStatus::Replaced
             if sojourn_model::injected_bug!(ReplacedIdIsRead) && matches!(access, AccessKind::Read(_)) =>
         {
             Ok(true)
         }
-        IdVerdict::Replaced => Err(DenialReason::for_replaced_id(ids)),
-        IdVerdict::Unknown => Err(DenialReason::UnknownSessionId),
+        SessionIdStatus::Replaced => Err(DenialReason::for_replaced_id(ids)),
+        SessionIdStatus::Unknown => Err(DenialReason::UnknownSessionId),
     }
 }
 
@@ -265,18 +266,18 @@ impl DenialReason {
     pub fn to_failure(&self, now_ms: u64) -> Failure {
         let revoked = |message| Failure::new(Reason::SessionRevoked, message);
         match self {
-            Self::PartiallyReplicated => Failure::incomplete(),
+            Self::PartiallyReplicated => Failure::session_incomplete(),
             Self::Expired | Self::UnknownSessionId => Failure::not_found(),
             Self::Revoked(None) => revoked("the session was revoked"),
             Self::Revoked(Some(revocation)) => revoked("the session was revoked")
-                .with("revoked_at_ms", revocation.stamp.wall_ms())
-                .with("answered_at_ms", now_ms)
-                .with(REVOKE_REASON_KEY, &revocation.reason),
+                .with_metadata("revoked_at_ms", revocation.stamp.wall_ms())
+                .with_metadata("answered_at_ms", now_ms)
+                .with_metadata(REVOKE_REASON_KEY, &revocation.reason),
             Self::ReplacedId { rotated_at_ms } => {
-                Failure::rotated(*rotated_at_ms).with("answered_at_ms", now_ms)
+                Failure::session_rotated(*rotated_at_ms).with_metadata("answered_at_ms", now_ms)
             }
             Self::NamespaceRevoked => revoked("all sessions in the namespace were revoked")
-                .with(REVOKE_REASON_KEY, REVOKE_REASON_NAMESPACE),
+                .with_metadata(REVOKE_REASON_KEY, REVOKE_REASON_NAMESPACE_LOGOUT),
             Self::RevokedViaPrincipalRecord(ended) => revoked_by_principal_error(ended),
             Self::OverSessionLimit(_) => revoked_by_principal_error(&SessionEndCause::BySessionsMax),
         }
@@ -286,8 +287,8 @@ impl DenialReason {
 pub(super) fn revoked_by_principal_error(cause: &SessionEndCause) -> Failure {
     let failure = Failure::new(Reason::SessionRevoked, "the session was revoked through its principal");
     match cause {
-        SessionEndCause::Everywhere => failure.with(REVOKE_REASON_KEY, "everywhere"),
-        SessionEndCause::ByName { reason } => failure.with(REVOKE_REASON_KEY, reason),
-        SessionEndCause::BySessionsMax => failure.with(REVOKE_REASON_KEY, "sessions_max"),
+        SessionEndCause::Everywhere => failure.with_metadata(REVOKE_REASON_KEY, "everywhere"),
+        SessionEndCause::ByName { reason } => failure.with_metadata(REVOKE_REASON_KEY, reason),
+        SessionEndCause::BySessionsMax => failure.with_metadata(REVOKE_REASON_KEY, "sessions_max"),
     }
 }

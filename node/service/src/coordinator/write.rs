@@ -31,7 +31,7 @@ pub struct WriteResult {
     pub expires_at_ms: u64,
     /// How long the session stays valid after its last use, in milliseconds. It equals `expires_at_ms` minus
     /// the time of the last touch.
-    pub expires_after_ms: u64,
+    pub expires_after_last_use_ms: u64,
 }
 
 /// A write that has passed its validity checks and is ready to commit. If the request has to wait and run
@@ -79,9 +79,9 @@ impl Coordinator {
         progress: &RequestProgress,
     ) -> Attempt<StateBeforeWrite> {
         // The presented ID may come from a rotation that has not arrived yet.
-        Self::require_causal_token_writes(causal_token, target, progress)?;
+        Self::require_caught_up_to_causal_token(causal_token, target, progress)?;
         let denials = DenialHandler { target, causal_token, progress };
-        denials.check_earlier_denial()?;
+        denials.fail_if_already_denied()?;
         let now_ms = self.trusted_now_ms(progress)?;
         let state = progress
             .loaded_records
@@ -109,9 +109,13 @@ impl Coordinator {
         };
         // Principal records expire, so a session without an absolute timeout must be listed again in each new
         // period.
-        if let Some(principal) = valid.principal().filter(|_| period::needs_relisting(&view, now_ms)) {
+        if let Some(principal) =
+            valid.principal().filter(|_| period::needs_new_session_list_entry(&view, now_ms))
+        {
             let listing = || SessionListEntryId::new(view.namespace(), principal, target.key);
-            progress.list_renewal_result.get_or_wait(|| WaitReason::SessionListRenewal(listing()))?;
+            progress
+                .session_list_renewal_result
+                .get_or_wait(|| WaitReason::SessionListEntryRenewal(listing()))?;
         }
         let auth = valid.auth.as_ref().filter(|_| progress.is_admitted);
         let principal = auth.map(|auth| auth.principal.to_owned());
@@ -127,10 +131,10 @@ impl Coordinator {
         progress: &'p mut RequestProgress,
     ) -> Attempt<(&'p Committed, &'p RequestProgress)> {
         let target = plan.target;
-        if login_principal(&plan.command).is_some() {
+        if principal_set_by_command(&plan.command).is_some() {
             // Write the list entry first, so that a crash cannot leave a valid session missing from the list.
             let epoch_seen = progress
-                .list_addition_result
+                .session_list_addition_result
                 .get_or_wait(|| WaitReason::SessionListAddition(PendingLogin::new(namespace, plan)))?;
             if let Some(auth) =
                 command_changes_mut(plan.command.to_mut()).and_then(|changes| changes.set_auth.as_mut())
@@ -142,22 +146,23 @@ impl Coordinator {
         let progress = &*progress;
         // Hold back a failure until the list entry of a rejected login has been removed.
         let result = catch_failure(
-            committed.and_then(|()| Self::require_acknowledgment(target, &plan.resolved_options, progress)),
+            committed
+                .and_then(|()| Self::require_write_acknowledged(target, &plan.resolved_options, progress)),
         )?;
 
         let previous_principal = plan.state_before_write.principal.as_deref();
-        let new_principal =
-            login_principal(&plan.command).filter(|new_principal| previous_principal != Some(new_principal));
+        let new_principal = principal_set_by_command(&plan.command)
+            .filter(|new_principal| previous_principal != Some(new_principal));
         let principal_to_remove = match &result {
             Ok(_) if new_principal.is_some() || matches!(*plan.command, Command::Revoke { .. }) => {
                 previous_principal
             }
             // Remove the entry of a rejected login. Keep it if the write may have been applied.
-            Err(failure) if failure.changed_nothing() => new_principal,
+            Err(failure) if failure.guarantees_no_effect() => new_principal,
             _ => None,
         };
         if let Some(principal) = principal_to_remove.filter(|principal| !principal.is_empty()) {
-            progress.list_removal_result.get_or_wait(|| {
+            progress.session_list_removal_result.get_or_wait(|| {
                 WaitReason::SessionListRemoval(SessionListEntryId::new(namespace, principal, target.key))
             })?;
         }
@@ -181,7 +186,7 @@ impl Coordinator {
         }
         if let Ok(view) = SessionView::open(&committed.state, &self.decode_limits) {
             written.expires_at_ms = view.expires_at_ms();
-            written.expires_after_ms = written.expires_at_ms.saturating_sub(view.last_seen_ms());
+            written.expires_after_last_use_ms = written.expires_at_ms.saturating_sub(view.last_seen_ms());
         }
         Ok(written)
     }
@@ -194,7 +199,7 @@ impl Coordinator {
     ) -> Attempt<LiveSession> {
         let target = context.target;
         let denials = DenialHandler { target, causal_token: &Bytes::new(), progress };
-        denials.check_earlier_denial()?;
+        denials.fail_if_already_denied()?;
         let policy = &self.global_records.try_get_policy(context.namespace, &progress.loaded_records)?.policy;
         let now_ms = self.trusted_now_ms(progress)?;
         let mut view = SessionView::open(state, &self.decode_limits)?;
@@ -212,7 +217,7 @@ impl Coordinator {
 
 /// Returns the name of the principal that a command logs in. Returns an empty name for a logout, and `None`
 /// if the command does not change the login.
-pub(super) fn login_principal(command: &Command) -> Option<&str> {
+pub(super) fn principal_set_by_command(command: &Command) -> Option<&str> {
     let changes = match command {
         Command::Create(create) => &create.changes,
         Command::Update(update) => &update.changes,

@@ -15,7 +15,7 @@ use crate::coordinator::Deadline;
 pub(super) fn is_audited(request: &SessionRequest) -> bool {
     match request.method() {
         Method::Create | Method::Rotate | Method::Revoke => true,
-        Method::Update => request.new_logged_in_state().is_some(),
+        Method::Update => request.sets_logged_in_to().is_some(),
         Method::Get | Method::BatchGet | Method::Touch | Method::Receipt => false,
     }
 }
@@ -23,7 +23,7 @@ pub(super) fn is_audited(request: &SessionRequest) -> bool {
 impl Service {
     /// Runs a request that does not address a single session, such as a policy change or a global logout. The
     /// request gets an in-flight slot and a deadline, and is audited if its method requires it.
-    pub async fn execute_request<T, Work: Future<Output = Result<T, Failure>>>(
+    pub async fn run_with_admission_and_audit<T, Work: Future<Output = Result<T, Failure>>>(
         &self,
         permit: &Permit<'_>,
         timeout: Option<Duration>,
@@ -71,7 +71,7 @@ impl Service {
         }
         let entry =
             permit.caller().begin_audit(method_path_and_role(request.method()).0, permit.namespace())?;
-        Ok(entry.map(|entry| Entry { login: request.new_logged_in_state() == Some(true), ..entry }))
+        Ok(entry.map(|entry| Entry { login: request.sets_logged_in_to() == Some(true), ..entry }))
     }
 
     pub(super) fn finish_audit(

@@ -69,7 +69,8 @@ impl Service {
     ) -> Result<SessionResponse, Failure> {
         permit.require_role(Role::Read)?;
         let mut request = SessionRequest::new(session_id, SessionOperation::Read(options));
-        self.dispatch_request(permit.namespace(), &mut request, RequestWaitReason::SlowPath, deadline).await
+        self.dispatch_request(permit.namespace(), &mut request, RequestWaitReason::NeedsSlowPath, deadline)
+            .await
     }
 
     async fn run_batch_reads(
@@ -89,12 +90,12 @@ impl Service {
         let limit = self.coordinator.config.batch_get_items_max;
         if count > limit {
             let message = format!("session_ids has {count} IDs, but the limit is {limit}");
-            let failure = Failure::new(Reason::LimitExceeded, message).with("field", "session_ids");
-            return Err(failure.with("limit", limit).with("actual", count));
+            let failure = Failure::new(Reason::LimitExceeded, message).with_metadata("field", "session_ids");
+            return Err(failure.with_metadata("limit", limit).with_metadata("actual", count));
         }
         let reads = session_ids.into_iter().map(|session_id| {
             let malformed =
-                |failure| MalformedOperation { method: Method::Get, failure, new_logged_in_state: None };
+                |failure| MalformedOperation { method: Method::Get, failure, sets_logged_in_to: None };
             let operation = read_options.clone().map(SessionOperation::Read).map_err(malformed);
             self.read_batch_item(permit, SessionRequest { source, session_id, operation }, deadline)
         });

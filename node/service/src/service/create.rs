@@ -44,8 +44,8 @@ impl Service {
                 .generate_local_id(namespace)
                 .map_or_else(remote, |(id, target)| CreateRoute::Local(id, target)));
         }
-        ids::check_adopted_id(adopted_id, self.allows_client_supplied_ids(namespace, source).await?)?;
-        let target = self.resolve_stored_target(namespace, adopted_id).await?;
+        ids::check_client_supplied_id(adopted_id, self.allows_client_supplied_ids(namespace, source).await?)?;
+        let target = self.resolve_target_checking_disk(namespace, adopted_id).await?;
         Ok(match self.coordinator.locate_partition(target.partition) {
             PartitionLocation::Here => CreateRoute::Local(adopted_id.to_owned(), target),
             PartitionLocation::There(replicas) => CreateRoute::Remote(replicas),
@@ -77,7 +77,7 @@ impl Service {
         // A public hash of the ID selects the partition, so this choice costs only a few of its 256 random bits.
         let ids = std::iter::repeat_with(|| ids::generate_session_id(&self.coordinator.env.rng));
         let targets = ids.map(|id| {
-            let target = self.new_session_target(namespace, &id);
+            let target = self.derive_target_for_new_session(namespace, &id);
             (id, target)
         });
         targets.take(ID_GENERATION_ATTEMPTS_MAX).find(|(_, target)| router.serves_partition(target.partition))

@@ -22,7 +22,7 @@ impl Service {
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
         match (wait, &request.operation) {
-            (RequestWaitReason::LocalCoordinator(target, wait), Ok(operation)) => {
+            (RequestWaitReason::CoordinatorMustWait(target, wait), Ok(operation)) => {
                 self.run_on_coordinator(RequestContext { namespace, target, operation }, wait, deadline).await
             }
             _ => Box::pin(self.route_request(namespace, request, deadline)).await,
@@ -92,13 +92,13 @@ impl Service {
                 self.run_and_return_new_id(RequestContext { namespace, target, operation }, id, deadline)
                     .await
             }
-            None => self.run_with_each_id_secret(namespace, session_id, operation, deadline).await,
+            None => self.run_trying_each_id_hash_secret(namespace, session_id, operation, deadline).await,
         }
     }
 
     /// Runs an operation on each record key that the session ID `id` may hash to, until the session is found.
     /// An ID has several possible keys after the secret that hashes session IDs has been rotated.
-    async fn run_with_each_id_secret(
+    async fn run_trying_each_id_hash_secret(
         &self,
         namespace: &str,
         id: &str,
@@ -106,8 +106,8 @@ impl Service {
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
         let mut first_not_found = None;
-        for target in self.candidate_targets(namespace, id).await? {
-            match self.run_on_target(namespace, id, target, operation, deadline).await {
+        for target in self.list_targets_to_try(namespace, id).await? {
+            match self.run_operation_locally(namespace, id, target, operation, deadline).await {
                 // The lookup covered only this session key. Other nodes may store the session under the key
                 // from another secret.
                 Err(failure) if failure.reason() == Reason::SessionNotFound => {
@@ -120,7 +120,7 @@ impl Service {
     }
 
     /// Runs an operation on this node. For a rotation, also generates the new session ID.
-    async fn run_on_target(
+    async fn run_operation_locally(
         &self,
         namespace: &str,
         id: &str,
@@ -166,7 +166,7 @@ impl Service {
     ) -> Result<SessionResponse, Failure> {
         match self.run_on_coordinator(context, coordinator::WaitReason::Admission, deadline).await {
             Ok(response) => Ok(SessionResponse { new_session_id, ..response }),
-            Err(failure) => Err(failure.with_new_id(&new_session_id)),
+            Err(failure) => Err(failure.with_new_session_id(&new_session_id)),
         }
     }
 

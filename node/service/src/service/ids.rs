@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sojourn_base::env::{Rng, SharedRng};
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::secret::{
-    ROTATED_ID_SEPARATOR, SECRET_BYTES, derive_idempotent_secret, has_only_session_id_characters,
+    ROTATED_ID_SEPARATOR, SECRET_BYTES, derive_idempotent_rotation_secret, has_only_session_id_characters,
 };
 
 /// The number of random bytes in a generated session ID. These 256 bits encode to 43 characters.
@@ -16,7 +16,7 @@ const SESSION_ID_BYTES_MAX: usize = 256;
 
 /// The minimum length of a session ID that the client supplies (an adopted ID), in bytes. It takes 22 base64
 /// characters to encode 128 bits.
-const ADOPTED_ID_BYTES_MIN: usize = 22;
+const CLIENT_SUPPLIED_ID_BYTES_MIN: usize = 22;
 
 /// The minimum length of a rotation's idempotency key, in bytes. The key must be unguessable, because anyone
 /// who has it and the old ID can obtain the new ID.
@@ -25,7 +25,7 @@ const ROTATION_IDEMPOTENCY_KEY_BYTES_MIN: usize = 16;
 /// A session ID that a client presented, split into its parts. The format is `<original ID>`, or `<original
 /// ID>~<secret in base64url>` after a rotation.
 #[derive(Clone, Copy)]
-pub(super) struct PresentedId<'a> {
+pub(super) struct ParsedSessionId<'a> {
     /// The session's original ID, which locates its record.
     pub(super) original_id: &'a str,
     /// The secret that a rotation appended to the ID, or `None` for a session's original ID.
@@ -40,16 +40,16 @@ pub(super) fn generate_session_id(rng: &SharedRng) -> String {
 }
 
 /// Parses a session ID from a request. The error never contains the ID.
-pub(super) fn parse_session_id(id: &str) -> Result<PresentedId<'_>, Failure> {
+pub(super) fn parse_session_id(id: &str) -> Result<ParsedSessionId<'_>, Failure> {
     let Some((original_id, secret)) = id.split_once(ROTATED_ID_SEPARATOR) else {
         check_id_format("session_id", id, 1)?;
-        return Ok(PresentedId { original_id: id, rotation_secret: None });
+        return Ok(ParsedSessionId { original_id: id, rotation_secret: None });
     };
     check_id_format("session_id", original_id, 1)?;
     let secret = URL_SAFE_NO_PAD.decode(secret).ok().and_then(|secret| secret.try_into().ok());
     let allowed = "an ID that the cluster returned, with 22 base64url characters after the `~`";
     let secret = secret.ok_or_else(|| Failure::invalid_field("session_id", allowed))?;
-    Ok(PresentedId { original_id, rotation_secret: Some(secret) })
+    Ok(ParsedSessionId { original_id, rotation_secret: Some(secret) })
 }
 
 /// Returns whether a string has the format of a session ID.
@@ -59,8 +59,8 @@ pub fn is_well_formed_id(id: &str) -> bool {
 
 /// Builds the session ID that an ID rotation issues: `<original ID>~<secret in base64url>`.
 #[must_use]
-pub(super) fn format_rotated_id(first: &str, secret: &[u8; SECRET_BYTES]) -> String {
-    format!("{first}{ROTATED_ID_SEPARATOR}{}", URL_SAFE_NO_PAD.encode(secret))
+pub(super) fn format_rotated_id(original_id: &str, secret: &[u8; SECRET_BYTES]) -> String {
+    format!("{original_id}{ROTATED_ID_SEPARATOR}{}", URL_SAFE_NO_PAD.encode(secret))
 }
 
 /// Returns the secret suffix for the new session ID in an ID rotation. The suffix is random unless the
@@ -76,24 +76,26 @@ pub(super) fn new_rotation_secret(
     match idempotency_key.len() {
         0 => Ok(rng.with(|rng| rng.random())),
         ROTATION_IDEMPOTENCY_KEY_BYTES_MIN.. => {
-            Ok(derive_idempotent_secret(key_secret, namespace, presented_id, idempotency_key))
+            Ok(derive_idempotent_rotation_secret(key_secret, namespace, presented_id, idempotency_key))
         }
         length => {
             let allowed = "unset, or 16 to 64 random bytes, in a request that rotates the session ID";
-            Err(Failure::invalid_field("options.idempotency_key", allowed).with("actual", length))
+            Err(Failure::invalid_field("options.idempotency_key", allowed).with_metadata("actual", length))
         }
     }
 }
 
 /// Checks a session ID that the client supplied for a new session. Fails if `allowed` is `false` or the ID
 /// has an invalid format.
-pub(super) fn check_adopted_id(id: &str, allowed: bool) -> Result<(), Failure> {
+pub(super) fn check_client_supplied_id(id: &str, allowed: bool) -> Result<(), Failure> {
     if !allowed {
         let message = "this node does not accept externally generated session IDs (api.adopted_ids_allowed); \
             leave adopted_session_id empty";
-        return Err(Failure::new(Reason::AdoptedIdRefused, message).with("field", "adopted_session_id"));
+        return Err(
+            Failure::new(Reason::AdoptedIdRefused, message).with_metadata("field", "adopted_session_id")
+        );
     }
-    check_id_format("adopted_session_id", id, ADOPTED_ID_BYTES_MIN)
+    check_id_format("adopted_session_id", id, CLIENT_SUPPLIED_ID_BYTES_MIN)
 }
 
 fn check_id_format(field: &str, id: &str, length_min: usize) -> Result<(), Failure> {
@@ -121,7 +123,7 @@ mod tests {
         let two = generate_session_id(&rng);
         assert_eq!(one.len(), 43);
         assert_ne!(one, two);
-        assert!(parse_session_id(&one).is_ok() && check_adopted_id(&one, true).is_ok());
+        assert!(parse_session_id(&one).is_ok() && check_client_supplied_id(&one, true).is_ok());
     }
 
     #[test]
@@ -132,7 +134,10 @@ mod tests {
         let presented = parse_session_id(&id).unwrap_or_else(|_| panic!("refused"));
         assert_eq!((presented.original_id, presented.rotation_secret), (first.as_str(), Some([0xfe; 16])));
         assert!(parse_session_id(&first).is_ok_and(|presented| presented.rotation_secret.is_none()));
-        assert!(check_adopted_id(&id, true).is_err(), "an adopted ID must not look like a rotated one");
+        assert!(
+            check_client_supplied_id(&id, true).is_err(),
+            "an adopted ID must not look like a rotated one"
+        );
     }
 
     #[test]
@@ -154,7 +159,7 @@ mod tests {
 
     #[test]
     fn rejects_disallowed_or_short_adopted_ids() {
-        let reason = |id: &str, allowed| check_adopted_id(id, allowed).unwrap_err().reason();
+        let reason = |id: &str, allowed| check_client_supplied_id(id, allowed).unwrap_err().reason();
         assert_eq!(reason(&"x".repeat(43), false), Reason::AdoptedIdRefused);
         assert_eq!(reason("short", true), Reason::InvalidField);
     }

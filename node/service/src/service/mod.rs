@@ -28,10 +28,10 @@ pub use permit::{Permit, required_role};
 pub use request::{MalformedOperation, RequestSource, SessionRequest, SessionResponse};
 pub use sessions::RequestWaitReason;
 
-use sojourn_base::security::IdKeys;
+use sojourn_base::security::SessionIdKeys;
 use sojourn_replication::Replication;
 
-use self::keys::{KeyService, KeyServiceParts};
+use self::keys::{RedisKeyService, RedisKeyServiceParts};
 use self::target::IdHashSecrets;
 use crate::access::AccessControl;
 use crate::coordinator::Coordinator;
@@ -42,7 +42,7 @@ pub struct Service {
     replication: Arc<Replication>,
     id_secrets: IdHashSecrets,
     id_cipher: SessionIdCipher,
-    key_service: Arc<KeyService>,
+    key_service: Arc<RedisKeyService>,
 }
 
 impl Service {
@@ -53,11 +53,11 @@ impl Service {
         replication: Arc<Replication>,
         access_control: Arc<AccessControl>,
         key_secret: &[u8; 32],
-        id_keys: &IdKeys,
+        id_keys: &SessionIdKeys,
     ) -> Self {
         let id_secrets = IdHashSecrets::new(id_keys.session_secrets());
         let id_cipher = SessionIdCipher::new(key_secret, coordinator.env.rng.clone());
-        let key_service = KeyService::new(KeyServiceParts {
+        let key_service = RedisKeyService::new(RedisKeyServiceParts {
             coordinator: coordinator.clone(),
             replication: replication.clone(),
             access_control,
@@ -70,7 +70,7 @@ impl Service {
 
     /// Returns the service for Redis keys.
     #[must_use]
-    pub fn key_service(&self) -> &Arc<KeyService> {
+    pub fn key_service(&self) -> &Arc<RedisKeyService> {
         &self.key_service
     }
 

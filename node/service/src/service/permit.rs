@@ -30,7 +30,7 @@ impl<'a> Permit<'a> {
         role: Role,
         namespace: &'a str,
     ) -> Result<Self, Failure> {
-        caller.admit_request(method_name, role, namespace)?;
+        caller.check_role_and_rate_limit(method_name, role, namespace)?;
         Ok(Self {
             caller: Cow::Borrowed(caller),
             method_name,

@@ -35,7 +35,7 @@ pub struct MalformedOperation {
     /// The error to return to the client.
     pub failure: Failure,
     /// `Some(true)` if the request is a login, `Some(false)` if it is a logout, and `None` if it is neither.
-    pub new_logged_in_state: Option<bool>,
+    pub sets_logged_in_to: Option<bool>,
 }
 
 /// The result of a [`SessionRequest`]. `R` is the type into which the front end encodes the session that a
@@ -74,14 +74,14 @@ impl SessionRequest {
 
     /// Returns `Some(true)` if the request is a login, `Some(false)` if it is a logout, and `None` if it is
     /// neither.
-    pub(super) fn new_logged_in_state(&self) -> Option<bool> {
+    pub(super) fn sets_logged_in_to(&self) -> Option<bool> {
         let login = |changes: &Changes| changes.set_auth.as_ref().map(|auth| !auth.principal.is_empty());
         match &self.operation {
             Ok(SessionOperation::Create(create)) => login(&create.changes.changes),
             Ok(SessionOperation::Update(update)) => login(&update.requested_update().changes),
             Ok(SessionOperation::Rotate(rotate)) => login(&rotate.changes.changes),
             Ok(_) => None,
-            Err(malformed) => malformed.new_logged_in_state,
+            Err(malformed) => malformed.sets_logged_in_to,
         }
     }
 }

@@ -19,10 +19,10 @@ use crate::coordinator::{
 pub enum RequestWaitReason {
     /// The request must take the slow path, which handles in-flight slots, quotas, the audit log, and
     /// forwarding to another node.
-    SlowPath,
+    NeedsSlowPath,
     /// This node stores the session and will serve the request, but must first wait for an event such as a
     /// disk read.
-    LocalCoordinator(SessionTarget, coordinator::WaitReason),
+    CoordinatorMustWait(SessionTarget, coordinator::WaitReason),
 }
 
 impl Service {
@@ -42,13 +42,13 @@ impl Service {
         // Audited and malformed requests always take the slow path, because only `resume_request` writes
         // audit entries.
         let Some(operation) = request.operation.as_ref().ok().filter(|_| !is_audited(request)) else {
-            return Err(AttemptError::MustWait(RequestWaitReason::SlowPath));
+            return Err(AttemptError::MustWait(RequestWaitReason::NeedsSlowPath));
         };
         let started_at = self.coordinator.env.clock.monotonic();
         let namespace = permit.namespace();
         let target = self
-            .resolve_local_target(namespace, &request.session_id)
-            .ok_or(AttemptError::MustWait(RequestWaitReason::SlowPath))?;
+            .resolve_target_for_fast_path(namespace, &request.session_id)
+            .ok_or(AttemptError::MustWait(RequestWaitReason::NeedsSlowPath))?;
         let context = RequestContext { namespace, target, operation };
         let outcome = match self
             .coordinator
@@ -57,7 +57,7 @@ impl Service {
             Ok(outcome) => Ok(outcome),
             Err(AttemptError::Failed(failure)) => Err(failure),
             Err(AttemptError::MustWait(wait)) => {
-                return Err(AttemptError::MustWait(RequestWaitReason::LocalCoordinator(target, wait)));
+                return Err(AttemptError::MustWait(RequestWaitReason::CoordinatorMustWait(target, wait)));
             }
         };
         self.record_request_metrics(method, outcome.as_ref().err(), started_at);

@@ -9,7 +9,7 @@ use sojourn_model::session::{Key, SecretHash};
 use sojourn_model::step::StepError;
 use sojourn_storage::engine::EngineError;
 
-use super::ids::{self, PresentedId};
+use super::ids::{self, ParsedSessionId};
 use super::{Permit, Service};
 use crate::coordinator::{SessionTarget, check_namespace};
 
@@ -46,7 +46,7 @@ impl Service {
     pub(super) fn resolve_target(&self, namespace: &str, id: &str) -> Result<SessionTarget, Failure> {
         check_namespace(namespace)?;
         let id = ids::parse_session_id(id)?;
-        let current = self.target_for_secret(&self.id_secrets.current_secret, namespace, id);
+        let current = self.derive_target_with_secret(&self.id_secrets.current_secret, namespace, id);
         if self.id_secrets.alternate_secrets.is_empty() || self.is_record_in_memory(&current) {
             return Ok(current);
         }
@@ -54,14 +54,14 @@ impl Service {
             .id_secrets
             .alternate_secrets
             .iter()
-            .map(|secret| self.target_for_secret(secret, namespace, id));
+            .map(|secret| self.derive_target_with_secret(secret, namespace, id));
         Ok(others.find(|other| self.is_record_in_memory(other)).unwrap_or(current))
     }
 
     /// Maps a session ID to its key and partition if the request can be served on this node without waiting.
     /// Returns `None` if the ID is invalid, if this node cannot serve the session now, or if a disk read is
     /// needed to find out which of several secrets hashed the ID.
-    pub(super) fn resolve_local_target(&self, namespace: &str, id: &str) -> Option<SessionTarget> {
+    pub(super) fn resolve_target_for_fast_path(&self, namespace: &str, id: &str) -> Option<SessionTarget> {
         let target = self.resolve_target(namespace, id).ok()?;
         let is_secret_known =
             self.id_secrets.alternate_secrets.is_empty() || self.is_record_in_memory(&target);
@@ -72,7 +72,7 @@ impl Service {
 
     /// Maps a session ID to its key and partition, reading the disk if necessary to find out which secret
     /// hashed the ID.
-    pub(super) async fn resolve_stored_target(
+    pub(super) async fn resolve_target_checking_disk(
         &self,
         namespace: &str,
         id: &str,
@@ -81,7 +81,7 @@ impl Service {
         if self.id_secrets.alternate_secrets.is_empty() || self.is_record_in_memory(&found) {
             return Ok(found);
         }
-        for target in self.targets_for_all_secrets(namespace, id)? {
+        for target in self.derive_target_per_id_hash_secret(namespace, id)? {
             match self.coordinator.engine.read(target.key).await {
                 Ok(None) => {}
                 // A record that the disk has lost still counts, because other replicas have it.
@@ -94,25 +94,33 @@ impl Service {
 
     /// Hashes a session ID with each configured secret, and returns the resulting session keys and
     /// partitions.
-    fn targets_for_all_secrets(&self, namespace: &str, id: &str) -> Result<Vec<SessionTarget>, Failure> {
+    fn derive_target_per_id_hash_secret(
+        &self,
+        namespace: &str,
+        id: &str,
+    ) -> Result<Vec<SessionTarget>, Failure> {
         check_namespace(namespace)?;
         let id = ids::parse_session_id(id)?;
-        Ok(self.id_secrets.iter().map(|secret| self.target_for_secret(secret, namespace, id)).collect())
+        Ok(self
+            .id_secrets
+            .iter()
+            .map(|secret| self.derive_target_with_secret(secret, namespace, id))
+            .collect())
     }
 
     /// Maps the ID of a new session to its key and partition, using the current hash secret.
-    pub(super) fn new_session_target(&self, namespace: &str, original_id: &str) -> SessionTarget {
-        self.target_for_secret(
+    pub(super) fn derive_target_for_new_session(&self, namespace: &str, original_id: &str) -> SessionTarget {
+        self.derive_target_with_secret(
             &self.id_secrets.current_secret,
             namespace,
-            PresentedId { original_id, rotation_secret: None },
+            ParsedSessionId { original_id, rotation_secret: None },
         )
     }
 
     /// Returns the keys under which the session with this ID may be stored, with the most likely first. There
     /// is one key for each configured secret for hashing IDs. If the session's record is in memory, returns
     /// only its key.
-    pub(super) async fn candidate_targets(
+    pub(super) async fn list_targets_to_try(
         &self,
         namespace: &str,
         id: &str,
@@ -121,32 +129,39 @@ impl Service {
         if self.id_secrets.alternate_secrets.is_empty() || self.is_record_in_memory(&target) {
             return Ok(vec![target]);
         }
-        self.targets_with_stored_first(namespace, id).await
+        self.list_targets_existing_record_first(namespace, id).await
     }
 
     /// Returns the keys under which the session with this ID may be stored in the permit's namespace. There
     /// is one key for each configured secret for hashing IDs. A key that has a record on this node comes
     /// first.
-    pub async fn find_candidate_targets(
+    pub async fn list_possible_targets_for_id(
         &self,
         permit: &Permit<'_>,
         id: &str,
     ) -> Result<Vec<SessionTarget>, Failure> {
-        self.targets_with_stored_first(permit.namespace(), id).await
+        self.list_targets_existing_record_first(permit.namespace(), id).await
     }
 
-    async fn targets_with_stored_first(
+    async fn list_targets_existing_record_first(
         &self,
         namespace: &str,
         id: &str,
     ) -> Result<Vec<SessionTarget>, Failure> {
-        let stored = self.resolve_stored_target(namespace, id).await?;
-        let others =
-            self.targets_for_all_secrets(namespace, id)?.into_iter().filter(|other| *other != stored);
+        let stored = self.resolve_target_checking_disk(namespace, id).await?;
+        let others = self
+            .derive_target_per_id_hash_secret(namespace, id)?
+            .into_iter()
+            .filter(|other| *other != stored);
         Ok(std::iter::once(stored).chain(others).collect())
     }
 
-    fn target_for_secret(&self, secret: &[u8; 32], namespace: &str, id: PresentedId<'_>) -> SessionTarget {
+    fn derive_target_with_secret(
+        &self,
+        secret: &[u8; 32],
+        namespace: &str,
+        id: ParsedSessionId<'_>,
+    ) -> SessionTarget {
         let key = Key::derive(secret, namespace, id.original_id);
         let hash_rotation_secret = |shown| SecretHash::derive(secret, namespace, id.original_id, &shown);
         let shown = id.rotation_secret.map_or(SecretHash::ORIGINAL_ID, hash_rotation_secret);

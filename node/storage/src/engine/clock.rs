@@ -7,7 +7,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use sojourn_base::env::Now;
+use sojourn_base::env::ClockReading;
 use tokio::sync::watch;
 
 use super::error::EngineError;
@@ -20,7 +20,7 @@ pub struct ClockVerdict {
     /// This node's wall clock minus the median of all clocks, in milliseconds.
     pub offset_ms: i64,
     /// The expected difference between the wall clock and the monotonic clock
-    /// ([`Now::wall_minus_monotonic_ms`]), in milliseconds. If the actual difference deviates from it, the
+    /// ([`ClockReading::wall_minus_monotonic_ms`]), in milliseconds. If the actual difference deviates from it, the
     /// wall clock has jumped.
     ///
     /// The value is chosen as if this node's wall clock showed the median of all nodes' clocks. Until a
@@ -82,44 +82,44 @@ const NO_EXPECTED_CLOCK_DIFFERENCE: i64 = i64::MIN;
 
 /// Decides whether the wall clock can be trusted, based on its latest comparison with the peers' clocks. The
 /// result is stored in atomics, so that every request can check it without a lock.
-pub(super) struct ClockGuard {
+pub(super) struct WallClockValidator {
     clock_offset_max_ms: u64,
     is_out_of_sync: AtomicBool,
-    is_waiting_for_peers: AtomicBool,
+    is_waiting_for_peer_clocks: AtomicBool,
     agrees_with_majority: AtomicBool,
     /// The expected difference between the wall clock and the monotonic clock in milliseconds, or
     /// `NO_EXPECTED_CLOCK_DIFFERENCE` if there is no expectation.
     expected_wall_minus_monotonic_ms: AtomicI64,
-    pub(super) verdict_sender: watch::Sender<ClockVerdict>,
+    pub(super) comparison_result_sender: watch::Sender<ClockVerdict>,
 }
 
-impl ClockGuard {
+impl WallClockValidator {
     pub(super) fn new(clock_offset_max_ms: u64) -> Self {
         Self {
             clock_offset_max_ms,
             is_out_of_sync: AtomicBool::new(false),
-            is_waiting_for_peers: AtomicBool::new(false),
+            is_waiting_for_peer_clocks: AtomicBool::new(false),
             agrees_with_majority: AtomicBool::new(false),
             expected_wall_minus_monotonic_ms: AtomicI64::new(NO_EXPECTED_CLOCK_DIFFERENCE),
-            verdict_sender: watch::Sender::default(),
+            comparison_result_sender: watch::Sender::default(),
         }
     }
 
-    pub(super) fn set_verdict(&self, verdict: ClockVerdict) {
+    pub(super) fn set_comparison_result(&self, verdict: ClockVerdict) {
         self.expected_wall_minus_monotonic_ms
             .store(verdict.expected_ms.unwrap_or(NO_EXPECTED_CLOCK_DIFFERENCE), Ordering::Relaxed);
         self.is_out_of_sync.store(verdict.state == ClockState::Off, Ordering::Relaxed);
-        self.is_waiting_for_peers.store(verdict.state == ClockState::Waiting, Ordering::Relaxed);
+        self.is_waiting_for_peer_clocks.store(verdict.state == ClockState::Waiting, Ordering::Relaxed);
         self.agrees_with_majority.store(verdict.state == ClockState::Agreed, Ordering::Relaxed);
-        let previous_state = self.verdict_sender.send_replace(verdict).state;
+        let previous_state = self.comparison_result_sender.send_replace(verdict).state;
         if previous_state != verdict.state {
-            log_verdict(verdict);
+            log_clock_comparison_result(verdict);
         }
     }
 
     /// Returns the wall clock time in milliseconds, or an error if the clock cannot be trusted.
-    pub(super) fn trusted_wall_ms(&self, now: Now) -> Result<u64, ClockError> {
-        if self.is_waiting_for_peers.load(Ordering::Relaxed) {
+    pub(super) fn trusted_wall_ms(&self, now: ClockReading) -> Result<u64, ClockError> {
+        if self.is_waiting_for_peer_clocks.load(Ordering::Relaxed) {
             return Err(ClockError::Waiting);
         }
         // The monotonic clock does not jump, so a change in the difference between the two clocks reveals a
@@ -142,14 +142,14 @@ impl ClockGuard {
 
     /// Returns the wall clock time in milliseconds if it is safe to delete records based on it. Deletion is
     /// irreversible, so the clock must agree with the majority, unless this is the only node.
-    pub(super) fn wall_ms_for_deletion(&self, now: Now) -> Option<u64> {
+    pub(super) fn wall_ms_if_safe_for_deletion(&self, now: ClockReading) -> Option<u64> {
         let is_confirmed =
-            matches!(self.verdict_sender.borrow().state, ClockState::Agreed | ClockState::Alone);
+            matches!(self.comparison_result_sender.borrow().state, ClockState::Agreed | ClockState::Alone);
         self.trusted_wall_ms(now).ok().filter(|_| is_confirmed)
     }
 }
 
-fn log_verdict(verdict: ClockVerdict) {
+fn log_clock_comparison_result(verdict: ClockVerdict) {
     let offset_ms = verdict.offset_ms;
     match verdict.state {
         ClockState::Off => {

@@ -25,9 +25,9 @@ impl From<ClockError> for Failure {
     fn from(error: ClockError) -> Self {
         let failure = Self::new(Reason::NotReady, error.to_string());
         match error {
-            ClockError::Off { offset_ms, offset_max_ms } => {
-                failure.with("clock_offset_ms", offset_ms).with("clock_offset_max_ms", offset_max_ms)
-            }
+            ClockError::Off { offset_ms, offset_max_ms } => failure
+                .with_metadata("clock_offset_ms", offset_ms)
+                .with_metadata("clock_offset_max_ms", offset_max_ms),
             ClockError::Waiting => failure,
         }
     }

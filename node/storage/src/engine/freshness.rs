@@ -9,14 +9,14 @@ use super::Engine;
 
 /// The time until which this node's data counts as fresh enough to serve requests. Replication sets this
 /// deadline.
-pub(super) struct FreshnessDeadline {
+pub(super) struct ReplicaFreshnessDeadline {
     /// The deadline on the monotonic clock, in microseconds. It is atomic so that every request can check it
     /// without a lock.
     deadline_micros: AtomicU64,
     deadline_sender: watch::Sender<Duration>,
 }
 
-impl Default for FreshnessDeadline {
+impl Default for ReplicaFreshnessDeadline {
     fn default() -> Self {
         Self { deadline_micros: AtomicU64::new(u64::MAX), deadline_sender: watch::Sender::new(Duration::MAX) }
     }
@@ -26,7 +26,7 @@ impl Engine {
     /// Sets the time until which this node counts as caught up with its peers, and may serve requests.
     /// `until` is a reading of the monotonic clock.
     pub fn set_caught_up_until(&self, until: Duration) {
-        let deadline = &self.shared.freshness_deadline;
+        let deadline = &self.shared.replica_freshness_deadline;
         deadline
             .deadline_micros
             .store(u64::try_from(until.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
@@ -36,17 +36,17 @@ impl Engine {
     /// Returns whether this node's replicated data is fresh enough to serve requests.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
-        let micros = self.shared.freshness_deadline.deadline_micros.load(Ordering::Relaxed);
+        let micros = self.shared.replica_freshness_deadline.deadline_micros.load(Ordering::Relaxed);
         micros == u64::MAX || self.shared.env.clock.monotonic() < Duration::from_micros(micros)
     }
 
     /// Waits until this node has caught up with its peers if `should_be_caught_up` is true, or until it has
     /// fallen behind if it is false. See [`Self::is_caught_up`].
-    pub async fn wait_for_caught_up_state(&self, wanted: bool) {
-        let mut changes = self.shared.freshness_deadline.deadline_sender.subscribe();
+    pub async fn wait_for_caught_up_state(&self, should_be_caught_up: bool) {
+        let mut changes = self.shared.replica_freshness_deadline.deadline_sender.subscribe();
         loop {
             let remaining = changes.borrow_and_update().saturating_sub(self.shared.env.clock.monotonic());
-            if remaining.is_zero() != wanted {
+            if remaining.is_zero() != should_be_caught_up {
                 return;
             }
             tokio::select! {

@@ -56,8 +56,8 @@ pub use namespace_usage::NamespaceUsage;
 pub use read::{LogPage, LogRange, PREFETCH_BATCH_SIZE, Record};
 pub use remote::{AppliedEntries, Gap, RejectedEntry, WriteCoverage};
 pub use sojourn_model::command::{
-    Changes, Command, Create, Expectation, GenerationCause, KeyAction, KeyWrite, NewGeneration, Reply,
-    Rotate, SetChange, TtlChange, Update,
+    AttributePrecondition, Changes, Command, Create, GenerationCause, NewGeneration, RedisKeyAction,
+    RedisKeyWrite, Reply, Rotate, SetChange, TtlChange, Update,
 };
 pub use sojourn_model::step::{StepContext, StepError, StepOutput, step};
 pub use stats::EngineStats;
@@ -72,6 +72,7 @@ pub use {
     self::log::LogPlace,
     self::namespace_usage::Tally,
     self::remote::{Applied, Covered, Refused},
+    sojourn_model::command::Expectation,
     sojourn_model::step::Step,
 };
 

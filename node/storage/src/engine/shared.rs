@@ -11,13 +11,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::EngineConfig;
 use super::checkpoint::rollback::DiskRollbackDetector;
-use super::clock::ClockGuard;
+use super::clock::WallClockValidator;
 use super::disk::read_queue::DiskReadQueue;
 use super::error::EngineError;
 use super::feeds::commits::CommitRingBuffer;
 use super::feeds::ended_cache::EndedSessionCache;
 use super::feeds::key_feed::KeyQueue;
-use super::freshness::FreshnessDeadline;
+use super::freshness::ReplicaFreshnessDeadline;
 use super::log::ReplicationLog;
 use super::namespace_usage::NamespaceUsageTracker;
 use super::partition::{GlobalPartitionFilter, PartitionState};
@@ -47,20 +47,20 @@ pub(super) struct EngineShared {
     pub(super) commit_buffer: Arc<CommitRingBuffer>,
     /// The keys of partial records: those for which this node has only some writes, and not the full state.
     /// Replication fetches their full state from peers.
-    pub(super) partial_record_queue: Arc<KeyQueue>,
+    pub(super) partial_record_fetch_queue: Arc<KeyQueue>,
     /// The keys of sessions that have exceeded their idle timeout on this node. Replication asks the other
     /// replicas whether they have seen a later use.
     pub(super) idle_session_queue: Arc<KeyQueue>,
     pub(super) ended_session_cache: EndedSessionCache,
     /// The number of times that a partition's version vector has changed without a new log entry, for example
     /// through a transfer from a peer.
-    pub(super) out_of_band_vector_change_count: AtomicU64,
+    pub(super) vector_changes_without_log_entry: AtomicU64,
     pub(super) deferred_writes: Mutex<DeferredWriteQueue>,
     pub(super) deferred_write_notify: Notify,
     pub(super) hybrid_clock: Mutex<Hlc>,
     /// The latest wall clock time that was found on disk at startup, in milliseconds since the Unix epoch.
-    pub(super) previous_run_wall_ms: u64,
-    pub(super) clock_guard: ClockGuard,
+    pub(super) latest_wall_ms_before_startup: u64,
+    pub(super) wall_clock_validator: WallClockValidator,
     pub(super) incarnation: u32,
     /// This node's replica ID, or 0 until the ID is known.
     pub(super) replica_id: AtomicU16,
@@ -73,7 +73,7 @@ pub(super) struct EngineShared {
     pub(super) disk_read_queue: Mutex<DiskReadQueue>,
     pub(super) event_counters: EventCounters,
     pub(super) write_throttle: WriteThrottle,
-    pub(super) freshness_deadline: FreshnessDeadline,
+    pub(super) replica_freshness_deadline: ReplicaFreshnessDeadline,
     pub(super) rollback_detector: DiskRollbackDetector,
     pub(super) namespace_usage_tracker: Mutex<NamespaceUsageTracker>,
     pub(super) checkpoint_request_notify: Notify,

@@ -224,7 +224,7 @@ impl Engine {
     ) -> Result<Vec<LogEntry>, &'static str> {
         let page =
             self.read_log(&[LogRange { partition, origin, after_seq, last_seq: u64::MAX }], bytes_max).await;
-        if page.entries.is_empty() && !page.truncated_partitions.is_empty() {
+        if page.entries.is_empty() && !page.partitions_with_truncated_log.is_empty() {
             Err("truncated")
         } else {
             Ok(page.entries)

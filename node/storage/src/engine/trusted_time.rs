@@ -9,7 +9,7 @@ use super::shared::EngineShared;
 impl Engine {
     /// Sets the result of the latest comparison between this node's clock and its peers' clocks.
     pub fn set_clock_verdict(&self, verdict: ClockVerdict) {
-        self.shared.clock_guard.set_verdict(verdict);
+        self.shared.wall_clock_validator.set_comparison_result(verdict);
     }
 
     /// Returns this node's wall clock minus the median of all nodes' clocks, in milliseconds.
@@ -18,20 +18,20 @@ impl Engine {
     /// which can deadlock with the task that updates the channel while it holds other locks.
     #[must_use]
     pub fn clock_offset_ms(&self) -> i64 {
-        self.shared.clock_guard.verdict_sender.borrow().offset_ms
+        self.shared.wall_clock_validator.comparison_result_sender.borrow().offset_ms
     }
 
     /// Subscribes to the results of comparing this node's clock with its peers' clocks.
     #[must_use]
     pub fn clock_verdicts(&self) -> watch::Receiver<ClockVerdict> {
-        self.shared.clock_guard.verdict_sender.subscribe()
+        self.shared.wall_clock_validator.comparison_result_sender.subscribe()
     }
 
     /// Returns the latest wall clock time that was recorded on disk before this startup, in milliseconds
     /// since the Unix epoch, or 0 if there is none.
     #[must_use]
-    pub fn previous_run_wall_ms(&self) -> u64 {
-        self.shared.previous_run_wall_ms
+    pub fn latest_wall_ms_before_startup(&self) -> u64 {
+        self.shared.latest_wall_ms_before_startup
     }
 
     /// Returns the current wall clock time for expiry checks, in milliseconds since the Unix epoch.
@@ -45,13 +45,13 @@ impl Engine {
 
 impl EngineShared {
     pub(super) fn trusted_wall_ms(&self) -> Result<u64, ClockError> {
-        self.clock_guard.trusted_wall_ms(self.env.clock.now())
+        self.wall_clock_validator.trusted_wall_ms(self.env.clock.now())
     }
 
     /// Returns the wall clock time in milliseconds if it is reliable enough for deleting expired records.
     /// That requires a clock that agrees with the majority of nodes, or a single-node cluster.
-    pub(super) fn wall_ms_for_deletion(&self) -> Option<u64> {
-        self.clock_guard.wall_ms_for_deletion(self.env.clock.now())
+    pub(super) fn wall_ms_if_safe_for_deletion(&self) -> Option<u64> {
+        self.wall_clock_validator.wall_ms_if_safe_for_deletion(self.env.clock.now())
     }
 }
 
@@ -62,9 +62,9 @@ impl Engine {
         self.set_clock_verdict(verdict)
     }
 
-    #[deprecated(note = "renamed to `previous_run_wall_ms`")]
+    #[deprecated(note = "renamed to `latest_wall_ms_before_startup`")]
     #[doc(hidden)]
     pub fn earlier_wall_ms(&self) -> u64 {
-        self.previous_run_wall_ms()
+        self.latest_wall_ms_before_startup()
     }
 }

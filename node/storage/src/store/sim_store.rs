@@ -23,7 +23,7 @@ pub struct SimDisk {
 /// An open handle to a [`SimDisk`]. It becomes invalid when the disk crashes or is opened again.
 pub struct SimStore {
     disk: SimDisk,
-    handle_generation: u64,
+    disk_generation_at_open: u64,
 }
 
 /// The kind of a simulated crash, which determines how much unsynced data survives.
@@ -42,14 +42,14 @@ pub enum Crash {
 #[derive(Default)]
 struct DiskState {
     /// The data that reads see, including unsynced changes.
-    visible_contents: DiskContents,
+    contents_including_unsynced: DiskContents,
     durable_contents: DiskContents,
     unsynced_batches: Vec<Batch>,
     /// The unsynced changes to the log, which is synced separately from the other trees.
     unsynced_log_changes: Vec<Change>,
     /// A counter that increases each time the disk is opened or crashes. A `SimStore` handle is valid only
     /// while it has the current value.
-    handle_generation: u64,
+    valid_handle_generation: u64,
     sync_error: Option<StoreError>,
     injected_faults: InjectedFaults,
 }
@@ -72,9 +72,9 @@ impl SimDisk {
     #[must_use]
     pub fn open(&self) -> SimStore {
         let mut state = self.state.lock();
-        state.handle_generation += 1;
+        state.valid_handle_generation += 1;
         state.sync_error = None;
-        SimStore { disk: self.clone(), handle_generation: state.handle_generation }
+        SimStore { disk: self.clone(), disk_generation_at_open: state.valid_handle_generation }
     }
 
     /// Simulates a power loss. `crash` determines how many unsynced batches and log changes survive. The
@@ -95,9 +95,9 @@ impl SimDisk {
             &mut state.durable_contents,
             changes.chain(log.into_iter().take(surviving_log_changes)),
         );
-        state.visible_contents = state.durable_contents.clone();
+        state.contents_including_unsynced = state.durable_contents.clone();
         state.injected_faults.should_fail_next_sync = false;
-        state.handle_generation += 1;
+        state.valid_handle_generation += 1;
     }
 
     /// Injects a fault that makes the next sync fail. All writes and syncs after it also fail, until the disk
@@ -122,7 +122,7 @@ impl SimDisk {
     pub fn flip_bit(&self, tree: Tree, key: &[u8], bit: usize) -> bool {
         let mut state = self.state.lock();
         let location = (tree, key.to_vec());
-        let flipped = flip_stored_bit(&mut state.visible_contents, &location, bit);
+        let flipped = flip_stored_bit(&mut state.contents_including_unsynced, &location, bit);
         flip_stored_bit(&mut state.durable_contents, &location, bit) || flipped
     }
 
@@ -130,10 +130,10 @@ impl SimDisk {
     /// is durable.
     #[must_use]
     pub fn copy(&self) -> Self {
-        let visible_contents = self.state.lock().visible_contents.clone();
+        let contents_including_unsynced = self.state.lock().contents_including_unsynced.clone();
         let state = DiskState {
-            durable_contents: visible_contents.clone(),
-            visible_contents,
+            durable_contents: contents_including_unsynced.clone(),
+            contents_including_unsynced,
             ..DiskState::default()
         };
         Self { state: Arc::new(Mutex::new(state)) }
@@ -143,14 +143,14 @@ impl SimDisk {
     #[must_use]
     pub fn copy_with_tree_from(&self, tree: Tree, other: &Self) -> Self {
         let copy = self.copy();
-        let other_contents = other.state.lock().visible_contents.clone();
+        let other_contents = other.state.lock().contents_including_unsynced.clone();
         {
             let mut state = copy.state.lock();
-            state.visible_contents.retain(|(entry_tree, _), _| *entry_tree != tree);
+            state.contents_including_unsynced.retain(|(entry_tree, _), _| *entry_tree != tree);
             state
-                .visible_contents
+                .contents_including_unsynced
                 .extend(other_contents.into_iter().filter(|((entry_tree, _), _)| *entry_tree == tree));
-            state.durable_contents = state.visible_contents.clone();
+            state.durable_contents = state.contents_including_unsynced.clone();
         }
         copy
     }
@@ -160,7 +160,7 @@ impl SimDisk {
     pub fn keys(&self, tree: Tree) -> Vec<Vec<u8>> {
         let state = self.state.lock();
         let tree_entries = state
-            .visible_contents
+            .contents_including_unsynced
             .range((tree, Vec::new())..)
             .take_while(|((entry_tree, _), _)| *entry_tree == tree);
         tree_entries.map(|((_, key), _)| key.clone()).collect()
@@ -169,7 +169,7 @@ impl SimDisk {
     /// Returns the total size of the disk's keys and values, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        total_bytes(&self.state.lock().visible_contents)
+        total_bytes(&self.state.lock().contents_including_unsynced)
     }
 
     /// Returns the number of unsynced batches plus unsynced log changes, all of which a crash could lose.
@@ -189,7 +189,7 @@ impl SimStore {
         use_disk: impl FnOnce(&mut DiskState) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let mut state = self.disk.state.lock();
-        if state.handle_generation != self.handle_generation {
+        if state.valid_handle_generation != self.disk_generation_at_open {
             return Err(simulated_io_error(operation, "the simulated disk was detached"));
         }
         if state.injected_faults.should_fail_all_io {
@@ -202,7 +202,7 @@ impl SimStore {
 impl Store for SimStore {
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.with_disk_state("reading", |state| {
-            Ok(state.visible_contents.get(&(tree, key.to_vec())).cloned())
+            Ok(state.contents_including_unsynced.get(&(tree, key.to_vec())).cloned())
         })
     }
 
@@ -211,7 +211,7 @@ impl Store for SimStore {
             state.check_no_earlier_sync_failure()?;
             let is_log_batch = batch.is_log_batch()?;
             state.check_batch_fits(&batch)?;
-            apply_changes(&mut state.visible_contents, batch.changes.iter().cloned());
+            apply_changes(&mut state.contents_including_unsynced, batch.changes.iter().cloned());
             if is_log_batch {
                 state.unsynced_log_changes.extend(batch.changes);
             } else {
@@ -227,7 +227,7 @@ impl Store for SimStore {
         }
         let range = (tree, from.to_vec())..(tree, to.to_vec());
         self.with_disk_state("scanning", |state| {
-            let entries = state.visible_contents.range(range).take(items_max);
+            let entries = state.contents_including_unsynced.range(range).take(items_max);
             Ok(entries.map(|((_, key), value)| (key.clone(), value.clone())).collect())
         })
     }
@@ -238,7 +238,7 @@ impl Store for SimStore {
             return Ok(None);
         }
         self.with_disk_state("scanning", |state| {
-            let last = state.visible_contents.range(range).next_back();
+            let last = state.contents_including_unsynced.range(range).next_back();
             Ok(last.map(|((_, key), value)| (key.clone(), value.clone())))
         })
     }
@@ -261,7 +261,7 @@ impl Store for SimStore {
     }
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {
-        self.with_disk_state("measuring", |state| Ok(total_bytes(&state.visible_contents)))
+        self.with_disk_state("measuring", |state| Ok(total_bytes(&state.contents_including_unsynced)))
     }
 }
 
@@ -290,7 +290,7 @@ impl DiskState {
                 None => 0,
             })
             .sum();
-        if added > 0 && total_bytes(&self.visible_contents) + added > bytes_max {
+        if added > 0 && total_bytes(&self.contents_including_unsynced) + added > bytes_max {
             return Err(simulated_io_error("writing", "no space left on the simulated disk"));
         }
         Ok(())

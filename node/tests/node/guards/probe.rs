@@ -4,7 +4,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sojourn_node::env::Environment;
 use sojourn_node::security::{NodeTls, PeerIdentity, TlsFiles};
-use sojourn_node::transport::{PeerChannels, PeerExpectation, PeerRoutes, TlsChannels, TransportLimits};
+use sojourn_node::transport::{
+    ExpectedPeerIdentity, PeerAddressOverrides, PeerChannels, TlsChannels, TransportLimits,
+};
 use sojourn_proto::feed::v1 as feed;
 use sojourn_proto::feed::v1::feed_service_client::FeedServiceClient;
 use sojourn_proto::session::v1 as pb;
@@ -87,10 +89,10 @@ impl<'a> Probe<'a> {
                     Environment::real(),
                     tls.clone(),
                     TransportLimits::default(),
-                    PeerRoutes::new(),
+                    PeerAddressOverrides::new(),
                 );
                 let channel =
-                    channels.channel(fixture.daemon.cluster.listen_address(0), PeerExpectation::AnyNode);
+                    channels.channel(fixture.daemon.cluster.listen_address(0), ExpectedPeerIdentity::AnyNode);
                 match path {
                     AccessPath::Grpc => ProbeConnection::Grpc(channel),
                     AccessPath::Pipeline => ProbeConnection::Pipeline(channel, None),
@@ -106,7 +108,7 @@ impl<'a> Probe<'a> {
     /// probes.
     pub(super) fn reload_tls(&self) {
         if let ProbeConnection::Link(_, tls, files) = &self.state {
-            tls.renew(&load_node_tls(files, self.path));
+            tls.replace_certificates(&load_node_tls(files, self.path));
         }
     }
 

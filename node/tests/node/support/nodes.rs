@@ -11,7 +11,9 @@ use sojourn_node::env::Environment;
 use sojourn_node::run::run;
 use sojourn_node::security::{ClusterKey, NodeTls, PeerIdentity, TlsFiles};
 use sojourn_node::store::{EncryptedStore, SledStore, Store};
-use sojourn_node::transport::{PeerChannels, PeerExpectation, PeerRoutes, TlsChannels, TransportLimits};
+use sojourn_node::transport::{
+    ExpectedPeerIdentity, PeerAddressOverrides, PeerChannels, TlsChannels, TransportLimits,
+};
 use sojourn_proto::cluster::v1 as cluster;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::session::v1 as pb;
@@ -176,8 +178,8 @@ impl TestCluster {
         let env = Environment::real();
         let identity = PeerIdentity::Client { name: name.to_owned() };
         let tls = NodeTls::load(files, "dev", &identity, env.clock.clone()).unwrap();
-        let channels = TlsChannels::new(env, tls, TransportLimits::default(), PeerRoutes::new());
-        channels.channel(&self.nodes[index].2, PeerExpectation::AnyNode)
+        let channels = TlsChannels::new(env, tls, TransportLimits::default(), PeerAddressOverrides::new());
+        channels.channel(&self.nodes[index].2, ExpectedPeerIdentity::AnyNode)
     }
 }
 

@@ -89,7 +89,7 @@ docs/internals/simulator.md.
 This command requires a build with the `planted-bugs` feature:
   cargo run --release -p sojourn_sim --features planted-bugs --bin sojourn-sim -- plants")]
 #[cfg_attr(not(feature = "planted-bugs"), allow(dead_code, reason = "read only by builds with planted bugs"))]
-pub(crate) struct PlantsArgs {
+pub(crate) struct InjectedBugsArgs {
     /// Check only this injected bug.
     #[arg(long, value_name = "NAME")]
     pub(crate) only: Option<String>,

@@ -5,8 +5,8 @@ mod plan;
 
 use clap::{Parser, Subcommand, ValueEnum};
 
-pub(crate) use self::batch::{DrillArgs, PlantsArgs, RunArgs};
-pub(crate) use self::plan::{HashArgs, PlanArgs, ReplayArgs, ReportArgs, ShrinkArgs};
+pub(crate) use self::batch::{DrillArgs, InjectedBugsArgs, RunArgs};
+pub(crate) use self::plan::{PlanArgs, ReplayArgs, ReportArgs, ShrinkArgs, TraceHashArgs};
 
 /// Deterministic simulator: runs Sojourn clusters in one process, injects faults and checks invariants.
 #[derive(Debug, Parser)]
@@ -48,10 +48,10 @@ pub(crate) enum Command {
     /// Run a chaos drill: your own cluster, workload and faults, described in a TOML file.
     Drill(DrillArgs),
     /// Check that the simulator detects deliberately injected bugs.
-    Plants(PlantsArgs),
+    Plants(InjectedBugsArgs),
     /// Print a hash of all events in one run (the trace hash).
     #[command(hide = true)]
-    Hash(HashArgs),
+    Hash(TraceHashArgs),
 }
 
 /// How much of Sojourn is simulated.
@@ -63,7 +63,7 @@ pub(crate) enum Level {
     Full,
 }
 
-impl From<Level> for sojourn_sim::plan::Level {
+impl From<Level> for sojourn_sim::plan::SimulationLevel {
     fn from(level: Level) -> Self {
         match level {
             Level::Core => Self::Core,

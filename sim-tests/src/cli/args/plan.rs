@@ -86,7 +86,7 @@ pub(crate) struct ReportArgs {
 
 /// Arguments of `hash`.
 #[derive(Args, Debug)]
-pub(crate) struct HashArgs {
+pub(crate) struct TraceHashArgs {
     #[command(flatten)]
     pub(crate) plan: PlanArgs,
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sojourn_sim::coverage::FaultCoverage;
-use sojourn_sim::plan::{Level, Plan};
+use sojourn_sim::plan::{Plan, SimulationLevel};
 use sojourn_sim::record::{RedisRequestCounts, RequestCounts, RunOutcome};
 use sojourn_sim::{RunError, RunFailure};
 
@@ -20,13 +20,13 @@ pub(crate) struct FailedSeed {
 
 /// The combined statistics and failures of a batch of runs.
 pub(crate) struct BatchStats {
-    pub(crate) simulation_level: Level,
+    pub(crate) simulation_level: SimulationLevel,
     pub(crate) scenario_name: Option<String>,
     pub(crate) completed_seed_count: u64,
     pub(crate) total_simulated_us: u64,
     /// The shortest simulated duration of any run, in microseconds, and the lowest number of faults that any
     /// run started. `None` until a run has finished.
-    pub(crate) lowest_duration_us_and_fault_count: Option<(u64, u64)>,
+    pub(crate) run_duration_us_min_and_faults_min: Option<(u64, u64)>,
     pub(crate) started_fault_count: u64,
     pub(crate) request_counts: RequestCounts,
     pub(crate) redis_request_counts: RedisRequestCounts,
@@ -34,25 +34,25 @@ pub(crate) struct BatchStats {
     /// The number of runs that stopped early without violating an invariant. A run stops early if a clock
     /// fault gave writes future timestamps: other nodes delay those writes, so the replicas cannot be
     /// compared at the end.
-    pub(crate) early_ended_run_count: u64,
+    pub(crate) runs_ended_early_by_clock_fault: u64,
     pub(crate) failed_seeds: Vec<FailedSeed>,
 }
 
 impl BatchStats {
     /// Creates empty statistics for a batch of runs with the given simulation level and optional scenario
     /// name.
-    pub(crate) fn new(simulation_level: Level, scenario_name: Option<String>) -> Self {
+    pub(crate) fn new(simulation_level: SimulationLevel, scenario_name: Option<String>) -> Self {
         Self {
             simulation_level,
             scenario_name,
             completed_seed_count: 0,
             total_simulated_us: 0,
-            lowest_duration_us_and_fault_count: None,
+            run_duration_us_min_and_faults_min: None,
             started_fault_count: 0,
             request_counts: RequestCounts::default(),
             redis_request_counts: RedisRequestCounts::default(),
             fault_coverage: FaultCoverage::default(),
-            early_ended_run_count: 0,
+            runs_ended_early_by_clock_fault: 0,
             failed_seeds: Vec::new(),
         }
     }
@@ -68,8 +68,8 @@ impl BatchStats {
             self.total_simulated_us += outcome.simulated_duration_us;
             self.started_fault_count += outcome.started_fault_count;
             let (us_min, faults_min) =
-                self.lowest_duration_us_and_fault_count.unwrap_or((u64::MAX, u64::MAX));
-            self.lowest_duration_us_and_fault_count = Some((
+                self.run_duration_us_min_and_faults_min.unwrap_or((u64::MAX, u64::MAX));
+            self.run_duration_us_min_and_faults_min = Some((
                 us_min.min(outcome.simulated_duration_us),
                 faults_min.min(outcome.started_fault_count),
             ));
@@ -78,8 +78,8 @@ impl BatchStats {
             self.request_counts.unknown_outcome_count += outcome.request_counts.unknown_outcome_count;
             self.redis_request_counts.add(&outcome.redis_counts);
             self.fault_coverage.record_run(outcome);
-            self.early_ended_run_count +=
-                u64::from(outcome.has_deferred_writes && outcome.violation.is_none());
+            self.runs_ended_early_by_clock_fault +=
+                u64::from(outcome.ended_early_with_deferred_writes && outcome.violation.is_none());
         }
         let cause = match result {
             Ok((plan, outcome)) => RunFailure::from_outcome(plan, outcome)?,

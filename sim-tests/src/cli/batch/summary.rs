@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sojourn_sim::coverage::supported_fault_classes;
-use sojourn_sim::prose::{describe_early_ended_runs, format_count};
+use sojourn_sim::prose::{describe_runs_ended_by_clock_fault, format_count};
 
 use super::BatchStats;
 use crate::cli::output::Table;
@@ -32,7 +32,7 @@ impl BatchStats {
         let mut failures: Vec<_> = self.failed_seeds.iter().collect();
         failures.sort_by_key(|failure| failure.seed);
         lines.extend(failures.iter().map(|failure| self.format_failed_seed(failure)));
-        let unfinished = describe_early_ended_runs(self.early_ended_run_count);
+        let unfinished = describe_runs_ended_by_clock_fault(self.runs_ended_early_by_clock_fault);
         if failures.is_empty() {
             let suffix = unfinished.map(|runs| format!("; {runs}")).unwrap_or_default();
             lines.push(format!("no invariant was violated{suffix}"));
@@ -48,13 +48,13 @@ impl BatchStats {
         let mut table = Table::new(["fault", "injected in", "had an effect in"]);
         for class in supported_fault_classes(self.simulation_level) {
             let runs = self.fault_coverage.run_counts_for(class);
-            if self.scenario_name.is_some() && runs.runs_injected == 0 {
+            if self.scenario_name.is_some() && runs.runs_with_fault_injected == 0 {
                 continue;
             }
             table.add_row([
                 class.name().to_owned(),
-                format_count(runs.runs_injected, "run"),
-                format_count(runs.runs_with_effect, "run"),
+                format_count(runs.runs_with_fault_injected, "run"),
+                format_count(runs.runs_where_fault_had_effect, "run"),
             ]);
         }
         table.render()
@@ -63,7 +63,7 @@ impl BatchStats {
     /// Describes the shortest run's duration, and the lowest and average number of faults per run. Returns
     /// `None` if no run has finished.
     fn describe_run_duration_and_faults(&self) -> Option<String> {
-        let (us_min, faults_min) = self.lowest_duration_us_and_fault_count?;
+        let (us_min, faults_min) = self.run_duration_us_min_and_faults_min?;
         Some(format!(
             "each run: at least {:.1} simulated seconds and {}; {:.1} faults on average",
             us_min as f64 / 1e6,
@@ -79,7 +79,7 @@ impl BatchStats {
                 "Redis requests: {} acknowledged ({} while single-server guarantees applied), \
                  {} with an unknown result; writes were acknowledged during {} of {} fault kinds",
                 redis.acknowledged_count,
-                redis.fully_guaranteed_count,
+                redis.count_with_full_guarantees,
                 redis.unknown_outcome_count,
                 redis.faults_during_writes.len(),
                 supported_fault_classes(self.simulation_level).count()
@@ -88,7 +88,7 @@ impl BatchStats {
     }
 
     fn describe_fault_pair_coverage(&self) -> String {
-        let (seen, possible) = self.fault_coverage.covered_and_possible_pair_counts(self.simulation_level);
+        let (seen, possible) = self.fault_coverage.covered_and_possible_fault_pairs(self.simulation_level);
         format!("pairs of fault kinds that had an effect in the same run: {seen} of {possible}")
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use sojourn_sim::drill::{Drill, DrillVerdict};
+use sojourn_sim::drill::{Drill, DrillResults};
 use sojourn_sim::report::{DrillSummary, render_drill_page};
 
 use crate::cli::args::DrillArgs;
@@ -15,7 +15,7 @@ use crate::cli::{host, output, panics};
 pub(crate) fn run(args: &DrillArgs) -> Result<(), CliError> {
     let drill = load_drill(&args.file)?;
     panics::install_quiet_panic_hook();
-    let mut verdict = DrillVerdict::default();
+    let mut verdict = DrillResults::default();
     let mut done = 0;
     let mut progress = ProgressDisplay::new("runs", Some(args.seeds), false);
     let end = args.seed_base.saturating_add(args.seeds);
@@ -44,7 +44,7 @@ pub(crate) fn run(args: &DrillArgs) -> Result<(), CliError> {
     let verdict_lines = verdict.summary_lines(&drill.plan_for_seed(args.seed_base));
     output::print_lines(verdict_lines.clone());
     if let Some(path) = &args.report {
-        let summary = DrillSummary { name: drill.name(), verdict_lines: &verdict_lines };
+        let summary = DrillSummary { name: drill.name(), result_summary_lines: &verdict_lines };
         write_report(
             path,
             &args.file,
@@ -76,7 +76,7 @@ fn write_report(
     super::report::save_html_page(path, &render_drill_page(&plan, &outcome, &replay, summary))
 }
 
-fn fail_on_violation(verdict: &DrillVerdict) -> Result<(), CliError> {
+fn fail_on_violation(verdict: &DrillResults) -> Result<(), CliError> {
     match verdict.first_failed_seed() {
         Some(seed) => {
             Err(CliError::CheckFailed(format!("an invariant was violated, first with seed {seed}")))

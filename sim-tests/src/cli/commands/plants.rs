@@ -1,13 +1,13 @@
 //! `sojourn-sim plants`: checks that the simulator detects each deliberately injected bug, and reports how
 //! many seeds that takes.
 
-use crate::cli::args::PlantsArgs;
+use crate::cli::args::InjectedBugsArgs;
 use crate::cli::error::CliError;
 
 /// Always returns an error, because this build has no injected bugs. The message explains how to build the
 /// simulator with them.
 #[cfg(not(feature = "planted-bugs"))]
-pub(crate) fn run(_args: &PlantsArgs) -> Result<(), CliError> {
+pub(crate) fn run(_args: &InjectedBugsArgs) -> Result<(), CliError> {
     let build = "cargo run --release -p sojourn_sim --features planted-bugs --bin sojourn-sim -- plants";
     Err(CliError::Usage(format!("this build contains no injected bugs; run this instead: {build}")))
 }
@@ -18,11 +18,11 @@ pub(crate) use self::detection::run;
 #[cfg(feature = "planted-bugs")]
 mod detection {
     use sojourn_node::injected_bugs::InjectedBug;
-    use sojourn_sim::injected_bugs::{BugDetection, find_bug, level_for_bug, search_for_bug};
-    use sojourn_sim::plan::Level;
+    use sojourn_sim::injected_bugs::{BugDetection, find_bug, search_for_bug, simulation_level_for_bug};
+    use sojourn_sim::plan::SimulationLevel;
     use sojourn_sim::scenarios::{self, Scenario};
 
-    use super::{CliError, PlantsArgs};
+    use super::{CliError, InjectedBugsArgs};
     use crate::cli::batch::{BatchEvent, ProgressDisplay, run_in_parallel};
     use crate::cli::output::{self, Table};
     use crate::cli::{host, panics};
@@ -32,7 +32,7 @@ mod detection {
 
     /// Searches for a seed that exposes each injected bug, or only the bug named by `--only`. Prints a table
     /// of the results.
-    pub(crate) fn run(args: &PlantsArgs) -> Result<(), CliError> {
+    pub(crate) fn run(args: &InjectedBugsArgs) -> Result<(), CliError> {
         let bugs = match &args.only {
             Some(name) => vec![find_bug(name)?],
             None => InjectedBug::ALL.to_vec(),
@@ -57,7 +57,7 @@ mod detection {
     fn search_for_bugs_in_parallel(
         bugs: &[InjectedBug],
         scenario: Option<&Scenario>,
-        args: &PlantsArgs,
+        args: &InjectedBugsArgs,
     ) -> Vec<Option<BugDetection>> {
         let mut detections = vec![None; bugs.len()];
         let mut progress = ProgressDisplay::new("bugs", Some(bugs.len() as u64), false);
@@ -79,24 +79,28 @@ mod detection {
         detections
     }
 
-    fn seed_limit_for_bug(bug: InjectedBug, args: &PlantsArgs) -> u64 {
-        args.seeds_max.unwrap_or(match level_for_bug(bug) {
-            Level::Core => CORE_LEVEL_SEEDS_PER_BUG_MAX,
-            Level::Full => FULL_LEVEL_SEEDS_PER_BUG_MAX,
+    fn seed_limit_for_bug(bug: InjectedBug, args: &InjectedBugsArgs) -> u64 {
+        args.seeds_max.unwrap_or(match simulation_level_for_bug(bug) {
+            SimulationLevel::Core => CORE_LEVEL_SEEDS_PER_BUG_MAX,
+            SimulationLevel::Full => FULL_LEVEL_SEEDS_PER_BUG_MAX,
         })
     }
 
     fn format_search_result(bug: InjectedBug, detection: Option<&BugDetection>) -> String {
         let describe = |detection: &BugDetection| {
-            format!("detected by {} with seed {}", detection.invariant_id, detection.exposing_seed)
+            format!("detected by {} with seed {}", detection.invariant_id, detection.seed_that_exposed_bug)
         };
         format!("{}: {}", bug.name(), detection.map_or_else(|| "not detected".to_owned(), describe))
     }
 
-    fn results_table(bugs: &[InjectedBug], detections: &[Option<BugDetection>], args: &PlantsArgs) -> Table {
+    fn results_table(
+        bugs: &[InjectedBug],
+        detections: &[Option<BugDetection>],
+        args: &InjectedBugsArgs,
+    ) -> Table {
         let mut table = Table::new(["bug", "description", "level", "detected by", "seeds"]);
         for (bug, detection) in bugs.iter().zip(detections) {
-            let level = level_for_bug(*bug).name();
+            let level = simulation_level_for_bug(*bug).name();
             let (detected_by, seeds) = match detection {
                 Some(detection) => (detection.invariant_id.clone(), detection.seeds_tried.to_string()),
                 None => ("not detected".to_owned(), format!("more than {}", seed_limit_for_bug(*bug, args))),

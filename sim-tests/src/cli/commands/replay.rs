@@ -48,8 +48,8 @@ fn print_outcome(plan: &Plan, outcome: &RunOutcome) {
         counts.rejected_count,
         counts.unknown_outcome_count
     ));
-    if outcome.has_deferred_writes {
-        output::print_lines(prose::describe_early_ended_runs(1));
+    if outcome.ended_early_with_deferred_writes {
+        output::print_lines(prose::describe_runs_ended_by_clock_fault(1));
     }
     output::print_line(format!("trace hash {:032x}", outcome.trace_hash));
 }

@@ -45,10 +45,10 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), CliError> {
     let elapsed = progress.elapsed();
     drop(progress);
     output::print_lines(stats.summary_lines(elapsed));
-    check_failures_and_coverage(args, &stats)
+    fail_on_failed_seeds_or_coverage_gap(args, &stats)
 }
 
-fn check_failures_and_coverage(args: &RunArgs, stats: &BatchStats) -> Result<(), CliError> {
+fn fail_on_failed_seeds_or_coverage_gap(args: &RunArgs, stats: &BatchStats) -> Result<(), CliError> {
     if !stats.failed_seeds.is_empty() {
         let failed = stats.failed_seeds.len();
         return Err(CliError::CheckFailed(format!(
@@ -59,8 +59,11 @@ fn check_failures_and_coverage(args: &RunArgs, stats: &BatchStats) -> Result<(),
     if !args.require_coverage {
         return Ok(());
     }
-    let missing: Vec<&str> =
-        stats.fault_coverage.uncovered_classes(stats.simulation_level).map(|class| class.name()).collect();
+    let missing: Vec<&str> = stats
+        .fault_coverage
+        .uncovered_fault_classes(stats.simulation_level)
+        .map(|class| class.name())
+        .collect();
     if !missing.is_empty() {
         return Err(CliError::CheckFailed(format!(
             "fault kinds that never had an effect: {}",
@@ -69,7 +72,7 @@ fn check_failures_and_coverage(args: &RunArgs, stats: &BatchStats) -> Result<(),
     }
     let missing: Vec<&str> = stats
         .fault_coverage
-        .classes_without_redis_writes(stats.simulation_level)
+        .faults_without_acked_redis_writes(stats.simulation_level)
         .map(|class| class.name())
         .collect();
     let has_redis_clients = has_redis_workload(&plan_source::plan_from_seed(

@@ -67,7 +67,7 @@ impl World {
             Fault::WipedNode { node } => {
                 self.wipe_node(*node);
                 if let Some(machine) = self.machine_mut(*node) {
-                    machine.must_be_rejected = true;
+                    machine.should_cluster_reject_node = true;
                 }
                 self.start_node(*node);
                 self.fault_tracker
@@ -94,7 +94,7 @@ impl World {
         match fault {
             Fault::RegionLost { region } => {
                 for node in self.fault_tracker.lost_nodes_by_fault.remove(&fault_index).unwrap_or_default() {
-                    self.keep_removing_lost_node(node);
+                    self.remove_destroyed_node_periodically(node);
                     let replacement = self.add_machine(usize::from(*region), 0);
                     self.start_node(replacement);
                 }
@@ -108,9 +108,9 @@ impl World {
             Fault::RemovedNodeReturns { node } => self.start_node(*node),
             Fault::WipedNode { node } => {
                 if let Some(machine) = self.machine_mut(*node)
-                    && machine.must_be_rejected
+                    && machine.should_cluster_reject_node
                 {
-                    machine.must_be_rejected = false;
+                    machine.should_cluster_reject_node = false;
                     self.remove_node(*node);
                     self.rejoin_after_removal(*node);
                 }
@@ -133,7 +133,7 @@ impl World {
                 let Some(machine) = self.machine_mut(*node) else { return };
                 machine.disk = disk;
                 machine.cluster_state = cluster_state;
-                let loss = DiskLoss::SinceBackup { fault_index };
+                let loss = DiskLoss::WritesSinceBackup { fault_index };
                 self.record_event(RunEvent::DiskDataLost { node: *node, loss });
                 self.start_node(*node);
                 self.fault_tracker
@@ -185,11 +185,13 @@ impl World {
 
     /// Periodically proposes the removal of a destroyed node, for the rest of the run. One removal is not
     /// enough, because a join proposal that was in flight can still make the node a member.
-    fn keep_removing_lost_node(&mut self, node: NodeId) {
+    fn remove_destroyed_node_periodically(&mut self, node: NodeId) {
         if let Some(replica) = self.replica_id_of_node(node) {
             self.propose_removal(replica);
         }
-        self.schedule_after_us(OPERATOR_RETRY_INTERVAL_US, move |world| world.keep_removing_lost_node(node));
+        self.schedule_after_us(OPERATOR_RETRY_INTERVAL_US, move |world| {
+            world.remove_destroyed_node_periodically(node)
+        });
     }
 
     /// Waits until a wiped node's old replica ID has been removed from the cluster, and then starts the node
@@ -211,7 +213,7 @@ impl World {
         let Some(machine) = self.machine_mut(clone) else { return };
         machine.disk = disk;
         machine.cluster_state = cluster_state;
-        machine.must_be_rejected = true;
+        machine.should_cluster_reject_node = true;
         self.fault_tracker.cloned_nodes_by_fault.insert(fault_index, clone);
         self.start_node(clone);
         self.fault_tracker.expected_effects_by_fault.insert(fault_index, ExpectedEffect::NodeFenced(clone));
@@ -226,22 +228,22 @@ impl World {
 
     /// Returns the nodes that should have been fenced off, but were not. These are removed nodes that are
     /// still running, and nodes with a wiped or cloned disk that are serving requests.
-    pub(in crate::core_level) fn nodes_that_escaped_fencing(&self) -> Vec<NodeId> {
+    pub(in crate::core_level) fn find_nodes_violating_fencing(&self) -> Vec<NodeId> {
         let is_removed = |machine: &SimMachine| {
             machine
                 .running_process
                 .as_ref()
-                .is_some_and(|running| self.raft.was_removed(running.context.write_origin.replica))
+                .is_some_and(|running| self.raft.was_removed(running.context.replica_identity.replica))
         };
         let is_unfenced = |machine: &&SimMachine| {
-            is_removed(machine) || machine.must_be_rejected && machine.state == NodeState::Up
+            is_removed(machine) || machine.should_cluster_reject_node && machine.state == NodeState::Up
         };
         self.machines.iter().filter(is_unfenced).map(|machine| machine.id).collect()
     }
 
     /// Returns whether a majority of the Raft voters would survive the loss of `region`. Without that
     /// majority, the lost nodes could never be removed or replaced.
-    pub(super) fn can_lose_region(&self, region: usize) -> bool {
+    pub(super) fn would_quorum_survive_region_loss(&self, region: usize) -> bool {
         let voters = desired_voters(&self.raft.committed_state().nodes, 5);
         let machines = voters.iter().filter_map(|voter| self.raft.node_of_replica(*voter));
         let lost = machines.filter(|node| {

@@ -56,7 +56,7 @@ impl World {
         let Some(running) = machine
             .running_process
             .as_ref()
-            .filter(|running| running.context.write_origin.replica == replica)
+            .filter(|running| running.context.replica_identity.replica == replica)
         else {
             return false;
         };

@@ -17,7 +17,7 @@ use sojourn_node::store::SimDisk;
 
 use self::effects::ExpectedEffect;
 use self::poison::PoisonFaultTracker;
-pub(super) use self::poison::{POISON_ATTRIBUTE, contains_poison_attribute};
+pub(super) use self::poison::{FORGED_ENTRY_MARKER_ATTRIBUTE, contains_forged_entry_marker};
 use super::World;
 use crate::plan::{Fault, NodeId, Plan, PlannedFault};
 use crate::record::{NodeState, RunEvent};
@@ -29,7 +29,7 @@ pub(super) struct FaultTracker {
     active_fault_indexes: BTreeSet<usize>,
     started_fault_indexes: BTreeSet<usize>,
     /// The indexes of the faults that have had an effect on a node or a message.
-    effective_fault_indexes: BTreeSet<usize>,
+    faults_with_observed_effect: BTreeSet<usize>,
     /// The condition that would prove that a fault affected a node, by fault index. A fault is listed only
     /// until that condition occurs.
     expected_effects_by_fault: BTreeMap<usize, ExpectedEffect>,
@@ -57,7 +57,7 @@ impl FaultTracker {
             planned_faults: plan.faults.clone(),
             active_fault_indexes: BTreeSet::new(),
             started_fault_indexes: BTreeSet::new(),
-            effective_fault_indexes: BTreeSet::new(),
+            faults_with_observed_effect: BTreeSet::new(),
             expected_effects_by_fault: BTreeMap::new(),
             disk_backups_by_fault: BTreeMap::new(),
             lost_nodes_by_fault: BTreeMap::new(),
@@ -125,7 +125,7 @@ impl World {
     pub(super) fn record_fault_had_effect(&mut self, fault_index: usize) {
         let Some(fault) = self.fault_tracker.planned_fault(fault_index) else { return };
         if self.fault_tracker.started_fault_indexes.contains(&fault_index)
-            && self.fault_tracker.effective_fault_indexes.insert(fault_index)
+            && self.fault_tracker.faults_with_observed_effect.insert(fault_index)
         {
             self.fault_tracker.expected_effects_by_fault.remove(&fault_index);
             self.record_event(RunEvent::FaultTookEffect { fault_index, class: fault.class() });
@@ -136,7 +136,7 @@ impl World {
     /// targets must be running.
     fn can_inject_fault(&mut self, fault: &Fault) -> bool {
         match fault {
-            Fault::RegionLost { region } => self.can_lose_region(usize::from(*region)),
+            Fault::RegionLost { region } => self.would_quorum_survive_region_loss(usize::from(*region)),
             Fault::RegionPowerLoss { region } => {
                 !self.running_nodes_in_region(usize::from(*region)).is_empty()
             }

@@ -17,16 +17,16 @@ fn to_network_fault(fault: &Fault) -> Option<NetworkFault> {
             NetworkPartitionMode::Drop,
         ),
         Fault::Bridge { node, left } => NetworkFault::Partition(
-            NetworkPartitionScope::SplitExceptBridge { bridge: *node, left: left.clone() },
+            NetworkPartitionScope::SplitWithBridge { bridge_node: *node, isolated_nodes: left.clone() },
             NetworkPartitionMode::Drop,
         ),
         Fault::Clog { from, to } => NetworkFault::Partition(
             NetworkPartitionScope::OneWay { from: *from, to: *to },
             NetworkPartitionMode::Hold,
         ),
-        Fault::Loss { permille } => NetworkFault::PacketLoss { permille: *permille },
-        Fault::Duplicate { permille } => NetworkFault::DuplicateBatches { permille: *permille },
-        Fault::Reorder { permille } => NetworkFault::ReorderEntries { permille: *permille },
+        Fault::Loss { permille } => NetworkFault::PacketLoss { loss_rate_permille: *permille },
+        Fault::Duplicate { permille } => NetworkFault::DuplicateBatches { probability_permille: *permille },
+        Fault::Reorder { permille } => NetworkFault::ReorderEntries { probability_permille: *permille },
         Fault::Delay { extra_ms } => NetworkFault::CrossRegionDelay { extra_ms: *extra_ms },
         _ => return None,
     })

@@ -11,7 +11,7 @@ use sojourn_node::session::{SecretHash, Value, ValueKind};
 
 use super::World;
 use crate::core_level::operations::{
-    ClientRequest, ClientSessions, RequestKind, build_create_request, send_request,
+    ClientRequest, ClientSessionTracker, RequestKind, build_create_request, send_request,
 };
 use crate::plan::SessionId;
 
@@ -54,7 +54,7 @@ impl World {
         }
         // Send these 1 ms apart, so that they exceed the lookup rate limit.
         for index in 0..UNKNOWN_ID_READS_PER_BURST {
-            let request = self.request_for_session(
+            let request = self.build_request_for_session(
                 SessionId(FIRST_NONEXISTENT_SESSION_NUMBER + index),
                 build_read_request(Consistency::LocalOne),
             );
@@ -76,7 +76,7 @@ impl World {
         let session = SessionId(self.rng.random_range(0..self.plan.shape.sessions.max(1)));
         let is_quorum = self.rng.random_bool(0.2);
         let level = if is_quorum { Consistency::LocalQuorum } else { Consistency::LocalOne };
-        self.request_for_session(session, build_read_request(level))
+        self.build_request_for_session(session, build_read_request(level))
     }
 
     fn build_background_create_request(&mut self) -> ClientRequest {
@@ -87,17 +87,20 @@ impl World {
             Value { kind: ValueKind::Data, bytes: Bytes::from_static(&[b'x'; BACKGROUND_ATTRIBUTE_BYTES]) };
         let changes = Changes { set_attributes: vec![("other".into(), value)], ..Changes::default() };
         let options = WriteOptions { consistency: Some(Consistency::LocalOne), ..WriteOptions::default() };
-        self.request_for_session(session, build_create_request(changes, BACKGROUND_SESSION_TTL_MS, options))
+        self.build_request_for_session(
+            session,
+            build_create_request(changes, BACKGROUND_SESSION_TTL_MS, options),
+        )
     }
 
-    fn request_for_session(&self, session: SessionId, kind: RequestKind) -> ClientRequest {
+    fn build_request_for_session(&self, session: SessionId, kind: RequestKind) -> ClientRequest {
         let partition = self.client_sessions.partition_of_session(session);
         let target_session = SessionTarget {
-            key: ClientSessions::session_key(session),
+            key: ClientSessionTracker::session_key(session),
             partition,
             shown: SecretHash::ORIGINAL_ID,
         };
-        ClientRequest { target_session, kind, revoked_session: None }
+        ClientRequest { target_session, kind, session_to_revoke: None }
     }
 
     /// Schedules a request at a random time within the fault's duration.

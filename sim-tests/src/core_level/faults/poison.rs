@@ -16,20 +16,22 @@ use crate::record::RunEvent;
 
 /// The name of an attribute that the simulator adds to forged log entries. If a session contains this
 /// attribute, a node has accepted a forged entry.
-pub(in crate::core_level) const POISON_ATTRIBUTE: &str = "poison";
+pub(in crate::core_level) const FORGED_ENTRY_MARKER_ATTRIBUTE: &str = "poison";
 
 /// Returns whether a log entry's payload contains `FORGED_ENTRY_MARKER_ATTRIBUTE`, which the simulator adds
 /// to the entries that it forges. This does not detect payloads that were replaced with random bytes or
 /// zeros.
-pub(in crate::core_level) fn contains_poison_attribute(fragment: &[u8]) -> bool {
-    fragment.windows(POISON_ATTRIBUTE.len()).any(|bytes| bytes == POISON_ATTRIBUTE.as_bytes())
+pub(in crate::core_level) fn contains_forged_entry_marker(fragment: &[u8]) -> bool {
+    fragment
+        .windows(FORGED_ENTRY_MARKER_ATTRIBUTE.len())
+        .any(|bytes| bytes == FORGED_ENTRY_MARKER_ATTRIBUTE.as_bytes())
 }
 
 /// The maximum number of log entries that one `Poison` fault replaces with malformed or forged entries.
 const POISONED_ENTRIES_PER_FAULT_MAX: usize = 8;
 
 /// The size of a log entry payload that exceeds the decoder's limit by one byte.
-const OVERSIZED_FRAGMENT_BYTES: usize = (4 << 20) + 1;
+const OVERSIZED_ENTRY_PAYLOAD_BYTES: usize = (4 << 20) + 1;
 
 const DECADE_MS: u64 = 10 * 365 * 86_400_000;
 
@@ -37,26 +39,28 @@ const DECADE_MS: u64 = 10 * 365 * 86_400_000;
 /// target node and the number of entries that it has corrupted.
 #[derive(Default)]
 pub(super) struct PoisonFaultTracker {
-    target_and_count_by_fault: BTreeMap<usize, (NodeId, usize)>,
+    node_and_poisoned_count_by_fault: BTreeMap<usize, (NodeId, usize)>,
 }
 
 impl PoisonFaultTracker {
     pub(super) fn begin_fault(&mut self, fault_index: usize, node: NodeId) {
-        self.target_and_count_by_fault.insert(fault_index, (node, 0));
+        self.node_and_poisoned_count_by_fault.insert(fault_index, (node, 0));
     }
 
     pub(super) fn end_fault(&mut self, fault_index: usize) {
-        self.target_and_count_by_fault.remove(&fault_index);
+        self.node_and_poisoned_count_by_fault.remove(&fault_index);
     }
 
     /// Finds a `Poison` fault that targets `node` and has not reached its limit of corrupted log entries.
     /// Counts one more entry against that limit, and returns the fault's index.
-    fn try_reserve_poisoned_entry(&mut self, node: NodeId) -> Option<usize> {
+    fn try_consume_corruption_budget(&mut self, node: NodeId) -> Option<usize> {
         let can_poison = |(target, count): &&mut (NodeId, usize)| {
             *target == node && *count < POISONED_ENTRIES_PER_FAULT_MAX
         };
-        let mut faults =
-            self.target_and_count_by_fault.iter_mut().map(|(fault_index, fault)| (*fault_index, fault));
+        let mut faults = self
+            .node_and_poisoned_count_by_fault
+            .iter_mut()
+            .map(|(fault_index, fault)| (*fault_index, fault));
         let (fault_index, (_, count)) = faults.find(|(_, fault)| can_poison(fault))?;
         *count += 1;
         Some(fault_index)
@@ -72,18 +76,18 @@ impl World {
         mut entries: Vec<LogEntry>,
     ) -> Vec<LogEntry> {
         let duplicate = |effect: &NetworkFault| match effect {
-            NetworkFault::DuplicateBatches { permille } => Some(*permille),
+            NetworkFault::DuplicateBatches { probability_permille } => Some(*probability_permille),
             _ => None,
         };
-        if let Some(fault) = self.network.sample_fault_for_message(&mut self.rng, duplicate) {
+        if let Some(fault) = self.network.pick_fault_affecting_message(&mut self.rng, duplicate) {
             self.record_fault_had_effect(fault);
             self.apply_entries_after_delay(process, entries.clone(), 3_000_000);
         }
         let reorder = |effect: &NetworkFault| match effect {
-            NetworkFault::ReorderEntries { permille } => Some(*permille),
+            NetworkFault::ReorderEntries { probability_permille } => Some(*probability_permille),
             _ => None,
         };
-        if let Some(fault) = self.network.sample_fault_for_message(&mut self.rng, reorder) {
+        if let Some(fault) = self.network.pick_fault_affecting_message(&mut self.rng, reorder) {
             self.record_fault_had_effect(fault);
             for index in (1..entries.len()).rev() {
                 let other = self.rng.random_range(0..=index);
@@ -94,7 +98,7 @@ impl World {
                 self.apply_entries_after_delay(process, vec![late], 500_000);
             }
         }
-        self.poison_random_entry(process, entries)
+        self.corrupt_random_entry(process, entries)
     }
 
     /// Applies replicated log entries on a node after a random delay, to simulate late or duplicate delivery.
@@ -113,11 +117,11 @@ impl World {
         });
     }
 
-    fn poison_random_entry(&mut self, process: (NodeId, u64), mut entries: Vec<LogEntry>) -> Vec<LogEntry> {
+    fn corrupt_random_entry(&mut self, process: (NodeId, u64), mut entries: Vec<LogEntry>) -> Vec<LogEntry> {
         if entries.is_empty() {
             return entries;
         }
-        let Some(fault) = self.fault_tracker.poison_faults.try_reserve_poisoned_entry(process.0) else {
+        let Some(fault) = self.fault_tracker.poison_faults.try_consume_corruption_budget(process.0) else {
             return entries;
         };
         let index = self.rng.random_range(0..entries.len());
@@ -126,10 +130,12 @@ impl World {
             return entries;
         };
         let engine = running.context.engine.clone();
-        let origin = running.context.write_origin;
+        let origin = running.context.replica_identity;
         let kind = self.rng.random_range(0..5);
         let wall_ms = self.machine_mut(process.0).map_or(0, |machine| machine.clock.peek_wall_ms());
-        let Some(poisoned) = make_poisoned_entry(&valid_entry, kind, origin, wall_ms, &mut self.rng) else {
+        let Some(poisoned) =
+            build_malformed_or_forged_entry(&valid_entry, kind, origin, wall_ms, &mut self.rng)
+        else {
             return entries;
         };
         self.record_fault_had_effect(fault);
@@ -142,7 +148,7 @@ impl World {
         let rejected_before = engine.stats().refused_entries;
         self.schedule_on_node(process, 1_000, move |world| {
             if engine.stats().refused_entries > rejected_before {
-                world.record_event(RunEvent::PoisonRejected { node: process.0 });
+                world.record_event(RunEvent::InvalidEntryRejected { node: process.0 });
             }
         });
         entries
@@ -150,7 +156,7 @@ impl World {
 }
 
 /// Returns a malformed or forged copy of an entry. `kind` selects the type of corruption.
-fn make_poisoned_entry(
+fn build_malformed_or_forged_entry(
     valid_entry: &LogEntry,
     kind: u32,
     receiver: Origin,
@@ -163,31 +169,33 @@ fn make_poisoned_entry(
     };
     let fragment = match kind {
         0 => Bytes::from(random_bytes(rng)),
-        1 => Bytes::from(vec![0; OVERSIZED_FRAGMENT_BYTES]),
+        1 => Bytes::from(vec![0; OVERSIZED_ENTRY_PAYLOAD_BYTES]),
         // The entry claims to come from the receiver, which never wrote it.
         2 => {
             return Some(LogEntry {
                 origin: receiver,
                 seq: valid_entry.seq + 1_000,
-                fragment: add_poison_attribute(valid_entry, 0, wall_ms)?,
+                fragment: forge_entry_payload(valid_entry, 0, wall_ms)?,
                 ..valid_entry.clone()
             });
         }
         // The fragment contains a write with a later sequence number than the entry's own.
-        3 => add_poison_attribute(valid_entry, 1_000, wall_ms)?,
+        3 => forge_entry_payload(valid_entry, 1_000, wall_ms)?,
         // The timestamp is ten years in the future.
-        _ => add_poison_attribute(valid_entry, 0, wall_ms + DECADE_MS)?,
+        _ => forge_entry_payload(valid_entry, 0, wall_ms + DECADE_MS)?,
     };
     Some(LogEntry { fragment, ..valid_entry.clone() })
 }
 
-fn add_poison_attribute(valid_entry: &LogEntry, seq_offset: u64, wall_ms: u64) -> Option<Bytes> {
+fn forge_entry_payload(valid_entry: &LogEntry, seq_offset: u64, wall_ms: u64) -> Option<Bytes> {
     let mut session = Session::decode(&valid_entry.fragment, &DecodeLimits::default()).ok()?;
     let SessionState::Live(body) = &mut session.root else { return None };
     let mut dot = valid_entry.dot();
     dot.seq += seq_offset;
     let value = Value { kind: ValueKind::Text, bytes: Bytes::from_static(b"poison") };
-    body.attributes
-        .insert(POISON_ATTRIBUTE.into(), Register::default().write(dot, wall_ms << 16, Some(value)));
+    body.attributes.insert(
+        FORGED_ENTRY_MARKER_ATTRIBUTE.into(),
+        Register::default().write(dot, wall_ms << 16, Some(value)),
+    );
     Some(session.encode())
 }

@@ -12,14 +12,14 @@ use crate::core_level::{World, layout};
 use crate::plan::{Fault, NodeId};
 
 /// If a link stayed open for at least this many microseconds, the reconnect backoff is reset to its minimum.
-const STABLE_LINK_DURATION_US: u64 = 10_000_000;
+const LINK_UPTIME_TO_RESET_BACKOFF_US: u64 = 10_000_000;
 
 impl World {
     /// Starts connecting to each cluster member that the node is not already dialing.
     pub(in crate::core_level) fn dial_new_members(&mut self, process: (NodeId, u64)) {
         let Some(running) = self.running_node(process) else { return };
         let membership = running.context.membership();
-        let me = running.context.write_origin.replica;
+        let me = running.context.replica_identity.replica;
         let wait_ms = running.context.replication_config.reconnect_ms_min;
         for node in membership.nodes.values() {
             let should_dial = node.replica != me && node.state != NodeState::Removed;
@@ -38,7 +38,7 @@ impl World {
             return;
         }
         let membership = running.context.membership();
-        let me = running.context.write_origin;
+        let me = running.context.replica_identity;
         let timeout_ms = running.context.replication_config.connect_timeout_ms;
         let node = membership.nodes.get(&peer).filter(|node| node.state != NodeState::Removed);
         let Some(node) = node else { return };
@@ -50,7 +50,7 @@ impl World {
         let ends = [ConnectionEnd::new(process), remote_end];
         let started_us = self.now_us();
         self.connections.insert(conn, LinkConnection { ends, outgoing_streams: Default::default() });
-        self.dials_by_connection_id.insert(conn, (peer, started_us));
+        self.dialed_peer_and_time_by_connection.insert(conn, (peer, started_us));
         self.send_frame(conn, 0, Frame::Hello(build_hello_frame(&membership, me)));
         // Close the connection if the handshake times out, which also schedules the next attempt.
         self.schedule_on_node(process, timeout_ms * 1_000, move |world| {
@@ -66,7 +66,7 @@ impl World {
 
     /// Schedules another dial after a connection that this node dialed has closed.
     pub(super) fn schedule_redial(&mut self, conn: u64) {
-        let Some((peer, started_us)) = self.dials_by_connection_id.remove(&conn) else { return };
+        let Some((peer, started_us)) = self.dialed_peer_and_time_by_connection.remove(&conn) else { return };
         let Some(process) = self.connections.get(&conn).map(|connection| connection.end(0).process_id())
         else {
             return;
@@ -77,7 +77,7 @@ impl World {
     /// Resumes dialing `peer` after an inbound link from that peer has closed.
     pub(super) fn redial_after_inbound_link_closed(&mut self, process: (NodeId, u64), peer: ReplicaId) {
         if self.running_node(process).is_some_and(|running| running.peers_with_inbound_link.remove(&peer)) {
-            self.dial_with_backoff(process, peer, STABLE_LINK_DURATION_US);
+            self.dial_with_backoff(process, peer, LINK_UPTIME_TO_RESET_BACKOFF_US);
         }
     }
 
@@ -86,7 +86,7 @@ impl World {
         let min_ms = running.context.replication_config.reconnect_ms_min;
         let max_ms = running.context.replication_config.reconnect_ms_max;
         let Some(wait_ms) = running.dial_backoff_ms_by_peer.get_mut(&peer) else { return };
-        if link_duration_us >= STABLE_LINK_DURATION_US {
+        if link_duration_us >= LINK_UPTIME_TO_RESET_BACKOFF_US {
             *wait_ms = min_ms;
         }
         let backoff_ms = *wait_ms;
@@ -98,7 +98,12 @@ impl World {
     /// Returns whether the removal of `caller` from the cluster is still in progress, so that accepting its
     /// connection is not a fencing violation. This is the case if the removal is planned but not committed,
     /// or is committed but not yet in the accepting node's `membership`.
-    fn may_accept_fenced_peer(&self, caller: NodeId, replica: ReplicaId, membership: &Membership) -> bool {
+    fn is_peer_removal_still_propagating(
+        &self,
+        caller: NodeId,
+        replica: ReplicaId,
+        membership: &Membership,
+    ) -> bool {
         let state = self.raft.committed_state();
         let is_removal_committed =
             state.nodes.get(&replica).is_some_and(|member| member.state == layout::MEMBER_STATE_REMOVED);
@@ -121,19 +126,19 @@ impl World {
             return self.close_connection(conn, side);
         };
         let membership = running.context.membership();
-        let me = running.context.write_origin;
+        let me = running.context.replica_identity;
         let Some(caller) = self.machines.get(usize::from(from.0)) else { return };
         let identity = sojourn_node::security::PeerIdentity::Node {
             name: caller.name.clone(),
             region: caller.region_name.clone(),
         };
         // The frame may come from an earlier process of the caller, which was not fenced.
-        let must_be_rejected =
-            caller.must_be_rejected && caller.process_generation == connection.end(side ^ 1).process_id().1;
-        let dialed_peer = self.dials_by_connection_id.get(&conn).map(|(peer, _)| *peer);
+        let must_be_rejected = caller.should_cluster_reject_node
+            && caller.process_generation == connection.end(side ^ 1).process_id().1;
+        let dialed_peer = self.dialed_peer_and_time_by_connection.get(&conn).map(|(peer, _)| *peer);
         match check_hello(&membership, me.replica, Some(hello_frame), &identity) {
             Ok(peer) if side == 1 || dialed_peer == Some(peer.replica) => {
-                let is_excused = self.may_accept_fenced_peer(from, peer.replica, &membership);
+                let is_excused = self.is_peer_removal_still_propagating(from, peer.replica, &membership);
                 let node = membership.nodes.get(&peer.replica);
                 let is_removed = node.is_some_and(|node| node.state == NodeState::Removed);
                 if is_removed || must_be_rejected && !is_excused {

@@ -18,7 +18,7 @@ use sojourn_proto::replication::v1 as pb;
 
 use self::stream::FrameStream;
 use super::World;
-use super::faults::contains_poison_attribute;
+use super::faults::contains_forged_entry_marker;
 use super::node::OpenLink;
 use crate::plan::NodeId;
 use crate::record::RunEvent;
@@ -54,7 +54,7 @@ struct ConnectionEnd {
 /// The state of one end of a connection after the handshake: the peer's identity, the link ID, and the codecs
 /// for log entries.
 struct EstablishedLink {
-    peer_origin: Origin,
+    peer_replica_identity: Origin,
     id: u64,
     encoder: Encoder,
     decoder: Decoder,
@@ -97,61 +97,68 @@ impl World {
         let Some(link) = &mut connection.end_mut(side).link else { return };
         let compress_bytes_min = if is_cross_region { 512 } else { usize::MAX };
         let batch = link.encoder.encode(entries, relay, compress_bytes_min);
-        if entries.iter().any(|entry| contains_poison_attribute(&entry.fragment)) {
-            self.record_event(RunEvent::PoisonSpread { node: from });
+        if entries.iter().any(|entry| contains_forged_entry_marker(&entry.fragment)) {
+            self.record_event(RunEvent::InvalidEntryPropagated { node: from });
         }
         self.send_frame(conn, side, Frame::EntryBatch(batch.into()));
     }
 
     /// Registers a connection as the node's replication link to a peer, after a successful handshake. If the
     /// node already has a link to that peer, one of the two links is closed.
-    fn register_link(&mut self, connection_id: u64, connection_side: usize, peer_origin: Origin) {
+    fn register_link(
+        &mut self,
+        connection_id: u64,
+        connection_end_index: usize,
+        peer_replica_identity: Origin,
+    ) {
         let Some(open) = self.connections.get(&connection_id) else { return };
-        let process = open.end(connection_side).process_id();
+        let process = open.end(connection_end_index).process_id();
         let Some(running) = self.running_node(process) else { return };
-        let link_origin = LinkIdentity {
-            peer: peer_origin,
-            dialer: if connection_side == 0 {
-                running.context.write_origin.replica
+        let identity = LinkIdentity {
+            peer: peer_replica_identity,
+            dialer: if connection_end_index == 0 {
+                running.context.replica_identity.replica
             } else {
-                peer_origin.replica
+                peer_replica_identity.replica
             },
         };
         if running
             .links_by_peer
-            .get(&peer_origin.replica)
-            .is_some_and(|open| !link_origin.should_replace(open.link_origin))
+            .get(&peer_replica_identity.replica)
+            .is_some_and(|open| !identity.should_replace(open.identity))
         {
-            return self.close_connection(connection_id, connection_side);
+            return self.close_connection(connection_id, connection_end_index);
         }
         running.opened_link_count += 1;
         let id = running.opened_link_count;
-        let me = running.context.write_origin;
+        let me = running.context.replica_identity;
         let partition_count = running.context.engine.config().partition_count;
-        let older = running
-            .links_by_peer
-            .insert(peer_origin.replica, OpenLink { id, connection_id, connection_side, link_origin });
+        let older = running.links_by_peer.insert(
+            peer_replica_identity.replica,
+            OpenLink { id, connection_id, connection_end_index, identity },
+        );
         let context = |sender| BatchContext { sender, partition_count };
         let encoder = Encoder::new(context(me));
-        let decoder = Decoder::new(context(peer_origin));
+        let decoder = Decoder::new(context(peer_replica_identity));
         if let Some(open) = self.connections.get_mut(&connection_id) {
-            open.end_mut(connection_side).link = Some(EstablishedLink { peer_origin, id, encoder, decoder });
+            open.end_mut(connection_end_index).link =
+                Some(EstablishedLink { peer_replica_identity, id, encoder, decoder });
         }
-        self.add_to_trace_hash(&("linked", process, peer_origin));
-        self.handle_replication_event(process, Event::Connected { peer: peer_origin, link: id });
+        self.add_to_trace_hash(&("linked", process, peer_replica_identity));
+        self.handle_replication_event(process, Event::Connected { peer: peer_replica_identity, link: id });
         if let Some(older) = older {
-            self.close_connection(older.connection_id, older.connection_side);
+            self.close_connection(older.connection_id, older.connection_end_index);
         }
     }
 
     /// Closes one side of a connection, and notifies the other side.
     pub(super) fn close_connection(&mut self, conn: u64, side: usize) {
         self.send_frame(conn, side, Frame::Close);
-        self.close_connection_silently(conn, side);
+        self.close_without_notifying_peer(conn, side);
     }
 
     /// Closes one side of a connection without notifying the other side.
-    fn close_connection_silently(&mut self, conn: u64, side: usize) {
+    fn close_without_notifying_peer(&mut self, conn: u64, side: usize) {
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         let end = connection.end_mut(side);
         if !std::mem::replace(&mut end.is_open, false) {
@@ -161,7 +168,7 @@ impl World {
         let process = end.process_id();
         let link = end.link.take();
         if let Some(link) = link {
-            let peer = link.peer_origin.replica;
+            let peer = link.peer_replica_identity.replica;
             // A newer link to the same peer may have replaced this one, and must stay registered.
             if let Some(running) = self.running_node(process)
                 && running.links_by_peer.get(&peer).is_some_and(|current| current.id == link.id)
@@ -189,8 +196,8 @@ impl World {
         if let Some(connection) = self.connections.get_mut(&conn) {
             connection.outgoing_streams.iter_mut().for_each(FrameStream::clear);
         }
-        self.close_connection_silently(conn, 0);
-        self.close_connection_silently(conn, 1);
+        self.close_without_notifying_peer(conn, 0);
+        self.close_without_notifying_peer(conn, 1);
     }
 
     /// Closes all connections of a node, as the OS does when a process exits.

@@ -33,8 +33,8 @@ impl World {
                 Frame::ReplicationMessage(message) => {
                     let Some((peer, id)) = self.peer_and_link_id(conn, side) else { continue };
                     if let Some(running) = self.running_node(process) {
-                        running.context.write_confirmations.record_message(
-                            running.context.write_origin,
+                        running.context.write_confirmations.record_peer_message(
+                            running.context.replica_identity,
                             peer,
                             &message,
                         );
@@ -48,7 +48,7 @@ impl World {
 
     fn peer_and_link_id(&self, conn: u64, side: usize) -> Option<(sojourn_node::session::ReplicaId, u64)> {
         let link = self.connections.get(&conn)?.end(side).link.as_ref()?;
-        Some((link.peer_origin.replica, link.id))
+        Some((link.peer_replica_identity.replica, link.id))
     }
 
     fn apply_batch(&mut self, conn: u64, side: usize, bytes: bytes::Bytes) {
@@ -84,7 +84,8 @@ impl World {
             }
             match applied {
                 Ok(applied) => {
-                    let (event, dots_to_confirm) = incoming.into_event_and_confirmations(peer, id, applied);
+                    let (event, dots_to_confirm) =
+                        incoming.into_event_and_writes_to_confirm(peer, id, applied);
                     world.handle_replication_event(process, event);
                     world.confirm_writes_after_disk_sync(process, dots_to_confirm);
                 }

@@ -14,11 +14,11 @@ use crate::plan::NetworkPartitionMode;
 const INITIAL_RETRANSMIT_TIMEOUT_US: u64 = 200_000;
 
 /// The probability that a lost packet resets the connection, in parts per thousand.
-const RESET_ON_LOSS_PERMILLE: u32 = 20;
+const RESET_CHANCE_ON_PACKET_LOSS_PERMILLE: u32 = 20;
 
 /// The probability, in percent, that a connection is reset when a network partition heals. It applies only if
 /// the partition dropped frames of that connection.
-const RESET_ON_HEAL_PERCENT: u32 = 50;
+const RESET_CHANCE_AFTER_PARTITION_PERCENT: u32 = 50;
 
 /// The frames in flight in one direction of a connection.
 #[derive(Default)]
@@ -49,13 +49,13 @@ impl World {
         let to = connection.end(side ^ 1).node;
         let mut delay_us = self.sample_latency_us(from, to);
         let loss = |effect: &NetworkFault| match effect {
-            NetworkFault::PacketLoss { permille } => Some(*permille),
+            NetworkFault::PacketLoss { loss_rate_permille } => Some(*loss_rate_permille),
             _ => None,
         };
         let mut retransmit_delay_us = INITIAL_RETRANSMIT_TIMEOUT_US;
-        while let Some(fault) = self.network.sample_fault_for_message(&mut self.rng, loss) {
+        while let Some(fault) = self.network.pick_fault_affecting_message(&mut self.rng, loss) {
             self.record_fault_had_effect(fault);
-            if self.rng.random_range(0..1_000) < RESET_ON_LOSS_PERMILLE {
+            if self.rng.random_range(0..1_000) < RESET_CHANCE_ON_PACKET_LOSS_PERMILLE {
                 return self.schedule_after_us(0, move |world| world.reset_connection(conn));
             }
             delay_us += retransmit_delay_us;
@@ -83,10 +83,10 @@ impl World {
         else {
             return;
         };
-        if let Reachability::Blocked { fault, mode } = path {
+        if let Reachability::Blocked { fault_index, mode } = path {
             stream.blocked_frame_count += 1;
             stream.has_dropped_frames |= mode == NetworkPartitionMode::Drop;
-            return self.record_fault_had_effect(fault);
+            return self.record_fault_had_effect(fault_index);
         }
         if stream.blocked_frame_count > 0 {
             stream.blocked_frame_count += 1;
@@ -115,7 +115,7 @@ impl World {
             self.machines.get(usize::from(end.node.0)).is_some_and(|node| node.running_process.is_some());
         end.is_open = false;
         if is_running {
-            self.schedule_after_us(0, move |world| world.close_connection_silently(conn, side ^ 1));
+            self.schedule_after_us(0, move |world| world.close_without_notifying_peer(conn, side ^ 1));
         } else if !connection.end(side ^ 1).is_open {
             self.schedule_connection_cleanup(conn);
         }
@@ -142,7 +142,7 @@ impl World {
             let Some(stream) = connection.outgoing_streams.get_mut(side) else { continue };
             let blocked_frames = std::mem::take(&mut stream.blocked_frame_count);
             if std::mem::take(&mut stream.has_dropped_frames)
-                && self.rng.random_range(0..100) < RESET_ON_HEAL_PERCENT
+                && self.rng.random_range(0..100) < RESET_CHANCE_AFTER_PARTITION_PERCENT
             {
                 self.reset_connection(conn);
                 continue;

@@ -10,11 +10,11 @@ use sojourn_node::session::{Origin, Partition, ReplicaId, VersionVector};
 use sojourn_node::{engine, replication};
 
 use super::id::session_id_to_hash;
-use super::request::{ClientRequest, encode_causal_token, request_for_action};
-use super::{ClientSessions, send_request};
+use super::request::{ClientRequest, build_request_for_action, encode_causal_token};
+use super::{ClientSessionTracker, send_request};
 use crate::core_level::World;
-use crate::plan::{Action, Consistency, Durability, NodeId, PlannedOperation, TokenChoice};
-use crate::record::{IdVersion, ObservedState, Rejection, RequestResult, RunEvent};
+use crate::plan::{Action, CausalTokenChoice, Consistency, Durability, NodeId, PlannedOperation};
+use crate::record::{ObservedState, Rejection, RequestResult, RunEvent, SessionIdVersion};
 
 type WeakWorld = Weak<Mutex<World>>;
 
@@ -27,7 +27,7 @@ pub(in crate::core_level) fn spawn_clients(world: &mut World) {
         by_client.entry(operation.client).or_default().push((operation_index, *operation));
     }
     let started_us = world.now_us();
-    world.client_sessions.busy_client_count = by_client.len();
+    world.client_sessions.unfinished_client_count = by_client.len();
     for (_, operations) in by_client {
         let weak_world = world.weak_handle();
         tokio::spawn(async move {
@@ -38,7 +38,7 @@ pub(in crate::core_level) fn spawn_clients(world: &mut World) {
                 run_operation(&weak_world, operation_index, operation).await;
             }
             if let Some(sim) = weak_world.upgrade() {
-                sim.lock().client_sessions.busy_client_count -= 1;
+                sim.lock().client_sessions.unfinished_client_count -= 1;
             }
         });
     }
@@ -54,7 +54,7 @@ async fn run_operation(weak_world: &WeakWorld, operation_index: usize, operation
     let Some(sent) = send_operation(weak_world, operation_index, operation, None, false).await else {
         return;
     };
-    if operation.repeated && operation.action.is_write() {
+    if operation.is_sent_twice && operation.action.is_write() {
         // Act like a client that got no response: resend the request to the node that may have applied it.
         send_operation(weak_world, operation_index, operation, sent.0, true).await;
     }
@@ -109,7 +109,7 @@ impl World {
         &mut self,
         operation_index: usize,
         operation: &PlannedOperation,
-    ) -> Option<(IdVersion, ClientRequest)> {
+    ) -> Option<(SessionIdVersion, ClientRequest)> {
         let session = operation.session;
         let should_send = match operation.action {
             Action::Create => self.may_send_create_request(operation),
@@ -118,13 +118,15 @@ impl World {
         if !should_send {
             return None;
         }
-        let token = match operation.token {
-            TokenChoice::None => None,
-            TokenChoice::Own => {
+        let token = match operation.causal_token {
+            CausalTokenChoice::None => None,
+            CausalTokenChoice::NewestFromThisClient => {
                 self.client_sessions.causal_tokens_by_client.get(&(operation.client, session)).cloned()
             }
-            TokenChoice::Newest => self.client_sessions.merged_causal_tokens.get(&session).cloned(),
-            TokenChoice::Forged => Some(forged_causal_token(operation_index)),
+            CausalTokenChoice::NewestFromAnyClient => {
+                self.client_sessions.merged_causal_token_by_session.get(&session).cloned()
+            }
+            CausalTokenChoice::Forged => Some(forged_causal_token(operation_index)),
         };
         let targets_session = operation.action.targets_session();
         // Principals and policies are in the global partition, where the session's token does not apply.
@@ -135,8 +137,8 @@ impl World {
         } else {
             Partition::global(self.plan.shape.partition_count)
         };
-        let presented_id = self.client_sessions.select_presented_id(operation_index, operation);
-        let is_repeated = operation.repeated && operation.action.is_write();
+        let presented_id = self.client_sessions.select_session_id_to_send(operation_index, operation);
+        let is_repeated = operation.is_sent_twice && operation.action.is_write();
         let options = WriteOptions {
             consistency: Some(consistency_level(operation)),
             durability: Some(match operation.durability {
@@ -152,29 +154,33 @@ impl World {
         };
         let request = ClientRequest {
             target_session: SessionTarget {
-                key: ClientSessions::session_key(session),
+                key: ClientSessionTracker::session_key(session),
                 partition,
                 shown: session_id_to_hash(presented_id),
             },
-            kind: request_for_action(operation.action, operation_index, &self.plan.shape, options),
-            revoked_session: Some(session).filter(|_| operation.action == Action::Revoke),
+            kind: build_request_for_action(operation.action, operation_index, &self.plan.shape, options),
+            session_to_revoke: Some(session).filter(|_| operation.action == Action::Revoke),
         };
         Some((presented_id, request))
     }
 }
 
-impl ClientSessions {
+impl ClientSessionTracker {
     /// Chooses the session ID that an operation sends: the original ID, or one that a rotation assigned. A
     /// retry sends the same ID as the first attempt.
-    fn select_presented_id(&mut self, operation_index: usize, operation: &PlannedOperation) -> IdVersion {
-        if !operation.action.presents_session_id() {
-            return IdVersion::Original;
+    fn select_session_id_to_send(
+        &mut self,
+        operation_index: usize,
+        operation: &PlannedOperation,
+    ) -> SessionIdVersion {
+        if !operation.action.sends_existing_session_id() {
+            return SessionIdVersion::Original;
         }
         let ids = self.known_ids_by_session.entry(operation.session).or_default();
         *self
-            .presented_ids_by_operation
+            .sent_session_id_by_operation
             .entry(operation_index)
-            .or_insert_with(|| ids.select_id(operation.shows))
+            .or_insert_with(|| ids.select_id(operation.session_id_choice))
     }
 
     /// Updates which sessions exist and which of their IDs are valid, based on an operation's result.
@@ -182,27 +188,27 @@ impl ClientSessions {
         &mut self,
         operation_index: usize,
         operation: &PlannedOperation,
-        presented_id: IdVersion,
+        presented_id: SessionIdVersion,
         result: &RequestResult,
     ) {
         let ids = self.known_ids_by_session.entry(operation.session).or_default();
         match (result, operation.action) {
             (RequestResult::Acknowledged { .. } | RequestResult::PartialSuccess { .. }, Action::Create) => {
-                ids.record_issued(IdVersion::Original);
+                ids.record_issued_id(SessionIdVersion::Original);
                 self.created_sessions.insert(operation.session);
             }
             (
                 RequestResult::Acknowledged { .. } | RequestResult::PartialSuccess { .. },
-                Action::Rotate { .. },
+                Action::RotateId { .. },
             ) => {
-                ids.record_issued(IdVersion::FromRotation(operation_index));
+                ids.record_issued_id(SessionIdVersion::FromRotation(operation_index));
             }
             (
                 RequestResult::Rejected(Rejection::IdRotated)
                 | RequestResult::Read { observed: ObservedState::IdRotated, .. },
                 _,
             ) => {
-                ids.record_rejected(presented_id);
+                ids.record_rejected_id(presented_id);
             }
             _ => {}
         }

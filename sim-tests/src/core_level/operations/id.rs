@@ -3,21 +3,21 @@
 
 use sojourn_node::session::SecretHash;
 
-use crate::record::IdVersion;
+use crate::record::SessionIdVersion;
 
 /// Converts a simulated session ID to the ID hash that a session record stores. The conversion is reversible.
-pub(in crate::core_level) fn session_id_to_hash(id: IdVersion) -> SecretHash {
+pub(in crate::core_level) fn session_id_to_hash(id: SessionIdVersion) -> SecretHash {
     match id {
-        IdVersion::Original => SecretHash::ORIGINAL_ID,
-        IdVersion::FromRotation(operation) => SecretHash((operation as u128 + 1).to_be_bytes()),
+        SessionIdVersion::Original => SecretHash::ORIGINAL_ID,
+        SessionIdVersion::FromRotation(operation) => SecretHash((operation as u128 + 1).to_be_bytes()),
     }
 }
 
 /// Converts the ID hash in a session record back to the simulated session ID. This is the inverse of
 /// `session_id_to_hash`.
-pub(super) fn hash_to_session_id(secret: SecretHash) -> IdVersion {
+pub(super) fn hash_to_session_id(secret: SecretHash) -> SessionIdVersion {
     match u128::from_be_bytes(secret.0).checked_sub(1) {
-        None => IdVersion::Original,
-        Some(operation) => IdVersion::FromRotation(usize::try_from(operation).unwrap_or(usize::MAX)),
+        None => SessionIdVersion::Original,
+        Some(operation) => SessionIdVersion::FromRotation(usize::try_from(operation).unwrap_or(usize::MAX)),
     }
 }

@@ -13,12 +13,12 @@ use sojourn_node::session::{Key, Partition, VersionVector};
 
 use crate::known_ids::KnownSessionIds;
 use crate::plan::{Plan, SessionId};
-use crate::record::IdVersion;
+use crate::record::SessionIdVersion;
 
 pub(super) use client::spawn_clients;
 pub(super) use request::{ClientRequest, RequestKind, build_create_request, encode_causal_token};
 pub(super) use routing::send_request;
-pub(super) use serve::observed_state;
+pub(super) use serve::to_observed_state;
 
 /// The namespace of all sessions in a core-level simulation.
 pub(super) const NAMESPACE: &str = "web";
@@ -27,7 +27,7 @@ pub(super) const NAMESPACE: &str = "web";
 pub(super) const SESSION_ID_HASH_KEY: [u8; 32] = [9; 32];
 
 /// What the simulated clients know about the sessions, such as their IDs and causal tokens.
-pub(super) struct ClientSessions {
+pub(super) struct ClientSessionTracker {
     partition_count: u32,
     created_sessions: BTreeSet<SessionId>,
     /// When the first create request for each session was sent, in microseconds.
@@ -35,28 +35,28 @@ pub(super) struct ClientSessions {
     /// The causal token that each client has for each session.
     causal_tokens_by_client: BTreeMap<(u16, SessionId), VersionVector>,
     /// For each session, a causal token that covers every write that any client has seen.
-    merged_causal_tokens: BTreeMap<SessionId, VersionVector>,
+    merged_causal_token_by_session: BTreeMap<SessionId, VersionVector>,
     known_ids_by_session: BTreeMap<SessionId, KnownSessionIds>,
     /// The session ID that each operation sent, by operation index. A retry must send the same ID.
-    presented_ids_by_operation: BTreeMap<usize, IdVersion>,
+    sent_session_id_by_operation: BTreeMap<usize, SessionIdVersion>,
     /// The number of sessions created as background load, outside the plan.
     pub(super) background_session_count: u32,
     /// The number of clients that have not finished their operations.
-    pub(super) busy_client_count: usize,
+    pub(super) unfinished_client_count: usize,
 }
 
-impl ClientSessions {
+impl ClientSessionTracker {
     pub(super) fn new(plan: &Plan) -> Self {
         Self {
             partition_count: plan.shape.partition_count,
             created_sessions: BTreeSet::new(),
             first_create_sent_at_us: BTreeMap::new(),
             causal_tokens_by_client: BTreeMap::new(),
-            merged_causal_tokens: BTreeMap::new(),
+            merged_causal_token_by_session: BTreeMap::new(),
             known_ids_by_session: BTreeMap::new(),
-            presented_ids_by_operation: BTreeMap::new(),
+            sent_session_id_by_operation: BTreeMap::new(),
             background_session_count: 0,
-            busy_client_count: 0,
+            unfinished_client_count: 0,
         }
     }
 
@@ -70,6 +70,6 @@ impl ClientSessions {
 
     fn merge_causal_token(&mut self, client: u16, session: SessionId, token: &VersionVector) {
         self.causal_tokens_by_client.entry((client, session)).or_default().merge(token.clone());
-        self.merged_causal_tokens.entry(session).or_default().merge(token.clone());
+        self.merged_causal_token_by_session.entry(session).or_default().merge(token.clone());
     }
 }

@@ -10,7 +10,7 @@ use sojourn_node::session::{AuthBlock, Partition, Value, ValueKind, VersionVecto
 
 use super::id::session_id_to_hash;
 use crate::plan::{Action, ClusterShape, INITIAL_ATTRIBUTE, SessionId, value_written_by_operation};
-use crate::record::IdVersion;
+use crate::record::SessionIdVersion;
 
 /// A client request, as a node receives it.
 #[derive(Clone)]
@@ -19,7 +19,7 @@ pub(in crate::core_level) struct ClientRequest {
     pub(in crate::core_level) kind: RequestKind,
     /// The session that this request revokes, or `None` for other requests. The simulator then tracks which
     /// regions apply the revocation.
-    pub(in crate::core_level) revoked_session: Option<SessionId>,
+    pub(in crate::core_level) session_to_revoke: Option<SessionId>,
 }
 
 /// The operation that a client request asks a node to perform.
@@ -59,7 +59,7 @@ pub(in crate::core_level) fn build_create_request(
 
 /// Builds the request that performs `action`. `operation` is the operation's index in the plan, from which
 /// the written values are derived.
-pub(super) fn request_for_action(
+pub(super) fn build_request_for_action(
     action: Action,
     operation: usize,
     shape: &ClusterShape,
@@ -72,22 +72,22 @@ pub(super) fn request_for_action(
         Action::Create => SessionOperation::Create(CreateSession {
             idle_timeout_ms: shape.idle_timeout_ms,
             absolute_timeout_ms: shape.absolute_timeout_ms,
-            changes: to_session_changes(changes_to_set_attribute(INITIAL_ATTRIBUTE.into(), operation)),
+            changes: to_session_changes(build_attribute_write(INITIAL_ATTRIBUTE.into(), operation)),
             options,
             ..CreateSession::default()
         }),
-        Action::Set { field } => update(changes_to_set_attribute(attribute_name(field), operation)),
+        Action::Set { field } => update(build_attribute_write(attribute_name(field), operation)),
         Action::Remove { field } => {
             update(Changes { remove_attributes: vec![attribute_name(field)], ..Changes::default() })
         }
-        Action::Add { amount } => {
+        Action::AddToCounter { amount } => {
             update(Changes { add_counters: vec![("n".into(), amount.into())], ..Changes::default() })
         }
         Action::AddMember { member } => {
-            update(changes_to_set_members(vec![set_member_name(member)], Vec::new()))
+            update(build_set_member_changes(vec![format_set_member(member)], Vec::new()))
         }
         Action::RemoveMember { member } => {
-            update(changes_to_set_members(Vec::new(), vec![set_member_name(member)]))
+            update(build_set_member_changes(Vec::new(), vec![format_set_member(member)]))
         }
         Action::Login { principal } => {
             let auth =
@@ -95,8 +95,8 @@ pub(super) fn request_for_action(
             update(Changes { set_auth: Some(auth), ..Changes::default() })
         }
         Action::Touch => SessionOperation::Touch(TouchSession { options, ..TouchSession::default() }),
-        Action::Rotate { grace_ms } => SessionOperation::Rotate(RotateSession {
-            new_id: session_id_to_hash(IdVersion::FromRotation(operation)),
+        Action::RotateId { grace_ms } => SessionOperation::Rotate(RotateSession {
+            new_id: session_id_to_hash(SessionIdVersion::FromRotation(operation)),
             grace_ms: Some(grace_ms.into()),
             changes: SessionChanges::default(),
             touch: false,
@@ -112,7 +112,7 @@ pub(super) fn request_for_action(
         Action::LogOutEverywhere { principal } => {
             return RequestKind::GlobalLogout { principal: principal_name(principal), options };
         }
-        Action::EndNamespace => return RequestKind::NamespaceLogout(options),
+        Action::LogOutNamespace => return RequestKind::NamespaceLogout(options),
         Action::Read => SessionOperation::Read(ReadOptions {
             consistency: options.consistency,
             causal_token: options.causal_token,
@@ -129,7 +129,7 @@ fn to_session_changes(changes: Changes) -> SessionChanges {
     SessionChanges { changes, device: String::new() }
 }
 
-fn changes_to_set_attribute(name: std::sync::Arc<str>, operation: usize) -> Changes {
+fn build_attribute_write(name: std::sync::Arc<str>, operation: usize) -> Changes {
     let value = Value { kind: ValueKind::Text, bytes: value_written_by_operation(operation).into() };
     Changes { set_attributes: vec![(name, value)], ..Changes::default() }
 }
@@ -138,10 +138,10 @@ fn attribute_name(field: u8) -> std::sync::Arc<str> {
     format!("a{field}").into()
 }
 
-fn set_member_name(member: u8) -> Bytes {
+fn format_set_member(member: u8) -> Bytes {
     format!("m{member}").into()
 }
 
-fn changes_to_set_members(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
+fn build_set_member_changes(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
     Changes { change_sets: vec![SetChange { name: "s".into(), add, remove }], ..Changes::default() }
 }

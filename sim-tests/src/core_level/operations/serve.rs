@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_node::coordinator::{
     self, AttemptError, CausalToken, Coordinator, LiveSession, OperationOutcome, PartitionLocation,
-    PrincipalName, ReadResult, ReceiptWait,
+    PrincipalName, ReadResult, RevocationWaitOptions,
 };
 use sojourn_node::session::{DecodeLimits, Liveness, SessionView, VersionVector};
 use sojourn_node::status::{Failure, Reason};
@@ -51,13 +51,13 @@ pub(super) async fn handle_request(
     let coordinator = weak_world.upgrade()?.lock().running_node(node.process_id())?.coordinator.clone();
     if coordinator.check_ready().is_err()
         || !node.engine.is_caught_up()
-        || !node.membership().serves_traffic(node.write_origin.replica)
+        || !node.membership().serves_traffic(node.replica_identity.replica)
         || coordinator.locate_partition(request.target_session.partition) != PartitionLocation::Here
     {
         return None;
     }
     let is_write = request.is_write();
-    let revokes = request.revoked_session;
+    let revokes = request.session_to_revoke;
     let execution = execute_request(&coordinator, request, Some(timeout));
     let (result, token) = match execution.await {
         Ok(RequestSuccess::Read(observed, token)) => {
@@ -66,7 +66,11 @@ pub(super) async fn handle_request(
         Ok(RequestSuccess::Written(token)) => (RequestResult::Acknowledged { node: node.node_id }, token),
         Ok(RequestSuccess::Revoked(token, receipt)) => {
             if let (Some(session), Some(revocation)) = (revokes, decode_causal_token(&receipt)) {
-                weak_world.upgrade()?.lock().start_polling_receipt(node.process_id(), session, revocation);
+                weak_world.upgrade()?.lock().start_polling_revocation_progress(
+                    node.process_id(),
+                    session,
+                    revocation,
+                );
             }
             (RequestResult::Acknowledged { node: node.node_id }, token)
         }
@@ -85,7 +89,7 @@ async fn execute_request(
     request: ClientRequest,
     timeout: Option<Duration>,
 ) -> Result<RequestSuccess, Failure> {
-    let wait = ReceiptWait::default();
+    let wait = RevocationWaitOptions::default();
     let receipt = match request.kind {
         RequestKind::SessionOperation(operation) => {
             let call = coordinator::RequestContext {
@@ -131,7 +135,7 @@ async fn run_session_operation(
 fn outcome_to_request_success(outcome: OperationOutcome) -> RequestSuccess {
     match outcome {
         OperationOutcome::Read(read) => {
-            RequestSuccess::Read(ObservedState::Live(observed_content(read.session)), read.causal_token)
+            RequestSuccess::Read(ObservedState::Live(to_observed_content(read.session)), read.causal_token)
         }
         OperationOutcome::Created(written)
         | OperationOutcome::Updated(written)
@@ -170,9 +174,9 @@ fn failure_to_result(failure: &Failure, is_write: bool, node: NodeId) -> Request
         Reason::SessionNotFound => Rejection::NotFound,
         Reason::SessionRevoked => Rejection::Revoked,
         Reason::SessionRotated => Rejection::IdRotated,
-        Reason::SessionAlreadyRotated => Rejection::IdAlreadyRotated,
+        Reason::SessionAlreadyRotated => Rejection::RepeatedIdRotation,
         Reason::SessionExists => Rejection::AlreadyExists,
-        Reason::NotYet => Rejection::CausalTokenNotReached,
+        Reason::NotYet => Rejection::ReplicaBehindCausalToken,
         Reason::InvalidField | Reason::LimitExceeded | Reason::NotAsExpected | Reason::TooManySessions => {
             Rejection::InvalidRequest
         }
@@ -182,7 +186,7 @@ fn failure_to_result(failure: &Failure, is_write: bool, node: NodeId) -> Request
 }
 
 /// Returns the session state that a reader would see in the encoded record `state` at `now_ms`.
-pub(in crate::core_level) fn observed_state(state: &Bytes, now_ms: u64) -> ObservedState {
+pub(in crate::core_level) fn to_observed_state(state: &Bytes, now_ms: u64) -> ObservedState {
     let Ok(view) = SessionView::open(state, &DecodeLimits::default()) else {
         return ObservedState::IncompleteRecord;
     };
@@ -191,12 +195,12 @@ pub(in crate::core_level) fn observed_state(state: &Bytes, now_ms: u64) -> Obser
         Liveness::Expired => ObservedState::Absent,
         Liveness::Revoked => ObservedState::Revoked,
         Liveness::Live => LiveSession::read(view).map_or(ObservedState::IncompleteRecord, |session| {
-            ObservedState::Live(observed_content(session))
+            ObservedState::Live(to_observed_content(session))
         }),
     }
 }
 
-fn observed_content(session: LiveSession) -> ObservedContent {
+fn to_observed_content(session: LiveSession) -> ObservedContent {
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let attributes = session.attributes.iter().map(|(name, value)| (name.clone(), text(&value.bytes)));
     let counter = session.counters.iter().find(|(name, _)| *name == "n").map_or(0, |(_, value)| *value);

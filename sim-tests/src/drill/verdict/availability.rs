@@ -32,7 +32,7 @@ impl RequestStats {
                 Rejection::NotFound
                 | Rejection::Revoked
                 | Rejection::IdRotated
-                | Rejection::IdAlreadyRotated
+                | Rejection::RepeatedIdRotation
                 | Rejection::AlreadyExists,
             ) => {
                 self.served_count += 1;

@@ -12,8 +12,8 @@ use crate::record::{NodeState, Phase, RunEvent};
 /// of replicas began. Returns `None` if the run stopped before that.
 pub(super) fn convergence_time_ms(timeline: &[(u64, RunEvent)]) -> Option<u64> {
     let healed_us = phase_start_us(timeline, Phase::Heal)?;
-    let equal_us =
-        converged_at_us(timeline, healed_us).or_else(|| phase_start_us(timeline, Phase::Comparison))?;
+    let equal_us = find_convergence_time_us(timeline, healed_us)
+        .or_else(|| phase_start_us(timeline, Phase::ReplicaComparison))?;
     Some(equal_us.saturating_sub(healed_us) / 1_000)
 }
 
@@ -24,7 +24,7 @@ fn phase_start_us(timeline: &[(u64, RunEvent)], phase: Phase) -> Option<u64> {
 
 /// Returns the first time, at or after `healed_us`, at which every running node has reported its digests
 /// (content hashes) and they all match.
-fn converged_at_us(timeline: &[(u64, RunEvent)], healed_us: u64) -> Option<u64> {
+fn find_convergence_time_us(timeline: &[(u64, RunEvent)], healed_us: u64) -> Option<u64> {
     let mut running_nodes: BTreeSet<NodeId> = BTreeSet::new();
     let mut digests_by_node: BTreeMap<NodeId, &BTreeMap<u16, u128>> = BTreeMap::new();
     for (at_us, event) in timeline {

@@ -28,7 +28,7 @@ struct LogoutExposureWindow {
     /// rejection after the last accepted request. It is `None` if there was no such rejection.
     logout_to_rejection_ms: Option<u64>,
     logout_region: usize,
-    accepting_region: usize,
+    region_still_accepting_session: usize,
 }
 
 /// Statistics on how long sessions were still accepted after their logout, split by whether a fault was
@@ -46,13 +46,13 @@ impl LogoutExposureReport {
         let mut logouts: BTreeMap<SessionId, &CompletedRequest<'_>> = BTreeMap::new();
         let mut windows: BTreeMap<(SessionId, usize), LogoutExposureWindow> = BTreeMap::new();
         for request in
-            requests.iter().filter(|request| request.planned_operation.action.presents_session_id())
+            requests.iter().filter(|request| request.planned_operation.action.sends_existing_session_id())
         {
             let session = request.planned_operation.session;
             if request.planned_operation.action == Action::Revoke {
                 if was_session_accepted(request.result) == Some(true) && !logouts.contains_key(&session) {
                     logouts.insert(session, request);
-                    self.stats_for_logout(request).logout_count += 1;
+                    self.select_stats_for_logout(request).logout_count += 1;
                 }
                 continue;
             }
@@ -62,11 +62,15 @@ impl LogoutExposureReport {
             else {
                 continue;
             };
-            let exposure = self.stats_for_logout(logout);
+            let exposure = self.select_stats_for_logout(logout);
             exposure.requests_after_logout += 1;
-            let accepting_region = plan.shape.region_of_client(request.planned_operation.client);
+            let region_still_accepting_session =
+                plan.shape.region_of_client(request.planned_operation.client);
             let since_ms = |at_us: u64| (at_us - logout.completed_at_us) / 1_000;
-            match (was_session_accepted(request.result), windows.get_mut(&(session, accepting_region))) {
+            match (
+                was_session_accepted(request.result),
+                windows.get_mut(&(session, region_still_accepting_session)),
+            ) {
                 (Some(true), _) => {
                     exposure.accepted_requests_after_logout += 1;
                     let logout_region = plan.shape.region_of_client(logout.planned_operation.client);
@@ -74,12 +78,12 @@ impl LogoutExposureReport {
                     // Replace the earlier window: this acceptance extends it, and voids any rejection seen
                     // before.
                     windows.insert(
-                        (session, accepting_region),
+                        (session, region_still_accepting_session),
                         LogoutExposureWindow {
                             logout_to_last_acceptance_ms,
                             logout_to_rejection_ms: None,
                             logout_region,
-                            accepting_region,
+                            region_still_accepting_session,
                         },
                     );
                 }
@@ -91,13 +95,13 @@ impl LogoutExposureReport {
         }
         for ((session, _), window) in windows {
             if let Some(logout) = logouts.get(&session) {
-                let exposure = self.stats_for_logout(logout);
+                let exposure = self.select_stats_for_logout(logout);
                 exposure.longest_exposure_window = exposure.longest_exposure_window.max(Some(window));
             }
         }
     }
 
-    fn stats_for_logout(&mut self, logout: &CompletedRequest<'_>) -> &mut LogoutExposureStats {
+    fn select_stats_for_logout(&mut self, logout: &CompletedRequest<'_>) -> &mut LogoutExposureStats {
         if logout.was_sent_during_fault {
             &mut self.stats_during_fault
         } else {
@@ -132,7 +136,7 @@ impl LogoutExposureStats {
             || "no later request there was rejected".to_owned(),
             |rejected_ms| format!("rejected from {} on", format_duration_ms(rejected_ms)),
         );
-        let region = names.region_name(window.accepting_region);
+        let region = names.region_name(window.region_still_accepting_session);
         let logout_region = names.region_name(window.logout_region);
         format!(
             "{} in {region} after a logout in {logout_region} ({end}); {totals}",

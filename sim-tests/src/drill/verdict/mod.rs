@@ -14,14 +14,14 @@ pub use availability::RequestStats;
 use self::exposure::LogoutExposureReport;
 use crate::plan::Plan;
 use crate::prose::{
-    ClusterNames, describe_early_ended_runs, describe_fault, format_count, format_duration_ms,
+    ClusterNames, describe_fault, describe_runs_ended_by_clock_fault, format_count, format_duration_ms,
 };
 use crate::record::{RequestResult, RunEvent, RunOutcome};
 use crate::{RunError, RunFailure};
 
 /// The combined results of all runs of a drill (a simulated outage), over all seeds.
 #[derive(Debug, Default)]
-pub struct DrillVerdict {
+pub struct DrillResults {
     run_count: u64,
     total_simulated_us: u64,
     acknowledged_write_count: u64,
@@ -29,7 +29,7 @@ pub struct DrillVerdict {
     /// The number of runs that stopped early without violating an invariant. A run stops early if a clock
     /// fault gave writes future timestamps: other nodes delay those writes, so the replicas cannot be
     /// compared at the end.
-    early_ended_run_count: u64,
+    runs_ended_early_by_clock_fault: u64,
     /// The number of planned faults that could not be applied, over all runs.
     skipped_fault_count: u64,
     /// The seed and the failure message of each failed run.
@@ -43,7 +43,7 @@ pub struct DrillVerdict {
     logout_exposure: LogoutExposureReport,
 }
 
-impl DrillVerdict {
+impl DrillResults {
     /// Adds a finished run to the combined results. The run must have recorded all of its events
     /// (`keep_timeline`), because the statistics are computed from them.
     pub fn record_run(&mut self, plan: &Plan, outcome: &RunOutcome) {
@@ -67,7 +67,8 @@ impl DrillVerdict {
             self.longest_convergence_ms.max(convergence::convergence_time_ms(&outcome.timeline));
         self.gossip_traffic_summary =
             self.gossip_traffic_summary.take().or_else(|| gossip::describe_gossip_traffic(&outcome.timeline));
-        self.early_ended_run_count += u64::from(outcome.has_deferred_writes && outcome.violation.is_none());
+        self.runs_ended_early_by_clock_fault +=
+            u64::from(outcome.ended_early_with_deferred_writes && outcome.violation.is_none());
         // A violation stops the run, so its remaining faults were not skipped but never reached.
         if outcome.violation.is_none() {
             self.skipped_fault_count +=
@@ -97,7 +98,7 @@ impl DrillVerdict {
     /// these runs, because they all have the same cluster and faults.
     #[must_use]
     pub fn summary_lines(&self, plan: &Plan) -> Vec<String> {
-        let mut lines = vec![self.overview_line(plan)];
+        let mut lines = vec![self.format_overview_line(plan)];
         let names = ClusterNames::new(&plan.shape);
         lines.extend(plan.faults.iter().map(|planned| {
             let from = format_duration_ms(planned.at_ms);
@@ -105,19 +106,19 @@ impl DrillVerdict {
             format!("  at {from}, for {lasts}: {}", describe_fault(&planned.fault, &names))
         }));
         lines.push(String::new());
-        lines.push(self.pass_or_fail_line());
+        lines.push(self.format_pass_or_fail_line());
         lines.extend(
             self.failed_seeds_and_messages.iter().map(|(seed, message)| format!("  seed {seed}: {message}")),
         );
         lines.extend(
-            describe_early_ended_runs(self.early_ended_run_count)
+            describe_runs_ended_by_clock_fault(self.runs_ended_early_by_clock_fault)
                 .map(|runs| format!("Note: {runs}, so convergence was not checked there.")),
         );
         if self.skipped_fault_count > 0 {
             let skipped = format_count(self.skipped_fault_count, "planned fault");
             lines.push(format!("Note: {skipped} could not be applied to this cluster, and did not happen."));
         }
-        lines.push(self.convergence_line(plan));
+        lines.push(self.describe_convergence_time(plan));
         lines.extend(self.gossip_traffic_summary.clone());
         lines.push(String::new());
         lines.extend(self.logout_exposure.summary_lines(plan, &names));
@@ -126,7 +127,7 @@ impl DrillVerdict {
         lines
     }
 
-    fn overview_line(&self, plan: &Plan) -> String {
+    fn format_overview_line(&self, plan: &Plan) -> String {
         let regions = format_count(plan.shape.regions.len() as u64, "region");
         let faults = plan.faults.len() as u64;
         format!(
@@ -138,7 +139,7 @@ impl DrillVerdict {
         )
     }
 
-    fn pass_or_fail_line(&self) -> String {
+    fn format_pass_or_fail_line(&self) -> String {
         let writes = self.acknowledged_write_count;
         if self.failed_seeds_and_messages.is_empty() && writes == 0 {
             return "INCONCLUSIVE. No invariant was violated, but no write was acknowledged either."
@@ -154,7 +155,7 @@ impl DrillVerdict {
         format!("FAILED. An invariant was violated in {failed_runs} of {}:", self.run_count)
     }
 
-    fn convergence_line(&self, plan: &Plan) -> String {
+    fn describe_convergence_time(&self, plan: &Plan) -> String {
         let limit = format_duration_ms(plan.converge_ms_max);
         match self.longest_convergence_ms {
             Some(took_ms) => format!(

@@ -20,10 +20,10 @@ const KEYS_PER_MGET_MAX: usize = 500;
 /// the end of the run, checks that no logged-out session exists.
 #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
 pub(super) async fn run_browsers(context: ClientContext) {
-    for number in 0..context.plan.shape.redis_browsers {
+    for number in 0..context.plan.shape.redis_web_users_per_region {
         tokio::spawn(run_browser(context.clone(), number));
     }
-    context.shared_state.wait_for_phase(|stage| *stage >= RunPhase::Comparison).await;
+    context.shared_state.wait_for_phase(|stage| *stage >= RunPhase::ReplicaComparison).await;
     let deleted_keys = context.shared_state.progress.lock().logged_out_redis_keys.clone();
     for keys in deleted_keys.chunks(KEYS_PER_MGET_MAX) {
         let Some(index) = find_existing_key(&context, keys).await else { continue };

@@ -24,9 +24,9 @@ pub(super) fn classify_read_error(error: &Error) -> FailedRequestOutcome {
         Error::NotFound => Rejection::NotFound,
         Error::Revoked(_) => Rejection::Revoked,
         Error::Rotated(_) => Rejection::IdRotated,
-        Error::AlreadyRotated(_) => Rejection::IdAlreadyRotated,
+        Error::AlreadyRotated(_) => Rejection::RepeatedIdRotation,
         Error::AlreadyExists => Rejection::AlreadyExists,
-        Error::NotYet(_) => Rejection::CausalTokenNotReached,
+        Error::NotYet(_) => Rejection::ReplicaBehindCausalToken,
         Error::InvalidArgument(_) | Error::LimitExceeded(_) | Error::PermissionDenied(_) => {
             Rejection::InvalidRequest
         }

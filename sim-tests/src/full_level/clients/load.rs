@@ -67,7 +67,7 @@ async fn run_load_worker(context: ClientContext, client: Client) {
             Some(id) => client.update(LOAD_NAMESPACE, id, Changes::new().add("n", 1)).await.is_ok(),
         };
         if succeeded {
-            context.shared_state.progress.lock().successful_load_request_count += 1;
+            context.shared_state.progress.lock().successful_overload_request_count += 1;
         }
         // Always sleep, or requests that fail immediately would keep simulated time from advancing.
         tokio::time::sleep(REQUEST_INTERVAL).await;

@@ -20,7 +20,7 @@ use sojourn_proto::directory::v1::Policy;
 
 use self::classify::FailedRequestOutcome;
 use self::request::{PlannedRequest, RequestSuccess};
-use super::blackboard::{KnownSession, RunPhase, SharedRunState};
+use super::blackboard::{RunPhase, SharedRunState, TrackedSession};
 use super::certificates::CLUSTER_ID;
 use super::config::node_address;
 use super::content::NAMESPACE;
@@ -28,10 +28,10 @@ use super::direct_client::SingleNodeClient;
 use super::node::SimNode;
 use crate::env::{NetworkFaultLayer, SimNetwork};
 use crate::plan::{
-    Action, Consistency, Durability, FaultClass, IdChoice, NodeId, Plan, PlannedOperation, SessionId,
-    TokenChoice, has_redis_workload,
+    Action, CausalTokenChoice, Consistency, Durability, FaultClass, NodeId, Plan, PlannedOperation,
+    SessionId, SessionIdChoice, has_redis_workload,
 };
-use crate::record::{IdVersion, RequestResult, RunEvent};
+use crate::record::{RequestResult, RunEvent, SessionIdVersion};
 use crate::recorder::SharedRecorder;
 use crate::retry_policy::may_retry_on_other_node;
 
@@ -39,7 +39,7 @@ use crate::retry_policy::may_retry_on_other_node;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How many times a client tries to map a replica ID to its node. The mapping is missing until that node's
 /// status has been polled.
-const REPLICA_RESOLVE_ATTEMPTS_MAX: u32 = 40;
+const REPLICA_ID_LOOKUP_ATTEMPTS_MAX: u32 = 40;
 /// The timeout of the requests that check whether the cluster works again after all faults have ended.
 const LIVENESS_REQUEST_TIMEOUT_MS: u64 = 15_000;
 
@@ -96,14 +96,14 @@ impl ClientContext {
         if self.plan.faults.iter().any(|planned| planned.fault.class() == FaultClass::Restore) {
             tokio::spawn(backup::run_backup_operator(self.clone()));
         }
-        if shape.redis_browsers > 0 {
+        if shape.redis_web_users_per_region > 0 {
             tokio::spawn(browsers::run_browsers(self.clone()));
         }
         if has_redis_workload(&self.plan) {
             tokio::spawn(redis::run_redis_clients(self.clone()));
         }
         let mut liveness_client = SimClient::connect(self, None).await;
-        liveness_client.run_liveness_operations().await;
+        liveness_client.run_liveness_check().await;
         std::future::pending::<()>().await;
     }
 
@@ -137,7 +137,7 @@ impl ClientContext {
     /// Returns the node that has the replica ID `replica`. The simulator learns replica IDs by polling the
     /// nodes, so this retries for a limited time before it returns `None`.
     async fn resolve_replica_to_node(&self, replica: u32) -> Option<NodeId> {
-        for _ in 0..REPLICA_RESOLVE_ATTEMPTS_MAX {
+        for _ in 0..REPLICA_ID_LOOKUP_ATTEMPTS_MAX {
             if let Some(node) = self.shared_state.progress.lock().nodes_by_replica_id.get(&replica) {
                 return Some(*node);
             }
@@ -155,7 +155,7 @@ impl SimClient {
         let seed = u64::from(index_in_plan.unwrap_or(u16::MAX - context.region_index as u16)) << 40;
         let library_client = context.connect_client(retries, seed).await;
         if index_in_plan == Some(0) {
-            set_session_limit_policy(&library_client, context.plan.shape.sessions_max).await;
+            set_session_limit_policy(&library_client, context.plan.shape.sessions_per_principal_max).await;
         }
         context.shared_state.progress.lock().connected_client_count += 1;
         Self { context, index_in_plan, library_client, single_node_clients: BTreeMap::new() }
@@ -185,9 +185,9 @@ impl SimClient {
 
     /// Waits until the cluster has recovered from all faults, and then creates, updates and reads a new
     /// session to check that requests succeed again.
-    async fn run_liveness_operations(&mut self) {
+    async fn run_liveness_check(&mut self) {
         let blackboard = self.context.shared_state.clone();
-        blackboard.wait_for_phase(|stage| *stage >= RunPhase::Liveness).await;
+        blackboard.wait_for_phase(|stage| *stage >= RunPhase::LivenessCheck).await;
         let plan = self.context.plan.clone();
         let region = self.context.region_index;
         let session = SessionId(plan.shape.sessions + region as u32);
@@ -200,9 +200,9 @@ impl SimClient {
                 action,
                 consistency: Consistency::LocalOne,
                 durability: Durability::Synced,
-                token: TokenChoice::Own,
-                shows: IdChoice::Newest,
-                repeated: false,
+                causal_token: CausalTokenChoice::NewestFromThisClient,
+                session_id_choice: SessionIdChoice::Newest,
+                is_sent_twice: false,
                 timeout_ms: LIVENESS_REQUEST_TIMEOUT_MS,
             };
             self.run_operation(operation_index, &operation).await;
@@ -218,7 +218,7 @@ impl SimClient {
             return;
         }
         // A forged token must name a partition, which is unknown until the session has been created.
-        if known.is_none() && operation.token == TokenChoice::Forged {
+        if known.is_none() && operation.causal_token == CausalTokenChoice::Forged {
             return;
         }
         let is_create = operation.action == Action::Create;
@@ -227,17 +227,18 @@ impl SimClient {
             return;
         }
         let causal_token = known.as_ref().and_then(|known| self.select_causal_token(operation, known));
-        let known = known.as_ref().filter(|_| operation.action.presents_session_id());
-        let presented_id =
-            known.map_or(IdVersion::Original, |known| known.id_versions.select_id(operation.shows));
-        let session_id = known.and_then(|known| known.secret_ids_by_version.get(&presented_id));
+        let known = known.as_ref().filter(|_| operation.action.sends_existing_session_id());
+        let presented_id = known.map_or(SessionIdVersion::Original, |known| {
+            known.id_versions.select_id(operation.session_id_choice)
+        });
+        let session_id = known.and_then(|known| known.session_ids_by_version.get(&presented_id));
         let planned_request = PlannedRequest {
             client: &self.library_client,
             cluster_shape: &context.plan.shape,
             operation,
             operation_index,
             session_id,
-            id_version: presented_id,
+            session_id_version: presented_id,
             causal_token,
         };
         context.recorder.record(RunEvent::RequestSent {
@@ -246,7 +247,7 @@ impl SimClient {
             presented_id,
         });
         let outcome = planned_request.send().await;
-        let retry_request = planned_request.build_retry_request().filter(|_| operation.repeated);
+        let retry_request = planned_request.build_retry_request().filter(|_| operation.is_sent_twice);
         if matches!(outcome, Err(sojourn_client::Error::Rotated(_))) {
             self.mark_id_replaced(operation.session, presented_id);
         }
@@ -268,14 +269,18 @@ impl SimClient {
         }
     }
 
-    fn select_causal_token(&self, operation: &PlannedOperation, known: &KnownSession) -> Option<CausalToken> {
-        match operation.token {
-            TokenChoice::None => None,
-            TokenChoice::Own => {
+    fn select_causal_token(
+        &self,
+        operation: &PlannedOperation,
+        known: &TrackedSession,
+    ) -> Option<CausalToken> {
+        match operation.causal_token {
+            CausalTokenChoice::None => None,
+            CausalTokenChoice::NewestFromThisClient => {
                 known.causal_tokens_by_client.get(&self.index_in_plan.unwrap_or(u16::MAX)).cloned()
             }
-            TokenChoice::Newest => Some(known.newest_causal_token.clone()),
-            TokenChoice::Forged => Some(request::forged_causal_token(known.partition)),
+            CausalTokenChoice::NewestFromAnyClient => Some(known.newest_causal_token.clone()),
+            CausalTokenChoice::Forged => Some(request::forged_causal_token(known.partition)),
         }
     }
 
@@ -291,7 +296,7 @@ impl SimClient {
         let failure = match outcome {
             Ok(success) => {
                 let node = context.resolve_replica_to_node(success.replica_id).await;
-                self.store_id_and_token(
+                self.save_session_id_and_causal_token(
                     operation_index,
                     operation,
                     success.new_session_id.as_ref(),
@@ -309,7 +314,7 @@ impl SimClient {
                     && operation.action == Action::Create
                 {
                     // The session was created despite the error, and will be replicated.
-                    self.store_id_and_token(
+                    self.save_session_id_and_causal_token(
                         operation_index,
                         operation,
                         partial.new_id.as_ref(),
@@ -330,13 +335,13 @@ impl SimClient {
     }
 
     /// Marks `id` as an outdated ID of `session`, after a node has reported that a rotation replaced it.
-    fn mark_id_replaced(&self, session: SessionId, id: IdVersion) {
+    fn mark_id_replaced(&self, session: SessionId, id: SessionIdVersion) {
         if let Some(known) = self.context.shared_state.progress.lock().known_sessions.get_mut(&session) {
-            known.id_versions.record_rejected(id);
+            known.id_versions.record_rejected_id(id);
         }
     }
 
-    fn store_id_and_token(
+    fn save_session_id_and_causal_token(
         &self,
         operation_index: usize,
         operation: &PlannedOperation,
@@ -346,10 +351,10 @@ impl SimClient {
         let mut state = self.context.shared_state.progress.lock();
         match (id, state.known_sessions.get_mut(&operation.session)) {
             (Some(id), Some(known)) if operation.action != Action::Create => {
-                known.add_rotated_id(IdVersion::FromRotation(operation_index), id.clone());
+                known.add_id_from_rotation(SessionIdVersion::FromRotation(operation_index), id.clone());
             }
             (Some(id), _) => {
-                let known = KnownSession::new(id.clone(), token.clone());
+                let known = TrackedSession::new(id.clone(), token.clone());
                 state.known_sessions.insert(operation.session, known);
             }
             (None, _) => {}
@@ -364,7 +369,7 @@ impl SimClient {
     async fn retry_on_same_node(
         &mut self,
         operation_index: usize,
-        presented_id: IdVersion,
+        presented_id: SessionIdVersion,
         node: NodeId,
         request: sojourn_proto::session::v1::UpdateRequest,
     ) {

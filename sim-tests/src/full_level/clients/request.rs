@@ -3,9 +3,9 @@
 use sojourn_client::{CausalToken, Client, Consistency, Durability, Error, SessionId as Secret};
 use sojourn_proto::session::v1 as pb;
 
-use super::super::content::{NAMESPACE, changes_for_action, observed_content, proto_changes_for_action};
+use super::super::content::{NAMESPACE, changes_for_action, proto_changes_for_action, to_observed_content};
 use crate::plan::{self, Action, ClusterShape, PlannedOperation};
-use crate::record::{IdVersion, ObservedState};
+use crate::record::{ObservedState, SessionIdVersion};
 
 /// The result of a successful request.
 pub(super) struct RequestSuccess {
@@ -29,7 +29,7 @@ pub(super) struct PlannedRequest<'a> {
     pub(super) session_id: Option<&'a Secret>,
     /// Which of the session's IDs the request sends: the original ID, or the ID that a later rotation
     /// assigned.
-    pub(super) id_version: IdVersion,
+    pub(super) session_id_version: SessionIdVersion,
     pub(super) causal_token: Option<CausalToken>,
 }
 
@@ -44,10 +44,10 @@ impl PlannedRequest<'_> {
         match (self.operation.action, self.session_id) {
             (Action::Create, _) => self.create_session().await,
             (Action::LogOutEverywhere { principal }, _) => self.send_global_logout(principal).await,
-            (Action::EndNamespace, _) => self.send_namespace_logout().await,
+            (Action::LogOutNamespace, _) => self.send_namespace_logout().await,
             (Action::Read, Some(id)) => self.read_session(id).await,
             (Action::Touch, Some(id)) => self.touch_session(id).await,
-            (Action::Rotate { grace_ms }, Some(id)) => self.rotate_session_id(id, grace_ms).await,
+            (Action::RotateId { grace_ms }, Some(id)) => self.rotate_session_id(id, grace_ms).await,
             (Action::Revoke, Some(id)) => self.revoke_session(id).await,
             (_, Some(id)) => self.update_session(id).await,
             (_, None) => Err(Error::NotFound),
@@ -64,7 +64,7 @@ impl PlannedRequest<'_> {
             .idempotency_key(idempotency_key_for(self.operation_index));
         let call = call.idle_timeout_ms(self.cluster_shape.idle_timeout_ms);
         let call = call.absolute_timeout_ms(self.cluster_shape.absolute_timeout_ms);
-        let created = with_write_options(call, self).await?;
+        let created = apply_write_options(call, self).await?;
         Ok(RequestSuccess {
             replica_id: created.replica_id,
             causal_token: created.token,
@@ -85,8 +85,8 @@ impl PlannedRequest<'_> {
             None => call,
         };
         let read = call.await?;
-        let id = Some(self.id_version).filter(|_| !read.id_replaced);
-        let observed_session = Some(ObservedState::Live(observed_content(&read.session, id)));
+        let id = Some(self.session_id_version).filter(|_| !read.id_replaced);
+        let observed_session = Some(ObservedState::Live(to_observed_content(&read.session, id)));
         Ok(RequestSuccess {
             replica_id: read.replica_id,
             causal_token: read.token,
@@ -96,7 +96,7 @@ impl PlannedRequest<'_> {
     }
 
     async fn touch_session(&self, id: &Secret) -> Result<RequestSuccess, Error> {
-        let touched = with_write_options(
+        let touched = apply_write_options(
             self.client.touch(NAMESPACE, id).idempotency_key(idempotency_key_for(self.operation_index)),
             self,
         )
@@ -115,7 +115,7 @@ impl PlannedRequest<'_> {
             .rotate(NAMESPACE, id)
             .grace_ms(grace_ms)
             .idempotency_key(idempotency_key_for(self.operation_index));
-        let rotated = with_write_options(call, self).await?;
+        let rotated = apply_write_options(call, self).await?;
         Ok(RequestSuccess {
             replica_id: rotated.replica_id,
             causal_token: rotated.token,
@@ -129,7 +129,7 @@ impl PlannedRequest<'_> {
             .client
             .revoke(NAMESPACE, id, "logout")
             .idempotency_key(idempotency_key_for(self.operation_index));
-        let revoked = with_write_options(call, self).await?;
+        let revoked = apply_write_options(call, self).await?;
         Ok(RequestSuccess {
             replica_id: revoked.replica_id,
             causal_token: revoked.token,
@@ -149,7 +149,7 @@ impl PlannedRequest<'_> {
             )
             .await?
             .replica_id;
-        Ok(self.logout_success(replica))
+        Ok(self.build_logout_result(replica))
     }
 
     async fn send_namespace_logout(&self) -> Result<RequestSuccess, Error> {
@@ -163,12 +163,12 @@ impl PlannedRequest<'_> {
             )
             .await?
             .replica_id;
-        Ok(self.logout_success(replica))
+        Ok(self.build_logout_result(replica))
     }
 
     /// Builds the result of a successful logout of all sessions of a principal or a namespace. These logouts
     /// return no causal token for a single session, so the result reuses the request's token.
-    fn logout_success(&self, replica_id: u32) -> RequestSuccess {
+    fn build_logout_result(&self, replica_id: u32) -> RequestSuccess {
         RequestSuccess {
             replica_id,
             causal_token: self.causal_token.clone().unwrap_or_default(),
@@ -183,7 +183,7 @@ impl PlannedRequest<'_> {
             .client
             .update(NAMESPACE, id, changes)
             .idempotency_key(idempotency_key_for(self.operation_index));
-        let updated = with_write_options(call, self).await?;
+        let updated = apply_write_options(call, self).await?;
         Ok(RequestSuccess {
             replica_id: updated.replica_id,
             causal_token: updated.token,
@@ -230,7 +230,7 @@ impl PlannedRequest<'_> {
 }
 
 /// Applies the planned consistency level, durability, timeout and causal token to a write.
-fn with_write_options<C: WriteBuilder>(call: C, request: &PlannedRequest<'_>) -> C {
+fn apply_write_options<C: WriteBuilder>(call: C, request: &PlannedRequest<'_>) -> C {
     let call = call.with_consistency_durability_and_timeout(
         request.write_consistency(),
         request.durability(),

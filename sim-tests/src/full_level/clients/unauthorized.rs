@@ -35,7 +35,7 @@ pub(super) async fn run_unauthorized_client(context: ClientContext) {
                 .known_sessions
                 .values()
                 .rev()
-                .filter_map(|known| known.secret_ids_by_version.values().next_back());
+                .filter_map(|known| known.session_ids_by_version.values().next_back());
             newest.cycle().nth(attempt % 7).cloned()
         };
         let Some(id) = id else { continue };

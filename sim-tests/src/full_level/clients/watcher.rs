@@ -66,11 +66,13 @@ impl FeedConsumer {
                 let revocation = self
                     .keys_revoked_before_creation_event
                     .take(&event.key)
-                    .and_then(|key| self.resolve_or_defer_revocation(key));
-                attribute_write_events(event, changed).into_iter().chain(revocation).collect()
+                    .and_then(|key| self.build_or_defer_revocation_event(key));
+                extract_attribute_write_events(event, changed).into_iter().chain(revocation).collect()
             }
-            WatchKind::Changed(changed) => attribute_write_events(event, changed),
-            WatchKind::Revoked { .. } => self.resolve_or_defer_revocation(event.key).into_iter().collect(),
+            WatchKind::Changed(changed) => extract_attribute_write_events(event, changed),
+            WatchKind::Revoked { .. } => {
+                self.build_or_defer_revocation_event(event.key).into_iter().collect()
+            }
             WatchKind::Missed { changes: true, .. } => vec![FeedEvent::WritesMissed],
             _ => Vec::new(),
         };
@@ -83,7 +85,7 @@ impl FeedConsumer {
 
     /// Returns a `FeedEvent::Revoked` for the session with the key `key`. If that session's creation event
     /// has not arrived yet, remembers the key for later and returns `None`.
-    fn resolve_or_defer_revocation(&mut self, key: [u8; 16]) -> Option<FeedEvent> {
+    fn build_or_defer_revocation_event(&mut self, key: [u8; 16]) -> Option<FeedEvent> {
         let session = self.sessions_by_key.get(&key);
         if session.is_none() {
             self.keys_revoked_before_creation_event.insert(key);
@@ -103,7 +105,7 @@ impl FeedConsumer {
     }
 }
 
-fn attribute_write_events(event: &WatchEvent, changed: &Changed) -> Vec<FeedEvent> {
+fn extract_attribute_write_events(event: &WatchEvent, changed: &Changed) -> Vec<FeedEvent> {
     let Some(at_ms) = event.at_ms else { return Vec::new() };
     let numbers = changed
         .attributes

@@ -31,20 +31,20 @@ pub(super) trait ActiveFault {
 /// A fault that is defined by two closures: one checks whether the fault has had an effect, and the other
 /// reverts the fault when it ends.
 pub(super) struct CallbackFault<F, E> {
-    pub(super) effect_check: F,
-    pub(super) on_end: E,
+    pub(super) has_had_effect_fn: F,
+    pub(super) revert_fn: E,
 }
 
 impl<F: Fn(&World) -> bool, E: FnMut(&mut World)> ActiveFault for CallbackFault<F, E> {
     fn has_had_effect(&self, world: &World) -> bool {
-        (self.effect_check)(world)
+        (self.has_had_effect_fn)(world)
     }
 
     fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
         if !ending {
             return Ok(FaultProgress::Active);
         }
-        (self.on_end)(world);
+        (self.revert_fn)(world);
         Ok(FaultProgress::Finished)
     }
 }
@@ -57,6 +57,6 @@ impl World {
     /// already reserved.
     pub(super) fn reserve_node_for_fault(&mut self, id: NodeId) -> Option<Arc<SimNode>> {
         let node = self.node(id).filter(|node| node.is_running())?;
-        self.nodes_reserved_by_faults.insert(id).then_some(node)
+        self.nodes_in_use_by_active_faults.insert(id).then_some(node)
     }
 }

@@ -49,7 +49,7 @@ impl ActiveFault for AddressChangeFault {
             return Ok(FaultProgress::Active);
         }
         for node in &self.nodes {
-            world.nodes_reserved_by_faults.remove(&node.id);
+            world.nodes_in_use_by_active_faults.remove(&node.id);
         }
         Ok(FaultProgress::Finished)
     }

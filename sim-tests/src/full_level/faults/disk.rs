@@ -31,8 +31,8 @@ pub(super) fn inject_disk_fault(world: &mut World, fault_index: usize, fault: &F
             node.disk_latency.set_extra_latency_ms(*by_ms);
             let slow_node = node.clone();
             Some(Box::new(CallbackFault {
-                effect_check: move |_: &World| slow_node.disk_latency.delayed_operation_count() > 0,
-                on_end: move |_: &mut World| node.disk_latency.set_extra_latency_ms(0),
+                has_had_effect_fn: move |_: &World| slow_node.disk_latency.delayed_operation_count() > 0,
+                revert_fn: move |_: &mut World| node.disk_latency.set_extra_latency_ms(0),
             }))
         }
         Fault::BitFlip { node } => inject_bit_flip(world, fault_index, *node),
@@ -49,12 +49,14 @@ fn inject_disk_failure(world: &mut World, node: NodeId, fail: impl Fn(&SimNode))
     fail(&node);
     let failing_node = node.clone();
     Some(Box::new(CallbackFault {
-        effect_check: move |_: &World| failing_node.disk_error_count.load(Ordering::Relaxed) > errors_before,
-        on_end: move |world: &mut World| {
+        has_had_effect_fn: move |_: &World| {
+            failing_node.disk_error_count.load(Ordering::Relaxed) > errors_before
+        },
+        revert_fn: move |world: &mut World| {
             world.cut_power(&node, Crash::Clean);
             repair_disk(&node);
             world.start_node(&node);
-            world.nodes_reserved_by_faults.remove(&node.id);
+            world.nodes_in_use_by_active_faults.remove(&node.id);
         },
     }))
 }
@@ -90,17 +92,17 @@ fn inject_disk_rollback(
     let was_rolled_back = Rc::new(Cell::new(false));
     let rollback_flag = was_rolled_back.clone();
     Some(Box::new(CallbackFault {
-        effect_check: move |_: &World| rollback_flag.get(),
-        on_end: move |world: &mut World| {
+        has_had_effect_fn: move |_: &World| rollback_flag.get(),
+        revert_fn: move |world: &mut World| {
             world.cut_power(&node, Crash::Clean);
             was_rolled_back.set(node.disk.lock().bytes() != backup.bytes());
             let restored = preserved_tree
                 .map_or_else(|| backup.copy(), |tree| backup.copy_with_tree_from(tree, &node.disk.lock()));
             *node.disk.lock() = restored;
-            let loss = DiskLoss::SinceBackup { fault_index };
+            let loss = DiskLoss::WritesSinceBackup { fault_index };
             world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss });
             world.start_node(&node);
-            world.nodes_reserved_by_faults.remove(&node.id);
+            world.nodes_in_use_by_active_faults.remove(&node.id);
         },
     }))
 }

@@ -9,7 +9,7 @@ use sojourn_node::store::Crash;
 use super::super::node::SimNode;
 use super::super::world::World;
 use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
-use super::membership::reserve_removable_node;
+use super::membership::reserve_node_for_removal;
 use crate::plan::Fault;
 use crate::record::{DiskLoss, NodeState, RunEvent};
 use crate::run_error::RunError;
@@ -20,7 +20,7 @@ const REMOVED_NODE_EXIT_TIMEOUT_US: u64 = 10_000_000;
 pub(super) fn inject_drain_fault(world: &mut World, fault: &Fault) -> MaybeActiveFault {
     let (Fault::DrainNode { node } | Fault::RetireNode { node }) = fault else { return None };
     let should_remove_after_handover = matches!(fault, Fault::RetireNode { .. });
-    let (node, replica) = reserve_removable_node(world, *node)?;
+    let (node, replica) = reserve_node_for_removal(world, *node)?;
     let drain_change = request_member_state_change(world, replica, MemberState::Draining);
     Some(Box::new(DrainFault {
         node,
@@ -64,11 +64,13 @@ enum DrainStep {
 impl DrainFault {
     /// Returns whether the draining node's latest status shows that it serves no partitions, and that other
     /// replicas have all of its data. A status counts only if it was received after `since_us`.
-    fn has_reported_handover(&self, world: &World, since_us: u64) -> bool {
+    fn has_node_reported_handover_complete(&self, world: &World, since_us: u64) -> bool {
         let state = world.shared_state.progress.lock();
         state.status_reports_by_node.get(&self.node.id).is_some_and(|report| {
             let serves_nothing = !report.is_ready && report.digests_by_partition.is_empty();
-            report.received_at_us > since_us && serves_nothing && report.unconfirmed_handover_count == 0
+            report.received_at_us > since_us
+                && serves_nothing
+                && report.unconfirmed_handover_partition_count == 0
         })
     }
 }
@@ -86,7 +88,7 @@ impl ActiveFault for DrainFault {
                 self.step = DrainStep::HandingOver(now_us)
             }
             DrainStep::HandingOver(since_us) => {
-                if !self.is_handover_complete && self.has_reported_handover(world, since_us) {
+                if !self.is_handover_complete && self.has_node_reported_handover_complete(world, since_us) {
                     self.is_handover_complete = true;
                     world.recorder.record(RunEvent::HandoverCompleted { node: self.node.id });
                 }
@@ -107,7 +109,7 @@ impl ActiveFault for DrainFault {
             DrainStep::AwaitingReactivation(change)
                 if changes_completed >= change && self.node.state() == NodeState::Up =>
             {
-                world.nodes_reserved_by_faults.remove(&self.node.id);
+                world.nodes_in_use_by_active_faults.remove(&self.node.id);
                 return Ok(FaultProgress::Finished);
             }
             DrainStep::AwaitingRemovalCommit(change) if changes_completed >= change => {
@@ -119,7 +121,7 @@ impl ActiveFault for DrainFault {
                     .recorder
                     .record(RunEvent::DiskDataLost { node: self.node.id, loss: DiskLoss::WholeDisk });
                 self.node.set_state(NodeState::Removed);
-                world.nodes_reserved_by_faults.remove(&self.node.id);
+                world.nodes_in_use_by_active_faults.remove(&self.node.id);
                 return Ok(FaultProgress::Finished);
             }
             _ => {}

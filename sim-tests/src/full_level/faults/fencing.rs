@@ -29,7 +29,7 @@ pub(super) fn inject_fencing_fault(
                 let node = removal.node.clone();
                 Box::new(FencingFault {
                     pending_removal: Some(removal),
-                    ..FencingFault::new(node, RejectedNodeOutcome::StayRemoved)
+                    ..FencingFault::new(node, FencedNodeFinalState::StayRemoved)
                 })
             })
         }
@@ -43,9 +43,9 @@ pub(super) fn inject_fencing_fault(
             let change = Change::SetState { replica, state: MemberState::Removed };
             let mut fencing_fault = FencingFault::new(
                 node,
-                RejectedNodeOutcome::RejoinAsNewReplica {
+                FencedNodeFinalState::RejoinAsNewReplica {
                     removal_change: change,
-                    removal_sequence_number: None,
+                    removal_request_number: None,
                 },
             );
             fencing_fault.rejection_timeout_start_us = Some(world.now_us());
@@ -74,22 +74,22 @@ pub(super) fn inject_fencing_fault(
 
 /// Returns a fault that checks that the cluster permanently rejects the newly added `node`.
 fn expect_node_rejection(world: &mut World, node: NodeId) -> MaybeActiveFault {
-    world.nodes_reserved_by_faults.insert(node);
+    world.nodes_in_use_by_active_faults.insert(node);
     world.shared_state.progress.lock().non_member_nodes.insert(node);
-    let mut fencing_fault = FencingFault::new(world.node(node)?, RejectedNodeOutcome::StayRemoved);
+    let mut fencing_fault = FencingFault::new(world.node(node)?, FencedNodeFinalState::StayRemoved);
     fencing_fault.rejection_timeout_start_us = Some(world.now_us());
     Some(Box::new(fencing_fault))
 }
 
 /// Whether a node that the cluster rejected stays out permanently, or rejoins as a new member when the fault
 /// ends.
-enum RejectedNodeOutcome {
+enum FencedNodeFinalState {
     StayRemoved,
     /// An operator removes the node's old replica ID from the cluster, and the node then joins with a new
     /// replica ID.
     RejoinAsNewReplica {
         removal_change: Change,
-        removal_sequence_number: Option<u64>,
+        removal_request_number: Option<u64>,
     },
 }
 
@@ -103,23 +103,23 @@ struct FencingFault {
     /// When the wait for the cluster to reject the node began, in microseconds. The wait begins when the node
     /// starts, and restarts while a network fault affects the node.
     rejection_timeout_start_us: Option<u64>,
-    was_rejected: bool,
-    was_wrongly_admitted: bool,
-    outcome_after_rejection: RejectedNodeOutcome,
+    was_node_rejected: bool,
+    was_node_wrongly_admitted: bool,
+    final_node_state: FencedNodeFinalState,
     is_rejoining: bool,
 }
 
 impl FencingFault {
-    fn new(node: Arc<SimNode>, outcome_after_rejection: RejectedNodeOutcome) -> Self {
+    fn new(node: Arc<SimNode>, final_node_state: FencedNodeFinalState) -> Self {
         let pending_removal = None;
         let rejection_timeout_start_us = None;
         Self {
             node,
             pending_removal,
             rejection_timeout_start_us,
-            was_rejected: false,
-            was_wrongly_admitted: false,
-            outcome_after_rejection,
+            was_node_rejected: false,
+            was_node_wrongly_admitted: false,
+            final_node_state,
             is_rejoining: false,
         }
     }
@@ -140,15 +140,15 @@ impl FencingFault {
     /// Performs the next step of readmitting a wiped node: first removes its old replica ID from the cluster,
     /// and then restarts it as a new member. Returns `true` once the node is ready.
     fn advance_rejoin(&mut self, world: &mut World) -> bool {
-        let RejectedNodeOutcome::RejoinAsNewReplica { removal_change, removal_sequence_number } =
-            &mut self.outcome_after_rejection
+        let FencedNodeFinalState::RejoinAsNewReplica { removal_change, removal_request_number } =
+            &mut self.final_node_state
         else {
             return true;
         };
         let removal_change = removal_change.clone();
-        let removal_sequence_number = *removal_sequence_number
+        let removal_request_number = *removal_request_number
             .get_or_insert_with(|| world.shared_state.request_membership_change(removal_change));
-        if world.shared_state.progress.lock().completed_membership_change_count < removal_sequence_number {
+        if world.shared_state.progress.lock().completed_membership_change_count < removal_request_number {
             return false;
         }
         if !self.is_rejoining {
@@ -162,7 +162,7 @@ impl FencingFault {
 
 impl ActiveFault for FencingFault {
     fn has_had_effect(&self, _: &World) -> bool {
-        self.was_rejected
+        self.was_node_rejected
     }
 
     fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
@@ -170,23 +170,23 @@ impl ActiveFault for FencingFault {
         let Some(timeout_start_us) = self.rejection_timeout_start_us else {
             return Ok(FaultProgress::Active);
         };
-        if !self.was_rejected && !self.is_rejoining {
-            self.was_rejected = matches!(self.node.process_state(), ProcessState::Failed(_));
+        if !self.was_node_rejected && !self.is_rejoining {
+            self.was_node_rejected = matches!(self.node.process_state(), ProcessState::Failed(_));
         }
         // Once the removal of its old replica has been requested, the node may legitimately join at any time.
         let may_join = matches!(
-            self.outcome_after_rejection,
-            RejectedNodeOutcome::RejoinAsNewReplica { removal_sequence_number: Some(_), .. }
+            self.final_node_state,
+            FencedNodeFinalState::RejoinAsNewReplica { removal_request_number: Some(_), .. }
         );
-        let must_be_rejected = !self.was_rejected && !may_join;
+        let must_be_rejected = !self.was_node_rejected && !may_join;
         let has_timed_out = world.now_us() > timeout_start_us + NODE_REJECTION_TIMEOUT_US;
         // A node with an old identity may serve until a peer rejects it. A wiped node has no replica ID, so
         // it must never serve.
-        let is_wiped = matches!(self.outcome_after_rejection, RejectedNodeOutcome::RejoinAsNewReplica { .. })
+        let is_wiped = matches!(self.final_node_state, FencedNodeFinalState::RejoinAsNewReplica { .. })
             && !self.is_rejoining
             && !may_join;
-        if is_wiped && !self.was_wrongly_admitted && self.node.state() == NodeState::Up {
-            self.was_wrongly_admitted = true;
+        if is_wiped && !self.was_node_wrongly_admitted && self.node.state() == NodeState::Up {
+            self.was_node_wrongly_admitted = true;
             world.recorder.record(RunEvent::FencingFailed { node: self.node.id });
         }
         if must_be_rejected && world.fault_layer.is_host_affected_by_fault(self.node.host) {
@@ -195,16 +195,16 @@ impl ActiveFault for FencingFault {
         } else if must_be_rejected
             && has_timed_out
             && self.node.state() == NodeState::Up
-            && !self.was_wrongly_admitted
+            && !self.was_node_wrongly_admitted
         {
-            self.was_wrongly_admitted = true;
+            self.was_node_wrongly_admitted = true;
             world.recorder.record(RunEvent::FencingFailed { node: self.node.id });
         }
         let is_decided = !must_be_rejected || has_timed_out;
         if !ending || !is_decided {
             return Ok(FaultProgress::Active);
         }
-        if matches!(self.outcome_after_rejection, RejectedNodeOutcome::StayRemoved) {
+        if matches!(self.final_node_state, FencedNodeFinalState::StayRemoved) {
             world.cut_power(&self.node, Crash::Clean);
             // Any writes that the node accepted before its rejection are lost.
             world.recorder.record(RunEvent::DiskDataLost { node: self.node.id, loss: DiskLoss::WholeDisk });
@@ -212,7 +212,7 @@ impl ActiveFault for FencingFault {
         } else if !self.advance_rejoin(world) {
             return Ok(FaultProgress::Active);
         }
-        world.nodes_reserved_by_faults.remove(&self.node.id);
+        world.nodes_in_use_by_active_faults.remove(&self.node.id);
         Ok(FaultProgress::Finished)
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn inject_fault(
         | Fault::ClockDrift { .. }
         | Fault::ClockStep { .. }
         | Fault::BootClockBack { .. }
-        | Fault::RollingRestart => power::inject_power_process_or_clock_fault(world, fault_index, fault),
+        | Fault::RollingRestart => power::inject_host_fault(world, fault_index, fault),
         Fault::FailedSync { .. }
         | Fault::DiskFull { .. }
         | Fault::DiskError { .. }

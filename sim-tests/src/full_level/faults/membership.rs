@@ -86,7 +86,7 @@ impl NodeRemoval {
     /// Starts removing a node from the cluster. Returns `None` if the node is not running, another fault has
     /// reserved it, or its region has no other ready node.
     pub(super) fn start(world: &mut World, node: NodeId) -> Option<Self> {
-        let (node, replica) = reserve_removable_node(world, node)?;
+        let (node, replica) = reserve_node_for_removal(world, node)?;
         let change = Change::SetState { replica, state: MemberState::Draining };
         let step = RemovalStep::AwaitingDrainCommit(world.shared_state.request_membership_change(change));
         Some(Self { node, replica, step })
@@ -121,12 +121,12 @@ impl NodeRemoval {
 /// Reserves a running node for a fault that will remove it from the cluster, and returns the node and its
 /// replica ID. Returns `None` unless the region has another node that is ready and is not reserved by a
 /// fault.
-pub(super) fn reserve_removable_node(world: &mut World, node: NodeId) -> Option<(Arc<SimNode>, ReplicaId)> {
+pub(super) fn reserve_node_for_removal(world: &mut World, node: NodeId) -> Option<(Arc<SimNode>, ReplicaId)> {
     let region = world.node(node)?.region_index;
     let others = world.nodes_in_region(region).into_iter().filter(|other| {
         other.id != node
             && other.state() == NodeState::Up
-            && !world.nodes_reserved_by_faults.contains(&other.id)
+            && !world.nodes_in_use_by_active_faults.contains(&other.id)
     });
     if others.count() == 0 {
         return None;
@@ -158,7 +158,7 @@ impl ActiveFault for RemoveNodeFault {
             world.cut_power(&node, Crash::Clean);
             world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::WholeDisk });
             node.set_state(NodeState::Removed);
-            world.nodes_reserved_by_faults.remove(&node.id);
+            world.nodes_in_use_by_active_faults.remove(&node.id);
         }
         Ok(if ending && self.is_node_removed { FaultProgress::Finished } else { FaultProgress::Active })
     }
@@ -166,21 +166,21 @@ impl ActiveFault for RemoveNodeFault {
 
 /// Wipes a node's disk and requests its removal. When the fault ends, the node rejoins under the same name.
 fn inject_node_replacement(world: &mut World, node: NodeId) -> MaybeActiveFault {
-    let (node, replica) = reserve_removable_node(world, node)?;
+    let (node, replica) = reserve_node_for_removal(world, node)?;
     world.cut_power(&node, Crash::Clean);
     *node.disk.lock() = SimDisk::new();
     world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::WholeDisk });
-    let removal_sequence_number = world
+    let removal_request_number = world
         .shared_state
         .request_membership_change(Change::SetState { replica, state: MemberState::Removed });
-    Some(Box::new(ReplaceNodeFault { node, removal_sequence_number, is_replacement_started: false }))
+    Some(Box::new(ReplaceNodeFault { node, removal_request_number, is_replacement_started: false }))
 }
 
 struct ReplaceNodeFault {
     node: Arc<SimNode>,
     /// The sequence number of the queued membership change that removes the wiped node's old replica ID from
     /// the cluster.
-    removal_sequence_number: u64,
+    removal_request_number: u64,
     is_replacement_started: bool,
 }
 
@@ -191,13 +191,13 @@ impl ActiveFault for ReplaceNodeFault {
 
     fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
         if self.is_replacement_started && self.node.state() == NodeState::Up {
-            world.nodes_reserved_by_faults.remove(&self.node.id);
+            world.nodes_in_use_by_active_faults.remove(&self.node.id);
             return Ok(FaultProgress::Finished);
         }
         if ending
             && !self.is_replacement_started
             && world.shared_state.progress.lock().completed_membership_change_count
-                >= self.removal_sequence_number
+                >= self.removal_request_number
         {
             self.is_replacement_started = true;
             world.start_node(&self.node);
@@ -213,13 +213,13 @@ fn inject_region_loss(world: &mut World, region_index: usize) -> MaybeActiveFaul
     let lost_nodes: Vec<_> =
         lost_nodes.into_iter().filter(|node| node.state() != NodeState::Removed).collect();
     let regions = world.plan.shape.regions.len();
-    let others_up = world
-        .member_nodes()
+    let others_up =
+        world.member_nodes().iter().filter(|node| node.region_index != region_index).all(|node| {
+            node.state() == NodeState::Up && !world.nodes_in_use_by_active_faults.contains(&node.id)
+        });
+    let is_region_intact = lost_nodes
         .iter()
-        .filter(|node| node.region_index != region_index)
-        .all(|node| node.state() == NodeState::Up && !world.nodes_reserved_by_faults.contains(&node.id));
-    let is_region_intact =
-        lost_nodes.iter().all(|node| node.is_running() && !world.nodes_reserved_by_faults.contains(&node.id));
+        .all(|node| node.is_running() && !world.nodes_in_use_by_active_faults.contains(&node.id));
     if regions < 3 || lost_nodes.is_empty() || !is_region_intact || !others_up {
         return None;
     }
@@ -227,7 +227,7 @@ fn inject_region_loss(world: &mut World, region_index: usize) -> MaybeActiveFaul
         lost_nodes.iter().map(|node| replica_id_of_node(world, node.id)).collect();
     let lost_replicas = lost_replicas?;
     for node in &lost_nodes {
-        world.nodes_reserved_by_faults.insert(node.id);
+        world.nodes_in_use_by_active_faults.insert(node.id);
         world.cut_power(node, Crash::Clean);
         world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::WholeDisk });
     }
@@ -235,8 +235,8 @@ fn inject_region_loss(world: &mut World, region_index: usize) -> MaybeActiveFaul
         lost_nodes,
         lost_replicas,
         region_index,
-        last_removal_sequence_number: None,
-        replacement_nodes: None,
+        last_removal_request_number: None,
+        add_replacements_fault: None,
     }))
 }
 
@@ -248,8 +248,8 @@ struct RegionLostFault {
     region_index: usize,
     /// The sequence number of the last membership change that removes a lost node. It is `None` until the
     /// removals have been requested.
-    last_removal_sequence_number: Option<u64>,
-    replacement_nodes: Option<AddNodesFault>,
+    last_removal_request_number: Option<u64>,
+    add_replacements_fault: Option<AddNodesFault>,
 }
 
 impl ActiveFault for RegionLostFault {
@@ -258,28 +258,27 @@ impl ActiveFault for RegionLostFault {
     }
 
     fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
-        if let Some(joining) = &mut self.replacement_nodes {
+        if let Some(joining) = &mut self.add_replacements_fault {
             return joining.advance(world, ending);
         }
         if !ending {
             return Ok(FaultProgress::Active);
         }
-        let Some(removal_sequence) = self.last_removal_sequence_number else {
+        let Some(removal_sequence) = self.last_removal_request_number else {
             for replica in &self.lost_replicas {
                 let change = Change::SetState { replica: *replica, state: MemberState::Removed };
-                self.last_removal_sequence_number =
-                    Some(world.shared_state.request_membership_change(change));
+                self.last_removal_request_number = Some(world.shared_state.request_membership_change(change));
             }
             return Ok(FaultProgress::Active);
         };
         if world.shared_state.progress.lock().completed_membership_change_count >= removal_sequence {
             for node in &self.lost_nodes {
                 node.set_state(NodeState::Removed);
-                world.nodes_reserved_by_faults.remove(&node.id);
+                world.nodes_in_use_by_active_faults.remove(&node.id);
             }
             let added: Result<_, _> =
                 self.lost_nodes.iter().map(|_| add_empty_node(world, self.region_index)).collect();
-            self.replacement_nodes = Some(AddNodesFault { added_nodes: added? });
+            self.add_replacements_fault = Some(AddNodesFault { added_nodes: added? });
         }
         Ok(FaultProgress::Active)
     }

@@ -29,7 +29,7 @@ struct RunningFault {
     fault_index: usize,
     class: FaultClass,
     ends_at_us: u64,
-    is_effect_recorded: bool,
+    has_recorded_fault_effect: bool,
     /// Whether the fault's planned duration has elapsed. The fault may still need more simulation steps to
     /// clean up.
     has_duration_elapsed: bool,
@@ -55,24 +55,24 @@ impl FaultScheduler {
             if let Some(handler) = inject::inject_fault(world, fault_index, &planned.fault)? {
                 let class = planned.fault.class();
                 world.recorder.record(RunEvent::FaultStarted { fault_index, class });
-                let is_effect_recorded = false;
+                let has_recorded_fault_effect = false;
                 let has_duration_elapsed = false;
                 self.running_faults.push(RunningFault {
                     fault_index,
                     class,
                     ends_at_us,
-                    is_effect_recorded,
+                    has_recorded_fault_effect,
                     has_duration_elapsed,
                     handler,
                 });
             }
         }
-        let observed_faults = world.fault_layer.take_effective_fault_indexes();
+        let observed_faults = world.fault_layer.take_faults_with_observed_effect();
         for running in &mut self.running_faults {
-            if !running.is_effect_recorded
+            if !running.has_recorded_fault_effect
                 && (observed_faults.contains(&running.fault_index) || running.handler.has_had_effect(world))
             {
-                running.is_effect_recorded = true;
+                running.has_recorded_fault_effect = true;
                 world.recorder.record(RunEvent::FaultTookEffect {
                     fault_index: running.fault_index,
                     class: running.class,
@@ -87,7 +87,7 @@ impl FaultScheduler {
                 continue;
             }
             // Some faults, such as a restore, take effect only in their final step.
-            if !running.is_effect_recorded && running.handler.has_had_effect(world) {
+            if !running.has_recorded_fault_effect && running.handler.has_had_effect(world) {
                 world.recorder.record(RunEvent::FaultTookEffect {
                     fault_index: running.fault_index,
                     class: running.class,

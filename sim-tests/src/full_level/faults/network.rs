@@ -29,12 +29,15 @@ pub(super) fn inject_network_fault(world: &mut World, fault_index: usize, fault:
         Fault::OneWay { from, to } => {
             inject_link_effect(world, fault_index, &one_way_link(world, *from, *to)?, LinkEffect::Drop)
         }
-        Fault::Clog { from, to } => {
-            inject_link_effect(world, fault_index, &one_way_link(world, *from, *to)?, LinkEffect::HoldBack)
-        }
+        Fault::Clog { from, to } => inject_link_effect(
+            world,
+            fault_index,
+            &one_way_link(world, *from, *to)?,
+            LinkEffect::HoldUntilFaultEnds,
+        ),
         Fault::Loss { permille } => {
             world.fault_layer.set_packet_loss(fault_index, *permille);
-            fault_layer_placeholder()
+            new_no_op_active_fault()
         }
         Fault::Delay { extra_ms } => inject_cross_region_delay(world, fault_index, *extra_ms),
         Fault::Reset { a, b } => {
@@ -42,8 +45,8 @@ pub(super) fn inject_network_fault(world: &mut World, fault_index: usize, fault:
             let b = world.node(*b)?.host;
             let hit = world.fault_layer.reset_connections(a, b);
             hit.then_some(Box::new(CallbackFault {
-                effect_check: |_: &World| true,
-                on_end: |_: &mut World| {},
+                has_had_effect_fn: |_: &World| true,
+                revert_fn: |_: &mut World| {},
             }))
         }
         Fault::Overload { region } => inject_overload(world, usize::from(*region)),
@@ -60,8 +63,8 @@ fn inject_cross_region_delay(world: &mut World, fault_index: usize, extra_ms: u6
     world.fault_layer.add_link_effect(fault_index, &links.collect::<Vec<_>>(), LinkEffect::Delay);
     world.set_extra_wan_latency_ms(extra_ms);
     Some(Box::new(CallbackFault {
-        effect_check: |_: &World| false,
-        on_end: |world: &mut World| world.set_extra_wan_latency_ms(0),
+        has_had_effect_fn: |_: &World| false,
+        revert_fn: |world: &mut World| world.set_extra_wan_latency_ms(0),
     }))
 }
 
@@ -69,13 +72,13 @@ fn inject_overload(world: &mut World, region: usize) -> MaybeActiveFault {
     if world.shared_state.overloaded_region.borrow().is_some() {
         return None;
     }
-    let successes_before = world.shared_state.progress.lock().successful_load_request_count;
+    let successes_before = world.shared_state.progress.lock().successful_overload_request_count;
     world.shared_state.overloaded_region.send_replace(Some(region));
     Some(Box::new(CallbackFault {
-        effect_check: move |world: &World| {
-            world.shared_state.progress.lock().successful_load_request_count > successes_before
+        has_had_effect_fn: move |world: &World| {
+            world.shared_state.progress.lock().successful_overload_request_count > successes_before
         },
-        on_end: |world: &mut World| {
+        revert_fn: |world: &mut World| {
             world.shared_state.overloaded_region.send_replace(None);
         },
     }))
@@ -91,20 +94,20 @@ fn inject_link_effect(
         return None;
     }
     world.fault_layer.add_link_effect(fault_index, links, effect);
-    fault_layer_placeholder()
+    new_no_op_active_fault()
 }
 
 /// Returns an `ActiveFault` that does nothing, for network faults that `NetworkFaultLayer` implements
 /// entirely. That layer reports when the fault affects a message, and `FaultScheduler` clears the fault when
 /// it ends.
-fn fault_layer_placeholder() -> MaybeActiveFault {
-    Some(Box::new(CallbackFault { effect_check: |_: &World| false, on_end: |_: &mut World| {} }))
+fn new_no_op_active_fault() -> MaybeActiveFault {
+    Some(Box::new(CallbackFault { has_had_effect_fn: |_: &World| false, revert_fn: |_: &mut World| {} }))
 }
 
 fn to_link_effect(mode: NetworkPartitionMode) -> LinkEffect {
     match mode {
         NetworkPartitionMode::Drop => LinkEffect::Drop,
-        NetworkPartitionMode::Hold => LinkEffect::HoldBack,
+        NetworkPartitionMode::Hold => LinkEffect::HoldUntilFaultEnds,
     }
 }
 

@@ -17,11 +17,7 @@ use crate::run_error::RunError;
 /// next node.
 const NODE_RESTART_TIMEOUT_US: u64 = 30_000_000;
 
-pub(super) fn inject_power_process_or_clock_fault(
-    world: &mut World,
-    fault_index: usize,
-    fault: &Fault,
-) -> MaybeActiveFault {
+pub(super) fn inject_host_fault(world: &mut World, fault_index: usize, fault: &Fault) -> MaybeActiveFault {
     match fault {
         Fault::PowerLoss { node, torn } => {
             let seed = world.plan.seed.wrapping_add(fault_index as u64);
@@ -51,11 +47,11 @@ pub(super) fn inject_power_process_or_clock_fault(
             node.clock.set_drift_ppm(*ppm);
             let skewed_node = node.clone();
             Some(Box::new(CallbackFault {
-                effect_check: move |_: &World| {
-                    skewed_node.clock.was_read_since_change()
+                has_had_effect_fn: move |_: &World| {
+                    skewed_node.clock.was_read_since_skew_changed()
                         && skewed_node.clock.offset_ms() != skewed_node.planned_clock_offset_ms
                 },
-                on_end: move |_: &mut World| node.clock.set_offset_ms(node.planned_clock_offset_ms),
+                revert_fn: move |_: &mut World| node.clock.set_offset_ms(node.planned_clock_offset_ms),
             }))
         }
         Fault::ClockStep { node, by_ms } => inject_clock_step(world, *node, *by_ms),
@@ -66,10 +62,10 @@ pub(super) fn inject_power_process_or_clock_fault(
             world.start_node(&node);
             let skewed_node = node.clone();
             Some(Box::new(CallbackFault {
-                effect_check: move |_: &World| skewed_node.clock.was_read_since_change(),
-                on_end: move |world: &mut World| {
+                has_had_effect_fn: move |_: &World| skewed_node.clock.was_read_since_skew_changed(),
+                revert_fn: move |world: &mut World| {
                     node.clock.set_offset_ms(node.planned_clock_offset_ms);
-                    world.nodes_reserved_by_faults.remove(&node.id);
+                    world.nodes_in_use_by_active_faults.remove(&node.id);
                 },
             }))
         }
@@ -87,8 +83,8 @@ fn inject_clock_step(world: &World, node: NodeId, by_ms: i64) -> MaybeActiveFaul
     node.clock.shift_wall_clock(by_ms);
     let skewed_node = node.clone();
     Some(Box::new(CallbackFault {
-        effect_check: move |_: &World| skewed_node.clock.was_read_since_change(),
-        on_end: move |_: &mut World| node.clock.set_offset_ms(node.planned_clock_offset_ms),
+        has_had_effect_fn: move |_: &World| skewed_node.clock.was_read_since_skew_changed(),
+        revert_fn: move |_: &mut World| node.clock.set_offset_ms(node.planned_clock_offset_ms),
     }))
 }
 
@@ -101,11 +97,11 @@ pub(super) fn inject_power_loss(
 ) -> MaybeActiveFault {
     nodes.iter().for_each(|node| world.cut_power(node, crash));
     Some(Box::new(CallbackFault {
-        effect_check: |_: &World| true,
-        on_end: move |world: &mut World| {
+        has_had_effect_fn: |_: &World| true,
+        revert_fn: move |world: &mut World| {
             for node in &nodes {
                 world.start_node(node);
-                world.nodes_reserved_by_faults.remove(&node.id);
+                world.nodes_in_use_by_active_faults.remove(&node.id);
             }
         },
     }))
@@ -117,17 +113,17 @@ fn inject_pause(world: &mut World, fault_index: usize, node: NodeId) -> MaybeAct
     world.fault_layer.add_link_effect(
         fault_index,
         &links_between(&[node.host], &others),
-        LinkEffect::HoldBack,
+        LinkEffect::HoldUntilFaultEnds,
     );
     node.freezer.set_frozen(true);
     node.set_state(NodeState::Paused);
     let frozen = node.clone();
     Some(Box::new(CallbackFault {
-        effect_check: move |_: &World| frozen.freezer.was_any_task_blocked(),
-        on_end: move |world: &mut World| {
+        has_had_effect_fn: move |_: &World| frozen.freezer.did_any_task_wait_on_freeze(),
+        revert_fn: move |world: &mut World| {
             node.freezer.set_frozen(false);
             node.set_state(NodeState::Unready);
-            world.nodes_reserved_by_faults.remove(&node.id);
+            world.nodes_in_use_by_active_faults.remove(&node.id);
         },
     }))
 }
@@ -169,7 +165,7 @@ impl ActiveFault for RollingRestartFault {
         }
         let is_ready_again = node.start_count() > start_count && node.state() == NodeState::Up;
         if is_ready_again || has_timed_out {
-            world.nodes_reserved_by_faults.remove(&node.id);
+            world.nodes_in_use_by_active_faults.remove(&node.id);
         } else {
             self.current_restart = Some((node, start_count, since_us));
         }

@@ -4,24 +4,24 @@
 //! member, or one of two keys that are written together.
 
 use super::RedisOperation;
-use crate::plan::redis::{KeyKind, SLOTS_PER_HASH_OR_SET, WorkloadCommand};
+use crate::plan::redis::{ELEMENTS_PER_HASH_OR_SET, KeyKind, WorkloadCommand};
 use crate::record::RedisReply;
 
 /// The value of a Redis string, hash field or set member, or `None` if it is absent. Each test request writes
 /// its own request ID as the value.
-pub(crate) type SlotValue = Option<usize>;
+pub(crate) type KeyElementValue = Option<usize>;
 
 /// What a Redis reply reveals about the value of one string, hash field or set member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ObservedValue {
-    Exactly(SlotValue),
+    Exactly(KeyElementValue),
     PresentWithAnyValue,
     /// The value is absent, or was written by a request other than the one with this ID.
     NotWrittenBy(usize),
 }
 
 impl ObservedValue {
-    pub(super) fn matches(self, value: SlotValue) -> bool {
+    pub(super) fn matches(self, value: KeyElementValue) -> bool {
         match self {
             Self::Exactly(seen) => seen == value,
             Self::PresentWithAnyValue => value.is_some(),
@@ -30,23 +30,23 @@ impl ObservedValue {
     }
 }
 
-fn slot_numbers(kind: KeyKind) -> std::ops::Range<u8> {
+fn element_indexes_for_key_kind(kind: KeyKind) -> std::ops::Range<u8> {
     match kind {
-        KeyKind::Hash | KeyKind::Set => 0..SLOTS_PER_HASH_OR_SET,
-        KeyKind::Pair => 0..2,
+        KeyKind::Hash | KeyKind::Set => 0..ELEMENTS_PER_HASH_OR_SET,
+        KeyKind::AtomicKeyPair => 0..2,
         _ => 0..1,
     }
 }
 
 /// Returns the elements of a key (its string value, hash fields or set members) that `operation` wrote, as
 /// `(element index, new value)` pairs. For a failed operation, returns what it may have written.
-pub(super) fn written_slots(operation: &RedisOperation) -> Vec<(u8, SlotValue)> {
+pub(super) fn elements_written_by(operation: &RedisOperation) -> Vec<(u8, KeyElementValue)> {
     let own_value = Some(operation.request.id);
     let write_all_slots =
-        |value| slot_numbers(operation.request.key.kind).map(|slot| (slot, value)).collect();
+        |value| element_indexes_for_key_kind(operation.request.key.kind).map(|slot| (slot, value)).collect();
     match (operation.request.command, &operation.reply) {
-        (WorkloadCommand::Read | WorkloadCommand::WatchPair | WorkloadCommand::Increment, _)
-        | (WorkloadCommand::SetIfAbsent(_) | WorkloadCommand::CommitWatchedPair(_), RedisReply::Nil)
+        (WorkloadCommand::Read | WorkloadCommand::WatchAndReadKeyPair | WorkloadCommand::Increment, _)
+        | (WorkloadCommand::SetIfAbsent(_) | WorkloadCommand::CommitWatchedKeyPair(_), RedisReply::Nil)
         | (
             WorkloadCommand::ReleaseLock(_) | WorkloadCommand::RemoveFieldOrMember(_),
             RedisReply::Integer(0),
@@ -64,7 +64,7 @@ pub(super) fn written_slots(operation: &RedisOperation) -> Vec<(u8, SlotValue)> 
 /// index, value)` pairs. An element is a string value, a hash field or a set member.
 ///
 /// Returns `None` if the reply is not a valid Redis reply to the command.
-pub(super) fn observed_slots(
+pub(super) fn elements_observed_by(
     operation: &RedisOperation,
     others: &[&RedisOperation],
 ) -> Option<Vec<(u8, ObservedValue)>> {
@@ -74,29 +74,32 @@ pub(super) fn observed_slots(
     Some(match (operation.request.command, kind, &operation.reply) {
         (_, KeyKind::Counter, _)
         | (WorkloadCommand::Set(_), _, Text(_))
-        | (WorkloadCommand::CommitWatchedPair(_), _, Nil) => Vec::new(),
+        | (WorkloadCommand::CommitWatchedKeyPair(_), _, Nil) => Vec::new(),
         // A transaction commits only if the watched keys still have the values that were read.
-        (WorkloadCommand::CommitWatchedPair(watch), _, Array(_)) => {
-            observed_slots(others.iter().find(|other| other.request.id == watch)?, others)?
+        (WorkloadCommand::CommitWatchedKeyPair(watch), _, Array(_)) => {
+            elements_observed_by(others.iter().find(|other| other.request.id == watch)?, others)?
         }
-        (_, KeyKind::Pair, Array(items)) if items.len() == 2 => {
-            vec![(0, parse_exact_value(&items[0])?), (1, parse_exact_value(&items[1])?)]
+        (_, KeyKind::AtomicKeyPair, Array(items)) if items.len() == 2 => {
+            vec![(0, parse_observed_value(&items[0])?), (1, parse_observed_value(&items[1])?)]
         }
         (WorkloadCommand::Read, KeyKind::Hash | KeyKind::Set, Array(items)) => {
-            let mut observed: Vec<_> = slot_numbers(kind).map(|slot| (slot, ABSENT)).collect();
+            let mut observed: Vec<_> =
+                element_indexes_for_key_kind(kind).map(|slot| (slot, ABSENT)).collect();
             for entry in items.chunks(if kind == KeyKind::Hash { 2 } else { 1 }) {
                 let value =
-                    entry.get(1).map_or(Some(ObservedValue::PresentWithAnyValue), parse_exact_value)?;
+                    entry.get(1).map_or(Some(ObservedValue::PresentWithAnyValue), parse_observed_value)?;
                 observed.get_mut(parse_number(&entry[0])?)?.1 = value;
             }
             observed
         }
         (WorkloadCommand::Read | WorkloadCommand::GetSet | WorkloadCommand::GetDel, _, reply) => {
-            vec![(0, parse_exact_value(reply)?)]
+            vec![(0, parse_observed_value(reply)?)]
         }
         (WorkloadCommand::SetIfAbsent(_), _, Text(_)) => vec![(0, ABSENT)],
         (WorkloadCommand::SetIfAbsent(_), _, Nil) => vec![(0, ObservedValue::PresentWithAnyValue)],
-        (WorkloadCommand::Delete, _, Integer(0)) => slot_numbers(kind).map(|slot| (slot, ABSENT)).collect(),
+        (WorkloadCommand::Delete, _, Integer(0)) => {
+            element_indexes_for_key_kind(kind).map(|slot| (slot, ABSENT)).collect()
+        }
         (WorkloadCommand::Delete, KeyKind::Hash | KeyKind::Set, Integer(1)) => Vec::new(),
         (WorkloadCommand::Delete, _, Integer(1)) => vec![(0, ObservedValue::PresentWithAnyValue)],
         (WorkloadCommand::PutFieldOrMember(slot), _, Integer(1))
@@ -117,7 +120,7 @@ pub(super) fn observed_slots(
     })
 }
 
-fn parse_exact_value(reply: &RedisReply) -> Option<ObservedValue> {
+fn parse_observed_value(reply: &RedisReply) -> Option<ObservedValue> {
     match reply {
         RedisReply::Nil => Some(ObservedValue::Exactly(None)),
         _ => parse_number(reply).map(|id| ObservedValue::Exactly(Some(id))),

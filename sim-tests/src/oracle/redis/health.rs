@@ -65,7 +65,7 @@ struct RegionHealth {
     has_added_nodes: bool,
     impairments: Vec<(RegionImpairment, TimeSpan)>,
     /// The periods in which the region is not required to behave like a single Redis server.
-    periods_without_guarantees: Vec<TimeSpan>,
+    periods_without_redis_semantics: Vec<TimeSpan>,
 }
 
 /// Records when faults degraded each region. The Redis checks use it to tell when a region was required to
@@ -109,15 +109,15 @@ impl ClusterHealthHistory {
             }
         }
         for region in &mut health.regions {
-            region.periods_without_guarantees =
-                region.compute_periods_without_guarantees(plan.shape.replicas_per_region as usize);
+            region.periods_without_redis_semantics =
+                region.find_periods_without_redis_semantics(plan.shape.replicas_per_region as usize);
         }
         health
     }
 
     /// Returns whether two operations ran in the same region, and that region had to behave like a single
     /// Redis server throughout both.
-    pub(crate) fn must_act_as_single_server(&self, a: &RedisOperation, b: &RedisOperation) -> bool {
+    pub(crate) fn must_act_as_single_server_for_both(&self, a: &RedisOperation, b: &RedisOperation) -> bool {
         a.request.region_index == b.request.region_index
             && self.must_act_as_single_server_during(
                 a.request.region_index,
@@ -136,7 +136,7 @@ impl ClusterHealthHistory {
         // An exemption that starts just after the interval also counts, because a write may still be in
         // flight to a replica.
         !self.regions[region]
-            .periods_without_guarantees
+            .periods_without_redis_semantics
             .iter()
             .any(|span| span.overlaps(from_us, until_us + WRITE_IN_FLIGHT_US_MAX))
     }
@@ -272,7 +272,7 @@ impl RegionHealth {
             && (self.has_added_nodes || self.initial_nodes.iter().any(is_right))
     }
 
-    fn compute_periods_without_guarantees(&self, replicas: usize) -> Vec<TimeSpan> {
+    fn find_periods_without_redis_semantics(&self, replicas: usize) -> Vec<TimeSpan> {
         let copies = replicas.min(self.initial_nodes.len());
         let mut exempt = Vec::new();
         for (impairment, span) in &self.impairments {

@@ -40,7 +40,7 @@ pub(crate) struct RedisOperation {
     pub(crate) reply: RedisReply,
     /// Whether the request is a read that checks the key's final value at the end of the run, after all
     /// replicas have converged.
-    pub(crate) is_final_read: bool,
+    pub(crate) is_end_of_run_read: bool,
 }
 
 impl RedisOperation {
@@ -49,7 +49,7 @@ impl RedisOperation {
     }
 
     pub(crate) fn is_read(&self) -> bool {
-        matches!(self.request.command, WorkloadCommand::Read | WorkloadCommand::WatchPair)
+        matches!(self.request.command, WorkloadCommand::Read | WorkloadCommand::WatchAndReadKeyPair)
     }
 
     /// Returns whether the command may delete its key.
@@ -94,7 +94,7 @@ pub(crate) struct RedisHistory {
     initial_rebalancing_end_us: BTreeMap<NodeId, u64>,
     event_count: u64,
     has_chaos_phase_started: bool,
-    is_comparison_phase: bool,
+    is_in_replica_comparison_phase: bool,
 }
 
 impl RedisHistory {
@@ -104,7 +104,7 @@ impl RedisHistory {
         match event {
             RunEvent::PhaseStarted(phase) => {
                 self.has_chaos_phase_started |= *phase == Phase::Chaos;
-                self.is_comparison_phase = *phase == Phase::Comparison;
+                self.is_in_replica_comparison_phase = *phase == Phase::ReplicaComparison;
             }
             RunEvent::NodeSampled { node, sample } => {
                 let layout_ready_us =
@@ -120,7 +120,7 @@ impl RedisHistory {
                     acknowledged_at: END_OF_TIME,
                     returned_at_us: at_us,
                     reply: RedisReply::Failed("the run ended".to_owned()),
-                    is_final_read: self.is_comparison_phase,
+                    is_end_of_run_read: self.is_in_replica_comparison_phase,
                 };
                 self.operations_by_request_id.insert(request.id, operation);
             }
@@ -168,16 +168,19 @@ impl Oracle {
             return counts;
         }
         let health = ClusterHealthHistory::new(&self.plan, &self.redis_history);
-        for operation in
-            self.redis_history.operations_by_request_id.values().filter(|operation| !operation.is_final_read)
+        for operation in self
+            .redis_history
+            .operations_by_request_id
+            .values()
+            .filter(|operation| !operation.is_end_of_run_read)
         {
             if !operation.is_acknowledged() {
                 counts.unknown_outcome_count += 1;
                 continue;
             }
             counts.acknowledged_count += 1;
-            counts.fully_guaranteed_count +=
-                u64::from(health.must_act_as_single_server(operation, operation));
+            counts.count_with_full_guarantees +=
+                u64::from(health.must_act_as_single_server_for_both(operation, operation));
             if !operation.is_read() {
                 counts.faults_during_writes.extend(health.faults_active_throughout(operation));
             }

@@ -4,7 +4,7 @@
 //! Replies are checked against writes and not against each other, because an unacknowledged write may be
 //! visible on one node before another.
 
-use super::effects::{self, ObservedValue, SlotValue};
+use super::effects::{self, KeyElementValue, ObservedValue};
 use super::{ClusterHealthHistory, RedisOperation};
 use crate::oracle::{Oracle, WritePersistence};
 use crate::plan::redis::{KeyKind, WorkloadCommand, WorkloadKey};
@@ -14,10 +14,10 @@ use crate::record::RedisReply;
 const ABANDONED_REQUEST_DURATION_US_MAX: u64 = 30_000_000;
 
 /// A write to one element of a Redis key: its string value, a hash field or a set member.
-struct SlotWrite<'a> {
+struct KeyElementWrite<'a> {
     operation: &'a RedisOperation,
-    slot: u8,
-    value: SlotValue,
+    element_index: u8,
+    value: KeyElementValue,
     /// Whether the write is known to have taken effect. This requires that it was acknowledged and was not a
     /// no-op. It is false if the node may have discarded the write because the session had been logged out.
     is_certainly_applied: bool,
@@ -25,9 +25,9 @@ struct SlotWrite<'a> {
 
 /// The value that a Redis reply showed for one element of a key: its string value, a hash field or a set
 /// member.
-pub(crate) struct SlotObservation<'a> {
+pub(crate) struct KeyElementObservation<'a> {
     pub(crate) operation: &'a RedisOperation,
-    pub(crate) slot: u8,
+    pub(crate) element_index: u8,
     pub(crate) observed_value: ObservedValue,
 }
 
@@ -36,11 +36,11 @@ pub(crate) struct KeyHistory<'a> {
     pub(crate) key: WorkloadKey,
     /// The operations on the key, in the order in which they were sent.
     pub(crate) operations: Vec<&'a RedisOperation>,
-    pub(crate) observations: Vec<SlotObservation<'a>>,
+    pub(crate) observations: Vec<KeyElementObservation<'a>>,
     /// The operations whose reply is not a valid Redis reply to their command.
     pub(crate) operations_with_malformed_reply: Vec<&'a RedisOperation>,
     pub(crate) cluster_health: &'a ClusterHealthHistory,
-    writes: Vec<SlotWrite<'a>>,
+    writes: Vec<KeyElementWrite<'a>>,
     oracle: &'a Oracle,
 }
 
@@ -65,21 +65,27 @@ impl<'a> KeyHistory<'a> {
             let is_noop = key.kind == KeyKind::Set && operation.reply == RedisReply::Integer(0);
             let is_certainly_applied =
                 operation.is_acknowledged() && !is_noop && !history.may_be_discarded_as_stale(operation);
-            for (slot, value) in effects::written_slots(operation) {
-                history.writes.push(SlotWrite { operation, slot, value, is_certainly_applied });
+            for (element_index, value) in effects::elements_written_by(operation) {
+                history.writes.push(KeyElementWrite {
+                    operation,
+                    element_index,
+                    value,
+                    is_certainly_applied,
+                });
             }
             if operation.is_acknowledged() {
-                let Some(observed_value) = effects::observed_slots(operation, &history.operations) else {
+                let Some(observed_value) = effects::elements_observed_by(operation, &history.operations)
+                else {
                     history.operations_with_malformed_reply.push(operation);
                     continue;
                 };
-                history.observations.extend(
-                    observed_value.into_iter().map(|(slot, observed_value)| SlotObservation {
+                history.observations.extend(observed_value.into_iter().map(
+                    |(element_index, observed_value)| KeyElementObservation {
                         operation,
-                        slot,
+                        element_index,
                         observed_value,
-                    }),
-                );
+                    },
+                ));
             }
         }
         history
@@ -105,12 +111,12 @@ impl<'a> KeyHistory<'a> {
     /// An empty list means that no write explains the reply, which is a consistency violation.
     pub(crate) fn possible_source_writes(
         &self,
-        observation: &SlotObservation<'_>,
+        observation: &KeyElementObservation<'_>,
     ) -> Vec<Option<&'a RedisOperation>> {
         let reader = observation.operation;
         let writes = || {
             self.writes.iter().filter(|write| {
-                write.slot == observation.slot
+                write.element_index == observation.element_index
                     && write.operation.request.id != reader.request.id
                     && !reader.precedes(write.operation)
             })
@@ -124,8 +130,7 @@ impl<'a> KeyHistory<'a> {
             sources.push(None);
         }
         for write in writes() {
-            let (may_be_live, may_have_expired) =
-                self.may_be_live_and_may_be_expired(write.operation, reader);
+            let (may_be_live, may_have_expired) = self.possible_expiry_states(write.operation, reader);
             let matches = may_be_live && observation.observed_value.matches(write.value)
                 || may_have_expired && observation.observed_value.matches(None);
             if matches && !visible.iter().any(|newer| self.certainly_supersedes(newer, write, reader)) {
@@ -137,25 +142,26 @@ impl<'a> KeyHistory<'a> {
 
     /// Returns whether `operation` is known to have overwritten the given element of the key. An element is a
     /// string value, a hash field or a set member.
-    pub(crate) fn certainly_overwrites_slot(&self, operation: &RedisOperation, slot: u8) -> bool {
-        let is_from_operation = |write: &SlotWrite<'_>| write.operation.request.id == operation.request.id;
-        self.writes
-            .iter()
-            .any(|write| is_from_operation(write) && write.slot == slot && write.is_certainly_applied)
+    pub(crate) fn certainly_overwrites_element(&self, operation: &RedisOperation, element_index: u8) -> bool {
+        let is_from_operation =
+            |write: &KeyElementWrite<'_>| write.operation.request.id == operation.request.id;
+        self.writes.iter().any(|write| {
+            is_from_operation(write) && write.element_index == element_index && write.is_certainly_applied
+        })
     }
 
     /// Returns whether a write must be visible to the node that served `reader`.
     pub(crate) fn must_write_be_visible(&self, write: &RedisOperation, reader: &RedisOperation) -> bool {
         write.precedes(reader)
-            && (self.cluster_health.must_act_as_single_server(write, reader)
-                || reader.is_final_read && self.is_write_durable(write, reader))
+            && (self.cluster_health.must_act_as_single_server_for_both(write, reader)
+                || reader.is_end_of_run_read && self.is_write_durable(write, reader))
     }
 
     /// Returns whether the key's value must stay constant while the end-of-run checks read it. Returns
     /// `false` if the key has a TTL, a timed-out write may still be applied, or those checks never read the
     /// key.
-    pub(crate) fn is_stable_during_final_reads(&self) -> bool {
-        let Some(first) = self.operations.iter().find(|operation| operation.is_final_read) else {
+    pub(crate) fn is_key_stable_at_end_of_run(&self) -> bool {
+        let Some(first) = self.operations.iter().find(|operation| operation.is_end_of_run_read) else {
             return false;
         };
         let may_still_run = |write: &RedisOperation| {
@@ -187,7 +193,7 @@ impl<'a> KeyHistory<'a> {
             )
         };
         // A region without a ready replica forwards the write to another region.
-        let is_local = self.cluster_health.must_act_as_single_server(write, write);
+        let is_local = self.cluster_health.must_act_as_single_server_for_both(write, write);
         let mut holders =
             (0..self.oracle.plan().shape.regions.len()).filter(|other| *other == region || !is_local);
         self.cluster_health.must_act_as_single_server_during(
@@ -201,8 +207,8 @@ impl<'a> KeyHistory<'a> {
     /// operation `reader` must not return the older value.
     fn certainly_supersedes(
         &self,
-        newer: &SlotWrite<'_>,
-        older: &SlotWrite<'_>,
+        newer: &KeyElementWrite<'_>,
+        older: &KeyElementWrite<'_>,
         reader: &RedisOperation,
     ) -> bool {
         if !older.operation.precedes(newer.operation) {
@@ -211,23 +217,20 @@ impl<'a> KeyHistory<'a> {
         // Across regions, the last writer wins only within one generation. A removal starts a new generation
         // or loses to a concurrent value, so timestamps decide only if the key has no removal or TTL.
         let wins_by_timestamp = || {
-            reader.is_final_read
+            reader.is_end_of_run_read
                 && older.operation.acknowledged_at.at_us + self.clock_skew_us_max()
                     < newer.operation.sent_at.at_us
                 && self.writes.iter().all(|write| write.value.is_some() && ttl_us(write.operation).is_none())
                 && self.cluster_health.were_clocks_healthy(0, newer.operation.acknowledged_at.at_us)
         };
-        self.cluster_health.must_act_as_single_server(older.operation, newer.operation) || wins_by_timestamp()
+        self.cluster_health.must_act_as_single_server_for_both(older.operation, newer.operation)
+            || wins_by_timestamp()
     }
 
     /// Returns `(may_be_live, may_be_expired)`: whether the TTL that `write` set may still be running when
     /// the operation `reader` runs, and whether it may have elapsed. Both can be true, because the timing is
     /// not known exactly.
-    fn may_be_live_and_may_be_expired(
-        &self,
-        write: &RedisOperation,
-        reader: &RedisOperation,
-    ) -> (bool, bool) {
+    fn possible_expiry_states(&self, write: &RedisOperation, reader: &RedisOperation) -> (bool, bool) {
         let Some(ttl_us) = ttl_us(write) else { return (true, false) };
         if !self.cluster_health.were_clocks_healthy(write.sent_at.at_us, reader.acknowledged_at.at_us) {
             return (true, true);

@@ -24,11 +24,11 @@ pub(crate) trait FaultParameterSource {
     fn node(&mut self, field: &'static str) -> Result<NodeId, Self::Error>;
 
     /// Returns the node at the other end of a link that starts at `from`.
-    fn peer(&mut self, field: &'static str, from: NodeId) -> Result<NodeId, Self::Error>;
+    fn peer_node(&mut self, field: &'static str, from: NodeId) -> Result<NodeId, Self::Error>;
 
     /// Returns the nodes on one side of a network partition. `bridge` is a node that both sides can reach,
     /// and that belongs to neither.
-    fn partition_side(
+    fn nodes_on_one_partition_side(
         &mut self,
         field: &'static str,
         bridge: Option<NodeId>,
@@ -38,7 +38,7 @@ pub(crate) trait FaultParameterSource {
     fn nodes(&mut self, field: &'static str) -> Result<Vec<NodeId>, Self::Error>;
 
     /// Returns how many of every 1,000 messages the fault affects.
-    fn permille(&mut self, random_range: RangeInclusive<u64>) -> Result<u16, Self::Error>;
+    fn affected_messages_permille(&mut self, random_range: RangeInclusive<u64>) -> Result<u16, Self::Error>;
 
     /// Returns the latency that the fault adds, in milliseconds. `example` is a valid value, for the error
     /// message if the parameter is missing.
@@ -58,5 +58,5 @@ pub(crate) trait FaultParameterSource {
     fn clock_step_ms(&mut self) -> Result<i64, Self::Error>;
 
     /// Returns how far a clock is set back, in milliseconds.
-    fn clock_back_ms(&mut self) -> Result<u64, Self::Error>;
+    fn clock_rewind_ms(&mut self) -> Result<u64, Self::Error>;
 }

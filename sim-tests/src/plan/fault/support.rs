@@ -1,7 +1,7 @@
 //! Defines which fault classes each simulation level supports.
 
 use super::FaultClass;
-use crate::plan::Level;
+use crate::plan::SimulationLevel;
 
 /// The fault classes that cannot be injected when only the nodes' core logic is simulated, each with the
 /// reason.
@@ -20,16 +20,16 @@ pub const UNSUPPORTED_AT_FULL_LEVEL: &[(FaultClass, &str)] = &[
 ];
 
 /// Returns the fault classes that the simulation level `level` can inject.
-pub fn supported_fault_classes(level: Level) -> impl Iterator<Item = FaultClass> {
+pub fn supported_fault_classes(level: SimulationLevel) -> impl Iterator<Item = FaultClass> {
     FaultClass::ALL.iter().copied().filter(move |class| is_fault_supported(level, *class))
 }
 
 /// Returns whether the simulation level `level` can inject faults of this class.
 #[must_use]
-pub fn is_fault_supported(level: Level, class: FaultClass) -> bool {
+pub fn is_fault_supported(level: SimulationLevel, class: FaultClass) -> bool {
     let unsupported = match level {
-        Level::Core => UNSUPPORTED_AT_CORE_LEVEL,
-        Level::Full => UNSUPPORTED_AT_FULL_LEVEL,
+        SimulationLevel::Core => UNSUPPORTED_AT_CORE_LEVEL,
+        SimulationLevel::Full => UNSUPPORTED_AT_FULL_LEVEL,
     };
     unsupported.iter().all(|(unsupported, _)| *unsupported != class)
 }

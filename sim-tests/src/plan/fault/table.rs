@@ -91,7 +91,7 @@ faults! {
     /// A network partition splits the nodes into two sides that cannot reach each other.
     Partition "partition" "partition" {
         /// The nodes on one side of the network partition. All other nodes are on the other side.
-        left: Vec<NodeId> = partition_side("left", None),
+        left: Vec<NodeId> = nodes_on_one_partition_side("left", None),
         /// Whether messages across the partition are dropped or queued.
         cut: NetworkPartitionMode = partition_mode(),
     };
@@ -100,7 +100,7 @@ faults! {
         /// The node whose messages are dropped.
         from: NodeId = node("from"),
         /// The node that does not receive the messages.
-        to: NodeId = peer("to", from),
+        to: NodeId = peer_node("to", from),
     };
     /// A network partition splits the nodes into two sides, and only one bridge node can reach both.
     Bridge "bridge" "bridge partition" {
@@ -108,29 +108,29 @@ faults! {
         node: NodeId = node("node"),
         /// The nodes on one side of the network partition, excluding the bridge node, which can reach both
         /// sides.
-        left: Vec<NodeId> = partition_side("left", Some(node)),
+        left: Vec<NodeId> = nodes_on_one_partition_side("left", Some(node)),
     };
     /// Messages from one node to another are queued until the fault ends.
     Clog "clog" "clogged link" {
         /// The node whose messages are queued.
         from: NodeId = node("from"),
         /// The node that receives the messages late.
-        to: NodeId = peer("to", from),
+        to: NodeId = peer_node("to", from),
     };
     /// Messages are randomly dropped on all links.
     Loss "loss" "loss" {
         /// The number of messages that are dropped per 1,000.
-        permille: u16 = permille(5..=250),
+        permille: u16 = affected_messages_permille(5..=250),
     };
     /// Messages are randomly delivered twice, and the copy arrives later.
     Duplicate "duplicate" "duplicates" {
         /// The number of messages that are duplicated per 1,000.
-        permille: u16 = permille(10..=300),
+        permille: u16 = affected_messages_permille(10..=300),
     };
     /// Messages are randomly delivered out of order.
     Reorder "reorder" "reordering" {
         /// The number of messages that are reordered per 1,000.
-        permille: u16 = permille(10..=500),
+        permille: u16 = affected_messages_permille(10..=500),
     };
     /// All links between regions have higher latency.
     Delay "delay" "delay" {
@@ -142,7 +142,7 @@ faults! {
         /// The node at one end of the connections.
         a: NodeId = node("from"),
         /// The node at the other end of the connections.
-        b: NodeId = peer("to", a),
+        b: NodeId = peer_node("to", a),
     };
     /// A node loses power and its unsynced writes. It restarts when the fault ends.
     PowerLoss "power_loss" "power loss" {
@@ -192,7 +192,7 @@ faults! {
         /// The node that restarts.
         node: NodeId = node("node"),
         /// How far the clock is set back, in milliseconds.
-        by_ms: u64 = clock_back_ms(),
+        by_ms: u64 = clock_rewind_ms(),
     };
     /// A node's next fsync fails. The node is restarted when the fault ends.
     FailedSync "failed_sync" "failed sync" {

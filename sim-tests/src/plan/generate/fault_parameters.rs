@@ -37,7 +37,7 @@ impl FaultParameterSource for RandomFaultParameters<'_> {
     }
 
     fn partition_mode(&mut self) -> Result<NetworkPartitionMode, Infallible> {
-        Ok(if self.rng.sample_bool_percent(70) {
+        Ok(if self.rng.gen_bool_with_percent_chance(70) {
             NetworkPartitionMode::Drop
         } else {
             NetworkPartitionMode::Hold
@@ -48,7 +48,7 @@ impl FaultParameterSource for RandomFaultParameters<'_> {
         Ok(NodeId(self.rng.sample_uniform(0, u64::from(self.shape.initial_node_count()) - 1) as u16))
     }
 
-    fn peer(&mut self, _: &'static str, from: NodeId) -> Result<NodeId, Infallible> {
+    fn peer_node(&mut self, _: &'static str, from: NodeId) -> Result<NodeId, Infallible> {
         let nodes = self.shape.initial_node_count();
         // A nonzero distance that is less than the node count never selects `from` itself.
         let distance = self.rng.sample_uniform(1, u64::from(nodes) - 1) as u16;
@@ -56,10 +56,14 @@ impl FaultParameterSource for RandomFaultParameters<'_> {
     }
 
     /// Picks the nodes on one side of a network partition at random. Each side gets at least one node.
-    fn partition_side(&mut self, _: &'static str, bridge: Option<NodeId>) -> Result<Vec<NodeId>, Infallible> {
+    fn nodes_on_one_partition_side(
+        &mut self,
+        _: &'static str,
+        bridge: Option<NodeId>,
+    ) -> Result<Vec<NodeId>, Infallible> {
         let others: Vec<NodeId> = self.all_nodes().filter(|node| Some(*node) != bridge).collect();
         let mut side: Vec<NodeId> =
-            others.iter().copied().filter(|_| self.rng.sample_bool_percent(50)).collect();
+            others.iter().copied().filter(|_| self.rng.gen_bool_with_percent_chance(50)).collect();
         if side.len() == others.len() {
             side.pop();
         }
@@ -70,14 +74,14 @@ impl FaultParameterSource for RandomFaultParameters<'_> {
     }
 
     fn nodes(&mut self, field: &'static str) -> Result<Vec<NodeId>, Infallible> {
-        if self.rng.sample_bool_percent(40) {
+        if self.rng.gen_bool_with_percent_chance(40) {
             Ok(self.all_nodes().collect())
         } else {
-            self.partition_side(field, None)
+            self.nodes_on_one_partition_side(field, None)
         }
     }
 
-    fn permille(&mut self, random_range: RangeInclusive<u64>) -> Result<u16, Infallible> {
+    fn affected_messages_permille(&mut self, random_range: RangeInclusive<u64>) -> Result<u16, Infallible> {
         Ok(self.sample_log_uniform(&random_range) as u16)
     }
 
@@ -90,26 +94,29 @@ impl FaultParameterSource for RandomFaultParameters<'_> {
     }
 
     fn flag(&mut self, _: &'static str) -> Result<bool, Infallible> {
-        Ok(self.rng.sample_bool_percent(50))
+        Ok(self.rng.gen_bool_with_percent_chance(50))
     }
 
     fn drift_ppm(&mut self) -> Result<i32, Infallible> {
         // Usually drift slowly enough that the clock stays within the permitted offset for a while.
-        let ppm_max = if self.rng.sample_bool_percent(80) { 20_000 } else { 200_000 };
+        let ppm_max = if self.rng.gen_bool_with_percent_chance(80) { 20_000 } else { 200_000 };
         let ppm = self.rng.sample_log_uniform(500, ppm_max) as i32;
-        Ok(if self.rng.sample_bool_percent(50) { ppm } else { -ppm })
+        Ok(if self.rng.gen_bool_with_percent_chance(50) { ppm } else { -ppm })
     }
 
     fn clock_step_ms(&mut self) -> Result<i64, Infallible> {
         let by_ms = self.rng.sample_log_uniform(50, 6 * HOUR_MS) as i64;
-        Ok(if self.rng.sample_bool_percent(50) { by_ms } else { -by_ms })
+        Ok(if self.rng.gen_bool_with_percent_chance(50) { by_ms } else { -by_ms })
     }
 
-    fn clock_back_ms(&mut self) -> Result<u64, Infallible> {
+    fn clock_rewind_ms(&mut self) -> Result<u64, Infallible> {
         // In half of the cases, keep the step near the permitted offset, so that peers may still accept the
         // clock.
-        let step_ms_max =
-            if self.rng.sample_bool_percent(50) { 2 * self.shape.clock_offset_ms_max } else { 6 * HOUR_MS };
+        let step_ms_max = if self.rng.gen_bool_with_percent_chance(50) {
+            2 * self.shape.clock_offset_ms_max
+        } else {
+            6 * HOUR_MS
+        };
         Ok(self.rng.sample_log_uniform(50, step_ms_max.max(100)))
     }
 }

@@ -1,7 +1,7 @@
 //! Chooses the classes, number and timing of a plan's faults.
 
 use super::super::{
-    ClusterShape, Fault, FaultClass, Level, NetworkPartitionMode, PlannedFault, is_fault_supported,
+    ClusterShape, Fault, FaultClass, NetworkPartitionMode, PlannedFault, SimulationLevel, is_fault_supported,
 };
 use super::fault_parameters;
 use super::reservations::NodeReservations;
@@ -16,26 +16,28 @@ const FALLBACK_FAULT_CLASSES: &[FaultClass] =
 
 /// The minimum time for which a node that restarts with a wrong clock is isolated from its peers, in
 /// milliseconds. It exceeds the time that a starting node waits to compare its clock with theirs.
-const BOOT_ISOLATION_MS_MIN: u64 = 6_000;
+const ISOLATION_AFTER_BOOT_MS_MIN: u64 = 6_000;
 
 pub(super) fn generate_faults(
     rng: &mut PlanRng,
-    level: Level,
+    level: SimulationLevel,
     shape: &ClusterShape,
     chaos_ms: u64,
 ) -> Vec<PlannedFault> {
     let target_count = match level {
-        Level::Core => rng.sample_uniform(2, 14),
+        SimulationLevel::Core => rng.sample_uniform(2, 14),
         // Plan enough faults that at least 20 start, because a few no longer apply at their planned time.
-        Level::Full => rng.sample_uniform(27, 34),
+        SimulationLevel::Full => rng.sample_uniform(27, 34),
     };
-    let classes = pick_class_weights(rng, level);
+    let classes = pick_fault_class_weights(rng, level);
     let mut budget = FaultBudget::new(shape);
     let mut reservations = NodeReservations::default();
     let mut faults = Vec::new();
     // A class that has used up its budget yields no fault, so allow more attempts than faults.
     for attempt in 0..target_count * 8 {
-        if faults.len() as u64 == target_count || level == Level::Core && attempt >= target_count * 4 {
+        if faults.len() as u64 == target_count
+            || level == SimulationLevel::Core && attempt >= target_count * 4
+        {
             break;
         }
         // A full-level plan must reach its target count, so the later attempts use classes that always apply.
@@ -48,10 +50,11 @@ pub(super) fn generate_faults(
         let (at_ms, lasts_ms) = pick_start_and_duration_ms(rng, class, chaos_ms);
         let planned =
             PlannedFault { at_ms, lasts_ms, fault: fault_parameters::generate_fault(rng, class, shape) };
-        let has_conflict = level == Level::Full && !reservations.are_nodes_available_for(&planned, shape);
-        if !has_conflict && budget.try_charge_fault(&planned.fault, shape) {
+        let has_conflict =
+            level == SimulationLevel::Full && !reservations.are_nodes_available_for(&planned, shape);
+        if !has_conflict && budget.try_deduct_fault(&planned.fault, shape) {
             reservations.reserve_nodes_for(&planned, shape);
-            faults.extend(isolation_for_clock_fault(rng, &planned.fault, at_ms, lasts_ms));
+            faults.extend(generate_boot_isolation_fault(rng, &planned.fault, at_ms, lasts_ms));
             faults.push(planned);
         }
     }
@@ -63,17 +66,20 @@ pub(super) fn generate_faults(
 /// `BootClockBack` fault). The node then cannot detect the error by comparing clocks with its peers.
 ///
 /// Returns `None` for other faults, and for faults shorter than `ISOLATION_AFTER_BOOT_MS_MIN`.
-fn isolation_for_clock_fault(
+fn generate_boot_isolation_fault(
     rng: &mut PlanRng,
     fault: &Fault,
     at_ms: u64,
     lasts_ms: u64,
 ) -> Option<PlannedFault> {
     let Fault::BootClockBack { node, .. } = fault else { return None };
-    let cut =
-        if rng.sample_bool_percent(50) { NetworkPartitionMode::Drop } else { NetworkPartitionMode::Hold };
+    let cut = if rng.gen_bool_with_percent_chance(50) {
+        NetworkPartitionMode::Drop
+    } else {
+        NetworkPartitionMode::Hold
+    };
     let fault = Fault::Partition { left: vec![*node], cut };
-    (lasts_ms >= BOOT_ISOLATION_MS_MIN).then_some(PlannedFault { at_ms, lasts_ms, fault })
+    (lasts_ms >= ISOLATION_AFTER_BOOT_MS_MIN).then_some(PlannedFault { at_ms, lasts_ms, fault })
 }
 
 fn is_rare_fault_class(class: FaultClass) -> bool {
@@ -101,15 +107,16 @@ fn is_rare_fault_class(class: FaultClass) -> bool {
 
 /// Picks the relative frequency (weight) of each fault class that `level` supports. A random subset of the
 /// classes gets weight 0, which disables them.
-fn pick_class_weights(rng: &mut PlanRng, level: Level) -> Vec<(FaultClass, u64)> {
+fn pick_fault_class_weights(rng: &mut PlanRng, level: SimulationLevel) -> Vec<(FaultClass, u64)> {
     let enabled_percent = rng.pick_or(&[15, 30, 30, 60], 30);
-    let enabled_percent = if level == Level::Full { enabled_percent.max(30) } else { enabled_percent };
+    let enabled_percent =
+        if level == SimulationLevel::Full { enabled_percent.max(30) } else { enabled_percent };
     let possible = FaultClass::ALL.iter().copied().filter(|class| is_fault_supported(level, *class));
     let mut classes: Vec<(FaultClass, u64)> = possible
         .map(|class| {
             let weight = rng.sample_log_uniform(2, 12);
             let weight = if is_rare_fault_class(class) { weight.div_ceil(3) } else { weight };
-            (class, if rng.sample_bool_percent(enabled_percent) { weight } else { 0 })
+            (class, if rng.gen_bool_with_percent_chance(enabled_percent) { weight } else { 0 })
         })
         .collect();
     // Enable at least one fault class in every plan.
@@ -125,9 +132,9 @@ fn pick_class_weights(rng: &mut PlanRng, level: Level) -> Vec<(FaultClass, u64)>
 fn pick_start_and_duration_ms(rng: &mut PlanRng, class: FaultClass, chaos_ms: u64) -> (u64, u64) {
     let lasts_ms = match class {
         FaultClass::LongOutage => rng.sample_uniform(chaos_ms / 3, chaos_ms * 2 / 3),
-        FaultClass::BootClockBack if rng.sample_bool_percent(50) => {
-            rng.sample_uniform(BOOT_ISOLATION_MS_MIN, 2 * BOOT_ISOLATION_MS_MIN).min(chaos_ms * 3 / 4)
-        }
+        FaultClass::BootClockBack if rng.gen_bool_with_percent_chance(50) => rng
+            .sample_uniform(ISOLATION_AFTER_BOOT_MS_MIN, 2 * ISOLATION_AFTER_BOOT_MS_MIN)
+            .min(chaos_ms * 3 / 4),
         // Other nodes need time to take over the affected node's partitions.
         FaultClass::RollingRestart | FaultClass::DrainNode | FaultClass::RetireNode => {
             rng.sample_uniform(chaos_ms / 4, chaos_ms / 2)
@@ -145,12 +152,12 @@ struct FaultBudget {
     /// The number of disks that faults may still destroy, per region.
     remaining_disk_losses_by_region: Vec<u16>,
     /// The number of faults that may still remove, replace or wipe a node or a whole region.
-    remaining_permanent_losses: u32,
+    remaining_node_or_region_losses: u32,
     remaining_node_additions: u32,
     remaining_rolling_restarts: u32,
-    remaining_wrong_key_faults: u32,
+    remaining_wrong_cluster_key_faults: u32,
     remaining_address_changes: u32,
-    remaining_restores: u32,
+    remaining_backup_restores: u32,
 }
 
 impl FaultBudget {
@@ -162,31 +169,31 @@ impl FaultBudget {
         let remaining_disk_losses_by_region = remaining_disk_losses_by_region.collect();
         Self {
             remaining_disk_losses_by_region,
-            remaining_permanent_losses: 1,
+            remaining_node_or_region_losses: 1,
             remaining_node_additions: 2,
             remaining_rolling_restarts: 1,
-            remaining_wrong_key_faults: 1,
+            remaining_wrong_cluster_key_faults: 1,
             remaining_address_changes: 1,
-            remaining_restores: 1,
+            remaining_backup_restores: 1,
         }
     }
 
     /// Deducts `fault` from the remaining allowance for its kind. Returns `false` if the allowance is used
     /// up.
-    fn try_charge_fault(&mut self, fault: &Fault, shape: &ClusterShape) -> bool {
+    fn try_deduct_fault(&mut self, fault: &Fault, shape: &ClusterShape) -> bool {
         let node = match fault {
-            Fault::RegionLost { .. } => return try_decrement(&mut self.remaining_permanent_losses),
+            Fault::RegionLost { .. } => return try_decrement(&mut self.remaining_node_or_region_losses),
             Fault::AddNode { .. } => return try_decrement(&mut self.remaining_node_additions),
             Fault::RollingRestart => return try_decrement(&mut self.remaining_rolling_restarts),
-            Fault::WrongKey { .. } => return try_decrement(&mut self.remaining_wrong_key_faults),
-            Fault::Restore { .. } => return try_decrement(&mut self.remaining_restores),
+            Fault::WrongKey { .. } => return try_decrement(&mut self.remaining_wrong_cluster_key_faults),
+            Fault::Restore { .. } => return try_decrement(&mut self.remaining_backup_restores),
             Fault::NodesMoved { .. } => return try_decrement(&mut self.remaining_address_changes),
             Fault::RemoveNode { node }
             | Fault::RetireNode { node }
             | Fault::ReplaceNode { node }
             | Fault::RemovedNodeReturns { node }
             | Fault::WipedNode { node } => {
-                if !try_decrement(&mut self.remaining_permanent_losses) {
+                if !try_decrement(&mut self.remaining_node_or_region_losses) {
                     return false;
                 }
                 node

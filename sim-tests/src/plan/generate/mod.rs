@@ -14,29 +14,29 @@ mod shape;
 
 pub use self::redis::{generate_redis_tasks, has_redis_workload};
 use self::rng::{PlanRng, RngStream};
-use super::{FaultClass, Level, PLAN_VERSION, Plan};
+use super::{FaultClass, PLAN_VERSION, Plan, SimulationLevel};
 
 /// Generates the random plan for a seed and simulation level.
 ///
 /// The cluster shape, faults and operations each have their own random number generator, so a change to how
 /// one of them is generated does not shift the random numbers of the others.
 #[must_use]
-pub fn generate_plan(seed: u64, level: Level) -> Plan {
+pub fn generate_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::ClusterShape);
-    let (chaos_ms, converge_ms_max) = match level {
-        Level::Core => (rng.sample_uniform(8_000, 26_000), 30_000),
-        Level::Full => (rng.sample_uniform(60_000, 75_000), 60_000),
+    let (chaos_duration_ms, converge_ms_max) = match level {
+        SimulationLevel::Core => (rng.sample_uniform(8_000, 26_000), 30_000),
+        SimulationLevel::Full => (rng.sample_uniform(60_000, 75_000), 60_000),
     };
-    let mut shape = shape::generate_shape(&mut rng, level, chaos_ms);
+    let mut shape = shape::generate_shape(&mut rng, level, chaos_duration_ms);
     let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::Faults);
-    let faults = faults::generate_faults(&mut rng, level, &shape, chaos_ms);
+    let faults = faults::generate_faults(&mut rng, level, &shape, chaos_duration_ms);
     if faults.iter().any(|planned| planned.fault.class() == FaultClass::LongOutage) {
         shape::minimize_replication_log(&mut shape);
     }
     let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::SessionPolicy);
-    shape.sessions_max = rng.sample_bool_percent(15).then(|| rng.sample_uniform(1, 3));
+    shape.sessions_per_principal_max = rng.gen_bool_with_percent_chance(15).then(|| rng.sample_uniform(1, 3));
     let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::Operations);
-    let operations = operations::generate_operations(&mut rng, level, &shape, chaos_ms);
+    let operations = operations::generate_operations(&mut rng, level, &shape, chaos_duration_ms);
     let scenario = None;
     Plan {
         version: PLAN_VERSION,
@@ -44,7 +44,7 @@ pub fn generate_plan(seed: u64, level: Level) -> Plan {
         level,
         scenario,
         shape,
-        chaos_ms,
+        chaos_duration_ms,
         converge_ms_max,
         operations,
         faults,

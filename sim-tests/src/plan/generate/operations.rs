@@ -1,29 +1,31 @@
 //! Generates a plan's client operations: session creations, random requests, requests that race with a
 //! logout, and bursts of requests on one session.
 
-use super::super::{Action, ClusterShape, Consistency, Level, PlannedOperation, SessionId, TokenChoice};
-use super::request_mix::{RequestMix, pick_rotation_grace_ms};
+use super::super::{
+    Action, CausalTokenChoice, ClusterShape, Consistency, PlannedOperation, SessionId, SimulationLevel,
+};
+use super::request_mix::{RequestMix, pick_id_rotation_grace_period_ms};
 use super::rng::PlanRng;
 
 pub(super) fn generate_operations(
     rng: &mut PlanRng,
-    level: Level,
+    level: SimulationLevel,
     shape: &ClusterShape,
-    chaos_ms: u64,
+    workload_duration_ms: u64,
 ) -> Vec<PlannedOperation> {
     let target_count = match level {
-        Level::Core => rng.sample_uniform(40, 160),
-        Level::Full => rng.sample_uniform(60, 120),
+        SimulationLevel::Core => rng.sample_uniform(40, 160),
+        SimulationLevel::Full => rng.sample_uniform(60, 120),
     };
-    let workload = OperationGenerator { shape, chaos_ms, request_mix: RequestMix::generate(rng) };
+    let workload = OperationGenerator { shape, workload_duration_ms, request_mix: RequestMix::generate(rng) };
     let mut operations = Vec::new();
     let creations: Vec<(SessionId, u64)> = (0..shape.sessions)
         .map(|session| (SessionId(session), workload.pick_creation_time_ms(rng)))
         .collect();
     for &(session, at_ms) in &creations {
         operations.push(PlannedOperation {
-            token: TokenChoice::None,
-            ..workload.random_operation(rng, at_ms, session, Action::Create)
+            causal_token: CausalTokenChoice::None,
+            ..workload.generate_operation(rng, at_ms, session, Action::Create)
         });
     }
     let races = rng.sample_uniform(0, u64::from(shape.sessions).min(target_count / 10));
@@ -34,18 +36,18 @@ pub(super) fn generate_operations(
     }
     for _ in 0..rng.sample_uniform(0, target_count / 40) {
         if let Some((session, created_ms)) = rng.pick(&creations) {
-            operations.extend(workload.generate_burst(rng, session, created_ms));
+            operations.extend(workload.generate_request_burst(rng, session, created_ms));
         }
     }
     // Skew the load: half of the requests go to the first third of the sessions, and the rest go to any
     // session.
     let hot_sessions = creations.get(..creations.len().div_ceil(3)).unwrap_or_default();
     while (operations.len() as u64) < target_count {
-        let candidates = if rng.sample_bool_percent(50) { hot_sessions } else { &creations };
+        let candidates = if rng.gen_bool_with_percent_chance(50) { hot_sessions } else { &creations };
         let Some((session, created_ms)) = rng.pick(candidates) else { break };
-        let at_ms = workload.pick_use_time_ms(rng, created_ms);
+        let at_ms = workload.pick_request_time_ms(rng, created_ms);
         let action = workload.request_mix.pick_action(rng);
-        operations.push(workload.random_operation(rng, at_ms, session, action));
+        operations.push(workload.generate_operation(rng, at_ms, session, action));
     }
     operations.sort_by_key(|operation| operation.at_ms);
     operations
@@ -64,24 +66,31 @@ enum BurstKind {
 
 struct OperationGenerator<'a> {
     shape: &'a ClusterShape,
-    chaos_ms: u64,
+    workload_duration_ms: u64,
     request_mix: RequestMix,
 }
 
 impl OperationGenerator<'_> {
     fn pick_creation_time_ms(&self, rng: &mut PlanRng) -> u64 {
-        let latest_ms = if rng.sample_bool_percent(70) { self.chaos_ms / 10 } else { self.chaos_ms * 7 / 10 };
+        let latest_ms = if rng.gen_bool_with_percent_chance(70) {
+            self.workload_duration_ms / 10
+        } else {
+            self.workload_duration_ms * 7 / 10
+        };
         rng.sample_uniform(0, latest_ms)
     }
 
     /// Picks a time at which to use a session, between its creation at `created_ms` and the end of the
     /// workload.
-    fn pick_use_time_ms(&self, rng: &mut PlanRng, created_ms: u64) -> u64 {
+    fn pick_request_time_ms(&self, rng: &mut PlanRng, created_ms: u64) -> u64 {
         // Most creates complete within half a second.
-        rng.sample_uniform((created_ms + 500).min(self.chaos_ms - 1), self.chaos_ms - 1)
+        rng.sample_uniform(
+            (created_ms + 500).min(self.workload_duration_ms - 1),
+            self.workload_duration_ms - 1,
+        )
     }
 
-    fn random_operation(
+    fn generate_operation(
         &self,
         rng: &mut PlanRng,
         at_ms: u64,
@@ -95,9 +104,9 @@ impl OperationGenerator<'_> {
             action,
             consistency: self.request_mix.pick_consistency(rng),
             durability: self.request_mix.pick_durability(rng),
-            token: self.request_mix.pick_causal_token_choice(rng),
-            shows: self.request_mix.pick_presented_id(rng),
-            repeated: self.request_mix.should_retry(rng, action),
+            causal_token: self.request_mix.pick_causal_token_choice(rng),
+            session_id_choice: self.request_mix.pick_session_id_choice(rng),
+            is_sent_twice: self.request_mix.should_retry(rng, action),
             timeout_ms: rng.sample_log_uniform(200, 4_000),
         }
     }
@@ -110,9 +119,9 @@ impl OperationGenerator<'_> {
         session: SessionId,
         created_ms: u64,
     ) -> Vec<PlannedOperation> {
-        let at_ms = self.pick_use_time_ms(rng, created_ms);
+        let at_ms = self.pick_request_time_ms(rng, created_ms);
         let member = 0;
-        let rotate = Action::Rotate { grace_ms: pick_rotation_grace_ms(rng) };
+        let rotate = Action::RotateId { grace_ms: pick_id_rotation_grace_period_ms(rng) };
         let action = rng.pick_weighted(&[
             (Action::Revoke, 6),
             (Action::RemoveMember { member }, 2),
@@ -120,12 +129,13 @@ impl OperationGenerator<'_> {
             (Action::LogOutEverywhere { principal: 1 }, 1),
             (rotate, 2),
         ]);
-        let first = self.random_operation(rng, at_ms, session, action.unwrap_or(Action::Revoke));
+        let first = self.generate_operation(rng, at_ms, session, action.unwrap_or(Action::Revoke));
         let regions = self.shape.regions.len() as u64;
         let mut race = vec![first];
         for step in 1..=rng.sample_uniform(1, 4) {
-            let near_ms = (at_ms + rng.sample_uniform(0, 30)).saturating_sub(15).min(self.chaos_ms - 1);
-            let rotate = Action::Rotate { grace_ms: pick_rotation_grace_ms(rng) };
+            let near_ms =
+                (at_ms + rng.sample_uniform(0, 30)).saturating_sub(15).min(self.workload_duration_ms - 1);
+            let rotate = Action::RotateId { grace_ms: pick_id_rotation_grace_period_ms(rng) };
             let action = rng.pick_weighted(&[
                 (Action::Touch, 3),
                 (Action::Set { field: 0 }, 3),
@@ -134,23 +144,27 @@ impl OperationGenerator<'_> {
                 (rotate, 2),
                 (Action::Read, 2),
             ]);
-            let rival = self.random_operation(rng, near_ms, session, action.unwrap_or(Action::Touch));
+            let rival = self.generate_operation(rng, near_ms, session, action.unwrap_or(Action::Touch));
             // Consecutive client numbers are in different regions, so the race spans regions.
             let client = (u64::from(first.client) + 1 + step % regions) % u64::from(self.shape.clients);
-            race.push(PlannedOperation { client: client as u16, token: TokenChoice::None, ..rival });
+            race.push(PlannedOperation {
+                client: client as u16,
+                causal_token: CausalTokenChoice::None,
+                ..rival
+            });
         }
         race
     }
 
     /// Generates many requests on one session within a short time, so that reads on one replica closely
     /// follow writes on another.
-    fn generate_burst(
+    fn generate_request_burst(
         &self,
         rng: &mut PlanRng,
         session: SessionId,
         created_ms: u64,
     ) -> Vec<PlannedOperation> {
-        let at_ms = self.pick_use_time_ms(rng, created_ms);
+        let at_ms = self.pick_request_time_ms(rng, created_ms);
         let duration_ms = rng.sample_log_uniform(10, 300);
         let kind = rng.pick_or(
             &[
@@ -168,10 +182,10 @@ impl OperationGenerator<'_> {
         let request_count = rng.sample_uniform(8, 40);
         (0..request_count)
             .map(|_| {
-                let is_read = rng.sample_bool_percent(reads_percent);
+                let is_read = rng.gen_bool_with_percent_chance(reads_percent);
                 let action = if is_read { Action::Read } else { self.request_mix.pick_action(rng) };
-                let near_ms = (at_ms + rng.sample_uniform(0, duration_ms)).min(self.chaos_ms - 1);
-                let request = self.random_operation(rng, near_ms, session, action);
+                let near_ms = (at_ms + rng.sample_uniform(0, duration_ms)).min(self.workload_duration_ms - 1);
+                let request = self.generate_operation(rng, near_ms, session, action);
                 let (clients, consistency) = match kind {
                     BurstKind::RegionalQuorum => (&local_clients, Consistency::LocalQuorum),
                     BurstKind::CrossRegion if action.is_write() => (&local_clients, Consistency::LocalQuorum),
@@ -184,7 +198,13 @@ impl OperationGenerator<'_> {
                     Consistency::LocalOne | Consistency::LocalQuorum => rng.sample_uniform(100, 300),
                 };
                 let client = rng.pick_or(clients, request.client);
-                PlannedOperation { client, consistency, token: TokenChoice::None, timeout_ms, ..request }
+                PlannedOperation {
+                    client,
+                    consistency,
+                    causal_token: CausalTokenChoice::None,
+                    timeout_ms,
+                    ..request
+                }
             })
             .collect()
     }

@@ -4,19 +4,19 @@
 //! occur near the start or end of a fault.
 
 use super::super::redis::{
-    KeyKind, RedisClientTask, SLOTS_PER_HASH_OR_SET, ScheduledRedisTask, WorkloadCommand, WorkloadKey,
+    ELEMENTS_PER_HASH_OR_SET, KeyKind, RedisClientTask, ScheduledRedisTask, WorkloadCommand, WorkloadKey,
 };
-use super::super::{Fault, Level, Plan, PlannedFault};
+use super::super::{Fault, Plan, PlannedFault, SimulationLevel};
 use super::rng::{PlanRng, RngStream};
 
 /// A predefined scenario has Redis clients if its name starts with this prefix.
 const REDIS_SCENARIO_PREFIX: &str = "redis-";
 /// The interval at which the workload switches to new keys. Fresh keys keep the checks effective, because a
 /// key that a fault has affected may be exempt from some checks for the rest of the run.
-const KEY_LIFETIME_MS: u64 = 12_000;
+const NEW_KEY_INTERVAL_MS: u64 = 12_000;
 /// The maximum random delay before each of the clients that concurrently write one key starts, in
 /// milliseconds.
-const BURST_START_WINDOW_MS: u64 = 15;
+const WRITER_START_JITTER_MS_MAX: u64 = 15;
 
 const KEY_KIND_WEIGHTS: &[(KeyKind, u64)] = &[
     (KeyKind::Text, 5),
@@ -24,7 +24,7 @@ const KEY_KIND_WEIGHTS: &[(KeyKind, u64)] = &[
     (KeyKind::Set, 1),
     (KeyKind::Counter, 3),
     (KeyKind::Lock, 2),
-    (KeyKind::Pair, 3),
+    (KeyKind::AtomicKeyPair, 3),
 ];
 
 /// Generates the Redis workload of a plan, sorted by start time.
@@ -40,7 +40,7 @@ pub fn generate_redis_tasks(plan: &Plan) -> Vec<ScheduledRedisTask> {
     for planned in &plan.faults {
         tasks.extend(RedisTaskGenerator::new(plan, planned.at_ms + 1).generate_tasks_around_fault(planned));
     }
-    tasks.retain(|scheduled| scheduled.at_ms < plan.chaos_ms);
+    tasks.retain(|scheduled| scheduled.at_ms < plan.chaos_duration_ms);
     tasks.sort_by_key(|scheduled| scheduled.at_ms);
     tasks
 }
@@ -48,7 +48,7 @@ pub fn generate_redis_tasks(plan: &Plan) -> Vec<ScheduledRedisTask> {
 /// Returns whether a plan has Redis clients, and so whether [`generate_redis_tasks`] generates any tasks.
 #[must_use]
 pub fn has_redis_workload(plan: &Plan) -> bool {
-    plan.level == Level::Full
+    plan.level == SimulationLevel::Full
         && plan.scenario.as_ref().is_none_or(|name| name.starts_with(REDIS_SCENARIO_PREFIX))
 }
 
@@ -68,21 +68,22 @@ impl<'a> RedisTaskGenerator<'a> {
     /// They are concurrent writes to one key, and session deletes (logouts) that race with session saves.
     fn generate_background_tasks(mut self) -> Vec<ScheduledRedisTask> {
         let mut at_ms = 0;
-        while at_ms < self.plan.chaos_ms {
+        while at_ms < self.plan.chaos_duration_ms {
             at_ms += self.rng.sample_uniform(300, 1_700);
             let region = self.pick_region();
             match self.rng.sample_uniform(1, 10) {
-                1..=2 => self.schedule_logout_race(at_ms, region),
+                1..=2 => self.schedule_logout_racing_with_save(at_ms, region),
                 3..=5 => {
                     let kind = self.rng.pick_or(&[KeyKind::Text, KeyKind::Hash, KeyKind::Set], KeyKind::Text);
-                    let key = WorkloadKey { kind, sole_writer_region: None, number: at_ms / KEY_LIFETIME_MS };
+                    let key =
+                        WorkloadKey { kind, sole_writer_region: None, number: at_ms / NEW_KEY_INTERVAL_MS };
                     let other = self.pick_region();
-                    self.schedule_burst(at_ms, region, key);
-                    self.schedule_burst(at_ms, other, key);
+                    self.schedule_writes_then_read(at_ms, region, key);
+                    self.schedule_writes_then_read(at_ms, other, key);
                 }
                 _ => {
                     let key = self.pick_single_region_key(at_ms, region);
-                    self.schedule_burst(at_ms, region, key);
+                    self.schedule_writes_then_read(at_ms, region, key);
                 }
             }
         }
@@ -94,12 +95,12 @@ impl<'a> RedisTaskGenerator<'a> {
     fn generate_tasks_around_fault(mut self, planned: &PlannedFault) -> Vec<ScheduledRedisTask> {
         let start_ms = planned.at_ms;
         let end_ms = start_ms + planned.lasts_ms;
-        let region_index = self.region_for_fault(&planned.fault);
+        let region_index = self.pick_region_for_fault(&planned.fault);
         let key = self.pick_single_region_key(start_ms, region_index);
         let during_ms = start_ms + self.rng.sample_uniform(20, planned.lasts_ms.min(1_200));
-        self.schedule_burst(during_ms, region_index, key);
+        self.schedule_writes_then_read(during_ms, region_index, key);
         if matches!(planned.fault, Fault::RegionCut { .. }) {
-            self.schedule_logout_race(start_ms.saturating_sub(600), region_index);
+            self.schedule_logout_racing_with_save(start_ms.saturating_sub(600), region_index);
         }
         let is_minor = matches!(
             planned.fault,
@@ -107,20 +108,20 @@ impl<'a> RedisTaskGenerator<'a> {
         );
         if !is_minor {
             let before_ms = start_ms.saturating_sub(self.rng.sample_uniform(10, 80));
-            self.schedule_burst(before_ms, region_index, key);
+            self.schedule_writes_then_read(before_ms, region_index, key);
             // Send a read to each of three nodes just before the fault ends, so that a paused node finds one
             // waiting when it resumes.
-            for node_selector in 0..3 {
+            for target_node_index in 0..3 {
                 let task = RedisClientTask::Pipeline(vec![(key, WorkloadCommand::Read)]);
                 self.tasks.push(ScheduledRedisTask {
                     at_ms: end_ms.saturating_sub(30),
                     region_index,
-                    node_selector,
+                    target_node_index,
                     task,
                 });
             }
             let after_ms = end_ms + self.rng.sample_log_uniform(10, 2_000);
-            self.schedule_burst(after_ms, region_index, key);
+            self.schedule_writes_then_read(after_ms, region_index, key);
         }
         self.tasks
     }
@@ -132,7 +133,7 @@ impl<'a> RedisTaskGenerator<'a> {
     /// Picks the region in which Redis clients run during `fault`. This is the region of the fault's target
     /// node, or the region that the fault isolates, overloads or adds a node to. For all other faults, it is
     /// a random region.
-    fn region_for_fault(&mut self, fault: &Fault) -> usize {
+    fn pick_region_for_fault(&mut self, fault: &Fault) -> usize {
         if let Fault::RegionCut { region, .. } | Fault::AddNode { region } | Fault::Overload { region } =
             fault
         {
@@ -145,19 +146,19 @@ impl<'a> RedisTaskGenerator<'a> {
 
     fn pick_single_region_key(&mut self, at_ms: u64, region: usize) -> WorkloadKey {
         let kind = self.rng.pick_weighted(KEY_KIND_WEIGHTS).unwrap_or(KeyKind::Text);
-        WorkloadKey { kind, sole_writer_region: Some(region), number: at_ms / KEY_LIFETIME_MS }
+        WorkloadKey { kind, sole_writer_region: Some(region), number: at_ms / NEW_KEY_INTERVAL_MS }
     }
 
     fn schedule_task(&mut self, at_ms: u64, region_index: usize, task: RedisClientTask) {
         // 60 is a multiple of every region size, so each node is equally likely to be selected.
-        let node_selector = self.rng.sample_uniform(0, 59) as usize;
-        self.tasks.push(ScheduledRedisTask { at_ms, region_index, node_selector, task });
+        let target_node_index = self.rng.sample_uniform(0, 59) as usize;
+        self.tasks.push(ScheduledRedisTask { at_ms, region_index, target_node_index, task });
     }
 
-    fn schedule_burst(&mut self, at_ms: u64, region: usize, key: WorkloadKey) {
+    fn schedule_writes_then_read(&mut self, at_ms: u64, region: usize, key: WorkloadKey) {
         let writers = if key.sole_writer_region.is_some() { 2 } else { 1 };
         for _ in 0..writers {
-            let start_ms = at_ms + self.rng.sample_uniform(0, BURST_START_WINDOW_MS);
+            let start_ms = at_ms + self.rng.sample_uniform(0, WRITER_START_JITTER_MS_MAX);
             let task = self.pick_task(key);
             self.schedule_task(start_ms, region, task);
         }
@@ -168,10 +169,12 @@ impl<'a> RedisTaskGenerator<'a> {
     fn pick_task(&mut self, key: WorkloadKey) -> RedisClientTask {
         match key.kind {
             KeyKind::Lock => RedisClientTask::HoldLock(key, self.rng.sample_log_uniform(10, 400)),
-            KeyKind::Pair if self.rng.sample_bool_percent(50) => RedisClientTask::SetPairWithWatch(key),
+            KeyKind::AtomicKeyPair if self.rng.gen_bool_with_percent_chance(50) => {
+                RedisClientTask::SetKeyPairWithWatch(key)
+            }
             _ => {
                 let mut commands = vec![(key, self.pick_write_command(key))];
-                if self.rng.sample_bool_percent(30) {
+                if self.rng.gen_bool_with_percent_chance(30) {
                     let counter = WorkloadKey { kind: KeyKind::Counter, ..key };
                     commands.extend(key.sole_writer_region.map(|_| (counter, WorkloadCommand::Increment)));
                     commands.push((key, self.pick_write_command(key)));
@@ -183,12 +186,12 @@ impl<'a> RedisTaskGenerator<'a> {
     }
 
     fn pick_write_command(&mut self, key: WorkloadKey) -> WorkloadCommand {
-        let slot = self.rng.sample_uniform(0, u64::from(SLOTS_PER_HASH_OR_SET) - 1) as u8;
+        let slot = self.rng.sample_uniform(0, u64::from(ELEMENTS_PER_HASH_OR_SET) - 1) as u8;
         let roll = self.rng.sample_uniform(1, 100);
         match (key.kind, roll) {
             (KeyKind::Counter, _) => WorkloadCommand::Increment,
-            (KeyKind::Pair, ..=50) => WorkloadCommand::SetPairInMulti,
-            (KeyKind::Pair, _) => WorkloadCommand::SetPairInScript,
+            (KeyKind::AtomicKeyPair, ..=50) => WorkloadCommand::SetKeyPairInTransaction,
+            (KeyKind::AtomicKeyPair, _) => WorkloadCommand::SetKeyPairInScript,
             (KeyKind::Hash | KeyKind::Set, ..=70) => WorkloadCommand::PutFieldOrMember(slot),
             (KeyKind::Hash | KeyKind::Set, ..=90) => WorkloadCommand::RemoveFieldOrMember(slot),
             (KeyKind::Hash | KeyKind::Set, _) | (_, ..=15) => WorkloadCommand::Delete,
@@ -205,10 +208,10 @@ impl<'a> RedisTaskGenerator<'a> {
     /// Schedules a race between a logout and a session save. One client creates a session, and a slow web
     /// request in any region reads it and later saves it. The session is deleted at about the time of that
     /// save, and a final request reads it.
-    fn schedule_logout_race(&mut self, at_ms: u64, region: usize) {
+    fn schedule_logout_racing_with_save(&mut self, at_ms: u64, region: usize) {
         let kind = self.rng.pick_or(&[KeyKind::ExpressSession, KeyKind::PhpSession], KeyKind::PhpSession);
         let key = WorkloadKey { kind, sole_writer_region: None, number: at_ms };
-        let other = if self.rng.sample_bool_percent(50) { region } else { self.pick_region() };
+        let other = if self.rng.gen_bool_with_percent_chance(50) { region } else { self.pick_region() };
         let save_ms = self.rng.sample_uniform(200, 800);
         let logout_ms = at_ms + self.rng.sample_uniform(500, 900);
         self.schedule_task(at_ms, region, RedisClientTask::Pipeline(vec![(key, WorkloadCommand::Set(None))]));
@@ -218,7 +221,7 @@ impl<'a> RedisTaskGenerator<'a> {
             region,
             RedisClientTask::Pipeline(vec![(key, WorkloadCommand::Delete)]),
         );
-        let later = match self.rng.sample_bool_percent(40) {
+        let later = match self.rng.gen_bool_with_percent_chance(40) {
             true => RedisClientTask::WebRequest(key, 10),
             false => RedisClientTask::Pipeline(vec![(key, WorkloadCommand::Read)]),
         };

@@ -1,7 +1,7 @@
 //! The probabilities with which a plan's clients choose actions and request options. Each random seed favors
 //! different ones.
 
-use super::super::{Action, Consistency, Durability, IdChoice, TokenChoice};
+use super::super::{Action, CausalTokenChoice, Consistency, Durability, SessionIdChoice};
 use super::rng::PlanRng;
 
 #[derive(Clone, Copy)]
@@ -25,11 +25,11 @@ pub(super) struct RequestMix {
     action_weights: Vec<(ActionKind, u64)>,
     consistency_weights: Vec<(Consistency, u64)>,
     synced_write_percent: u64,
-    causal_token_weights: Vec<(TokenChoice, u64)>,
+    causal_token_weights: Vec<(CausalTokenChoice, u64)>,
     retry_percent: u64,
-    previous_id_percent: u64,
+    previous_session_id_percent: u64,
     /// How many different names the generated requests choose from for an attribute, a set member or a user.
-    distinct_name_count: u64,
+    name_pool_size: u64,
 }
 
 impl RequestMix {
@@ -59,16 +59,16 @@ impl RequestMix {
             action_weights: kinds.collect(),
             consistency_weights: pick_consistency_weights(rng),
             synced_write_percent: rng.pick_or(&[0, 30, 50, 100], 50),
-            causal_token_weights: pick_token_weights(rng),
+            causal_token_weights: pick_causal_token_weights(rng),
             retry_percent: rng.pick_or(&[0, 10, 30], 0),
-            previous_id_percent: rng.pick_or(&[0, 5, 25], 5),
-            distinct_name_count: rng.sample_uniform(1, 4),
+            previous_session_id_percent: rng.pick_or(&[0, 5, 25], 5),
+            name_pool_size: rng.sample_uniform(1, 4),
         }
     }
 
     pub(super) fn pick_action(&self, rng: &mut PlanRng) -> Action {
         let kind = rng.pick_weighted(&self.action_weights).unwrap_or(ActionKind::Read);
-        let mut pick_name = || rng.sample_uniform(0, self.distinct_name_count - 1) as u8;
+        let mut pick_name = || rng.sample_uniform(0, self.name_pool_size - 1) as u8;
         match kind {
             ActionKind::Create => Action::Create,
             ActionKind::SetAttribute => Action::Set { field: pick_name() },
@@ -78,11 +78,11 @@ impl RequestMix {
             ActionKind::Login => Action::Login { principal: pick_name() },
             ActionKind::LogOutEverywhere => Action::LogOutEverywhere { principal: pick_name() },
             ActionKind::AddToCounter => match rng.sample_uniform_signed(20) as i32 {
-                0 => Action::Add { amount: 1 },
-                amount => Action::Add { amount },
+                0 => Action::AddToCounter { amount: 1 },
+                amount => Action::AddToCounter { amount },
             },
             ActionKind::Touch => Action::Touch,
-            ActionKind::RotateId => Action::Rotate { grace_ms: pick_rotation_grace_ms(rng) },
+            ActionKind::RotateId => Action::RotateId { grace_ms: pick_id_rotation_grace_period_ms(rng) },
             ActionKind::Revoke => Action::Revoke,
             ActionKind::Read => Action::Read,
         }
@@ -93,30 +93,34 @@ impl RequestMix {
     }
 
     pub(super) fn pick_durability(&self, rng: &mut PlanRng) -> Durability {
-        if rng.sample_bool_percent(self.synced_write_percent) {
+        if rng.gen_bool_with_percent_chance(self.synced_write_percent) {
             Durability::Synced
         } else {
             Durability::Buffered
         }
     }
 
-    pub(super) fn pick_causal_token_choice(&self, rng: &mut PlanRng) -> TokenChoice {
-        rng.pick_weighted(&self.causal_token_weights).unwrap_or(TokenChoice::None)
+    pub(super) fn pick_causal_token_choice(&self, rng: &mut PlanRng) -> CausalTokenChoice {
+        rng.pick_weighted(&self.causal_token_weights).unwrap_or(CausalTokenChoice::None)
     }
 
-    pub(super) fn pick_presented_id(&self, rng: &mut PlanRng) -> IdChoice {
-        if rng.sample_bool_percent(self.previous_id_percent) { IdChoice::Before } else { IdChoice::Newest }
+    pub(super) fn pick_session_id_choice(&self, rng: &mut PlanRng) -> SessionIdChoice {
+        if rng.gen_bool_with_percent_chance(self.previous_session_id_percent) {
+            SessionIdChoice::Previous
+        } else {
+            SessionIdChoice::Newest
+        }
     }
 
     pub(super) fn should_retry(&self, rng: &mut PlanRng, action: Action) -> bool {
-        action.is_write() && rng.sample_bool_percent(self.retry_percent)
+        action.is_write() && rng.gen_bool_with_percent_chance(self.retry_percent)
     }
 }
 
 /// Picks how long a session's old ID stays valid after a rotation: either 0, as at a login, or long enough
 /// for in-flight requests.
-pub(super) fn pick_rotation_grace_ms(rng: &mut PlanRng) -> u32 {
-    if rng.sample_bool_percent(50) { 0 } else { rng.sample_log_uniform(200, 30_000) as u32 }
+pub(super) fn pick_id_rotation_grace_period_ms(rng: &mut PlanRng) -> u32 {
+    if rng.gen_bool_with_percent_chance(50) { 0 } else { rng.sample_log_uniform(200, 30_000) as u32 }
 }
 
 fn pick_consistency_weights(rng: &mut PlanRng) -> Vec<(Consistency, u64)> {
@@ -127,14 +131,14 @@ fn pick_consistency_weights(rng: &mut PlanRng) -> Vec<(Consistency, u64)> {
     vec![(LocalOne, one), (LocalQuorum, local), (EachQuorum, each), (All, all)]
 }
 
-fn pick_token_weights(rng: &mut PlanRng) -> Vec<(TokenChoice, u64)> {
+fn pick_causal_token_weights(rng: &mut PlanRng) -> Vec<(CausalTokenChoice, u64)> {
     let [none, own, newest, forged] = rng
         .pick(&[[100, 0, 0, 0], [30, 60, 10, 0], [30, 20, 50, 0], [40, 40, 15, 5]])
         .unwrap_or([100, 0, 0, 0]);
     vec![
-        (TokenChoice::None, none),
-        (TokenChoice::Own, own),
-        (TokenChoice::Newest, newest),
-        (TokenChoice::Forged, forged),
+        (CausalTokenChoice::None, none),
+        (CausalTokenChoice::NewestFromThisClient, own),
+        (CausalTokenChoice::NewestFromAnyClient, newest),
+        (CausalTokenChoice::Forged, forged),
     ]
 }

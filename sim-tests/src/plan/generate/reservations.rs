@@ -75,7 +75,7 @@ fn destroys_nodes_permanently(fault: &Fault) -> bool {
 mod tests {
     use super::super::generate_plan;
     use super::*;
-    use crate::plan::Level;
+    use crate::plan::SimulationLevel;
 
     fn planned_fault(at_ms: u64, lasts_ms: u64, fault: Fault) -> PlannedFault {
         PlannedFault { at_ms, lasts_ms, fault }
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn reserves_node_for_one_fault_at_a_time() {
-        let shape = generate_plan(0, Level::Full).shape;
+        let shape = generate_plan(0, SimulationLevel::Full).shape;
         let node = NodeId(0);
         let other = NodeId(1);
         let mut reservations = NodeReservations::default();

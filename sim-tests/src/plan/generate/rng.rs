@@ -3,7 +3,7 @@
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::super::Level;
+use super::super::SimulationLevel;
 
 /// Selects an independent stream of random numbers. Each part of a plan has its own stream.
 #[derive(Clone, Copy, Debug)]
@@ -19,13 +19,13 @@ pub(super) enum RngStream {
 pub(super) struct PlanRng(StdRng);
 
 impl PlanRng {
-    pub(super) fn new(version: u32, seed: u64, level: Level, stream: RngStream) -> Self {
+    pub(super) fn new(version: u32, seed: u64, level: SimulationLevel, stream: RngStream) -> Self {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());
         bytes[8..12].copy_from_slice(&version.to_le_bytes());
         bytes[12] = match level {
-            Level::Core => 1,
-            Level::Full => 2,
+            SimulationLevel::Core => 1,
+            SimulationLevel::Full => 2,
         };
         bytes[13] = match stream {
             RngStream::ClusterShape => 1,
@@ -52,7 +52,7 @@ impl PlanRng {
     }
 
     /// Returns true with a probability of `percent` percent.
-    pub(super) fn sample_bool_percent(&mut self, percent: u64) -> bool {
+    pub(super) fn gen_bool_with_percent_chance(&mut self, percent: u64) -> bool {
         self.sample_uniform(1, 100) <= percent
     }
 

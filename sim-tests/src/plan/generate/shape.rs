@@ -1,41 +1,41 @@
 //! Generates a random cluster topology and its settings.
 
-use super::super::{ClusterShape, LatencyRange, Level, RegionShape};
+use super::super::{ClusterShape, LatencyRange, RegionShape, SimulationLevel};
 use super::rng::PlanRng;
 
 const REGION_NAMES: [&str; 4] = ["eu", "us", "ap", "sa"];
 const LOG_BLOCK_BYTES_MIN: usize = 1 << 10;
 const CLOCK_OFFSET_MS_MAX: u64 = 500;
 
-pub(super) fn generate_shape(rng: &mut PlanRng, level: Level, chaos_ms: u64) -> ClusterShape {
+pub(super) fn generate_shape(rng: &mut PlanRng, level: SimulationLevel, chaos_ms: u64) -> ClusterShape {
     let regions = pick_regions(rng, level);
     let nodes: u16 = regions.iter().map(|region| region.nodes).sum();
     // Two clocks that are each off by at most half of the permitted offset stay within that offset of each
     // other.
     let offset_ms_max = (CLOCK_OFFSET_MS_MAX / 2) as i64;
-    let offset_ms_max = if rng.sample_bool_percent(20) { 0 } else { offset_ms_max };
+    let offset_ms_max = if rng.gen_bool_with_percent_chance(20) { 0 } else { offset_ms_max };
     let clock_offsets_ms = (0..nodes).map(|_| rng.sample_uniform_signed(offset_ms_max)).collect();
-    let block_bytes_max = if rng.sample_bool_percent(40) {
+    let block_bytes_max = if rng.gen_bool_with_percent_chance(40) {
         LOG_BLOCK_BYTES_MIN
     } else {
         rng.sample_log_uniform(1 << 10, 64 << 10) as usize
     };
-    let small_log = rng.sample_bool_percent(40);
+    let small_log = rng.gen_bool_with_percent_chance(40);
     let log_blocks = if small_log { rng.sample_uniform(4, 8) } else { rng.sample_log_uniform(16, 4_096) };
     let (idle_timeout_ms, absolute_timeout_ms) = pick_idle_and_absolute_timeouts_ms(rng, chaos_ms);
     ClusterShape {
         replicas_per_region: pick_replicas_per_region(rng, &regions),
         regions,
         partition_count: match level {
-            Level::Core => rng.pick_or(&[2, 4, 4, 8], 4),
-            Level::Full => rng.pick_or(&[4, 8], 4),
+            SimulationLevel::Core => rng.pick_or(&[2, 4, 4, 8], 4),
+            SimulationLevel::Full => rng.pick_or(&[4, 8], 4),
         },
         lan: pick_latency_range(rng, (20, 200), 8),
         wan: pick_latency_range(rng, (4_000, 60_000), 3),
         sessions: rng.sample_uniform(6, 16) as u32,
         clients: match level {
-            Level::Core => rng.sample_uniform(3, 9) as u16,
-            Level::Full => rng.sample_uniform(3, 6) as u16,
+            SimulationLevel::Core => rng.sample_uniform(3, 9) as u16,
+            SimulationLevel::Full => rng.sample_uniform(3, 6) as u16,
         },
         idle_timeout_ms,
         absolute_timeout_ms,
@@ -44,30 +44,30 @@ pub(super) fn generate_shape(rng: &mut PlanRng, level: Level, chaos_ms: u64) -> 
         sync_interval_ms: rng.sample_uniform(20, 100),
         checkpoint_interval_ms: rng.sample_log_uniform(300, 5_000),
         sweep_interval_ms: rng.sample_log_uniform(500, 8_000),
-        removal_margin_ms: if rng.sample_bool_percent(50) {
+        removal_margin_ms: if rng.gen_bool_with_percent_chance(50) {
             rng.sample_log_uniform(200, 3_000)
         } else {
             60_000
         },
         log_disk_bytes_max: log_blocks * block_bytes_max as u64,
         block_bytes_max,
-        cache_bytes_max: if rng.sample_bool_percent(40) {
+        cache_bytes_max: if rng.gen_bool_with_percent_chance(40) {
             rng.sample_log_uniform(2 << 10, 64 << 10) as usize
         } else {
             64 << 20
         },
         buffer_bytes_max: match level {
             // The smallest buffers overflow if a peer stalls for a second.
-            Level::Core => rng.pick_or(&[512, 4 << 10, 64 << 10, 16 << 20], 16 << 20),
+            SimulationLevel::Core => rng.pick_or(&[512, 4 << 10, 64 << 10, 16 << 20], 16 << 20),
             // The smallest value here is the minimum that the node's configuration accepts.
-            Level::Full => rng.pick_or(&[64 << 10, 256 << 10, 4 << 20, 16 << 20], 16 << 20),
+            SimulationLevel::Full => rng.pick_or(&[64 << 10, 256 << 10, 4 << 20, 16 << 20], 16 << 20),
         },
-        sync_us: pick_latency_range(rng, (50, 3_000), 8),
+        fsync_latency: pick_latency_range(rng, (50, 3_000), 8),
         snapshot_entries: None,
         transfer_chunk_bytes_max: None,
-        sessions_max: None,
-        is_founder_alone: false,
-        redis_browsers: 0,
+        sessions_per_principal_max: None,
+        first_node_bootstraps_alone: false,
+        redis_web_users_per_region: 0,
     }
 }
 
@@ -77,10 +77,10 @@ pub(super) fn minimize_replication_log(shape: &mut ClusterShape) {
     shape.log_disk_bytes_max = 4 * LOG_BLOCK_BYTES_MIN as u64;
 }
 
-fn pick_regions(rng: &mut PlanRng, level: Level) -> Vec<RegionShape> {
+fn pick_regions(rng: &mut PlanRng, level: SimulationLevel) -> Vec<RegionShape> {
     let mut nodes = match level {
-        Level::Core => {
-            let regions = if rng.sample_bool_percent(75) { 3 } else { rng.pick_or(&[2, 4], 3) };
+        SimulationLevel::Core => {
+            let regions = if rng.gen_bool_with_percent_chance(75) { 3 } else { rng.pick_or(&[2, 4], 3) };
             let mut nodes = vec![2_u16; regions];
             let target_count = rng.sample_uniform(9, 15);
             while u64::from(nodes.iter().sum::<u16>()) < target_count {
@@ -93,11 +93,11 @@ fn pick_regions(rng: &mut PlanRng, level: Level) -> Vec<RegionShape> {
             }
             nodes
         }
-        Level::Full => vec![2; 3],
+        SimulationLevel::Full => vec![2; 3],
     };
     let index = rng.sample_uniform(0, 2) as usize;
-    if level == Level::Full
-        && rng.sample_bool_percent(25)
+    if level == SimulationLevel::Full
+        && rng.gen_bool_with_percent_chance(25)
         && let Some(count) = nodes.get_mut(index)
     {
         *count = 3;
@@ -110,7 +110,8 @@ fn pick_regions(rng: &mut PlanRng, level: Level) -> Vec<RegionShape> {
 }
 
 fn pick_replicas_per_region(rng: &mut PlanRng, regions: &[RegionShape]) -> u32 {
-    let replica_count = if rng.sample_bool_percent(70) { 3 } else { rng.sample_uniform(1, 2) as u32 };
+    let replica_count =
+        if rng.gen_bool_with_percent_chance(70) { 3 } else { rng.sample_uniform(1, 2) as u32 };
     let largest = regions.iter().map(|region| u32::from(region.nodes)).max().unwrap_or(1);
     replica_count.min(largest)
 }
@@ -125,7 +126,7 @@ fn pick_latency_range(rng: &mut PlanRng, (min, max): (u64, u64), ratio_max: u64)
 /// Picks the idle and absolute timeouts of sessions, in that order.
 fn pick_idle_and_absolute_timeouts_ms(rng: &mut PlanRng, chaos_ms: u64) -> (u64, u64) {
     const HOUR_MS: u64 = 3_600_000;
-    let idle_ms = if rng.sample_bool_percent(40) {
+    let idle_ms = if rng.gen_bool_with_percent_chance(40) {
         rng.sample_uniform(2_000, 15_000)
     } else {
         rng.sample_log_uniform(60_000, HOUR_MS)

@@ -3,22 +3,26 @@ use std::mem::discriminant;
 
 use super::generate_plan;
 use crate::plan::{
-    Action, Fault, FaultClass, IdChoice, Level, NodeId, Plan, TokenChoice, supported_fault_classes,
+    Action, CausalTokenChoice, Fault, FaultClass, NodeId, Plan, SessionIdChoice, SimulationLevel,
+    supported_fault_classes,
 };
 
 const SEED_COUNT: u64 = 2_000;
 
-fn generate_plans(level: Level) -> impl Iterator<Item = Plan> {
+fn generate_plans(level: SimulationLevel) -> impl Iterator<Item = Plan> {
     (0..SEED_COUNT).map(move |seed| generate_plan(seed, level))
 }
 
 #[test]
 fn plan_is_determined_by_seed_and_level() {
-    for level in [Level::Core, Level::Full] {
+    for level in [SimulationLevel::Core, SimulationLevel::Full] {
         assert_eq!(generate_plan(7, level), generate_plan(7, level));
         assert_ne!(generate_plan(7, level), generate_plan(8, level));
     }
-    assert_ne!(generate_plan(7, Level::Core).operations, generate_plan(7, Level::Full).operations);
+    assert_ne!(
+        generate_plan(7, SimulationLevel::Core).operations,
+        generate_plan(7, SimulationLevel::Full).operations
+    );
 }
 
 #[test]
@@ -28,49 +32,55 @@ fn generates_every_fault_class_and_action() {
     let mut tokens = Vec::new();
     let mut graces = BTreeSet::new();
     let mut id_choices = Vec::new();
-    for plan in generate_plans(Level::Core) {
+    for plan in generate_plans(SimulationLevel::Core) {
         classes.extend(plan.fault_classes());
         for operation in &plan.operations {
             actions.push(discriminant(&operation.action));
-            tokens.push(discriminant(&operation.token));
-            id_choices.push(operation.shows);
-            if let Action::Rotate { grace_ms } = operation.action {
+            tokens.push(discriminant(&operation.causal_token));
+            id_choices.push(operation.session_id_choice);
+            if let Action::RotateId { grace_ms } = operation.action {
                 graces.insert(grace_ms > 0);
             }
         }
     }
-    assert_eq!(classes, supported_fault_classes(Level::Core).collect());
+    assert_eq!(classes, supported_fault_classes(SimulationLevel::Core).collect());
     actions.dedup();
     let all = [
         Action::Create,
         Action::Set { field: 0 },
         Action::Remove { field: 0 },
-        Action::Add { amount: 0 },
+        Action::AddToCounter { amount: 0 },
         Action::AddMember { member: 0 },
         Action::RemoveMember { member: 0 },
         Action::Login { principal: 0 },
         Action::Touch,
-        Action::Rotate { grace_ms: 0 },
+        Action::RotateId { grace_ms: 0 },
         Action::Revoke,
         Action::Read,
     ];
     assert!(all.iter().all(|action| actions.contains(&discriminant(action))));
-    let all = [TokenChoice::None, TokenChoice::Own, TokenChoice::Newest, TokenChoice::Forged];
+    let all = [
+        CausalTokenChoice::None,
+        CausalTokenChoice::NewestFromThisClient,
+        CausalTokenChoice::NewestFromAnyClient,
+        CausalTokenChoice::Forged,
+    ];
     assert!(all.iter().all(|token| tokens.contains(&discriminant(token))));
     assert_eq!(graces.len(), 2, "rotations must occur with and without a grace period");
-    assert!([IdChoice::Newest, IdChoice::Before].iter().all(|id| id_choices.contains(id)));
+    assert!([SessionIdChoice::Newest, SessionIdChoice::Previous].iter().all(|id| id_choices.contains(id)));
 }
 
 #[test]
 fn full_plans_contain_exactly_the_supported_fault_classes() {
-    let classes: BTreeSet<FaultClass> =
-        generate_plans(Level::Full).flat_map(|plan| plan.fault_classes().collect::<Vec<_>>()).collect();
-    assert_eq!(classes, supported_fault_classes(Level::Full).collect());
+    let classes: BTreeSet<FaultClass> = generate_plans(SimulationLevel::Full)
+        .flat_map(|plan| plan.fault_classes().collect::<Vec<_>>())
+        .collect();
+    assert_eq!(classes, supported_fault_classes(SimulationLevel::Full).collect());
 }
 
 #[test]
 fn every_plan_is_valid() {
-    for plan in generate_plans(Level::Core).chain(generate_plans(Level::Full)) {
+    for plan in generate_plans(SimulationLevel::Core).chain(generate_plans(SimulationLevel::Full)) {
         let shape = &plan.shape;
         assert!(shape.partition_count.is_power_of_two());
         assert!(
@@ -83,11 +93,11 @@ fn every_plan_is_valid() {
         assert!(plan.operations.is_sorted_by_key(|operation| operation.at_ms));
         assert!(plan.faults.is_sorted_by_key(|planned| planned.at_ms));
         for operation in &plan.operations {
-            assert!(operation.at_ms < plan.chaos_ms && operation.client < shape.clients);
+            assert!(operation.at_ms < plan.chaos_duration_ms && operation.client < shape.clients);
             assert!(operation.session.0 < shape.sessions);
         }
         for planned in &plan.faults {
-            assert!(planned.at_ms + planned.lasts_ms < plan.chaos_ms && planned.lasts_ms >= 200);
+            assert!(planned.at_ms + planned.lasts_ms < plan.chaos_duration_ms && planned.lasts_ms >= 200);
             assert_valid_fault(&planned.fault, shape.initial_node_count(), shape.regions.len() as u16);
         }
     }
@@ -130,15 +140,15 @@ fn assert_valid_fault(fault: &Fault, nodes: u16, regions: u16) {
 
 #[test]
 fn full_plans_meet_minimum_fault_count_and_duration() {
-    for plan in generate_plans(Level::Full) {
+    for plan in generate_plans(SimulationLevel::Full) {
         assert!(plan.faults.len() >= 25, "seed {} has {}", plan.seed, plan.faults.len());
-        assert!(plan.chaos_ms >= 60_000);
+        assert!(plan.chaos_duration_ms >= 60_000);
     }
 }
 
 #[test]
 fn limits_disruptive_faults_per_plan() {
-    for plan in generate_plans(Level::Core).chain(generate_plans(Level::Full)) {
+    for plan in generate_plans(SimulationLevel::Core).chain(generate_plans(SimulationLevel::Full)) {
         let count = |wanted_classes: &[FaultClass]| {
             plan.fault_classes().filter(|class| wanted_classes.contains(class)).count()
         };

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 
 use crate::plan::{
-    Action, ClusterShape, Consistency, Durability, Fault, IdChoice, LatencyRange, Level,
-    NetworkPartitionMode, NodeId, Plan, PlannedFault, PlannedOperation, RegionShape, SessionId, TokenChoice,
+    Action, CausalTokenChoice, ClusterShape, Consistency, Durability, Fault, LatencyRange,
+    NetworkPartitionMode, NodeId, Plan, PlannedFault, PlannedOperation, RegionShape, SessionId,
+    SessionIdChoice, SimulationLevel,
 };
 use crate::record::{
-    DiskLoss, IdVersion, NodeSample, NodeState, ObservedContent, ObservedState, Phase, Rejection,
-    RequestCounts, RequestResult, RunEvent, RunOutcome, Violation,
+    DiskLoss, NodeSample, NodeState, ObservedContent, ObservedState, Phase, Rejection, RequestCounts,
+    RequestResult, RunEvent, RunOutcome, SessionIdVersion, Violation,
 };
 
 const CHAOS_START_MS: u64 = 2_000;
@@ -49,12 +50,12 @@ fn example_shape() -> ClusterShape {
         block_bytes_max: 4_096,
         cache_bytes_max: 1 << 16,
         buffer_bytes_max: 1 << 16,
-        sync_us: latency_from(800),
+        fsync_latency: latency_from(800),
         snapshot_entries: None,
         transfer_chunk_bytes_max: None,
-        sessions_max: None,
-        is_founder_alone: false,
-        redis_browsers: 0,
+        sessions_per_principal_max: None,
+        first_node_bootstraps_alone: false,
+        redis_web_users_per_region: 0,
     }
 }
 
@@ -86,7 +87,7 @@ fn example_operations() -> Vec<PlannedOperation> {
         Action::Create,
         Action::Set { field: 1 },
         Action::Read,
-        Action::Add { amount: 2 },
+        Action::AddToCounter { amount: 2 },
         Action::Login { principal: 1 },
         Action::Touch,
         Action::AddMember { member: 3 },
@@ -100,9 +101,13 @@ fn example_operations() -> Vec<PlannedOperation> {
         action: actions[(number / 4 % 8) as usize],
         consistency: levels[(number % 4) as usize],
         durability: if number.is_multiple_of(3) { Durability::Synced } else { Durability::Buffered },
-        token: if number.is_multiple_of(5) { TokenChoice::Newest } else { TokenChoice::Own },
-        shows: IdChoice::Newest,
-        repeated: number.is_multiple_of(11),
+        causal_token: if number.is_multiple_of(5) {
+            CausalTokenChoice::NewestFromAnyClient
+        } else {
+            CausalTokenChoice::NewestFromThisClient
+        },
+        session_id_choice: SessionIdChoice::Newest,
+        is_sent_twice: number.is_multiple_of(11),
         timeout_ms: 2_000,
     };
     (0..66).map(operation).collect()
@@ -112,10 +117,10 @@ pub(super) fn example_plan() -> Plan {
     Plan {
         version: 1,
         seed: 4_711,
-        level: Level::Core,
+        level: SimulationLevel::Core,
         scenario: None,
         shape: example_shape(),
-        chaos_ms: 30_000,
+        chaos_duration_ms: 30_000,
         converge_ms_max: 8_000,
         operations: example_operations(),
         faults: example_faults(),
@@ -147,7 +152,7 @@ fn example_response(number: usize, node: NodeId) -> (u64, Option<RequestResult>)
         5 => (60, Some(RequestResult::Rejected(Rejection::Unavailable))),
         7 => (2_000, Some(RequestResult::OutcomeUnknown)),
         9 => (900, Some(RequestResult::PartialSuccess { node })),
-        11 => (40, Some(RequestResult::Rejected(Rejection::CausalTokenNotReached))),
+        11 => (40, Some(RequestResult::Rejected(Rejection::ReplicaBehindCausalToken))),
         12 if number > 50 => (0, None),
         4 | 10 => (45, Some(RequestResult::Read { node, observed: ObservedState::Live(content) })),
         _ => (90, Some(RequestResult::Acknowledged { node })),
@@ -161,7 +166,11 @@ fn add_requests(timeline: &mut TimelineBuilder, plan: &Plan) {
         let (after_ms, result) = example_response(number, node);
         timeline.add_event(
             at_ms,
-            RunEvent::RequestSent { operation: number, is_retry: false, presented_id: IdVersion::Original },
+            RunEvent::RequestSent {
+                operation: number,
+                is_retry: false,
+                presented_id: SessionIdVersion::Original,
+            },
         );
         if let Some(result) = result {
             timeline.add_event(
@@ -176,7 +185,7 @@ fn add_requests(timeline: &mut TimelineBuilder, plan: &Plan) {
         let result = RequestResult::Acknowledged { node: NodeId(number as u16) };
         timeline.add_event(
             at_ms,
-            RunEvent::RequestSent { operation, is_retry: false, presented_id: IdVersion::Original },
+            RunEvent::RequestSent { operation, is_retry: false, presented_id: SessionIdVersion::Original },
         );
         timeline.add_event(at_ms + 80, RunEvent::RequestCompleted { operation, is_retry: false, result });
     }
@@ -220,7 +229,7 @@ fn add_node_events(timeline: &mut TimelineBuilder) {
     timeline.add_event(5_000, RunEvent::DiskDataLost { node: NodeId(1), loss: DiskLoss::UnsyncedWrites });
     timeline.add_event(21_000, RunEvent::DiskDataLost { node: NodeId(5), loss: DiskLoss::WholeDisk });
     for number in 0..5 {
-        timeline.add_event(26_200 + number * 10, RunEvent::PoisonRejected { node: NodeId(8) });
+        timeline.add_event(26_200 + number * 10, RunEvent::InvalidEntryRejected { node: NodeId(8) });
     }
 }
 
@@ -273,7 +282,7 @@ fn build_outcome(mut timeline: TimelineBuilder) -> RunOutcome {
     timeline.0.sort_by_key(|(at_us, _)| *at_us);
     RunOutcome {
         violation: None,
-        has_deferred_writes: false,
+        ended_early_with_deferred_writes: false,
         trace_hash: 0x0123_4567_89ab_cdef_0011_2233_4455_6677,
         event_count: timeline.0.len() as u64,
         simulated_duration_us: RUN_END_MS * 1_000,
@@ -289,8 +298,8 @@ fn add_phases(timeline: &mut TimelineBuilder) {
     let phases = [
         (CHAOS_START_MS, Phase::Chaos),
         (HEAL_START_MS, Phase::Heal),
-        (34_300, Phase::Liveness),
-        (36_600, Phase::Comparison),
+        (34_300, Phase::LivenessCheck),
+        (36_600, Phase::ReplicaComparison),
     ];
     for (at_ms, phase) in phases {
         timeline.add_event(at_ms, RunEvent::PhaseStarted(phase));
@@ -330,13 +339,17 @@ pub(super) fn huge_run() -> (Plan, RunOutcome) {
         let result = example_response(number, NodeId(3)).1.unwrap_or(RequestResult::OutcomeUnknown);
         timeline.add_event(
             at_ms,
-            RunEvent::RequestSent { operation: number, is_retry: false, presented_id: IdVersion::Original },
+            RunEvent::RequestSent {
+                operation: number,
+                is_retry: false,
+                presented_id: SessionIdVersion::Original,
+            },
         );
         timeline
             .add_event(at_ms + 5, RunEvent::RequestCompleted { operation: number, is_retry: false, result });
         let state = if number % 2 == 0 { NodeState::Up } else { NodeState::Unready };
         timeline.add_node_state(at_ms, (number / 2 % 9) as u16, state);
-        timeline.add_event(at_ms, RunEvent::PoisonRejected { node: NodeId((number % 9) as u16) });
+        timeline.add_event(at_ms, RunEvent::InvalidEntryRejected { node: NodeId((number % 9) as u16) });
         if number % 10 == 0 {
             let digest =
                 |partition: u16| u128::from(partition * 7 + (number / 10 % 4) as u16 * (partition % 5));

@@ -5,7 +5,7 @@ mod markup;
 
 use fixture::{example_plan, failing_outcome, huge_run, passing_outcome};
 
-use super::drill_summary::rebase_to_workload_start;
+use super::drill_summary::shift_times_to_workload_start;
 use super::{DrillSummary, render_drill_page};
 
 use crate::plan::{NodeId, Plan};
@@ -82,7 +82,7 @@ fn drill_report_shows_name_verdict_and_rebased_times() {
     let plan = example_plan();
     let outcome = passing_outcome();
     let verdict = vec!["PASSED. <all>".to_owned(), "  eu  with no fault: 7 requests".to_owned()];
-    let summary = DrillSummary { name: "A region & its outage", verdict_lines: &verdict };
+    let summary = DrillSummary { name: "A region & its outage", result_summary_lines: &verdict };
     let page = render_drill_page(&plan, &outcome, REPLAY_COMMAND, &summary);
     assert!(page.contains("<title>A region &amp; its outage, "));
     assert!(page.contains("<h1>A region &amp; its outage</h1>"));
@@ -94,7 +94,7 @@ fn drill_report_shows_name_verdict_and_rebased_times() {
         let faults = outcome.timeline.iter().filter(|(_, it)| matches!(it, RunEvent::FaultStarted { .. }));
         faults.map(|(at_us, _)| *at_us).min().unwrap()
     };
-    assert_eq!(first(&rebase_to_workload_start(&outcome)), first(&outcome) - began_us);
+    assert_eq!(first(&shift_times_to_workload_start(&outcome)), first(&outcome) - began_us);
 }
 
 #[test]

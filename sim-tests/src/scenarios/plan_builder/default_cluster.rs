@@ -2,7 +2,7 @@
 
 use sojourn_node::env::{Rng, StdRng};
 
-use crate::plan::{ClusterShape, LatencyRange, Level, RegionShape};
+use crate::plan::{ClusterShape, LatencyRange, RegionShape, SimulationLevel};
 
 /// The time limit for the replicas to converge after a scenario's faults end.
 pub(super) const CONVERGENCE_TIMEOUT_MS: u64 = 60_000;
@@ -14,10 +14,10 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// Returns a three-region cluster with random clock offsets. Each region has three nodes, or two with
 /// `Level::Full`, because whole nodes are slow to simulate.
-pub(super) fn default_cluster_shape(rng: &mut StdRng, level: Level) -> ClusterShape {
+pub(super) fn default_cluster_shape(rng: &mut StdRng, level: SimulationLevel) -> ClusterShape {
     let nodes = match level {
-        Level::Core => NODES_PER_REGION,
-        Level::Full => 2,
+        SimulationLevel::Core => NODES_PER_REGION,
+        SimulationLevel::Full => 2,
     };
     // Each clock is within half of the limit from true time, so any two clocks are within the limit.
     let half_offset_ms = (PERMITTED_CLOCK_OFFSET_MS / 2) as i64;
@@ -45,11 +45,11 @@ pub(super) fn default_cluster_shape(rng: &mut StdRng, level: Level) -> ClusterSh
         block_bytes_max: 16 << 10,
         cache_bytes_max: 64 << 20,
         buffer_bytes_max: 16 << 20,
-        sync_us: LatencyRange { us_min: 100, us_max: 2_000 },
+        fsync_latency: LatencyRange { us_min: 100, us_max: 2_000 },
         snapshot_entries: None,
         transfer_chunk_bytes_max: None,
-        sessions_max: None,
-        is_founder_alone: false,
-        redis_browsers: 0,
+        sessions_per_principal_max: None,
+        first_node_bootstraps_alone: false,
+        redis_web_users_per_region: 0,
     }
 }

@@ -8,8 +8,8 @@ use std::ops::Range;
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 
 use crate::plan::{
-    Action, ClusterShape, Consistency, Durability, Fault, IdChoice, Level, NetworkPartitionMode, NodeId,
-    PLAN_VERSION, Plan, PlannedFault, PlannedOperation, SessionId, TokenChoice,
+    Action, CausalTokenChoice, ClusterShape, Consistency, Durability, Fault, NetworkPartitionMode, NodeId,
+    PLAN_VERSION, Plan, PlannedFault, PlannedOperation, SessionId, SessionIdChoice, SimulationLevel,
 };
 
 /// The default duration, in seconds, of a scenario's chaos phase, in which clients send requests and faults
@@ -25,7 +25,7 @@ pub(super) struct PlanBuilder {
 
 impl PlanBuilder {
     /// Starts a plan with the default three-region cluster, and no requests or faults.
-    pub(super) fn new(name: &str, seed: u64, level: Level) -> Self {
+    pub(super) fn new(name: &str, seed: u64, level: SimulationLevel) -> Self {
         // Mix in the name, so that different scenarios make different random choices for the same seed.
         let mut rng = StdRng::seed_from_u64(seed ^ xxhash_rust::xxh3::xxh3_64(name.as_bytes()));
         let shape = default_cluster::default_cluster_shape(&mut rng, level);
@@ -35,7 +35,7 @@ impl PlanBuilder {
             level,
             scenario: Some(name.to_owned()),
             shape,
-            chaos_ms: CHAOS_PHASE_DURATION_S * 1_000,
+            chaos_duration_ms: CHAOS_PHASE_DURATION_S * 1_000,
             converge_ms_max: default_cluster::CONVERGENCE_TIMEOUT_MS,
             operations: Vec::new(),
             faults: Vec::new(),
@@ -73,13 +73,13 @@ impl PlanBuilder {
     }
 
     /// Returns one of the two values at random.
-    pub(super) fn pick_either<T>(&mut self, first: T, second: T) -> T {
+    pub(super) fn pick_either_at_random<T>(&mut self, first: T, second: T) -> T {
         if self.random_in_range(0..2) == 0 { first } else { second }
     }
 
     /// Chooses at random whether a network partition drops or delays messages.
-    pub(super) fn random_partition_mode(&mut self) -> NetworkPartitionMode {
-        self.pick_either(NetworkPartitionMode::Drop, NetworkPartitionMode::Hold)
+    pub(super) fn random_network_partition_mode(&mut self) -> NetworkPartitionMode {
+        self.pick_either_at_random(NetworkPartitionMode::Drop, NetworkPartitionMode::Hold)
     }
 
     /// Returns the index of a random region.
@@ -148,17 +148,17 @@ impl PlanBuilder {
     ) {
         let from = self.random_node_in_region(from_region);
         let to = self.random_node_in_region(to_region);
-        self.step_at_ms(from_ms).ending_at_ms(until_ms).inject_fault(Fault::Clog { from, to });
+        self.begin_step_at_ms(from_ms).ending_at_ms(until_ms).inject_fault(Fault::Clog { from, to });
     }
 
     /// Starts building a fault or request that begins at a random time within the range `seconds`.
-    pub(super) fn step_at_random_time_s(&mut self, seconds: Range<u64>) -> ScenarioStepBuilder<'_> {
+    pub(super) fn begin_step_at_random_time_s(&mut self, seconds: Range<u64>) -> ScenarioStepBuilder<'_> {
         let at_ms = self.random_in_range(seconds.start * 1_000..seconds.end * 1_000);
-        self.step_at_ms(at_ms)
+        self.begin_step_at_ms(at_ms)
     }
 
     /// Starts building a fault or request that begins `start_ms` milliseconds after the workload starts.
-    pub(super) fn step_at_ms(&mut self, start_ms: u64) -> ScenarioStepBuilder<'_> {
+    pub(super) fn begin_step_at_ms(&mut self, start_ms: u64) -> ScenarioStepBuilder<'_> {
         ScenarioStepBuilder { plan_builder: self, start_ms, duration_ms: 0 }
     }
 
@@ -194,17 +194,17 @@ impl ScenarioStepBuilder<'_> {
     /// Adds a fault to the plan. The fault is shortened if necessary, so that it ends before the workload
     /// does.
     pub(super) fn inject_fault(self, fault: Fault) {
-        let remaining_ms = (self.plan_builder.plan.chaos_ms - 1).saturating_sub(self.start_ms);
+        let remaining_ms = (self.plan_builder.plan.chaos_duration_ms - 1).saturating_sub(self.start_ms);
         let lasts_ms = self.duration_ms.min(remaining_ms);
         self.plan_builder.plan.faults.push(PlannedFault { at_ms: self.start_ms, lasts_ms, fault });
     }
 
     /// Adds a `LOCAL_ONE` request that is synced to disk before it returns. It carries the client's own
     /// causal token, so it must observe everything that this client has already seen.
-    pub(super) fn send_with_own_causal_token(self, client: u16, session: SessionId, action: Action) {
+    pub(super) fn send_with_client_causal_token(self, client: u16, session: SessionId, action: Action) {
         self.add_operation(client, session, action, |operation| {
             operation.durability = Durability::Synced;
-            operation.token = TokenChoice::Own;
+            operation.causal_token = CausalTokenChoice::NewestFromThisClient;
             operation.timeout_ms = 3_000;
         });
     }
@@ -237,16 +237,19 @@ impl ScenarioStepBuilder<'_> {
     }
 
     /// Adds a read that uses the session ID from before the latest ID rotation, instead of the newest ID.
-    pub(super) fn read_with_previous_id(self, client: u16, session: SessionId) {
-        self.add_operation(client, session, Action::Read, |operation| operation.shows = IdChoice::Before);
+    pub(super) fn read_with_previous_session_id(self, client: u16, session: SessionId) {
+        self.add_operation(client, session, Action::Read, |operation| {
+            operation.session_id_choice = SessionIdChoice::Previous
+        });
     }
 
     /// Adds a request that sends the session's first ID, even if an ID rotation has replaced it. The request
     /// also carries the newest causal token of any client, so the node applies the earlier rotations before
     /// it responds.
-    pub(super) fn send_with_original_id(self, client: u16, session: SessionId, action: Action) {
+    pub(super) fn send_with_original_session_id(self, client: u16, session: SessionId, action: Action) {
         self.add_operation(client, session, action, |operation| {
-            (operation.token, operation.shows) = (TokenChoice::Newest, IdChoice::First)
+            (operation.causal_token, operation.session_id_choice) =
+                (CausalTokenChoice::NewestFromAnyClient, SessionIdChoice::First)
         });
     }
 
@@ -264,9 +267,9 @@ impl ScenarioStepBuilder<'_> {
             action,
             consistency: Consistency::LocalOne,
             durability: Durability::Buffered,
-            token: TokenChoice::None,
-            shows: IdChoice::Newest,
-            repeated: false,
+            causal_token: CausalTokenChoice::None,
+            session_id_choice: SessionIdChoice::Newest,
+            is_sent_twice: false,
             timeout_ms: 1_000,
         };
         customize(&mut operation);

@@ -2,7 +2,8 @@
 
 use super::PlanBuilder;
 use crate::plan::{
-    Action, Consistency, Durability, IdChoice, Level, PlannedOperation, SessionId, TokenChoice,
+    Action, CausalTokenChoice, Consistency, Durability, PlannedOperation, SessionId, SessionIdChoice,
+    SimulationLevel,
 };
 
 /// A scenario's initial sessions are created within this many milliseconds of its start.
@@ -26,13 +27,13 @@ impl PlanBuilder {
     /// faults are injected. A few of the requests are logouts.
     pub(in crate::scenarios) fn add_background_workload(&mut self) {
         let (sessions, request_count) = match self.plan.level {
-            Level::Core => (12, 150),
-            Level::Full => (8, 80),
+            SimulationLevel::Core => (12, 150),
+            SimulationLevel::Full => (8, 80),
         };
         let sessions: Vec<SessionId> =
             (0..sessions).map(|_| self.create_session_in_random_region()).collect();
         for _ in 0..request_count {
-            let at_ms = self.random_in_range(BACKGROUND_WORKLOAD_START_MS..self.plan.chaos_ms);
+            let at_ms = self.random_in_range(BACKGROUND_WORKLOAD_START_MS..self.plan.chaos_duration_ms);
             let index = self.random_in_range(0..sessions.len() as u64) as usize;
             let call = self.random_operation(at_ms, sessions[index]);
             self.plan.operations.push(call);
@@ -49,7 +50,7 @@ impl PlanBuilder {
     pub(in crate::scenarios) fn create_session_at(&mut self, client: u16, at_ms: u64) -> SessionId {
         let session = SessionId(self.plan.shape.sessions);
         self.plan.shape.sessions += 1;
-        self.step_at_ms(at_ms).send_with_own_causal_token(client, session, Action::Create);
+        self.begin_step_at_ms(at_ms).send_with_client_causal_token(client, session, Action::Create);
         session
     }
 
@@ -65,14 +66,14 @@ impl PlanBuilder {
                 5..9 => Consistency::LocalQuorum,
                 _ => Consistency::EachQuorum,
             },
-            durability: self.pick_either(Durability::Buffered, Durability::Synced),
-            token: match self.random_in_range(0..10) {
-                0..3 => TokenChoice::None,
-                3..8 => TokenChoice::Own,
-                _ => TokenChoice::Newest,
+            durability: self.pick_either_at_random(Durability::Buffered, Durability::Synced),
+            causal_token: match self.random_in_range(0..10) {
+                0..3 => CausalTokenChoice::None,
+                3..8 => CausalTokenChoice::NewestFromThisClient,
+                _ => CausalTokenChoice::NewestFromAnyClient,
             },
-            shows: IdChoice::Newest,
-            repeated: action.is_write() && self.random_in_range(0..10) == 0,
+            session_id_choice: SessionIdChoice::Newest,
+            is_sent_twice: action.is_write() && self.random_in_range(0..10) == 0,
             timeout_ms: REQUEST_TIMEOUT_MS,
         }
     }
@@ -83,12 +84,12 @@ impl PlanBuilder {
             0..40 => Action::Read,
             40..60 => Action::Set { field: operand },
             60..65 => Action::Remove { field: operand },
-            65..75 => Action::Add { amount: i32::from(operand) + 1 },
+            65..75 => Action::AddToCounter { amount: i32::from(operand) + 1 },
             75..83 => Action::AddMember { member: operand },
             83..87 => Action::RemoveMember { member: operand },
             87..92 => Action::Login { principal: operand },
             92..96 => Action::Touch,
-            96..98 => Action::Rotate { grace_ms: self.pick_either(0, ROTATION_GRACE_MS) },
+            96..98 => Action::RotateId { grace_ms: self.pick_either_at_random(0, ROTATION_GRACE_MS) },
             _ => Action::Revoke,
         }
     }

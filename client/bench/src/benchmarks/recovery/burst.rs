@@ -46,13 +46,13 @@ pub(super) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<()
             tokio::time::sleep(LOGOUT_INTERVAL).await;
             // Rotate the list, so that each node takes its turn at receiving the logout.
             nodes.rotate_left(1);
-            lags.push(measure_logout_lag(&nodes, id).await?);
+            lags.push(measure_logout_propagation_time(&nodes, id).await?);
         }
         Ok::<_, CliError>(lags)
     };
     let (written, mut lags) = tokio::try_join!(region.run_write_burst(args, WRITE_BURST_DURATION), log_out)?;
     lags.sort_unstable();
-    report.loads.push(WorkloadResult::new("write burst, 3 replicas", &written));
+    report.workload_results.push(WorkloadResult::new("write burst, 3 replicas", &written));
     for (percent, target) in [(50, ""), (99, "< 100")] {
         let lag = lags.get(lags.len() * percent / 100).copied().unwrap_or_default();
         report.add_metric(
@@ -67,7 +67,7 @@ pub(super) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<()
 
 /// Revokes a session on the first of `nodes`. Returns the time from that node's response until every other
 /// node rejects a read of the session.
-async fn measure_logout_lag(nodes: &[NodeClient], id: &SessionId) -> Result<Duration, CliError> {
+async fn measure_logout_propagation_time(nodes: &[NodeClient], id: &SessionId) -> Result<Duration, CliError> {
     let failed = |status: tonic::Status| CliError::Other(format!("a request failed: {}", status.message()));
     let namespace = BENCH_NAMESPACE.to_owned();
     let session_id = id.reveal().to_owned();

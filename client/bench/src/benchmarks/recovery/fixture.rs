@@ -83,7 +83,7 @@ impl RecoveryFixture {
         node: &NodeEntry,
         read_stat: fn(u32) -> Option<u64>,
     ) -> Result<f64, CliError> {
-        let reports = self.cluster.local_cluster()?.process_reports().await;
+        let reports = self.cluster.local_cluster()?.list_node_processes().await;
         let stat =
             reports.iter().find(|report| report.name == node.name).and_then(|report| read_stat(report.pid?));
         stat.map(|stat| stat as f64).ok_or_else(procfs_unavailable_error)

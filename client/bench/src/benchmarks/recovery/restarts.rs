@@ -24,14 +24,14 @@ pub(super) async fn run(
     report: &mut BenchReport,
 ) -> Result<(), CliError> {
     let region = RecoveryFixture::start(args, 3, SESSION_COUNT, EngineSection::default()).await?;
-    write_sessions_on_last_node(&region).await?;
-    restart_last_node_and_write(&region).await?;
-    let after_one_restart = measure_token_size_and_idle_usage(&region).await?;
+    write_and_measure_causal_token_size(&region).await?;
+    restart_node_and_update_sessions(&region).await?;
+    let after_one_restart = measure_restart_overhead(&region).await?;
     for number in 2..=args.restarts {
         progress.set_message(format!("restart {number} of {}", args.restarts));
-        restart_last_node_and_write(&region).await?;
+        restart_node_and_update_sessions(&region).await?;
     }
-    let after_many_restarts = measure_token_size_and_idle_usage(&region).await?;
+    let after_many_restarts = measure_restart_overhead(&region).await?;
     let metrics = [("token size", "B"), ("gossip", "B/s"), ("idle CPU", "%")];
     for ((name, unit), (after_one_restart, after_many_restarts)) in
         metrics.into_iter().zip(after_one_restart.into_iter().zip(after_many_restarts))
@@ -47,9 +47,9 @@ pub(super) async fn run(
     region.cluster.stop().await
 }
 
-async fn restart_last_node_and_write(region: &RecoveryFixture) -> Result<(), CliError> {
+async fn restart_node_and_update_sessions(region: &RecoveryFixture) -> Result<(), CliError> {
     region.restart_last_node().await?;
-    write_sessions_on_last_node(region).await.map(drop)
+    write_and_measure_causal_token_size(region).await.map(drop)
 }
 
 /// Measures three costs that could grow with the number of node restarts, and returns them in this order:
@@ -57,14 +57,14 @@ async fn restart_last_node_and_write(region: &RecoveryFixture) -> Result<(), Cli
 /// - The mean size of the causal token in a write's response, in bytes.
 /// - An idle node's gossip traffic, in bytes per second.
 /// - An idle node's CPU usage, in percent.
-async fn measure_token_size_and_idle_usage(region: &RecoveryFixture) -> Result<[f64; 3], CliError> {
+async fn measure_restart_overhead(region: &RecoveryFixture) -> Result<[f64; 3], CliError> {
     let idle = IdleResourceUsage::measure(&region.cluster).await?;
-    Ok([write_sessions_on_last_node(region).await?, idle.gossip_bytes_per_s, idle.cpu_percent])
+    Ok([write_and_measure_causal_token_size(region).await?, idle.gossip_bytes_per_s, idle.cpu_percent])
 }
 
 /// Updates every session through the cluster's last node. Returns the mean size, in bytes, of the causal
 /// tokens (read-your-writes tokens) in the responses.
-async fn write_sessions_on_last_node(region: &RecoveryFixture) -> Result<f64, CliError> {
+async fn write_and_measure_causal_token_size(region: &RecoveryFixture) -> Result<f64, CliError> {
     let node = SessionServiceClient::new(
         tls::connect_channel(region.cluster.state(), &region.last_node()?.address).await?,
     );

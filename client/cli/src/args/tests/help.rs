@@ -4,19 +4,20 @@ use std::collections::BTreeSet;
 
 use clap::FromArgMatches;
 
-use crate::args::help::GROUPS;
-use crate::args::{Cli, command};
+use crate::args::help::COMMANDS_BY_HELP_HEADING;
+use crate::args::{Cli, build_cli_parser};
 
 fn render_help(path: &str) -> String {
     let words = ["sojourn"].into_iter().chain(path.split_whitespace()).chain(["--help"]);
-    command().try_get_matches_from(words).unwrap_err().to_string()
+    build_cli_parser().try_get_matches_from(words).unwrap_err().to_string()
 }
 
 #[test]
 fn help_lists_each_command_once_within_80_columns() {
-    let command = command();
+    let command = build_cli_parser();
     let visible = command.get_subcommands().filter(|it| !it.is_hide_set()).map(clap::Command::get_name);
-    let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+    let mut grouped: Vec<&str> =
+        COMMANDS_BY_HELP_HEADING.iter().flat_map(|(_, names)| names.iter().copied()).collect();
     grouped.sort_unstable();
     assert_eq!(grouped, Vec::from_iter(visible.collect::<BTreeSet<_>>()));
 
@@ -39,7 +40,7 @@ fn cluster_flags_are_shown_where_they_apply_and_accepted_everywhere() {
     for line in
         ["sojourn --data there link list", "sojourn link list --data there", "sojourn demo --data there"]
     {
-        let cli = Cli::from_arg_matches(&command().get_matches_from(line.split(' '))).unwrap();
+        let cli = Cli::from_arg_matches(&build_cli_parser().get_matches_from(line.split(' '))).unwrap();
         assert_eq!(cli.access.data.unwrap().to_str(), Some("there"), "{line}");
     }
 }

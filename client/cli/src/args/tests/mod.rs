@@ -10,7 +10,7 @@ use super::*;
 
 #[test]
 fn clap_definition_is_valid() {
-    command().debug_assert();
+    build_cli_parser().debug_assert();
 }
 
 #[test]
@@ -130,11 +130,11 @@ fn bench_parses_selection_and_rejects_empty_workload() {
         other => panic!("expected the `bench` command, got {other:?}"),
     };
     let all = parse(&[]).unwrap();
-    assert!(all.selects_any(&[BenchmarkKind::Memory]));
+    assert!(all.is_any_benchmark_selected(&[BenchmarkKind::Memory]));
     assert_eq!(all.request_mix().unwrap(), RequestMix { read_weight: 80, write_weight: 15, touch_weight: 5 });
     let some = parse(&["--only", "reads,synced"]).unwrap();
-    assert!(some.selects_any(&[BenchmarkKind::Unary, BenchmarkKind::Synced]));
-    assert!(!some.selects_any(&[BenchmarkKind::Unary, BenchmarkKind::Bytes]));
+    assert!(some.is_any_benchmark_selected(&[BenchmarkKind::Unary, BenchmarkKind::Synced]));
+    assert!(!some.is_any_benchmark_selected(&[BenchmarkKind::Unary, BenchmarkKind::Bytes]));
     let nothing = parse(&["--reads", "0", "--writes", "0", "--touches", "0"]).unwrap();
     assert!(nothing.request_mix().unwrap_err().contains("nothing to do"));
     assert!(parse(&["--skew", "9"]).is_err_and(|error: clap::Error| error.to_string().contains("0 to 4")));
@@ -163,7 +163,7 @@ fn json_and_namespace_flags_are_consistent_across_commands() {
     collect_leaf_commands(&command, "", &mut leaf_commands);
     assert!(leaf_commands.len() > 30, "{}", leaf_commands.len());
     for (path, command) in leaf_commands {
-        let json = command.get_arguments().find(|it| it.get_id() == JSON_OUTPUT);
+        let json = command.get_arguments().find(|it| it.get_id() == JSON_OUTPUT_ARG_ID);
         let expected = if path == "session set" { "json-output" } else { "json" };
         assert_eq!(json.and_then(clap::Arg::get_long), Some(expected), "{path}");
         let is_positional = |it: &clap::Arg| it.get_value_names().is_some_and(|names| names == ["NAMESPACE"]);
@@ -177,7 +177,7 @@ fn json_and_namespace_flags_are_consistent_across_commands() {
 fn json_value_flag_is_distinct_from_json_output_flag() {
     let parse = |line: &[&str]| {
         let cli = Cli::try_parse_from(line).unwrap();
-        let format = cli.format();
+        let format = cli.output_format();
         let Command::Session(session) = cli.command else { panic!("expected the `session` command") };
         let SessionCommand::Set(set) = session.command else { panic!("expected the `set` subcommand") };
         (format, set.json)
@@ -185,8 +185,8 @@ fn json_value_flag_is_distinct_from_json_output_flag() {
     assert_eq!(parse(&["sojourn", "session", "set", "id", "a=1", "--json"]), (Format::Human, true));
     assert_eq!(parse(&["sojourn", "--json", "session", "set", "id", "a=1"]), (Format::Json, false));
     assert_eq!(parse(&["sojourn", "session", "set", "id", "a=1", "--json-output"]), (Format::Json, false));
-    assert_eq!(Cli::try_parse_from(["sojourn", "status", "--json"]).unwrap().format(), Format::Json);
-    assert_eq!(Cli::try_parse_from(["sojourn", "watch", "--json"]).unwrap().format(), Format::Json);
+    assert_eq!(Cli::try_parse_from(["sojourn", "status", "--json"]).unwrap().output_format(), Format::Json);
+    assert_eq!(Cli::try_parse_from(["sojourn", "watch", "--json"]).unwrap().output_format(), Format::Json);
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn explain_treats_single_argument_as_session_id() {
     let parse = |rest: &[&str]| {
         let cli = Cli::try_parse_from([&["sojourn", "explain"], rest].concat()).unwrap();
         let Command::Explain(explain) = cli.command else { panic!("expected the `explain` command") };
-        explain.session().map(|(namespace, id)| format!("{namespace} {id}"))
+        explain.namespace_and_session_id().map(|(namespace, id)| format!("{namespace} {id}"))
     };
     assert_eq!(parse(&["-x7", "--region", "us"]).unwrap(), "default -x7");
     assert_eq!(parse(&["shop", "-x7", "--region", "us"]).unwrap(), "shop -x7");

@@ -3,10 +3,10 @@
 use std::fmt::Write;
 
 use clap::{Arg, Command};
-use sojourn_toolkit::args::access::HEADING;
+use sojourn_toolkit::args::access::CLUSTER_SELECTION_HEADING;
 
-use crate::args::command;
-use crate::args::help::GROUPS;
+use crate::args::build_cli_parser;
+use crate::args::help::COMMANDS_BY_HELP_HEADING;
 
 const REFERENCE_PAGE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
 const GENERATED_SECTION_MARKER: &str = "<!-- Generated from the help. To update: UPDATE_DOCS=1 cargo test --workspace --bin sojourn reference -->\n";
@@ -24,15 +24,15 @@ fn the_cli_reference_matches_the_help() {
 }
 
 fn generate_reference() -> String {
-    let mut root = command().disable_help_subcommand(true);
+    let mut root = build_cli_parser().disable_help_subcommand(true);
     root.build();
     let mut text = "\n## Commands\n\n| Task | Commands |\n|---|---|\n".to_owned();
-    for (heading, names) in GROUPS {
+    for (heading, names) in COMMANDS_BY_HELP_HEADING {
         let links: Vec<String> = names.iter().map(|name| format!("[{name}](#sojourn-{name})")).collect();
         writeln!(text, "| {heading} | {} |", links.join(", ")).unwrap();
     }
     text.push_str("| Server | [sojournd](#sojournd) |\n");
-    for name in GROUPS.iter().flat_map(|(_, names)| *names) {
+    for name in COMMANDS_BY_HELP_HEADING.iter().flat_map(|(_, names)| *names) {
         write_command_section(
             &mut text,
             root.find_subcommand(name).unwrap(),
@@ -58,7 +58,8 @@ fn write_command_section(text: &mut String, command: &Command, parent: &Command,
     let is_inherited =
         |arg: &Arg| arg.is_global_set() && parent.get_arguments().any(|it| it.get_id() == arg.get_id());
     let is_common = |arg: &Arg| {
-        arg.get_help_heading() == Some(HEADING) || ["help", "version"].contains(&arg.get_id().as_str())
+        arg.get_help_heading() == Some(CLUSTER_SELECTION_HEADING)
+            || ["help", "version"].contains(&arg.get_id().as_str())
     };
     let documented_args =
         command.get_arguments().filter(|arg| !arg.is_hide_set() && !is_inherited(arg) && !is_common(arg));

@@ -17,7 +17,7 @@ const POLICY_RECORD_KIND: &str = "policy";
 
 /// The action to take when a login would exceed a principal's session limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum OnSessionsMax {
+pub enum SessionLimitAction {
     /// End the principal's oldest session.
     #[default]
     EndOldest,
@@ -144,7 +144,7 @@ impl Policy {
             policy.set(name, decode_setting(register));
         }
         policy.ended_before_ms =
-            body.attributes.get(ENDED_BEFORE_ATTRIBUTE).and_then(decode_setting).unwrap_or(0);
+            body.attributes.get(NAMESPACE_LOGOUT_TIME_ATTRIBUTE).and_then(decode_setting).unwrap_or(0);
         let version = body.counters.get(VERSION_COUNTER).map_or(0, crate::session::Counter::value);
         policy.version = u64::try_from(version).unwrap_or(0);
         policy
@@ -170,7 +170,7 @@ impl Policy {
     #[must_use]
     pub fn namespace_logout_changes(before_ms: u64) -> Changes {
         Changes {
-            set_attributes: vec![(ENDED_BEFORE_ATTRIBUTE.into(), encode_setting(before_ms))],
+            set_attributes: vec![(NAMESPACE_LOGOUT_TIME_ATTRIBUTE.into(), encode_setting(before_ms))],
             ..Changes::default()
         }
     }
@@ -178,7 +178,7 @@ impl Policy {
     /// Returns the time of the namespace logout that the write with the ID `dot` performed, in milliseconds
     /// since the Unix epoch. Returns `None` if the write did not log out the namespace.
     pub(super) fn namespace_logout_time_ms(body: &Body, dot: Dot) -> Option<u64> {
-        let ended = body.attributes.get(ENDED_BEFORE_ATTRIBUTE)?;
+        let ended = body.attributes.get(NAMESPACE_LOGOUT_TIME_ATTRIBUTE)?;
         ended.writes().iter().find(|write| write.dot == dot).map(|write| write.hlc >> 16)
     }
 
@@ -237,8 +237,12 @@ impl Policy {
 
     /// Returns the action to take when a login exceeds [`Self::sessions_max`].
     #[must_use]
-    pub fn on_sessions_max(&self) -> OnSessionsMax {
-        if self.on_sessions_max == Some(1) { OnSessionsMax::Refuse } else { OnSessionsMax::EndOldest }
+    pub fn session_limit_action(&self) -> SessionLimitAction {
+        if self.on_sessions_max == Some(1) {
+            SessionLimitAction::Refuse
+        } else {
+            SessionLimitAction::EndOldest
+        }
     }
 
     /// Returns when an existing session expires under this policy's timeouts, in milliseconds since the Unix
@@ -247,7 +251,7 @@ impl Policy {
     /// Returns `None` if the policy sets no timeout, or does not apply to existing sessions (see
     /// `tighten_at_once`). Only the session's own timeouts apply in that case.
     #[must_use]
-    pub fn tightened_deadline_ms(&self, created_ms: u64, last_seen_ms: u64) -> Option<u64> {
+    pub fn existing_session_deadline_ms(&self, created_ms: u64, last_seen_ms: u64) -> Option<u64> {
         if self.tighten_at_once != Some(1) {
             return None;
         }
@@ -271,7 +275,7 @@ impl Policy {
 }
 
 /// The name of the attribute that stores [`Policy::ended_before_ms`].
-const ENDED_BEFORE_ATTRIBUTE: &str = "ended_before_ms";
+const NAMESPACE_LOGOUT_TIME_ATTRIBUTE: &str = "ended_before_ms";
 
 /// The name of the counter that stores the policy's version.
 const VERSION_COUNTER: &str = "version";
@@ -306,10 +310,10 @@ impl Policy {
         self.effective_limits(node)
     }
 
-    #[deprecated(note = "renamed to `tightened_deadline_ms`")]
+    #[deprecated(note = "renamed to `existing_session_deadline_ms`")]
     #[doc(hidden)]
     pub fn tightened_ms(&self, created_ms: u64, last_seen_ms: u64) -> Option<u64> {
-        self.tightened_deadline_ms(created_ms, last_seen_ms)
+        self.existing_session_deadline_ms(created_ms, last_seen_ms)
     }
 
     #[deprecated(note = "renamed to `to_create_command`")]
@@ -330,6 +334,18 @@ impl Policy {
     #[doc(hidden)]
     pub fn end_sessions(before_ms: u64) -> Changes {
         Self::namespace_logout_changes(before_ms)
+    }
+}
+
+#[deprecated(note = "renamed to `SessionLimitAction`")]
+#[doc(hidden)]
+pub type OnSessionsMax = SessionLimitAction;
+
+impl Policy {
+    #[deprecated(note = "renamed to `session_limit_action`")]
+    #[doc(hidden)]
+    pub fn on_sessions_max(&self) -> SessionLimitAction {
+        self.session_limit_action()
     }
 }
 

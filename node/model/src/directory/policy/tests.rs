@@ -71,10 +71,10 @@ fn a_policy_lowers_limits_and_never_raises_them() {
 #[test]
 fn timeouts_apply_to_existing_sessions_only_with_tighten_at_once() {
     let policy = Policy { idle_timeout_ms: Some(10), absolute_timeout_ms: Some(100), ..Policy::default() };
-    assert_eq!(policy.tightened_deadline_ms(1_000, 1_050), None);
+    assert_eq!(policy.existing_session_deadline_ms(1_000, 1_050), None);
     let policy = Policy { tighten_at_once: Some(1), ..policy };
-    assert_eq!(policy.tightened_deadline_ms(1_000, 1_050), Some(1_060));
-    assert_eq!(policy.tightened_deadline_ms(1_000, 1_099), Some(1_100));
+    assert_eq!(policy.existing_session_deadline_ms(1_000, 1_050), Some(1_060));
+    assert_eq!(policy.existing_session_deadline_ms(1_000, 1_099), Some(1_100));
 }
 
 #[test]

@@ -88,7 +88,7 @@ impl Principal {
 
     /// Merges the data from several records of the same principal.
     #[must_use]
-    pub fn merged<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
+    pub fn merge_all<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut combined = Self::default();
         for part in parts {
             for (logout, dots) in &part.global_logouts {
@@ -117,7 +117,10 @@ impl Principal {
 
     fn add_record_body(&mut self, body: &Body) {
         for (logout, presence) in find_set(body, GLOBAL_LOGOUTS_SET).into_iter().flatten() {
-            self.global_logouts.entry(logout.clone()).or_default().merge(presence.addition_vectors().0);
+            self.global_logouts
+                .entry(logout.clone())
+                .or_default()
+                .merge(presence.all_and_active_additions().0);
         }
         self.logout_exemptions
             .extend(logout_exemptions(body).map(|(key, logout)| (key, Bytes::copy_from_slice(logout))));
@@ -136,7 +139,7 @@ impl Principal {
     /// Returns the version vector that covers all known global logouts of the principal. A new login stores a
     /// copy, which shows that the login came after those logouts.
     #[must_use]
-    pub fn revocation_vector(&self) -> VersionVector {
+    pub fn global_logout_vector(&self) -> VersionVector {
         let mut epoch = VersionVector::new();
         for logout in self.global_logouts.values() {
             epoch.merge(logout.clone());
@@ -149,22 +152,22 @@ impl Principal {
     ///
     /// If `sessions_max` is above 0, only that many of the newest logins are valid.
     #[must_use]
-    pub fn end_cause(
+    pub fn session_end_cause(
         &self,
         key: &Key,
         auth: &AuthBlock,
         sessions_max: usize,
         now_ms: u64,
     ) -> Option<SessionEndCause> {
-        self.end_cause_given_seen_logouts(key, &auth.epoch_seen, sessions_max, now_ms)
+        self.session_end_cause_given_logouts(key, &auth.epoch_seen, sessions_max, now_ms)
     }
 
     /// Returns why the session `key` was ended, or `None` if it was not. Unlike [`Self::session_end_cause`],
     /// this needs only `seen_logouts`, the global logouts that were known when the session logged in.
-    pub fn end_cause_given_seen_logouts(
+    pub fn session_end_cause_given_logouts(
         &self,
         key: &Key,
-        epoch_seen: &VersionVector,
+        seen_logouts: &VersionVector,
         sessions_max: usize,
         now_ms: u64,
     ) -> Option<SessionEndCause> {
@@ -174,7 +177,7 @@ impl Principal {
         // A session survives a global logout only if its login had already seen that logout, or if it is
         // exempt. A concurrent login therefore loses.
         let survives_logout = |(logout, dots): (&Bytes, &VersionVector)| {
-            covers(epoch_seen, dots) || self.logout_exemptions.contains(&(*key, logout.clone()))
+            covers(seen_logouts, dots) || self.logout_exemptions.contains(&(*key, logout.clone()))
         };
         if !self.global_logouts.iter().all(survives_logout) {
             return Some(SessionEndCause::Everywhere);
@@ -205,13 +208,13 @@ impl Principal {
     /// their random keys, so the session limit could otherwise evict the newer of two logins in the same
     /// millisecond.
     #[must_use]
-    pub fn next_login_ms(&self, now_ms: u64) -> u64 {
+    pub fn next_login_time_ms(&self, now_ms: u64) -> u64 {
         /// How far a burst of logins may push login times ahead of the clock, in milliseconds.
-        const LOGIN_TIME_LEAD_MS_MAX: u64 = 50;
+        const LOGIN_TIME_AHEAD_OF_CLOCK_MS_MAX: u64 = 50;
 
         let times = self.listed_sessions.values().map(|entry| entry.login_ms);
         times
-            .filter(|at_ms| (now_ms..now_ms + LOGIN_TIME_LEAD_MS_MAX).contains(at_ms))
+            .filter(|at_ms| (now_ms..now_ms + LOGIN_TIME_AHEAD_OF_CLOCK_MS_MAX).contains(at_ms))
             .max()
             .map_or(now_ms, |at_ms| at_ms + 1)
     }
@@ -263,7 +266,7 @@ impl Principal {
     /// Returns the changes that copy a session's list entry into the principal's record for the current time
     /// period, so that the entry survives when the older record expires. Returns `None` if the session is not
     /// in the list.
-    pub fn relist_session(&self, key: &Key) -> Option<Changes> {
+    pub fn renew_session_list_entry(&self, key: &Key) -> Option<Changes> {
         Some(build_set_changes([(
             SESSION_LIST_SET,
             vec![self.listed_sessions.get(key)?.encode()],
@@ -277,7 +280,7 @@ impl Principal {
     /// The changes also permanently end any sessions over the limit, so that the freed slot does not make one
     /// of them valid again.
     #[must_use]
-    pub fn unlist_session(&self, key: &Key, sessions_max: usize, now_ms: u64) -> Option<Changes> {
+    pub fn remove_session_list_entry(&self, key: &Key, sessions_max: usize, now_ms: u64) -> Option<Changes> {
         let entry = self.listed_sessions.get(key)?;
         Some(build_set_changes([
             (SESSION_LIST_SET, Vec::new(), vec![entry.encode()]),
@@ -321,18 +324,21 @@ impl Principal {
     /// `logout_id` is random, and must never be reused. The changes also remove the ended sessions from the
     /// list, so that they no longer count toward the session limit.
     #[must_use]
-    pub fn log_out_everywhere(&self, logout: [u8; 16], kept: Option<&Key>) -> Changes {
-        let logout = Bytes::copy_from_slice(&logout);
-        let ended = self.listed_sessions.values().filter(|entry| Some(&entry.key) != kept);
+    pub fn log_out_everywhere(&self, logout_id: [u8; 16], exempt_session: Option<&Key>) -> Changes {
+        let logout_id = Bytes::copy_from_slice(&logout_id);
+        let ended = self.listed_sessions.values().filter(|entry| Some(&entry.key) != exempt_session);
         let ended = ended.map(SessionListEntry::encode).collect();
         // The exemption includes the logout ID, so it does not protect the session from any other logout.
-        let mut kept: Vec<Bytes> = kept.map(|key| encode_key_with_suffix(key, &logout)).into_iter().collect();
+        let mut exempt_session: Vec<Bytes> =
+            exempt_session.map(|key| encode_key_with_suffix(key, &logout_id)).into_iter().collect();
         if crate::injected_bug!(LogoutEverywhereEndsOne) {
-            kept.extend(self.listed_sessions.keys().skip(1).map(|key| encode_key_with_suffix(key, &logout)));
+            exempt_session.extend(
+                self.listed_sessions.keys().skip(1).map(|key| encode_key_with_suffix(key, &logout_id)),
+            );
         }
         build_set_changes([
-            (GLOBAL_LOGOUTS_SET, vec![logout], Vec::new()),
-            (LOGOUT_EXEMPTIONS_SET, kept, Vec::new()),
+            (GLOBAL_LOGOUTS_SET, vec![logout_id], Vec::new()),
+            (LOGOUT_EXEMPTIONS_SET, exempt_session, Vec::new()),
             (SESSION_LIST_SET, Vec::new(), ended),
         ])
     }
@@ -366,7 +372,7 @@ fn logout_exemptions(body: &Body) -> impl Iterator<Item = (Key, &[u8])> {
 }
 
 /// Returns the session that is exempt from the given global logout, if any.
-pub(super) fn exempt_session(body: &Body, logout: &Bytes) -> Option<Key> {
+pub(super) fn session_exempt_from_logout(body: &Body, logout: &Bytes) -> Option<Key> {
     logout_exemptions(body).find(|(_, logout_id)| logout_id == logout).map(|(key, _)| key)
 }
 
@@ -381,7 +387,7 @@ pub(super) fn individually_ended_sessions(body: &Body) -> Vec<(Key, Arc<str>)> {
 
 /// Returns the principal name that the write with the ID `dot` stored, and the time of that write in
 /// milliseconds since the Unix epoch.
-pub(super) fn principal_name_and_time(body: &Body, dot: Dot) -> Option<(Arc<str>, u64)> {
+pub(super) fn principal_name_and_write_time_ms(body: &Body, dot: Dot) -> Option<(Arc<str>, u64)> {
     let write =
         body.attributes.get(PRINCIPAL_NAME_ATTRIBUTE)?.writes().iter().find(|write| write.dot == dot)?;
     let name = write.value.as_ref().map(|value| String::from_utf8_lossy(&value.bytes).into());
@@ -432,13 +438,13 @@ impl Principal {
         Self::from_records(records)
     }
 
-    #[deprecated(note = "renamed to `merged`")]
+    #[deprecated(note = "renamed to `merge_all`")]
     #[doc(hidden)]
     pub fn joined<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
-        Self::merged(parts)
+        Self::merge_all(parts)
     }
 
-    #[deprecated(note = "renamed to `end_cause`")]
+    #[deprecated(note = "renamed to `session_end_cause`")]
     #[doc(hidden)]
     pub fn ended(
         &self,
@@ -447,7 +453,7 @@ impl Principal {
         sessions_max: usize,
         now_ms: u64,
     ) -> Option<SessionEndCause> {
-        self.end_cause(key, auth, sessions_max, now_ms)
+        self.session_end_cause(key, auth, sessions_max, now_ms)
     }
 
     #[deprecated(note = "renamed to `sessions_newest_first`")]
@@ -474,10 +480,10 @@ impl Principal {
         self.record_login(entry, sessions_max, inactive, now_ms)
     }
 
-    #[deprecated(note = "renamed to `unlist_session`")]
+    #[deprecated(note = "renamed to `remove_session_list_entry`")]
     #[doc(hidden)]
     pub fn forget(&self, key: &Key, sessions_max: usize, now_ms: u64) -> Option<Changes> {
-        self.unlist_session(key, sessions_max, now_ms)
+        self.remove_session_list_entry(key, sessions_max, now_ms)
     }
 
     #[deprecated(note = "renamed to `end_session`")]
@@ -500,10 +506,10 @@ impl Principal {
 }
 
 impl Principal {
-    #[deprecated(note = "renamed to `revocation_vector`")]
+    #[deprecated(note = "renamed to `global_logout_vector`")]
     #[doc(hidden)]
     pub fn epoch(&self) -> VersionVector {
-        self.revocation_vector()
+        self.global_logout_vector()
     }
 }
 

@@ -38,7 +38,7 @@ impl Replica {
     }
 
     fn log_in(&mut self, number: u8, login_ms: u64, sessions_max: usize) -> AuthBlock {
-        let auth = AuthBlock { epoch_seen: self.principal().revocation_vector(), ..AuthBlock::default() };
+        let auth = AuthBlock { epoch_seen: self.principal().global_logout_vector(), ..AuthBlock::default() };
         self.write(self.principal().record_login(&entry(number, login_ms), sessions_max, &[], NOW_MS));
         auth
     }
@@ -48,7 +48,7 @@ impl Replica {
     }
 
     fn end_cause(&self, number: u8, auth: &AuthBlock) -> Option<SessionEndCause> {
-        let ended = self.principal().end_cause(&key(number), auth, 0, NOW_MS);
+        let ended = self.principal().session_end_cause(&key(number), auth, 0, NOW_MS);
         let ends_any = |record: &Session| {
             epoch::contains_any_logout(&record.encode(), &DecodeLimits::default()).unwrap()
         };
@@ -138,9 +138,9 @@ fn session_limit_evicts_the_oldest_session_permanently() {
     assert_eq!(eu.listed_keys(), [key(3), key(2)]);
     let by_max = Some(SessionEndCause::ByName { reason: "sessions_max".into() });
     assert_eq!(eu.end_cause(1, &oldest), by_max);
-    eu.write(eu.principal().unlist_session(&key(3), 2, NOW_MS).unwrap());
+    eu.write(eu.principal().remove_session_list_entry(&key(3), 2, NOW_MS).unwrap());
     assert_eq!(eu.end_cause(1, &oldest), by_max, "freeing a slot must not resurrect the evicted session");
-    assert!(eu.principal().unlist_session(&key(3), 2, NOW_MS).is_none());
+    assert!(eu.principal().remove_session_list_entry(&key(3), 2, NOW_MS).is_none());
 }
 
 #[test]
@@ -152,14 +152,14 @@ fn replicas_evict_the_same_sessions_after_a_network_partition() {
     eu.merge_from(&us);
     us.merge_from(&eu);
     for replica in [&eu, &us] {
-        let ended = |number, auth| replica.principal().end_cause(&key(number), auth, 2, NOW_MS);
+        let ended = |number, auth| replica.principal().session_end_cause(&key(number), auth, 2, NOW_MS);
         assert_eq!(ended(1, &auths[0]), Some(SessionEndCause::BySessionsMax));
         assert_eq!((ended(2, &auths[1]), ended(3, &other)), (None, None));
     }
-    us.write(us.principal().unlist_session(&key(3), 2, NOW_MS).unwrap());
+    us.write(us.principal().remove_session_list_entry(&key(3), 2, NOW_MS).unwrap());
     let by_max = Some(SessionEndCause::ByName { reason: "sessions_max".into() });
     assert_eq!(
-        us.principal().end_cause(&key(1), &auths[0], 2, NOW_MS),
+        us.principal().session_end_cause(&key(1), &auths[0], 2, NOW_MS),
         by_max,
         "the evicted session must stay ended"
     );
@@ -174,7 +174,10 @@ fn over_limit_after_network_partition() -> (Replica, AuthBlock) {
     eu.log_in(2, 2, 2);
     us.log_in(3, 3, 2);
     eu.merge_from(&us);
-    assert_eq!(eu.principal().end_cause(&key(1), &victim, 2, NOW_MS), Some(SessionEndCause::BySessionsMax));
+    assert_eq!(
+        eu.principal().session_end_cause(&key(1), &victim, 2, NOW_MS),
+        Some(SessionEndCause::BySessionsMax)
+    );
     (eu, victim)
 }
 
@@ -183,19 +186,19 @@ fn evicted_session_stays_ended_when_a_slot_is_freed_or_the_limit_is_lifted() {
     let by_max = Some(SessionEndCause::ByName { reason: "sessions_max".into() });
     let (mut eu, victim) = over_limit_after_network_partition();
     eu.write(eu.principal().end_session(&key(3), "lost_phone", 2, NOW_MS));
-    assert_eq!(eu.principal().end_cause(&key(1), &victim, 2, NOW_MS), by_max);
+    assert_eq!(eu.principal().session_end_cause(&key(1), &victim, 2, NOW_MS), by_max);
     assert_eq!(eu.listed_keys(), [key(2)]);
 
     let (mut eu, victim) = over_limit_after_network_partition();
     eu.write(eu.principal().evict_excess_sessions(2, NOW_MS));
-    assert_eq!(eu.principal().end_cause(&key(1), &victim, 0, NOW_MS), by_max);
+    assert_eq!(eu.principal().session_end_cause(&key(1), &victim, 0, NOW_MS), by_max);
     assert!(eu.principal().evict_excess_sessions(2, NOW_MS).change_sets.is_empty(), "once");
 
     let (mut eu, victim) = over_limit_after_network_partition();
     eu.write(eu.principal().end_session(&key(1), "lost_phone", 2, NOW_MS));
     let by_name = Some(SessionEndCause::ByName { reason: "lost_phone".into() });
     assert_eq!(
-        eu.principal().end_cause(&key(1), &victim, 2, NOW_MS),
+        eu.principal().session_end_cause(&key(1), &victim, 2, NOW_MS),
         by_name,
         "the explicit reason must be reported"
     );
@@ -207,7 +210,7 @@ fn evicts_inactive_sessions_before_the_oldest_one() {
     let auths: Vec<AuthBlock> = (1..3).map(|number| eu.log_in(number, number.into(), 2)).collect();
     eu.write(eu.principal().record_login(&entry(3, 3), 2, &[key(2)], NOW_MS));
     assert_eq!(eu.listed_keys(), [key(3), key(1)]);
-    let ended = |number, auth| eu.principal().end_cause(&key(number), auth, 2, NOW_MS);
+    let ended = |number, auth| eu.principal().session_end_cause(&key(number), auth, 2, NOW_MS);
     assert_eq!(ended(1, &auths[0]), None);
     assert!(ended(2, &auths[1]).is_some(), "the inactive session must be evicted");
 }
@@ -224,7 +227,7 @@ fn globally_logged_out_sessions_do_not_count_toward_the_limit() {
     assert_eq!(eu.listed_keys(), [key(1)]);
     eu.log_in(3, 3, 2);
     assert_eq!(
-        eu.principal().end_cause(&key(1), &kept, 2, NOW_MS),
+        eu.principal().session_end_cause(&key(1), &kept, 2, NOW_MS),
         None,
         "logged-out sessions must not count toward the limit"
     );
@@ -306,10 +309,10 @@ fn detects_ended_sessions_without_decoding_the_record() {
 fn logins_within_one_millisecond_keep_their_order() {
     let mut replica = Replica::new(1);
     for number in [9, 5, 7] {
-        replica.log_in(number, replica.principal().next_login_ms(NOW_MS), 2);
+        replica.log_in(number, replica.principal().next_login_time_ms(NOW_MS), 2);
     }
     let listed: Vec<u8> =
         replica.principal().sessions_newest_first(NOW_MS).map(|entry| entry.key.0[0]).collect();
     assert_eq!(listed, [7, 5]);
-    assert_eq!(replica.principal().next_login_ms(NOW_MS + 3), NOW_MS + 3);
+    assert_eq!(replica.principal().next_login_time_ms(NOW_MS + 3), NOW_MS + 3);
 }

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use super::origins::OriginTable;
 use super::read::Reader;
 use super::{DecodeError, IDLE_TIMEOUT_ATTRIBUTE, RecordSection, header};
-use crate::session::counter::{AMOUNT_MAX, Share};
+use crate::session::counter::{AMOUNT_MAX, CounterContribution};
 use crate::session::rotation::REPLACED_IDS_MAX;
 use crate::session::{
-    AuthBlock, AuthView, Body, Counter, Dot, Members, Name, Presence, Register, ReplacedId, Replay, Replays,
-    Revocation, Rotation, SecretHash, Session, SessionState, Stamp, Value, ValueKind, ValueView,
-    VersionVector, Write,
+    AuthBlock, AuthView, Body, Counter, Dot, MemberPresence, Members, Name, Register, ReplacedId,
+    ReplayAttempt, ReplayAttempts, Revocation, Rotation, SecretHash, Session, SessionState, Stamp, Value,
+    ValueKind, ValueView, VersionVector, Write,
 };
 
 const OUT_OF_ORDER_ERROR: DecodeError = DecodeError::Malformed("entries out of order");
@@ -67,16 +67,16 @@ impl<'a> Decoder<'a> {
         Ok(Stamp { hlc, origin: self.origin_table.resolve_index(index)? })
     }
 
-    pub(crate) fn read_lapse_stamp(&mut self, sections: u8) -> Result<Option<Stamp>, DecodeError> {
-        if RecordSection::Lapse.is_in_mask(sections) { self.read_stamp().map(Some) } else { Ok(None) }
+    pub(crate) fn read_idle_expiry_stamp(&mut self, sections: u8) -> Result<Option<Stamp>, DecodeError> {
+        if RecordSection::IdleExpiry.is_in_mask(sections) { self.read_stamp().map(Some) } else { Ok(None) }
     }
 
     fn read_body(&mut self) -> Result<Body, DecodeError> {
         let sections = RecordSection::read_mask(&mut self.reader)?;
         let mut body = Body { last_seen_ms: self.read_last_seen_ms(sections)?, ..Body::default() };
-        body.lapsed = self.read_lapse_stamp(sections)?;
+        body.lapsed = self.read_idle_expiry_stamp(sections)?;
         body.ids = self.read_rotations(sections)?;
-        body.replays = self.read_replays(sections)?;
+        body.replays = self.read_replay_attempts(sections)?;
         if RecordSection::Auth.is_in_mask(sections) {
             body.auth = self.read_register(Self::read_auth)?;
         }
@@ -130,25 +130,25 @@ impl<'a> Decoder<'a> {
         }
         let mut replaced = Vec::with_capacity(count);
         for _ in 0..count {
-            self.reader.count_item()?;
+            self.reader.count_item_against_limit()?;
             let secret = SecretHash(self.reader.read_array()?);
             replaced.push(ReplacedId { secret, accepted_until_ms: self.reader.read_varint()? });
         }
         Ok(Some(Rotation { secret, cut, grace_ends_ms, replaced }))
     }
 
-    pub(crate) fn read_replays(&mut self, sections: u8) -> Result<Replays, DecodeError> {
-        if !RecordSection::Replays.is_in_mask(sections) {
-            return Ok(Replays::default());
+    pub(crate) fn read_replay_attempts(&mut self, sections: u8) -> Result<ReplayAttempts, DecodeError> {
+        if !RecordSection::ReplayAttempts.is_in_mask(sections) {
+            return Ok(ReplayAttempts::default());
         }
         let mut marks = Vec::new();
         for _ in 0..self.reader.read_varint()? {
-            self.reader.count_item()?;
+            self.reader.count_item_against_limit()?;
             let index = self.reader.read_varint()?;
             let dot = Dot { origin: self.origin_table.resolve_index(index)?, seq: self.read_seq()? };
-            marks.push(Replay { hlc: self.reader.read_hlc(self.session_created_ms)?, dot });
+            marks.push(ReplayAttempt { hlc: self.reader.read_hlc(self.session_created_ms)?, dot });
         }
-        Replays::from_sorted_attempts(marks).ok_or(OUT_OF_ORDER_ERROR)
+        ReplayAttempts::from_sorted_attempts(marks).ok_or(OUT_OF_ORDER_ERROR)
     }
 
     fn read_attributes(&mut self, body: &mut Body) -> Result<(), DecodeError> {
@@ -241,7 +241,7 @@ impl<'a> Decoder<'a> {
     /// and bit 0 means that another write follows.
     #[inline(always)]
     pub(crate) fn read_dot_and_flags(&mut self) -> Result<(Dot, u64), DecodeError> {
-        self.reader.count_item()?;
+        self.reader.count_item_against_limit()?;
         let head = self.reader.read_varint()?;
         let origin = self.origin_table.resolve_index(head >> 2)?;
         Ok((Dot { origin, seq: self.read_seq()? }, head & 3))
@@ -265,7 +265,7 @@ impl<'a> Decoder<'a> {
     fn read_version_vector(&mut self) -> Result<VersionVector, DecodeError> {
         let mut vector = VersionVector::new();
         for _ in 0..self.reader.read_varint()? {
-            self.reader.count_item()?;
+            self.reader.count_item_against_limit()?;
             let index = self.reader.read_varint()?;
             let origin = self.origin_table.resolve_index(index)?;
             check_ascending(vector.dots.last_key_value().map(|(last, _)| last), &origin)?;
@@ -318,7 +318,7 @@ impl<'a> Decoder<'a> {
     fn read_strings(&mut self) -> Result<Vec<&'a str>, DecodeError> {
         let mut texts = Vec::new();
         for _ in 0..self.reader.read_varint()? {
-            self.reader.count_item()?;
+            self.reader.count_item_against_limit()?;
             texts.push(self.reader.read_prefixed_str()?);
         }
         Ok(texts)
@@ -326,14 +326,17 @@ impl<'a> Decoder<'a> {
 
     pub(super) fn read_counter(&mut self) -> Result<Counter, DecodeError> {
         let mut counter = Counter::default();
-        self.for_each_counter_share(|share| counter.insert_share(share))?;
+        self.for_each_counter_contribution(|share| counter.insert_contribution(share))?;
         Ok(counter)
     }
 
-    pub(crate) fn for_each_counter_share(&mut self, mut visit: impl FnMut(Share)) -> Result<(), DecodeError> {
+    pub(crate) fn for_each_counter_contribution(
+        &mut self,
+        mut visit: impl FnMut(CounterContribution),
+    ) -> Result<(), DecodeError> {
         let mut last = None;
         for _ in 0..self.reader.read_varint()? {
-            self.reader.count_item()?;
+            self.reader.count_item_against_limit()?;
             let head = self.reader.read_varint()?;
             let origin = self.origin_table.resolve_index(head >> 2)?;
             check_ascending(last.as_ref(), &origin)?;
@@ -343,7 +346,7 @@ impl<'a> Decoder<'a> {
             if added == 0 && subtracted == 0 {
                 return Err(DecodeError::Malformed("empty counter share"));
             }
-            visit(Share { origin, added, subtracted });
+            visit(CounterContribution { origin, added, subtracted });
         }
         Ok(())
     }
@@ -361,7 +364,7 @@ impl<'a> Decoder<'a> {
     pub(super) fn read_set_members(&mut self) -> Result<Members, DecodeError> {
         let mut members = Members::new();
         self.for_each_set_member(|decoder, member| {
-            let mut presence = Presence::default();
+            let mut presence = MemberPresence::default();
             decoder.for_each_member_addition(|dot, is_active| presence.record_addition(dot, is_active))?;
             members.insert(member, presence);
             Ok(())
@@ -375,7 +378,7 @@ impl<'a> Decoder<'a> {
     ) -> Result<(), DecodeError> {
         let mut last = None;
         for _ in 0..self.reader.read_varint()? {
-            self.reader.count_item()?;
+            self.reader.count_item_against_limit()?;
             let member = self.reader.read_prefixed_bytes()?;
             check_ascending(last.as_ref(), &member)?;
             last = Some(member.clone());
@@ -392,7 +395,7 @@ impl<'a> Decoder<'a> {
     ) -> Result<(), DecodeError> {
         let mut last = None;
         for _ in 0..self.reader.read_varint()? {
-            self.reader.count_item()?;
+            self.reader.count_item_against_limit()?;
             let head = self.reader.read_varint()?;
             let origin = self.origin_table.resolve_index(head >> 1)?;
             check_ascending(last.as_ref(), &origin)?;
@@ -405,7 +408,7 @@ impl<'a> Decoder<'a> {
     /// Reads the metadata of a register write, and stops before its value. Returns the write's timestamp, and
     /// whether another write follows.
     #[inline(always)]
-    pub(crate) fn read_stamp_before_value(&mut self) -> Result<(Stamp, bool), DecodeError> {
+    pub(crate) fn read_write_metadata(&mut self) -> Result<(Stamp, bool), DecodeError> {
         let (dot, flags) = self.read_dot_and_flags()?;
         if flags & 2 != 0 {
             self.skip_version_vector()?;
@@ -448,7 +451,7 @@ impl<'a> Decoder<'a> {
     pub(crate) fn skip_set_members(&mut self) -> Result<usize, DecodeError> {
         let members = self.reader.read_usize()?;
         for _ in 0..members {
-            self.reader.count_item()?;
+            self.reader.count_item_against_limit()?;
             self.reader.read_prefixed_slice()?;
             self.for_each_member_addition(|_, _| {})?;
         }
@@ -489,7 +492,7 @@ impl<'a> Decoder<'a> {
         mut visit: impl FnMut(Dot),
     ) -> Result<(), DecodeError> {
         for _ in 0..self.reader.read_varint()? {
-            self.reader.count_item()?;
+            self.reader.count_item_against_limit()?;
             let index = self.reader.read_varint()?;
             visit(Dot { origin: self.origin_table.resolve_index(index)?, seq: self.read_seq()? });
         }
@@ -516,7 +519,7 @@ impl<'a> EntryNameReader<'a> {
         if self.is_finished {
             return Ok(None);
         }
-        reader.count_item()?;
+        reader.count_item_against_limit()?;
         let (name, more) = reader.read_name()?;
         if self.previous_name.is_some_and(|last| last.bytes().ge(name.bytes())) {
             return Err(OUT_OF_ORDER_ERROR);

@@ -5,10 +5,10 @@ use bytes::Bytes;
 use super::origins::OriginTable;
 use super::write::Writer;
 use super::{IDLE_TIMEOUT_ATTRIBUTE, RecordSection, header};
-use crate::session::counter::Share;
+use crate::session::counter::CounterContribution;
 use crate::session::{
-    AuthBlock, Body, Counter, Dot, Members, Presence, Register, Replays, Rotation, Session, SessionState,
-    Stamp, Value, ValueKind, VersionVector,
+    AuthBlock, Body, Counter, Dot, MemberPresence, Members, Register, ReplayAttempts, Rotation, Session,
+    SessionState, Stamp, Value, ValueKind, VersionVector,
 };
 
 /// Writes a record's content item by item, for a whole session or for only its changed entries.
@@ -38,15 +38,15 @@ impl Encoder {
     fn write_body(&mut self, body: &Body) {
         let attributes: Vec<_> =
             body.attributes.iter().filter(|(_, register)| !register.is_empty()).collect();
-        let sections = RecordSection::LastSeen.bit_if_present(body.last_seen_ms != 0)
-            | RecordSection::Lapse.bit_if_present(body.lapsed.is_some())
-            | RecordSection::Rotations.bit_if_present(!body.ids.is_empty())
-            | RecordSection::Replays.bit_if_present(!body.replays.is_empty())
-            | RecordSection::Auth.bit_if_present(!body.auth.is_empty())
+        let sections = RecordSection::LastSeen.mask_bit_if_present(body.last_seen_ms != 0)
+            | RecordSection::IdleExpiry.mask_bit_if_present(body.lapsed.is_some())
+            | RecordSection::Rotations.mask_bit_if_present(!body.ids.is_empty())
+            | RecordSection::ReplayAttempts.mask_bit_if_present(!body.replays.is_empty())
+            | RecordSection::Auth.mask_bit_if_present(!body.auth.is_empty())
             | RecordSection::Attributes
-                .bit_if_present(!attributes.is_empty() || !body.idle_timeout_ms.is_empty())
-            | RecordSection::Counters.bit_if_present(!body.counters.is_empty())
-            | RecordSection::Sets.bit_if_present(!body.sets.is_empty());
+                .mask_bit_if_present(!attributes.is_empty() || !body.idle_timeout_ms.is_empty())
+            | RecordSection::Counters.mask_bit_if_present(!body.counters.is_empty())
+            | RecordSection::Sets.mask_bit_if_present(!body.sets.is_empty());
         self.writer.write_byte(sections);
         if body.last_seen_ms != 0 {
             self.writer.write_varint(body.last_seen_ms.wrapping_sub(self.session_created_ms));
@@ -55,7 +55,7 @@ impl Encoder {
             self.write_stamp(lapsed);
         }
         self.write_register(&body.ids, Self::write_rotation);
-        self.write_replays(&body.replays);
+        self.write_replay_attempts(&body.replays);
         self.write_register(&body.auth, Self::write_auth);
         // The idle timeout is stored as the attribute with the empty name, which sorts before all others.
         if !body.idle_timeout_ms.is_empty() {
@@ -165,7 +165,7 @@ impl Encoder {
         }
     }
 
-    fn write_replays(&mut self, replays: &Replays) {
+    fn write_replay_attempts(&mut self, replays: &ReplayAttempts) {
         if replays.is_empty() {
             return;
         }
@@ -193,8 +193,8 @@ impl Encoder {
     }
 
     pub(super) fn write_counter(&mut self, counter: &Counter) {
-        self.writer.write_varint(counter.shares().len() as u64);
-        for Share { origin, added, subtracted } in counter.shares() {
+        self.writer.write_varint(counter.contributions().len() as u64);
+        for CounterContribution { origin, added, subtracted } in counter.contributions() {
             let flags = u64::from(added > 0) << 1 | u64::from(subtracted > 0);
             self.writer.write_varint(self.origin_table.index_of(origin) << 2 | flags);
             for amount in [added, subtracted].into_iter().filter(|&amount| amount > 0) {
@@ -211,8 +211,8 @@ impl Encoder {
         }
     }
 
-    pub(super) fn write_member_presence(&mut self, presence: &Presence) {
-        let (additions, active) = presence.addition_vectors();
+    pub(super) fn write_member_presence(&mut self, presence: &MemberPresence) {
+        let (additions, active) = presence.all_and_active_additions();
         self.writer.write_varint(additions.dots.len() as u64);
         for (&origin, &seq) in &additions.dots {
             // Only the latest addition from each origin can still be active, so one bit per origin is enough.

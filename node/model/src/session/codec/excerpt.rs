@@ -93,7 +93,7 @@ fn entry_names<T>(entries: &BTreeMap<Name, T>) -> Vec<&str> {
 /// Counts of the attributes, counters and sets that were skipped when a record was partially decoded. They
 /// still count toward the session limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SkippedCounts {
+pub struct SkippedEntryCounts {
     /// The number of attributes that were not decoded, including removed ones.
     pub attributes: usize,
     /// The number of counters that were not decoded.
@@ -104,12 +104,12 @@ pub struct SkippedCounts {
     pub set_members: usize,
     /// The number of members that were skipped in a set of which only selected members were decoded. At most
     /// one set is decoded in this way, and all other sets are then skipped.
-    pub partially_decoded_set_members: usize,
+    pub skipped_members_of_decoded_set: usize,
 }
 
 /// An encoded session of which only selected attributes, counters and sets were decoded. It stores the byte
 /// offsets that are needed to write their changes back.
-pub struct ExcerptSource<'n> {
+pub struct PartiallyDecodedRecord<'n> {
     record: Bytes,
     creation_metadata: CreationMetadata,
     origin_table: OriginTable,
@@ -126,7 +126,7 @@ pub struct ExcerptSource<'n> {
     /// The byte offsets of the selected set members, if only some members of a set were decoded.
     member_offsets: Option<MemberOffsets<'n>>,
     /// Counts of the record's attributes, counters and sets that were not decoded.
-    pub skipped_counts: SkippedCounts,
+    pub skipped_counts: SkippedEntryCounts,
 }
 
 /// The byte offsets of a record's attribute, counter or set section, and of the selected entries in it.
@@ -152,29 +152,29 @@ struct EntrySpan<'n> {
 ///
 /// Returns `None` if the whole session must be decoded instead. That is the case if the session has ended, or
 /// if `origin` is not in the record's table of writers yet.
-pub fn decode_excerpt_for_write<'n>(
+pub fn decode_partially_for_write<'n>(
     record: &Bytes,
     selection: &EntrySelection<'n>,
     origin: Origin,
     limits: &DecodeLimits,
-) -> Result<Option<(Session, ExcerptSource<'n>)>, DecodeError> {
-    decode_excerpt(record, selection, |table| table.contains(origin), limits)
+) -> Result<Option<(Session, PartiallyDecodedRecord<'n>)>, DecodeError> {
+    decode_partially(record, selection, |table| table.contains(origin), limits)
 }
 
 /// Decodes only those attributes, counters and sets of a record that the replicated change `fragment`
 /// modifies, so that the change can be merged. Returns `None` if the merge needs the whole session.
-pub fn decode_excerpt_for_merge<'n>(
+pub fn decode_partially_for_merge<'n>(
     record: &Bytes,
     fragment: &'n Session,
     limits: &DecodeLimits,
-) -> Result<Option<(Session, ExcerptSource<'n>)>, DecodeError> {
+) -> Result<Option<(Session, PartiallyDecodedRecord<'n>)>, DecodeError> {
     let Some(selection) = EntrySelection::from_fragment(fragment) else { return Ok(None) };
     let has_all_origins = |table: &OriginTable| {
         let mut has_all_origins = true;
         for_each_origin(fragment, &mut |origin| has_all_origins &= table.contains(origin));
         has_all_origins
     };
-    let excerpt = decode_excerpt(record, &selection, has_all_origins, limits)?;
+    let excerpt = decode_partially(record, &selection, has_all_origins, limits)?;
     // Different creation metadata could change the record's header, which an excerpt copies unchanged.
     Ok(excerpt.filter(|(session, _)| session.birth == fragment.birth))
 }
@@ -184,12 +184,12 @@ pub fn decode_excerpt_for_merge<'n>(
 ///
 /// The result works as a delta: if only those entries have changed since an older copy of the record, merging
 /// the result into that copy gives the current record.
-pub fn extract_fragment(
+pub fn extract_selected_entries(
     record: &Bytes,
     selection: &EntrySelection<'_>,
     limits: &DecodeLimits,
 ) -> Result<Option<Session>, DecodeError> {
-    let excerpt = decode_excerpt(record, selection, |_| true, limits)?;
+    let excerpt = decode_partially(record, selection, |_| true, limits)?;
     let Some((Session { birth, root: SessionState::Live(body), .. }, _)) = excerpt else { return Ok(None) };
     let Body { last_seen_ms, attributes, counters, sets, .. } = body;
     let body = Body { last_seen_ms, attributes, counters, sets, ..Body::default() };
@@ -215,7 +215,7 @@ pub(crate) fn decode_filtered_sets(
         decoder.skip_attribute()
     })?;
     decoder.for_each_entry(RecordSection::Counters.is_in_mask(section_mask), |decoder, _| {
-        decoder.for_each_counter_share(|_| {})
+        decoder.for_each_counter_contribution(|_| {})
     })?;
     let mut names = EntryNameReader::default();
     while RecordSection::Sets.is_in_mask(section_mask)
@@ -228,12 +228,12 @@ pub(crate) fn decode_filtered_sets(
     Ok(sets)
 }
 
-fn decode_excerpt<'n>(
+fn decode_partially<'n>(
     record: &Bytes,
     selection: &EntrySelection<'n>,
     has_origins: impl FnOnce(&OriginTable) -> bool,
     limits: &DecodeLimits,
-) -> Result<Option<(Session, ExcerptSource<'n>)>, DecodeError> {
+) -> Result<Option<(Session, PartiallyDecodedRecord<'n>)>, DecodeError> {
     limits.check_record_size(record)?;
     let mut reader = Reader::new(record, limits.items_max);
     let (record_header, origin_table) = header::read_header(&mut reader)?;
@@ -244,20 +244,20 @@ fn decode_excerpt<'n>(
     let mut decoder =
         Decoder { reader, origin_table, session_created_ms: record_header.creation_stamp.wall_ms() };
     let section_mask = RecordSection::read_mask(&mut decoder.reader)?;
-    if RecordSection::Lapse.is_in_mask(section_mask) {
+    if RecordSection::IdleExpiry.is_in_mask(section_mask) {
         return Ok(None);
     }
     let mut body = Body { last_seen_ms: decoder.read_last_seen_ms(section_mask)?, ..Body::default() };
     let rotations_offset = decoder.reader.position();
     body.ids = decoder.read_rotations(section_mask)?;
-    body.replays = decoder.read_replays(section_mask)?;
+    body.replays = decoder.read_replay_attempts(section_mask)?;
     if RecordSection::Auth.is_in_mask(section_mask) {
         decoder.skip_auth()?;
     }
     // The login was already skipped, so mask out its section bit to keep the lookahead from skipping it
     // again.
     body.idle_timeout_ms = decoder.peek_idle_timeout_ms(section_mask & RecordSection::Attributes as u8)?;
-    let mut skipped_counts = SkippedCounts::default();
+    let mut skipped_counts = SkippedEntryCounts::default();
     let attribute_offsets = decoder.read_selected_entries(
         RecordSection::Attributes.is_in_mask(section_mask),
         &selection.attributes,
@@ -274,7 +274,7 @@ fn decode_excerpt<'n>(
         (&mut body.counters, Decoder::read_counter),
         |decoder, _| {
             skipped_counts.counters += 1;
-            decoder.for_each_counter_share(|_| {})
+            decoder.for_each_counter_contribution(|_| {})
         },
     )?;
     let mut member_offsets = None;
@@ -294,10 +294,10 @@ fn decode_excerpt<'n>(
             Ok(())
         },
     )?;
-    skipped_counts.partially_decoded_set_members =
+    skipped_counts.skipped_members_of_decoded_set =
         member_offsets.as_ref().map_or(0, |offsets| offsets.skipped_member_count);
     let birth = record_header.to_creation_metadata();
-    let source = ExcerptSource {
+    let source = PartiallyDecodedRecord {
         record: record.clone(),
         creation_metadata: birth.clone(),
         origin_table: decoder.origin_table,
@@ -357,24 +357,25 @@ impl<'a> Decoder<'a> {
     }
 }
 
-impl ExcerptSource<'_> {
+impl PartiallyDecodedRecord<'_> {
     /// Returns a new encoded record, in which the attributes, counters and sets in `changed` replace the old
     /// ones. `changed` is the partially decoded session after the caller has modified it.
     ///
     /// Returns `None` if the creation metadata or idle timeout changed, or the session ended. The caller must
     /// then decode and change the whole session instead.
-    pub fn splice_excerpt(self, changed: &Session) -> Option<Bytes> {
+    pub fn encode_with_changes(self, changed: &Session) -> Option<Bytes> {
         let is_changed = |body: &Body| body.lapsed.is_some() || body.idle_timeout_ms != self.idle_timeout_ms;
         let body =
             changed.body().filter(|body| changed.birth == self.creation_metadata && !is_changed(body))?;
         let session_created_ms = self.creation_metadata.created.wall_ms();
         let sections = self.section_mask
-            | RecordSection::LastSeen.bit_if_present(body.last_seen_ms != 0)
-            | RecordSection::Attributes.bit_if_present(!body.attributes.is_empty())
-            | RecordSection::Counters.bit_if_present(!body.counters.is_empty())
-            | RecordSection::Sets.bit_if_present(!body.sets.is_empty());
+            | RecordSection::LastSeen.mask_bit_if_present(body.last_seen_ms != 0)
+            | RecordSection::Attributes.mask_bit_if_present(!body.attributes.is_empty())
+            | RecordSection::Counters.mask_bit_if_present(!body.counters.is_empty())
+            | RecordSection::Sets.mask_bit_if_present(!body.sets.is_empty());
         let mut writer = Writer::new(
-            self.record.len() - self.attribute_offsets.selected_size_bytes() + estimate_attribute_bytes(body),
+            self.record.len() - self.attribute_offsets.selected_entries_size_bytes()
+                + estimate_attribute_bytes(body),
         );
         writer.write_raw(&self.record[..self.content_offset]);
         writer.write_byte(sections);
@@ -419,7 +420,7 @@ fn estimate_attribute_bytes(body: &Body) -> usize {
 
 impl SectionOffsets<'_> {
     /// Returns the total size of the selected entries in the original record, in bytes.
-    fn selected_size_bytes(&self) -> usize {
+    fn selected_entries_size_bytes(&self) -> usize {
         self.selected_entries.iter().map(|span| span.end_offset - span.start_offset).sum()
     }
 
@@ -454,6 +455,6 @@ impl SectionOffsets<'_> {
     }
 }
 
-#[deprecated(note = "renamed to `SkippedCounts`")]
+#[deprecated(note = "renamed to `SkippedEntryCounts`")]
 #[doc(hidden)]
-pub type Unread = SkippedCounts;
+pub type Unread = SkippedEntryCounts;

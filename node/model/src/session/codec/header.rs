@@ -3,7 +3,7 @@
 use super::origins::OriginTable;
 use super::read::Reader;
 use super::write::Writer;
-use super::{CREATION_BASE_MS, DecodeError, VERSION_WITH_GENERATION, VERSION_WITHOUT_GENERATION};
+use super::{CREATION_TIME_EPOCH_MS, DecodeError, VERSION_WITH_GENERATION, VERSION_WITHOUT_GENERATION};
 use crate::session::{CreationMetadata, Generation, Session, Stamp};
 
 /// The units in which the header can store its timeouts, in milliseconds. The encoder picks the longest unit
@@ -25,7 +25,7 @@ pub struct RecordHeader<'a> {
     pub(crate) absolute_deadline_ms: u64,
     pub(crate) idle_timeout_ms: u64,
     pub(crate) generation: Generation,
-    pub(crate) logout_rule_tag: u8,
+    pub(crate) redis_logout_rule_code: u8,
 }
 
 impl<'a> RecordHeader<'a> {
@@ -36,7 +36,7 @@ impl<'a> RecordHeader<'a> {
             absolute_deadline_ms,
             idle_timeout_ms,
             generation,
-            logout_rule_tag,
+            redis_logout_rule_code,
         } = session.birth;
         let is_revoked = session.body().is_none();
         let is_complete = session.complete;
@@ -48,7 +48,7 @@ impl<'a> RecordHeader<'a> {
             absolute_deadline_ms,
             idle_timeout_ms,
             generation,
-            logout_rule_tag,
+            redis_logout_rule_code,
         }
     }
 
@@ -59,7 +59,7 @@ impl<'a> RecordHeader<'a> {
             absolute_deadline_ms,
             idle_timeout_ms,
             generation,
-            logout_rule_tag,
+            redis_logout_rule_code,
             ..
         } = *self;
         CreationMetadata {
@@ -68,7 +68,7 @@ impl<'a> RecordHeader<'a> {
             absolute_deadline_ms,
             idle_timeout_ms,
             generation,
-            logout_rule_tag,
+            redis_logout_rule_code,
         }
     }
 }
@@ -98,18 +98,19 @@ pub(super) fn write_header(out: &mut Writer, header: &RecordHeader<'_>, origins:
             | u8::from(is_revoked),
     );
     if version == VERSION_WITH_GENERATION {
-        let horizon = header.generation.epoch_in_horizon_intervals();
+        let horizon = header.generation.epoch_as_gc_interval_count();
         out.write_varint(horizon.map_or(0, |number| number + 1));
         if horizon.is_none() {
             out.write_varint(header.generation.epoch_hlc);
         }
         out.write_varint(
-            u64::from(header.generation.renewal_count) << 2 | u64::from(header.logout_rule_tag & 3),
+            u64::from(header.generation.rewrites_in_epoch) << 2
+                | u64::from(header.redis_logout_rule_code & 3),
         );
     }
     out.write_prefixed_bytes(header.namespace.as_bytes());
     origins.write_to(out);
-    out.write_hlc(header.creation_stamp.hlc, CREATION_BASE_MS);
+    out.write_hlc(header.creation_stamp.hlc, CREATION_TIME_EPOCH_MS);
     out.write_varint(lifetime_ms / unit_ms);
     out.write_varint(header.idle_timeout_ms / unit_ms);
 }
@@ -118,7 +119,7 @@ pub(super) fn write_header(out: &mut Writer, header: &RecordHeader<'_>, origins:
 #[inline(always)]
 pub fn read_header<'a>(reader: &mut Reader<'a>) -> Result<(RecordHeader<'a>, OriginTable), DecodeError> {
     let flags = reader.read_byte()?;
-    let (generation, logout_rule_tag) = read_generation(reader, flags)?;
+    let (generation, redis_logout_rule_code) = read_generation(reader, flags)?;
     let is_revoked = flags & REVOKED_FLAG != 0;
     let is_complete = flags & COMPLETE_FLAG != 0;
     if is_revoked && !is_complete {
@@ -126,7 +127,8 @@ pub fn read_header<'a>(reader: &mut Reader<'a>) -> Result<(RecordHeader<'a>, Ori
     }
     let namespace = reader.read_prefixed_str()?;
     let origins = OriginTable::read_from(reader)?;
-    let creation_stamp = Stamp { hlc: reader.read_hlc(CREATION_BASE_MS)?, origin: origins.creator() };
+    let creation_stamp =
+        Stamp { hlc: reader.read_hlc(CREATION_TIME_EPOCH_MS)?, origin: origins.session_creator() };
     let unit = flags >> TIME_UNIT_SHIFT & 3;
     let lifetime_ms = read_duration_ms(reader, unit)?;
     let idle_timeout_ms = read_duration_ms(reader, unit)?;
@@ -143,7 +145,7 @@ pub fn read_header<'a>(reader: &mut Reader<'a>) -> Result<(RecordHeader<'a>, Ori
             absolute_deadline_ms,
             idle_timeout_ms,
             generation,
-            logout_rule_tag,
+            redis_logout_rule_code,
         },
         origins,
     ))
@@ -162,18 +164,18 @@ pub(super) fn read_generation(reader: &mut Reader<'_>, flags: u8) -> Result<(Gen
     let horizon = reader.read_varint()?.checked_sub(1);
     let epoch_hlc = match horizon {
         Some(number) => {
-            Generation::epoch_from_horizon_intervals(number).ok_or(NON_CANONICAL_GENERATION_ERROR)?
+            Generation::epoch_from_gc_interval_count(number).ok_or(NON_CANONICAL_GENERATION_ERROR)?
         }
         None => reader.read_varint()?,
     };
     let packed = reader.read_varint()?;
     let generation = Generation {
         epoch_hlc,
-        renewal_count: u32::try_from(packed >> 2).map_err(|_| NON_CANONICAL_GENERATION_ERROR)?,
+        rewrites_in_epoch: u32::try_from(packed >> 2).map_err(|_| NON_CANONICAL_GENERATION_ERROR)?,
     };
     // Reject generations that have a shorter encoding: `NONE` uses version 1, and a horizon is stored as its
     // number.
-    if generation == Generation::NONE || generation.epoch_in_horizon_intervals() != horizon {
+    if generation == Generation::NONE || generation.epoch_as_gc_interval_count() != horizon {
         return Err(NON_CANONICAL_GENERATION_ERROR);
     }
     Ok((generation, packed as u8 & 3))

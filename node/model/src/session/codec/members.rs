@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::DecodeError;
 use super::decode::Decoder;
 use super::encode::Encoder;
-use crate::session::{Members, Presence};
+use crate::session::{MemberPresence, Members};
 
 /// The byte offsets of a set's members within a record.
 pub(super) struct MemberOffsets<'n> {
@@ -38,14 +38,14 @@ impl<'a> Decoder<'a> {
         let mut members = Members::new();
         let first_offset = self.reader.position();
         for _ in 0..count {
-            self.reader.count_item()?;
+            self.reader.count_item_against_limit()?;
             let start = self.reader.position();
             let member = self.reader.read_prefixed_slice()?;
             if !is_wanted(member, start) {
                 self.skip_member_additions()?;
                 continue;
             }
-            let mut presence = Presence::default();
+            let mut presence = MemberPresence::default();
             self.for_each_member_addition(|dot, is_active| presence.record_addition(dot, is_active))?;
             members.insert(record.slice_ref(member), presence);
             on_member_end(self.reader.position());

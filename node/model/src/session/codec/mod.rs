@@ -41,10 +41,10 @@ use bytes::Bytes;
 
 pub(crate) use decode::{Decoder, EntryNameReader, name_equals};
 pub use error::DecodeError;
-pub use excerpt::SkippedCounts;
+pub use excerpt::SkippedEntryCounts;
 pub use header::{RecordHeader, is_revocation, read_header};
 pub(crate) use read::Reader;
-pub use shape::{FragmentShape, VariableFields, split_fragment};
+pub use shape::{FragmentTemplate, PlaceholderValues, split_into_template_and_values};
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
@@ -68,7 +68,7 @@ const IDLE_TIMEOUT_ATTRIBUTE: &str = "";
 
 /// The reference time 2026-01-01T00:00:00Z, in milliseconds since the Unix epoch. A record stores its
 /// creation time as an offset from this time.
-const CREATION_BASE_MS: u64 = 1_767_225_600_000;
+const CREATION_TIME_EPOCH_MS: u64 = 1_767_225_600_000;
 
 /// The mask for 48 bits of milliseconds, the wall clock part of a hybrid logical clock timestamp.
 const WALL_MS_MASK: u64 = (1 << 48) - 1;
@@ -133,12 +133,12 @@ pub(crate) enum RecordSection {
     Counters = 8,
     Sets = 16,
     Rotations = 32,
-    Replays = 64,
-    Lapse = 128,
+    ReplayAttempts = 64,
+    IdleExpiry = 128,
 }
 
 impl RecordSection {
-    fn bit_if_present(self, is_present: bool) -> u8 {
+    fn mask_bit_if_present(self, is_present: bool) -> u8 {
         if is_present { self as u8 } else { 0 }
     }
 
@@ -149,8 +149,8 @@ impl RecordSection {
     /// Reads and validates the bit mask of the sections that a record contains.
     pub(crate) fn read_mask(reader: &mut Reader<'_>) -> Result<u8, DecodeError> {
         let sections = reader.read_byte()?;
-        let allowed_with_lapse = Self::LastSeen as u8 | Self::Lapse as u8;
-        if Self::Lapse.is_in_mask(sections) && sections & !allowed_with_lapse != 0 {
+        let allowed_with_lapse = Self::LastSeen as u8 | Self::IdleExpiry as u8;
+        if Self::IdleExpiry.is_in_mask(sections) && sections & !allowed_with_lapse != 0 {
             return Err(DecodeError::Malformed("idle-expired session still has content"));
         }
         Ok(sections)

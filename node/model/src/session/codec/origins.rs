@@ -16,12 +16,12 @@ use crate::session::{Origin, ReplicaId, Session, SessionState, VersionVector};
 pub struct OriginTable {
     origins: SmallVec<[Origin; 4]>,
     /// For each entry of `origins` except the first, whether the decoder has read a reference to it.
-    referenced_flags: SmallVec<[bool; 8]>,
+    is_origin_referenced: SmallVec<[bool; 8]>,
 }
 
 impl OriginTable {
     pub(super) fn new(creator: Origin) -> Self {
-        Self { origins: SmallVec::from_buf_and_len([creator; 4], 1), referenced_flags: SmallVec::new() }
+        Self { origins: SmallVec::from_buf_and_len([creator; 4], 1), is_origin_referenced: SmallVec::new() }
     }
 
     pub(super) fn from_session(session: &Session) -> Self {
@@ -74,7 +74,7 @@ impl OriginTable {
                 return Err(DecodeError::Malformed("origins out of order"));
             }
             origins.origins.push(origin);
-            origins.referenced_flags.push(false);
+            origins.is_origin_referenced.push(false);
         }
         Ok(origins)
     }
@@ -82,7 +82,7 @@ impl OriginTable {
     /// Reads one table entry. Returns the origin, and whether another entry follows.
     #[inline(always)]
     fn read_entry(reader: &mut Reader<'_>) -> Result<(Origin, bool), DecodeError> {
-        reader.count_item()?;
+        reader.count_item_against_limit()?;
         let head = reader.read_varint()?;
         let (Ok(replica), Ok(incarnation)) = (u16::try_from(head >> 1), u32::try_from(reader.read_varint()?))
         else {
@@ -91,7 +91,7 @@ impl OriginTable {
         Ok((Origin { replica: ReplicaId(replica), incarnation }, head & 1 == 1))
     }
 
-    pub(crate) fn creator(&self) -> Origin {
+    pub(crate) fn session_creator(&self) -> Origin {
         self.origins.first().copied().unwrap_or_default()
     }
 
@@ -101,7 +101,7 @@ impl OriginTable {
         let index = usize::try_from(index).unwrap_or(usize::MAX);
         let origin = self.origins.get(index).ok_or(DecodeError::Malformed("unknown origin"))?;
         if let Some(other) = index.checked_sub(1) {
-            self.referenced_flags[other] = true;
+            self.is_origin_referenced[other] = true;
         }
         Ok(*origin)
     }
@@ -109,7 +109,7 @@ impl OriginTable {
     /// Checks that the decoded record referred to every writer in the table. The canonical encoding never
     /// lists an unused writer.
     pub(crate) fn check_all_referenced(&self) -> Result<(), DecodeError> {
-        let unused = self.referenced_flags.iter().any(|used| !used);
+        let unused = self.is_origin_referenced.iter().any(|used| !used);
         if unused { Err(DecodeError::Malformed("unused origin")) } else { Ok(()) }
     }
 }
@@ -148,10 +148,10 @@ pub(super) fn for_each_origin(session: &Session, visit: &mut impl FnMut(Origin))
         visit(write.dot.origin);
         vector(&write.seen, visit);
     }
-    for share in body.counters.values().flat_map(|counter| counter.shares()) {
+    for share in body.counters.values().flat_map(|counter| counter.contributions()) {
         visit(share.origin);
     }
     for presence in body.sets.values().flat_map(|members| members.values()) {
-        vector(&presence.addition_vectors().0, visit);
+        vector(&presence.all_and_active_additions().0, visit);
     }
 }

@@ -16,13 +16,13 @@ use super::encode::Encoder;
 use super::header::{self, RecordHeader};
 use super::origins::OriginTable;
 use super::write::Writer;
-use super::{DecodeError, DecodeLimits, RecordSection, SkippedCounts};
+use super::{DecodeError, DecodeLimits, RecordSection, SkippedEntryCounts};
 use crate::session::{AttributeRef, Dot, Session, SessionView};
 
 /// The largest patched record that is copied to a new buffer when its length changes, in bytes. Larger
 /// records are resized in place. Copying a small record is faster, because resizing reads allocator tables
 /// that are rarely in the CPU cache.
-const COPIED_RECORD_BYTES_MAX: usize = 2 << 10;
+const COPY_INSTEAD_OF_RESIZE_BYTES_MAX: usize = 2 << 10;
 
 /// A compact version vector: the ID of each writer's latest write, sorted by writer.
 type InlineVersionVector = SmallVec<[Dot; 2]>;
@@ -44,7 +44,7 @@ pub(crate) struct PatchTarget<'r> {
     located_attributes: SmallVec<[LocatedAttribute; 1]>,
     /// Counts of all attributes, counters and sets in the record, which are needed to enforce the session
     /// limits.
-    pub(crate) entry_counts: SkippedCounts,
+    pub(crate) entry_counts: SkippedEntryCounts,
 }
 
 /// A set of byte range replacements for one encoded record.
@@ -74,7 +74,7 @@ impl<'r> PatchTarget<'r> {
         }
         let mut names = names.peekable();
         let mut located_attributes = SmallVec::new();
-        let mut entry_counts = SkippedCounts::default();
+        let mut entry_counts = SkippedEntryCounts::default();
         decoder.for_each_entry(RecordSection::Attributes.is_in_mask(section_mask), |decoder, name| {
             // The attribute with the empty name stores the idle timeout, and does not count toward the limit.
             entry_counts.attributes += usize::from(!name.is_empty());
@@ -85,7 +85,7 @@ impl<'r> PatchTarget<'r> {
         })?;
         decoder.for_each_entry(RecordSection::Counters.is_in_mask(section_mask), |decoder, _| {
             entry_counts.counters += 1;
-            decoder.for_each_counter_share(|_| {})
+            decoder.for_each_counter_contribution(|_| {})
         })?;
         decoder.for_each_entry(RecordSection::Sets.is_in_mask(section_mask), |decoder, _| {
             entry_counts.sets += 1;
@@ -149,8 +149,8 @@ impl<'r> PatchTarget<'r> {
         let session_created_ms = self.header.creation_stamp.wall_ms();
         header::write_header(&mut writer, &RecordHeader { is_complete: false, ..self.header }, &origin_table);
         writer.write_byte(
-            RecordSection::LastSeen.bit_if_present(last_seen_ms != 0)
-                | RecordSection::Attributes.bit_if_present(!attributes.is_empty()),
+            RecordSection::LastSeen.mask_bit_if_present(last_seen_ms != 0)
+                | RecordSection::Attributes.mask_bit_if_present(!attributes.is_empty()),
         );
         if last_seen_ms != 0 {
             writer.write_varint(last_seen_ms.wrapping_sub(session_created_ms));
@@ -247,7 +247,7 @@ impl Patch {
     /// first, so other readers still see the old record.
     pub fn apply(&self, record: Bytes) -> Bytes {
         let bytes = self.patched_len(&record);
-        if record.is_unique() && (bytes == record.len() || bytes > COPIED_RECORD_BYTES_MAX) {
+        if record.is_unique() && (bytes == record.len() || bytes > COPY_INSTEAD_OF_RESIZE_BYTES_MAX) {
             let mut record = Vec::from(record);
             record.reserve_exact(bytes.saturating_sub(record.len()));
             // Splice from back to front, so that a change in length does not shift the ranges that are still

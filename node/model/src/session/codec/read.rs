@@ -32,7 +32,7 @@ impl<'a> Reader<'a> {
 
     /// Counts one more decoded item, such as a name or a write, and fails if the record has more than
     /// `items_max` items. Call this before allocating memory for the item.
-    pub(crate) fn count_item(&mut self) -> Result<(), DecodeError> {
+    pub(crate) fn count_item_against_limit(&mut self) -> Result<(), DecodeError> {
         let too_many =
             DecodeError::TooLarge { what: "items", limit: self.items_max, actual: self.items_max + 1 };
         self.item_budget_left = self.item_budget_left.checked_sub(1).ok_or(too_many)?;
@@ -51,7 +51,7 @@ impl<'a> Reader<'a> {
         (number, self.unread_bytes) = match *self.unread_bytes {
             [low @ ..0x80, ref rest @ ..] => (u64::from(low), rest),
             [low, high @ 1..0x80, ref rest @ ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, rest),
-            _ => return self.read_long_varint(),
+            _ => return self.read_varint_slow_path(),
         };
         Ok(number)
     }
@@ -68,7 +68,7 @@ impl<'a> Reader<'a> {
         Ok(lowest)
     }
 
-    fn read_long_varint(&mut self) -> Result<u64, DecodeError> {
+    fn read_varint_slow_path(&mut self) -> Result<u64, DecodeError> {
         let mut number = 0;
         let mut shift = 0;
         while shift < 64 {

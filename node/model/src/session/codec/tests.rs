@@ -29,18 +29,18 @@ fn any_creation_metadata() -> impl Strategy<Value = CreationMetadata> {
         || prop_oneof![any::<u64>(), (0..100_000_u64).prop_map(|minutes| minutes * 60_000), 0..9_000_u64];
     let origin = (any::<u16>(), any::<u32>()).prop_map(|(replica, incarnation)| origin(replica, incarnation));
     let horizon = (0..4_000_000_000_000_u64)
-        .prop_map(|now_ms| crate::session::Generation::NONE.after_recreation(now_ms).epoch_hlc);
+        .prop_map(|now_ms| crate::session::Generation::NONE.next_for_absent_key(now_ms).epoch_hlc);
     let reused = (prop_oneof![any::<u64>(), horizon], 1..=u32::MAX, 0..4_u8);
     let generation = prop_oneof![Just((0, 0, 0)), reused];
     (".{0,4}", any::<u64>(), origin, time(), time(), generation).prop_map(
-        |(namespace, hlc, origin, deadline, idle, (epoch_hlc, renewal_count, logout_rule_tag))| {
+        |(namespace, hlc, origin, deadline, idle, (epoch_hlc, rewrites_in_epoch, redis_logout_rule_code))| {
             CreationMetadata {
                 namespace: namespace.as_str().into(),
                 created: Stamp { hlc, origin },
                 absolute_deadline_ms: (hlc >> 16).wrapping_add(deadline),
                 idle_timeout_ms: idle,
-                generation: crate::session::Generation { epoch_hlc, renewal_count },
-                logout_rule_tag,
+                generation: crate::session::Generation { epoch_hlc, rewrites_in_epoch },
+                redis_logout_rule_code,
             }
         },
     )
@@ -84,7 +84,7 @@ proptest! {
         live.merge(live.fragment(Body { last_seen_ms, ..Body::default() }));
         prop_assert_eq!(decode(&live.encode()).unwrap(), live.clone());
         let stamp = Stamp { hlc, origin: origin(9, 9) };
-        let revoked = live.revoked(Revocation { stamp, seq: 300, reason: "expired".into() });
+        let revoked = live.to_tombstone(Revocation { stamp, seq: 300, reason: "expired".into() });
         prop_assert_eq!(decode(&revoked.encode()).unwrap(), revoked);
     }
 
@@ -94,10 +94,10 @@ proptest! {
         for held in &all {
             let record = held.encode();
             for fragment in &all {
-                let excerpt = excerpt::decode_excerpt_for_merge(&record, fragment, &LIMITS).unwrap();
+                let excerpt = excerpt::decode_partially_for_merge(&record, fragment, &LIMITS).unwrap();
                 let Some((mut session, source)) = excerpt else { continue };
                 session.merge(fragment.clone());
-                prop_assert_eq!(source.splice_excerpt(&session), Some(merge_all([held.clone(), fragment.clone()]).encode()));
+                prop_assert_eq!(source.encode_with_changes(&session), Some(merge_all([held.clone(), fragment.clone()]).encode()));
             }
         }
     }
@@ -290,9 +290,9 @@ fn logged_in_session_uses_an_excerpt_unless_the_origin_is_new() {
     let (dot, hlc) = write(2);
     let cart = session.body().unwrap().attributes["cart"].write(dot, hlc, value_with_len(5));
     let fragment = session.fragment(Body { attributes: [("cart".into(), cart)].into(), ..Body::default() });
-    assert!(excerpt::decode_excerpt_for_merge(&session.encode(), &fragment, &LIMITS).unwrap().is_some());
+    assert!(excerpt::decode_partially_for_merge(&session.encode(), &fragment, &LIMITS).unwrap().is_some());
     // A new origin must be added to the origin table, which needs the whole session.
     let cart = Register::default().write(Dot { origin: origin(3, 1), seq: 1 }, hlc, value_with_len(5));
     let fragment = session.fragment(Body { attributes: [("cart".into(), cart)].into(), ..Body::default() });
-    assert!(excerpt::decode_excerpt_for_merge(&session.encode(), &fragment, &LIMITS).unwrap().is_none());
+    assert!(excerpt::decode_partially_for_merge(&session.encode(), &fragment, &LIMITS).unwrap().is_none());
 }

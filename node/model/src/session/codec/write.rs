@@ -8,7 +8,7 @@ use crate::session::varint;
 
 /// The largest encoding buffer that a thread keeps for reuse, in bytes. A larger buffer is returned as the
 /// encoded record itself, because copying such a record would take as long as the rest of the write.
-const SPARE_BUFFER_BYTES_MAX: usize = 8 << 10;
+const REUSABLE_BUFFER_BYTES_MAX: usize = 8 << 10;
 
 thread_local! {
     /// The thread's reusable encoding buffer. Records are long-lived, and shrinking oversized buffers would
@@ -25,7 +25,7 @@ pub(super) struct Writer {
 impl Writer {
     /// Creates a writer with room for at least `capacity` bytes.
     pub(super) fn new(capacity: usize) -> Self {
-        if capacity > SPARE_BUFFER_BYTES_MAX {
+        if capacity > REUSABLE_BUFFER_BYTES_MAX {
             return Self { buffer: Vec::with_capacity(capacity) };
         }
         let mut buffer = SPARE.take();
@@ -36,7 +36,7 @@ impl Writer {
 
     /// Returns the written bytes in an allocation of their exact size.
     pub(super) fn finish(mut self) -> Bytes {
-        if self.buffer.capacity() > SPARE_BUFFER_BYTES_MAX {
+        if self.buffer.capacity() > REUSABLE_BUFFER_BYTES_MAX {
             return std::mem::take(&mut self.buffer).into_boxed_slice().into();
         }
         Bytes::copy_from_slice(&self.buffer)
@@ -83,7 +83,7 @@ impl Drop for Writer {
     fn drop(&mut self) {
         // A capacity of 0 means that `finish` took the buffer. Storing the empty one would discard the
         // thread's reusable buffer.
-        if (1..=SPARE_BUFFER_BYTES_MAX).contains(&self.buffer.capacity()) {
+        if (1..=REUSABLE_BUFFER_BYTES_MAX).contains(&self.buffer.capacity()) {
             SPARE.set(std::mem::take(&mut self.buffer));
         }
     }

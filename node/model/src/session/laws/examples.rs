@@ -8,8 +8,8 @@ use bytes::Bytes;
 use crate::session::epoch::covers;
 use crate::session::history::{SESSION_CREATED_MS, creation_metadata, merge_all, origin};
 use crate::session::{
-    AuthBlock, Body, Counter, Dot, Liveness, Presence, PrincipalEpoch, Register, Revocation, Session, Stamp,
-    Value, ValueKind, VersionVector,
+    AuthBlock, Body, Counter, Dot, GlobalLogoutVector, Liveness, MemberPresence, Register, Revocation,
+    Session, Stamp, Value, ValueKind, VersionVector,
 };
 
 fn dot(replica: u16, seq: u64) -> Dot {
@@ -38,7 +38,7 @@ fn fragment_does_not_affect_other_entries() {
         let dot = dot(1, seq as u64 + 1);
         body.attributes
             .insert(name.into(), Register::default().write(dot, SESSION_CREATED_MS << 16, text_value("1")));
-        body.sets.entry("set".into()).or_default().insert(name.into(), Presence::default().add(dot));
+        body.sets.entry("set".into()).or_default().insert(name.into(), MemberPresence::default().add(dot));
         full.merge(full.fragment(body));
     }
     let mut body = Body::default();
@@ -47,7 +47,7 @@ fn fragment_does_not_affect_other_entries() {
     let body = full.body().unwrap();
     let named: Vec<_> = body.attributes.iter().filter(|(_, register)| register.value().is_some()).collect();
     assert_eq!(named.len(), 2);
-    assert!(body.sets["set"].values().all(Presence::is_present));
+    assert!(body.sets["set"].values().all(MemberPresence::is_present));
 }
 
 #[test]
@@ -77,19 +77,19 @@ fn a_removal_that_arrives_before_its_value_still_removes_it() {
     let added = Register::default().write(dot(1, 1), 10, text_value("1"));
     let removed = added.write(dot(2, 1), 11, None);
     assert_eq!(merge_pair(&removed, &added, Register::merge), removed);
-    let present = Presence::default().add(dot(1, 1));
+    let present = MemberPresence::default().add(dot(1, 1));
     let absent = present.remove();
-    assert!(!merge_pair(&absent, &present, Presence::merge).is_present());
-    assert!(!merge_pair(&Presence::default(), &absent, Presence::merge).is_present());
+    assert!(!merge_pair(&absent, &present, MemberPresence::merge).is_present());
+    assert!(!merge_pair(&MemberPresence::default(), &absent, MemberPresence::merge).is_present());
 }
 
 #[test]
 fn addition_wins_over_concurrent_removal() {
-    let start = Presence::default().add(dot(1, 1));
+    let start = MemberPresence::default().add(dot(1, 1));
     let again = start.add(dot(2, 1));
     let removed = start.remove();
-    assert!(merge_pair(&removed, &again, Presence::merge).is_present());
-    assert!(merge_pair(&again, &removed, Presence::merge).is_present());
+    assert!(merge_pair(&removed, &again, MemberPresence::merge).is_present());
+    assert!(merge_pair(&again, &removed, MemberPresence::merge).is_present());
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn counter_rejects_share_overflow_and_clamps_its_sum() {
 fn revocation_drops_the_content_and_needs_no_full_state() {
     let live = new_session();
     let stamp = Stamp { hlc: 1, origin: origin(2, 1) };
-    let revoked = live.revoked(Revocation { stamp, seq: 3, reason: "logout".into() });
+    let revoked = live.to_tombstone(Revocation { stamp, seq: 3, reason: "logout".into() });
     assert_eq!(merge_all([live.clone(), revoked.clone()]), revoked);
     assert_eq!(merge_all([revoked.clone(), live.fragment(Body::default())]), revoked);
     assert_eq!(revoked.expires_at_ms(), live.birth.absolute_deadline_ms);
@@ -203,13 +203,13 @@ fn a_partial_record_is_never_live() {
 
 #[test]
 fn global_logout_ends_logins_that_had_not_seen_it() {
-    let mut epoch = PrincipalEpoch::default();
+    let mut epoch = GlobalLogoutVector::default();
     assert!(epoch.is_covered_by(&VersionVector::new()));
     let before = epoch.vector().clone();
     epoch.record_global_logout(dot(1, 4));
     assert!(!epoch.is_covered_by(&before));
     let between = epoch.vector().clone();
-    let mut elsewhere = PrincipalEpoch::default();
+    let mut elsewhere = GlobalLogoutVector::default();
     elsewhere.record_global_logout(dot(2, 1));
     epoch.merge(elsewhere);
     assert!(!epoch.is_covered_by(&between));
@@ -227,7 +227,10 @@ fn debug_output_hides_user_data() {
     let mut session = new_session();
     let mut body = Body { auth: Register::default().write(dot(1, 1), 1, Some(auth)), ..Body::default() };
     body.attributes.insert("card".into(), Register::default().write(dot(1, 1), 1, text_value("4711")));
-    body.sets.entry("devices".into()).or_default().insert("phone".into(), Presence::default().add(dot(1, 1)));
+    body.sets
+        .entry("devices".into())
+        .or_default()
+        .insert("phone".into(), MemberPresence::default().add(dot(1, 1)));
     session.merge(session.fragment(body));
     let shown = format!("{session:?}");
     assert!(["alice", "hush", "4711", "phone"].iter().all(|secret| !shown.contains(secret)), "{shown}");

@@ -7,10 +7,12 @@ use std::fmt::Debug;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 
-use super::history::{self, ReplicaSimulation, any_history, any_live_history, is_revoked, merge_all};
+use super::history::{
+    self, ReplicaSimulation, any_history, any_history_of_live_session, is_revoked, merge_all,
+};
 use super::{
-    Body, Counter, CreationMetadata, DecodeLimits, Liveness, Presence, Register, Replays, Revocation,
-    Session, SessionState, SessionView,
+    Body, Counter, CreationMetadata, DecodeLimits, Liveness, MemberPresence, Register, ReplayAttempts,
+    Revocation, Session, SessionState, SessionView,
 };
 
 fn check_merge_laws<T: Clone + PartialEq + Debug>(
@@ -51,7 +53,7 @@ fn small_creation_metadata() -> impl Strategy<Value = CreationMetadata> {
             absolute_deadline_ms,
             idle_timeout_ms,
             generation: super::Generation::NONE,
-            logout_rule_tag: 0,
+            redis_logout_rule_code: 0,
         }
     })
 }
@@ -66,7 +68,7 @@ proptest! {
     ) {
         let mut of = pick_three_sessions(&ReplicaSimulation::run(&history), &picks);
         for ((session, birth), (epoch, renewal)) in of.iter_mut().zip(births).zip(generations) {
-            session.birth = CreationMetadata { generation: super::Generation { epoch_hlc: epoch, renewal_count: renewal }, ..birth };
+            session.birth = CreationMetadata { generation: super::Generation { epoch_hlc: epoch, rewrites_in_epoch: renewal }, ..birth };
         }
         let [a, b, c] = of;
         check_merge_laws(&a, &b, &c, Session::merge)?;
@@ -79,14 +81,14 @@ proptest! {
     }
 
     #[test]
-    fn merge_of_each_field_obeys_crdt_laws(history in any_live_history(), picks in any::<[prop::sample::Index; 3]>()) {
+    fn merge_of_each_field_obeys_crdt_laws(history in any_history_of_live_session(), picks in any::<[prop::sample::Index; 3]>()) {
         let of = pick_three_sessions(&ReplicaSimulation::run(&history), &picks);
         let [a, b, c] = extract_field(&of, |body| Some(body.clone()));
         check_merge_laws(&a, &b, &c, Body::merge)?;
         let [a, b, c] = extract_field(&of, |body| Some(body.ids.clone()));
         check_merge_laws(&a, &b, &c, Register::merge)?;
         let [a, b, c] = extract_field(&of, |body| Some(body.replays.clone()));
-        check_merge_laws(&a, &b, &c, Replays::merge)?;
+        check_merge_laws(&a, &b, &c, ReplayAttempts::merge)?;
         let [a, b, c] = extract_field(&of, |body| Some(body.idle_timeout_ms.clone()));
         check_merge_laws(&a, &b, &c, Register::merge)?;
         let [a, b, c] = extract_field(&of, |body| Some(body.auth.clone()));
@@ -96,11 +98,11 @@ proptest! {
         let [a, b, c] = extract_field(&of, |body| body.counters.get("a").cloned());
         check_merge_laws(&a, &b, &c, Counter::merge)?;
         let [a, b, c] = extract_field(&of, |body| body.sets.get("a")?.get(b"x".as_slice()).cloned());
-        check_merge_laws(&a, &b, &c, Presence::merge)?;
+        check_merge_laws(&a, &b, &c, MemberPresence::merge)?;
     }
 
     #[test]
-    fn register_fast_path_matches_full_crdt_merge(history in any_live_history()) {
+    fn register_fast_path_matches_full_crdt_merge(history in any_history_of_live_session()) {
         let all = ReplicaSimulation::run(&history).states_and_fragments();
         let registers: Vec<_> =
             all.iter().filter_map(|session| session.body()?.attributes.get("a").cloned()).collect();
@@ -108,7 +110,7 @@ proptest! {
             for other in registers.iter().filter(|other| !other.is_empty() && !held.is_empty()) {
                 let (mut merged, mut joined) = (held.clone(), held.clone());
                 merged.merge(other.clone());
-                joined.merge_via_crdt(other.clone());
+                joined.merge_without_fast_paths(other.clone());
                 prop_assert_eq!(merged, joined);
             }
         }
@@ -186,7 +188,7 @@ proptest! {
         prop_assert_eq!(body.lapsed, first);
         if let Some(first) = first {
             prop_assert_eq!(all.liveness(now_ms), Liveness::Expired);
-            prop_assert_eq!(body, &Body::lapsed(body.last_seen_ms, first));
+            prop_assert_eq!(body, &Body::after_idle_expiry(body.last_seen_ms, first));
             let uses = world.states_and_fragments().into_iter().filter_map(|session| Some(session.body()?.last_seen_ms));
             prop_assert_eq!(Some(body.last_seen_ms), uses.max());
             let state = all.encode();
@@ -196,11 +198,11 @@ proptest! {
     }
 
     #[test]
-    fn lapse_preserves_the_expiry_time(history in any_live_history()) {
+    fn lapse_preserves_the_expiry_time(history in any_history_of_live_session()) {
         for session in ReplicaSimulation::run(&history).states_and_fragments() {
             let Some(body) = session.body() else { continue };
             let stamp = super::Stamp { hlc: 1, origin: history::origin(1, 1) };
-            let lapsed = session.lapsed(body.last_seen_ms, stamp);
+            let lapsed = session.to_idle_expired(body.last_seen_ms, stamp);
             prop_assert_eq!(lapsed.expires_at_ms(), session.expires_at_ms());
             prop_assert_eq!(merge_all([session, lapsed.clone()]), lapsed);
         }

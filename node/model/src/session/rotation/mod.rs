@@ -46,7 +46,7 @@ pub struct ReplacedId {
 
 /// The result of checking a presented ID against a session's rotations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum IdVerdict {
+pub enum SessionIdStatus {
     /// The ID is the session's current ID.
     Current,
     /// The ID was replaced, but is accepted until its grace period ends.
@@ -70,7 +70,7 @@ impl Write<Rotation> {
 
     /// Returns whether this rotation invalidated the old session ID immediately, as a login does.
     #[must_use]
-    pub fn is_without_grace(&self) -> bool {
+    pub fn has_no_grace_period(&self) -> bool {
         self.value.as_ref().is_some_and(|rotation| rotation.grace_ends_ms == 0)
     }
 }
@@ -93,15 +93,15 @@ impl Register<Rotation> {
     /// Checks whether the session ID that a client presented is accepted at `now_ms`, in milliseconds since
     /// the Unix epoch.
     #[must_use]
-    pub fn check_id(&self, presented: &SecretHash, now_ms: u64) -> IdVerdict {
+    pub fn check_id(&self, presented: &SecretHash, now_ms: u64) -> SessionIdStatus {
         if *presented == self.current_secret() {
-            return IdVerdict::Current;
+            return SessionIdStatus::Current;
         }
         match self.grace_period_end_ms(presented) {
-            None => IdVerdict::Unknown,
-            Some(until_ms) if now_ms < until_ms => IdVerdict::Alias,
-            Some(_) if crate::injected_bug!(ReplacedIdIsAccepted) => IdVerdict::Alias,
-            Some(_) => IdVerdict::Replaced,
+            None => SessionIdStatus::Unknown,
+            Some(until_ms) if now_ms < until_ms => SessionIdStatus::Alias,
+            Some(_) if crate::injected_bug!(ReplacedIdIsAccepted) => SessionIdStatus::Alias,
+            Some(_) => SessionIdStatus::Replaced,
         }
     }
 
@@ -186,17 +186,17 @@ pub const REPLACED_MAX: usize = REPLACED_IDS_MAX;
 pub type Replaced = ReplacedId;
 
 impl Write<Rotation> {
-    #[deprecated(note = "renamed to `is_without_grace`")]
+    #[deprecated(note = "renamed to `has_no_grace_period`")]
     #[doc(hidden)]
     pub fn is_cut(&self) -> bool {
-        self.is_without_grace()
+        self.has_no_grace_period()
     }
 }
 
 impl Register<Rotation> {
     #[deprecated(note = "renamed to `check_id`")]
     #[doc(hidden)]
-    pub fn judge(&self, presented: &SecretHash, now_ms: u64) -> IdVerdict {
+    pub fn judge(&self, presented: &SecretHash, now_ms: u64) -> SessionIdStatus {
         self.check_id(presented, now_ms)
     }
 }
@@ -208,6 +208,10 @@ impl Register<Rotation> {
         self.winning_rotation()
     }
 }
+
+#[deprecated(note = "renamed to `SessionIdStatus`")]
+#[doc(hidden)]
+pub type IdVerdict = SessionIdStatus;
 
 #[cfg(test)]
 mod tests;

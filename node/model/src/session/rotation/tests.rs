@@ -32,42 +32,42 @@ fn merge_both_ways(first: &Register<Rotation>, second: &Register<Rotation>) -> R
     forward
 }
 
-fn verdict_at(ids: &Register<Rotation>, presented: SecretHash, after_ms: u64) -> IdVerdict {
+fn verdict_at(ids: &Register<Rotation>, presented: SecretHash, after_ms: u64) -> SessionIdStatus {
     ids.check_id(&presented, NOW_MS + after_ms)
 }
 
 #[test]
 fn without_a_rotation_the_first_id_is_the_only_one() {
     let ids = Register::default();
-    assert_eq!(verdict_at(&ids, FIRST_ID, 0), IdVerdict::Current);
-    assert_eq!(verdict_at(&ids, hash(1), 0), IdVerdict::Unknown);
+    assert_eq!(verdict_at(&ids, FIRST_ID, 0), SessionIdStatus::Current);
+    assert_eq!(verdict_at(&ids, hash(1), 0), SessionIdStatus::Unknown);
 }
 
 #[test]
 fn routine_rotation_accepts_the_old_id_during_the_grace_period() {
     let ids = rotated(&Register::default(), 1, 0, 1, 100);
-    assert_eq!(verdict_at(&ids, hash(1), 0), IdVerdict::Current);
+    assert_eq!(verdict_at(&ids, hash(1), 0), SessionIdStatus::Current);
     assert_eq!(
         (verdict_at(&ids, FIRST_ID, 99), verdict_at(&ids, FIRST_ID, 100)),
-        (IdVerdict::Alias, IdVerdict::Replaced)
+        (SessionIdStatus::Alias, SessionIdStatus::Replaced)
     );
     let ids = rotated(&ids, 1, 50, 2, 100);
     assert_eq!(
         (verdict_at(&ids, FIRST_ID, 99), verdict_at(&ids, FIRST_ID, 100)),
-        (IdVerdict::Alias, IdVerdict::Replaced)
+        (SessionIdStatus::Alias, SessionIdStatus::Replaced)
     );
     assert_eq!(
         (verdict_at(&ids, hash(1), 149), verdict_at(&ids, hash(1), 150)),
-        (IdVerdict::Alias, IdVerdict::Replaced)
+        (SessionIdStatus::Alias, SessionIdStatus::Replaced)
     );
-    assert_eq!(verdict_at(&ids, hash(3), 0), IdVerdict::Unknown);
+    assert_eq!(verdict_at(&ids, hash(3), 0), SessionIdStatus::Unknown);
 }
 
 #[test]
 fn login_immediately_invalidates_all_earlier_ids() {
     let ids = rotated(&rotated(&Register::default(), 1, 0, 1, 1_000), 1, 1, 2, 0);
-    assert_eq!([FIRST_ID, hash(1)].map(|id| verdict_at(&ids, id, 1)), [IdVerdict::Replaced; 2]);
-    assert_eq!(verdict_at(&ids, hash(2), 1), IdVerdict::Current);
+    assert_eq!([FIRST_ID, hash(1)].map(|id| verdict_at(&ids, id, 1)), [SessionIdStatus::Replaced; 2]);
+    assert_eq!(verdict_at(&ids, hash(2), 1), SessionIdStatus::Current);
 }
 
 #[test]
@@ -75,13 +75,13 @@ fn login_wins_over_a_later_concurrent_routine_rotation() {
     let login = rotated(&Register::default(), 1, 0, 1, 0);
     let routine = rotated(&Register::default(), 2, 10, 2, 1_000);
     let ids = merge_both_ways(&login, &routine);
-    assert_eq!(verdict_at(&ids, hash(1), 20), IdVerdict::Current);
-    assert_eq!([FIRST_ID, hash(2)].map(|id| verdict_at(&ids, id, 20)), [IdVerdict::Replaced; 2]);
+    assert_eq!(verdict_at(&ids, hash(1), 20), SessionIdStatus::Current);
+    assert_eq!([FIRST_ID, hash(2)].map(|id| verdict_at(&ids, id, 20)), [SessionIdStatus::Replaced; 2]);
     // The losing ID stays invalid after a further rotation that follows the login.
     let followed = merge_both_ways(&rotated(&login, 1, 5, 3, 1_000), &routine);
-    assert_eq!(verdict_at(&followed, hash(3), 20), IdVerdict::Current);
-    assert_eq!(verdict_at(&followed, hash(1), 20), IdVerdict::Alias);
-    assert_eq!([FIRST_ID, hash(2)].map(|id| verdict_at(&followed, id, 20)), [IdVerdict::Replaced; 2]);
+    assert_eq!(verdict_at(&followed, hash(3), 20), SessionIdStatus::Current);
+    assert_eq!(verdict_at(&followed, hash(1), 20), SessionIdStatus::Alias);
+    assert_eq!([FIRST_ID, hash(2)].map(|id| verdict_at(&followed, id, 20)), [SessionIdStatus::Replaced; 2]);
 }
 
 #[test]
@@ -91,15 +91,18 @@ fn login_wins_over_concurrent_rotation_even_after_a_future_dated_login() {
         let ahead = rotated(&Register::default(), 2, AHEAD_MS, 1, 0);
         let login = rotated(&ahead, replica, 10, 2, 0);
         let routine = rotated(&ahead, 4, 20, 3, 1_000);
-        assert!(login.writes()[0].is_without_grace() && !routine.writes()[0].is_without_grace());
+        assert!(login.writes()[0].has_no_grace_period() && !routine.writes()[0].has_no_grace_period());
         let ids = merge_both_ways(&login, &routine);
-        assert_eq!(verdict_at(&ids, hash(2), 30), IdVerdict::Current);
-        assert_eq!([FIRST_ID, hash(1), hash(3)].map(|id| verdict_at(&ids, id, 30)), [IdVerdict::Replaced; 3]);
+        assert_eq!(verdict_at(&ids, hash(2), 30), SessionIdStatus::Current);
+        assert_eq!(
+            [FIRST_ID, hash(1), hash(3)].map(|id| verdict_at(&ids, id, 30)),
+            [SessionIdStatus::Replaced; 3]
+        );
         let followed = merge_both_ways(&rotated(&login, replica, 25, 4, 1_000), &routine);
-        assert_eq!(verdict_at(&followed, hash(4), 30), IdVerdict::Current);
-        assert!(!followed.winning_rotation().unwrap().is_without_grace());
+        assert_eq!(verdict_at(&followed, hash(4), 30), SessionIdStatus::Current);
+        assert!(!followed.winning_rotation().unwrap().has_no_grace_period());
         let again = merge_both_ways(&rotated(&login, replica, 26, 5, 0), &rotated(&login, 4, 27, 6, 1_000));
-        assert_eq!(verdict_at(&again, hash(5), 30), IdVerdict::Current);
+        assert_eq!(verdict_at(&again, hash(5), 30), SessionIdStatus::Current);
     }
 }
 
@@ -109,18 +112,18 @@ fn losing_routine_rotation_keeps_its_grace_period_after_the_next_rotation() {
     let early = rotated(&start, 1, 10, 2, 100);
     let late = rotated(&start, 2, 20, 3, 100);
     let ids = merge_both_ways(&early, &late);
-    assert_eq!(verdict_at(&ids, hash(3), 30), IdVerdict::Current);
-    assert_eq!([hash(1), hash(2)].map(|id| verdict_at(&ids, id, 30)), [IdVerdict::Alias; 2]);
-    assert_eq!(verdict_at(&ids, FIRST_ID, 30), IdVerdict::Replaced);
+    assert_eq!(verdict_at(&ids, hash(3), 30), SessionIdStatus::Current);
+    assert_eq!([hash(1), hash(2)].map(|id| verdict_at(&ids, id, 30)), [SessionIdStatus::Alias; 2]);
+    assert_eq!(verdict_at(&ids, FIRST_ID, 30), SessionIdStatus::Replaced);
     let next = rotated(&ids, 1, 50, 4, 100);
     assert_eq!(next.writes().len(), 1);
     assert_eq!(
         (verdict_at(&next, hash(2), 109), verdict_at(&next, hash(2), 110)),
-        (IdVerdict::Alias, IdVerdict::Replaced)
+        (SessionIdStatus::Alias, SessionIdStatus::Replaced)
     );
     assert_eq!(
         (verdict_at(&next, hash(1), 119), verdict_at(&next, hash(1), 120)),
-        (IdVerdict::Alias, IdVerdict::Replaced)
+        (SessionIdStatus::Alias, SessionIdStatus::Replaced)
     );
 }
 
@@ -132,9 +135,9 @@ fn replaced_id_list_is_bounded_but_the_first_id_stays_known() {
     }
     let rotation = ids.winning_rotation().unwrap().value.as_ref().unwrap();
     assert_eq!(rotation.replaced.len(), REPLACED_IDS_MAX);
-    assert_eq!(verdict_at(&ids, hash(19), 21), IdVerdict::Alias);
+    assert_eq!(verdict_at(&ids, hash(19), 21), SessionIdStatus::Alias);
     assert_eq!(
         (verdict_at(&ids, hash(2), 21), verdict_at(&ids, FIRST_ID, 21)),
-        (IdVerdict::Unknown, IdVerdict::Replaced)
+        (SessionIdStatus::Unknown, SessionIdStatus::Replaced)
     );
 }

@@ -43,7 +43,8 @@ fn command_uses_one_dot_and_last_value_per_name_wins() {
     let (state, fragment) = apply_update(&new_session(), 2, &update_command(changes));
     assert_eq!(session_body(&state).attributes["a"].value(), Some(&text_value("3")));
     assert!(fragment.attributes.values().all(|it| it.writes().len() == 1 && it.writes()[0].dot == dot(2)));
-    let additions: Vec<_> = fragment.sets["set"].values().map(|it| it.addition_vectors().0.dots).collect();
+    let additions: Vec<_> =
+        fragment.sets["set"].values().map(|it| it.all_and_active_additions().0.dots).collect();
     assert_eq!(additions, [[(origin(1), 2)].into(), [(origin(1), 2)].into()]);
 }
 
@@ -56,7 +57,7 @@ fn counter_fragment_contains_only_the_writers_share() {
     let (state, _) = apply_update(&state, 2, &add_to_counter(5));
     let (state, fragment) = apply_update(&state, 3, &add_to_counter(-3));
     assert_eq!(session_body(&state).counters["n"].value(), 42);
-    let shares: Vec<_> = fragment.counters["n"].shares().collect();
+    let shares: Vec<_> = fragment.counters["n"].contributions().collect();
     assert_eq!(shares.len(), 1);
     assert_eq!((shares[0].origin, shares[0].added, shares[0].subtracted), (origin(1), 5, 3));
     let twice = Changes { add_counters: vec![("n".into(), 1), ("n".into(), 1)], ..Changes::default() };
@@ -80,7 +81,7 @@ fn set_fragment_contains_only_changed_members() {
     let (state, fragment) = apply_update(&state, 3, &change_members(&["z"], &["x"]));
     let members = &fragment.sets["set"];
     assert_eq!(members.keys().map(|name| &name[..]).collect::<Vec<_>>(), [b"x", b"z"]);
-    let present: Vec<_> = session_body(&state).sets["set"].values().map(Presence::is_present).collect();
+    let present: Vec<_> = session_body(&state).sets["set"].values().map(MemberPresence::is_present).collect();
     assert_eq!(present, [false, true, true]);
     let nothing = step_at(Some(&state), 4, 1, &change_members(&[], &["x", "never"])).unwrap();
     assert_eq!((nothing.fragment, nothing.state), (None, state));
@@ -105,7 +106,7 @@ fn rejects_update_with_unmet_expectation() {
     let (state, _) = apply_update(&state, 3, &set_attribute("gone", "1"));
     let (state, _) = apply_update(&state, 4, &remove_attribute("gone"));
     let expecting = |expected: &[(&str, Option<Value>)]| {
-        let one = |(name, value): &(&str, Option<Value>)| Expectation {
+        let one = |(name, value): &(&str, Option<Value>)| AttributePrecondition {
             name: (*name).into(),
             value: value.clone(),
         };

@@ -59,10 +59,10 @@ fn imported_tombstone_wins_in_either_order_and_takes_the_import_dot() {
 #[test]
 fn newer_generation_replaces_tombstone_of_older_one() {
     let mut first = session_with_content();
-    first.birth.generation = Generation::NONE.after_recreation(0);
+    first.birth.generation = Generation::NONE.next_for_absent_key(0);
     let deleted = step_at(Some(&first), 4, 3, &revoke_command("logout")).unwrap().state;
     let mut second = session_with_content();
-    second.birth.generation = deleted.birth.generation.after_renewal();
+    second.birth.generation = deleted.birth.generation.next_after_rewrite();
     assert_eq!(step_at(Some(&deleted), 5, 4, &import_command(&second)).unwrap().state, second);
     assert_eq!(step_at(Some(&second), 5, 4, &import_command(&deleted)).unwrap().fragment, None);
 }

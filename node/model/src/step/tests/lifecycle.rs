@@ -21,14 +21,14 @@ fn create_returns_complete_session_as_its_fragment() {
         absolute_deadline_ms: START_MS + ABSOLUTE_TIMEOUT_MS,
         idle_timeout_ms: IDLE_TIMEOUT_MS,
         generation: crate::session::Generation::NONE,
-        logout_rule_tag: 0,
+        redis_logout_rule_code: 0,
     };
     let mut expected = Session::new(birth);
     let SessionState::Live(body) = &mut expected.root else { panic!("expected a live session") };
     let hlc = START_MS << 16;
     body.attributes.insert("a".into(), Register::default().write(dot(1), hlc, Some(text_value("1"))));
     body.counters.insert("n".into(), Counter::default().add(origin(1), 2).unwrap());
-    let members = [(Bytes::from_static(b"x"), Presence::default().add(dot(1)))].into_iter().collect();
+    let members = [(Bytes::from_static(b"x"), MemberPresence::default().add(dot(1)))].into_iter().collect();
     body.sets.insert("set".into(), members);
     body.auth = Register::default().write(dot(1), hlc, Some(auth));
     assert_eq!(output.state, expected);
@@ -79,7 +79,7 @@ fn revocation_drops_content_and_is_permanent() {
     let (state, _) = apply_update(&new_session(), 2, &set_attribute("a", "1"));
     let ended = step_at(Some(&state), 3, 5, &revoke_command("logout")).unwrap();
     let revocation = Revocation { stamp: stamp(START_MS + 5), seq: 3, reason: "logout".into() };
-    assert_eq!(ended.state, state.revoked(revocation.clone()));
+    assert_eq!(ended.state, state.to_tombstone(revocation.clone()));
     assert_eq!(ended.fragment.as_ref(), Some(&ended.state));
     let dot = revocation.dot();
     assert_eq!(ended.reply, Reply::Revoked { revoked_at_ms: START_MS + 5, reason: "logout".into(), dot });
@@ -142,10 +142,10 @@ fn idle_timeout_can_change_and_repeats_are_coalesced() {
     let (long, _) = set_idle_timeout(&state, 0, long_ms);
     // The touch threshold is based on the current idle timeout, not the one from creation.
     assert_eq!(
-        set_idle_timeout(&long, long_ms / TOUCH_WRITE_THRESHOLD_DIVISOR, long_ms),
+        set_idle_timeout(&long, long_ms / TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX, long_ms),
         (long.clone(), false)
     );
-    assert!(set_idle_timeout(&long, long_ms / TOUCH_WRITE_THRESHOLD_DIVISOR + 1, long_ms).1);
+    assert!(set_idle_timeout(&long, long_ms / TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX + 1, long_ms).1);
     assert!(set_idle_timeout(&long, 1, IDLE_TIMEOUT_MS).1, "a shorter idle timeout must apply immediately");
     // A request that keeps the same deadline is not written, unless the last touch is older than the
     // threshold.
@@ -178,7 +178,7 @@ fn lapse_ends_session_only_if_expired_and_not_touched_since() {
         assert_eq!((output.fragment, &output.state), (None, &state), "{after_ms} {last_seen_ms}");
     }
     let output = step_at(Some(&state), 3, IDLE_TIMEOUT_MS + 5, &lapse(START_MS + 5)).unwrap();
-    assert_eq!(output.state, state.lapsed(START_MS + 5, stamp(START_MS + IDLE_TIMEOUT_MS + 5)));
+    assert_eq!(output.state, state.to_idle_expired(START_MS + 5, stamp(START_MS + IDLE_TIMEOUT_MS + 5)));
     assert_eq!(output.fragment.as_ref(), Some(&output.state));
     let again = step_at(Some(&output.state), 4, IDLE_TIMEOUT_MS + 6, &lapse(START_MS + 5)).unwrap();
     assert_eq!(again.fragment, None);

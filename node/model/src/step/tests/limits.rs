@@ -13,7 +13,7 @@ fn each_limit_is_enforced() {
             now_ms,
             shown: SecretHash::ORIGINAL_ID,
             limits: &limits,
-            unread: SkippedCounts::default(),
+            unread: SkippedEntryCounts::default(),
         };
         match step(Some(state), &command, &ctx) {
             Err(StepError::LimitExceeded { field, limit, actual }) => (field, limit, actual),

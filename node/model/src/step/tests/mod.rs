@@ -10,7 +10,7 @@ mod rotation;
 use bytes::Bytes;
 
 use super::*;
-use crate::session::{Origin, ReplicaId, SkippedCounts, Value, ValueKind};
+use crate::session::{Origin, ReplicaId, SkippedEntryCounts, Value, ValueKind};
 
 const START_MS: u64 = 1_800_000_000_000;
 const IDLE_TIMEOUT_MS: u64 = 200_000;
@@ -47,7 +47,7 @@ fn step_at(
         now_ms,
         shown: SecretHash::ORIGINAL_ID,
         limits: &limits,
-        unread: SkippedCounts::default(),
+        unread: SkippedEntryCounts::default(),
     };
     step(state.cloned(), command, &ctx)
 }

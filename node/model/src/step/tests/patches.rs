@@ -49,7 +49,7 @@ proptest! {
             let (dot, stamp) = (Dot { origin, seq }, Stamp { hlc: now_ms << 16 | (seq % 2), origin });
             let current = state.body().filter(|_| seq % 7 > 0).map(|body| body.ids.current_secret());
             let shown = current.unwrap_or(SecretHash::ORIGINAL_ID);
-            let ctx = StepContext { dot, stamp, now_ms, shown, limits, unread: SkippedCounts::default() };
+            let ctx = StepContext { dot, stamp, now_ms, shown, limits, unread: SkippedEntryCounts::default() };
             let patched = try_patch_update(&record, &update, &ctx);
             let stepped = step(Some(state.clone()), &Command::Update(update), &ctx);
             if let Some(OverwriteOutcome::Unchanged) = patched {
@@ -86,7 +86,7 @@ fn attribute_overwrite_is_patched_on_writer_and_replicas() {
     let decode = DecodeLimits::default();
     let now_ms = START_MS + 2;
     let shown = SecretHash::ORIGINAL_ID;
-    let unread = SkippedCounts::default();
+    let unread = SkippedEntryCounts::default();
     let ctx = StepContext { dot: dot(3), stamp: stamp(now_ms), now_ms, shown, limits, unread };
     let Some(OverwriteOutcome::Patch(patch)) = try_patch_update(&record, &update, &ctx) else {
         panic!("expected a patch")

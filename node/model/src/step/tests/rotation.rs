@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::session::epoch::covers;
-use crate::session::{Hlc, IdVerdict, Rotation, SecretHash, Write};
+use crate::session::{Hlc, Rotation, SecretHash, SessionIdStatus, Write};
 
 const GRACE_MS: u64 = 1_000;
 const CLOCK_JUMP_MS: u64 = 1_000_000;
@@ -38,7 +38,7 @@ fn step_with_id(
         now_ms,
         shown,
         limits: &limits,
-        unread: SkippedCounts::default(),
+        unread: SkippedEntryCounts::default(),
     };
     step(Some(state.clone()), command, &ctx)
 }
@@ -299,16 +299,16 @@ impl RotationSimulation {
             now_ms: self.now_ms,
             shown,
             limits: &limits,
-            unread: SkippedCounts::default(),
+            unread: SkippedEntryCounts::default(),
         };
         let before = self.states[at].clone();
         let verdict = before.body().map(|body| body.ids.check_id(&shown, self.now_ms));
         let output = step(Some(before), command, &ctx).ok()?;
         let fragment = output.fragment?;
         let needed = match command {
-            Command::Rotate(_) => [IdVerdict::Current; 2],
-            Command::MarkReplay => [IdVerdict::Replaced; 2],
-            _ => [IdVerdict::Current, IdVerdict::Alias],
+            Command::Rotate(_) => [SessionIdStatus::Current; 2],
+            Command::MarkReplay => [SessionIdStatus::Replaced; 2],
+            _ => [SessionIdStatus::Current, SessionIdStatus::Alias],
         };
         assert!(verdict.is_some_and(|verdict| needed.contains(&verdict)), "{verdict:?} {command:?}");
         self.last_seqs[at] += 1;
@@ -354,7 +354,7 @@ proptest! {
         prop_assert_eq!(is_revoked(&meetings[0]), world.fragments.iter().any(is_revoked));
         let Some(body) = meetings[0].body() else { return Ok(()) };
         let now_ms = world.now_ms;
-        let current = world.issued_ids.iter().filter(|id| body.ids.check_id(id, now_ms) == IdVerdict::Current);
+        let current = world.issued_ids.iter().filter(|id| body.ids.check_id(id, now_ms) == SessionIdStatus::Current);
         prop_assert_eq!(current.count(), 1);
         // The winning rotation must be the latest login, or must have seen it.
         prop_assert_eq!(world.find_lost_login_rotation(body.ids.winning_rotation()), None);
@@ -363,7 +363,7 @@ proptest! {
         }
         let over_ms = now_ms + GRACE_MS;
         let accepted = world.issued_ids.iter().filter(|id| {
-            matches!(body.ids.check_id(id, over_ms), IdVerdict::Current | IdVerdict::Alias)
+            matches!(body.ids.check_id(id, over_ms), SessionIdStatus::Current | SessionIdStatus::Alias)
         });
         prop_assert_eq!(accepted.count(), 1, "after the grace nothing else is accepted");
     }

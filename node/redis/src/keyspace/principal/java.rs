@@ -7,28 +7,29 @@
 use std::rc::Rc;
 
 use super::{
-    OAUTH_ATTRIBUTES_FIELD, OAUTH_NAME_KEY_FIELD, SAML_NAME_FIELD, SAML_SESSION_INDEXES_FIELD, USERNAME_FIELD,
+    OAUTH_ATTRIBUTES_FIELD, OAUTH_USERNAME_ATTRIBUTE_KEY_FIELD, SAML_NAME_FIELD, SAML_SESSION_INDEXES_FIELD,
+    USERNAME_FIELD,
 };
 
 /// The header of every Java serialization stream: `STREAM_MAGIC` followed by `STREAM_VERSION`.
 pub(super) const STREAM_HEADER: &[u8] = &[0xac, 0xed, 0, 5];
 
-const TC_NULL: u8 = 0x70;
-const TC_REFERENCE: u8 = 0x71;
-const TC_CLASSDESC: u8 = 0x72;
-const TC_OBJECT: u8 = 0x73;
-const TC_STRING: u8 = 0x74;
-const TC_ARRAY: u8 = 0x75;
-const TC_CLASS: u8 = 0x76;
-const TC_BLOCKDATA: u8 = 0x77;
-const TC_ENDBLOCKDATA: u8 = 0x78;
-const TC_BLOCKDATALONG: u8 = 0x7a;
-const TC_LONGSTRING: u8 = 0x7c;
-const TC_PROXYCLASSDESC: u8 = 0x7d;
-const TC_ENUM: u8 = 0x7e;
-const BASE_WIRE_HANDLE: usize = 0x7e_0000;
-const SC_WRITE_METHOD: u8 = 1;
-const SC_EXTERNALIZABLE: u8 = 4;
+const TYPE_CODE_NULL: u8 = 0x70;
+const TYPE_CODE_REFERENCE: u8 = 0x71;
+const TYPE_CODE_CLASS_DESCRIPTOR: u8 = 0x72;
+const TYPE_CODE_OBJECT: u8 = 0x73;
+const TYPE_CODE_STRING: u8 = 0x74;
+const TYPE_CODE_ARRAY: u8 = 0x75;
+const TYPE_CODE_CLASS: u8 = 0x76;
+const TYPE_CODE_BLOCK_DATA: u8 = 0x77;
+const TYPE_CODE_END_BLOCK_DATA: u8 = 0x78;
+const TYPE_CODE_BLOCK_DATA_LONG: u8 = 0x7a;
+const TYPE_CODE_LONG_STRING: u8 = 0x7c;
+const TYPE_CODE_PROXY_CLASS_DESCRIPTOR: u8 = 0x7d;
+const TYPE_CODE_ENUM: u8 = 0x7e;
+const FIRST_OBJECT_HANDLE: usize = 0x7e_0000;
+const CLASS_FLAG_HAS_WRITE_METHOD: u8 = 1;
+const CLASS_FLAG_EXTERNALIZABLE: u8 = 4;
 
 /// The maximum depth of nested objects, and of a class hierarchy.
 const NESTING_DEPTH_MAX: usize = 64;
@@ -45,14 +46,14 @@ enum JavaValue {
 
 /// An object that was parsed from a Java serialization stream. Later parts of the stream can refer to it by
 /// its handle, which is a sequential number.
-enum StreamObject<'a> {
+enum ParsedJavaObject<'a> {
     Text(&'a [u8]),
     Class(Rc<ClassDescriptor<'a>>),
     /// An instance of a Java class. `custom_serialized_values` contains the values that the class's
     /// `writeObject` method wrote after the fields. For a map, these are alternating keys and values.
     Instance {
         fields: Vec<(&'a [u8], JavaValue)>,
-        custom_values: Vec<JavaValue>,
+        custom_serialized_values: Vec<JavaValue>,
     },
     Unparsed,
 }
@@ -73,9 +74,9 @@ impl ClassDescriptor<'_> {
     }
 }
 
-struct StreamParser<'a> {
+struct JavaStreamParser<'a> {
     remaining_input: &'a [u8],
-    objects_by_handle: Vec<StreamObject<'a>>,
+    objects_by_handle: Vec<ParsedJavaObject<'a>>,
 }
 
 /// Extracts the user name from a serialized Java object, by following the field names in `path`. Returns an
@@ -84,42 +85,44 @@ pub(super) fn extract_principal(bytes: &[u8], path: &[String]) -> Option<String>
     let remaining_input = bytes
         .strip_prefix(STREAM_HEADER)
         .filter(|remaining_input| remaining_input.len() <= STREAM_BYTES_MAX)?;
-    let mut stream = StreamParser { remaining_input, objects_by_handle: Vec::new() };
+    let mut stream = JavaStreamParser { remaining_input, objects_by_handle: Vec::new() };
     let root = stream.read_value(NESTING_DEPTH_MAX)?;
     let user = path.iter().try_fold(root, |object, name| stream.find_field(object, name));
     Some(user.and_then(|user| stream.find_user_name(user)).unwrap_or_default())
 }
 
-impl<'a> StreamParser<'a> {
+impl<'a> JavaStreamParser<'a> {
     fn read_value(&mut self, depth_left: usize) -> Option<JavaValue> {
         let depth_left = depth_left.checked_sub(1)?;
         let code = self.read_byte()?;
         let class = match code {
-            TC_NULL => return Some(JavaValue::NullOrOtherPrimitive),
-            TC_REFERENCE => {
-                return self.read_uint(4)?.checked_sub(BASE_WIRE_HANDLE).map(JavaValue::ObjectHandle);
+            TYPE_CODE_NULL => return Some(JavaValue::NullOrOtherPrimitive),
+            TYPE_CODE_REFERENCE => {
+                return self.read_uint(4)?.checked_sub(FIRST_OBJECT_HANDLE).map(JavaValue::ObjectHandle);
             }
-            TC_OBJECT | TC_ARRAY | TC_CLASS | TC_ENUM => self.read_class(depth_left)?,
+            TYPE_CODE_OBJECT | TYPE_CODE_ARRAY | TYPE_CODE_CLASS | TYPE_CODE_ENUM => {
+                self.read_class_or_reference(depth_left)?
+            }
             _ => None,
         };
         // Java assigns an object's handle after its class descriptor, but before its content.
         let handle = self.objects_by_handle.len();
-        self.objects_by_handle.push(StreamObject::Unparsed);
+        self.objects_by_handle.push(ParsedJavaObject::Unparsed);
         self.objects_by_handle[handle] = match code {
-            TC_STRING => StreamObject::Text(self.read_length_prefixed(2)?),
-            TC_LONGSTRING => StreamObject::Text(self.read_length_prefixed(8)?),
-            TC_CLASSDESC | TC_PROXYCLASSDESC => {
-                StreamObject::Class(Rc::new(self.read_class_descriptor(code, depth_left)?))
+            TYPE_CODE_STRING => ParsedJavaObject::Text(self.read_length_prefixed(2)?),
+            TYPE_CODE_LONG_STRING => ParsedJavaObject::Text(self.read_length_prefixed(8)?),
+            TYPE_CODE_CLASS_DESCRIPTOR | TYPE_CODE_PROXY_CLASS_DESCRIPTOR => {
+                ParsedJavaObject::Class(Rc::new(self.read_class_descriptor(code, depth_left)?))
             }
-            TC_OBJECT => self.read_instance(&*class?, depth_left)?,
-            TC_ARRAY => {
+            TYPE_CODE_OBJECT => self.read_instance(&*class?, depth_left)?,
+            TYPE_CODE_ARRAY => {
                 let kind = *class?.name.get(1)?;
                 (0..self.read_uint(4)?)
                     .try_for_each(|_| self.read_typed_value(kind, depth_left).map(drop))?;
-                StreamObject::Unparsed
+                ParsedJavaObject::Unparsed
             }
-            TC_ENUM => self.read_value(depth_left).map(|_| StreamObject::Unparsed)?,
-            TC_CLASS => StreamObject::Unparsed,
+            TYPE_CODE_ENUM => self.read_value(depth_left).map(|_| ParsedJavaObject::Unparsed)?,
+            TYPE_CODE_CLASS => ParsedJavaObject::Unparsed,
             _ => return None,
         };
         Some(JavaValue::ObjectHandle(handle))
@@ -127,9 +130,9 @@ impl<'a> StreamParser<'a> {
 
     /// Reads a class descriptor or a reference to one. Returns `Some(None)` for a null class, and `None` if
     /// the stream is malformed.
-    fn read_class(&mut self, depth_left: usize) -> Option<Option<Rc<ClassDescriptor<'a>>>> {
+    fn read_class_or_reference(&mut self, depth_left: usize) -> Option<Option<Rc<ClassDescriptor<'a>>>> {
         let value = self.read_value(depth_left)?;
-        Some(if let Some(StreamObject::Class(class)) = self.resolve_handle(value) {
+        Some(if let Some(ParsedJavaObject::Class(class)) = self.resolve_handle(value) {
             Some(Rc::clone(class))
         } else {
             None
@@ -138,7 +141,7 @@ impl<'a> StreamParser<'a> {
 
     fn read_class_descriptor(&mut self, code: u8, depth_left: usize) -> Option<ClassDescriptor<'a>> {
         let mut class = ClassDescriptor::default();
-        if code == TC_PROXYCLASSDESC {
+        if code == TYPE_CODE_PROXY_CLASS_DESCRIPTOR {
             (0..self.read_uint(4)?).try_for_each(|_| self.read_length_prefixed(2).map(drop))?;
         } else {
             class.name = self.read_length_prefixed(2)?;
@@ -153,37 +156,47 @@ impl<'a> StreamParser<'a> {
             }
         }
         // Skip the class annotations.
-        self.read_custom_values(&mut Vec::new(), depth_left)?;
-        class.superclass = self.read_class(depth_left)?;
+        self.read_custom_serialized_values(&mut Vec::new(), depth_left)?;
+        class.superclass = self.read_class_or_reference(depth_left)?;
         (class.self_and_superclasses().count() <= NESTING_DEPTH_MAX).then_some(class)
     }
 
-    fn read_instance(&mut self, class: &ClassDescriptor<'a>, depth_left: usize) -> Option<StreamObject<'a>> {
+    fn read_instance(
+        &mut self,
+        class: &ClassDescriptor<'a>,
+        depth_left: usize,
+    ) -> Option<ParsedJavaObject<'a>> {
         let mut fields = Vec::new();
-        let mut custom_values = Vec::new();
-        if class.flags & SC_EXTERNALIZABLE != 0 {
-            return self.read_custom_values(&mut custom_values, depth_left).map(|()| StreamObject::Unparsed);
+        let mut custom_serialized_values = Vec::new();
+        if class.flags & CLASS_FLAG_EXTERNALIZABLE != 0 {
+            return self
+                .read_custom_serialized_values(&mut custom_serialized_values, depth_left)
+                .map(|()| ParsedJavaObject::Unparsed);
         }
         // Java writes the fields of the topmost superclass first.
         for class in class.self_and_superclasses().collect::<Vec<_>>().into_iter().rev() {
             for (kind, name) in &class.fields {
                 fields.push((*name, self.read_typed_value(*kind, depth_left)?));
             }
-            if class.flags & SC_WRITE_METHOD != 0 {
-                self.read_custom_values(&mut custom_values, depth_left)?;
+            if class.flags & CLASS_FLAG_HAS_WRITE_METHOD != 0 {
+                self.read_custom_serialized_values(&mut custom_serialized_values, depth_left)?;
             }
         }
-        Some(StreamObject::Instance { fields, custom_values })
+        Some(ParsedJavaObject::Instance { fields, custom_serialized_values })
     }
 
     /// Reads the extra data that a Java class's `writeObject` method wrote, up to and including
     /// `TYPE_CODE_END_BLOCK_DATA`. Appends the objects in that data to `values`, and skips its raw bytes.
-    fn read_custom_values(&mut self, values: &mut Vec<JavaValue>, depth_left: usize) -> Option<()> {
+    fn read_custom_serialized_values(
+        &mut self,
+        values: &mut Vec<JavaValue>,
+        depth_left: usize,
+    ) -> Option<()> {
         loop {
             match *self.remaining_input.first()? {
-                TC_ENDBLOCKDATA => return self.read_byte().map(drop),
-                TC_BLOCKDATA => _ = self.read_byte().and(self.read_length_prefixed(1))?,
-                TC_BLOCKDATALONG => _ = self.read_byte().and(self.read_length_prefixed(4))?,
+                TYPE_CODE_END_BLOCK_DATA => return self.read_byte().map(drop),
+                TYPE_CODE_BLOCK_DATA => _ = self.read_byte().and(self.read_length_prefixed(1))?,
+                TYPE_CODE_BLOCK_DATA_LONG => _ = self.read_byte().and(self.read_length_prefixed(4))?,
                 _ => values.push(self.read_value(depth_left)?),
             }
         }
@@ -226,16 +239,16 @@ impl<'a> StreamParser<'a> {
         self.remaining_input.split_off(..length)
     }
 
-    fn resolve_handle(&self, value: JavaValue) -> Option<&StreamObject<'a>> {
+    fn resolve_handle(&self, value: JavaValue) -> Option<&ParsedJavaObject<'a>> {
         if let JavaValue::ObjectHandle(handle) = value { self.objects_by_handle.get(handle) } else { None }
     }
 
-    fn resolve_text(&self, value: JavaValue) -> Option<&'a [u8]> {
-        if let StreamObject::Text(text) = self.resolve_handle(value)? { Some(text) } else { None }
+    fn resolve_string_handle(&self, value: JavaValue) -> Option<&'a [u8]> {
+        if let ParsedJavaObject::Text(text) = self.resolve_handle(value)? { Some(text) } else { None }
     }
 
     fn find_field(&self, object: JavaValue, name: &str) -> Option<JavaValue> {
-        let StreamObject::Instance { fields, .. } = self.resolve_handle(object)? else { return None };
+        let ParsedJavaObject::Instance { fields, .. } = self.resolve_handle(object)? else { return None };
         // Search from the end, so that a subclass's field hides a superclass's field of the same name.
         fields.iter().rfind(|(field_name, _)| *field_name == name.as_bytes()).map(|(_, value)| *value)
     }
@@ -251,19 +264,22 @@ impl<'a> StreamParser<'a> {
         // A boxed `Integer` or `Long` stores its number in the `value` field.
         match self.find_field(name, "value").unwrap_or(name) {
             JavaValue::Number(number) => Some(number.to_string()),
-            text => Some(cesu8::from_java_cesu8(self.resolve_text(text)?).ok()?.into_owned()),
+            text => Some(cesu8::from_java_cesu8(self.resolve_string_handle(text)?).ok()?.into_owned()),
         }
     }
 
     fn find_oauth_user_name(&self, user: JavaValue) -> Option<JavaValue> {
-        let key = self.resolve_text(self.find_field(user, OAUTH_NAME_KEY_FIELD)?)?;
+        let key = self.resolve_string_handle(self.find_field(user, OAUTH_USERNAME_ATTRIBUTE_KEY_FIELD)?)?;
         let map = self.find_field(user, OAUTH_ATTRIBUTES_FIELD)?;
         // `Collections.unmodifiableMap` stores the wrapped map in the field `m`.
-        let StreamObject::Instance { custom_values, .. } =
+        let ParsedJavaObject::Instance { custom_serialized_values, .. } =
             self.resolve_handle(self.find_field(map, "m").unwrap_or(map))?
         else {
             return None;
         };
-        custom_values.chunks_exact(2).find(|pair| self.resolve_text(pair[0]) == Some(key)).map(|pair| pair[1])
+        custom_serialized_values
+            .chunks_exact(2)
+            .find(|pair| self.resolve_string_handle(pair[0]) == Some(key))
+            .map(|pair| pair[1])
     }
 }

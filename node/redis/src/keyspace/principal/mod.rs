@@ -22,7 +22,7 @@ const USERNAME_FIELD: &str = "username";
 /// map. One entry of that map is the user name. The field named by `OAUTH_USERNAME_ATTRIBUTE_KEY_FIELD`
 /// contains that entry's key.
 const OAUTH_ATTRIBUTES_FIELD: &str = "attributes";
-const OAUTH_NAME_KEY_FIELD: &str = "nameAttributeKey";
+const OAUTH_USERNAME_ATTRIBUTE_KEY_FIELD: &str = "nameAttributeKey";
 /// The name of the field in which a Spring Security SAML 2 user object stores the user name. It is read only
 /// from SAML user objects, which are recognized by their `sessionIndexes` field. In other objects, `name` may
 /// not identify a user uniquely.
@@ -57,7 +57,8 @@ pub(super) fn extract_principal_from_value(bytes: &[u8], path: &[String]) -> Opt
 
 fn extract_principal_from_json(document: &Value, path: &[String]) -> Option<String> {
     let user = path.iter().try_fold(document, |value, name| value.get(name))?;
-    let oauth_name = || user.get(OAUTH_ATTRIBUTES_FIELD)?.get(user.get(OAUTH_NAME_KEY_FIELD)?.as_str()?);
+    let oauth_name =
+        || user.get(OAUTH_ATTRIBUTES_FIELD)?.get(user.get(OAUTH_USERNAME_ATTRIBUTE_KEY_FIELD)?.as_str()?);
     let saml_name = || user.get(SAML_SESSION_INDEXES_FIELD).and(user.get(SAML_NAME_FIELD));
     match user.get(USERNAME_FIELD).or_else(oauth_name).or_else(saml_name).unwrap_or(user) {
         Value::String(name) => Some(name.clone()),

@@ -42,7 +42,11 @@ pub(super) fn extract_principal(mut rest: &[u8], key: &str) -> Option<String> {
             b'j' => stack.push(*memo.get(&read_uint(rest, 4)?)?),
             // SETITEM, SETITEMS
             b's' | b'u' => {
-                let pairs = if opcode == b's' { pop_items(&mut stack, 2)? } else { pop_to_mark(&mut stack)? };
+                let pairs = if opcode == b's' {
+                    pop_items(&mut stack, 2)?
+                } else {
+                    pop_items_above_mark_opcode(&mut stack)?
+                };
                 let pair = pairs.chunks_exact(2).rfind(|pair| pair[0] == StackItem::Text(key.as_bytes()));
                 // Accept the key only in the top-level dictionary. A nested dictionary may contain user
                 // input, which must not set the principal.
@@ -51,7 +55,7 @@ pub(super) fn extract_principal(mut rest: &[u8], key: &str) -> Option<String> {
             // APPEND, BUILD, POP
             b'a' | b'b' | b'0' => drop(pop_items(&mut stack, 1)?),
             // APPENDS, ADDITEMS, POP_MARK
-            b'e' | 0x90 | b'1' => drop(pop_to_mark(&mut stack)?),
+            b'e' | 0x90 | b'1' => drop(pop_items_above_mark_opcode(&mut stack)?),
             // STOP
             b'.' => {
                 return match principal {
@@ -101,7 +105,7 @@ fn execute_push_opcode<'a>(
         0x86 | 0x93 | b'R' | 0x81 => pop_items(stack, 2).and(other),
         0x87 | 0x92 => pop_items(stack, 3).and(other),
         // TUPLE, FROZENSET
-        b't' | 0x91 => pop_to_mark(stack).and(other),
+        b't' | 0x91 => pop_items_above_mark_opcode(stack).and(other),
         _ => None,
     }
 }
@@ -127,7 +131,7 @@ fn pop_items<'a>(stack: &mut Vec<StackItem<'a>>, count: usize) -> Option<Vec<Sta
 
 /// Pops the stack down to and including the item that the latest `MARK` opcode pushed. Returns the items that
 /// were above that mark.
-fn pop_to_mark<'a>(stack: &mut Vec<StackItem<'a>>) -> Option<Vec<StackItem<'a>>> {
+fn pop_items_above_mark_opcode<'a>(stack: &mut Vec<StackItem<'a>>) -> Option<Vec<StackItem<'a>>> {
     let mark = stack.iter().rposition(|item| *item == StackItem::MarkOpcode)?;
     Some(stack.drain(mark..).skip(1).collect())
 }

@@ -32,7 +32,7 @@ const SAMPLES: [(SessionLocation, &[u8], &str); 10] = [
 fn extract_user((key, attribute): SessionLocation, value: &[u8]) -> Option<String> {
     let rules = KeyRules::new(&[]);
     let is_string = attribute == STRING_VALUE_ATTRIBUTE;
-    let path = rules.principal_path(key.as_bytes(), is_string.then_some(value));
+    let path = rules.user_field_path(key.as_bytes(), is_string.then_some(value));
     if is_string {
         return extract_principal_from_value(value, path);
     }

@@ -12,17 +12,17 @@ use std::collections::BTreeMap;
 use super::id_format::{contains_subslice, is_base64url, is_uuid};
 
 /// The maximum number of distinct key prefixes that are counted at the same time.
-const TRACKED_KEY_FAMILIES_MAX: usize = 64;
+const TRACKED_KEY_PREFIXES_MAX: usize = 64;
 /// The maximum number of key prefixes that appear in the metric for unprotected sessions. That metric lists
 /// prefixes whose keys look like sessions, but which a stale write could bring back after a logout.
-const REPORTED_KEY_FAMILIES_MAX: usize = 8;
+const REPORTED_KEY_PREFIXES_MAX: usize = 8;
 /// The minimum number of keys that must have been created with a prefix before the metrics report that
 /// prefix.
-const KEYS_PER_REPORTED_FAMILY_MIN: u64 = 100;
+const KEYS_PER_REPORTED_PREFIX_MIN: u64 = 100;
 /// The divisor that sets a prefix's minimum share of keys: a prefix is reported only if it has at least
 /// 1/1,000 of all counted keys. This filters out false prefixes, which arise when the start of a random ID
 /// happens to look like a word.
-const REPORT_THRESHOLD_ONE_IN_N_KEYS: u64 = 1000;
+const PREFIX_REPORT_THRESHOLD_DIVISOR: u64 = 1000;
 const KEY_PREFIX_LEN_MAX: usize = 64;
 const GENERATED_ID_LEN_MIN: usize = 16;
 const GENERATED_ID_LEN_MAX: usize = 256;
@@ -30,15 +30,15 @@ const GENERATED_ID_LEN_MAX: usize = 256;
 const NON_SESSION_WORDS: [&[u8]; 6] = [b"lock", b"mutex", b"limit", b"throttle", b":expires:", b":index:"];
 
 /// Counts newly created keys by prefix, to find the most common prefixes in bounded memory (the Misra-Gries
-/// algorithm). The counts are exact for up to `TRACKED_KEY_FAMILIES_MAX` distinct prefixes, and are lower
+/// algorithm). The counts are exact for up to `TRACKED_KEY_PREFIXES_MAX` distinct prefixes, and are lower
 /// bounds beyond that.
 #[derive(Debug, Default)]
-pub(crate) struct KeyFamilyCounter {
+pub(crate) struct KeyPrefixCounter {
     key_count_by_prefix: BTreeMap<String, u64>,
     total_key_count: u64,
 }
 
-impl KeyFamilyCounter {
+impl KeyPrefixCounter {
     /// Increments the count for the prefix of a newly created key, if the key's name looks like a session
     /// key. The caller passes only unprotected keys, which a stale write could bring back after a logout.
     pub(crate) fn record_created_key(&mut self, name: &[u8]) {
@@ -46,7 +46,7 @@ impl KeyFamilyCounter {
         self.total_key_count += 1;
         if let Some(count) = self.key_count_by_prefix.get_mut(prefix) {
             *count += 1;
-        } else if self.key_count_by_prefix.len() < TRACKED_KEY_FAMILIES_MAX {
+        } else if self.key_count_by_prefix.len() < TRACKED_KEY_PREFIXES_MAX {
             self.key_count_by_prefix.insert(prefix.to_owned(), 1);
         } else {
             // The table is full, so decrement every count instead (Misra-Gries). Rare prefixes drop out, and
@@ -60,13 +60,13 @@ impl KeyFamilyCounter {
 
     /// Returns the most common key prefixes with their key counts, in descending order of count. The prefix
     /// is empty for keys that consist only of an ID.
-    pub(crate) fn largest_families(&self) -> Vec<(String, u64)> {
+    pub(crate) fn most_common_prefixes(&self) -> Vec<(String, u64)> {
         let threshold =
-            KEYS_PER_REPORTED_FAMILY_MIN.max(self.total_key_count / REPORT_THRESHOLD_ONE_IN_N_KEYS);
+            KEYS_PER_REPORTED_PREFIX_MIN.max(self.total_key_count / PREFIX_REPORT_THRESHOLD_DIVISOR);
         let large = self.key_count_by_prefix.iter().filter(|(_, count)| **count >= threshold);
         let mut families: Vec<_> = large.map(|(prefix, count)| (prefix.clone(), *count)).collect();
         families.sort_by_key(|(_, count)| Reverse(*count));
-        families.truncate(REPORTED_KEY_FAMILIES_MAX);
+        families.truncate(REPORTED_KEY_PREFIXES_MAX);
         families
     }
 }
@@ -79,12 +79,12 @@ fn prefix_of_session_like_key(name: &[u8]) -> Option<&str> {
         return None;
     }
     let mut segments = name.rsplit(|byte| !is_base64url(byte));
-    let id = strip_leading_words(segments.next()?);
+    let id = strip_words_before_id(segments.next()?);
     let prefix = &name[..name.len() - id.len()];
     let is_family = id.len() >= GENERATED_ID_LEN_MIN
         && prefix.len() <= KEY_PREFIX_LEN_MAX
         && prefix.iter().all(u8::is_ascii_graphic)
-        && segments.all(|segment| strip_leading_words(segment).len() < GENERATED_ID_LEN_MIN)
+        && segments.all(|segment| strip_words_before_id(segment).len() < GENERATED_ID_LEN_MIN)
         && !has_non_session_word(prefix, id);
     std::str::from_utf8(prefix).ok().filter(|_| is_family)
 }
@@ -100,7 +100,7 @@ fn has_non_session_word(prefix: &[u8], id: &[u8]) -> bool {
 
 /// Returns the generated ID in a segment of a key name, by removing leading words such as `_oauth2_proxy-`.
 /// Simply splitting at `_` and `-` would not work, because IDs can contain those characters too.
-fn strip_leading_words(mut segment: &[u8]) -> &[u8] {
+fn strip_words_before_id(mut segment: &[u8]) -> &[u8] {
     while !is_uuid(segment) {
         let separator = segment.iter().skip(1).position(|byte| matches!(byte, b'_' | b'-'));
         let Some((word, rest)) = separator.map(|index| segment.split_at(index + 1)) else { break };

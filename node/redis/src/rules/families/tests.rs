@@ -13,7 +13,7 @@ fn generate_id(seed: u64) -> String {
     (0..32).map(next).collect()
 }
 
-fn record_keys(families: &mut KeyFamilyCounter, prefix: &str, keys: u64) {
+fn record_keys(families: &mut KeyPrefixCounter, prefix: &str, keys: u64) {
     for number in 0..keys {
         families.record_created_key(format!("{prefix}{number:032}").as_bytes());
     }
@@ -66,31 +66,31 @@ fn locks_and_other_keys_belong_to_no_family() {
 
 #[test]
 fn only_large_families_are_reported_largest_first() {
-    let mut families = KeyFamilyCounter::default();
-    record_keys(&mut families, "small:", KEYS_PER_REPORTED_FAMILY_MIN - 1);
-    record_keys(&mut families, "large:", KEYS_PER_REPORTED_FAMILY_MIN);
+    let mut families = KeyPrefixCounter::default();
+    record_keys(&mut families, "small:", KEYS_PER_REPORTED_PREFIX_MIN - 1);
+    record_keys(&mut families, "large:", KEYS_PER_REPORTED_PREFIX_MIN);
     record_keys(&mut families, "vast:", 500);
-    assert_eq!(families.largest_families(), [("vast:".to_owned(), 500), ("large:".to_owned(), 100)]);
+    assert_eq!(families.most_common_prefixes(), [("vast:".to_owned(), 500), ("large:".to_owned(), 100)]);
 }
 
 #[test]
 fn no_part_of_an_id_is_reported() {
-    let mut families = KeyFamilyCounter::default();
+    let mut families = KeyPrefixCounter::default();
     for seed in 0..50_000 {
         families.record_created_key(format!("app:{}", generate_id(seed)).as_bytes());
     }
-    let largest = families.largest_families();
+    let largest = families.most_common_prefixes();
     assert!(matches!(&largest[..], [(prefix, 48_000..)] if prefix == "app:"), "{largest:?}");
 }
 
 #[test]
 fn finds_large_family_among_many_small_ones_in_bounded_memory() {
-    let mut families = KeyFamilyCounter::default();
+    let mut families = KeyPrefixCounter::default();
     for tenant in 0..5000 {
         record_keys(&mut families, &format!("tenant:{tenant}:"), 1);
         record_keys(&mut families, "login:", 1);
-        assert!(families.key_count_by_prefix.len() <= TRACKED_KEY_FAMILIES_MAX);
+        assert!(families.key_count_by_prefix.len() <= TRACKED_KEY_PREFIXES_MAX);
     }
-    let largest = families.largest_families();
+    let largest = families.most_common_prefixes();
     assert!(matches!(&largest[..], [(prefix, 4800..=5000)] if prefix == "login:"), "{largest:?}");
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use mlua::{Lua, Table, Value};
 use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 
-use super::{array_max_index_and_count, check_buffer_size, define_function};
+use super::{check_buffer_size, define_function, find_max_index_and_entry_count};
 use crate::script::errors::error_with_script_line;
 use crate::script::limits;
 use crate::script::number::format_significant_digits;
@@ -100,7 +100,7 @@ impl JsonEncoder<'_> {
                 format!("Cannot serialise, excessive nesting ({depth})"),
             ));
         }
-        match array_max_index_and_count(self.lua, table)? {
+        match find_max_index_and_entry_count(self.lua, table)? {
             None | Some((0, _)) => self.encode_object(table, depth),
             Some((length, count)) if length > SPARSE_ARRAY_LEN_MAX.max(2 * count) => {
                 Err(self.cannot_serialize_error("table", "excessively sparse array"))

@@ -5,7 +5,7 @@
 use mlua::{Lua, MultiValue, Table, Value};
 use rmp::{Marker, decode, encode};
 
-use super::{RETURN_VALUES_MAX, array_max_index_and_count, check_buffer_size, define_function};
+use super::{RETURN_VALUES_MAX, check_buffer_size, define_function, find_max_index_and_entry_count};
 use crate::script::errors::error_with_script_line;
 use crate::script::limits;
 
@@ -65,7 +65,7 @@ fn pack_value(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua
 
 fn pack_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
     if let Some((length, _)) =
-        array_max_index_and_count(lua, table)?.filter(|(length, count)| length == count)
+        find_max_index_and_entry_count(lua, table)?.filter(|(length, count)| length == count)
     {
         encode::write_array_len(out, length as u32).map_err(mlua::Error::external)?;
         return (1..=length).try_for_each(|index| pack_value(lua, &table.raw_get(index)?, depth, out));
@@ -88,7 +88,10 @@ impl<'a> MessagePackDecoder<'a> {
     /// Applies the decoding function `read` to the remaining input, and reports any failure as truncated
     /// input. No other failure is possible, because the caller has already checked the value's MessagePack
     /// type.
-    fn read_input_with<T, E>(&mut self, read: impl FnOnce(&mut &'a [u8]) -> Result<T, E>) -> mlua::Result<T> {
+    fn decode_next_with<T, E>(
+        &mut self,
+        read: impl FnOnce(&mut &'a [u8]) -> Result<T, E>,
+    ) -> mlua::Result<T> {
         read(&mut self.remaining_input).map_err(|_| error_with_script_line(self.lua, TRUNCATED_INPUT_ERROR))
     }
 
@@ -102,31 +105,31 @@ impl<'a> MessagePackDecoder<'a> {
             .first()
             .ok_or_else(|| error_with_script_line(self.lua, TRUNCATED_INPUT_ERROR))?;
         Ok(match Marker::from_u8(*marker) {
-            Marker::Null => self.read_input_with(decode::read_nil).map(|()| Value::Nil)?,
-            Marker::True | Marker::False => Value::Boolean(self.read_input_with(decode::read_bool)?),
+            Marker::Null => self.decode_next_with(decode::read_nil).map(|()| Value::Nil)?,
+            Marker::True | Marker::False => Value::Boolean(self.decode_next_with(decode::read_bool)?),
             Marker::FixPos(_) | Marker::U8 | Marker::U16 | Marker::U32 | Marker::U64 => {
-                Value::Number(self.read_input_with(decode::read_int::<u64, _>)? as f64)
+                Value::Number(self.decode_next_with(decode::read_int::<u64, _>)? as f64)
             }
             Marker::FixNeg(_) | Marker::I8 | Marker::I16 | Marker::I32 | Marker::I64 => {
-                Value::Number(self.read_input_with(decode::read_int::<i64, _>)? as f64)
+                Value::Number(self.decode_next_with(decode::read_int::<i64, _>)? as f64)
             }
-            Marker::F32 => Value::Number(self.read_input_with(decode::read_f32)?.into()),
-            Marker::F64 => Value::Number(self.read_input_with(decode::read_f64)?),
+            Marker::F32 => Value::Number(self.decode_next_with(decode::read_f32)?.into()),
+            Marker::F64 => Value::Number(self.decode_next_with(decode::read_f64)?),
             Marker::FixStr(_) | Marker::Str8 | Marker::Str16 | Marker::Str32 => {
-                let length = self.read_input_with(decode::read_str_len)? as usize;
-                let bytes = self.read_input_with(|input| input.split_off(..length).ok_or(()))?;
+                let length = self.decode_next_with(decode::read_str_len)? as usize;
+                let bytes = self.decode_next_with(|input| input.split_off(..length).ok_or(()))?;
                 Value::String(self.lua.create_string(bytes)?)
             }
             Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
                 let table = self.lua.create_table()?;
-                for index in 1..=self.read_input_with(decode::read_array_len)? {
+                for index in 1..=self.decode_next_with(decode::read_array_len)? {
                     table.raw_set(index, self.decode_value(depth + 1)?)?;
                 }
                 Value::Table(table)
             }
             Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
                 let table = self.lua.create_table()?;
-                for _ in 0..self.read_input_with(decode::read_map_len)? {
+                for _ in 0..self.decode_next_with(decode::read_map_len)? {
                     table.raw_set(self.decode_value(depth + 1)?, self.decode_value(depth + 1)?)?;
                 }
                 Value::Table(table)

@@ -59,7 +59,7 @@ fn check_buffer_size(lua: &Lua, bytes: usize) -> mlua::Result<()> {
 
 /// Returns the highest key and the number of keys in `table`, or `None` unless all keys are positive
 /// integers.
-fn array_max_index_and_count(lua: &Lua, table: &Table) -> mlua::Result<Option<(usize, usize)>> {
+fn find_max_index_and_entry_count(lua: &Lua, table: &Table) -> mlua::Result<Option<(usize, usize)>> {
     let mut highest = 0;
     let mut count = 0;
     for entry in table.pairs::<mlua::Value, mlua::Value>() {

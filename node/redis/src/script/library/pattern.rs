@@ -20,7 +20,7 @@ type MatchResult = Result<Option<usize>, &'static str>;
 pub(super) enum Capture {
     /// A capture whose closing parenthesis has not been reached yet, with its start index.
     Unclosed(usize),
-    Position(usize),
+    PositionOnly(usize),
     Text(Range<usize>),
 }
 
@@ -108,19 +108,23 @@ impl<'a> PatternMatcher<'a> {
                 [] => return Ok(Some(text_index)),
                 [b'$'] => return Ok((text_index == self.text.len()).then_some(text_index)),
                 [b'(', b')', ..] => {
-                    return self.open_capture(Capture::Position(text_index), text_index, pattern_index + 2);
+                    return self.open_capture(
+                        Capture::PositionOnly(text_index),
+                        text_index,
+                        pattern_index + 2,
+                    );
                 }
                 [b'(', ..] => {
                     return self.open_capture(Capture::Unclosed(text_index), text_index, pattern_index + 1);
                 }
                 [b')', ..] => return self.close_capture(text_index, pattern_index + 1),
-                [b'%', b'b', open, close, ..] => {
-                    self.match_balanced(text_index, open, close)?.map(|end| (end, pattern_index + 4))
-                }
+                [b'%', b'b', open, close, ..] => self
+                    .match_balanced_delimiters(text_index, open, close)?
+                    .map(|end| (end, pattern_index + 4)),
                 [b'%', b'b', ..] => return Err("unbalanced pattern"),
-                [b'%', b'f', b'[', ..] => {
-                    self.match_frontier(text_index, pattern_index + 2)?.map(|next| (text_index, next))
-                }
+                [b'%', b'f', b'[', ..] => self
+                    .match_character_set_boundary(text_index, pattern_index + 2)?
+                    .map(|next| (text_index, next)),
                 [b'%', b'f', ..] => return Err("missing '[' after '%f' in pattern"),
                 [b'%', digit @ b'0'..=b'9', ..] => {
                     self.match_backreference(text_index, digit)?.map(|end| (end, pattern_index + 2))
@@ -129,9 +133,9 @@ impl<'a> PatternMatcher<'a> {
                     let class = self.parse_character_class(pattern_index)?;
                     let next = pattern_index + class.len();
                     match self.pattern.get(next) {
-                        Some(b'*') => return self.match_greedy(text_index, class, 0, next + 1),
-                        Some(b'+') => return self.match_greedy(text_index, class, 1, next + 1),
-                        Some(b'-') => return self.match_lazy(text_index, class, next + 1),
+                        Some(b'*') => return self.match_greedy_repetition(text_index, class, 0, next + 1),
+                        Some(b'+') => return self.match_greedy_repetition(text_index, class, 1, next + 1),
+                        Some(b'-') => return self.match_lazy_repetition(text_index, class, next + 1),
                         Some(b'?') => {
                             if self.class_matches_at(class, text_index)?
                                 && let Some(end) = self.match_rest_recursively(text_index + 1, next + 1)?
@@ -177,7 +181,7 @@ impl<'a> PatternMatcher<'a> {
         Ok(self.text.get(text_index).is_some_and(|byte| is_in_character_class(class, *byte)))
     }
 
-    fn match_greedy(
+    fn match_greedy_repetition(
         &mut self,
         text_index: usize,
         class: &[u8],
@@ -196,7 +200,12 @@ impl<'a> PatternMatcher<'a> {
         Ok(None)
     }
 
-    fn match_lazy(&mut self, mut text_index: usize, class: &[u8], pattern_index: usize) -> MatchResult {
+    fn match_lazy_repetition(
+        &mut self,
+        mut text_index: usize,
+        class: &[u8],
+        pattern_index: usize,
+    ) -> MatchResult {
         loop {
             let end = self.match_rest_recursively(text_index, pattern_index)?;
             if end.is_some() || !self.class_matches_at(class, text_index)? {
@@ -236,7 +245,7 @@ impl<'a> PatternMatcher<'a> {
     fn match_backreference(&mut self, text_index: usize, digit: u8) -> MatchResult {
         let range = match digit.checked_sub(b'1').and_then(|index| self.captures.get(usize::from(index))) {
             Some(Capture::Text(range)) => range.clone(),
-            Some(Capture::Position(_)) => return Ok(None),
+            Some(Capture::PositionOnly(_)) => return Ok(None),
             Some(Capture::Unclosed(_)) | None => return Err("invalid capture index"),
         };
         self.count_steps_and_check_deadline(range.len())?;
@@ -244,7 +253,7 @@ impl<'a> PatternMatcher<'a> {
         Ok(self.text[text_index..].starts_with(&self.text[range]).then_some(end))
     }
 
-    fn match_balanced(&mut self, text_index: usize, open: u8, close: u8) -> MatchResult {
+    fn match_balanced_delimiters(&mut self, text_index: usize, open: u8, close: u8) -> MatchResult {
         if self.text.get(text_index) != Some(&open) {
             return Ok(None);
         }
@@ -263,7 +272,7 @@ impl<'a> PatternMatcher<'a> {
     /// Matches Lua's `%f[set]` pattern, which matches the boundary at which the text enters a character set.
     /// The byte at `text_index` must be in the set, and the previous byte must not. Bytes outside the text
     /// are treated as `\0`. On a match, returns the index in the pattern that follows `[set]`.
-    fn match_frontier(&mut self, text_index: usize, pattern_index: usize) -> MatchResult {
+    fn match_character_set_boundary(&mut self, text_index: usize, pattern_index: usize) -> MatchResult {
         let set = self.parse_character_class(pattern_index)?;
         let is_in_set = |byte: Option<&u8>| is_in_character_class(set, byte.copied().unwrap_or(0));
         Ok((!is_in_set(self.text[..text_index].last()) && is_in_set(self.text.get(text_index)))

@@ -26,10 +26,10 @@ pub(super) fn create_redis_library(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table_from(REDIS_LIBRARY_CONSTANTS)?;
     library.raw_set("REDIS_VERSION", "7.0.0")?;
     define_function(lua, &library, "error_reply", |lua, arguments| {
-        build_reply_table(lua, arguments, "err", with_error_code)
+        build_status_or_error_table(lua, arguments, "err", ensure_error_code_prefix)
     })?;
     define_function(lua, &library, "status_reply", |lua, arguments| {
-        build_reply_table(lua, arguments, "ok", str::to_owned)
+        build_status_or_error_table(lua, arguments, "ok", str::to_owned)
     })?;
     define_function(lua, &library, "sha1hex", |lua, arguments| {
         if arguments.count() != 1 {
@@ -60,7 +60,7 @@ pub(super) fn create_redis_library(lua: &Lua) -> mlua::Result<Table> {
     Ok(library)
 }
 
-fn build_reply_table(
+fn build_status_or_error_table(
     lua: &Lua,
     arguments: &LuaArguments<'_>,
     field: &str,
@@ -76,7 +76,7 @@ fn build_reply_table(
 
 /// Ensures that `message` starts with a Redis error code. As in Redis, a single-word message gets the prefix
 /// `ERR`. In a longer message, the first word is assumed to be the code already.
-fn with_error_code(message: &str) -> String {
+fn ensure_error_code_prefix(message: &str) -> String {
     let message = message.strip_prefix('-').unwrap_or(message);
     let (code, text) = message.split_once(' ').unwrap_or(("ERR", message));
     format!("{code} {}", text.trim_matches(['\r', '\n']))

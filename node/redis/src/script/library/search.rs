@@ -20,7 +20,7 @@ pub(in crate::script) fn create_string_search_library(lua: &Lua) -> mlua::Result
     let library = lua.create_table()?;
     define_function(lua, &library, "find", string_find)?;
     define_function(lua, &library, "match", |lua, arguments| {
-        find_first_match(lua, arguments, true, |_, captures| captures.all_capture_values(true))
+        find_first_match(lua, arguments, true, |_, captures| captures.all_captures_to_lua(true))
     })?;
     define_function(lua, &library, "gsub", string_gsub)?;
     // `sandbox.lua` builds `gmatch` and `gsub` on `next`. Argument 4 says whether `^` is an anchor. Argument
@@ -31,11 +31,11 @@ pub(in crate::script) fn create_string_search_library(lua: &Lua) -> mlua::Result
         find_first_match(lua, arguments, may_anchor, |match_range, captures| {
             let is_first_only = arguments.value_at(5) == Value::Boolean(true);
             let values = if is_first_only {
-                captures.first_capture_values(1)
+                captures.first_n_captures_to_lua(1)
             } else {
-                captures.all_capture_values(true)
+                captures.all_captures_to_lua(true)
             };
-            Ok(prepend_match_positions(match_range, values?))
+            Ok(prepend_match_start_and_end(match_range, values?))
         })
     })?;
     Ok(library)
@@ -49,14 +49,14 @@ fn string_find(lua: &Lua, arguments: &LuaArguments<'_>) -> mlua::Result<MultiVal
         && pattern.iter().take_while(|byte| **byte != 0).any(|byte| PATTERN_SPECIAL_CHARACTERS.contains(byte))
     {
         return find_first_match(lua, arguments, true, |match_range, captures| {
-            Ok(prepend_match_positions(match_range, captures.all_capture_values(false)?))
+            Ok(prepend_match_start_and_end(match_range, captures.all_captures_to_lua(false)?))
         });
     }
     let from = search_start_index(arguments, text.len())?;
     // `memmem` takes linear time, unlike Lua's own search.
     let start = memchr::memmem::find(&text[from..], &pattern).map(|offset| from + offset);
     Ok(start.map_or_else(no_match_result, |start| {
-        prepend_match_positions(start..start + pattern.len(), MultiValue::new())
+        prepend_match_start_and_end(start..start + pattern.len(), MultiValue::new())
     }))
 }
 
@@ -129,7 +129,7 @@ fn search_start_index(arguments: &LuaArguments<'_>, length: usize) -> mlua::Resu
     Ok(index.clamp(0, length as i64) as usize)
 }
 
-fn prepend_match_positions(match_range: Range<usize>, mut values: MultiValue) -> MultiValue {
+fn prepend_match_start_and_end(match_range: Range<usize>, mut values: MultiValue) -> MultiValue {
     values.push_front(Value::Number(match_range.end as f64));
     values.push_front(Value::Number((match_range.start + 1) as f64));
     values
@@ -153,22 +153,22 @@ impl PatternMatch<'_> {
     ///
     /// The inner result is normally `Ok` with the captured text. Lua's empty capture `()` captures a position
     /// instead of text. That one-based position is returned as the inner `Err`, which is not a failure.
-    fn capture_at(&self, index: usize) -> mlua::Result<Result<&[u8], usize>> {
+    fn capture_text_or_position(&self, index: usize) -> mlua::Result<Result<&[u8], usize>> {
         match self.captures.get(index) {
             Some(Capture::Text(range)) => Ok(Ok(&self.text[range.clone()])),
-            Some(Capture::Position(at)) => Ok(Err(at + 1)),
+            Some(Capture::PositionOnly(at)) => Ok(Err(at + 1)),
             Some(Capture::Unclosed(_)) => Err(error_with_script_line(self.lua, "unfinished capture")),
             None if index == 0 => Ok(Ok(&self.text[self.match_range.clone()])),
             None => Err(error_with_script_line(self.lua, "invalid capture index")),
         }
     }
 
-    fn all_capture_values(&self, at_least_one: bool) -> mlua::Result<MultiValue> {
-        self.first_capture_values(self.captures.len().max(at_least_one.into()))
+    fn all_captures_to_lua(&self, defaults_to_whole_match: bool) -> mlua::Result<MultiValue> {
+        self.first_n_captures_to_lua(self.captures.len().max(defaults_to_whole_match.into()))
     }
 
-    fn first_capture_values(&self, count: usize) -> mlua::Result<MultiValue> {
-        let value = |index| match self.capture_at(index)? {
+    fn first_n_captures_to_lua(&self, count: usize) -> mlua::Result<MultiValue> {
+        let value = |index| match self.capture_text_or_position(index)? {
             Ok(text) => self.lua.create_string(text).map(Value::String),
             Err(position) => Ok(Value::Number(position as f64)),
         };
@@ -183,10 +183,12 @@ impl PatternMatch<'_> {
             match (byte == b'%').then(|| bytes.next().unwrap_or(0)) {
                 None => out.push(byte),
                 Some(b'0') => out.extend(&self.text[self.match_range.clone()]),
-                Some(digit @ b'1'..=b'9') => match self.capture_at(usize::from(digit - b'1'))? {
-                    Ok(text) => out.extend(text),
-                    Err(position) => out.extend(position.to_string().bytes()),
-                },
+                Some(digit @ b'1'..=b'9') => {
+                    match self.capture_text_or_position(usize::from(digit - b'1'))? {
+                        Ok(text) => out.extend(text),
+                        Err(position) => out.extend(position.to_string().bytes()),
+                    }
+                }
                 Some(escaped) => out.push(escaped),
             }
             check_buffer_size(self.lua, out.len())?;

@@ -15,10 +15,10 @@ pub(super) fn create_struct_library(lua: &Lua) -> mlua::Result<Table> {
     define_function(lua, &library, "unpack", struct_unpack)?;
     define_function(lua, &library, "size", |_, arguments| {
         parse_format(arguments)?.iter().try_fold(0, |total, field| match field.kind {
-            FieldKind::NulTerminatedString => {
+            PackedFieldKind::NulTerminatedString => {
                 Err(arguments.bad_argument_error(1, "option 's' has no fixed size"))
             }
-            FieldKind::FixedString if field.size_bytes == 0 => {
+            PackedFieldKind::FixedString if field.size_bytes == 0 => {
                 Err(arguments.bad_argument_error(1, "option 'c0' has no fixed size"))
             }
             _ => Ok(total + field.size_bytes),
@@ -28,7 +28,7 @@ pub(super) fn create_struct_library(lua: &Lua) -> mlua::Result<Table> {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum FieldKind {
+enum PackedFieldKind {
     SignedInteger,
     UnsignedInteger,
     Float,
@@ -40,14 +40,14 @@ enum FieldKind {
     NulTerminatedString,
 }
 
-struct FormatField {
-    kind: FieldKind,
+struct PackedFieldFormat {
+    kind: PackedFieldKind,
     size_bytes: usize,
     is_big_endian: bool,
 }
 
-impl FormatField {
-    fn write_number_bits(&self, bits: u64, out: &mut Vec<u8>) {
+impl PackedFieldFormat {
+    fn append_number_bytes(&self, bits: u64, out: &mut Vec<u8>) {
         if self.is_big_endian {
             out.extend(&bits.to_be_bytes()[8 - self.size_bytes..]);
         } else {
@@ -61,15 +61,15 @@ impl FormatField {
             if self.is_big_endian { bytes.iter().fold(0, append) } else { bytes.iter().rfold(0, append) };
         let unused_bits = 64 - 8 * self.size_bytes;
         match self.kind {
-            FieldKind::Float if self.size_bytes == 4 => f32::from_bits(bits as u32).into(),
-            FieldKind::Float => f64::from_bits(bits),
-            FieldKind::SignedInteger => ((bits << unused_bits).cast_signed() >> unused_bits) as f64,
+            PackedFieldKind::Float if self.size_bytes == 4 => f32::from_bits(bits as u32).into(),
+            PackedFieldKind::Float => f64::from_bits(bits),
+            PackedFieldKind::SignedInteger => ((bits << unused_bits).cast_signed() >> unused_bits) as f64,
             _ => bits as f64,
         }
     }
 }
 
-fn parse_format(arguments: &LuaArguments<'_>) -> mlua::Result<Vec<FormatField>> {
+fn parse_format(arguments: &LuaArguments<'_>) -> mlua::Result<Vec<PackedFieldFormat>> {
     let format = arguments.string_at(1)?.as_bytes();
     if format.len() > RETURN_VALUES_MAX {
         return Err(arguments.bad_argument_error(1, "format too long"));
@@ -83,8 +83,11 @@ fn parse_format(arguments: &LuaArguments<'_>) -> mlua::Result<Vec<FormatField>> 
             let digits = digits.map(|digit| u32::from(digit - b'0'));
             digits.reduce(|size, digit| size.saturating_mul(10).saturating_add(digit)).unwrap_or(default)
         };
-        let integer =
-            if option.is_ascii_lowercase() { FieldKind::SignedInteger } else { FieldKind::UnsignedInteger };
+        let integer = if option.is_ascii_lowercase() {
+            PackedFieldKind::SignedInteger
+        } else {
+            PackedFieldKind::UnsignedInteger
+        };
         let (kind, size) = match option {
             b' ' => continue,
             b'<' | b'>' => {
@@ -98,17 +101,17 @@ fn parse_format(arguments: &LuaArguments<'_>) -> mlua::Result<Vec<FormatField>> 
                 size @ 1..=8 => (integer, size),
                 _ => return Err(arguments.bad_argument_error(1, "integer size must be 1 to 8")),
             },
-            b'f' => (FieldKind::Float, 4),
-            b'd' => (FieldKind::Float, 8),
-            b'x' => (FieldKind::Padding, 1),
-            b'c' => (FieldKind::FixedString, size_or(1)),
-            b's' => (FieldKind::NulTerminatedString, 0),
+            b'f' => (PackedFieldKind::Float, 4),
+            b'd' => (PackedFieldKind::Float, 8),
+            b'x' => (PackedFieldKind::Padding, 1),
+            b'c' => (PackedFieldKind::FixedString, size_or(1)),
+            b's' => (PackedFieldKind::NulTerminatedString, 0),
             _ => {
                 let reason = format!("invalid format option '{}'", option.escape_ascii());
                 return Err(arguments.bad_argument_error(1, &reason));
             }
         };
-        fields.push(FormatField { kind, size_bytes: size as usize, is_big_endian });
+        fields.push(PackedFieldFormat { kind, size_bytes: size as usize, is_big_endian });
     }
     Ok(fields)
 }
@@ -117,26 +120,26 @@ fn struct_pack(lua: &Lua, arguments: &LuaArguments<'_>) -> mlua::Result<Vec<u8>>
     let mut out = Vec::new();
     let mut position = 1;
     for field in parse_format(arguments)? {
-        position += usize::from(field.kind != FieldKind::Padding);
+        position += usize::from(field.kind != PackedFieldKind::Padding);
         match field.kind {
-            FieldKind::Padding => out.push(0),
-            FieldKind::SignedInteger | FieldKind::UnsignedInteger | FieldKind::Float => {
+            PackedFieldKind::Padding => out.push(0),
+            PackedFieldKind::SignedInteger | PackedFieldKind::UnsignedInteger | PackedFieldKind::Float => {
                 let number = arguments.number_at(position)?;
                 let bits = match field.kind {
-                    FieldKind::Float if field.size_bytes == 4 => (number as f32).to_bits().into(),
-                    FieldKind::Float => number.to_bits(),
+                    PackedFieldKind::Float if field.size_bytes == 4 => (number as f32).to_bits().into(),
+                    PackedFieldKind::Float => number.to_bits(),
                     _ => number as i128 as u64,
                 };
-                field.write_number_bits(bits, &mut out);
+                field.append_number_bytes(bits, &mut out);
             }
-            FieldKind::FixedString | FieldKind::NulTerminatedString => {
+            PackedFieldKind::FixedString | PackedFieldKind::NulTerminatedString => {
                 let text = arguments.string_at(position)?.as_bytes();
                 let size = if field.size_bytes == 0 { text.len() } else { field.size_bytes };
                 out.extend(
                     text.get(..size)
                         .ok_or_else(|| arguments.bad_argument_error(position, "string too short"))?,
                 );
-                out.extend((field.kind == FieldKind::NulTerminatedString).then_some(0));
+                out.extend((field.kind == PackedFieldKind::NulTerminatedString).then_some(0));
             }
         }
         check_buffer_size(lua, out.len())?;
@@ -157,11 +160,11 @@ fn struct_unpack(lua: &Lua, arguments: &LuaArguments<'_>) -> mlua::Result<MultiV
     let mut values = MultiValue::new();
     for field in parse_format(arguments)? {
         let size = match field.kind {
-            FieldKind::FixedString if field.size_bytes == 0 => {
+            PackedFieldKind::FixedString if field.size_bytes == 0 => {
                 let size = values.pop_back().as_ref().and_then(as_number);
                 size.ok_or_else(|| error_with_script_line(lua, "format 'c0' needs a previous size"))? as usize
             }
-            FieldKind::NulTerminatedString => {
+            PackedFieldKind::NulTerminatedString => {
                 let end = rest.iter().position(|byte| *byte == 0);
                 end.ok_or_else(|| error_with_script_line(lua, "unfinished string in data"))? + 1
             }
@@ -169,10 +172,10 @@ fn struct_unpack(lua: &Lua, arguments: &LuaArguments<'_>) -> mlua::Result<MultiV
         };
         let bytes = rest.split_off(..size).ok_or_else(too_short)?;
         values.push_back(match field.kind {
-            FieldKind::Padding => continue,
-            FieldKind::FixedString => Value::String(lua.create_string(bytes)?),
-            FieldKind::NulTerminatedString => Value::String(lua.create_string(&bytes[..size - 1])?),
-            FieldKind::SignedInteger | FieldKind::UnsignedInteger | FieldKind::Float => {
+            PackedFieldKind::Padding => continue,
+            PackedFieldKind::FixedString => Value::String(lua.create_string(bytes)?),
+            PackedFieldKind::NulTerminatedString => Value::String(lua.create_string(&bytes[..size - 1])?),
+            PackedFieldKind::SignedInteger | PackedFieldKind::UnsignedInteger | PackedFieldKind::Float => {
                 Value::Number(field.read_number(bytes))
             }
         });

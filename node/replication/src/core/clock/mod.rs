@@ -19,7 +19,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sojourn_base::env::Now;
+use sojourn_base::env::ClockReading;
 use sojourn_model::session::ReplicaId;
 use sojourn_storage::engine::{ClockState, ClockVerdict};
 
@@ -53,7 +53,7 @@ struct MedianClock {
     /// How far the median is ahead of the local clock, in milliseconds.
     ahead_of_local_clock_ms: i64,
     /// Whether a majority of the nodes' clocks is within the permitted skew of the median.
-    is_backed_by_majority: bool,
+    majority_of_clocks_agrees: bool,
     /// The offset of the clock that differs most from the local clock, in milliseconds. Positive if that
     /// clock is ahead.
     largest_peer_offset_ms: i64,
@@ -70,11 +70,11 @@ pub(super) struct ClockMonitor {
     startup_wall_minus_monotonic_ms: i64,
     /// The offset from the local monotonic clock to the wall-clock time on which a majority of nodes last
     /// agreed, in milliseconds. `None` if there has been no agreement.
-    agreed_wall_minus_monotonic_ms: Option<i64>,
+    majority_wall_minus_monotonic_ms: Option<i64>,
     /// The monotonic time at which a skewed local clock came back within the skew limit. `None` unless the
     /// clock is within the limit but not yet trusted again.
     back_within_skew_limit_since: Option<Duration>,
-    verdict: ClockVerdict,
+    local_clock_status: ClockVerdict,
 }
 
 impl ClockMonitor {
@@ -84,12 +84,12 @@ impl ClockMonitor {
         bounds: ClockBounds,
         peer_estimate_ttl: Duration,
         startup_majority_wait_deadline: Duration,
-        now: Now,
+        now: ClockReading,
     ) -> Self {
         let peer_clock_estimates = BTreeMap::new();
-        let verdict = ClockVerdict::default();
+        let local_clock_status = ClockVerdict::default();
         let startup_wall_minus_monotonic_ms = now.wall_minus_monotonic_ms();
-        let agreed_wall_minus_monotonic_ms = None;
+        let majority_wall_minus_monotonic_ms = None;
         let back_within_skew_limit_since = None;
         Self {
             bounds,
@@ -97,15 +97,15 @@ impl ClockMonitor {
             startup_majority_wait_deadline,
             peer_clock_estimates,
             startup_wall_minus_monotonic_ms,
-            agreed_wall_minus_monotonic_ms,
+            majority_wall_minus_monotonic_ms,
             back_within_skew_limit_since,
-            verdict,
+            local_clock_status,
         }
     }
 
     /// Returns the result of the most recent clock skew check.
-    pub(super) fn verdict(&self) -> ClockVerdict {
-        self.verdict
+    pub(super) fn local_clock_status(&self) -> ClockVerdict {
+        self.local_clock_status
     }
 
     /// Updates the estimate of a peer's clock from the wall-clock time in its heartbeat.
@@ -114,10 +114,10 @@ impl ClockMonitor {
         peer: ReplicaId,
         wall_ms: u64,
         round_trip: Duration,
-        now: Now,
+        now: ClockReading,
     ) {
         let one_way_delay = round_trip / 2;
-        let sent = Now { monotonic: now.monotonic.saturating_sub(one_way_delay), wall_ms };
+        let sent = ClockReading { monotonic: now.monotonic.saturating_sub(one_way_delay), wall_ms };
         let uncertainty_ms = i64::try_from(one_way_delay.as_millis()).unwrap_or(i64::MAX);
         let estimate = PeerClockEstimate {
             wall_minus_monotonic_ms: sent.wall_minus_monotonic_ms(),
@@ -135,29 +135,33 @@ impl ClockMonitor {
     /// Checks whether the local clock can be trusted, and returns the new status if it has changed.
     /// `is_only_node` means that the cluster has no other nodes. The time that former peers agreed on is then
     /// discarded.
-    pub(super) fn evaluate_local_clock(&mut self, now: Now, is_only_node: bool) -> Option<ClockVerdict> {
+    pub(super) fn evaluate_local_clock(
+        &mut self,
+        now: ClockReading,
+        is_only_node: bool,
+    ) -> Option<ClockVerdict> {
         self.peer_clock_estimates.retain(|_, estimate| {
             now.monotonic.saturating_sub(estimate.measured_at) <= self.peer_estimate_ttl
         });
         let local_offset_ms = now.wall_minus_monotonic_ms();
         let verdict = match self.median_clock(local_offset_ms) {
             None if is_only_node => {
-                self.agreed_wall_minus_monotonic_ms = None;
+                self.majority_wall_minus_monotonic_ms = None;
                 ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() }
             }
-            None => self.verdict_without_majority(None, now),
-            Some(MedianClock { is_backed_by_majority: false, largest_peer_offset_ms, .. }) => {
-                self.verdict_without_majority(Some(largest_peer_offset_ms), now)
+            None => self.evaluate_clock_without_majority(None, now),
+            Some(MedianClock { majority_of_clocks_agrees: false, largest_peer_offset_ms, .. }) => {
+                self.evaluate_clock_without_majority(Some(largest_peer_offset_ms), now)
             }
             Some(MedianClock { ahead_of_local_clock_ms, .. }) => {
-                self.agreed_wall_minus_monotonic_ms =
+                self.majority_wall_minus_monotonic_ms =
                     Some(local_offset_ms.saturating_add(ahead_of_local_clock_ms));
                 let is_off = self.exceeds_skew_limit(ahead_of_local_clock_ms, now);
                 let state = if is_off { ClockState::Off } else { ClockState::Agreed };
                 ClockVerdict {
                     state,
                     offset_ms: -ahead_of_local_clock_ms,
-                    expected_ms: self.agreed_wall_minus_monotonic_ms,
+                    expected_ms: self.majority_wall_minus_monotonic_ms,
                 }
             }
         };
@@ -165,7 +169,7 @@ impl ClockMonitor {
             verdict.state == ClockState::Off && verdict.offset_ms.unsigned_abs() <= self.bounds.offset_max_ms;
         self.back_within_skew_limit_since =
             self.back_within_skew_limit_since.or(Some(now.monotonic)).filter(|_| is_on_probation);
-        (std::mem::replace(&mut self.verdict, verdict) != verdict).then_some(verdict)
+        (std::mem::replace(&mut self.local_clock_status, verdict) != verdict).then_some(verdict)
     }
 
     /// Returns the median of the local clock and the peers' clocks, or `None` if no peer's clock is known.
@@ -177,7 +181,7 @@ impl ClockMonitor {
         let ahead = self
             .peer_clock_estimates
             .values()
-            .map(|estimate| estimate.offset_beyond_uncertainty_ms(local_offset_ms));
+            .map(|estimate| estimate.smallest_possible_skew_ms(local_offset_ms));
         // The offsets are relative to the local clock, which therefore takes part as 0.
         let mut offsets: Vec<i64> = ahead.chain([0]).collect();
         offsets.sort_unstable();
@@ -186,9 +190,9 @@ impl ClockMonitor {
         let ahead_of_local_clock_ms = if low.unsigned_abs() <= high.unsigned_abs() { low } else { high };
         let agrees =
             |clock_ms: &&i64| clock_ms.abs_diff(ahead_of_local_clock_ms) <= self.bounds.offset_max_ms;
-        let is_backed_by_majority = offsets.iter().filter(agrees).count() * 2 > offsets.len();
+        let majority_of_clocks_agrees = offsets.iter().filter(agrees).count() * 2 > offsets.len();
         let largest_peer_offset_ms = *offsets.iter().max_by_key(|clock_ms| clock_ms.unsigned_abs())?;
-        Some(MedianClock { ahead_of_local_clock_ms, is_backed_by_majority, largest_peer_offset_ms })
+        Some(MedianClock { ahead_of_local_clock_ms, majority_of_clocks_agrees, largest_peer_offset_ms })
     }
 
     /// Checks whether the local clock can be trusted while no majority of nodes agrees on the time. It
@@ -196,11 +200,16 @@ impl ClockMonitor {
     /// monotonic time elapsed since.
     ///
     /// `largest_peer_offset_ms` is `None` if no peer has reported its clock.
-    fn verdict_without_majority(&self, disputed_ms: Option<i64>, now: Now) -> ClockVerdict {
-        let expected_ms = self.agreed_wall_minus_monotonic_ms.unwrap_or(self.startup_wall_minus_monotonic_ms);
+    fn evaluate_clock_without_majority(
+        &self,
+        largest_peer_offset_ms: Option<i64>,
+        now: ClockReading,
+    ) -> ClockVerdict {
+        let expected_ms =
+            self.majority_wall_minus_monotonic_ms.unwrap_or(self.startup_wall_minus_monotonic_ms);
         let drift_ms = now.wall_minus_monotonic_ms().saturating_sub(expected_ms);
         let is_off = self.exceeds_skew_limit(drift_ms, now);
-        let (state, offset_ms) = match (self.agreed_wall_minus_monotonic_ms, disputed_ms) {
+        let (state, offset_ms) = match (self.majority_wall_minus_monotonic_ms, largest_peer_offset_ms) {
             (Some(_), _) if is_off => (ClockState::Off, drift_ms),
             (None, _)
                 if is_off
@@ -209,7 +218,9 @@ impl ClockMonitor {
             {
                 (ClockState::Waiting, drift_ms)
             }
-            (_, Some(disputed_ms)) => (ClockState::Disputed, disputed_ms.saturating_neg()),
+            (_, Some(largest_peer_offset_ms)) => {
+                (ClockState::Disputed, largest_peer_offset_ms.saturating_neg())
+            }
             (Some(_), None) => (ClockState::Agreed, drift_ms),
             (None, None) => (ClockState::Unheard, drift_ms),
         };
@@ -230,13 +241,13 @@ impl ClockMonitor {
             .back_within_skew_limit_since
             .is_some_and(|since| now.saturating_sub(since) >= SKEW_RECOVERY_PERIOD);
         let offset_max_ms = self.bounds.offset_max_ms;
-        match self.verdict.state {
+        match self.local_clock_status.state {
             ClockState::Off if !has_passed_probation => offset_max_ms - offset_max_ms / 4,
             _ => offset_max_ms,
         }
     }
 
-    fn exceeds_skew_limit(&self, offset_ms: i64, now: Now) -> bool {
+    fn exceeds_skew_limit(&self, offset_ms: i64, now: ClockReading) -> bool {
         offset_ms.unsigned_abs() > self.effective_skew_limit_ms(now.monotonic)
     }
 }
@@ -244,7 +255,7 @@ impl ClockMonitor {
 impl PeerClockEstimate {
     /// Returns how far the peer's clock is ahead of the local one after subtracting the measurement error, in
     /// milliseconds. Negative if it is behind, and 0 if the clocks may be equal.
-    fn offset_beyond_uncertainty_ms(&self, local_offset_ms: i64) -> i64 {
+    fn smallest_possible_skew_ms(&self, local_offset_ms: i64) -> i64 {
         let ahead_ms = self.wall_minus_monotonic_ms.saturating_sub(local_offset_ms);
         let certain_ms = ahead_ms.saturating_abs().saturating_sub(self.uncertainty_ms).max(0);
         certain_ms * ahead_ms.signum()

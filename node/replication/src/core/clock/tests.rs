@@ -5,9 +5,9 @@ const ESTIMATE_AGE_MAX: Duration = Duration::from_secs(3);
 const TRUE_START_MS: i64 = 1_800_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 
-fn skewed_clock_at(now_ms: i64, offset_ms: i64) -> Now {
+fn skewed_clock_at(now_ms: i64, offset_ms: i64) -> ClockReading {
     let wall_ms = TRUE_START_MS + now_ms + offset_ms;
-    Now { monotonic: Duration::from_millis(now_ms.unsigned_abs()), wall_ms: wall_ms.unsigned_abs() }
+    ClockReading { monotonic: Duration::from_millis(now_ms.unsigned_abs()), wall_ms: wall_ms.unsigned_abs() }
 }
 
 /// A simulated node: a clock monitor, the node's clock offset, and the true elapsed time.
@@ -28,13 +28,13 @@ impl TestNode {
         Self { monitor, offset_ms, now_ms: 0 }
     }
 
-    fn now(&self) -> Now {
+    fn now(&self) -> ClockReading {
         skewed_clock_at(self.now_ms, self.offset_ms)
     }
 
     fn evaluate(&mut self) -> ClockVerdict {
         self.monitor.evaluate_local_clock(self.now(), false);
-        self.monitor.verdict
+        self.monitor.local_clock_status
     }
 
     /// Advances the time by 500 ms and delivers one heartbeat per peer. `peers_ms` gives each peer's offset
@@ -260,7 +260,7 @@ fn clock_jump_before_first_heartbeat_waits_for_majority() {
         node.offset_ms += jump_ms;
         assert_eq!(node.isolate().state, ClockState::Waiting);
         assert_eq!(
-            node.monitor.verdict().expected_ms,
+            node.monitor.local_clock_status().expected_ms,
             Some(TRUE_START_MS),
             "the verdict must keep the time expected before the jump"
         );

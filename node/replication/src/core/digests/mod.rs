@@ -46,7 +46,7 @@ pub(super) struct RepairState {
     /// repair changed anything. `None` if no repair is pending.
     digest_before_transfer: Option<u128>,
     /// The number of consecutive repair transfers that changed nothing.
-    ineffective_transfer_count: u32,
+    consecutive_no_op_transfers: u32,
 }
 
 impl ReplicationCore {
@@ -134,7 +134,7 @@ impl ReplicationCore {
 
     fn is_repair_due(&self, partition: Partition, mismatch: DigestMismatch, now: Duration) -> bool {
         let ineffective_transfers =
-            self.digest_repairs.get(&partition).map_or(0, |repair| repair.ineffective_transfer_count);
+            self.digest_repairs.get(&partition).map_or(0, |repair| repair.consecutive_no_op_transfers);
         let stalls =
             REPAIR_DELAY_IN_GOSSIP_STALL_TIMEOUTS << ineffective_transfers.min(BACKOFF_DOUBLINGS_MAX);
         let delay = Duration::from_millis(self.config.gossip_stall_ms) * stalls;
@@ -164,7 +164,9 @@ impl ReplicationCore {
     pub(super) fn record_repair_result(&mut self, partition: Partition, local_state: &dyn LocalState) {
         let Some(repair) = self.digest_repairs.get_mut(&partition) else { return };
         match repair.digest_before_transfer.take() {
-            Some(before) if local_state.digest(partition) == before => repair.ineffective_transfer_count += 1,
+            Some(before) if local_state.digest(partition) == before => {
+                repair.consecutive_no_op_transfers += 1
+            }
             Some(_) => drop(self.digest_repairs.remove(&partition)),
             None => {}
         }

@@ -29,31 +29,31 @@ const GAPS_PER_QUERY_MAX: usize = 256;
 pub(super) struct UnfilledGap {
     first_observed_at: Duration,
     /// The peers that have reported having none of the missing entries.
-    peers_without_entries: BTreeSet<ReplicaId>,
+    peers_also_missing_entries: BTreeSet<ReplicaId>,
 }
 
 impl ReplicationCore {
     /// Asks peers about the ranges of log entries that have been missing for a while, and skips the ranges
     /// that no peer has.
-    pub(super) fn query_and_skip_log_gaps(&mut self, context: &mut EventContext<'_>) {
+    pub(super) fn detect_and_resolve_log_gaps(&mut self, context: &mut EventContext<'_>) {
         let open: BTreeSet<Gap> = context.local_state.gaps().into_iter().collect();
         self.unfilled_log_gaps.retain(|gap, _| open.contains(gap));
         for gap in open {
             let open_gap =
-                UnfilledGap { first_observed_at: context.now, peers_without_entries: BTreeSet::new() };
+                UnfilledGap { first_observed_at: context.now, peers_also_missing_entries: BTreeSet::new() };
             self.unfilled_log_gaps.entry(gap).or_insert(open_gap);
         }
         let is_overdue = self.overdue_gap_predicate(context.now);
         for (peer, _) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
             let unknown = self.unfilled_log_gaps.iter().filter(|(_, open_gap)| {
-                is_overdue(open_gap) && !open_gap.peers_without_entries.contains(peer)
+                is_overdue(open_gap) && !open_gap.peers_also_missing_entries.contains(peer)
             });
             let queried: Vec<Gap> = unknown.map(|(gap, _)| *gap).take(GAPS_PER_QUERY_MAX).collect();
             if !queried.is_empty() {
                 context.send_message(*peer, Message::GapsAsked(queried));
             }
         }
-        self.skip_lost_gaps(context);
+        self.skip_unrecoverable_log_gaps(context);
     }
 
     fn overdue_gap_predicate(&self, now: Duration) -> impl Fn(&UnfilledGap) -> bool + use<> {
@@ -73,19 +73,19 @@ impl ReplicationCore {
     pub(super) fn on_gap_response(&mut self, from: ReplicaId, gaps: &[Gap], context: &mut EventContext<'_>) {
         for gap in gaps {
             if let Some(open_gap) = self.unfilled_log_gaps.get_mut(gap) {
-                open_gap.peers_without_entries.insert(from);
+                open_gap.peers_also_missing_entries.insert(from);
             }
         }
-        self.skip_lost_gaps(context);
+        self.skip_unrecoverable_log_gaps(context);
     }
 
-    fn skip_lost_gaps(&mut self, context: &mut EventContext<'_>) {
+    fn skip_unrecoverable_log_gaps(&mut self, context: &mut EventContext<'_>) {
         let is_overdue = self.overdue_gap_predicate(context.now);
         // Every member must have responded, not only the connected ones: an unreachable member may have the
         // entries.
         let is_lost = |open_gap: &UnfilledGap| {
             is_overdue(open_gap)
-                && self.peers.keys().all(|peer| open_gap.peers_without_entries.contains(peer))
+                && self.peers.keys().all(|peer| open_gap.peers_also_missing_entries.contains(peer))
         };
         let lost: Vec<Gap> = self
             .unfilled_log_gaps

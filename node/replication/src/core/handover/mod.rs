@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use sojourn_model::session::{Partition, ReplicaId};
 
-use super::{Effect, EventContext, LocalState, Message, RecordComparison, ReplicationCore};
+use super::{Effect, EventContext, LocalState, Message, RecordComparisonOutcome, ReplicationCore};
 use crate::vectors::PartitionVectors;
 
 /// The progress of handing over the partitions that are no longer assigned to this node.
@@ -44,7 +44,7 @@ impl ReplicationCore {
                 context.send_message(*id, Message::Vectors { vectors, reply_wanted: true });
             }
         }
-        self.compare_records_after_release_delay(&unassigned, context);
+        self.compare_records_before_deletion(&unassigned, context);
     }
 
     /// Returns the version vectors of the partitions that this node still stores but is no longer assigned.
@@ -126,7 +126,7 @@ impl ReplicationCore {
             && replicas.all(|replica| self.is_peer_known_to_have_entries(replica, partition, &wanted))
     }
 
-    fn compare_records_after_release_delay(
+    fn compare_records_before_deletion(
         &mut self,
         unassigned: &PartitionVectors,
         context: &mut EventContext<'_>,
@@ -157,24 +157,24 @@ impl ReplicationCore {
     /// the meantime, or if a replica is no longer known to have its log entries.
     pub(super) fn on_records_compared(
         &mut self,
-        compared: Vec<(Partition, RecordComparison)>,
+        compared: Vec<(Partition, RecordComparisonOutcome)>,
         context: &mut EventContext<'_>,
     ) {
         self.is_comparing_records = false;
         let mut released = Vec::new();
         for (partition, comparison) in compared {
             if self.handover_confirmed_since.remove(&partition).is_none()
-                || !self.topology.is_assigned_only_elsewhere(partition)
+                || !self.topology.is_not_assigned_to_this_node(partition)
             {
                 continue;
             }
             match comparison {
-                RecordComparison::Whole => released.push(partition),
+                RecordComparisonOutcome::Whole => released.push(partition),
                 // Report a truncated log, which makes the replica request a transfer of the records.
-                RecordComparison::Not(replica) if self.is_connected(replica) => {
+                RecordComparisonOutcome::Not(replica) if self.is_connected(replica) => {
                     context.send_message(replica, Message::LogTruncated(vec![partition]));
                 }
-                RecordComparison::Not(_) | RecordComparison::Unknown => {}
+                RecordComparisonOutcome::Not(_) | RecordComparisonOutcome::Unknown => {}
             }
         }
         if !released.is_empty() {

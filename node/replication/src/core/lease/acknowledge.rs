@@ -33,8 +33,10 @@ impl ReplicationCore {
     ) -> WriteAckStatus {
         let me = self.topology.local_origin();
         let mut status = WriteAckStatus { wait_until: Duration::ZERO, is_replicated: false };
-        for id in
-            self.topology.neighbor_replicas(partition).filter(|id| self.topology.serves_reads(*id, partition))
+        for id in self
+            .topology
+            .other_replicas_in_region(partition)
+            .filter(|id| self.topology.serves_reads(*id, partition))
         {
             let Some(peer) = self.peers.get(&id) else { continue };
             if peer.link.is_some() && peer.is_entry_delivered(partition, me, seq) {
@@ -49,7 +51,7 @@ impl ReplicationCore {
                 status.wait_until.max(since.map_or(Duration::ZERO, |since| since + LEASE_DURATION));
         }
         if !self.leases.neighbors.is_empty() {
-            status.wait_until = status.wait_until.max(self.leases.untracked_leases_expire_at);
+            status.wait_until = status.wait_until.max(self.leases.previously_granted_leases_expire_at);
         }
         // Grants issued after the write list it, so only earlier leases matter. They all expire within one
         // lease duration.

@@ -43,7 +43,7 @@ pub const LEASE_DURATION: Duration = Duration::from_millis(300);
 /// How long a node must be silent before the other nodes of its region consider it down and continue without
 /// it.
 pub const NEIGHBOR_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long leases continue to be renewed after the last Redis activity that [`super::Event::LeasesNeeded`]
+/// How long leases continue to be renewed after the last Redis activity that [`super::Event::ReadLeasesNeeded`]
 /// reported.
 const RENEWAL_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(100);
@@ -52,13 +52,13 @@ const RENEWAL_INTERVAL: Duration = Duration::from_millis(100);
 const PROCESS_PAUSE_THRESHOLD: Duration = Duration::from_millis(200);
 /// If the process was suspended for longer than this, the node stops acting as the owner that commits Redis
 /// writes. The other nodes of its region may have closed their links and taken over.
-const CLAIM_DROPPING_PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
+const PAUSE_BEFORE_LOSING_OWNERSHIP_MAX: Duration = Duration::from_secs(1);
 /// How long a node may fail to get a usable read lease from another node of its region before it stops
 /// committing Redis writes.
 const LEASE_ACQUISITION_TIMEOUT: Duration = Duration::from_millis(400);
 /// The maximum number of leases from one node that are queued until the writes that they require arrive.
 /// Further leases are merged into the newest queued one.
-const PENDING_GRANTS_PER_NEIGHBOR_MAX: usize = 4;
+const PENDING_LEASES_PER_NEIGHBOR_MAX: usize = 4;
 
 /// Asks another node of the region for a lease, which permits the sender to serve Redis reads from its own
 /// copy.
@@ -71,7 +71,7 @@ pub struct LeaseRequest {
     pub ownership_claim_id: u64,
     /// The sender's version vectors for the partitions in which it is waiting for writes. The sender needs
     /// those writes before it can use a lease that it was granted earlier.
-    pub vectors_of_lagging_partitions: PartitionVectors,
+    pub lagging_partition_version_vectors: PartitionVectors,
 }
 
 /// The response to a [`LeaseRequest`].
@@ -88,10 +88,10 @@ pub struct LeaseGrant {
     pub is_granted: bool,
     /// Acknowledges the requester's claim to commit Redis writes. It is the claim ID that the granting node
     /// knew before this request, or 0 if it knew of none.
-    pub accepted_requester_claim_id: u64,
+    pub acked_ownership_claim_id: u64,
     /// The ID of the granting node's claim to be a partition owner, that is, the replica that commits a
     /// partition's Redis writes. 0 if it has no claim.
-    pub grantor_claim_id: u64,
+    pub grantor_ownership_claim_id: u64,
     /// The version of the layout (assignment of partitions to nodes) that the granting node currently uses
     /// for reads.
     pub layout_version: u64,
@@ -99,7 +99,7 @@ pub struct LeaseGrant {
     pub region_placement_hash: u64,
     /// The region's writes that the requester must have before it uses the lease. Includes only the changes
     /// since the last grant on this link.
-    pub required_writes: PartitionVectors,
+    pub writes_required_before_use: PartitionVectors,
 }
 
 /// A snapshot of how long this node may read and write Redis keys locally, and of which nodes in the region
@@ -114,7 +114,7 @@ pub struct LeaseState {
     /// The time until which leases are renewed without further client activity.
     pub renew_leases_until: Duration,
     /// The nodes of the region that have claimed the right to commit Redis writes, in ascending order.
-    pub ownership_claimants: Vec<ReplicaId>,
+    pub nodes_claiming_partition_ownership: Vec<ReplicaId>,
     /// The connected nodes of this region that run an older release without read leases, in ascending order.
     pub nodes_without_lease_support: Vec<ReplicaId>,
 }
@@ -128,14 +128,14 @@ pub(super) struct LeaseTracker {
     /// The ID of this node's claim to be a partition owner, that is, the replica that commits a partition's
     /// Redis writes. 0 if it has no claim.
     ownership_claim_id: u64,
-    last_issued_claim_id: u64,
+    last_issued_ownership_claim_id: u64,
     renew_leases_until: Duration,
     next_renewal_at: Duration,
     /// The monotonic time at which this process started, or last resumed after being suspended.
     started_or_resumed_at: Duration,
     /// The monotonic time by which all leases that this node no longer tracks have expired. It granted those
     /// leases before it restarted, or before the region's partitions were reassigned.
-    untracked_leases_expire_at: Duration,
+    previously_granted_leases_expire_at: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -152,27 +152,27 @@ struct NeighborLeaseState {
     last_granted_at: Option<Duration>,
     /// The writes that this node has already required the neighboring node to have, in the leases that it
     /// granted on this link. Later leases list only newer writes.
-    writes_listed_in_sent_grants: PartitionVectors,
+    writes_required_by_granted_leases: PartitionVectors,
     /// The newest read lease from the neighboring node that has taken effect. A lease takes effect once this
     /// node has the writes that the lease lists.
-    active_lease: Option<ReceivedGrant>,
+    active_lease: Option<ReceivedLease>,
     /// The received lease grants that are not yet in effect, oldest first, each with the writes that must
     /// arrive before it takes effect.
-    pending_grants: VecDeque<(ReceivedGrant, PartitionVectors)>,
+    leases_awaiting_writes: VecDeque<(ReceivedLease, PartitionVectors)>,
     /// The monotonic time at which this node sent its oldest unanswered lease request to the neighboring
     /// node.
     request_unanswered_since: Option<Duration>,
     /// The monotonic time since which the neighboring node's responses to lease requests have not produced a
     /// usable lease. `None` once a lease takes effect.
-    grants_unusable_since: Option<Duration>,
+    lease_acquisition_failing_since: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct ReceivedGrant {
+struct ReceivedLease {
     /// The monotonic time at which the lease expires, or zero if the lease was denied or cannot be used.
     expires_at: Duration,
-    accepted_requester_claim_id: u64,
-    withdraws_grantor_claim: bool,
+    acked_ownership_claim_id: u64,
+    has_grantor_given_up_ownership: bool,
 }
 
 impl LeaseTracker {
@@ -181,11 +181,11 @@ impl LeaseTracker {
             neighbors: BTreeMap::new(),
             is_serving_requests: false,
             ownership_claim_id: 0,
-            last_issued_claim_id: 0,
+            last_issued_ownership_claim_id: 0,
             renew_leases_until: Duration::ZERO,
             next_renewal_at: now,
             started_or_resumed_at: now,
-            untracked_leases_expire_at: now + LEASE_DURATION,
+            previously_granted_leases_expire_at: now + LEASE_DURATION,
         }
     }
 
@@ -227,7 +227,7 @@ impl ReplicationCore {
             ..LeaseState::default()
         };
         state
-            .ownership_claimants
+            .nodes_claiming_partition_ownership
             .extend((leases.ownership_claim_id != 0).then_some(self.topology.local_origin().replica));
         for (id, neighbor) in leases.neighbors.iter().filter(|(_, neighbor)| !neighbor.is_down) {
             if neighbor.lacks_lease_support {
@@ -235,7 +235,7 @@ impl ReplicationCore {
                 continue;
             }
             if neighbor.ownership_claim_id != Some(0) {
-                state.ownership_claimants.push(*id);
+                state.nodes_claiming_partition_ownership.push(*id);
             } else if !self.is_connected(*id) {
                 // The neighbor withdrew its claim and shut down cleanly. It acknowledges no more writes, and
                 // this node has its last ones.
@@ -244,12 +244,12 @@ impl ReplicationCore {
             let until = neighbor.active_lease.map_or(Duration::ZERO, |lease| lease.expires_at);
             let is_claim_accepted = neighbor
                 .active_lease
-                .is_some_and(|lease| lease.accepted_requester_claim_id == leases.ownership_claim_id);
+                .is_some_and(|lease| lease.acked_ownership_claim_id == leases.ownership_claim_id);
             state.may_read_until = state.may_read_until.min(until);
             state.may_write_until =
                 state.may_write_until.min(if is_claim_accepted { until } else { Duration::ZERO });
         }
-        state.ownership_claimants.sort_unstable();
+        state.nodes_claiming_partition_ownership.sort_unstable();
         state
     }
 
@@ -262,12 +262,15 @@ impl ReplicationCore {
         for id in topology.peers().into_iter().filter(is_neighbor) {
             let neighbor = self.leases.neighbors.entry(id).or_default();
             if is_new_placement {
-                neighbor.writes_listed_in_sent_grants.clear();
+                neighbor.writes_required_by_granted_leases.clear();
                 neighbor.active_lease = None;
-                neighbor.pending_grants.iter_mut().for_each(|(grant, _)| grant.expires_at = Duration::ZERO);
+                neighbor
+                    .leases_awaiting_writes
+                    .iter_mut()
+                    .for_each(|(grant, _)| grant.expires_at = Duration::ZERO);
                 if let Some(granted_at) = neighbor.last_granted_at {
-                    self.leases.untracked_leases_expire_at =
-                        self.leases.untracked_leases_expire_at.max(granted_at + LEASE_DURATION);
+                    self.leases.previously_granted_leases_expire_at =
+                        self.leases.previously_granted_leases_expire_at.max(granted_at + LEASE_DURATION);
                 }
             }
         }
@@ -278,10 +281,10 @@ impl ReplicationCore {
     /// discarded, because the writes that they require may have been lost with the old link.
     pub(super) fn reset_neighbor_lease_state(&mut self, id: ReplicaId, is_linked: bool, now: Duration) {
         let Some(neighbor) = self.leases.neighbors.get_mut(&id) else { return };
-        neighbor.writes_listed_in_sent_grants.clear();
-        neighbor.pending_grants.clear();
+        neighbor.writes_required_by_granted_leases.clear();
+        neighbor.leases_awaiting_writes.clear();
         neighbor.request_unanswered_since = None;
-        neighbor.grants_unusable_since = None;
+        neighbor.lease_acquisition_failing_since = None;
         neighbor.cannot_dial_this_node = false;
         if is_linked {
             // The neighbor may have restarted, and then its claim IDs start from 1 again. Treat its old claim
@@ -316,7 +319,7 @@ impl ReplicationCore {
         if timer_delay > PROCESS_PAUSE_THRESHOLD {
             self.leases.started_or_resumed_at = context.now;
         }
-        if timer_delay > CLAIM_DROPPING_PAUSE_THRESHOLD && !self.leases.neighbors.is_empty() {
+        if timer_delay > PAUSE_BEFORE_LOSING_OWNERSHIP_MAX && !self.leases.neighbors.is_empty() {
             self.leases.ownership_claim_id = 0;
         }
         self.detect_down_neighbors(context.now);
@@ -372,14 +375,15 @@ impl ReplicationCore {
         let is_behind = |neighbor: &NeighborLeaseState| {
             let is_long = |since| context.now.saturating_sub(since) > LEASE_ACQUISITION_TIMEOUT;
             !neighbor.is_down
-                && (neighbor.cannot_dial_this_node || neighbor.grants_unusable_since.is_some_and(is_long))
+                && (neighbor.cannot_dial_this_node
+                    || neighbor.lease_acquisition_failing_since.is_some_and(is_long))
         };
         let may_own = self.leases.is_serving_requests && context.now < self.serving_deadline();
         if !may_own || self.leases.neighbors.values().any(is_behind) {
             self.leases.ownership_claim_id = 0;
         } else if self.leases.ownership_claim_id == 0 && context.now < self.lease_state().may_read_until {
-            self.leases.last_issued_claim_id += 1;
-            self.leases.ownership_claim_id = self.leases.last_issued_claim_id;
+            self.leases.last_issued_ownership_claim_id += 1;
+            self.leases.ownership_claim_id = self.leases.last_issued_ownership_claim_id;
             for id in self.leases.neighbors.keys().copied().collect::<Vec<_>>() {
                 self.request_lease(id, context);
             }
@@ -393,8 +397,8 @@ impl ReplicationCore {
             return;
         }
         neighbor.request_unanswered_since.get_or_insert(context.now);
-        let lagging_partitions = neighbor.pending_grants.iter().flat_map(|(_, listed)| listed.keys());
-        let vectors_of_lagging_partitions = lagging_partitions
+        let lagging_partitions = neighbor.leases_awaiting_writes.iter().flat_map(|(_, listed)| listed.keys());
+        let lagging_partition_version_vectors = lagging_partitions
             .map(|partition| (*partition, context.local_state.vector(*partition)))
             .collect();
         let sent_at_us = u64::try_from(context.now.as_micros()).unwrap_or(u64::MAX);
@@ -403,7 +407,7 @@ impl ReplicationCore {
             Message::LeaseRequest(LeaseRequest {
                 sent_at_us,
                 ownership_claim_id: self.leases.ownership_claim_id,
-                vectors_of_lagging_partitions,
+                lagging_partition_version_vectors,
             }),
         );
     }
@@ -414,7 +418,7 @@ impl ReplicationCore {
         request: LeaseRequest,
         context: &mut EventContext<'_>,
     ) {
-        self.send_writes_of_failed_nodes(to, &request.vectors_of_lagging_partitions, context);
+        self.forward_writes_from_failed_nodes(to, &request.lagging_partition_version_vectors, context);
         // Grant a lease only to a neighbor that keeps up, because local writes wait for lease holders. A node
         // without a claim accepts no such writes, so it always grants.
         let is_granted = self.leases.ownership_claim_id == 0 || self.is_neighbor_keeping_up(to, context.now);
@@ -422,7 +426,7 @@ impl ReplicationCore {
         let Some(neighbor) = self.leases.neighbors.get_mut(&to) else { return };
         // Echo a new claim only in the next grant. By then, the driver has published the claim, and no write
         // under the previous owner is in progress.
-        let accepted_requester_claim_id = neighbor.ownership_claim_id.unwrap_or(0);
+        let acked_ownership_claim_id = neighbor.ownership_claim_id.unwrap_or(0);
         neighbor.record_ownership_claim(request.ownership_claim_id);
         neighbor.is_down = false;
         if is_granted {
@@ -430,9 +434,9 @@ impl ReplicationCore {
         }
         let is_local =
             |origin: &Origin| self.topology.region_of(origin.replica) == Some(self.topology.region());
-        let mut required_writes = PartitionVectors::new();
+        let mut writes_required_before_use = PartitionVectors::new();
         for partition in shared {
-            let listed = neighbor.writes_listed_in_sent_grants.entry(*partition).or_default();
+            let listed = neighbor.writes_required_by_granted_leases.entry(*partition).or_default();
             let mut local = context.local_state.vector(*partition);
             local.dots.retain(|origin, _| is_local(origin));
             let is_new = |(origin, seq): &(&Origin, &u64)| **seq > listed.get(origin);
@@ -441,7 +445,7 @@ impl ReplicationCore {
             };
             if !new_writes.dots.is_empty() {
                 *listed = local;
-                required_writes.insert(*partition, new_writes);
+                writes_required_before_use.insert(*partition, new_writes);
             }
         }
         let grant = LeaseGrant {
@@ -452,18 +456,18 @@ impl ReplicationCore {
                 .and_then(|peer| peer.link.as_ref())
                 .is_some_and(|link| !link.is_dialable),
             is_granted,
-            accepted_requester_claim_id,
-            grantor_claim_id: self.leases.ownership_claim_id,
+            acked_ownership_claim_id,
+            grantor_ownership_claim_id: self.leases.ownership_claim_id,
             layout_version: self.topology.serving_layout_version(),
             region_placement_hash: self.topology.region_placement_hash(),
-            required_writes,
+            writes_required_before_use,
         };
         context.send_message(to, Message::LeaseGrant(grant));
     }
 
     /// Immediately sends node `to` the writes that it lacks and that were made by failed nodes of this
     /// region. Waiting for gossip would take seconds, during which `to` could not serve reads.
-    fn send_writes_of_failed_nodes(
+    fn forward_writes_from_failed_nodes(
         &mut self,
         to: ReplicaId,
         lagging_vectors: &PartitionVectors,
@@ -509,65 +513,65 @@ impl ReplicationCore {
             || grant.region_placement_hash == self.topology.region_placement_hash();
         // Under an older placement the grantor may still write partitions that it no longer owns, unless it claims nothing.
         let is_compatible =
-            is_same_placement || grant.layout_version < version && grant.grantor_claim_id == 0;
+            is_same_placement || grant.layout_version < version && grant.grantor_ownership_claim_id == 0;
         let expires_at =
             if grant.is_granted && is_compatible { requested_at + LEASE_DURATION } else { Duration::ZERO };
-        neighbor.record_ownership_claim(grant.grantor_claim_id);
+        neighbor.record_ownership_claim(grant.grantor_ownership_claim_id);
         neighbor.cannot_dial_this_node = grant.cannot_dial_requester;
         neighbor.is_down = false;
         neighbor.request_unanswered_since = None;
         // If the grantor has an outdated layout, the unusable grant is its fault, so this node keeps its
         // claim.
         if is_same_placement || grant.layout_version > version {
-            neighbor.grants_unusable_since.get_or_insert(context.now);
+            neighbor.lease_acquisition_failing_since.get_or_insert(context.now);
         }
-        let next = ReceivedGrant {
+        let next = ReceivedLease {
             expires_at,
-            accepted_requester_claim_id: grant.accepted_requester_claim_id,
-            withdraws_grantor_claim: grant.grantor_claim_id == 0,
+            acked_ownership_claim_id: grant.acked_ownership_claim_id,
+            has_grantor_given_up_ownership: grant.grantor_ownership_claim_id == 0,
         };
-        let is_full = neighbor.pending_grants.len() >= PENDING_GRANTS_PER_NEIGHBOR_MAX;
-        match neighbor.pending_grants.back_mut().filter(|_| is_full) {
+        let is_full = neighbor.leases_awaiting_writes.len() >= PENDING_LEASES_PER_NEIGHBOR_MAX;
+        match neighbor.leases_awaiting_writes.back_mut().filter(|_| is_full) {
             Some((last, listed)) => {
                 *last = next;
-                for (partition, vector) in grant.required_writes {
+                for (partition, vector) in grant.writes_required_before_use {
                     listed.entry(partition).or_default().merge(vector);
                 }
             }
-            None => neighbor.pending_grants.push_back((next, grant.required_writes)),
+            None => neighbor.leases_awaiting_writes.push_back((next, grant.writes_required_before_use)),
         }
         // The grantor echoes a new claim only in its second grant, so request that grant immediately.
-        if local_claim_id != 0 && grant.accepted_requester_claim_id != local_claim_id {
+        if local_claim_id != 0 && grant.acked_ownership_claim_id != local_claim_id {
             self.request_lease(from, context);
         }
-        self.activate_pending_grants(context);
+        self.activate_pending_leases(context);
     }
 
     /// Activates the leases that this node has received, once it has all the writes that each lease lists as
     /// a precondition.
-    pub(super) fn activate_pending_grants(&mut self, context: &mut EventContext<'_>) {
+    pub(super) fn activate_pending_leases(&mut self, context: &mut EventContext<'_>) {
         let me = self.topology.local_origin().replica;
         let is_lacking = |partition: &Partition, listed: &mut VersionVector| {
             self.topology.serves_reads(me, *partition)
-                && context.local_state.count_missing(*partition, listed) > 0
+                && context.local_state.count_missing_entries(*partition, listed) > 0
         };
         let mut has_new_lease = false;
         for neighbor in self.leases.neighbors.values_mut() {
             // Activate grants strictly in order, because each one lists only the writes that are new since
             // the previous grant.
-            while let Some((grant, listed)) = neighbor.pending_grants.front_mut() {
+            while let Some((grant, listed)) = neighbor.leases_awaiting_writes.front_mut() {
                 listed.retain(is_lacking);
                 if !listed.is_empty() && !sojourn_model::injected_bug!(LeaseSkipsListedWrites) {
                     break;
                 }
                 let grant = *grant;
-                neighbor.pending_grants.pop_front();
-                if grant.withdraws_grantor_claim {
+                neighbor.leases_awaiting_writes.pop_front();
+                if grant.has_grantor_given_up_ownership {
                     neighbor.ownership_claim_id = Some(0);
                 }
                 if grant.expires_at > context.now {
                     neighbor.active_lease = Some(grant);
-                    neighbor.grants_unusable_since = None;
+                    neighbor.lease_acquisition_failing_since = None;
                 }
                 has_new_lease = true;
             }
@@ -585,7 +589,9 @@ impl NeighborLeaseState {
     fn record_ownership_claim(&mut self, claim: u64) {
         if claim != 0 {
             self.ownership_claim_id = Some(claim);
-            self.pending_grants.iter_mut().for_each(|(grant, _)| grant.withdraws_grantor_claim = false);
+            self.leases_awaiting_writes
+                .iter_mut()
+                .for_each(|(grant, _)| grant.has_grantor_given_up_ownership = false);
         }
     }
 }

@@ -28,7 +28,7 @@ fn cluster_with_leases(seed: u64, regions: &[u16]) -> TestCluster {
 fn signal_leases_needed(net: &mut TestCluster) {
     for node in NODES {
         if !net.paused_nodes.contains(&node) {
-            net.handle_event(node, Event::LeasesNeeded);
+            net.handle_event(node, Event::ReadLeasesNeeded);
         }
     }
 }
@@ -44,7 +44,8 @@ fn run_with_leases_for(net: &mut TestCluster, time: Duration) {
 fn eligible_writers(net: &TestCluster) -> Vec<u16> {
     let may_write = |node: &u16| {
         let state = net.nodes[node].core.lease_state();
-        net.now < state.may_write_until && state.ownership_claimants.first() == Some(&ReplicaId(*node))
+        net.now < state.may_write_until
+            && state.nodes_claiming_partition_ownership.first() == Some(&ReplicaId(*node))
     };
     NODES.into_iter().filter(may_write).collect()
 }

@@ -16,9 +16,9 @@ pub(super) struct CatchUpTarget {
     /// The monotonic time at which this node learned that it lacks the target's entries.
     pub(super) noticed_missing_at: Duration,
     /// The earliest monotonic time at which the missing entries may have been written.
-    pub(super) earliest_write_time: Duration,
+    pub(super) oldest_missing_write_time: Duration,
     /// Whether a node that has just started or resumed must receive these entries before it serves requests.
-    pub(super) blocks_recovery: bool,
+    pub(super) must_be_reached_before_serving: bool,
 }
 
 /// The log entries that one peer has reported and that this node still lacks, as at most two snapshots of the
@@ -51,15 +51,15 @@ impl CatchUpBacklog {
             return;
         };
         // The merged target keeps its earlier timestamps, so the lag is never underestimated.
-        newer.blocks_recovery |= target.blocks_recovery;
+        newer.must_be_reached_before_serving |= target.must_be_reached_before_serving;
         for (partition, vector) in target.vectors {
             newer.vectors.entry(partition).or_default().merge(vector);
         }
     }
 
-    pub(super) fn blocks_recovery(&self) -> bool {
-        self.oldest_target.blocks_recovery
-            || self.next_target.as_ref().is_some_and(|newer| newer.blocks_recovery)
+    pub(super) fn must_be_cleared_before_serving(&self) -> bool {
+        self.oldest_target.must_be_reached_before_serving
+            || self.next_target.as_ref().is_some_and(|newer| newer.must_be_reached_before_serving)
     }
 
     /// Drops the snapshots of the peer's version vectors that this node has caught up with, and returns
@@ -68,7 +68,7 @@ impl CatchUpBacklog {
     pub(super) fn drop_reached_targets(&mut self, local_state: &dyn LocalState) -> bool {
         loop {
             while let Some(first) = self.oldest_target.vectors.first_entry() {
-                if local_state.count_missing(*first.key(), first.get()) > 0 {
+                if local_state.count_missing_entries(*first.key(), first.get()) > 0 {
                     return true;
                 }
                 first.remove();
@@ -85,7 +85,7 @@ impl CatchUpBacklog {
             .oldest_target
             .vectors
             .iter()
-            .map(|(partition, vector)| local_state.count_missing(*partition, vector));
+            .map(|(partition, vector)| local_state.count_missing_entries(*partition, vector));
         counts.fold(0, u64::saturating_add)
     }
 

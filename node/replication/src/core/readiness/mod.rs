@@ -4,7 +4,7 @@
 //!
 //! - **after a start or a pause**, until it has every entry that each reachable peer had when their link
 //!   opened. Peers that do not connect in time are ignored, so a partitioned region still serves;
-//! - **when it falls behind**, which means that it has known for [`SERVING_LAG_MAX`] that it lacks writes of a
+//! - **when it falls behind**, which means that it has known for [`REPLICATION_LAG_WHILE_SERVING_MAX`] that it lacks writes of a
 //!   neighbor.
 //!
 //! A paused process cannot extend the deadline, so it serves nothing stale after resuming, even before its
@@ -35,7 +35,7 @@ use crate::vectors::PartitionVectors;
 
 /// How long a node may keep serving its local data after it learns that it lacks writes from another node of
 /// its region.
-pub(super) const SERVING_LAG_MAX: Duration = Duration::from_secs(1);
+pub(super) const REPLICATION_LAG_WHILE_SERVING_MAX: Duration = Duration::from_secs(1);
 
 /// How long this node waits for missing log entries when none of them is arriving. After this timeout, the
 /// node serves requests without them.
@@ -47,14 +47,14 @@ const PROCESS_PAUSE_THRESHOLD_MIN: Duration = Duration::from_secs(2);
 
 /// Tracks whether this node's local data is recent enough to serve requests.
 pub(super) struct Readiness {
-    recovery_phase: Option<RecoveryPhase>,
+    initial_catch_up: Option<InitialCatchUpPhase>,
     last_tick_at: Duration,
     /// The log entries that this node is known to lack, grouped by the peer that reported having them.
     missing_entries_by_peer: BTreeMap<ReplicaId, CatchUpBacklog>,
     /// Tracks the missing log entries that this node has given up waiting for. For each partition and origin
     /// (writing node), it has the first missing sequence number. If that entry arrives after all, the node
     /// resumes waiting for the rest.
-    abandoned_range_start_seqs: BTreeMap<(Partition, Origin), u64>,
+    first_seqs_no_longer_awaited: BTreeMap<(Partition, Origin), u64>,
     /// The last value that was emitted in [`Effect::SetServingDeadline`], kept so that only changes are
     /// emitted.
     last_emitted_serving_deadline: Option<Duration>,
@@ -62,7 +62,7 @@ pub(super) struct Readiness {
 
 /// The phase after a process start or pause, during which the node catches up with its peers and does not
 /// serve requests.
-struct RecoveryPhase {
+struct InitialCatchUpPhase {
     /// The time at which the node stops waiting for peers that have not connected.
     peer_connect_deadline: Duration,
     /// The peers that have sent their version vectors since the recovery began.
@@ -72,13 +72,13 @@ struct RecoveryPhase {
 impl Readiness {
     pub(super) fn new(config: &ReplicationConfig, now: Duration) -> Self {
         Self {
-            recovery_phase: Some(RecoveryPhase {
+            initial_catch_up: Some(InitialCatchUpPhase {
                 peer_connect_deadline: now + startup_connect_timeout(config),
                 peers_that_sent_vectors: BTreeSet::new(),
             }),
             last_tick_at: now,
             missing_entries_by_peer: BTreeMap::new(),
-            abandoned_range_start_seqs: BTreeMap::new(),
+            first_seqs_no_longer_awaited: BTreeMap::new(),
             last_emitted_serving_deadline: None,
         }
     }
@@ -91,7 +91,7 @@ impl ReplicationCore {
         if self.peers.is_empty() || sojourn_model::injected_bug!(ReturningNodeServesEarly) {
             return Duration::MAX;
         }
-        if self.readiness.recovery_phase.is_some() {
+        if self.readiness.initial_catch_up.is_some() {
             return Duration::ZERO;
         }
         // Only a neighbor's backlog limits the deadline. Lag behind other regions is reported by
@@ -102,7 +102,7 @@ impl ReplicationCore {
             .iter()
             .filter(|(peer, _)| self.topology.is_neighbor(**peer));
         neighbor_backlogs
-            .map(|(_, backlog)| backlog.oldest_target.noticed_missing_at + SERVING_LAG_MAX)
+            .map(|(_, backlog)| backlog.oldest_target.noticed_missing_at + REPLICATION_LAG_WHILE_SERVING_MAX)
             .fold(self.pause_detection_deadline(), Duration::min)
     }
 
@@ -116,7 +116,7 @@ impl ReplicationCore {
         let mut last_contact = BTreeMap::from([(self.topology.region(), now)]);
         for (id, peer) in &self.peers {
             let Some(region) = self.topology.region_of(*id) else { continue };
-            let is_linked = peer.link.as_ref().is_some_and(|link| link.has_received_vectors);
+            let is_linked = peer.link.as_ref().is_some_and(|link| link.has_received_version_vectors);
             let newest = last_contact.entry(region).or_default();
             *newest = (*newest).max(if is_linked { now } else { peer.last_contact_before_disconnect_at });
         }
@@ -128,7 +128,7 @@ impl ReplicationCore {
             .readiness
             .missing_entries_by_peer
             .values()
-            .map(|backlog| backlog.oldest_target.earliest_write_time);
+            .map(|backlog| backlog.oldest_target.oldest_missing_write_time);
         now.saturating_sub(missing_since.fold(median_contact, Duration::min))
     }
 
@@ -141,14 +141,16 @@ impl ReplicationCore {
     /// If the process was suspended, closes all links and stops serving until this node has caught up again.
     /// Messages that were queued during the pause are stale, whereas new links start with the peers' current
     /// version vectors.
-    pub(super) fn recover_if_paused(&mut self, context: &mut EventContext<'_>) {
+    pub(super) fn recover_if_process_was_paused(&mut self, context: &mut EventContext<'_>) {
         if context.now < self.pause_detection_deadline() {
             return;
         }
         let links: Vec<(ReplicaId, u64)> =
             self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.link.as_ref()?.id))).collect();
         links.iter().for_each(|(peer, link)| self.on_disconnected(*peer, *link, context));
-        let closed = links.into_iter().map(|(peer, _)| Effect::Close { peer, reason: CloseReason::Paused });
+        let closed = links
+            .into_iter()
+            .map(|(peer, _)| Effect::Close { peer, reason: CloseReason::LocalProcessPaused });
         context.effects.extend(closed);
         let last_emitted_serving_deadline = self.readiness.last_emitted_serving_deadline;
         self.readiness =
@@ -164,17 +166,17 @@ impl ReplicationCore {
         context: &EventContext<'_>,
     ) {
         // The missing writes are assumed to date from the end of the previous link to this peer.
-        let earliest_write_time =
+        let oldest_missing_write_time =
             self.peers.get(&from).map_or(context.now, |peer| peer.last_contact_before_disconnect_at);
-        let blocks_recovery = self.readiness.recovery_phase.is_some();
-        if let Some(returning) = &mut self.readiness.recovery_phase {
+        let must_be_reached_before_serving = self.readiness.initial_catch_up.is_some();
+        if let Some(returning) = &mut self.readiness.initial_catch_up {
             returning.peers_that_sent_vectors.insert(from);
         }
         let target = CatchUpTarget {
             vectors: peer_vectors.clone(),
             noticed_missing_at: context.now,
-            earliest_write_time,
-            blocks_recovery,
+            oldest_missing_write_time,
+            must_be_reached_before_serving,
         };
         self.add_catch_up_target(from, target, context.local_state);
     }
@@ -195,8 +197,8 @@ impl ReplicationCore {
         let target = CatchUpTarget {
             vectors: peer_writes.collect(),
             noticed_missing_at: now,
-            earliest_write_time: now,
-            blocks_recovery: false,
+            oldest_missing_write_time: now,
+            must_be_reached_before_serving: false,
         };
         self.add_catch_up_target(from, target, context.local_state);
     }
@@ -210,9 +212,10 @@ impl ReplicationCore {
         let me = self.topology.local_origin().replica;
         target.vectors.retain(|partition, vector| {
             vector.dots.retain(|origin, _| {
-                !self.readiness.abandoned_range_start_seqs.contains_key(&(*partition, *origin))
+                !self.readiness.first_seqs_no_longer_awaited.contains_key(&(*partition, *origin))
             });
-            self.topology.serves_reads(me, *partition) && local_state.count_missing(*partition, vector) > 0
+            self.topology.serves_reads(me, *partition)
+                && local_state.count_missing_entries(*partition, vector) > 0
         });
         if target.vectors.is_empty() {
             return;
@@ -227,7 +230,7 @@ impl ReplicationCore {
     /// node that is still catching up after a start or pause keeps waiting, because the peer may reconnect
     /// immediately.
     pub(super) fn stop_waiting_for_peer_entries(&mut self, peer: ReplicaId) {
-        if self.readiness.recovery_phase.is_none() {
+        if self.readiness.initial_catch_up.is_none() {
             self.readiness.missing_entries_by_peer.remove(&peer);
         }
     }
@@ -243,11 +246,11 @@ impl ReplicationCore {
         // A transfer shows no progress until it ends, so that time does not count as a stall. Transfers have
         // their own timeout.
         let idle = if self.active_transfer_sources.is_empty() { elapsed } else { Duration::ZERO };
-        let deferred = local_state.deferred_origins();
-        let Readiness { missing_entries_by_peer, abandoned_range_start_seqs, .. } = &mut self.readiness;
+        let deferred = local_state.origins_with_deferred_writes();
+        let Readiness { missing_entries_by_peer, first_seqs_no_longer_awaited, .. } = &mut self.readiness;
         // Once the first entry of an abandoned range has arrived, its origin is making progress again.
-        abandoned_range_start_seqs.retain(|(partition, origin), seq| {
-            local_state.count_missing(*partition, &Dot { origin: *origin, seq: *seq }.into()) > 0
+        first_seqs_no_longer_awaited.retain(|(partition, origin), seq| {
+            local_state.count_missing_entries(*partition, &Dot { origin: *origin, seq: *seq }.into()) > 0
         });
         missing_entries_by_peer.retain(|peer, _| self.peers.contains_key(peer));
         let mut stalled = Vec::new();
@@ -255,13 +258,13 @@ impl ReplicationCore {
             let stalled_for = backlog.update_stall_time(local_state, idle);
             backlog.retain_target_entries(|partition, dot| {
                 let should_abandon = stalled_for >= CATCH_UP_STALL_TIMEOUT || deferred.contains(&dot.origin);
-                if should_abandon && local_state.count_missing(partition, &dot.into()) > 0 {
-                    abandoned_range_start_seqs
+                if should_abandon && local_state.count_missing_entries(partition, &dot.into()) > 0 {
+                    first_seqs_no_longer_awaited
                         .insert((partition, dot.origin), local_state.vector(partition).get(&dot.origin) + 1);
                 }
                 !should_abandon && self.topology.serves_reads(me, partition)
             });
-            if stalled_for >= SERVING_LAG_MAX / 2 {
+            if stalled_for >= REPLICATION_LAG_WHILE_SERVING_MAX / 2 {
                 stalled.push(*peer);
             }
         }
@@ -279,7 +282,7 @@ impl ReplicationCore {
         self.readiness
             .missing_entries_by_peer
             .retain(|_, backlog| backlog.drop_reached_targets(context.local_state));
-        self.finish_recovery_if_ready(context.now);
+        self.finish_initial_catch_up_if_done(context.now);
         let until = self.serving_deadline();
         if self.readiness.last_emitted_serving_deadline.replace(until) != Some(until) {
             context.effects.push(Effect::SetServingDeadline { until });
@@ -287,9 +290,10 @@ impl ReplicationCore {
         }
     }
 
-    pub(super) fn finish_recovery_if_ready(&mut self, now: Duration) {
-        let Some(recovery) = &self.readiness.recovery_phase else { return };
-        if self.readiness.missing_entries_by_peer.values().any(CatchUpBacklog::blocks_recovery) {
+    pub(super) fn finish_initial_catch_up_if_done(&mut self, now: Duration) {
+        let Some(recovery) = &self.readiness.initial_catch_up else { return };
+        if self.readiness.missing_entries_by_peer.values().any(CatchUpBacklog::must_be_cleared_before_serving)
+        {
             return;
         }
         let me = self.topology.local_origin().replica;
@@ -298,7 +302,7 @@ impl ReplicationCore {
                 && peer.shared_partitions.iter().any(|partition| self.topology.serves_reads(me, *partition))
         };
         if now >= recovery.peer_connect_deadline || !self.peers.iter().any(is_awaited) {
-            self.readiness.recovery_phase = None;
+            self.readiness.initial_catch_up = None;
         }
     }
 

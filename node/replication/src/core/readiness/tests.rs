@@ -67,7 +67,7 @@ fn stops_serving_when_behind_neighbor_but_not_remote_region() {
         net.write(2, 0, 10);
         net.run_for(Duration::from_secs(2));
         assert_eq!(can_serve(&net, 1), keeps_serving);
-        assert!(lag(&net, 1) >= SERVING_LAG_MAX);
+        assert!(lag(&net, 1) >= REPLICATION_LAG_WHILE_SERVING_MAX);
         net.drops_entries = false;
         net.converge(Duration::from_secs(3));
         assert!(can_serve(&net, 1));
@@ -80,7 +80,7 @@ fn keeps_serving_after_abandoning_stalled_entries() {
     let mut net = connected_cluster(&[2]);
     net.drops_entries = true;
     net.write(2, 0, 10);
-    net.run_for(CATCH_UP_STALL_TIMEOUT + 2 * SERVING_LAG_MAX);
+    net.run_for(CATCH_UP_STALL_TIMEOUT + 2 * REPLICATION_LAG_WHILE_SERVING_MAX);
     for _ in 0..100 {
         net.write(2, 0, 10);
         net.run_for(TIME_STEP);

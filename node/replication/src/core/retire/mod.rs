@@ -32,16 +32,16 @@ const VOTING_INTERVAL_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
 pub type RetiredOriginsByPartition = BTreeMap<Partition, RetiredOrigins>;
 
 #[derive(Default)]
-pub(super) struct OriginRetirementRound {
+pub(super) struct OriginRetirementVotingRound {
     round_number: u64,
     started_at: Duration,
     /// The past runs of nodes (origins) that this round proposes to remove from the version vectors. A
     /// partition is dropped from the proposal as soon as any member rejects it.
-    proposed_retired_origins: RetiredOriginsByPartition,
+    origins_to_retire: RetiredOriginsByPartition,
     pending_voters: BTreeSet<ReplicaId>,
 }
 
-impl OriginRetirementRound {
+impl OriginRetirementVotingRound {
     pub(super) fn new(now: Duration) -> Self {
         Self { started_at: now, ..Self::default() }
     }
@@ -49,7 +49,7 @@ impl OriginRetirementRound {
     /// Cancels the current voting round. Called when the membership or the assignment of partitions changes,
     /// which makes the votes outdated.
     pub(super) fn cancel(&mut self) {
-        self.proposed_retired_origins.clear();
+        self.origins_to_retire.clear();
     }
 }
 
@@ -59,8 +59,7 @@ impl ReplicationCore {
     pub(super) fn propose_origin_retirement(&mut self, context: &mut EventContext<'_>) {
         let interval =
             Duration::from_millis(self.config.gossip_stall_ms) * VOTING_INTERVAL_IN_GOSSIP_STALL_TIMEOUTS;
-        let can_vote =
-            |peer: &super::Peer| peer.link.is_some() && peer.supports_retirement_and_reconciliation;
+        let can_vote = |peer: &super::Peer| peer.link.is_some() && peer.supports_recovery_protocol;
         if context.now < self.origin_retirement_round.started_at + interval
             || self.topology.is_rebalancing()
             || !self.peers.values().all(can_vote)
@@ -76,34 +75,33 @@ impl ReplicationCore {
             None if origin.replica == me.replica => origin.incarnation < me.incarnation,
             None => self.topology.is_removed(origin.replica),
         };
-        let deferred = context.local_state.deferred_origins();
+        let deferred = context.local_state.origins_with_deferred_writes();
         let led_partitions = self
             .topology
             .all_partitions()
             .filter(|it| self.topology.serving_replicas(*it).min() == Some(me.replica));
         let propose = |partition| {
             let retired = context.local_state.retired_origins(partition);
-            let floors = retired.with_retired(&context.local_state.vector(partition), has_ended);
+            let floors = retired.with_more_origins_retired(&context.local_state.vector(partition), has_ended);
             (floors != retired && self.can_retire_origins(partition, &floors, &deferred, context.local_state))
                 .then_some((partition, floors))
         };
         let round_number = self.origin_retirement_round.round_number + 1;
-        let proposed_retired_origins: RetiredOriginsByPartition =
-            led_partitions.filter_map(propose).collect();
+        let origins_to_retire: RetiredOriginsByPartition = led_partitions.filter_map(propose).collect();
         let voters: BTreeSet<ReplicaId> = self.peers.keys().copied().collect();
-        for peer in voters.iter().filter(|_| !proposed_retired_origins.is_empty()) {
+        for peer in voters.iter().filter(|_| !origins_to_retire.is_empty()) {
             context.send_message(
                 *peer,
                 Message::OriginRetirementProposal {
                     round: round_number,
-                    retired_origins: proposed_retired_origins.clone(),
+                    retired_origins: origins_to_retire.clone(),
                 },
             );
         }
-        self.origin_retirement_round = OriginRetirementRound {
+        self.origin_retirement_round = OriginRetirementVotingRound {
             round_number,
             started_at: context.now,
-            proposed_retired_origins,
+            origins_to_retire,
             pending_voters: voters,
         };
         // Without peers there are no votes to wait for, so the round completes immediately.
@@ -116,32 +114,35 @@ impl ReplicationCore {
     fn can_retire_origins(
         &self,
         partition: Partition,
-        floors: &RetiredOrigins,
+        proposal: &RetiredOrigins,
         deferred: &BTreeSet<Origin>,
         local_state: &dyn LocalState,
     ) -> bool {
         let retired = local_state.retired_origins(partition);
-        retired.agrees_with_proposal(&local_state.vector(partition), floors)
-            && retired.agrees_with_proposal(&local_state.seen(partition), floors)
-            && !deferred.iter().chain([&self.topology.local_origin()]).any(|origin| floors.contains(*origin))
+        retired.can_accept_retirement_proposal(&local_state.vector(partition), proposal)
+            && retired.can_accept_retirement_proposal(&local_state.seen(partition), proposal)
+            && !deferred
+                .iter()
+                .chain([&self.topology.local_origin()])
+                .any(|origin| proposal.contains(*origin))
     }
 
     pub(super) fn on_retirement_proposal(
         &self,
         to: ReplicaId,
         round: u64,
-        floors: &RetiredOriginsByPartition,
+        proposal: &RetiredOriginsByPartition,
         context: &mut EventContext<'_>,
     ) {
         let me = self.topology.local_origin().replica;
         let local_state = context.local_state;
-        let deferred = local_state.deferred_origins();
-        let should_reject = |(partition, floors): &(&Partition, &RetiredOrigins)| {
+        let deferred = local_state.origins_with_deferred_writes();
+        let should_reject = |(partition, proposal): &(&Partition, &RetiredOrigins)| {
             (self.topology.is_replica_of(me, **partition) || local_state.is_kept(**partition))
-                && !self.can_retire_origins(**partition, floors, &deferred, local_state)
+                && !self.can_retire_origins(**partition, proposal, &deferred, local_state)
         };
         let rejected_partitions =
-            floors.iter().filter(should_reject).map(|(partition, _)| *partition).collect();
+            proposal.iter().filter(should_reject).map(|(partition, _)| *partition).collect();
         context.send_message(to, Message::OriginRetirementVote { round, rejected_partitions });
     }
 
@@ -155,20 +156,20 @@ impl ReplicationCore {
         if round == self.origin_retirement_round.round_number
             && self.origin_retirement_round.pending_voters.remove(&from)
         {
-            rejected.iter().for_each(|partition| {
-                drop(self.origin_retirement_round.proposed_retired_origins.remove(partition))
-            });
+            rejected
+                .iter()
+                .for_each(|partition| drop(self.origin_retirement_round.origins_to_retire.remove(partition)));
             self.finish_retirement_round_if_all_voted(context);
         }
     }
 
     fn finish_retirement_round_if_all_voted(&mut self, context: &mut EventContext<'_>) {
         if !self.origin_retirement_round.pending_voters.is_empty()
-            || self.origin_retirement_round.proposed_retired_origins.is_empty()
+            || self.origin_retirement_round.origins_to_retire.is_empty()
         {
             return;
         }
-        let floors = std::mem::take(&mut self.origin_retirement_round.proposed_retired_origins);
+        let floors = std::mem::take(&mut self.origin_retirement_round.origins_to_retire);
         for (id, peer) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
             let shared = peer.shared_partitions.iter().filter_map(|it| Some((*it, floors.get(it)?.clone())));
             let shared: RetiredOriginsByPartition = shared.collect();
@@ -185,36 +186,42 @@ impl ReplicationCore {
     pub(super) fn on_origins_retired(
         &mut self,
         from: ReplicaId,
-        mut floors: RetiredOriginsByPartition,
+        mut announced: RetiredOriginsByPartition,
         context: &mut EventContext<'_>,
     ) {
         let me = self.topology.local_origin().replica;
         let local_state = context.local_state;
-        let deferred = local_state.deferred_origins();
+        let deferred = local_state.origins_with_deferred_writes();
         let mut lagging_partitions = Vec::new();
-        floors.retain(|partition, floors| {
+        announced.retain(|partition, announced| {
             if !self.topology.is_replica_of(me, *partition) {
                 return false;
             }
-            let accepts = self.can_retire_origins(*partition, floors, &deferred, local_state);
+            let accepts = self.can_retire_origins(*partition, announced, &deferred, local_state);
             if !accepts
-                && local_state.retired_origins(*partition).total_log_entries() < floors.total_log_entries()
+                && local_state.retired_origins(*partition).total_log_entries() < announced.total_log_entries()
             {
                 lagging_partitions.push(*partition);
             }
             accepts
         });
-        self.apply_origin_retirement(floors, context);
+        self.apply_origin_retirement(announced, context);
         self.queue_transfers(from, lagging_partitions, context);
     }
 
-    fn apply_origin_retirement(&mut self, floors: RetiredOriginsByPartition, context: &mut EventContext<'_>) {
+    fn apply_origin_retirement(
+        &mut self,
+        retired_by_partition: RetiredOriginsByPartition,
+        context: &mut EventContext<'_>,
+    ) {
         let is_retired = |(partition, origin): &(Partition, Origin)| {
-            floors.get(partition).is_some_and(|floors| floors.contains(*origin))
+            retired_by_partition
+                .get(partition)
+                .is_some_and(|retired_by_partition| retired_by_partition.contains(*origin))
         };
         self.peers.values_mut().for_each(|peer| peer.stall_trackers.retain(|key, _| !is_retired(key)));
-        if !floors.is_empty() {
-            context.effects.push(Effect::RetireOrigins(floors));
+        if !retired_by_partition.is_empty() {
+            context.effects.push(Effect::RetireOrigins(retired_by_partition));
         }
     }
 
@@ -227,7 +234,7 @@ impl ReplicationCore {
         peer_vectors: &PartitionVectors,
         context: &mut EventContext<'_>,
     ) {
-        if !self.peers.get(&to).is_some_and(|peer| peer.supports_retirement_and_reconciliation) {
+        if !self.peers.get(&to).is_some_and(|peer| peer.supports_recovery_protocol) {
             return;
         }
         let shared =

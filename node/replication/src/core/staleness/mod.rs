@@ -23,86 +23,86 @@ use crate::vectors::PartitionVectors;
 /// The maximum number of a peer's log positions that this node remembers per partition until it has caught up
 /// with them. Further positions are merged into the newest one, which can overestimate staleness but never
 /// underestimate it.
-const PENDING_REPORTS_PER_PARTITION_MAX: usize = 4;
+const PEER_POSITIONS_PER_PARTITION_MAX: usize = 4;
 
 /// Computes the last time at which this node had all of a peer's log entries, from the peer's periodic
 /// reports of its latest entries.
 #[derive(Debug, Default)]
-pub(super) struct PeerFreshness {
+pub(super) struct PeerStalenessTracker {
     /// The last monotonic time at which this node is sure to know the peer's highest sequence numbers.
     /// Entries that the peer received later may not have been reported yet. The value is kept across
     /// reconnects.
-    reports_complete_as_of: Option<Duration>,
-    partitions: BTreeMap<Partition, PartitionFreshness>,
+    peer_seqs_known_as_of: Option<Duration>,
+    partitions: BTreeMap<Partition, PartitionStalenessTracker>,
     /// The highest sequence numbers that the peer has reported since its last heartbeat. Its next heartbeat
     /// tells this node at what time those numbers were current.
-    vectors_awaiting_heartbeat: PartitionVectors,
+    peer_seqs_since_last_heartbeat: PartitionVectors,
 }
 
 #[derive(Debug, Default)]
-struct PartitionFreshness {
-    is_reported_on_current_link: bool,
+struct PartitionStalenessTracker {
+    has_peer_sent_seqs_since_connect: bool,
     /// The last monotonic time at which this node is known to have had all of the peer's log entries in the
     /// partition. This saved value is used while this node is behind the peer, or does not yet know the
     /// peer's position after a reconnect.
     last_up_to_date_at: Option<Duration>,
     /// The log positions that the peer has reported and that this node had not caught up with at the last
     /// check, oldest first.
-    pending_reports: VecDeque<PendingEntriesReport>,
+    peer_positions_to_reach: VecDeque<PeerLogPosition>,
 }
 
 #[derive(Debug)]
-struct PendingEntriesReport {
-    complete_as_of: Duration,
-    reported_vector: VersionVector,
+struct PeerLogPosition {
+    snapshot_time: Duration,
+    version_vector: VersionVector,
 }
 
-impl PeerFreshness {
+impl PeerStalenessTracker {
     /// Discards the log positions that the peer reported on its previous link, because it may have crashed
     /// and lost those entries. Keeps the last time at which this node was up to date.
     pub(super) fn reset_for_new_link(&mut self, local_state: &dyn LocalState) {
-        self.vectors_awaiting_heartbeat.clear();
-        let until = self.reports_complete_as_of;
+        self.peer_seqs_since_last_heartbeat.clear();
+        let until = self.peer_seqs_known_as_of;
         for (partition, freshness) in &mut self.partitions {
             freshness.last_up_to_date_at = freshness.up_to_date_as_of(until, *partition, local_state);
-            freshness.pending_reports.clear();
-            freshness.is_reported_on_current_link = false;
+            freshness.peer_positions_to_reach.clear();
+            freshness.has_peer_sent_seqs_since_connect = false;
         }
     }
 
     /// Records the highest sequence numbers that the peer has reported. They are not used until the peer's
     /// next heartbeat, which tells this node at what time they were current.
-    pub(super) fn record_report(&mut self, vectors: PartitionVectors) {
+    pub(super) fn record_peer_latest_seqs(&mut self, vectors: PartitionVectors) {
         for (partition, vector) in vectors {
-            self.vectors_awaiting_heartbeat.entry(partition).or_default().merge(vector);
+            self.peer_seqs_since_last_heartbeat.entry(partition).or_default().merge(vector);
         }
     }
 
     /// Records that the sequence numbers received from the peer so far cover every log entry that it had at
     /// the monotonic time `moment`.
-    pub(super) fn mark_reports_complete_as_of(&mut self, moment: Duration, local_state: &dyn LocalState) {
-        for (partition, reported_vector) in std::mem::take(&mut self.vectors_awaiting_heartbeat) {
+    pub(super) fn mark_peer_seqs_current_as_of(&mut self, moment: Duration, local_state: &dyn LocalState) {
+        for (partition, version_vector) in std::mem::take(&mut self.peer_seqs_since_last_heartbeat) {
             let freshness = self.partitions.entry(partition).or_default();
-            freshness.add_pending_report(
-                self.reports_complete_as_of,
-                PendingEntriesReport { complete_as_of: moment, reported_vector },
+            freshness.add_peer_position_to_reach(
+                self.peer_seqs_known_as_of,
+                PeerLogPosition { snapshot_time: moment, version_vector },
             );
         }
-        self.reports_complete_as_of = self.reports_complete_as_of.max(Some(moment));
+        self.peer_seqs_known_as_of = self.peer_seqs_known_as_of.max(Some(moment));
         for (partition, freshness) in &mut self.partitions {
-            if !freshness.pending_reports.is_empty() {
-                freshness.drop_reports_whose_entries_arrived(*partition, local_state);
+            if !freshness.peer_positions_to_reach.is_empty() {
+                freshness.drop_reached_peer_positions(*partition, local_state);
             }
         }
     }
 
     /// Returns the last time at which this node provably had all of the peer's entries in the partition.
     fn up_to_date_as_of(&self, partition: Partition, local_state: &dyn LocalState) -> Option<Duration> {
-        self.partitions.get(&partition)?.up_to_date_as_of(self.reports_complete_as_of, partition, local_state)
+        self.partitions.get(&partition)?.up_to_date_as_of(self.peer_seqs_known_as_of, partition, local_state)
     }
 }
 
-impl PartitionFreshness {
+impl PartitionStalenessTracker {
     fn up_to_date_as_of(
         &self,
         reported_through: Option<Duration>,
@@ -110,46 +110,47 @@ impl PartitionFreshness {
         local_state: &dyn LocalState,
     ) -> Option<Duration> {
         let reached = self
-            .pending_reports
+            .peer_positions_to_reach
             .iter()
-            .take_while(|report| local_state.count_missing(partition, &report.reported_vector) == 0)
+            .take_while(|report| local_state.count_missing_entries(partition, &report.version_vector) == 0)
             .count();
         // With no report outstanding, the peer has nothing that this node lacks, so every heartbeat extends
         // the freshness.
-        if self.is_reported_on_current_link
-            && (reached == self.pending_reports.len() || sojourn_model::injected_bug!(FreshBeforeItCame))
+        if self.has_peer_sent_seqs_since_connect
+            && (reached == self.peer_positions_to_reach.len()
+                || sojourn_model::injected_bug!(FreshBeforeItCame))
         {
             return reported_through;
         }
-        let last = reached.checked_sub(1).and_then(|last| self.pending_reports.get(last));
-        last.map(|report| report.complete_as_of).max(self.last_up_to_date_at)
+        let last = reached.checked_sub(1).and_then(|last| self.peer_positions_to_reach.get(last));
+        last.map(|report| report.snapshot_time).max(self.last_up_to_date_at)
     }
 
-    fn add_pending_report(&mut self, reported_through: Option<Duration>, next: PendingEntriesReport) {
+    fn add_peer_position_to_reach(&mut self, reported_through: Option<Duration>, next: PeerLogPosition) {
         // The partition was up to date until this report. Save that time, because it applies until the new
         // entries arrive.
-        if self.is_reported_on_current_link && self.pending_reports.is_empty() {
+        if self.has_peer_sent_seqs_since_connect && self.peer_positions_to_reach.is_empty() {
             self.last_up_to_date_at = reported_through;
         }
-        self.is_reported_on_current_link = true;
-        let is_full = self.pending_reports.len() >= PENDING_REPORTS_PER_PARTITION_MAX;
-        match self.pending_reports.back_mut().filter(|_| is_full) {
+        self.has_peer_sent_seqs_since_connect = true;
+        let is_full = self.peer_positions_to_reach.len() >= PEER_POSITIONS_PER_PARTITION_MAX;
+        match self.peer_positions_to_reach.back_mut().filter(|_| is_full) {
             Some(last) => {
-                last.complete_as_of = next.complete_as_of;
-                last.reported_vector.merge(next.reported_vector);
+                last.snapshot_time = next.snapshot_time;
+                last.version_vector.merge(next.version_vector);
             }
-            None => self.pending_reports.push_back(next),
+            None => self.peer_positions_to_reach.push_back(next),
         }
     }
 
-    fn drop_reports_whose_entries_arrived(&mut self, partition: Partition, local_state: &dyn LocalState) {
+    fn drop_reached_peer_positions(&mut self, partition: Partition, local_state: &dyn LocalState) {
         while let Some(next) = self
-            .pending_reports
+            .peer_positions_to_reach
             .front()
-            .filter(|next| local_state.count_missing(partition, &next.reported_vector) == 0)
+            .filter(|next| local_state.count_missing_entries(partition, &next.version_vector) == 0)
         {
-            self.last_up_to_date_at = Some(next.complete_as_of);
-            self.pending_reports.pop_front();
+            self.last_up_to_date_at = Some(next.snapshot_time);
+            self.peer_positions_to_reach.pop_front();
         }
     }
 }
@@ -170,7 +171,7 @@ impl ReplicationCore {
             if *replica == me {
                 return Some(now);
             }
-            self.peers.get(replica)?.freshness.up_to_date_as_of(partition, local_state)
+            self.peers.get(replica)?.staleness_tracker.up_to_date_as_of(partition, local_state)
         };
         let regions = self.topology.write_replicas(partition).into_iter().flatten();
         let known = regions.filter(|(_, replicas)| !replicas.is_empty());
@@ -195,14 +196,14 @@ impl ReplicationCore {
             // Keep reporting partitions that are no longer shared. The peer may still have the old layout,
             // and would take silence to mean that nothing has changed.
             let formerly_shared = link
-                .vectors_reported_to_peer
+                .latest_seqs_reported_to_peer
                 .keys()
                 .filter(|partition| !peer.shared_partitions.contains(*partition));
             let partitions_to_report =
                 peer.shared_partitions.iter().chain(formerly_shared).copied().collect::<Vec<_>>();
-            let news = collect_unreported_entries(
+            let news = collect_seqs_not_yet_sent_to_peer(
                 &partitions_to_report,
-                &mut link.vectors_reported_to_peer,
+                &mut link.latest_seqs_reported_to_peer,
                 latest_cache,
                 context.local_state,
             );
@@ -217,7 +218,7 @@ impl ReplicationCore {
 /// Returns this node's highest sequence numbers in `partitions` that the peer does not know yet. `reported`
 /// has the numbers that were already sent to the peer, and is updated. A partition that is not yet in
 /// `reported` is included even if it is empty.
-fn collect_unreported_entries(
+fn collect_seqs_not_yet_sent_to_peer(
     partitions: &[Partition],
     reported: &mut PartitionVectors,
     latest_cache: &mut PartitionVectors,

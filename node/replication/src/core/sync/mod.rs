@@ -44,7 +44,7 @@ struct PartitionSyncProgress {
     /// The groups of replicas that the partition can be copied from. Catching up with a majority of any one
     /// group is sufficient.
     source_replica_groups: Vec<Vec<ReplicaId>>,
-    sync_points_by_replica: BTreeMap<ReplicaId, SyncPoint>,
+    sync_targets_by_replica: BTreeMap<ReplicaId, SourceReplicaSyncTarget>,
     /// The monotonic time at which this node first caught up with a majority of the replicas that it copies
     /// the partition from.
     caught_up_with_majority_at: Option<Duration>,
@@ -53,7 +53,7 @@ struct PartitionSyncProgress {
 
 /// The log entries that a source replica had when this node asked to sync from it, and this node's progress
 /// in receiving them.
-struct SyncPoint {
+struct SourceReplicaSyncTarget {
     target_vector: VersionVector,
     is_reached: bool,
     /// The number of the source replica's entries that this node lacked at the last check.
@@ -61,7 +61,7 @@ struct SyncPoint {
     last_progress_at: Duration,
     /// Whether this node is currently copying the partition's records from the source replica. Copies that
     /// started before `target_vector` was received are ignored, because they may lack some of its entries.
-    is_transferring: bool,
+    is_record_transfer_running: bool,
 }
 
 impl PartitionSyncProgress {
@@ -69,14 +69,14 @@ impl PartitionSyncProgress {
         self.source_replica_groups.iter().flatten().copied()
     }
 
-    fn has_reached_sync_point(&self, replica: ReplicaId) -> bool {
-        self.sync_points_by_replica.get(&replica).is_some_and(|point| point.is_reached)
+    fn has_caught_up_with_replica(&self, replica: ReplicaId) -> bool {
+        self.sync_targets_by_replica.get(&replica).is_some_and(|point| point.is_reached)
     }
 
     /// Returns whether this node has caught up with a majority of at least one group in
     /// `source_replica_groups`. This node itself (`me`) counts toward the majority.
     fn has_caught_up_with_majority(&self, me: ReplicaId) -> bool {
-        let reached = |replica: &&ReplicaId| **replica == me || self.has_reached_sync_point(**replica);
+        let reached = |replica: &&ReplicaId| **replica == me || self.has_caught_up_with_replica(**replica);
         self.source_replica_groups
             .iter()
             .any(|group| group.iter().filter(reached).count() >= majority(group.len()))
@@ -97,13 +97,13 @@ impl PartitionSyncProgress {
         let since = *self.caught_up_with_majority_at.get_or_insert(now);
         let mut awaited = self.source_replicas().filter(|replica| *replica != me && is_connected(*replica));
         now.saturating_sub(since) >= straggler_wait
-            || awaited.all(|replica| self.has_reached_sync_point(replica))
+            || awaited.all(|replica| self.has_caught_up_with_replica(replica))
     }
 }
 
-impl SyncPoint {
+impl SourceReplicaSyncTarget {
     fn update_progress(&mut self, partition: Partition, local_state: &dyn LocalState, now: Duration) {
-        let missing = local_state.count_missing(partition, &self.target_vector);
+        let missing = local_state.count_missing_entries(partition, &self.target_vector);
         self.is_reached |= missing == 0;
         if missing < self.missing_entry_count {
             self.missing_entry_count = missing;
@@ -123,7 +123,7 @@ impl ReplicationCore {
         } else if self.rebalancing_sync.as_ref().is_none_or(|sync| sync.layout_version != layout_version) {
             let begin = |source_replica_groups| PartitionSyncProgress {
                 source_replica_groups,
-                sync_points_by_replica: BTreeMap::new(),
+                sync_targets_by_replica: BTreeMap::new(),
                 caught_up_with_majority_at: None,
                 is_synced: false,
             };
@@ -149,13 +149,13 @@ impl ReplicationCore {
 
     /// Asks the connected source replicas for their latest sequence numbers in the partitions that this node
     /// must sync. Skips the replicas that have already responded.
-    pub(super) fn request_sync_points(&self, context: &mut EventContext<'_>) {
+    pub(super) fn request_sync_target_vectors(&self, context: &mut EventContext<'_>) {
         let Some(sync) = &self.rebalancing_sync else { return };
         let mut wanted: BTreeMap<ReplicaId, Vec<Partition>> = BTreeMap::new();
         for (partition, syncing) in sync.partitions.iter().filter(|(_, syncing)| !syncing.is_synced) {
             let unknown = syncing
                 .source_replicas()
-                .filter(|replica| !syncing.sync_points_by_replica.contains_key(replica));
+                .filter(|replica| !syncing.sync_targets_by_replica.contains_key(replica));
             for replica in unknown.filter(|replica| self.is_connected(*replica)) {
                 wanted.entry(replica).or_default().push(*partition);
             }
@@ -186,7 +186,7 @@ impl ReplicationCore {
 
     /// Records the sequence numbers that this node must reach to catch up with replica `from`, and checks
     /// whether the sync is complete.
-    pub(super) fn on_sync_points(
+    pub(super) fn on_sync_target_vectors(
         &mut self,
         from: ReplicaId,
         layout_version: u64,
@@ -200,16 +200,16 @@ impl ReplicationCore {
         for (partition, target_vector) in vectors {
             let Some(syncing) = sync.partitions.get_mut(&partition) else { continue };
             let last_progress_at = context.now;
-            let point = SyncPoint {
+            let point = SourceReplicaSyncTarget {
                 target_vector,
                 is_reached: false,
                 missing_entry_count: u64::MAX,
                 last_progress_at,
-                is_transferring: false,
+                is_record_transfer_running: false,
             };
             // Keep the first sync point. Replacing it with newer ones would move the target under constant
             // writes.
-            syncing.sync_points_by_replica.entry(from).or_insert(point);
+            syncing.sync_targets_by_replica.entry(from).or_insert(point);
         }
         self.check_sync_progress(context);
     }
@@ -220,7 +220,7 @@ impl ReplicationCore {
         let Some(mut sync) = self.rebalancing_sync.take() else { return };
         for (partition, syncing) in sync.partitions.iter_mut().filter(|(_, syncing)| !syncing.is_synced) {
             syncing
-                .sync_points_by_replica
+                .sync_targets_by_replica
                 .values_mut()
                 .for_each(|point| point.update_progress(*partition, context.local_state, context.now));
             let me = self.topology.local_origin().replica;
@@ -260,11 +260,11 @@ impl ReplicationCore {
         stall_timeout: Duration,
         now: Duration,
     ) {
-        let is_stalled = |point: &SyncPoint| {
+        let is_stalled = |point: &SourceReplicaSyncTarget| {
             !point.is_reached && now.saturating_sub(point.last_progress_at) >= stall_timeout
         };
         let mut stalled_points =
-            syncing.sync_points_by_replica.iter_mut().filter(|(_, point)| is_stalled(point));
+            syncing.sync_targets_by_replica.iter_mut().filter(|(_, point)| is_stalled(point));
         if let Some((from, point)) = stalled_points.next()
             && !self.active_transfer_sources.contains_key(&partition)
         {
@@ -274,8 +274,8 @@ impl ReplicationCore {
     }
 
     pub(super) fn record_sync_transfer_start(&mut self, partition: Partition, from: ReplicaId) {
-        if let Some(point) = self.sync_point_mut(partition, from) {
-            point.is_transferring = true;
+        if let Some(point) = self.sync_target_mut(partition, from) {
+            point.is_record_transfer_running = true;
         }
     }
 
@@ -283,11 +283,11 @@ impl ReplicationCore {
     /// caught up with that replica, provided that it started after the replica sent its latest sequence
     /// numbers.
     pub(super) fn record_sync_transfer_end(&mut self, partition: Partition, from: ReplicaId, complete: bool) {
-        if let Some(point) = self.sync_point_mut(partition, from) {
+        if let Some(point) = self.sync_target_mut(partition, from) {
             // A transfer that started before the sync point was received may lack some of its entries, so it
             // does not count.
-            point.is_reached |= complete && point.is_transferring;
-            point.is_transferring = false;
+            point.is_reached |= complete && point.is_record_transfer_running;
+            point.is_record_transfer_running = false;
         }
     }
 
@@ -299,12 +299,16 @@ impl ReplicationCore {
         Some((partitions.len(), partitions.values().filter(|syncing| syncing.is_synced).count()))
     }
 
-    fn sync_point_mut(&mut self, partition: Partition, replica: ReplicaId) -> Option<&mut SyncPoint> {
+    fn sync_target_mut(
+        &mut self,
+        partition: Partition,
+        replica: ReplicaId,
+    ) -> Option<&mut SourceReplicaSyncTarget> {
         self.rebalancing_sync
             .as_mut()?
             .partitions
             .get_mut(&partition)?
-            .sync_points_by_replica
+            .sync_targets_by_replica
             .get_mut(&replica)
     }
 }

@@ -250,12 +250,12 @@ fn sync_point_is_reached_only_when_all_origins_are_covered() {
         vector
     };
     let point = vector([5, 3]);
-    let mut point = SyncPoint {
+    let mut point = SourceReplicaSyncTarget {
         target_vector: point,
         is_reached: false,
         missing_entry_count: u64::MAX,
         last_progress_at: Duration::ZERO,
-        is_transferring: false,
+        is_record_transfer_running: false,
     };
     point.update_progress(Partition(0), &FixedVectorEngine(vector([9, 2])), Duration::from_secs(1));
     assert!(!point.is_reached && point.last_progress_at == Duration::from_secs(1));
@@ -272,18 +272,18 @@ fn sync_point_is_reached_only_when_all_origins_are_covered() {
 fn sync_needs_majority_of_a_single_group() {
     let group = |ids: &[u16]| ids.iter().copied().map(ReplicaId).collect::<Vec<_>>();
     let is_reached = |ids: &[u16]| {
-        let point = |is_reached| SyncPoint {
+        let point = |is_reached| SourceReplicaSyncTarget {
             target_vector: VersionVector::default(),
             is_reached,
             missing_entry_count: u64::MAX,
             last_progress_at: Duration::ZERO,
-            is_transferring: false,
+            is_record_transfer_running: false,
         };
-        let sync_points_by_replica = ids.iter().map(|id| (ReplicaId(*id), point(true))).collect();
+        let sync_targets_by_replica = ids.iter().map(|id| (ReplicaId(*id), point(true))).collect();
         let source_replica_groups = vec![group(&[1, 2, 3]), group(&[4, 5])];
         PartitionSyncProgress {
             source_replica_groups,
-            sync_points_by_replica,
+            sync_targets_by_replica,
             caught_up_with_majority_at: None,
             is_synced: false,
         }

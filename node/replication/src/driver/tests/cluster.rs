@@ -11,7 +11,7 @@ use futures::stream::BoxStream;
 use hyper_util::rt::TokioIo;
 use sojourn_base::env::Environment;
 use sojourn_base::security::PeerIdentity;
-use sojourn_base::transport::{PeerChannels, PeerExpectation};
+use sojourn_base::transport::{ExpectedPeerIdentity, PeerChannels};
 use sojourn_membership::{Membership, Node, NodeState};
 use sojourn_model::placement::Layout;
 use sojourn_model::session::ReplicaId;
@@ -201,9 +201,9 @@ impl MembershipReporter for FailingSyncReports {
 struct PlaintextChannels(String);
 
 impl PeerChannels for PlaintextChannels {
-    fn forget(&self, _: &str, _: &PeerExpectation) {}
+    fn forget(&self, _: &str, _: &ExpectedPeerIdentity) {}
 
-    fn channel(&self, address: &str, _: PeerExpectation) -> Channel {
+    fn channel(&self, address: &str, _: ExpectedPeerIdentity) -> Channel {
         let address = address.to_owned();
         let name = self.0.clone();
         let endpoint = Endpoint::from_static("http://peer.test");

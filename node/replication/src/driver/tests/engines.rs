@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use sojourn_base::env::{Environment, Rng, SeedableRng, StdRng};
 use sojourn_model::command::{Changes, Command, Create, Update};
-use sojourn_model::session::codec::split_fragment;
+use sojourn_model::session::codec::split_into_template_and_values;
 use sojourn_model::session::{Key, Partition, ReplicaId, Value, ValueKind};
 use sojourn_proto::replication::v1::frame::Kind;
 use sojourn_storage::engine::{Committed, Engine, EngineConfig, ExecuteOptions, LogEntry};
@@ -133,7 +133,7 @@ async fn single_attribute_update_is_small_on_the_wire() {
 /// Returns a copy of `entry` with realistic timestamps. The session becomes up to a day older. The first
 /// writes are a second apart, and later ones milliseconds apart, as they would be within one batch.
 fn with_realistic_timestamps(entry: &LogEntry, position: u64) -> Arc<LogEntry> {
-    let (shape, mut fields) = split_fragment(&entry.fragment, entry.seq).unwrap();
+    let (shape, mut fields) = split_into_template_and_values(&entry.fragment, entry.seq).unwrap();
     fields.created_hlc -= (position * 7_919_993 % 86_400_000) << 16;
     fields.timestamp_hlc += (position.min(2) * 1_009 + position * 2) << 16;
     Arc::new(LogEntry { fragment: shape.fill_placeholders(&fields), ..entry.clone() })

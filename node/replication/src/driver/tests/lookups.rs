@@ -14,7 +14,7 @@ use sojourn_model::session::{Key, Partition, ReplicaId, SecretHash, VersionVecto
 use super::cluster::{Cluster, TestNode, eventually};
 use super::memory::{InMemoryReplica, key_in_partition};
 use crate::fetch::PeerRecord;
-use crate::{LookupMiss, LookupService, PeerAccess, PossiblyStaleDenial, Replication};
+use crate::{LookupMiss, LookupPeerClient, LookupService, PossiblyStaleDenial, Replication};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 const INITIAL_SECRET: SecretHash = SecretHash::ORIGINAL_ID;
@@ -31,7 +31,7 @@ struct InstrumentedPeers {
 }
 
 #[async_trait]
-impl PeerAccess for InstrumentedPeers {
+impl LookupPeerClient for InstrumentedPeers {
     fn round_trips(&self) -> BTreeMap<ReplicaId, Duration> {
         self.replication.round_trips()
     }
@@ -85,14 +85,14 @@ impl LookupHarness {
 
     async fn look_up(&self, key: Key, secret_hash: SecretHash) -> Result<(), LookupMiss> {
         let missing = || async move { self.replica.state(key).is_none().then(PossiblyStaleDenial::default) };
-        self.lookups.verify_denial_with_replicas((key, secret_hash), LOOKUP_TIMEOUT, missing).await
+        self.lookups.recheck_rejected_session_on_replicas((key, secret_hash), LOOKUP_TIMEOUT, missing).await
     }
 
     /// Looks up a session that exists locally and has been idle since `idle_from_ms`, unless another region
     /// has used it.
     async fn look_up_idle(&self, key: Key, idle_from_ms: u64) -> Result<(), LookupMiss> {
         let idle = || async move { Some(PossiblyStaleDenial { idle_from_ms: Some(idle_from_ms) }) };
-        self.lookups.verify_denial_with_replicas((key, INITIAL_SECRET), LOOKUP_TIMEOUT, idle).await
+        self.lookups.recheck_rejected_session_on_replicas((key, INITIAL_SECRET), LOOKUP_TIMEOUT, idle).await
     }
 
     fn request_sizes(&self) -> Vec<Vec<usize>> {
@@ -126,7 +126,7 @@ async fn first_hit_ends_lookup_and_unresponsive_region_is_reported() {
     let short = Duration::from_millis(1);
     let timed_out = harness
         .lookups
-        .verify_denial_with_replicas((key_in_partition(1), INITIAL_SECRET), short, || async {
+        .recheck_rejected_session_on_replicas((key_in_partition(1), INITIAL_SECRET), short, || async {
             Some(PossiblyStaleDenial::default())
         })
         .await;
@@ -180,7 +180,7 @@ async fn concurrent_lookups_of_one_id_are_coalesced_and_cached() {
         let results = join_all((0..500).map(|_| harness.look_up(key_in_partition(3), INITIAL_SECRET))).await;
         assert!(results.iter().all(|results| *results == Err(LookupMiss::Everywhere)));
         assert_eq!(
-            harness.lookups.cached_or_rate_limited_miss(&(key_in_partition(3), INITIAL_SECRET)),
+            harness.lookups.check_negative_cache_and_limits(&(key_in_partition(3), INITIAL_SECRET)),
             Some(LookupMiss::Everywhere)
         );
     }
@@ -209,7 +209,7 @@ async fn lookups_are_batched_and_excess_is_rate_limited_not_denied() {
     let slow = LookupHarness::new(&cluster.nodes[0], 1, None, None);
     assert_eq!(slow.look_up(key_in_partition(1), INITIAL_SECRET).await, Err(LookupMiss::Everywhere));
     assert_eq!(
-        slow.lookups.cached_or_rate_limited_miss(&(key_in_partition(2), INITIAL_SECRET)),
+        slow.lookups.check_negative_cache_and_limits(&(key_in_partition(2), INITIAL_SECRET)),
         Some(LookupMiss::TooMany)
     );
 }

@@ -12,7 +12,8 @@ use tokio::sync::{broadcast, mpsc};
 
 use crate::core::{ClockBounds, LocalState};
 use crate::{
-    AppliedBatch, CommittedEntries, FullState, KeySubscription, LocalWriteSubscription, Replica, ReplicaError,
+    AppliedBatch, CommittedEntries, FullState, LocalWriteSubscription, RecordKeySubscription, Replica,
+    ReplicaError,
 };
 
 pub(super) const PARTITION_COUNT: u32 = 4;
@@ -132,7 +133,7 @@ impl LocalWriteSubscription for CommitSubscription {
 struct PartialKeySubscription(mpsc::UnboundedReceiver<Key>);
 
 #[async_trait]
-impl KeySubscription for PartialKeySubscription {
+impl RecordKeySubscription for PartialKeySubscription {
     async fn next(&mut self) -> Vec<Key> {
         match self.0.recv().await {
             Some(key) => vec![key],
@@ -144,7 +145,7 @@ impl KeySubscription for PartialKeySubscription {
 struct EmptyKeySubscription;
 
 #[async_trait]
-impl KeySubscription for EmptyKeySubscription {
+impl RecordKeySubscription for EmptyKeySubscription {
     async fn next(&mut self) -> Vec<Key> {
         std::future::pending().await
     }
@@ -182,11 +183,11 @@ impl LocalState for InMemoryReplica {
         Default::default()
     }
 
-    fn deferred_origins(&self) -> std::collections::BTreeSet<sojourn_model::session::Origin> {
+    fn origins_with_deferred_writes(&self) -> std::collections::BTreeSet<sojourn_model::session::Origin> {
         Default::default()
     }
 
-    fn first_unsynced_block(&self) -> u64 {
+    fn first_unsynced_log_block(&self) -> u64 {
         0
     }
 
@@ -226,11 +227,11 @@ impl Replica for InMemoryReplica {
         Box::new(CommitSubscription(self.commits.subscribe()))
     }
 
-    fn partial_keys(&self) -> Box<dyn KeySubscription> {
+    fn partial_keys(&self) -> Box<dyn RecordKeySubscription> {
         Box::new(PartialKeySubscription(self.partial_key_receiver.lock().take().unwrap()))
     }
 
-    fn idle_keys(&self) -> Box<dyn KeySubscription> {
+    fn idle_keys(&self) -> Box<dyn RecordKeySubscription> {
         Box::new(EmptyKeySubscription)
     }
 
@@ -277,7 +278,7 @@ impl Replica for InMemoryReplica {
         let mut page = LogPage::default();
         for &LogRange { partition, origin, after_seq, last_seq } in ranges {
             if inner.base_vectors.get(&partition).is_some_and(|base| base.get(&origin) > after_seq) {
-                page.truncated_partitions.push(partition);
+                page.partitions_with_truncated_log.push(partition);
                 continue;
             }
             let entries = inner.log.get(&(partition, origin)).into_iter();

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{Changes, Command, Create, Update};
-use sojourn_model::directory::period::{PERIOD_MS, PrincipalLocator};
-use sojourn_model::directory::{OnSessionsMax, Principal, SessionEndCause, SessionListEntry};
+use sojourn_model::directory::period::{PRINCIPAL_RECORD_PERIOD_MS, PrincipalRecordLocator};
+use sojourn_model::directory::{Principal, SessionEndCause, SessionLimitAction, SessionListEntry};
 use sojourn_model::session::{Key, SecretHash, VersionVector};
 use sojourn_storage::engine::{Committed, ExecuteOptions};
 
 use super::PrincipalLoadScope;
 use super::session_limit::excess_session_count;
 use crate::coordinator::validity::revoked_by_principal_error;
-use crate::coordinator::write::{WritePlan, login_principal};
+use crate::coordinator::write::{WritePlan, principal_set_by_command};
 use crate::coordinator::{Coordinator, Deadline, ResolvedWriteOptions, SessionTarget, check_principal};
 
 /// The maximum length of a device name, in bytes.
@@ -64,7 +64,10 @@ pub struct PendingEviction {
 }
 
 impl PendingEviction {
-    pub(in crate::coordinator) fn new(locator: PrincipalLocator<'_>, principal_changes: Changes) -> Self {
+    pub(in crate::coordinator) fn new(
+        locator: PrincipalRecordLocator<'_>,
+        principal_changes: Changes,
+    ) -> Self {
         Self {
             namespace: locator.namespace.to_owned(),
             principal: locator.principal.to_owned(),
@@ -78,12 +81,12 @@ pub(in crate::coordinator) fn check_device_name(device: &str) -> Result<(), Fail
         return Ok(());
     }
     Err(Failure::invalid_field("changes.device", "at most 128 bytes long, with no NUL byte")
-        .with("actual", device.len()))
+        .with_metadata("actual", device.len()))
 }
 
 /// Chooses how much of a principal's (user's) data to load for a login or logout. The whole session list is
 /// loaded only if there is a session limit to enforce, and that limit keeps the list short.
-fn load_scope_for_login(key: Key, sessions_max: usize) -> PrincipalLoadScope {
+fn choose_load_scope_for_login(key: Key, sessions_max: usize) -> PrincipalLoadScope {
     if sessions_max > 0 { PrincipalLoadScope::Full } else { PrincipalLoadScope::SingleSession(key) }
 }
 
@@ -138,7 +141,7 @@ impl Coordinator {
         login: &PendingLogin,
         deadline: Deadline,
     ) -> Result<VersionVector, Failure> {
-        let name = login_principal(&login.command).unwrap_or_default();
+        let name = principal_set_by_command(&login.command).unwrap_or_default();
         if !name.is_empty() {
             // If other requests rejected this name, a global logout of the principal would be impossible.
             check_principal(name)?;
@@ -178,7 +181,7 @@ impl Coordinator {
             .load_principal_with_scope(
                 namespace,
                 name,
-                load_scope_for_login(session_key, sessions_max),
+                choose_load_scope_for_login(session_key, sessions_max),
                 now_ms,
             )
             .await?;
@@ -186,16 +189,17 @@ impl Coordinator {
             principal.sessions_newest_first(now_ms).partition(|entry| entry.key == session_key);
         // Entries of expired or revoked sessions still count toward the limit, so remove those before
         // rejecting the login or evicting a valid session.
-        let stale_keys =
-            self.find_stale_entries(&principal, name, &policy, &other_entries, now_ms, deadline).await;
-        if policy.on_sessions_max() == OnSessionsMax::Refuse
+        let stale_keys = self
+            .find_stale_session_list_entries(&principal, name, &policy, &other_entries, now_ms, deadline)
+            .await;
+        if policy.session_limit_action() == SessionLimitAction::Refuse
             && stale_keys.len() < excess_session_count(&policy, other_entries.len())
         {
             let message = "the principal has reached the session limit of the namespace's policy";
             let failure = Failure::new(Reason::TooManySessions, message);
             return Err(failure
-                .with("limit", sessions_max)
-                .with("actual", other_entries.len() - stale_keys.len() + 1));
+                .with_metadata("limit", sessions_max)
+                .with_metadata("actual", other_entries.len() - stale_keys.len() + 1));
         }
         // A step-up without a device name keeps the device of the previous login.
         let device = match existing_entries.first() {
@@ -204,7 +208,7 @@ impl Coordinator {
         };
         let region = self.router.region().into();
         let entry = SessionListEntry {
-            login_ms: principal.next_login_ms(now_ms),
+            login_ms: principal.next_login_time_ms(now_ms),
             key: session_key,
             deadline_ms: absolute_deadline_ms,
             region,
@@ -212,7 +216,7 @@ impl Coordinator {
         };
         let changes = principal.record_login(&entry, sessions_max, &stale_keys, now_ms);
         self.write_session_list(namespace, name, changes, deadline).await?;
-        Ok(principal.revocation_vector())
+        Ok(principal.global_logout_vector())
     }
 
     /// Copies a session's entry into the current session list of its principal (user). A new list is started
@@ -231,7 +235,7 @@ impl Coordinator {
                 self.engine.trusted_wall_ms()?,
             )
             .await?;
-        let Some(changes) = principal.relist_session(session_key) else { return Ok(()) };
+        let Some(changes) = principal.renew_session_list_entry(session_key) else { return Ok(()) };
         self.write_session_list(namespace, name, changes, deadline).await
     }
 
@@ -291,11 +295,12 @@ impl Coordinator {
         let SessionListEntryId { namespace, principal: name, session_key } = listing;
         let Ok(now_ms) = self.engine.trusted_wall_ms() else { return };
         let Ok(policy) = self.load_policy(namespace).await else { return };
-        let scope = load_scope_for_login(*session_key, policy.sessions_max());
+        let scope = choose_load_scope_for_login(*session_key, policy.sessions_max());
         let Ok(principal) = self.load_principal_with_scope(namespace, name, scope, now_ms).await else {
             return;
         };
-        let Some(changes) = principal.unlist_session(session_key, policy.sessions_max(), now_ms) else {
+        let Some(changes) = principal.remove_session_list_entry(session_key, policy.sessions_max(), now_ms)
+        else {
             return;
         };
         let result =
@@ -320,8 +325,8 @@ impl Coordinator {
     ) -> Result<Committed, Failure> {
         let now_ms = self.engine.trusted_wall_ms()?;
         let (key, expires_at_ms) =
-            self.global_records.principal_locator(namespace, principal).current_record(now_ms);
-        let timeout_ms = expires_at_ms.saturating_sub(now_ms).max(PERIOD_MS);
+            self.global_records.principal_locator(namespace, principal).current_key_and_deadline_ms(now_ms);
+        let timeout_ms = expires_at_ms.saturating_sub(now_ms).max(PRINCIPAL_RECORD_PERIOD_MS);
         let changes = Principal::with_principal_name(changes, principal);
         let create = Create {
             namespace: Arc::from(namespace),
@@ -337,7 +342,7 @@ impl Coordinator {
         &self,
         key: Key,
         create: Create,
-        ResolvedWriteOptions { client_options, session_limits, needs_receipt, .. }: ResolvedWriteOptions,
+        ResolvedWriteOptions { client_options, session_limits, needs_revocation_receipt, .. }: ResolvedWriteOptions,
         deadline: Deadline,
     ) -> Result<Committed, Failure> {
         let target =
@@ -345,8 +350,8 @@ impl Coordinator {
         let resolved_options = || ResolvedWriteOptions {
             client_options: client_options.clone(),
             session_limits: session_limits.clone(),
-            needs_receipt,
-            is_new_key: false,
+            needs_revocation_receipt,
+            is_newly_generated_id: false,
         };
         let update = || Command::Update(Update { changes: create.changes.clone(), ..Update::default() });
         match self.write_without_validity_check(target, update(), resolved_options(), deadline).await {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use sojourn_base::status::Failure;
-use sojourn_model::directory::period::PrincipalLocator;
+use sojourn_model::directory::period::PrincipalRecordLocator;
 use sojourn_model::directory::{Policy, Principal};
 use sojourn_model::session::epoch::contains_any_logout;
 use sojourn_model::session::{DecodeError, DecodeLimits, Key, SecretHash, Session, SessionLimits};
@@ -89,8 +89,8 @@ impl GlobalRecordReader {
         &'a self,
         namespace: &'a str,
         principal: &'a str,
-    ) -> PrincipalLocator<'a> {
-        PrincipalLocator { secret: &self.record_key_secret, namespace, principal }
+    ) -> PrincipalRecordLocator<'a> {
+        PrincipalRecordLocator { secret: &self.record_key_secret, namespace, principal }
     }
 
     /// Returns the key of the record that stores a namespace's policy.
@@ -103,7 +103,7 @@ impl GlobalRecordReader {
     /// records that can still affect a live session.
     pub(in crate::coordinator) fn try_get_principal(
         &self,
-        locator: PrincipalLocator<'_>,
+        locator: PrincipalRecordLocator<'_>,
         scope: PrincipalLoadScope,
         now_ms: u64,
         loaded: &LoadedRecords,
@@ -144,7 +144,7 @@ impl GlobalRecordReader {
         }
         Ok(match periods.len() {
             0 | 1 => periods.pop(),
-            _ => Some(Arc::new(Principal::merged(periods.iter().map(|principal| &**principal)))),
+            _ => Some(Arc::new(Principal::merge_all(periods.iter().map(|principal| &**principal)))),
         })
     }
 
@@ -157,14 +157,14 @@ impl GlobalRecordReader {
     ) -> Attempt<Arc<EffectivePolicy>> {
         let filter = self.engine.global_partition_filter();
         let is_current = |cached: &&Arc<EffectivePolicy>| {
-            filter.record_revision(&cached.policy_record_key) == cached.policy_record_revision
+            filter.revision_for_key(&cached.policy_record_key) == cached.policy_record_revision
         };
         if let Some(cached) = self.effective_policies.read().get(namespace).filter(is_current) {
             return Ok(Arc::clone(cached));
         }
         let key = self.policy_key(namespace);
         // Get the revision before reading the record, so that the next request notices a concurrent change.
-        let revision = filter.record_revision(&key);
+        let revision = filter.revision_for_key(&key);
         let Some(state) = self.engine.try_read_encoded_state(key) else {
             // The request's copy may be older than the revision, so it is not cached.
             return Ok(self.build_effective_policy(

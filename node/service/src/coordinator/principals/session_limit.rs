@@ -12,11 +12,11 @@ use crate::coordinator::{Coordinator, Deadline, DenialReason};
 /// How long after a login the session may be in its user's session list although the session's record does
 /// not exist, in milliseconds. After that, the list entry counts as stale. The grace period is needed because
 /// the entry is written before the record, and may also replicate first.
-const MISSING_SESSION_GRACE_MS: u64 = 60_000;
+const ORPHANED_LIST_ENTRY_GRACE_MS: u64 = 60_000;
 
 /// The maximum number of a user's sessions that one login checks, in search of expired or revoked sessions
 /// that still count toward the session limit.
-const ENTRIES_CHECKED_PER_LOGIN_MAX: usize = 64;
+const SESSIONS_CHECKED_PER_LOGIN_MAX: usize = 64;
 
 /// Returns how many of a principal's existing sessions must be removed so that one more fits within the
 /// session limit.
@@ -33,7 +33,7 @@ impl Coordinator {
     ///
     /// A session that has expired on this replica may still be in use in an unreachable region. It is
     /// returned anyway, because the alternative is to evict a session that is known to be valid.
-    pub(super) async fn find_stale_entries(
+    pub(super) async fn find_stale_session_list_entries(
         &self,
         principal: &Principal,
         name: &str,
@@ -46,12 +46,12 @@ impl Coordinator {
         let until = self.env.clock.monotonic() + deadline.remaining_wait_time(&*self.env.clock) / 4;
         let excess_count = excess_session_count(policy, listed.len());
         let mut stale_keys = Vec::new();
-        for entry in listed.iter().rev().take(ENTRIES_CHECKED_PER_LOGIN_MAX) {
+        for entry in listed.iter().rev().take(SESSIONS_CHECKED_PER_LOGIN_MAX) {
             if stale_keys.len() >= excess_count {
                 break;
             }
             let wait = until.saturating_sub(self.env.clock.monotonic());
-            if self.is_stale_entry(principal, name, policy, entry, now_ms, wait).await {
+            if self.is_stale_session_list_entry(principal, name, policy, entry, now_ms, wait).await {
                 stale_keys.push(entry.key);
             }
         }
@@ -60,7 +60,7 @@ impl Coordinator {
 
     /// Returns whether a listed session has expired, was revoked or no longer exists. Returns `false` if this
     /// node cannot tell.
-    async fn is_stale_entry(
+    async fn is_stale_session_list_entry(
         &self,
         principal: &Principal,
         name: &str,
@@ -73,7 +73,7 @@ impl Coordinator {
             return false;
         };
         let Some(state) = found else {
-            return now_ms > entry.login_ms.saturating_add(MISSING_SESSION_GRACE_MS);
+            return now_ms > entry.login_ms.saturating_add(ORPHANED_LIST_ENTRY_GRACE_MS);
         };
         let Ok(mut view) = SessionView::open(&state, &self.decode_limits) else { return false };
         match check_record_validity(&mut view, AccessKind::InspectByKey, policy, now_ms) {
@@ -83,7 +83,7 @@ impl Coordinator {
             Ok(Ok(valid)) => valid.auth.is_some_and(|auth| {
                 auth.principal == name
                     && principal
-                        .end_cause_given_seen_logouts(&entry.key, &auth.seen_global_logouts, 0, now_ms)
+                        .session_end_cause_given_logouts(&entry.key, &auth.seen_global_logouts, 0, now_ms)
                         .is_some()
             }),
         }

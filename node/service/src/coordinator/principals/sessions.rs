@@ -13,7 +13,8 @@ use sojourn_replication::{Consistency, PossiblyStaleDenial};
 use crate::coordinator::validation::{check_namespace, check_principal, check_revocation_reason};
 use crate::coordinator::validity::{AccessKind, check_record_validity};
 use crate::coordinator::{
-    Coordinator, Deadline, Receipt, ReceiptWait, ResolvedWriteOptions, SessionTarget, WriteOptions,
+    Coordinator, Deadline, ResolvedWriteOptions, RevocationReceipt, RevocationWaitOptions, SessionTarget,
+    WriteOptions,
 };
 
 /// Identifies a principal by its namespace and name.
@@ -111,7 +112,7 @@ impl Coordinator {
         };
         let Some(auth) = valid.auth.filter(|auth| auth.principal == name.principal) else { return Ok(None) };
         if principal
-            .end_cause_given_seen_logouts(
+            .session_end_cause_given_logouts(
                 &entry.key,
                 &auth.seen_global_logouts,
                 policy.sessions_max(),
@@ -166,16 +167,16 @@ impl Coordinator {
         key: Key,
         reason: &str,
         options: WriteOptions,
-        wait: ReceiptWait,
+        wait: RevocationWaitOptions,
         deadline: Deadline,
-    ) -> Result<Receipt, Failure> {
+    ) -> Result<RevocationReceipt, Failure> {
         name.validate()?;
         check_revocation_reason(reason)?;
         let now_ms = self.engine.trusted_wall_ms()?;
         let mut principal = self.load_principal(name.namespace, name.principal, now_ms).await?;
         // The login may have happened on another node and not have replicated yet.
         if !principal.is_listed(&key, now_ms) {
-            self.look_up_login(name, &key, now_ms, deadline).await?;
+            self.look_up_login_on_replicas(name, &key, now_ms, deadline).await?;
             let now_ms = self.engine.trusted_wall_ms()?;
             principal = self.load_principal(name.namespace, name.principal, now_ms).await?;
         }
@@ -188,7 +189,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// No replica lists the login, or the lookup could not be completed.
-    async fn look_up_login(
+    async fn look_up_login_on_replicas(
         &self,
         name: PrincipalName<'_>,
         session: &Key,
@@ -196,8 +197,10 @@ impl Coordinator {
         deadline: Deadline,
     ) -> Result<(), Failure> {
         self.engine.check_writable()?;
-        let (record, _) =
-            self.global_records.principal_locator(name.namespace, name.principal).current_record(now_ms);
+        let (record, _) = self
+            .global_records
+            .principal_locator(name.namespace, name.principal)
+            .current_key_and_deadline_ms(now_ms);
         let is_unlisted = || async {
             let trusted_ms = self.engine.trusted_wall_ms().ok()?;
             let principal = self.load_principal(name.namespace, name.principal, trusted_ms).await.ok()?;
@@ -208,7 +211,11 @@ impl Coordinator {
         let login = (record, SecretHash(session.0));
         Ok(self
             .lookups
-            .verify_denial_with_replicas(login, deadline.remaining_wait_time(&*self.env.clock), is_unlisted)
+            .recheck_rejected_session_on_replicas(
+                login,
+                deadline.remaining_wait_time(&*self.env.clock),
+                is_unlisted,
+            )
             .await?)
     }
 
@@ -222,9 +229,9 @@ impl Coordinator {
         name: PrincipalName<'_>,
         exempt_session: Option<Key>,
         options: WriteOptions,
-        wait: ReceiptWait,
+        wait: RevocationWaitOptions,
         deadline: Deadline,
-    ) -> Result<Receipt, Failure> {
+    ) -> Result<RevocationReceipt, Failure> {
         name.validate()?;
         let logout_id = self.env.rng.with(|rng| rng.random());
         let now_ms = self.engine.trusted_wall_ms()?;
@@ -241,20 +248,23 @@ impl Coordinator {
         name: PrincipalName<'_>,
         changes: Changes,
         client_options: WriteOptions,
-        wait: ReceiptWait,
+        wait: RevocationWaitOptions,
         deadline: Deadline,
-    ) -> Result<Receipt, Failure> {
+    ) -> Result<RevocationReceipt, Failure> {
         let awaited_regions = self.resolve_awaited_regions(wait, self.global_partition())?;
         let client_options = self.resolve_write_options(name.namespace, client_options).await?;
-        let resolved_options =
-            ResolvedWriteOptions { client_options, needs_receipt: true, ..ResolvedWriteOptions::default() };
+        let resolved_options = ResolvedWriteOptions {
+            client_options,
+            needs_revocation_receipt: true,
+            ..ResolvedWriteOptions::default()
+        };
         let committed = self
             .update_principal(name.namespace, name.principal, changes, resolved_options, deadline)
             .await?;
         Ok(self
-            .wait_for_receipt(
+            .wait_for_revocation_receipt(
                 self.global_partition(),
-                &committed.receipt_vector(),
+                &committed.vector_required_for_confirmation(),
                 &awaited_regions,
                 deadline,
             )
@@ -282,9 +292,9 @@ impl Coordinator {
         key: Key,
         reason: &str,
         options: WriteOptions,
-        wait: ReceiptWait,
+        wait: RevocationWaitOptions,
         deadline: Deadline,
-    ) -> Result<Receipt, Failure> {
+    ) -> Result<RevocationReceipt, Failure> {
         self.revoke_principal_session(name, key, reason, options, wait, deadline).await
     }
 
@@ -295,9 +305,9 @@ impl Coordinator {
         name: PrincipalName<'_>,
         exempt_session: Option<Key>,
         options: WriteOptions,
-        wait: ReceiptWait,
+        wait: RevocationWaitOptions,
         deadline: Deadline,
-    ) -> Result<Receipt, Failure> {
+    ) -> Result<RevocationReceipt, Failure> {
         self.revoke_all_sessions(name, exempt_session, options, wait, deadline).await
     }
 }

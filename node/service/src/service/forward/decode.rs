@@ -7,7 +7,7 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_replication::RegionCoverage;
 
 use crate::coordinator::{
-    LiveSession, OperationOutcome, ReadResult, Receipt, RegionStaleness, RevokeResult, WriteResult,
+    LiveSession, OperationOutcome, ReadResult, RegionStaleness, RevocationReceipt, RevokeResult, WriteResult,
 };
 use crate::service::SessionResponse;
 
@@ -42,19 +42,25 @@ pub fn decode_response(reply: Reply) -> Result<SessionResponse, Failure> {
             session: updated,
             causal_token,
             replica_id,
-            expires_after_ms,
+            expires_after_ms: expires_after_last_use_ms,
         }) => {
             let session_key = session_key_or_zeros(updated.as_ref());
             let written = WriteResult {
                 session: updated.map(decode_session),
                 causal_token,
                 expires_at_ms: 0,
-                expires_after_ms,
+                expires_after_last_use_ms,
             };
             (OperationOutcome::Updated(written), session_key, replica_id, String::new())
         }
-        Reply::Touch(pb::TouchResponse { expires_at_ms, causal_token, replica_id, expires_after_ms }) => {
-            let written = WriteResult { session: None, causal_token, expires_at_ms, expires_after_ms };
+        Reply::Touch(pb::TouchResponse {
+            expires_at_ms,
+            causal_token,
+            replica_id,
+            expires_after_ms: expires_after_last_use_ms,
+        }) => {
+            let written =
+                WriteResult { session: None, causal_token, expires_at_ms, expires_after_last_use_ms };
             (OperationOutcome::Touched(written), session_key_or_zeros(None), replica_id, String::new())
         }
         Reply::Rotate(pb::RotateResponse {
@@ -136,7 +142,7 @@ fn decode_auth(auth: pb::AuthBlock) -> AuthBlock {
     }
 }
 
-fn decode_receipt(receipt: Option<pb::Receipt>) -> Receipt {
+fn decode_receipt(receipt: Option<pb::Receipt>) -> RevocationReceipt {
     let pb::Receipt { regions, token } = receipt.unwrap_or_default();
     let regions = regions.into_iter().map(|region| {
         let coverage = RegionCoverage {
@@ -146,5 +152,5 @@ fn decode_receipt(receipt: Option<pb::Receipt>) -> Receipt {
         };
         (region.region, coverage)
     });
-    Receipt { regions: regions.collect(), token }
+    RevocationReceipt { regions: regions.collect(), token }
 }

@@ -8,7 +8,7 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
-use crate::coordinator::{ReadOptions, ReceiptWait, SessionOperation, WriteOptions};
+use crate::coordinator::{ReadOptions, RevocationWaitOptions, SessionOperation, WriteOptions};
 
 /// Encodes an operation as the request that a gRPC client would send.
 pub fn encode_request(namespace: &str, session_id: &str, operation: &SessionOperation) -> Call {
@@ -68,13 +68,13 @@ pub fn encode_request(namespace: &str, session_id: &str, operation: &SessionOper
             session_id,
             reason: revoke.reason.clone(),
             options: Some(encode_write_options(&revoke.options)),
-            wait: Some(encode_receipt_wait(&revoke.wait)),
+            wait: Some(encode_revocation_wait_options(&revoke.wait)),
         }),
         SessionOperation::GetReceipt(query) => Call::Receipt(pb::ReceiptRequest {
             namespace,
             session_id,
             token: query.token.clone(),
-            wait: Some(encode_receipt_wait(&query.regions_to_await)),
+            wait: Some(encode_revocation_wait_options(&query.regions_to_await)),
         }),
     }
 }
@@ -116,7 +116,7 @@ fn encode_consistency(level: Option<Consistency>) -> pb::Consistency {
     }
 }
 
-fn encode_receipt_wait(wait: &ReceiptWait) -> pb::ReceiptWait {
+fn encode_revocation_wait_options(wait: &RevocationWaitOptions) -> pb::ReceiptWait {
     pb::ReceiptWait { all: wait.all, regions: wait.regions.clone() }
 }
 

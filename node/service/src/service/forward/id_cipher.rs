@@ -28,23 +28,23 @@ impl SessionIdCipher {
 
     /// Encrypts the session IDs in a request, in place.
     pub(crate) fn encrypt_request(&self, request: &mut Call) {
-        request_ids_mut(request).for_each(|id| self.encrypt_id(id));
+        session_ids_in_request_mut(request).for_each(|id| self.encrypt_id(id));
     }
 
     /// Decrypts the session IDs in a request, in place. An ID that cannot be decrypted is left unchanged, and
     /// is later rejected like any other invalid ID.
     pub fn decrypt_request(&self, request: &mut Call) {
-        request_ids_mut(request).for_each(|id| self.decrypt_id(id));
+        session_ids_in_request_mut(request).for_each(|id| self.decrypt_id(id));
     }
 
     /// Encrypts the new session ID in the reply to a create or rotate request, in place.
     pub fn encrypt_reply(&self, reply: &mut Reply) {
-        reply_id_mut(reply).into_iter().for_each(|id| self.encrypt_id(id));
+        session_id_in_reply_mut(reply).into_iter().for_each(|id| self.encrypt_id(id));
     }
 
     /// Decrypts the new session ID in the reply to a create or rotate request, in place.
     pub(crate) fn decrypt_reply(&self, reply: &mut Reply) {
-        reply_id_mut(reply).into_iter().for_each(|id| self.decrypt_id(id));
+        session_id_in_reply_mut(reply).into_iter().for_each(|id| self.decrypt_id(id));
     }
 
     fn encrypt_id(&self, id: &mut String) {
@@ -89,7 +89,7 @@ fn fixed_nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }
 
-fn request_ids_mut(call: &mut Call) -> impl Iterator<Item = &mut String> {
+fn session_ids_in_request_mut(call: &mut Call) -> impl Iterator<Item = &mut String> {
     let (single_id, batch_ids) = match call {
         Call::Create(request) => (Some(&mut request.adopted_session_id), None),
         Call::Get(request) => (Some(&mut request.session_id), None),
@@ -103,7 +103,7 @@ fn request_ids_mut(call: &mut Call) -> impl Iterator<Item = &mut String> {
     single_id.into_iter().chain(batch_ids.into_iter().flatten())
 }
 
-fn reply_id_mut(reply: &mut Reply) -> Option<&mut String> {
+fn session_id_in_reply_mut(reply: &mut Reply) -> Option<&mut String> {
     match reply {
         Reply::Create(response) => Some(&mut response.session_id),
         Reply::Rotate(response) => Some(&mut response.session_id),

@@ -61,7 +61,7 @@ impl Service {
             in_flight.extend(next.map(send_to));
             let hedge_delay = next
                 .filter(|_| is_idempotent(operation))
-                .map(|replica| self.replication.suspicion_timeout(replica));
+                .map(|replica| self.replication.failure_suspicion_timeout(replica));
             let (replica, outcome) = tokio::select! {
                 completed = in_flight.next() => match completed {
                     Some(completed) => completed,

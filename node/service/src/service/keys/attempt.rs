@@ -9,25 +9,28 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 use sojourn_base::telemetry::Method;
-use sojourn_model::command::{Command, KeyAction, KeyWrite};
+use sojourn_model::command::{Command, RedisKeyAction, RedisKeyWrite};
 use sojourn_model::directory::period;
 use sojourn_model::session::{Key, SessionView};
 use sojourn_replication::{Consistency, RegionOwnershipView};
 use tokio::sync::SemaphorePermit;
 
 use super::write::{ApplyOutcome, method_for_write};
-use super::{KeyAccess, KeyLimits, KeyRequestContext, KeyService, KeyStatus, KeyView, UnacknowledgedWrites};
+use super::{
+    KeyLimits, KeyRequestContext, KeyStatus, RedisKeyAccessMode, RedisKeyService, RedisKeyView,
+    UnacknowledgedWrites,
+};
 use crate::access::Role;
 use crate::coordinator::{Attempt, AttemptError, RedisKeyPolicy};
 use crate::service::Permit;
 
 /// The reason why a single-key request cannot complete on the fast path. The attempt has changed nothing,
-/// even if it called the command's handler. [`KeyService::execute_transaction`] continues the request.
+/// even if it called the command's handler. [`RedisKeyService::execute_transaction`] continues the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlowPathReason {
     /// This node has no lease (time-limited permission) to read or write the key's partition. The request
     /// must wait for one, or go to the partition's owner.
-    NoLease,
+    NoPartitionLease,
     /// A transaction holds the key's lock.
     KeyLocked,
     /// A record or principal must be loaded from disk, or the log is full.
@@ -55,7 +58,7 @@ const METRIC_METHOD_LABELS: [Method; 5] =
 /// namespace's policy and this node's partition leases. It contains a lock guard, so it must not be held
 /// across an `await`.
 pub struct FastPathBatch<'k> {
-    service: &'k KeyService,
+    service: &'k RedisKeyService,
     region_view: RwLockReadGuard<'k, RegionOwnershipView>,
     policy: RedisKeyPolicy,
     context: KeyRequestContext<'k>,
@@ -69,19 +72,19 @@ pub struct FastPathBatch<'k> {
     request_counts_by_method: [u32; METRIC_METHOD_LABELS.len()],
 }
 
-impl KeyService {
+impl RedisKeyService {
     /// Starts a batch of fast-path requests. Returns `None` if this node is not ready, or if the namespace's
     /// policy is not in memory.
     pub fn begin_batch<'k>(&'k self, namespace: &'k str) -> Option<FastPathBatch<'k>> {
         let started_at = self.monotonic_now();
         let now_ms = self.coordinator.wall_ms_if_ready().ok()?;
         let policy = self.coordinator.key_policy_if_in_memory(namespace)?;
-        let region_view = self.replication.region_view(started_at);
+        let region_view = self.replication.region_ownership_view(started_at);
         let context = KeyRequestContext {
             namespace,
             now_ms,
             limits: KeyLimits::from_policy(&policy),
-            may_have_unreachable_keys: region_view.keys_may_exist_elsewhere(),
+            keys_may_exist_on_other_nodes: region_view.redis_keys_may_exist_on_other_nodes(),
         };
         Some(FastPathBatch {
             service: self,
@@ -119,9 +122,9 @@ impl FastPathBatch<'_> {
         &mut self,
         permit: &Permit<'_>,
         key: Key,
-        access: KeyAccess,
+        access: RedisKeyAccessMode,
         unacknowledged: &mut UnacknowledgedWrites,
-        handler: impl FnOnce(&mut KeyView<'_>, &KeyRequestContext<'_>) -> Option<KeyWrite>,
+        handler: impl FnOnce(&mut RedisKeyView<'_>, &KeyRequestContext<'_>) -> Option<RedisKeyWrite>,
     ) -> Attempt<(), SlowPathReason> {
         debug_assert_eq!(permit.namespace(), self.context.namespace);
         permit.require_role(if access.may_write { Role::App } else { Role::Read })?;
@@ -138,14 +141,14 @@ impl FastPathBatch<'_> {
     fn attempt_read(
         &self,
         key: Key,
-        access: KeyAccess,
-        handler: impl FnOnce(&mut KeyView<'_>, &KeyRequestContext<'_>) -> Option<KeyWrite>,
+        access: RedisKeyAccessMode,
+        handler: impl FnOnce(&mut RedisKeyView<'_>, &KeyRequestContext<'_>) -> Option<RedisKeyWrite>,
     ) -> Attempt<Method, SlowPathReason> {
         if !self
             .region_view
             .may_read_locally(self.service.coordinator.engine.partition(&key), self.started_at)
         {
-            return Err(AttemptError::MustWait(SlowPathReason::NoLease));
+            return Err(AttemptError::MustWait(SlowPathReason::NoPartitionLease));
         }
         self.with_key_view(key, access, |key_view| drop(handler(key_view, &self.context)))?;
         Ok(Method::Get)
@@ -155,16 +158,16 @@ impl FastPathBatch<'_> {
         &mut self,
         permit: &Permit<'_>,
         key: Key,
-        access: KeyAccess,
+        access: RedisKeyAccessMode,
         unacknowledged: &mut UnacknowledgedWrites,
-        handler: impl FnOnce(&mut KeyView<'_>, &KeyRequestContext<'_>) -> Option<KeyWrite>,
+        handler: impl FnOnce(&mut RedisKeyView<'_>, &KeyRequestContext<'_>) -> Option<RedisKeyWrite>,
     ) -> Attempt<Method, SlowPathReason> {
         let service = self.service;
         if !self.region_view.may_write_locally(service.coordinator.engine.partition(&key), self.last_write_at)
         {
-            return Err(AttemptError::MustWait(SlowPathReason::NoLease));
+            return Err(AttemptError::MustWait(SlowPathReason::NoPartitionLease));
         }
-        if !service.are_generations_enabled() {
+        if !service.is_data_format_upgraded() {
             return Err(AttemptError::MustWait(SlowPathReason::LegacyFormat));
         }
         // A key that is created before the flush's cutoff time would be flushed too.
@@ -174,14 +177,15 @@ impl FastPathBatch<'_> {
         if self.in_flight_slot.is_none() {
             self.in_flight_slot = Some(service.coordinator.acquire_in_flight_slot()?);
         }
-        let plan_write = |key_view: &mut KeyView<'_>| {
+        let plan_write = |key_view: &mut RedisKeyView<'_>| {
             let logged_in = key_view.live_key.as_ref().filter(|live| !live.principal.is_empty());
             let has_principal = logged_in.is_some();
-            let needs_listing_renewal =
-                logged_in.is_some_and(|live| period::needs_relisting(&live.record_view, self.context.now_ms));
+            let needs_listing_renewal = logged_in.is_some_and(|live| {
+                period::needs_new_session_list_entry(&live.record_view, self.context.now_ms)
+            });
             let write = handler(key_view, &self.context);
             let changes_session_list = write.as_ref().is_some_and(|write| {
-                let ends_login = has_principal && !matches!(write.action, KeyAction::Update);
+                let ends_login = has_principal && !matches!(write.action, RedisKeyAction::Update);
                 write.changes.set_auth.is_some() || ends_login || needs_listing_renewal
             });
             // Updating a session list is a separate write that may wait, so leave it to the slow path.
@@ -193,18 +197,19 @@ impl FastPathBatch<'_> {
         };
         let write = || {
             let Some(write) = self.with_key_view(key, access, plan_write)?? else {
-                service.track_earlier_writes(key, unacknowledged);
+                service.add_last_write_to_unacknowledged(key, unacknowledged);
                 return Ok(Method::Get);
             };
             let method = method_for_write(&write);
             let entry = service.authorize_write(permit, key, &write)?;
-            let applied = service.apply_write(key, &Command::Key(write), &self.policy, unacknowledged);
+            let applied =
+                service.apply_write(key, &Command::WriteRedisKey(write), &self.policy, unacknowledged);
             let failure = match applied {
                 Ok(ApplyOutcome::Written) => None,
                 Ok(ApplyOutcome::WouldBlock) => {
                     return Err(AttemptError::MustWait(SlowPathReason::NeedsDiskIo));
                 }
-                Ok(ApplyOutcome::Superseded) => {
+                Ok(ApplyOutcome::KeyDeletedOrRecreated) => {
                     return Err(AttemptError::MustWait(SlowPathReason::NeedsReplicaQuery));
                 }
                 Err(failure) => Some(failure),
@@ -219,7 +224,7 @@ impl FastPathBatch<'_> {
             .run_if_unlocked(key, write)
             .ok_or(AttemptError::MustWait(SlowPathReason::KeyLocked))??;
         self.last_write_at = service.monotonic_now();
-        unacknowledged.detect_lost_ownership(&self.region_view, self.last_write_at);
+        unacknowledged.flag_if_ownership_may_be_lost(&self.region_view, self.last_write_at);
         Ok(method)
     }
 
@@ -229,8 +234,8 @@ impl FastPathBatch<'_> {
     fn with_key_view<T>(
         &self,
         key: Key,
-        access: KeyAccess,
-        handler: impl FnOnce(&mut KeyView<'_>) -> T,
+        access: RedisKeyAccessMode,
+        handler: impl FnOnce(&mut RedisKeyView<'_>) -> T,
     ) -> Attempt<T, SlowPathReason> {
         let coordinator = &self.service.coordinator;
         if access.needs_cross_region_lookup && self.policy.read_consistency() != Consistency::LocalOne {
@@ -244,21 +249,21 @@ impl FastPathBatch<'_> {
                 None if !self.service.id_secrets.alternate_secrets.is_empty() => {
                     return Err(AttemptError::MustWait(SlowPathReason::LegacyFormat));
                 }
-                None => KeyView::without_record(),
+                None => RedisKeyView::without_record(),
                 Some(record) => {
                     let mut view = SessionView::open(record, &coordinator.decode_limits)?;
                     let checked =
-                        coordinator.try_key_status(key, &mut view, &self.policy, self.context.now_ms);
+                        coordinator.try_get_key_status(key, &mut view, &self.policy, self.context.now_ms);
                     let (status, principal) =
                         checked.map_err(|error| error.map_wait(|_| SlowPathReason::NeedsDiskIo))?;
-                    KeyView::new(record, view, status, principal)
+                    RedisKeyView::new(record, view, status, principal)
                 }
             };
             match key_view.status {
                 KeyStatus::PartiallyReplicated => {
                     Err(AttemptError::MustWait(SlowPathReason::NeedsReplicaQuery))
                 }
-                _ if key_view.may_have_newer_legacy_record() => {
+                _ if key_view.may_be_stored_in_another_record() => {
                     Err(AttemptError::MustWait(SlowPathReason::LegacyFormat))
                 }
                 _ => Ok(handler(&mut key_view)),

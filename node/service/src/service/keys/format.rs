@@ -10,44 +10,46 @@ use std::time::Duration;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::Key;
 
-use super::KeyService;
+use super::RedisKeyService;
 use crate::coordinator::Deadline;
 
-const FORMAT_MARKER_NAMESPACE: &str = "sojourn";
+const FORMAT_UPGRADE_FLAG_NAMESPACE: &str = "sojourn";
 const FORMAT_UPGRADE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) fn data_format_marker_key(key_secret: &[u8; 32]) -> Key {
+pub(super) fn derive_format_upgrade_flag_key(key_secret: &[u8; 32]) -> Key {
     Key::global(key_secret, "feature", &["generations"])
 }
 
-impl KeyService {
-    pub(super) fn are_generations_enabled(&self) -> bool {
-        self.are_generations_enabled.load(Ordering::Relaxed)
+impl RedisKeyService {
+    pub(super) fn is_data_format_upgraded(&self) -> bool {
+        self.is_data_format_upgraded.load(Ordering::Relaxed)
     }
 
     /// Returns whether the cluster has upgraded to data format 6, the current format for Redis keys. A
     /// replicated flag record signals the upgrade. Each call looks for that record until it is found, and the
     /// result is then cached.
-    pub(super) async fn refresh_generations_enabled(&self) -> bool {
-        if !self.are_generations_enabled()
-            && matches!(self.coordinator.engine.read(self.data_format_marker_key).await, Ok(Some(_)))
+    pub(super) async fn refresh_data_format_upgraded_flag(&self) -> bool {
+        if !self.is_data_format_upgraded()
+            && matches!(self.coordinator.engine.read(self.format_upgrade_flag_key).await, Ok(Some(_)))
         {
-            self.replication.require_key_generation_support();
-            self.are_generations_enabled.store(true, Ordering::Relaxed);
+            self.replication.require_redis_key_generations();
+            self.is_data_format_upgraded.store(true, Ordering::Relaxed);
         }
-        self.are_generations_enabled()
+        self.is_data_format_upgraded()
     }
 
     /// Upgrades the cluster to data format 6, the current format for Redis keys, if every node supports it.
     /// Returns whether the cluster now uses that format.
-    pub(super) async fn try_enable_generations(&self, deadline: Deadline) -> Result<bool, Failure> {
-        if self.refresh_generations_enabled().await || !self.replication.all_peers_support_key_generations() {
-            return Ok(self.are_generations_enabled());
+    pub(super) async fn try_upgrade_data_format(&self, deadline: Deadline) -> Result<bool, Failure> {
+        if self.refresh_data_format_upgraded_flag().await
+            || !self.replication.peers_support_redis_key_generations()
+        {
+            return Ok(self.is_data_format_upgraded());
         }
         self.coordinator
-            .create_marker_record(self.data_format_marker_key, FORMAT_MARKER_NAMESPACE, deadline)
+            .create_cluster_flag_record(self.format_upgrade_flag_key, FORMAT_UPGRADE_FLAG_NAMESPACE, deadline)
             .await?;
-        Ok(self.refresh_generations_enabled().await)
+        Ok(self.refresh_data_format_upgraded_flag().await)
     }
 
     /// Upgrades the cluster to data format 6, the current format for Redis keys, retrying until every node
@@ -57,7 +59,7 @@ impl KeyService {
     /// unreachable at that write would keep the old format, and its deletes would lose to the other regions'
     /// writes in the new format.
     pub async fn upgrade_data_format(&self) {
-        let enable = |deadline| self.try_enable_generations(deadline);
+        let enable = |deadline| self.try_upgrade_data_format(deadline);
         while !matches!(self.coordinator.run_with_in_flight_slot(None, enable).await, Ok(true)) {
             tokio::time::sleep(FORMAT_UPGRADE_RETRY_INTERVAL).await;
         }
@@ -69,7 +71,7 @@ impl KeyService {
         &self,
         deadline: Deadline,
     ) -> Result<std::sync::Arc<sojourn_model::session::SessionLimits>, Failure> {
-        if self.try_enable_generations(deadline).await? {
+        if self.try_upgrade_data_format(deadline).await? {
             return Ok(self.engine_record_limits.clone());
         }
         let message =

@@ -10,7 +10,7 @@ use super::KeyStatus;
 pub(super) struct TransactionKeyState {
     pub(super) key_name: Bytes,
     pub(super) record_key: Key,
-    pub(super) legacy_search_result: Option<LegacySearchResult>,
+    pub(super) legacy_search_result: Option<LegacyRecordSearchResult>,
     /// The encoded record. Empty if the key has no record.
     pub(super) encoded_record: Bytes,
     pub(super) owner: PartitionOwner,
@@ -19,18 +19,18 @@ pub(super) struct TransactionKeyState {
 /// The result of searching for the record that currently stores a Redis key. The search is needed because the
 /// legacy data format (version 5) created a new, numbered record each time that a deleted or expired key was
 /// written again.
-pub(super) struct LegacySearchResult {
-    pub(super) legacy_generation: u32,
+pub(super) struct LegacyRecordSearchResult {
+    pub(super) legacy_record_number: u32,
     /// The hash of the record that the search found. If the record changes, its hash no longer matches, and
     /// the status and deadline in this result are out of date.
-    pub(super) record_version: u64,
+    pub(super) found_record_version: u64,
     /// The status of the key's newest legacy record, such as deleted or expired. Set only if the search found
     /// that all of the key's records have ended.
-    pub(super) last_ended_status: Option<KeyStatus>,
+    pub(super) status_if_no_record_is_live: Option<KeyStatus>,
     /// The latest expiry time that is allowed if the key is created again in a new legacy record, in
     /// milliseconds since the Unix epoch. The new record must not outlive the tombstones of the key's older
     /// records, because readers follow those tombstones to find it.
-    pub(super) absolute_deadline_ms_max: Option<u64>,
+    pub(super) new_record_deadline_ms_max: Option<u64>,
 }
 
 /// One record of a Redis key in the legacy data format (version 5). That format created a new, numbered

@@ -10,25 +10,25 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::command::{KeyAction, KeyWrite, TtlChange};
-use sojourn_model::session::retention::OPEN_ENDED_TIMEOUT_MS;
+use sojourn_model::command::{RedisKeyAction, RedisKeyWrite, TtlChange};
+use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
 use sojourn_model::session::{Generation, Key, ReplicaId, SessionView};
 use sojourn_model::step::REDIS_DELETE_REASON;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
-use super::key_state::{LegacyRecord, LegacySearchResult, TransactionKeyState};
-use super::owner_messages::{OwnerOperation, OwnerRequest, OwnerResponse};
+use super::key_state::{LegacyRecord, LegacyRecordSearchResult, TransactionKeyState};
+use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
 use super::record::record_version;
-use super::{KeyService, KeyStatus, name, wire};
+use super::{KeyStatus, RedisKeyService, name, wire};
 use crate::coordinator::{Deadline, RedisKeyPolicy};
 
 /// The maximum number of records for one Redis key in the legacy data format (version 5). That format created
 /// a new, numbered record each time that a deleted or expired key was written again.
-const LEGACY_GENERATIONS_MAX: u32 = 1 << 20;
+const LEGACY_RECORDS_PER_KEY_MAX: u32 = 1 << 20;
 
-impl KeyService {
+impl RedisKeyService {
     /// Finds the record that currently stores a Redis key, and saves the result in `key_state`. The legacy
     /// data format (version 5) created a new, numbered record each time that a deleted or expired key was
     /// written again.
@@ -38,21 +38,22 @@ impl KeyService {
     pub(super) async fn resolve_legacy_record(
         &self,
         namespace: &Arc<str>,
-        slot: &mut TransactionKeyState,
+        key_state: &mut TransactionKeyState,
         policy: &RedisKeyPolicy,
-        can_reuse_base: bool,
+        can_reuse_first_record: bool,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let find = |number| self.read_legacy_record(namespace, &slot.key_name, number, policy, deadline);
-        let resolution = |number, found: &LegacyRecord| LegacySearchResult {
-            legacy_generation: number,
-            record_version: record_version(&found.encoded_record),
-            last_ended_status: None,
-            absolute_deadline_ms_max: None,
+        let find = |number| self.read_legacy_record(namespace, &key_state.key_name, number, policy, deadline);
+        let resolution = |number, found: &LegacyRecord| LegacyRecordSearchResult {
+            legacy_record_number: number,
+            found_record_version: record_version(&found.encoded_record),
+            status_if_no_record_is_live: None,
+            new_record_deadline_ms_max: None,
         };
         let base = find(0).await?;
         let Some(base_until_ms) = base.retained_until_ms else {
-            (slot.record_key, slot.legacy_search_result) = (base.record_key, Some(resolution(0, &base)));
+            (key_state.record_key, key_state.legacy_search_result) =
+                (base.record_key, Some(resolution(0, &base)));
             return Ok(());
         };
         // A key's legacy records end in order. Double the number until a record has not ended, and then use a
@@ -69,18 +70,19 @@ impl KeyService {
             };
             let found = find(probe).await?;
             match found.retained_until_ms {
-                Some(_) if probe >= LEGACY_GENERATIONS_MAX && upper_bound.is_none() => {
+                Some(_) if probe >= LEGACY_RECORDS_PER_KEY_MAX && upper_bound.is_none() => {
                     break (probe, LegacyRecord { status: KeyStatus::NoRecord, ..found });
                 }
                 Some(until_ms) => (highest_ended, last) = (probe, (found.status, until_ms)),
                 None => upper_bound = Some((probe, found)),
             }
         };
-        let last_ended_status = Some(last.0);
-        (slot.record_key, slot.legacy_search_result) = match found.status {
-            KeyStatus::NoRecord if can_reuse_base => {
-                (base.record_key, Some(LegacySearchResult { last_ended_status, ..resolution(0, &base) }))
-            }
+        let status_if_no_record_is_live = Some(last.0);
+        (key_state.record_key, key_state.legacy_search_result) = match found.status {
+            KeyStatus::NoRecord if can_reuse_first_record => (
+                base.record_key,
+                Some(LegacyRecordSearchResult { status_if_no_record_is_live, ..resolution(0, &base) }),
+            ),
             KeyStatus::NoRecord if found.retained_until_ms.is_some() => {
                 return Err(Failure::new(
                     Reason::LimitExceeded,
@@ -88,12 +90,12 @@ impl KeyService {
                 ));
             }
             KeyStatus::NoRecord => {
-                let absolute_deadline_ms_max = Some(base_until_ms.min(last.1));
+                let new_record_deadline_ms_max = Some(base_until_ms.min(last.1));
                 (
                     found.record_key,
-                    Some(LegacySearchResult {
-                        last_ended_status,
-                        absolute_deadline_ms_max,
+                    Some(LegacyRecordSearchResult {
+                        status_if_no_record_is_live,
+                        new_record_deadline_ms_max,
                         ..resolution(number, &found)
                     }),
                 )
@@ -110,11 +112,11 @@ impl KeyService {
         &self,
         namespace: &Arc<str>,
         name: &[u8],
-        legacy_generation: u32,
+        record_number: u32,
         policy: &RedisKeyPolicy,
         deadline: Deadline,
     ) -> Result<LegacyRecord, Failure> {
-        let id = name::legacy_generation_id(name, legacy_generation);
+        let id = name::session_id_for_legacy_record(name, record_number);
         for secret in self.id_secrets.iter() {
             let record_key = Key::derive(secret, namespace, &id);
             let encoded_record = self.read_record(namespace, record_key, false, deadline).await?;
@@ -144,17 +146,17 @@ impl KeyService {
     pub(super) async fn send_to_legacy_node(
         &self,
         replica: ReplicaId,
-        request: OwnerRequest,
+        request: PartitionOwnerRequest,
         ids: &[String],
         deadline: Deadline,
-    ) -> Result<OwnerResponse, Failure> {
+    ) -> Result<PartitionOwnerResponse, Failure> {
         match request.operation {
-            OwnerOperation::Read { needs_cross_region_lookup, .. } => {
+            PartitionOwnerOperation::Read { needs_cross_region_lookup, .. } => {
                 let Some(key) = request.record_keys.first() else {
                     return Err(wire::malformed_message_error());
                 };
                 let Some(mut record) = self.replication.fetch_record(replica, *key).await else {
-                    return Ok(OwnerResponse::NotOwner);
+                    return Ok(PartitionOwnerResponse::NotOwner);
                 };
                 // A legacy node does not query other regions for a fetch. Do the lookup here instead, if this
                 // node is a replica.
@@ -163,30 +165,30 @@ impl KeyService {
                     && self.coordinator.router.serves_partition(self.coordinator.engine.partition(key))
                 {
                     let policy = self.coordinator.load_key_policy(&request.namespace).await?;
-                    self.coordinator.look_up_key(*key, &policy, true, deadline).await?;
+                    self.coordinator.fetch_key_from_replicas(*key, &policy, true, deadline).await?;
                     record = self.coordinator.load_key_record(*key, deadline).await?;
                 }
-                Ok(OwnerResponse::Records(vec![record]))
+                Ok(PartitionOwnerResponse::Records(vec![record]))
             }
-            OwnerOperation::Abort { .. } => Ok(OwnerResponse::Done),
-            OwnerOperation::Scan { .. } => Err(Failure::new(
+            PartitionOwnerOperation::Abort { .. } => Ok(PartitionOwnerResponse::Done),
+            PartitionOwnerOperation::Scan { .. } => Err(Failure::new(
                 Reason::NotYet,
                 "keys cannot be listed or counted until all nodes in the region are upgraded",
             )),
-            OwnerOperation::Commit(commit) => {
+            PartitionOwnerOperation::Commit(commit) => {
                 for (applied_count, (index, write)) in commit.writes.into_iter().enumerate() {
-                    let Some(id) = ids.get(index) else { return Ok(OwnerResponse::Conflict) };
+                    let Some(id) = ids.get(index) else { return Ok(PartitionOwnerResponse::Conflict) };
                     let is_unknown = commit.expected_versions.get(index) == Some(&record_version(&[]));
                     for session_request in build_legacy_requests(&request.namespace, id, write, is_unknown) {
                         // A rejection is safe to retry only while none of the earlier keys has been written.
                         match self.forward_to_legacy_node(replica, session_request, deadline).await? {
-                            OwnerResponse::Done => {}
+                            PartitionOwnerResponse::Done => {}
                             rejected if applied_count == 0 => return Ok(rejected),
                             _ => return Err(super::owner::partially_applied_error()),
                         }
                     }
                 }
-                Ok(OwnerResponse::Done)
+                Ok(PartitionOwnerResponse::Done)
             }
         }
     }
@@ -196,7 +198,7 @@ impl KeyService {
         replica: ReplicaId,
         mut request: Call,
         deadline: Deadline,
-    ) -> Result<OwnerResponse, Failure> {
+    ) -> Result<PartitionOwnerResponse, Failure> {
         let is_revocation = matches!(request, Call::Revoke(_));
         if self.replication.peer_supports_encrypted_session_ids(replica) {
             self.id_cipher.encrypt_request(&mut request);
@@ -204,8 +206,8 @@ impl KeyService {
         let timeout = deadline.remaining_wait_time(&*self.coordinator.env.clock);
         let failure = match self.replication.forward(replica, request, timeout).await {
             Ok(Reply::Error(error)) => Failure::from(error),
-            Ok(_) => return Ok(OwnerResponse::Done),
-            Err(error) if error.is_safe_to_retry() => return Ok(OwnerResponse::NotOwner),
+            Ok(_) => return Ok(PartitionOwnerResponse::Done),
+            Err(error) if error.is_safe_to_retry() => return Ok(PartitionOwnerResponse::NotOwner),
             Err(error) => {
                 return Err(Failure::new(
                     Reason::TimedOut,
@@ -214,11 +216,11 @@ impl KeyService {
             }
         };
         match failure.reason() {
-            Reason::ConsistencyNotReached => Ok(OwnerResponse::Done),
-            Reason::SessionNotFound if is_revocation => Ok(OwnerResponse::Done),
-            Reason::NoReplica => Ok(OwnerResponse::NotOwner),
+            Reason::ConsistencyNotReached => Ok(PartitionOwnerResponse::Done),
+            Reason::SessionNotFound if is_revocation => Ok(PartitionOwnerResponse::Done),
+            Reason::NoReplica => Ok(PartitionOwnerResponse::NotOwner),
             Reason::SessionExists | Reason::SessionRevoked | Reason::SessionNotFound => {
-                Ok(OwnerResponse::Conflict)
+                Ok(PartitionOwnerResponse::Conflict)
             }
             _ => Err(failure),
         }
@@ -227,7 +229,7 @@ impl KeyService {
 
 /// Translates a write to a Redis key into session requests for a node of the previous release. That node
 /// clamps the timeouts to the range that it supports.
-fn build_legacy_requests(namespace: &str, id: &str, write: KeyWrite, has_no_record: bool) -> Vec<Call> {
+fn build_legacy_requests(namespace: &str, id: &str, write: RedisKeyWrite, has_no_record: bool) -> Vec<Call> {
     let create = |idle_timeout_ms: u64, absolute_timeout_ms, changes| {
         Call::Create(pb::CreateRequest {
             namespace: namespace.to_owned(),
@@ -236,21 +238,21 @@ fn build_legacy_requests(namespace: &str, id: &str, write: KeyWrite, has_no_reco
             absolute_timeout_ms,
             changes: Some(changes),
             clamp_timeouts: true,
-            open_ended: absolute_timeout_ms == OPEN_ENDED_TIMEOUT_MS,
+            open_ended: absolute_timeout_ms == UNLIMITED_TIMEOUT_MS,
             ..pb::CreateRequest::default()
         })
     };
     let idle_timeout_ms = match write.ttl_change {
         TtlChange::Set(ttl_ms) => Some(ttl_ms.max(1)),
-        TtlChange::Persist => Some(OPEN_ENDED_TIMEOUT_MS),
+        TtlChange::Persist => Some(UNLIMITED_TIMEOUT_MS),
         TtlChange::Keep | TtlChange::RestoreInitial => None,
     };
     let changes = wire::encode_changes(write.changes);
     match write.action {
-        KeyAction::StartGeneration(birth) => {
+        RedisKeyAction::StartGeneration(birth) => {
             vec![create(idle_timeout_ms.unwrap_or(birth.idle_timeout_ms), birth.absolute_timeout_ms, changes)]
         }
-        KeyAction::Update => vec![Call::Update(pb::UpdateRequest {
+        RedisKeyAction::Update => vec![Call::Update(pb::UpdateRequest {
             namespace: namespace.to_owned(),
             session_id: id.to_owned(),
             changes: Some(changes),
@@ -258,7 +260,7 @@ fn build_legacy_requests(namespace: &str, id: &str, write: KeyWrite, has_no_reco
             exact_deadline: idle_timeout_ms.is_some(),
             ..pb::UpdateRequest::default()
         })],
-        KeyAction::Delete { .. } => {
+        RedisKeyAction::Delete { .. } => {
             let revoke = Call::Revoke(pb::RevokeRequest {
                 namespace: namespace.to_owned(),
                 session_id: id.to_owned(),
@@ -268,7 +270,7 @@ fn build_legacy_requests(namespace: &str, id: &str, write: KeyWrite, has_no_reco
             // The previous release can revoke only an existing session, so create one first if the key is
             // unknown.
             has_no_record
-                .then(|| create(OPEN_ENDED_TIMEOUT_MS, OPEN_ENDED_TIMEOUT_MS, changes))
+                .then(|| create(UNLIMITED_TIMEOUT_MS, UNLIMITED_TIMEOUT_MS, changes))
                 .into_iter()
                 .chain([revoke])
                 .collect()

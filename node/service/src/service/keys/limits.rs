@@ -3,7 +3,7 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use sojourn_model::session::SessionLimits;
-use sojourn_model::session::retention::{OPEN_ENDED_TIMEOUT_MS, RECORD_RETENTION_MS};
+use sojourn_model::session::retention::{RECORD_RETENTION_MS, UNLIMITED_TIMEOUT_MS};
 
 use crate::coordinator::RedisKeyPolicy;
 
@@ -37,7 +37,7 @@ impl Default for KeyLimits {
             hash_fields_max: HASH_FIELDS_MAX,
             set_members_max: SET_MEMBERS_MAX,
             ttl_ms_max: None,
-            absolute_timeout_ms: OPEN_ENDED_TIMEOUT_MS,
+            absolute_timeout_ms: UNLIMITED_TIMEOUT_MS,
         }
     }
 }
@@ -80,7 +80,7 @@ impl KeyLimits {
             ),
             ttl_ms_max: time_limit(limits.idle_timeout_ms_max, settings.idle_timeout_ms),
             absolute_timeout_ms: time_limit(limits.absolute_timeout_ms_max, settings.absolute_timeout_ms)
-                .unwrap_or(OPEN_ENDED_TIMEOUT_MS),
+                .unwrap_or(UNLIMITED_TIMEOUT_MS),
         }
     }
 }

@@ -10,27 +10,27 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_base::status::Failure;
-use sojourn_model::command::{Changes, KeyAction, KeyWrite, TtlChange};
+use sojourn_model::command::{Changes, RedisKeyAction, RedisKeyWrite, TtlChange};
 use sojourn_model::session::retention::RECORD_RETENTION_MS;
 use sojourn_model::session::{Key, Liveness, Partition, SessionView};
 use sojourn_replication::PartitionOwner;
 
-use super::owner_messages::{CommitRequest, OwnerOperation, OwnerRequest};
+use super::owner_messages::{CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest};
 use super::record::record_version;
-use super::{KeyService, KeyStatus};
+use super::{KeyStatus, RedisKeyService};
 
 const MAINTENANCE_LOOP_INTERVAL: Duration = Duration::from_secs(60);
 /// The time from startup until the first daily check for revoked long-lived Redis keys, in minutes
 /// (iterations of the maintenance loop). It is short, so that the check runs even on nodes that restart every
 /// day.
-const FIRST_REVALIDATION_ITERATION: u64 = 10;
-const ITERATIONS_PER_REVALIDATION: u64 = 24 * 60;
+const FIRST_KEY_CHECK_DELAY_MINUTES: u64 = 10;
+const KEY_CHECK_INTERVAL_MINUTES: u64 = 24 * 60;
 const RECORDS_PER_SCAN_PAGE: usize = 128;
 /// The transaction ID for maintenance writes. A client's random transaction ID collides with it with a
 /// probability of 1 in 2^64.
 const MAINTENANCE_TRANSACTION_ID: u64 = u64::MAX;
 
-impl KeyService {
+impl RedisKeyService {
     pub(super) fn spawn_maintenance(self: &Arc<Self>) {
         let service = Arc::downgrade(self);
         self.coordinator.env.spawn.spawn("keys.upkeep", Box::pin(run_maintenance_loop(service)));
@@ -38,13 +38,13 @@ impl KeyService {
 
     /// Scans the partitions that this node owns for long-lived Redis keys, and deletes or expires those that
     /// a logout or a flush has invalidated.
-    pub(crate) async fn revalidate_owned_keys(&self) -> Result<(), Failure> {
+    pub(crate) async fn recheck_validity_of_long_lived_keys(&self) -> Result<(), Failure> {
         for partition in (0..Partition::global(self.coordinator.partition_count).0).map(Partition) {
             let mut after = None;
             while self.partition_owner(partition, 0) == PartitionOwner::ThisNode {
                 let page = self.coordinator.engine.scan(partition, after, RECORDS_PER_SCAN_PAGE).await?;
                 for (key, record) in &page {
-                    self.revalidate_key(*key, record).await?;
+                    self.recheck_validity_if_long_lived(*key, record).await?;
                 }
                 let Some((last, _)) = page.last() else { break };
                 after = Some(*last);
@@ -57,7 +57,7 @@ impl KeyService {
     /// Deletes or expires a long-lived Redis key if a logout or a flush has invalidated it. Otherwise, the
     /// key would become valid again when the record of that logout expires. If the key is still valid, keeps
     /// it in its user's session list instead.
-    async fn revalidate_key(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
+    async fn recheck_validity_if_long_lived(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
         let coordinator = &self.coordinator;
         let now_ms = coordinator.engine.trusted_wall_ms()?;
         let view = SessionView::open(record, &coordinator.decode_limits)?;
@@ -69,18 +69,18 @@ impl KeyService {
         let policy = coordinator.load_key_policy(&namespace).await?;
         let (action, ttl_change) = match coordinator.load_key_status(key, record, &policy, now_ms).await? {
             KeyStatus::LoggedOut => (
-                KeyAction::Delete { namespace: namespace.clone(), assigns_generation: false },
+                RedisKeyAction::Delete { namespace: namespace.clone(), should_assign_generation: false },
                 TtlChange::Keep,
             ),
-            KeyStatus::Expired => (KeyAction::Update, TtlChange::Set(0)),
+            KeyStatus::Expired => (RedisKeyAction::Update, TtlChange::Set(0)),
             _ => {
                 let principal = view.clone().login()?.map(|auth| auth.principal).unwrap_or_default();
                 return coordinator
-                    .renew_key_list_entry(key, &view, &principal, self.default_deadline())
+                    .renew_key_in_session_list(key, &view, &principal, self.default_deadline())
                     .await;
             }
         };
-        let write = KeyWrite {
+        let write = RedisKeyWrite {
             action,
             observed_generation: view.generation(),
             now_ms,
@@ -91,25 +91,28 @@ impl KeyService {
             transaction_id: MAINTENANCE_TRANSACTION_ID,
             expected_versions: vec![record_version(record)],
             writes: vec![(0, write)],
-            is_commit_decided: false,
+            is_part_of_multi_request_commit: false,
         };
-        let request =
-            OwnerRequest { namespace, record_keys: vec![key], operation: OwnerOperation::Commit(commit) };
+        let request = PartitionOwnerRequest {
+            namespace,
+            record_keys: vec![key],
+            operation: PartitionOwnerOperation::Commit(commit),
+        };
         // A conflict is ignored: the key has new content, which the next pass checks.
         coordinator
-            .run_with_in_flight_slot(None, |deadline| self.serve_as_owner(request, deadline))
+            .run_with_in_flight_slot(None, |deadline| self.serve_as_partition_owner(request, deadline))
             .await
             .map(drop)
     }
 }
 
-async fn run_maintenance_loop(service: Weak<KeyService>) {
-    for iteration in 0.. {
+async fn run_maintenance_loop(service: Weak<RedisKeyService>) {
+    for minute in 0.. {
         let Some(keys) = service.upgrade() else { return };
         keys.key_locks.remove_expired();
-        if keys.refresh_generations_enabled().await
-            && iteration % ITERATIONS_PER_REVALIDATION == FIRST_REVALIDATION_ITERATION
-            && let Err(failure) = keys.revalidate_owned_keys().await
+        if keys.refresh_data_format_upgraded_flag().await
+            && minute % KEY_CHECK_INTERVAL_MINUTES == FIRST_KEY_CHECK_DELAY_MINUTES
+            && let Err(failure) = keys.recheck_validity_of_long_lived_keys().await
         {
             sojourn_base::warn!(
                 reason = failure.reason().as_str(),

@@ -43,19 +43,19 @@ use tokio::sync::Semaphore;
 pub use attempt::{FastPathBatch, SlowPathReason};
 pub(crate) use limits::KeyLimits;
 pub use record::{
-    JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, KeyRequestContext, KeyView, LiveKey, REDIS_SET_NAME,
-    STRING_VALUE_ATTRIBUTE,
+    JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, KeyRequestContext, LiveRedisKey, REDIS_SET_NAME,
+    RedisKeyView, STRING_VALUE_ATTRIBUTE,
 };
 pub(crate) use scan::ScanResult;
 pub use statistics::KeyCount;
-pub use transaction::HandlerOutcome;
+pub use transaction::CommandHandlerOutcome;
 pub use write::UnacknowledgedWrites;
 
 use self::locks::KeyLockTable;
 use super::target::IdHashSecrets;
 use super::{Permit, SessionIdCipher};
 use crate::access::{AccessControl, Caller, Role};
-use crate::coordinator::{Coordinator, Deadline, ReceiptWait, WriteOptions};
+use crate::coordinator::{Coordinator, Deadline, RevocationWaitOptions, WriteOptions};
 
 pub use crate::coordinator::{AttemptError, KeyStatus};
 pub use sojourn_storage::engine::PREFETCH_BATCH_SIZE;
@@ -67,7 +67,7 @@ pub use self::attempt::Batch;
 
 /// Describes how a Redis request accesses its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyAccess {
+pub struct RedisKeyAccessMode {
     /// Whether the request may write. Writes are committed by the partition's owner, which is one replica in
     /// each region.
     pub may_write: bool,
@@ -78,8 +78,8 @@ pub struct KeyAccess {
     pub needs_locks: bool,
 }
 
-/// The dependencies from which a [`KeyService`] is built.
-pub(super) struct KeyServiceParts {
+/// The dependencies from which a [`RedisKeyService`] is built.
+pub(super) struct RedisKeyServiceParts {
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) replication: Arc<Replication>,
     pub(super) access_control: Arc<AccessControl>,
@@ -91,7 +91,7 @@ pub(super) struct KeyServiceParts {
 
 /// Serves Redis requests from this node's clients. Also runs the key operations that other nodes send for the
 /// partitions that this node owns.
-pub struct KeyService {
+pub struct RedisKeyService {
     coordinator: Arc<Coordinator>,
     replication: Arc<Replication>,
     access_control: Arc<AccessControl>,
@@ -100,15 +100,15 @@ pub struct KeyService {
     key_locks: KeyLockTable,
     /// The key of the flag record whose existence shows that the cluster has upgraded to data format 6, the
     /// current format for Redis keys.
-    data_format_marker_key: Key,
-    are_generations_enabled: AtomicBool,
+    format_upgrade_flag_key: Key,
+    is_data_format_upgraded: AtomicBool,
     engine_record_limits: Arc<SessionLimits>,
     /// The memory budget that large transactions share for their records. One permit is one byte.
     record_memory_budget: Semaphore,
 }
 
-impl KeyService {
-    pub(super) fn new(parts: KeyServiceParts) -> Arc<Self> {
+impl RedisKeyService {
+    pub(super) fn new(parts: RedisKeyServiceParts) -> Arc<Self> {
         let keys = Arc::new(Self {
             id_cipher: parts.id_cipher,
             key_locks: KeyLockTable::new(parts.coordinator.env.clock.clone()),
@@ -116,8 +116,8 @@ impl KeyService {
             replication: parts.replication,
             access_control: parts.access_control,
             id_secrets: parts.id_secrets,
-            data_format_marker_key: format::data_format_marker_key(&parts.record_key_secret),
-            are_generations_enabled: AtomicBool::new(false),
+            format_upgrade_flag_key: format::derive_format_upgrade_flag_key(&parts.record_key_secret),
+            is_data_format_upgraded: AtomicBool::new(false),
             engine_record_limits: Arc::new(limits::engine_record_limits()),
             record_memory_budget: Semaphore::new(transaction::LOADED_RECORD_BYTES_MAX),
         });
@@ -155,11 +155,11 @@ impl KeyService {
     /// hashing session IDs.
     pub fn record_key(&self, namespace: &str, name: &[u8]) -> Key {
         let secret = &self.id_secrets.current_secret;
-        // Most key names are their own session ID. Avoid `base_session_id` for these, because its UTF-8
+        // Most key names are their own session ID. Avoid `session_id_for_key_name` for these, because its UTF-8
         // validation slows down `GET`.
         match name::is_usable_as_session_id(name) {
             true => Key::derive_from_bytes(secret, namespace, name),
-            false => Key::derive(secret, namespace, &name::base_session_id(name)),
+            false => Key::derive(secret, namespace, &name::session_id_for_key_name(name)),
         }
     }
 
@@ -170,7 +170,12 @@ impl KeyService {
         let entry = permit.caller().begin_audit("EndNamespace", permit.namespace())?;
         let revoke = |deadline| {
             let options = WriteOptions::default();
-            self.coordinator.revoke_namespace(permit.namespace(), options, ReceiptWait::default(), deadline)
+            self.coordinator.revoke_namespace(
+                permit.namespace(),
+                options,
+                RevocationWaitOptions::default(),
+                deadline,
+            )
         };
         let result = self.coordinator.run_with_in_flight_slot(None, revoke).await;
         permit.caller().finish_audit(entry, result.as_ref().err().map(|failure| failure.reason().as_str()));

@@ -25,7 +25,7 @@ pub(super) fn is_usable_as_session_id(name: &[u8]) -> bool {
 
 /// Returns the session ID under which a Redis key is stored: the key name if it is a valid session ID, and
 /// otherwise a hash of the name.
-pub(super) fn base_session_id(name: &[u8]) -> Cow<'_, str> {
+pub(super) fn session_id_for_key_name(name: &[u8]) -> Cow<'_, str> {
     if is_usable_as_session_id(name) {
         String::from_utf8_lossy(name)
     } else {
@@ -35,12 +35,12 @@ pub(super) fn base_session_id(name: &[u8]) -> Cow<'_, str> {
 
 /// Returns the session ID of one of a Redis key's records in the legacy data format (version 5). That format
 /// created a new record, numbered from 0, each time that a deleted or expired key was written again.
-pub(super) fn legacy_generation_id(name: &[u8], legacy_generation: u32) -> Cow<'_, str> {
-    let first = base_session_id(name);
-    if legacy_generation == 0 {
+pub(super) fn session_id_for_legacy_record(name: &[u8], record_number: u32) -> Cow<'_, str> {
+    let first = session_id_for_key_name(name);
+    if record_number == 0 {
         first
     } else {
-        hash_to_session_id(&[first.as_bytes(), &legacy_generation.to_be_bytes()]).into()
+        hash_to_session_id(&[first.as_bytes(), &record_number.to_be_bytes()]).into()
     }
 }
 
@@ -62,12 +62,14 @@ mod tests {
     #[test]
     fn keys_and_legacy_generations_have_distinct_valid_ids() {
         let long = b"sess:0123456789abcdefghijklmnopqrstuv";
-        assert_eq!(base_session_id(long).as_bytes(), long);
-        let imitation = base_session_id(b"a").into_owned();
+        assert_eq!(session_id_for_key_name(long).as_bytes(), long);
+        let imitation = session_id_for_key_name(b"a").into_owned();
         let names: [&[u8]; 6] = [long, b"a", b"", b"\xff~", &[b'x'; 300], imitation.as_bytes()];
         let ids: std::collections::BTreeSet<String> = names
             .iter()
-            .flat_map(|name| (0..3).map(|generation| legacy_generation_id(name, generation).into_owned()))
+            .flat_map(|name| {
+                (0..3).map(|generation| session_id_for_legacy_record(name, generation).into_owned())
+            })
             .collect();
         assert_eq!(ids.len(), 18);
         assert!(ids.iter().all(|id| CLIENT_SUPPLIED_ID_LENGTHS.contains(&id.len())

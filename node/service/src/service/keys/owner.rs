@@ -6,42 +6,44 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::WriteDiscardReason;
-use sojourn_model::command::{Command, KeyAction, KeyWrite};
+use sojourn_model::command::{Command, RedisKeyAction, RedisKeyWrite};
 use sojourn_model::session::{AuthBlock, Key, Partition, SessionView};
 use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
 
 use super::locks::KeyLockGuard;
-use super::owner_messages::{CommitRequest, OwnerOperation, OwnerRequest, OwnerResponse};
+use super::owner_messages::{
+    CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse,
+};
 use super::record::record_version;
 use super::write::ApplyOutcome;
-use super::{KeyService, UnacknowledgedWrites};
+use super::{RedisKeyService, UnacknowledgedWrites};
 use crate::coordinator::{Deadline, RedisKeyPolicy};
 
-impl KeyService {
-    pub(super) async fn serve_as_owner(
+impl RedisKeyService {
+    pub(super) async fn serve_as_partition_owner(
         &self,
-        request: OwnerRequest,
+        request: PartitionOwnerRequest,
         deadline: Deadline,
-    ) -> Result<OwnerResponse, Failure> {
-        let OwnerRequest { namespace, record_keys, operation } = request;
+    ) -> Result<PartitionOwnerResponse, Failure> {
+        let PartitionOwnerRequest { namespace, record_keys, operation } = request;
         match operation {
-            OwnerOperation::Read { transaction_id, needs_cross_region_lookup } => {
+            PartitionOwnerOperation::Read { transaction_id, needs_cross_region_lookup } => {
                 self.serve_read(&namespace, &record_keys, transaction_id, needs_cross_region_lookup, deadline)
                     .await
             }
-            OwnerOperation::Commit(commit) => {
+            PartitionOwnerOperation::Commit(commit) => {
                 self.serve_commit(&namespace, &record_keys, commit, deadline).await
             }
-            OwnerOperation::Abort { transaction_id } => {
+            PartitionOwnerOperation::Abort { transaction_id } => {
                 self.key_locks.release(&record_keys, transaction_id);
-                Ok(OwnerResponse::Done)
+                Ok(PartitionOwnerResponse::Done)
             }
-            OwnerOperation::Scan { partition, records_max, include_key_names } => {
+            PartitionOwnerOperation::Scan { partition, records_max, include_key_names } => {
                 if !self.wait_for_leases(&[partition], false).await {
-                    return Ok(OwnerResponse::NotOwner);
+                    return Ok(PartitionOwnerResponse::NotOwner);
                 }
                 let after = record_keys.first().copied();
-                Ok(OwnerResponse::ScanPage(
+                Ok(PartitionOwnerResponse::ScanPage(
                     self.scan_local_partition(&namespace, partition, after, records_max, include_key_names)
                         .await?,
                 ))
@@ -60,10 +62,10 @@ impl KeyService {
     async fn wait_for_leases(&self, partitions: &[Partition], for_write: bool) -> bool {
         loop {
             // Subscribe before checking, so that a change between the check and the wait is not missed.
-            let changed = self.replication.region_view_changed();
+            let changed = self.replication.wait_for_region_ownership_change();
             {
                 let now = self.monotonic_now();
-                let region = self.replication.region_view(now);
+                let region = self.replication.region_ownership_view(now);
                 let is_allowed = |partition: &Partition| match for_write {
                     true => region.may_write_locally(*partition, now),
                     false => region.may_read_locally(*partition, now),
@@ -89,7 +91,7 @@ impl KeyService {
         transaction_id: u64,
         needs_lookup: bool,
         deadline: Deadline,
-    ) -> Result<OwnerResponse, Failure> {
+    ) -> Result<PartitionOwnerResponse, Failure> {
         let partitions = self.partitions_for_keys(keys);
         let takes_locks = transaction_id != 0;
         let lock_guard = KeyLockGuard {
@@ -99,18 +101,18 @@ impl KeyService {
         };
         if needs_lookup {
             let policy = self.coordinator.load_key_policy(namespace).await?;
-            let look_up_if_unknown = self.replication.region_view(self.monotonic_now()).has_other_regions();
-            try_join_all(
-                keys.iter()
-                    .map(|key| self.coordinator.look_up_key(*key, &policy, look_up_if_unknown, deadline)),
-            )
+            let look_up_if_unknown =
+                self.replication.region_ownership_view(self.monotonic_now()).has_other_regions();
+            try_join_all(keys.iter().map(|key| {
+                self.coordinator.fetch_key_from_replicas(*key, &policy, look_up_if_unknown, deadline)
+            }))
             .await?;
         }
         for key in lock_guard.keys {
             self.key_locks.acquire(*key, transaction_id).await;
         }
         if !self.wait_for_leases(&partitions, takes_locks).await {
-            return Ok(OwnerResponse::NotOwner);
+            return Ok(PartitionOwnerResponse::NotOwner);
         }
         let mut records = Vec::new();
         let mut bytes = 0;
@@ -126,7 +128,7 @@ impl KeyService {
         }
         // Keep the locks. The transaction's commit or abort releases them.
         std::mem::forget(lock_guard);
-        Ok(OwnerResponse::Records(records))
+        Ok(PartitionOwnerResponse::Records(records))
     }
 
     async fn serve_commit(
@@ -135,8 +137,9 @@ impl KeyService {
         keys: &[Key],
         commit: CommitRequest,
         deadline: Deadline,
-    ) -> Result<OwnerResponse, Failure> {
-        let CommitRequest { transaction_id, expected_versions, writes, is_commit_decided } = commit;
+    ) -> Result<PartitionOwnerResponse, Failure> {
+        let CommitRequest { transaction_id, expected_versions, writes, is_part_of_multi_request_commit } =
+            commit;
         let lock_guard = KeyLockGuard { lock_table: &self.key_locks, keys, transaction_id };
         let policy = self.coordinator.load_key_policy(namespace).await?;
         // Wait for the cutoff time of a recent flush, because a key that is created before it would be
@@ -147,22 +150,22 @@ impl KeyService {
             tokio::time::sleep(Duration::from_millis(flush_wait_ms)).await;
         }
         if !self.wait_for_leases(&self.partitions_for_keys(keys), true).await {
-            return Ok(OwnerResponse::NotOwner);
+            return Ok(PartitionOwnerResponse::NotOwner);
         }
         let mut records = Vec::with_capacity(keys.len());
         for (key, expected) in keys.iter().zip(expected_versions) {
             let Ok(was_held) = self.key_locks.try_acquire(*key, transaction_id) else {
-                return Ok(OwnerResponse::Conflict);
+                return Ok(PartitionOwnerResponse::Conflict);
             };
             let record =
                 self.coordinator.engine.read(*key).await?.map(|record| record.state).unwrap_or_default();
             // One request of a multi-request commit skips the version check if it still holds its lock. Only
             // a replicated entry can have changed the record, and that counts as a concurrent write.
-            if !(is_commit_decided && was_held)
+            if !(is_part_of_multi_request_commit && was_held)
                 && record_version(&record) != expected
                 && !sojourn_model::injected_bug!(CommitSkipsVersionCheck)
             {
-                return Ok(OwnerResponse::Conflict);
+                return Ok(PartitionOwnerResponse::Conflict);
             }
             records.push(record);
         }
@@ -174,18 +177,19 @@ impl KeyService {
             let ended_login =
                 self.update_session_list_before_write(namespace, *key, record, &mut write, deadline).await?;
             ended_logins.extend(ended_login.map(|auth| (*key, auth)));
-            commands.push((*key, Command::Key(write)));
+            commands.push((*key, Command::WriteRedisKey(write)));
         }
         drop(records);
         let mut unacknowledged = UnacknowledgedWrites::default();
-        if let Some(rejected) =
-            self.apply_commands(&commands, &policy, is_commit_decided, &mut unacknowledged).await?
+        if let Some(rejected) = self
+            .apply_commands(&commands, &policy, is_part_of_multi_request_commit, &mut unacknowledged)
+            .await?
         {
             return Ok(rejected);
         }
         // The reply may also depend on keys that were only read, so wait for their earlier writes too.
         if commands.len() < keys.len() {
-            keys.iter().for_each(|key| self.track_earlier_writes(*key, &mut unacknowledged));
+            keys.iter().for_each(|key| self.add_last_write_to_unacknowledged(*key, &mut unacknowledged));
         }
         for (key, auth) in ended_logins {
             self.coordinator.remove_key_from_session_list(namespace, key, &auth, deadline).await;
@@ -193,7 +197,7 @@ impl KeyService {
         // The writes are applied, so other transactions need not wait for the acknowledgments.
         drop(lock_guard);
         self.wait_until_acknowledged(unacknowledged).await?;
-        Ok(OwnerResponse::Done)
+        Ok(PartitionOwnerResponse::Done)
     }
 
     /// Adds a Redis key to the session list of its logged-in principal (user), or renews its entry there.
@@ -205,7 +209,7 @@ impl KeyService {
         namespace: &str,
         key: Key,
         record: &Bytes,
-        write: &mut KeyWrite,
+        write: &mut RedisKeyWrite,
         deadline: Deadline,
     ) -> Result<Option<AuthBlock>, Failure> {
         let coordinator = &self.coordinator;
@@ -214,7 +218,9 @@ impl KeyService {
             .transpose()?;
         let previous_login = view.clone().map(SessionView::login).transpose()?.flatten();
         let deadline_ms = match (&write.action, &view) {
-            (KeyAction::StartGeneration(birth), _) => write.now_ms.saturating_add(birth.absolute_timeout_ms),
+            (RedisKeyAction::StartGeneration(birth), _) => {
+                write.now_ms.saturating_add(birth.absolute_timeout_ms)
+            }
             (_, view) => view.as_ref().map_or(0, SessionView::absolute_deadline_ms),
         };
         match (&mut write.changes.set_auth, &write.action, &view, previous_login) {
@@ -225,7 +231,7 @@ impl KeyService {
                 match (same_login, &write.action) {
                     // Compaction continues the same login. Keep it unchanged, so that global logouts that it
                     // has not seen still revoke it.
-                    (Some(same_login), KeyAction::StartGeneration(birth))
+                    (Some(same_login), RedisKeyAction::StartGeneration(birth))
                         if birth.cause == sojourn_model::command::GenerationCause::Compaction =>
                     {
                         auth.clone_from(same_login);
@@ -238,8 +244,8 @@ impl KeyService {
                 }
                 Ok(previous_login.filter(|previous_login| previous_login.principal != auth.principal))
             }
-            (None, KeyAction::Update, Some(view), Some(previous_login)) => {
-                coordinator.renew_key_list_entry(key, view, &previous_login.principal, deadline).await?;
+            (None, RedisKeyAction::Update, Some(view), Some(previous_login)) => {
+                coordinator.renew_key_in_session_list(key, view, &previous_login.principal, deadline).await?;
                 Ok(None)
             }
             (None, _, _, previous_login) => Ok(previous_login),
@@ -252,22 +258,22 @@ impl KeyService {
         &self,
         commands: &[(Key, Command)],
         policy: &RedisKeyPolicy,
-        is_decided: bool,
+        is_multi_request_commit: bool,
         unacknowledged: &mut UnacknowledgedWrites,
-    ) -> Result<Option<OwnerResponse>, Failure> {
+    ) -> Result<Option<PartitionOwnerResponse>, Failure> {
         let engine = &self.coordinator.engine;
         let mut applied_count = 0;
         while let Some((next_key, command)) = commands.get(applied_count) {
             engine.prepare_redis_write(*next_key, command).await?;
             if !self.wait_for_leases(&[engine.partition(next_key)], true).await {
                 return if applied_count == 0 {
-                    Ok(Some(OwnerResponse::NotOwner))
+                    Ok(Some(PartitionOwnerResponse::NotOwner))
                 } else {
                     Err(partially_applied_error())
                 };
             }
             let mut now = self.monotonic_now();
-            let region = self.replication.region_view(now);
+            let region = self.replication.region_ownership_view(now);
             // Apply as many commands as possible without awaiting. The outer loop waits for a record, log
             // space or a lease when needed.
             while let Some((key, command)) = commands
@@ -277,10 +283,10 @@ impl KeyService {
                 match self.apply_write(*key, command, policy, unacknowledged)? {
                     ApplyOutcome::Written => {}
                     ApplyOutcome::WouldBlock => break,
-                    ApplyOutcome::Superseded if applied_count == 0 && !is_decided => {
-                        return Ok(Some(OwnerResponse::Conflict));
+                    ApplyOutcome::KeyDeletedOrRecreated if applied_count == 0 && !is_multi_request_commit => {
+                        return Ok(Some(PartitionOwnerResponse::Conflict));
                     }
-                    ApplyOutcome::Superseded => self
+                    ApplyOutcome::KeyDeletedOrRecreated => self
                         .coordinator
                         .counters
                         .redis()
@@ -288,7 +294,7 @@ impl KeyService {
                 }
                 applied_count += 1;
                 now = self.monotonic_now();
-                unacknowledged.detect_lost_ownership(&region, now);
+                unacknowledged.flag_if_ownership_may_be_lost(&region, now);
             }
         }
         Ok(None)

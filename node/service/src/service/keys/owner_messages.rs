@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sojourn_model::command::KeyWrite;
+use sojourn_model::command::RedisKeyWrite;
 use sojourn_model::session::{Key, Partition};
 
 use super::ScanResult;
@@ -11,15 +11,15 @@ use super::ScanResult;
 /// A request to a partition's owner, the replica that commits the partition's Redis writes in its region. All
 /// keys in the request have the same owner.
 #[derive(Clone, Debug)]
-pub(super) struct OwnerRequest {
+pub(super) struct PartitionOwnerRequest {
     pub(super) namespace: Arc<str>,
     /// The keys in ascending order, which is the order in which they are locked.
     pub(super) record_keys: Vec<Key>,
-    pub operation: OwnerOperation,
+    pub operation: PartitionOwnerOperation,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum OwnerOperation {
+pub(super) enum PartitionOwnerOperation {
     /// Reads the keys' records, and locks the keys unless `transaction_id` is 0.
     Read {
         transaction_id: u64,
@@ -47,14 +47,14 @@ pub(super) struct CommitRequest {
     /// For each key, the version of the record that the transaction read.
     pub(super) expected_versions: Vec<u64>,
     /// The writes, each with the index of its key in the request.
-    pub(super) writes: Vec<(usize, KeyWrite)>,
+    pub(super) writes: Vec<(usize, RedisKeyWrite)>,
     /// Whether this is one of several commit requests for the same transaction. The other requests may
     /// already have been applied, so the transaction cannot be restarted after a conflict.
-    pub(super) is_commit_decided: bool,
+    pub(super) is_part_of_multi_request_commit: bool,
 }
 
 #[derive(Debug)]
-pub(super) enum OwnerResponse {
+pub(super) enum PartitionOwnerResponse {
     /// The records of the requested keys, in order, with empty bytes for a missing record. If the records do
     /// not fit in one message, the response has only the first ones, and always at least one.
     Records(Vec<Bytes>),

@@ -3,7 +3,7 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use bytes::Bytes;
-use sojourn_model::session::retention::{OPEN_ENDED_TIMEOUT_MS, is_open_ended};
+use sojourn_model::session::retention::{UNLIMITED_TIMEOUT_MS, has_unlimited_lifetime};
 use sojourn_model::session::{Generation, SessionView};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -32,11 +32,11 @@ pub struct KeyRequestContext<'a> {
     pub limits: KeyLimits,
     /// Whether a key that has no record here may still exist on another node. That is possible if there are
     /// other regions, or if a node in this region currently accepts no Redis writes.
-    pub may_have_unreachable_keys: bool,
+    pub keys_may_exist_on_other_nodes: bool,
 }
 
 /// The state of one Redis key, as passed to a request's handler.
-pub struct KeyView<'r> {
+pub struct RedisKeyView<'r> {
     /// Whether the key is live, and if not, why.
     pub status: KeyStatus,
     /// The key's current generation, a version number that increases when the key is deleted and created
@@ -45,31 +45,31 @@ pub struct KeyView<'r> {
     /// Whether this record can be used again if the key is created after a delete or expiry. `false` if the
     /// record must keep the legacy data format, which needs a new record each time, for example because some
     /// nodes still run the previous release.
-    pub is_record_reusable: bool,
+    pub can_recreate_key_in_same_record: bool,
     /// The latest expiry time that is allowed if the key is created in a new record, in milliseconds since
     /// the Unix epoch. Only the legacy data format has this limit.
-    pub absolute_deadline_ms_max: Option<u64>,
+    pub new_record_deadline_ms_max: Option<u64>,
     /// The encoded record. Empty if the key has no record.
     pub(crate) encoded_record: &'r [u8],
     /// The key's content and principal. Set only if `status` is `Live`.
-    pub live_key: Option<LiveKey<'r>>,
+    pub live_key: Option<LiveRedisKey<'r>>,
 }
 
 /// The record and principal of a Redis key that exists and is valid.
-pub struct LiveKey<'r> {
+pub struct LiveRedisKey<'r> {
     /// A view of the session record that stores the key.
     pub record_view: SessionView<'r>,
     /// The key's principal. Empty if no one is logged in.
     pub principal: &'r str,
 }
 
-impl<'r> KeyView<'r> {
+impl<'r> RedisKeyView<'r> {
     pub(super) fn without_record() -> Self {
         Self {
             status: KeyStatus::NoRecord,
             generation: Generation::NONE,
-            is_record_reusable: true,
-            absolute_deadline_ms_max: None,
+            can_recreate_key_in_same_record: true,
+            new_record_deadline_ms_max: None,
             encoded_record: &[],
             live_key: None,
         }
@@ -83,12 +83,13 @@ impl<'r> KeyView<'r> {
         principal: &'r str,
     ) -> Self {
         let generation = record_view.generation();
-        let live_key = matches!(status, KeyStatus::Live { .. }).then_some(LiveKey { record_view, principal });
+        let live_key =
+            matches!(status, KeyStatus::Live { .. }).then_some(LiveRedisKey { record_view, principal });
         Self {
             status,
             generation,
-            is_record_reusable: true,
-            absolute_deadline_ms_max: None,
+            can_recreate_key_in_same_record: true,
+            new_record_deadline_ms_max: None,
             encoded_record,
             live_key,
         }
@@ -96,7 +97,7 @@ impl<'r> KeyView<'r> {
 
     /// Returns whether the key may have been created again in another record, after it was deleted or expired
     /// in this one. Only the legacy data format (version 5) did that.
-    pub(super) fn may_have_newer_legacy_record(&self) -> bool {
+    pub(super) fn may_be_stored_in_another_record(&self) -> bool {
         self.generation == Generation::NONE
             && !matches!(self.status, KeyStatus::Live { .. } | KeyStatus::NoRecord)
     }
@@ -108,11 +109,11 @@ impl<'r> KeyView<'r> {
     }
 }
 
-impl LiveKey<'_> {
+impl LiveRedisKey<'_> {
     /// Returns when the key's TTL elapses, in milliseconds since the Unix epoch, or `None` if it has no TTL.
     pub fn expires_at_ms(&self) -> Option<u64> {
         let idle_timeout_ms = self.record_view.idle_timeout_ms();
-        (idle_timeout_ms != OPEN_ENDED_TIMEOUT_MS)
+        (idle_timeout_ms != UNLIMITED_TIMEOUT_MS)
             .then(|| self.record_view.last_seen_ms().saturating_add(idle_timeout_ms))
     }
 
@@ -120,7 +121,7 @@ impl LiveKey<'_> {
     /// it has no absolute timeout.
     pub fn absolute_deadline_ms(&self) -> Option<u64> {
         let deadline_ms = self.record_view.absolute_deadline_ms();
-        (!is_open_ended(self.record_view.created().wall_ms(), deadline_ms)).then_some(deadline_ms)
+        (!has_unlimited_lifetime(self.record_view.created().wall_ms(), deadline_ms)).then_some(deadline_ms)
     }
 }
 

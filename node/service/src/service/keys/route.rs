@@ -7,25 +7,25 @@ use sojourn_model::session::{Partition, ReplicaId};
 use sojourn_replication::PartitionOwner;
 use sojourn_replication::core::NEIGHBOR_TIMEOUT;
 
-use super::owner_messages::{OwnerOperation, OwnerRequest, OwnerResponse};
-use super::{KeyService, wire};
+use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
+use super::{RedisKeyService, wire};
 use crate::coordinator::{Deadline, PartitionLocation};
 
 /// The maximum delay before a key operation is retried. The retry happens earlier if the region's partition
 /// owners or leases change.
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(20);
 
-impl KeyService {
+impl RedisKeyService {
     /// Returns the replica that commits the partition's Redis writes in this region. If all of the region's
     /// replicas are down, returns a replica in another region, cycling through them as `attempt` increases.
     pub(super) fn partition_owner(&self, partition: Partition, attempt: usize) -> PartitionOwner {
-        let owner = self.replication.region_view(self.monotonic_now()).owner(partition);
+        let owner = self.replication.region_ownership_view(self.monotonic_now()).owner(partition);
         if owner != PartitionOwner::Unowned {
             return owner;
         }
         let router = &self.coordinator.router;
         let PartitionLocation::There(mut replicas) = router.locate_partition(partition) else { return owner };
-        replicas.retain(|replica| self.replication.is_linked(*replica));
+        replicas.retain(|replica| self.replication.has_open_link(*replica));
         let membership = router.membership();
         let is_local = |replica: &ReplicaId| {
             membership.nodes.get(replica).is_some_and(|node| node.region == router.region())
@@ -42,21 +42,22 @@ impl KeyService {
     pub(super) async fn read_locally_or_at_owner(
         &self,
         partition: Partition,
-        request: &OwnerRequest,
+        request: &PartitionOwnerRequest,
         prefers_owner: bool,
         deadline: Deadline,
-    ) -> Result<OwnerResponse, Failure> {
+    ) -> Result<PartitionOwnerResponse, Failure> {
         let mut attempt = 0;
         loop {
             let now = self.monotonic_now();
-            let can_read_locally = self.replication.region_view(now).may_read_locally(partition, now);
+            let can_read_locally =
+                self.replication.region_ownership_view(now).may_read_locally(partition, now);
             let node = match self.partition_owner(partition, attempt) {
                 owner @ PartitionOwner::Peer(_) if prefers_owner && attempt == 0 => owner,
                 _ if can_read_locally => PartitionOwner::ThisNode,
                 owner => owner,
             };
-            match self.send_to_owner(node, request.clone(), &[], deadline).await? {
-                OwnerResponse::NotOwner => self.wait_before_retry(deadline).await?,
+            match self.send_to_partition_owner(node, request.clone(), &[], deadline).await? {
+                PartitionOwnerResponse::NotOwner => self.wait_before_retry(deadline).await?,
                 response => return Ok(response),
             }
             attempt += 1;
@@ -65,26 +66,26 @@ impl KeyService {
 
     /// Runs a Redis key operation on the partition owner `node`, which may be this node. `ids` are the keys'
     /// session IDs. They are needed only to commit on a node that runs the previous release.
-    pub(super) async fn send_to_owner(
+    pub(super) async fn send_to_partition_owner(
         &self,
         node: PartitionOwner,
-        request: OwnerRequest,
+        request: PartitionOwnerRequest,
         ids: &[String],
         deadline: Deadline,
-    ) -> Result<OwnerResponse, Failure> {
+    ) -> Result<PartitionOwnerResponse, Failure> {
         let replica = match node {
-            PartitionOwner::ThisNode => return self.serve_as_owner(request, deadline).await,
-            PartitionOwner::Unowned => return Ok(OwnerResponse::NotOwner),
+            PartitionOwner::ThisNode => return self.serve_as_partition_owner(request, deadline).await,
+            PartitionOwner::Unowned => return Ok(PartitionOwnerResponse::NotOwner),
             PartitionOwner::LegacyPeer(replica) => {
                 return Box::pin(self.send_to_legacy_node(replica, request, ids, deadline)).await;
             }
             PartitionOwner::Peer(replica) => replica,
         };
-        let has_writes =
-            matches!(&request.operation, OwnerOperation::Commit(commit) if !commit.writes.is_empty());
-        let expected = wire::OwnerResponseKind::for_operation(&request.operation);
+        let has_writes = matches!(&request.operation, PartitionOwnerOperation::Commit(commit) if !commit.writes.is_empty());
+        let expected = wire::ExpectedResponseKind::for_operation(&request.operation);
         let timeout = deadline.remaining_wait_time(&*self.coordinator.env.clock);
-        let was_claimant = self.replication.region_view(self.monotonic_now()).claims_ownership(replica);
+        let was_claimant =
+            self.replication.region_ownership_view(self.monotonic_now()).claims_partition_ownership(replica);
         let sent =
             self.replication.send_redis_key_request(replica, wire::encode_request(request, timeout), timeout);
         let failed_over = async {
@@ -97,14 +98,14 @@ impl KeyService {
             biased;
             sent = sent => match sent {
                 Ok(response) => return wire::decode_response(response, expected),
-                Err(error) if error.is_safe_to_retry() => return Ok(OwnerResponse::NotOwner),
+                Err(error) if error.is_safe_to_retry() => return Ok(PartitionOwnerResponse::NotOwner),
                 Err(error) => error.to_string(),
             },
             () = failed_over, if was_claimant => format!("replica {replica} has stopped responding"),
         };
         // Only a request without writes is safe to retry, because the owner may already have run it.
         if !has_writes {
-            return Ok(OwnerResponse::NotOwner);
+            return Ok(PartitionOwnerResponse::NotOwner);
         }
         Err(Failure::new(Reason::TimedOut, format!("{error}; the write may have been applied")))
     }
@@ -113,8 +114,12 @@ impl KeyService {
     /// writes.
     async fn wait_for_failover(&self, replica: ReplicaId) {
         loop {
-            let changed = self.replication.region_view_changed();
-            if !self.replication.region_view(self.monotonic_now()).claims_ownership(replica) {
+            let changed = self.replication.wait_for_region_ownership_change();
+            if !self
+                .replication
+                .region_ownership_view(self.monotonic_now())
+                .claims_partition_ownership(replica)
+            {
                 return;
             }
             changed.await;
@@ -126,7 +131,7 @@ impl KeyService {
     /// # Errors
     /// The deadline is too close, or the region has no owner and this node's engine has failed.
     pub(super) async fn wait_before_retry(&self, deadline: Deadline) -> Result<(), Failure> {
-        if !self.replication.region_view(self.monotonic_now()).has_partition_owners() {
+        if !self.replication.region_ownership_view(self.monotonic_now()).has_partition_owners() {
             self.coordinator.engine.check_writable()?;
         }
         if deadline.remaining_wait_time(&*self.coordinator.env.clock).is_zero() {
@@ -136,7 +141,8 @@ impl KeyService {
             ));
         }
         // Retry whether the region has changed or the delay has elapsed.
-        let _ = tokio::time::timeout(RETRY_DELAY_MAX, self.replication.region_view_changed()).await;
+        let _ =
+            tokio::time::timeout(RETRY_DELAY_MAX, self.replication.wait_for_region_ownership_change()).await;
         Ok(())
     }
 }

@@ -9,8 +9,8 @@ use sojourn_model::session::view::ContentEntry;
 use sojourn_model::session::{Key, Partition, SessionView};
 use sojourn_replication::GRPC_MESSAGE_TARGET_BYTES;
 
-use super::owner_messages::{OwnerOperation, OwnerRequest, OwnerResponse};
-use super::{KEY_NAME_ATTRIBUTE, KeyService, KeyStatus, LiveKey, wire};
+use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
+use super::{KEY_NAME_ATTRIBUTE, KeyStatus, LiveRedisKey, RedisKeyService, wire};
 use crate::access::Role;
 use crate::service::Permit;
 
@@ -31,7 +31,7 @@ pub struct ScanResult {
     /// tag, and index 0 counts keys with no recorded rule.
     pub key_counts_by_logout_rule: [u64; 4],
     /// The number of keys that a scan cannot return, because their records do not store the key's name.
-    pub unnamed_key_count: u64,
+    pub keys_without_stored_name: u64,
     /// The number of keys that have a TTL.
     pub(crate) expiring_key_count: u64,
     /// The number of records examined, including those of other namespaces.
@@ -51,14 +51,14 @@ impl ScanResult {
             .iter_mut()
             .zip(next.key_counts_by_logout_rule)
             .for_each(|(sum, keys)| *sum += keys);
-        self.unnamed_key_count += next.unnamed_key_count;
+        self.keys_without_stored_name += next.keys_without_stored_name;
         self.expiring_key_count += next.expiring_key_count;
         self.examined_record_count += next.examined_record_count;
         self.next_cursor = next.next_cursor;
     }
 }
 
-impl KeyService {
+impl RedisKeyService {
     /// Returns the names of the keys that follow the cursor `after`. Examines about `records` records, or
     /// fewer at the end of the scan.
     pub async fn scan_keys(
@@ -137,15 +137,15 @@ impl KeyService {
         records_max: usize,
         include_key_names: bool,
     ) -> Result<ScanResult, Failure> {
-        let operation = OwnerOperation::Scan { partition, records_max, include_key_names };
-        let request = OwnerRequest {
+        let operation = PartitionOwnerOperation::Scan { partition, records_max, include_key_names };
+        let request = PartitionOwnerRequest {
             namespace: namespace.clone(),
             record_keys: after.into_iter().collect(),
             operation,
         };
         let scan = |deadline| self.read_locally_or_at_owner(partition, &request, false, deadline);
         match self.coordinator.run_with_deadline(None, scan).await? {
-            OwnerResponse::ScanPage(scanned) => Ok(scanned),
+            PartitionOwnerResponse::ScanPage(scanned) => Ok(scanned),
             _ => Err(wire::malformed_message_error()),
         }
     }
@@ -181,7 +181,7 @@ impl KeyService {
                 }
                 name_bytes += add_key_to_scan_result(
                     &mut scanned,
-                    LiveKey { record_view, principal: "" },
+                    LiveRedisKey { record_view, principal: "" },
                     include_names,
                 )?;
                 if name_bytes >= GRPC_MESSAGE_TARGET_BYTES {
@@ -205,7 +205,7 @@ impl KeyService {
 /// Returns the length of the added name, in bytes.
 fn add_key_to_scan_result(
     scanned: &mut ScanResult,
-    mut key: LiveKey<'_>,
+    mut key: LiveRedisKey<'_>,
     include_names: bool,
 ) -> Result<usize, Failure> {
     let mut name = None;
@@ -219,9 +219,9 @@ fn add_key_to_scan_result(
     if !has_content {
         return Ok(0);
     }
-    scanned.key_counts_by_logout_rule[usize::from(key.record_view.logout_rule_tag() & 3)] += 1;
+    scanned.key_counts_by_logout_rule[usize::from(key.record_view.redis_logout_rule_code() & 3)] += 1;
     scanned.expiring_key_count += u64::from(key.expires_at_ms().is_some());
-    scanned.unnamed_key_count += u64::from(name.is_none());
+    scanned.keys_without_stored_name += u64::from(name.is_none());
     let name = name.filter(|_| include_names);
     scanned.key_names.extend(name.map(Bytes::copy_from_slice));
     Ok(name.map_or(0, <[u8]>::len))

@@ -6,17 +6,17 @@ use futures::future::try_join_all;
 use sojourn_base::status::Failure;
 use sojourn_model::session::{Partition, SessionView};
 
-use super::{KeyService, ScanResult};
+use super::{RedisKeyService, ScanResult};
 use crate::access::Role;
 use crate::service::Permit;
 
 /// The sample size for estimating the number of keys. The estimate scans whole partitions until it has
 /// examined at least this many records.
-const KEY_COUNT_SAMPLE_RECORDS: u64 = 10_000;
+const RECORDS_SAMPLED_FOR_KEY_COUNT: u64 = 10_000;
 /// The maximum number of partitions that a key count estimate scans concurrently.
 const CONCURRENT_SAMPLED_PARTITIONS_MAX: u16 = 16;
 /// The number of records per local partition that are sampled to discover namespaces.
-const NAMESPACE_SAMPLE_RECORDS: usize = 32;
+const RECORDS_SAMPLED_PER_PARTITION: usize = 32;
 
 /// The number of live keys that a namespace has in this region.
 #[derive(Clone, Copy, Debug)]
@@ -27,9 +27,9 @@ pub struct KeyCount {
     pub keys_with_ttl: u64,
 }
 
-impl KeyService {
+impl RedisKeyService {
     /// Estimates the number of keys in the permit's namespace. The result is exact for up to
-    /// `KEY_COUNT_SAMPLE_RECORDS` records in the region, and is otherwise extrapolated from a sample of
+    /// `RECORDS_SAMPLED_FOR_KEY_COUNT` records in the region, and is otherwise extrapolated from a sample of
     /// whole partitions.
     pub async fn estimate_key_count(&self, permit: &Permit<'_>) -> Result<KeyCount, Failure> {
         permit.require_role(Role::Read)?;
@@ -38,7 +38,7 @@ impl KeyService {
         let partitions = Partition::global(self.coordinator.partition_count).0;
         let mut sum = ScanResult::default();
         let mut counted = 0;
-        while counted < partitions && sum.examined_record_count < KEY_COUNT_SAMPLE_RECORDS {
+        while counted < partitions && sum.examined_record_count < RECORDS_SAMPLED_FOR_KEY_COUNT {
             // Start with one partition and then double the sample, so that a large database is not scanned
             // far beyond the sample size.
             let end =
@@ -62,7 +62,8 @@ impl KeyService {
         let partitions = (0..Partition::global(coordinator.partition_count).0).map(Partition);
         let mut namespaces = BTreeSet::new();
         for partition in partitions.filter(|partition| coordinator.router.serves_partition(*partition)) {
-            for (_, record) in coordinator.engine.scan(partition, None, NAMESPACE_SAMPLE_RECORDS).await? {
+            for (_, record) in coordinator.engine.scan(partition, None, RECORDS_SAMPLED_PER_PARTITION).await?
+            {
                 let view = SessionView::open(&record, &coordinator.decode_limits)?;
                 if !namespaces.contains(view.namespace()) {
                     namespaces.insert(view.namespace().to_owned());

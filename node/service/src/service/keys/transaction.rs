@@ -15,7 +15,7 @@ use futures::future::{join_all, try_join_all};
 use sojourn_base::env::Rng;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::Method;
-use sojourn_model::command::KeyWrite;
+use sojourn_model::command::RedisKeyWrite;
 use sojourn_model::session::{Generation, Key, SessionView};
 use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
 use tokio::sync::SemaphorePermit;
@@ -23,11 +23,14 @@ use tokio::sync::SemaphorePermit;
 use super::key_state::TransactionKeyState;
 use super::locks::LOCK_TTL;
 use super::owner::partially_applied_error;
-use super::owner_messages::{CommitRequest, OwnerOperation, OwnerRequest, OwnerResponse};
+use super::owner_messages::{
+    CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse,
+};
 use super::record::record_version;
 use super::write::method_for_write;
 use super::{
-    KeyAccess, KeyLimits, KeyRequestContext, KeyService, KeyStatus, KeyView, SlowPathReason, name, wire,
+    KeyLimits, KeyRequestContext, KeyStatus, RedisKeyAccessMode, RedisKeyService, RedisKeyView,
+    SlowPathReason, name, wire,
 };
 use crate::access::Role;
 use crate::coordinator::{Deadline, RedisKeyPolicy};
@@ -48,10 +51,10 @@ const SCRIPT_RERUNS_MAX: usize = 32;
 const IMMEDIATE_RETRIES_MAX: usize = 8;
 
 /// The result of running a request's handler on its keys.
-pub enum HandlerOutcome {
+pub enum CommandHandlerOutcome {
     /// The handler has finished, and these writes must be committed. Each write is paired with the index of
     /// its key in the handler's input.
-    Commit(Vec<(usize, KeyWrite)>),
+    Commit(Vec<(usize, RedisKeyWrite)>),
     /// The handler needs more keys than it was given, and must be called again with these keys added to its
     /// input.
     NeedsMoreKeys(Vec<Bytes>),
@@ -59,18 +62,18 @@ pub enum HandlerOutcome {
 
 /// The state of one Redis request on the slow path. Dropping the transaction releases its key locks.
 struct Transaction<'a> {
-    service: &'a Arc<KeyService>,
+    service: &'a Arc<RedisKeyService>,
     namespace: Arc<str>,
     deadline: Deadline,
     id: u64,
     key_states: Vec<TransactionKeyState>,
     /// The owners and keys for which this transaction may hold locks. The locks are released on drop.
     locked_keys: Vec<(PartitionOwner, Vec<Key>)>,
-    /// This transaction's share of `KeyService::record_memory_budget`.
+    /// This transaction's share of `RedisKeyService::record_memory_budget`.
     memory_permits: Vec<SemaphorePermit<'a>>,
 }
 
-impl KeyService {
+impl RedisKeyService {
     /// Runs a Redis command as a transaction: calls `handler` on the keys in `names`, which must be distinct,
     /// and commits its writes atomically. `handler` may be called several times, and only its last result is
     /// committed. `slow_path_reason` is set if the command was first attempted on the fast path.
@@ -78,14 +81,15 @@ impl KeyService {
         self: &Arc<Self>,
         permit: &Permit<'_>,
         names: Vec<Bytes>,
-        mut access: KeyAccess,
-        wait: Option<SlowPathReason>,
-        handler: impl FnMut(Vec<(&[u8], KeyView<'_>)>, &KeyRequestContext<'_>) -> HandlerOutcome + Send,
+        mut access: RedisKeyAccessMode,
+        slow_path_reason: Option<SlowPathReason>,
+        handler: impl FnMut(Vec<(&[u8], RedisKeyView<'_>)>, &KeyRequestContext<'_>) -> CommandHandlerOutcome
+        + Send,
     ) -> Result<(), Failure> {
         permit.require_role(Role::Read)?;
         let started_at = self.monotonic_now();
         // The key is contended, so an optimistic commit would probably conflict.
-        access.needs_locks |= wait == Some(SlowPathReason::KeyLocked);
+        access.needs_locks |= slow_path_reason == Some(SlowPathReason::KeyLocked);
         let execute = async {
             let _limit = permit.caller().acquire_in_flight_slot()?;
             let transact = |deadline| async move {
@@ -126,16 +130,19 @@ impl KeyService {
         deadline: Deadline,
     ) -> Result<Bytes, Failure> {
         let partition = self.coordinator.engine.partition(&key);
-        let operation = OwnerOperation::Read { transaction_id: 0, needs_cross_region_lookup };
-        let request = OwnerRequest { namespace: namespace.clone(), record_keys: vec![key], operation };
+        let operation = PartitionOwnerOperation::Read { transaction_id: 0, needs_cross_region_lookup };
+        let request =
+            PartitionOwnerRequest { namespace: namespace.clone(), record_keys: vec![key], operation };
         // Let the owner do the lookup, so that a write that follows this read finds the key there.
         let is_unknown =
             self.coordinator.engine.try_inspect_record(key, |record| record.is_none()) == Some(true);
         let prefers_owner = needs_cross_region_lookup
             && is_unknown
-            && self.replication.region_view(self.monotonic_now()).has_other_regions();
+            && self.replication.region_ownership_view(self.monotonic_now()).has_other_regions();
         match self.read_locally_or_at_owner(partition, &request, prefers_owner, deadline).await? {
-            OwnerResponse::Records(mut records) => records.pop().ok_or_else(wire::malformed_message_error),
+            PartitionOwnerResponse::Records(mut records) => {
+                records.pop().ok_or_else(wire::malformed_message_error)
+            }
             _ => Err(wire::malformed_message_error()),
         }
     }
@@ -168,11 +175,12 @@ impl Transaction<'_> {
     async fn run_until_committed(
         &mut self,
         permit: &Permit<'_>,
-        mut access: KeyAccess,
-        mut handler: impl FnMut(Vec<(&[u8], KeyView<'_>)>, &KeyRequestContext<'_>) -> HandlerOutcome + Send,
+        mut access: RedisKeyAccessMode,
+        mut handler: impl FnMut(Vec<(&[u8], RedisKeyView<'_>)>, &KeyRequestContext<'_>) -> CommandHandlerOutcome
+        + Send,
     ) -> Result<Method, Failure> {
         let service = self.service;
-        let generations_enabled = access.may_write && service.try_enable_generations(self.deadline).await?;
+        let generations_enabled = access.may_write && service.try_upgrade_data_format(self.deadline).await?;
         let mut script_reruns = 0;
         let mut conflicts = 0;
         for attempt in 0.. {
@@ -191,40 +199,42 @@ impl Transaction<'_> {
             if self.resolve_legacy_records(&statuses, &policy, access, generations_enabled).await? {
                 continue;
             }
-            let may_have_unreachable_keys =
-                service.replication.region_view(service.monotonic_now()).keys_may_exist_elsewhere();
+            let keys_may_exist_on_other_nodes = service
+                .replication
+                .region_ownership_view(service.monotonic_now())
+                .redis_keys_may_exist_on_other_nodes();
             let context = KeyRequestContext {
                 namespace: &self.namespace,
                 now_ms,
                 limits: KeyLimits::from_policy(&policy),
-                may_have_unreachable_keys,
+                keys_may_exist_on_other_nodes,
             };
             let key_views = self.key_states.iter().zip(statuses).map(|(slot, status)| {
-                Ok((&*slot.key_name, self.key_view_for_handler(slot, status, generations_enabled)?))
+                Ok((&*slot.key_name, self.build_key_view_for_handler(slot, status, generations_enabled)?))
             });
             match handler(key_views.collect::<Result<_, Failure>>()?, &context) {
-                HandlerOutcome::NeedsMoreKeys(_) if script_reruns >= SCRIPT_RERUNS_MAX => {
+                CommandHandlerOutcome::NeedsMoreKeys(_) if script_reruns >= SCRIPT_RERUNS_MAX => {
                     let message = format!(
                         "a script may be rerun at most {SCRIPT_RERUNS_MAX} times to discover undeclared keys; pass \
                          them in KEYS"
                     );
                     return Err(Failure::new(Reason::LimitExceeded, message));
                 }
-                HandlerOutcome::NeedsMoreKeys(names) => {
+                CommandHandlerOutcome::NeedsMoreKeys(names) => {
                     script_reruns += 1;
                     self.add_keys(names)?;
                 }
-                HandlerOutcome::Commit(_) if !access.may_write => return Ok(Method::Get),
+                CommandHandlerOutcome::Commit(_) if !access.may_write => return Ok(Method::Get),
                 // The locks are about to expire, so start over. A commit on several owners that has lost a
                 // lock could be applied only in part.
-                HandlerOutcome::Commit(_)
+                CommandHandlerOutcome::Commit(_)
                     if self.locked_keys.len() > 1
                         && service.monotonic_now() > locked_at + LOCK_TTL * 3 / 4 => {}
-                HandlerOutcome::Commit(writes) => {
+                CommandHandlerOutcome::Commit(writes) => {
                     let method = writes.first().map_or(Method::Get, |(_, write)| method_for_write(write));
                     match self.commit(permit, writes).await? {
-                        OwnerResponse::Done => return Ok(method),
-                        OwnerResponse::NotOwner => service.wait_before_retry(self.deadline).await?,
+                        PartitionOwnerResponse::Done => return Ok(method),
+                        PartitionOwnerResponse::NotOwner => service.wait_before_retry(self.deadline).await?,
                         _ if conflicts >= IMMEDIATE_RETRIES_MAX => {
                             service.wait_before_retry(self.deadline).await?
                         }
@@ -245,7 +255,7 @@ impl Transaction<'_> {
     /// started, from which the locks' TTL is measured. Returns `None` if a key's owner has changed.
     async fn read_and_lock_keys(
         &mut self,
-        access: &mut KeyAccess,
+        access: &mut RedisKeyAccessMode,
         attempt: usize,
     ) -> Result<Option<Duration>, Failure> {
         let service = self.service;
@@ -255,7 +265,7 @@ impl Transaction<'_> {
             slot.owner = service.partition_owner(partition, attempt);
             can_read_locally &= service
                 .replication
-                .region_view(service.monotonic_now())
+                .region_ownership_view(service.monotonic_now())
                 .may_read_locally(partition, service.monotonic_now());
         }
         let takes_locks =
@@ -293,12 +303,19 @@ impl Transaction<'_> {
                 .push((owner, indexes.iter().map(|index| self.key_states[*index].record_key).collect()));
             let mut remaining = &indexes[..];
             while !remaining.is_empty() {
-                let operation =
-                    OwnerOperation::Read { transaction_id: self.id, needs_cross_region_lookup: false };
+                let operation = PartitionOwnerOperation::Read {
+                    transaction_id: self.id,
+                    needs_cross_region_lookup: false,
+                };
                 let response = service
-                    .send_to_owner(owner, self.build_owner_request(remaining, operation), &[], self.deadline)
+                    .send_to_partition_owner(
+                        owner,
+                        self.build_owner_request(remaining, operation),
+                        &[],
+                        self.deadline,
+                    )
                     .await?;
-                let OwnerResponse::Records(records) = response else { return Ok(None) };
+                let PartitionOwnerResponse::Records(records) = response else { return Ok(None) };
                 let (read, rest) = remaining
                     .split_at_checked(records.len().max(1))
                     .ok_or_else(wire::malformed_message_error)?;
@@ -353,9 +370,13 @@ impl Transaction<'_> {
         groups
     }
 
-    fn build_owner_request(&self, indexes: &[usize], operation: OwnerOperation) -> OwnerRequest {
+    fn build_owner_request(
+        &self,
+        indexes: &[usize],
+        operation: PartitionOwnerOperation,
+    ) -> PartitionOwnerRequest {
         let record_keys = indexes.iter().map(|index| self.key_states[*index].record_key).collect();
-        OwnerRequest { namespace: self.namespace.clone(), record_keys, operation }
+        PartitionOwnerRequest { namespace: self.namespace.clone(), record_keys, operation }
     }
 
     async fn load_key_statuses(
@@ -385,7 +406,7 @@ impl Transaction<'_> {
         &mut self,
         statuses: &[KeyStatus],
         policy: &RedisKeyPolicy,
-        access: KeyAccess,
+        access: RedisKeyAccessMode,
         generations_enabled: bool,
     ) -> Result<bool, Failure> {
         let mut unresolved = Vec::new();
@@ -395,11 +416,11 @@ impl Transaction<'_> {
                     resolution.is_none() && !self.service.id_secrets.alternate_secrets.is_empty()
                 }
                 (_, Some(resolution))
-                    if resolution.record_version == record_version(&slot.encoded_record) =>
+                    if resolution.found_record_version == record_version(&slot.encoded_record) =>
                 {
                     false
                 }
-                (status, _) => self.key_view_from_record(slot, *status)?.may_have_newer_legacy_record(),
+                (status, _) => self.key_view_from_record(slot, *status)?.may_be_stored_in_another_record(),
             };
             unresolved.extend(is_needed.then_some(index));
         }
@@ -421,36 +442,36 @@ impl Transaction<'_> {
         &self,
         slot: &'r TransactionKeyState,
         status: KeyStatus,
-    ) -> Result<KeyView<'r>, Failure> {
+    ) -> Result<RedisKeyView<'r>, Failure> {
         if slot.encoded_record.is_empty() {
-            return Ok(KeyView::without_record());
+            return Ok(RedisKeyView::without_record());
         }
         let mut view = SessionView::open(&slot.encoded_record, &self.service.coordinator.decode_limits)?;
         let principal = view.take_login()?.map_or("", |auth| auth.principal);
-        Ok(KeyView::new(&slot.encoded_record, view, status, principal))
+        Ok(RedisKeyView::new(&slot.encoded_record, view, status, principal))
     }
 
     /// Builds the view of a Redis key that is passed to the command's handler. For a key in the legacy data
     /// format, the view also includes what the search among the key's records found: its status, and the
     /// latest expiry time for a new record.
-    fn key_view_for_handler<'r>(
+    fn build_key_view_for_handler<'r>(
         &self,
         slot: &'r TransactionKeyState,
         status: KeyStatus,
         generations_enabled: bool,
-    ) -> Result<KeyView<'r>, Failure> {
+    ) -> Result<RedisKeyView<'r>, Failure> {
         let mut key_view = self.key_view_from_record(slot, status)?;
         let legacy_generation =
-            slot.legacy_search_result.as_ref().map_or(0, |resolution| resolution.legacy_generation);
-        key_view.is_record_reusable =
+            slot.legacy_search_result.as_ref().map_or(0, |resolution| resolution.legacy_record_number);
+        key_view.can_recreate_key_in_same_record =
             key_view.generation != Generation::NONE || generations_enabled && legacy_generation == 0;
         if let Some(resolution) = slot
             .legacy_search_result
             .as_ref()
-            .filter(|candidate| candidate.record_version == record_version(&slot.encoded_record))
+            .filter(|candidate| candidate.found_record_version == record_version(&slot.encoded_record))
         {
-            key_view.status = resolution.last_ended_status.unwrap_or(key_view.status);
-            key_view.absolute_deadline_ms_max = resolution.absolute_deadline_ms_max;
+            key_view.status = resolution.status_if_no_record_is_live.unwrap_or(key_view.status);
+            key_view.new_record_deadline_ms_max = resolution.new_record_deadline_ms_max;
         }
         Ok(key_view)
     }
@@ -458,8 +479,8 @@ impl Transaction<'_> {
     async fn commit(
         &mut self,
         permit: &Permit<'_>,
-        writes: Vec<(usize, KeyWrite)>,
-    ) -> Result<OwnerResponse, Failure> {
+        writes: Vec<(usize, RedisKeyWrite)>,
+    ) -> Result<PartitionOwnerResponse, Failure> {
         // Authorize every write before sending any, so that a denied write leaves all keys unchanged.
         let mut audit_entries = Vec::new();
         for (index, write) in &writes {
@@ -471,23 +492,23 @@ impl Transaction<'_> {
         }
         let mut parts = self.split_into_commit_requests(writes.into_iter().collect());
         let outcome = match parts.pop() {
-            None => Ok(OwnerResponse::Done),
+            None => Ok(PartitionOwnerResponse::Done),
             Some((owner, request, ids)) if parts.is_empty() => {
-                self.service.send_to_owner(owner, request, &ids, self.deadline).await
+                self.service.send_to_partition_owner(owner, request, &ids, self.deadline).await
             }
             Some(last) => {
                 let outcomes =
                     join_all(parts.into_iter().chain([last]).map(|part| self.commit_transaction_part(part)))
                         .await;
-                outcomes.into_iter().collect::<Result<(), Failure>>().map(|()| OwnerResponse::Done)
+                outcomes.into_iter().collect::<Result<(), Failure>>().map(|()| PartitionOwnerResponse::Done)
             }
         };
-        if matches!(outcome, Ok(OwnerResponse::Done)) {
+        if matches!(outcome, Ok(PartitionOwnerResponse::Done)) {
             // The commits have released the locks.
             self.locked_keys.clear();
         }
         // After a conflict or an owner change, nothing was written. The retry creates its own audit entries.
-        if !matches!(outcome, Ok(OwnerResponse::Conflict | OwnerResponse::NotOwner)) {
+        if !matches!(outcome, Ok(PartitionOwnerResponse::Conflict | PartitionOwnerResponse::NotOwner)) {
             let failed = outcome.as_ref().err().map(|failure| failure.reason().as_str());
             audit_entries.into_iter().for_each(|entry| permit.caller().finish_audit(Some(entry), failed));
         }
@@ -498,8 +519,8 @@ impl Transaction<'_> {
     /// one message.
     fn split_into_commit_requests(
         &self,
-        mut writes: BTreeMap<usize, KeyWrite>,
-    ) -> Vec<(PartitionOwner, OwnerRequest, Vec<String>)> {
+        mut writes: BTreeMap<usize, RedisKeyWrite>,
+    ) -> Vec<(PartitionOwner, PartitionOwnerRequest, Vec<String>)> {
         let mut chunks = Vec::new();
         for (owner, indexes) in self.group_keys_by_owner() {
             let mut bytes = 0;
@@ -514,7 +535,7 @@ impl Transaction<'_> {
         }
         // With several parts, one may be applied while another is rejected, so the transaction can no longer
         // restart.
-        let is_commit_decided = chunks.len() > 1;
+        let is_part_of_multi_request_commit = chunks.len() > 1;
         let part = |(owner, indexes): (PartitionOwner, Vec<usize>)| {
             let slots = || indexes.iter().map(|index| &self.key_states[*index]);
             let expected_versions = slots().map(|slot| record_version(&slot.encoded_record)).collect();
@@ -526,12 +547,14 @@ impl Transaction<'_> {
                 transaction_id: self.id,
                 expected_versions,
                 writes: chunk_writes.collect(),
-                is_commit_decided,
+                is_part_of_multi_request_commit,
             };
             let id = |slot: &TransactionKeyState| {
-                name::legacy_generation_id(
+                name::session_id_for_legacy_record(
                     &slot.key_name,
-                    slot.legacy_search_result.as_ref().map_or(0, |resolution| resolution.legacy_generation),
+                    slot.legacy_search_result
+                        .as_ref()
+                        .map_or(0, |resolution| resolution.legacy_record_number),
                 )
                 .into_owned()
             };
@@ -540,7 +563,7 @@ impl Transaction<'_> {
             } else {
                 Vec::new()
             };
-            (owner, self.build_owner_request(&indexes, OwnerOperation::Commit(commit)), ids)
+            (owner, self.build_owner_request(&indexes, PartitionOwnerOperation::Commit(commit)), ids)
         };
         chunks.into_iter().map(part).collect()
     }
@@ -550,12 +573,14 @@ impl Transaction<'_> {
     /// is then sent separately to the key's current owner, which checks that the record has not changed.
     async fn commit_transaction_part(
         &self,
-        (owner, request, ids): (PartitionOwner, OwnerRequest, Vec<String>),
+        (owner, request, ids): (PartitionOwner, PartitionOwnerRequest, Vec<String>),
     ) -> Result<(), Failure> {
         let service = self.service;
-        let response = service.send_to_owner(owner, request.clone(), &ids, self.deadline).await?;
-        let (OwnerResponse::NotOwner | OwnerResponse::Conflict, OwnerOperation::Commit(commit)) =
-            (response, request.operation)
+        let response = service.send_to_partition_owner(owner, request.clone(), &ids, self.deadline).await?;
+        let (
+            PartitionOwnerResponse::NotOwner | PartitionOwnerResponse::Conflict,
+            PartitionOwnerOperation::Commit(commit),
+        ) = (response, request.operation)
         else {
             return Ok(());
         };
@@ -566,21 +591,26 @@ impl Transaction<'_> {
                 transaction_id: self.id,
                 expected_versions,
                 writes: vec![(0, write)],
-                is_commit_decided: true,
+                is_part_of_multi_request_commit: true,
             };
-            let single = OwnerRequest {
+            let single = PartitionOwnerRequest {
                 namespace: self.namespace.clone(),
                 record_keys: vec![key],
-                operation: OwnerOperation::Commit(commit),
+                operation: PartitionOwnerOperation::Commit(commit),
             };
             for attempt in 0.. {
                 let owner = service.partition_owner(service.coordinator.engine.partition(&key), attempt);
                 match service
-                    .send_to_owner(owner, single.clone(), ids.get(index..).unwrap_or_default(), self.deadline)
+                    .send_to_partition_owner(
+                        owner,
+                        single.clone(),
+                        ids.get(index..).unwrap_or_default(),
+                        self.deadline,
+                    )
                     .await?
                 {
-                    OwnerResponse::Done => break,
-                    OwnerResponse::NotOwner => service
+                    PartitionOwnerResponse::Done => break,
+                    PartitionOwnerResponse::NotOwner => service
                         .wait_before_retry(self.deadline)
                         .await
                         .map_err(|_| partially_applied_error())?,
@@ -598,14 +628,18 @@ impl Transaction<'_> {
             match owner {
                 PartitionOwner::ThisNode => self.service.key_locks.release(&record_keys, self.id),
                 PartitionOwner::Peer(_) => {
-                    let request = OwnerRequest {
+                    let request = PartitionOwnerRequest {
                         namespace: self.namespace.clone(),
                         record_keys,
-                        operation: OwnerOperation::Abort { transaction_id: self.id },
+                        operation: PartitionOwnerOperation::Abort { transaction_id: self.id },
                     };
                     let service = self.service.clone();
                     let release = async move {
-                        drop(service.send_to_owner(owner, request, &[], service.default_deadline()).await)
+                        drop(
+                            service
+                                .send_to_partition_owner(owner, request, &[], service.default_deadline())
+                                .await,
+                        )
                     };
                     self.service.coordinator.env.spawn.spawn("keys.abort", Box::pin(release));
                 }
@@ -621,17 +655,17 @@ impl Drop for Transaction<'_> {
     }
 }
 
-impl KeyService {
+impl RedisKeyService {
     /// Returns whether a read command may have to query other replicas.
     async fn may_need_replica_lookup(&self, namespace: &str) -> Result<bool, Failure> {
         let level = self.coordinator.load_key_policy(namespace).await?.read_consistency();
         Ok(level != sojourn_replication::Consistency::LocalOne
-            || self.replication.region_view(self.monotonic_now()).has_other_regions())
+            || self.replication.region_ownership_view(self.monotonic_now()).has_other_regions())
     }
 }
 
 /// Estimates the encoded size of a write, in bytes.
-fn estimate_write_bytes(write: &KeyWrite) -> usize {
+fn estimate_write_bytes(write: &RedisKeyWrite) -> usize {
     let changes = &write.changes;
     let set = changes.set_attributes.iter().map(|(name, value)| name.len() + value.bytes.len());
     let removed = changes.remove_attributes.iter().map(|name| name.len());

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{
-    Changes, GenerationCause, KeyAction, KeyWrite, NewGeneration, SetChange, TtlChange,
+    Changes, GenerationCause, NewGeneration, RedisKeyAction, RedisKeyWrite, SetChange, TtlChange,
 };
 use sojourn_model::session::{AuthBlock, Generation, Key, Partition, Value, ValueKind};
 use sojourn_proto::replication::v1 as pb;
@@ -15,10 +15,12 @@ use sojourn_proto::replication::v1::key_request::Operation as Kind;
 use sojourn_proto::session::v1 as session;
 use sojourn_replication::RedisKeyRequestHandler;
 
-use super::owner_messages::{CommitRequest, OwnerOperation, OwnerRequest, OwnerResponse};
-use super::{KeyService, ScanResult};
+use super::owner_messages::{
+    CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse,
+};
+use super::{RedisKeyService, ScanResult};
 
-impl RedisKeyRequestHandler for KeyService {
+impl RedisKeyRequestHandler for RedisKeyService {
     /// Runs another node's key request. The sending node has already authorized its client.
     fn handle_key_request(self: Arc<Self>, request: pb::KeyRequest) -> BoxFuture<'static, pb::KeyResponse> {
         Box::pin(async move {
@@ -30,11 +32,11 @@ impl RedisKeyRequestHandler for KeyService {
                 // Aborts are always accepted, because they only release locks.
                 let _in_flight = match self.coordinator.acquire_in_flight_slot() {
                     Ok(in_flight) => Some(in_flight),
-                    Err(_) if matches!(request.operation, OwnerOperation::Abort { .. }) => None,
-                    Err(_) => return Ok(OwnerResponse::NotOwner),
+                    Err(_) if matches!(request.operation, PartitionOwnerOperation::Abort { .. }) => None,
+                    Err(_) => return Ok(PartitionOwnerResponse::NotOwner),
                 };
                 self.coordinator
-                    .run_with_deadline(timeout, |deadline| self.serve_as_owner(request, deadline))
+                    .run_with_deadline(timeout, |deadline| self.serve_as_partition_owner(request, deadline))
                     .await
             };
             pb::KeyResponse { id, ..encode_response(serve.await) }
@@ -48,46 +50,46 @@ pub(super) fn malformed_message_error() -> Failure {
 
 /// The kind of `PartitionOwnerResponse` that the sender of a Redis key operation expects on success.
 #[derive(Clone, Copy)]
-pub(super) enum OwnerResponseKind {
+pub(super) enum ExpectedResponseKind {
     Records,
     Done,
     ScanPage,
 }
 
-impl OwnerResponseKind {
-    pub(super) fn for_operation(operation: &OwnerOperation) -> Self {
+impl ExpectedResponseKind {
+    pub(super) fn for_operation(operation: &PartitionOwnerOperation) -> Self {
         match operation {
-            OwnerOperation::Read { .. } => Self::Records,
-            OwnerOperation::Commit(_) | OwnerOperation::Abort { .. } => Self::Done,
-            OwnerOperation::Scan { .. } => Self::ScanPage,
+            PartitionOwnerOperation::Read { .. } => Self::Records,
+            PartitionOwnerOperation::Commit(_) | PartitionOwnerOperation::Abort { .. } => Self::Done,
+            PartitionOwnerOperation::Scan { .. } => Self::ScanPage,
         }
     }
 }
 
-pub(super) fn encode_request(request: OwnerRequest, timeout: Duration) -> pb::KeyRequest {
+pub(super) fn encode_request(request: PartitionOwnerRequest, timeout: Duration) -> pb::KeyRequest {
     let operation = match request.operation {
-        OwnerOperation::Read { transaction_id, needs_cross_region_lookup } => {
+        PartitionOwnerOperation::Read { transaction_id, needs_cross_region_lookup } => {
             Kind::Read(pb::ReadKeys { transaction: transaction_id, is_lookup: needs_cross_region_lookup })
         }
-        OwnerOperation::Abort { transaction_id } => {
+        PartitionOwnerOperation::Abort { transaction_id } => {
             Kind::Commit(pb::CommitKeys { transaction: transaction_id, is_abort: true, ..Default::default() })
         }
-        OwnerOperation::Commit(CommitRequest {
+        PartitionOwnerOperation::Commit(CommitRequest {
             transaction_id,
             expected_versions,
             writes,
-            is_commit_decided,
+            is_part_of_multi_request_commit,
         }) => {
             let writes = writes.into_iter().map(encode_write).collect();
             Kind::Commit(pb::CommitKeys {
                 transaction: transaction_id,
                 versions: expected_versions,
                 writes,
-                is_decided: is_commit_decided,
+                is_decided: is_part_of_multi_request_commit,
                 is_abort: false,
             })
         }
-        OwnerOperation::Scan { partition, records_max, include_key_names } => {
+        PartitionOwnerOperation::Scan { partition, records_max, include_key_names } => {
             let records_max = u32::try_from(records_max).unwrap_or(u32::MAX);
             Kind::Scan(pb::ScanKeys {
                 partition: partition.0.into(),
@@ -105,46 +107,50 @@ pub(super) fn encode_request(request: OwnerRequest, timeout: Duration) -> pb::Ke
     }
 }
 
-fn decode_request(request: pb::KeyRequest) -> Option<OwnerRequest> {
+fn decode_request(request: pb::KeyRequest) -> Option<PartitionOwnerRequest> {
     let namespace: Arc<str> = request.namespace.into();
     let record_keys: Vec<Key> = request.keys.iter().map(decode_key).collect::<Option<_>>()?;
     let operation = match request.operation? {
         Kind::Read(pb::ReadKeys { transaction: transaction_id, is_lookup: needs_cross_region_lookup }) => {
-            OwnerOperation::Read { transaction_id, needs_cross_region_lookup }
+            PartitionOwnerOperation::Read { transaction_id, needs_cross_region_lookup }
         }
         Kind::Commit(commit) if commit.is_abort => {
-            OwnerOperation::Abort { transaction_id: commit.transaction }
+            PartitionOwnerOperation::Abort { transaction_id: commit.transaction }
         }
         Kind::Commit(commit) if commit.versions.len() != record_keys.len() => return None,
         Kind::Commit(pb::CommitKeys {
             transaction: transaction_id,
             versions: expected_versions,
             writes,
-            is_decided: is_commit_decided,
+            is_decided: is_part_of_multi_request_commit,
             ..
         }) => {
             let writes =
                 writes.into_iter().map(|write| decode_write(write, &namespace)).collect::<Option<_>>()?;
-            OwnerOperation::Commit(CommitRequest {
+            PartitionOwnerOperation::Commit(CommitRequest {
                 transaction_id,
                 expected_versions,
                 writes,
-                is_commit_decided,
+                is_part_of_multi_request_commit,
             })
         }
         Kind::Scan(pb::ScanKeys { partition, records_max, wants_names: include_key_names }) => {
             let partition = Partition(partition.try_into().ok()?);
-            OwnerOperation::Scan { partition, records_max: records_max.try_into().ok()?, include_key_names }
+            PartitionOwnerOperation::Scan {
+                partition,
+                records_max: records_max.try_into().ok()?,
+                include_key_names,
+            }
         }
     };
-    Some(OwnerRequest { namespace, record_keys, operation })
+    Some(PartitionOwnerRequest { namespace, record_keys, operation })
 }
 
 fn decode_key(bytes: &Bytes) -> Option<Key> {
     bytes.as_ref().try_into().ok().map(Key)
 }
 
-fn encode_write((index, write): (usize, KeyWrite)) -> pb::KeyWrite {
+fn encode_write((index, write): (usize, RedisKeyWrite)) -> pb::KeyWrite {
     let (ttl_change, ttl_ms) = match write.ttl_change {
         TtlChange::Keep => (pb::TtlChange::Unspecified, 0),
         TtlChange::Set(ttl_ms) => (pb::TtlChange::Set, ttl_ms),
@@ -154,7 +160,7 @@ fn encode_write((index, write): (usize, KeyWrite)) -> pb::KeyWrite {
     let mut encoded = pb::KeyWrite {
         key: u32::try_from(index).unwrap_or(u32::MAX),
         epoch: write.observed_generation.epoch_hlc,
-        renewal: write.observed_generation.renewal_count,
+        renewal: write.observed_generation.rewrites_in_epoch,
         now_ms: write.now_ms,
         changes: Some(encode_changes(write.changes)),
         ttl_change: ttl_change.into(),
@@ -162,16 +168,16 @@ fn encode_write((index, write): (usize, KeyWrite)) -> pb::KeyWrite {
         ..pb::KeyWrite::default()
     };
     let action = match write.action {
-        KeyAction::Update => pb::KeyAction::Change,
-        KeyAction::Delete { assigns_generation: true, .. } => pb::KeyAction::Delete,
-        KeyAction::Delete { assigns_generation: false, .. } => pb::KeyAction::DeleteSingleUse,
-        KeyAction::StartGeneration(birth) => {
+        RedisKeyAction::Update => pb::KeyAction::Change,
+        RedisKeyAction::Delete { should_assign_generation: true, .. } => pb::KeyAction::Delete,
+        RedisKeyAction::Delete { should_assign_generation: false, .. } => pb::KeyAction::DeleteSingleUse,
+        RedisKeyAction::StartGeneration(birth) => {
             encoded.idle_timeout_ms = birth.idle_timeout_ms;
             encoded.absolute_timeout_ms = birth.absolute_timeout_ms;
-            encoded.tag = birth.logout_rule_tag.into();
+            encoded.tag = birth.redis_logout_rule_code.into();
             match birth.cause {
-                GenerationCause::UnversionedCreation => pb::KeyAction::BeginSingleUse,
-                GenerationCause::Recreation => pb::KeyAction::BeginRecreation,
+                GenerationCause::CreationWithoutGeneration => pb::KeyAction::BeginSingleUse,
+                GenerationCause::WriteToAbsentKey => pb::KeyAction::BeginRecreation,
                 GenerationCause::Compaction => pb::KeyAction::BeginCompaction,
                 GenerationCause::DeleteAndRecreate => pb::KeyAction::BeginAfterDelete,
             }
@@ -180,24 +186,28 @@ fn encode_write((index, write): (usize, KeyWrite)) -> pb::KeyWrite {
     pb::KeyWrite { action: action.into(), ..encoded }
 }
 
-fn decode_write(write: pb::KeyWrite, namespace: &Arc<str>) -> Option<(usize, KeyWrite)> {
-    let logout_rule_tag = u8::try_from(write.tag).ok().filter(|logout_rule_tag| *logout_rule_tag < 4)?;
+fn decode_write(write: pb::KeyWrite, namespace: &Arc<str>) -> Option<(usize, RedisKeyWrite)> {
+    let redis_logout_rule_code =
+        u8::try_from(write.tag).ok().filter(|redis_logout_rule_code| *redis_logout_rule_code < 4)?;
     let begin = |cause| {
         let pb::KeyWrite { idle_timeout_ms, absolute_timeout_ms, .. } = write;
-        KeyAction::StartGeneration(NewGeneration {
+        RedisKeyAction::StartGeneration(NewGeneration {
             namespace: namespace.clone(),
             cause,
             idle_timeout_ms,
             absolute_timeout_ms,
-            logout_rule_tag,
+            redis_logout_rule_code,
         })
     };
-    let delete = |assigns_generation| KeyAction::Delete { namespace: namespace.clone(), assigns_generation };
+    let delete = |should_assign_generation| RedisKeyAction::Delete {
+        namespace: namespace.clone(),
+        should_assign_generation,
+    };
     let action = match write.action.try_into().ok()? {
         pb::KeyAction::Unspecified => return None,
-        pb::KeyAction::Change => KeyAction::Update,
-        pb::KeyAction::BeginSingleUse => begin(GenerationCause::UnversionedCreation),
-        pb::KeyAction::BeginRecreation => begin(GenerationCause::Recreation),
+        pb::KeyAction::Change => RedisKeyAction::Update,
+        pb::KeyAction::BeginSingleUse => begin(GenerationCause::CreationWithoutGeneration),
+        pb::KeyAction::BeginRecreation => begin(GenerationCause::WriteToAbsentKey),
         pb::KeyAction::BeginCompaction => begin(GenerationCause::Compaction),
         pb::KeyAction::BeginAfterDelete => begin(GenerationCause::DeleteAndRecreate),
         pb::KeyAction::Delete => delete(true),
@@ -209,11 +219,11 @@ fn decode_write(write: pb::KeyWrite, namespace: &Arc<str>) -> Option<(usize, Key
         pb::TtlChange::Pin => TtlChange::Persist,
         pb::TtlChange::Unpin => TtlChange::RestoreInitial,
     };
-    let observed_generation = Generation { epoch_hlc: write.epoch, renewal_count: write.renewal };
+    let observed_generation = Generation { epoch_hlc: write.epoch, rewrites_in_epoch: write.renewal };
     let changes = decode_changes(write.changes?)?;
     Some((
         write.key.try_into().ok()?,
-        KeyWrite { action, observed_generation, now_ms: write.now_ms, changes, ttl_change },
+        RedisKeyWrite { action, observed_generation, now_ms: write.now_ms, changes, ttl_change },
     ))
 }
 
@@ -276,18 +286,18 @@ fn decode_changes(changes: session::Changes) -> Option<Changes> {
     })
 }
 
-fn encode_response(response: Result<OwnerResponse, Failure>) -> pb::KeyResponse {
+fn encode_response(response: Result<PartitionOwnerResponse, Failure>) -> pb::KeyResponse {
     let with_outcome =
         |outcome: pb::KeyOutcome| pb::KeyResponse { outcome: outcome.into(), ..Default::default() };
     match response {
-        Ok(OwnerResponse::Done) => with_outcome(pb::KeyOutcome::Done),
-        Ok(OwnerResponse::Records(records)) => {
+        Ok(PartitionOwnerResponse::Done) => with_outcome(pb::KeyOutcome::Done),
+        Ok(PartitionOwnerResponse::Records(records)) => {
             pb::KeyResponse { records, ..with_outcome(pb::KeyOutcome::Done) }
         }
-        Ok(OwnerResponse::ScanPage(ScanResult {
+        Ok(PartitionOwnerResponse::ScanPage(ScanResult {
             key_names,
             key_counts_by_logout_rule,
-            unnamed_key_count,
+            keys_without_stored_name,
             expiring_key_count,
             examined_record_count,
             next_cursor,
@@ -296,15 +306,15 @@ fn encode_response(response: Result<OwnerResponse, Failure>) -> pb::KeyResponse 
             let scanned = pb::ScannedKeys {
                 names: key_names,
                 keys_by_tag: key_counts_by_logout_rule.into(),
-                unnamed: unnamed_key_count,
+                unnamed: keys_without_stored_name,
                 expiring: expiring_key_count,
                 examined: examined_record_count,
                 last: next_cursor,
             };
             pb::KeyResponse { scanned: Some(scanned), ..with_outcome(pb::KeyOutcome::Done) }
         }
-        Ok(OwnerResponse::NotOwner) => with_outcome(pb::KeyOutcome::NotOwner),
-        Ok(OwnerResponse::Conflict) => with_outcome(pb::KeyOutcome::Conflict),
+        Ok(PartitionOwnerResponse::NotOwner) => with_outcome(pb::KeyOutcome::NotOwner),
+        Ok(PartitionOwnerResponse::Conflict) => with_outcome(pb::KeyOutcome::Conflict),
         Err(failure) => {
             pb::KeyResponse { error: Some(failure.into_error()), ..with_outcome(pb::KeyOutcome::Failed) }
         }
@@ -313,33 +323,35 @@ fn encode_response(response: Result<OwnerResponse, Failure>) -> pb::KeyResponse 
 
 pub(super) fn decode_response(
     response: pb::KeyResponse,
-    expected: OwnerResponseKind,
-) -> Result<OwnerResponse, Failure> {
+    expected: ExpectedResponseKind,
+) -> Result<PartitionOwnerResponse, Failure> {
     match (response.outcome(), expected) {
-        (pb::KeyOutcome::Done, OwnerResponseKind::Done) => Ok(OwnerResponse::Done),
-        (pb::KeyOutcome::Done, OwnerResponseKind::Records) => Ok(OwnerResponse::Records(response.records)),
-        (pb::KeyOutcome::Done, OwnerResponseKind::ScanPage) => {
+        (pb::KeyOutcome::Done, ExpectedResponseKind::Done) => Ok(PartitionOwnerResponse::Done),
+        (pb::KeyOutcome::Done, ExpectedResponseKind::Records) => {
+            Ok(PartitionOwnerResponse::Records(response.records))
+        }
+        (pb::KeyOutcome::Done, ExpectedResponseKind::ScanPage) => {
             let pb::ScannedKeys {
                 names: key_names,
                 keys_by_tag: key_counts_by_logout_rule,
-                unnamed: unnamed_key_count,
+                unnamed: keys_without_stored_name,
                 expiring: expiring_key_count,
                 examined: examined_record_count,
                 last,
             } = response.scanned.ok_or_else(malformed_message_error)?;
             let key_counts_by_logout_rule =
                 key_counts_by_logout_rule.try_into().map_err(|_| malformed_message_error())?;
-            Ok(OwnerResponse::ScanPage(ScanResult {
+            Ok(PartitionOwnerResponse::ScanPage(ScanResult {
                 key_names,
                 key_counts_by_logout_rule,
-                unnamed_key_count,
+                keys_without_stored_name,
                 expiring_key_count,
                 examined_record_count,
                 next_cursor: decode_key(&last),
             }))
         }
-        (pb::KeyOutcome::NotOwner, _) => Ok(OwnerResponse::NotOwner),
-        (pb::KeyOutcome::Conflict, _) => Ok(OwnerResponse::Conflict),
+        (pb::KeyOutcome::NotOwner, _) => Ok(PartitionOwnerResponse::NotOwner),
+        (pb::KeyOutcome::Conflict, _) => Ok(PartitionOwnerResponse::Conflict),
         (pb::KeyOutcome::Failed | pb::KeyOutcome::Unspecified, _) => {
             Err(response.error.map_or_else(malformed_message_error, Failure::from))
         }

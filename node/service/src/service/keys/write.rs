@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::Method;
-use sojourn_model::command::{Command, GenerationCause, KeyAction, KeyWrite};
+use sojourn_model::command::{Command, GenerationCause, RedisKeyAction, RedisKeyWrite};
 use sojourn_model::session::{Dot, Key, Partition};
 use sojourn_model::step::StepError;
 use sojourn_replication::core::{LEASE_DURATION, NEIGHBOR_TIMEOUT};
 use sojourn_replication::{Consistency, RegionOwnershipView};
 use sojourn_storage::engine::{Durability, EngineError, ExecuteOptions, LoggedWrite, NamespaceUsage};
 
-use super::KeyService;
+use super::RedisKeyService;
 use crate::access::Role;
 use crate::audit::Entry;
 use crate::coordinator::RedisKeyPolicy;
 use crate::service::Permit;
 
 /// Writes that have been applied on this node but not yet acknowledged. The responses to their requests must
-/// not be sent until [`KeyService::wait_until_acknowledged`] returns.
+/// not be sent until [`RedisKeyService::wait_until_acknowledged`] returns.
 #[derive(Debug, Default)]
 pub struct UnacknowledgedWrites {
     /// The partition and sequence number of each write.
@@ -26,9 +26,9 @@ pub struct UnacknowledgedWrites {
     /// The writes that other replicas must confirm as synced to disk, each with the consistency level that
     /// the namespace's policy requires.
     required_confirmations: Vec<(Partition, Dot, Consistency)>,
-    last_log_block: u64,
+    last_log_block_number: u64,
     needs_fsync: bool,
-    may_have_lost_ownership: bool,
+    may_have_lost_partition_ownership: bool,
 }
 
 impl UnacknowledgedWrites {
@@ -39,14 +39,14 @@ impl UnacknowledgedWrites {
 
     fn add(&mut self, partition: Partition, logged: LoggedWrite) {
         self.sequence_numbers.push((partition, logged.dot.seq));
-        self.last_log_block = self.last_log_block.max(logged.block_number);
+        self.last_log_block_number = self.last_log_block_number.max(logged.block_number);
     }
 
     /// Flags these writes as possibly not atomic if this node's write lease expired so long ago that another
     /// node could have taken over the partition. This can happen if the process is paused between the lease
     /// check and the write.
-    pub(super) fn detect_lost_ownership(&mut self, region: &RegionOwnershipView, now: Duration) {
-        self.may_have_lost_ownership |=
+    pub(super) fn flag_if_ownership_may_be_lost(&mut self, region: &RegionOwnershipView, now: Duration) {
+        self.may_have_lost_partition_ownership |=
             now > region.write_lease_deadline().saturating_add(NEIGHBOR_TIMEOUT - LEASE_DURATION);
     }
 }
@@ -56,26 +56,28 @@ pub(super) enum ApplyOutcome {
     /// The record is not in memory, or the log is full. Nothing was changed.
     WouldBlock,
     /// Since the key was read, another region has deleted it or created it again. Nothing was changed.
-    Superseded,
+    KeyDeletedOrRecreated,
 }
 
 /// Returns the `Method` label under which a write is counted in the metrics.
-pub(super) fn method_for_write(write: &KeyWrite) -> Method {
+pub(super) fn method_for_write(write: &RedisKeyWrite) -> Method {
     match &write.action {
-        KeyAction::StartGeneration(birth) if birth.cause != GenerationCause::Compaction => Method::Create,
-        KeyAction::Delete { .. } => Method::Revoke,
+        RedisKeyAction::StartGeneration(birth) if birth.cause != GenerationCause::Compaction => {
+            Method::Create
+        }
+        RedisKeyAction::Delete { .. } => Method::Revoke,
         _ if write.changes.is_empty() => Method::Touch,
         _ => Method::Update,
     }
 }
 
-impl KeyService {
+impl RedisKeyService {
     /// Checks the client's role and quota for a write, and starts an audit log entry if the write needs one.
     pub(super) fn authorize_write(
         &self,
         permit: &Permit<'_>,
         key: Key,
-        write: &KeyWrite,
+        write: &RedisKeyWrite,
     ) -> Result<Option<Entry>, Failure> {
         permit.require_role(Role::App)?;
         let method = match method_for_write(write) {
@@ -125,7 +127,7 @@ impl KeyService {
         let logged = match engine.try_write_redis_key(key, command, &options) {
             Ok(Some(logged)) => logged,
             Ok(None) => return Ok(ApplyOutcome::WouldBlock),
-            Err(EngineError::Refused(StepError::Revoked)) => return Ok(ApplyOutcome::Superseded),
+            Err(EngineError::Refused(StepError::Revoked)) => return Ok(ApplyOutcome::KeyDeletedOrRecreated),
             Err(error) => return Err(error.into()),
         };
         let partition = engine.partition(&key);
@@ -138,7 +140,11 @@ impl KeyService {
     /// Makes the response to a command that wrote nothing wait for the key's most recent write, by adding
     /// that write to `unacknowledged`. For example, a second `DEL` reveals the effect of the first one, which
     /// may not be durable yet.
-    pub(super) fn track_earlier_writes(&self, key: Key, unacknowledged: &mut UnacknowledgedWrites) {
+    pub(super) fn add_last_write_to_unacknowledged(
+        &self,
+        key: Key,
+        unacknowledged: &mut UnacknowledgedWrites,
+    ) {
         let engine = &self.coordinator.engine;
         if let Some(logged) = engine.last_logged_write(&key) {
             unacknowledged.add(engine.partition(&key), logged);
@@ -161,9 +167,9 @@ impl KeyService {
         // If no other replica has the writes in memory, they must at least reach the operating system to
         // survive a process crash.
         if unacknowledged.needs_fsync {
-            engine.wait_for_block_sync(unacknowledged.last_log_block).await?;
+            engine.wait_for_block_sync(unacknowledged.last_log_block_number).await?;
         } else if !is_replicated {
-            engine.wait_for_block_write(unacknowledged.last_log_block).await?;
+            engine.wait_for_block_write(unacknowledged.last_log_block_number).await?;
         }
         if !unacknowledged.required_confirmations.is_empty() {
             let wait = deadline.remaining_wait_time(&*self.coordinator.env.clock) / 2;
@@ -174,7 +180,7 @@ impl KeyService {
             // Redis clients have no concept of partial success.
             futures::future::join_all(unacknowledged.required_confirmations.into_iter().map(confirm)).await;
         }
-        if unacknowledged.may_have_lost_ownership {
+        if unacknowledged.may_have_lost_partition_ownership {
             let message = "this node was paused during the write; the write may have been applied";
             return Err(Failure::new(Reason::TimedOut, message));
         }

@@ -25,7 +25,7 @@ use crate::engine::shared::{EngineShared, PartitionCell};
 
 /// The maximum number of checkpoint intervals that may pass between two checkpoints. Until then, a node under
 /// load may skip a checkpoint if the log has grown little.
-const POSTPONED_INTERVALS_MAX: u32 = 12;
+const INTERVALS_BETWEEN_CHECKPOINTS_MAX: u32 = 12;
 
 /// Under load, a checkpoint runs once the log has grown by this multiple of the size of the changed records.
 /// It does not run sooner, because writing a byte to the database takes several times as long as writing it
@@ -45,8 +45,8 @@ const PARTITION_GROUP_DIRTY_BYTES_MIN: usize = 4 << 20;
 pub(super) struct CheckpointPacing {
     log_bytes_at_last_checkpoint: u64,
     /// The total bytes that had been written to the log when the checkpoint timer last fired.
-    log_bytes_at_last_interval: u64,
-    intervals_since_checkpoint: u32,
+    log_bytes_at_last_timer_tick: u64,
+    timer_ticks_since_checkpoint: u32,
 }
 
 impl EngineShared {
@@ -58,14 +58,14 @@ impl EngineShared {
     pub(super) fn should_checkpoint(&self, pacing: &mut CheckpointPacing) -> bool {
         let written_bytes = self.log.bytes_written_since_startup();
         let is_idle =
-            written_bytes == std::mem::replace(&mut pacing.log_bytes_at_last_interval, written_bytes);
-        pacing.intervals_since_checkpoint += 1;
+            written_bytes == std::mem::replace(&mut pacing.log_bytes_at_last_timer_tick, written_bytes);
+        pacing.timer_ticks_since_checkpoint += 1;
         let logged_bytes = written_bytes.saturating_sub(pacing.log_bytes_at_last_checkpoint);
         let dirty_bytes = self.dirty_bytes.load(Ordering::Relaxed) as u64;
         // This limits the log replay after a crash to this many bytes, plus the writes of one interval.
         let replayed_bytes_max = self.config.log_disk_bytes_max / 2;
         is_idle
-            || pacing.intervals_since_checkpoint >= POSTPONED_INTERVALS_MAX
+            || pacing.timer_ticks_since_checkpoint >= INTERVALS_BETWEEN_CHECKPOINTS_MAX
             || logged_bytes >= dirty_bytes.saturating_mul(LOG_GROWTH_TO_DIRTY_BYTES_RATIO).min(replayed_bytes_max)
             || self.log.exceeds_disk_limit()
             // Only a checkpoint makes unlogged writes durable, and a node that hands over a partition relies
@@ -79,8 +79,8 @@ impl EngineShared {
         let written_bytes = self.log.bytes_written_since_startup();
         CheckpointPacing {
             log_bytes_at_last_checkpoint: written_bytes,
-            log_bytes_at_last_interval: written_bytes,
-            intervals_since_checkpoint: 0,
+            log_bytes_at_last_timer_tick: written_bytes,
+            timer_ticks_since_checkpoint: 0,
         }
     }
 
@@ -105,10 +105,12 @@ impl EngineShared {
                     .run_store_operation(move |shared| shared.write_partition_snapshot(partition, snapshot))
                     .await?;
                 assert!(
-                    deltas.passed_verification,
+                    deltas.all_deltas_reproduce_records,
                     "a record merged with its delta differs from the session"
                 );
-                self.with_partition_lock(cell, |state| state.finish_checkpoint(deltas.fields_by_record));
+                self.with_partition_lock(cell, |state| {
+                    state.finish_checkpoint(deltas.changed_fields_by_record_key)
+                });
                 self.checkpoint_progress_notify.notify_waiters();
                 written_cells.push(cell);
             }

@@ -15,12 +15,12 @@ use super::incarnation::{advance_incarnation, record_startup_time};
 use super::metadata_rebuild::rebuild_partition_metadata;
 use super::rollback::{DiskRollbackDetector, DiskWatermark, take_rollback_marker};
 use super::stored_log::StoredLogSummary;
-use crate::engine::clock::ClockGuard;
+use crate::engine::clock::WallClockValidator;
 use crate::engine::disk::salvage;
 use crate::engine::error::EngineError;
 use crate::engine::feeds::commits::CommitRingBuffer;
 use crate::engine::feeds::ended_cache::EndedSessionCache;
-use crate::engine::freshness::FreshnessDeadline;
+use crate::engine::freshness::ReplicaFreshnessDeadline;
 use crate::engine::log::ReplicationLog;
 use crate::engine::partition::idempotency::IdempotencyCache;
 use crate::engine::partition::metadata::{PartitionMetadata, StoredPartition};
@@ -48,7 +48,7 @@ impl Engine {
         config.validate()?;
         let rollback = take_rollback_marker(&*store)?;
         let earlier_incarnation = Incarnation::get(&*store)?.map_or(0, |earlier| earlier.0);
-        let previous_run_wall_ms = record_startup_time(&*store, env.clock.wall_ms())?;
+        let latest_wall_ms_before_startup = record_startup_time(&*store, env.clock.wall_ms())?;
         let incarnation = advance_incarnation(&*store, &env.rng)?;
         let partition_cells = load_partitions(&*store, &config, &*env.clock)?;
         let StoredLogSummary { block_sizes, next_block_number, highest_timestamp } =
@@ -58,11 +58,11 @@ impl Engine {
             .map(|global| global.state.lock().init_global_partition_filter())
             .unwrap_or_default();
         // The upper 48 bits of a hybrid logical clock timestamp are the wall clock time in milliseconds.
-        let previous_run_wall_ms = previous_run_wall_ms.max(highest_timestamp >> 16);
+        let latest_wall_ms_before_startup = latest_wall_ms_before_startup.max(highest_timestamp >> 16);
         // This matters only if a peer later reveals that the disk is an old snapshot. Peers may then have
         // deleted tombstones that the snapshot never received.
-        let is_outdated = previous_run_wall_ms > 0
-            && env.clock.wall_ms().saturating_sub(previous_run_wall_ms) > RECORD_RETENTION_MS;
+        let is_outdated = latest_wall_ms_before_startup > 0
+            && env.clock.wall_ms().saturating_sub(latest_wall_ms_before_startup) > RECORD_RETENTION_MS;
         let shared = EngineShared {
             rollback_detector: DiskRollbackDetector::new(
                 DiskWatermark { incarnation: earlier_incarnation, first_unsynced_block: next_block_number },
@@ -73,21 +73,21 @@ impl Engine {
             log: ReplicationLog::new(&config, block_sizes.clone(), next_block_number, highest_timestamp),
             commit_buffer: Arc::new(CommitRingBuffer::new(config.feed_bytes_max)),
             decode_limits: DecodeLimits::default(),
-            partial_record_queue: Arc::default(),
+            partial_record_fetch_queue: Arc::default(),
             idle_session_queue: Arc::default(),
             ended_session_cache: EndedSessionCache::new(
                 config.final_bytes_max,
-                deletion_cutoff_ms(&config, env.clock.wall_ms()),
+                expired_session_deletion_cutoff_ms(&config, env.clock.wall_ms()),
             ),
-            out_of_band_vector_change_count: AtomicU64::new(0),
+            vector_changes_without_log_entry: AtomicU64::new(0),
             deferred_writes: Mutex::new(DeferredWriteQueue::default()),
             deferred_write_notify: Notify::new(),
-            hybrid_clock: Mutex::new(Hlc::starting_after(timestamp_floor_after_restart(
+            hybrid_clock: Mutex::new(Hlc::starting_after(timestamp_lower_bound_after_restart(
                 highest_timestamp,
                 &config,
             ))),
-            previous_run_wall_ms,
-            clock_guard: ClockGuard::new(config.clock_offset_max_ms),
+            latest_wall_ms_before_startup,
+            wall_clock_validator: WallClockValidator::new(config.clock_offset_max_ms),
             incarnation,
             replica_id: AtomicU16::new(0),
             cache_bytes: AtomicUsize::new(0),
@@ -96,7 +96,7 @@ impl Engine {
             disk_read_queue: Mutex::default(),
             event_counters: EventCounters::default(),
             write_throttle: WriteThrottle::default(),
-            freshness_deadline: FreshnessDeadline::default(),
+            replica_freshness_deadline: ReplicaFreshnessDeadline::default(),
             namespace_usage_tracker: Mutex::default(),
             checkpoint_request_notify: Notify::new(),
             checkpoint_progress_notify: Notify::new(),
@@ -126,21 +126,21 @@ impl EngineShared {
                 .lock()
                 .partial_record_keys()
                 .iter()
-                .for_each(|key| self.partial_record_queue.push(*key));
+                .for_each(|key| self.partial_record_fetch_queue.push(*key));
         }
     }
 }
 
 /// Returns the latest expiry time that an already deleted session can have, in milliseconds since the Unix
 /// epoch. A session that expired after that time cannot have been deleted yet.
-fn deletion_cutoff_ms(config: &EngineConfig, now_ms: u64) -> u64 {
+fn expired_session_deletion_cutoff_ms(config: &EngineConfig, now_ms: u64) -> u64 {
     now_ms.saturating_sub(config.removal_margin_ms.saturating_add(config.clock_offset_max_ms))
 }
 
 /// Returns the timestamp from which the hybrid logical clock resumes after a restart. It is above every
 /// timestamp that this node assigned earlier, even if the wall clock has moved backward. It also covers
 /// writes that a crash lost before they were synced, because peers may have received them.
-fn timestamp_floor_after_restart(logged_hlc: u64, config: &EngineConfig) -> u64 {
+fn timestamp_lower_bound_after_restart(logged_hlc: u64, config: &EngineConfig) -> u64 {
     match logged_hlc >> 16 {
         _ if sojourn_model::injected_bug!(ClockGoesBackAtStart) => 0,
         0 => logged_hlc,
@@ -186,8 +186,8 @@ fn load_partitions(
         };
         if let StoredPartition::Active(metadata) = slot {
             // Time spent waiting before the restart is not persisted, so both timers start over.
-            metadata.received_dots.restart_resend_windows(clock.wall_ms());
-            metadata.writes_ahead_of_log.reset_deadlines(clock.monotonic());
+            metadata.received_dots.restart_rejected_entry_timers(clock.wall_ms());
+            metadata.writes_awaiting_log_entries.reset_deadlines(clock.monotonic());
         }
     }
     let cell = |(partition, stored)| {
@@ -195,8 +195,8 @@ fn load_partitions(
         let window = IdempotencyCache::new(config.idempotency_items_max, config.idempotency_window_ms);
         let state = match stored {
             StoredPartition::Active(metadata) => PartitionState::new(range, *metadata, window),
-            StoredPartition::Released { obsolete_before_block } => {
-                PartitionState::new_released(range, window, obsolete_before_block)
+            StoredPartition::MovedToOtherNodes { entries_obsolete_before_block } => {
+                PartitionState::new_for_released_partition(range, window, entries_obsolete_before_block)
             }
         };
         PartitionCell { state: Mutex::new(state), vector_advanced_notify: Notify::new() }

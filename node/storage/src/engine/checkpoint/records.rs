@@ -4,7 +4,7 @@ use bytes::Bytes;
 use sojourn_model::session::codec::excerpt;
 use sojourn_model::session::{Key, Partition, Session};
 
-use crate::engine::partition::deltas::{ChangeScope, FieldNames, RecordDeltaState};
+use crate::engine::partition::deltas::{ChangedRecordParts, FieldNames, RecordDeltaState};
 use crate::engine::partition::{CheckpointSnapshot, DirtyRecord};
 use crate::engine::shared::EngineShared;
 use crate::store::keys::{PartitionKey, RecordKey, StoreKey};
@@ -13,11 +13,11 @@ use crate::store::{Batch, StoreError, Tree};
 /// The records for which a checkpoint wrote only the changed fields (a delta) instead of the whole record.
 pub(super) struct WrittenDeltas {
     /// The key of each record, and the names of the changed fields that were written for it.
-    pub(super) fields_by_record: Vec<(Key, FieldNames)>,
+    pub(super) changed_fields_by_record_key: Vec<(Key, FieldNames)>,
     /// Whether every delta, when merged into its record's stored full copy, reproduces the current record.
     /// This self-check runs only if the `verify_excerpts` test setting is on, and the value is otherwise
     /// `true`.
-    pub(super) passed_verification: bool,
+    pub(super) all_deltas_reproduce_records: bool,
 }
 
 impl EngineShared {
@@ -29,8 +29,8 @@ impl EngineShared {
         snapshot: CheckpointSnapshot,
     ) -> Result<WrittenDeltas, StoreError> {
         let mut batch = Batch::default();
-        let mut fields_by_record = Vec::new();
-        let mut passed_verification = true;
+        let mut changed_fields_by_record_key = Vec::new();
+        let mut all_deltas_reproduce_records = true;
         for DirtyRecord { key, encoded_record, delta_state } in snapshot.dirty_records {
             let store_key = RecordKey { partition, key }.encode();
             let delta = encoded_record
@@ -38,10 +38,10 @@ impl EngineShared {
                 .zip(delta_state.as_ref())
                 .and_then(|(encoded_record, delta_state)| self.encode_delta(encoded_record, delta_state));
             if let Some((delta, entries)) = delta {
-                passed_verification &= !self.config.verify_excerpts
+                all_deltas_reproduce_records &= !self.config.verify_excerpts
                     || self.delta_reproduces_state(&store_key, &delta, encoded_record.as_ref());
                 batch.put(Tree::Deltas, store_key, delta);
-                fields_by_record.push((key, entries));
+                changed_fields_by_record_key.push((key, entries));
                 continue;
             }
             // Remove the old delta in the same batch. Otherwise, a later read would merge it into the new
@@ -56,7 +56,7 @@ impl EngineShared {
         }
         batch.put(Tree::Partitions, PartitionKey(partition).encode(), snapshot.encoded_metadata);
         self.store.apply(batch)?;
-        Ok(WrittenDeltas { fields_by_record, passed_verification })
+        Ok(WrittenDeltas { changed_fields_by_record_key, all_deltas_reproduce_records })
     }
 
     /// Returns whether merging the changed fields in `delta` into the record that is stored at `store_key`
@@ -72,13 +72,14 @@ impl EngineShared {
     /// full copy. Returns `None` if the record should be written in full, because a delta cannot express the
     /// change or would save too little space.
     fn encode_delta(&self, state: &Bytes, delta_state: &RecordDeltaState) -> Option<(Bytes, FieldNames)> {
-        let ChangeScope::Fields(entries) = &delta_state.change_scope else { return None };
+        let ChangedRecordParts::Fields(entries) = &delta_state.changed_parts else { return None };
         if state.len() < self.config.base_bytes_min {
             return None;
         }
         // Decoding is not expected to fail, because the record was validated when it entered memory.
-        let delta =
-            excerpt::extract_fragment(state, &entries.to_selection(), &self.decode_limits).ok()??.encode();
+        let delta = excerpt::extract_selected_entries(state, &entries.to_selection(), &self.decode_limits)
+            .ok()??
+            .encode();
         (delta.len() * 100 <= state.len() * self.config.delta_percent_max).then(|| (delta, entries.clone()))
     }
 }

@@ -28,7 +28,7 @@ impl EngineShared {
     fn replay_entry(&self, cell: &PartitionCell, entry: &LogEntry, block: u64) -> Result<(), EngineError> {
         self.with_partition_lock(cell, |state| {
             // Skip entries from before the partition was released. They are only waiting to be deleted.
-            if state.mark_block_if_obsolete(block) {
+            if state.queue_block_for_cleanup_if_obsolete(block) {
                 return Ok(());
             }
             // Index the entry even if the checkpoint includes it, because peers may still need it for
@@ -57,7 +57,7 @@ impl EngineShared {
                     old_state,
                     new_state: merged,
                     is_new_state_partial,
-                    change_scope,
+                    changed_parts,
                     ..
                 })) => {
                     state.replace_record(
@@ -65,7 +65,7 @@ impl EngineShared {
                         old_state.as_ref(),
                         Some(merged),
                         is_new_state_partial,
-                        change_scope,
+                        changed_parts,
                     );
                     Ok(())
                 }
@@ -89,12 +89,12 @@ impl EngineShared {
             match state.look_up_record(&entry.key, loaded.as_ref()) {
                 CacheLookup::Found(record) => return Ok(Some(record)),
                 CacheLookup::Absent | CacheLookup::Quarantined => return Ok(None),
-                CacheLookup::CacheMiss { eviction_count } => {
+                CacheLookup::CacheMiss { eviction_count_at_miss } => {
                     let read_outcome = self.read_stored_record(entry.key)?;
                     loaded = Some(LoadedRecord {
                         key: entry.key,
                         read_outcome,
-                        eviction_count_before_read: eviction_count,
+                        eviction_count_before_read: eviction_count_at_miss,
                     });
                 }
             }

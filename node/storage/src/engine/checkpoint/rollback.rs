@@ -5,7 +5,7 @@ use tokio::sync::watch;
 
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
-use crate::store::keys::{Incarnation, MetaKey, MetaValue, RestoredSnapshot, StoreKey};
+use crate::store::keys::{DiskRollbackMarker, Incarnation, MetaKey, MetaValue, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
 
 /// A high-water mark that shows how recent the data on a node's disk is. Its fields survive a power loss, so
@@ -29,7 +29,7 @@ pub enum RollbackAction {
     RestartWithHigherIncarnation {
         /// The node's incarnation (restart counter) as its peers remember it. The next startup must use a
         /// higher one.
-        known_incarnation: u32,
+        incarnation_known_to_peers: u32,
     },
     /// Stop permanently. The snapshot is older than the tombstone retention period, so it could resurrect
     /// deleted keys whose tombstones the peers have already removed.
@@ -41,19 +41,19 @@ pub enum RollbackAction {
 pub(in crate::engine) struct DiskRollbackDetector {
     startup_watermark: DiskWatermark,
     /// Whether, at startup, the disk's newest timestamp was older than the tombstone retention period.
-    is_disk_older_than_retention: bool,
+    is_older_than_tombstone_retention: bool,
     required_action_sender: watch::Sender<Option<RollbackAction>>,
 }
 
 impl DiskRollbackDetector {
     pub(super) fn new(
         startup_watermark: DiskWatermark,
-        is_disk_older_than_retention: bool,
+        is_older_than_tombstone_retention: bool,
         rollback: Option<RollbackAction>,
     ) -> Self {
         Self {
             startup_watermark,
-            is_disk_older_than_retention,
+            is_older_than_tombstone_retention,
             required_action_sender: watch::Sender::new(rollback),
         }
     }
@@ -70,12 +70,14 @@ const OUTDATED_SNAPSHOT_MESSAGE: &str = "it was restored from a snapshot that is
 /// A node sets the flag when it detects the restore and has to restart. Peers cannot reveal the restore a
 /// second time, because by then they remember the restored disk's state.
 pub(super) fn take_rollback_marker(store: &dyn Store) -> Result<Option<RollbackAction>, StoreError> {
-    let Some(RestoredSnapshot { is_outdated }) = RestoredSnapshot::get(store)? else { return Ok(None) };
-    if is_outdated {
+    let Some(DiskRollbackMarker { is_past_tombstone_retention }) = DiskRollbackMarker::get(store)? else {
+        return Ok(None);
+    };
+    if is_past_tombstone_retention {
         return Err(outdated_snapshot_error());
     }
     let mut batch = Batch::default();
-    batch.remove(Tree::Meta, MetaKey::RestoredSnapshot.encode());
+    batch.remove(Tree::Meta, MetaKey::DiskRollbackMarker.encode());
     store.apply(batch)?;
     Ok(Some(RollbackAction::CatchUpFromPeers))
 }
@@ -105,10 +107,12 @@ impl Engine {
         {
             return;
         }
-        let detected = Some(if detector.is_disk_older_than_retention {
+        let detected = Some(if detector.is_older_than_tombstone_retention {
             RollbackAction::StopPermanently
         } else if remembered.incarnation >= self.shared.incarnation {
-            RollbackAction::RestartWithHigherIncarnation { known_incarnation: remembered.incarnation }
+            RollbackAction::RestartWithHigherIncarnation {
+                incarnation_known_to_peers: remembered.incarnation,
+            }
         } else {
             RollbackAction::CatchUpFromPeers
         });
@@ -136,17 +140,17 @@ impl Engine {
         let mut batch = Batch::default();
         match rollback {
             RollbackAction::CatchUpFromPeers => return Ok(()),
-            RollbackAction::RestartWithHigherIncarnation { known_incarnation } => {
-                Incarnation(known_incarnation).put(&mut batch)
+            RollbackAction::RestartWithHigherIncarnation { incarnation_known_to_peers } => {
+                Incarnation(incarnation_known_to_peers).put(&mut batch)
             }
             RollbackAction::StopPermanently => {}
         }
-        let is_outdated = rollback == RollbackAction::StopPermanently;
-        RestoredSnapshot { is_outdated }.put(&mut batch);
+        let is_past_tombstone_retention = rollback == RollbackAction::StopPermanently;
+        DiskRollbackMarker { is_past_tombstone_retention }.put(&mut batch);
         let stored = self.shared.run_store_operation(move |shared| {
             shared.store.apply(batch)?;
             shared.store.sync()?;
-            if is_outdated { Err(outdated_snapshot_error()) } else { Ok(()) }
+            if is_past_tombstone_retention { Err(outdated_snapshot_error()) } else { Ok(()) }
         });
         stored.await
     }

@@ -13,7 +13,7 @@ impl EngineShared {
     /// verified against its peers' clocks.
     pub(in crate::engine) fn can_delete_record(&self, session: &Session, now_ms: u64) -> bool {
         self.has_deadline_passed_on_all_nodes(session.retained_until_ms(), now_ms)
-            && self.wall_ms_for_deletion().is_some()
+            && self.wall_ms_if_safe_for_deletion().is_some()
     }
 
     /// Returns whether `deadline_ms` has passed on every node's clock, allowing for the maximum clock offset

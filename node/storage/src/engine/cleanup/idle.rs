@@ -46,7 +46,7 @@ impl Engine {
         let Some(record) = self.read(key).await? else { return Ok(None) };
         let mut metadata = self.shared.decode_session_metadata(&record.state)?;
         if metadata.idle_timeout_ms() > metadata.birth.idle_timeout_ms {
-            metadata.complete &= self.shared.idle_since_ms(&metadata).is_some();
+            metadata.complete &= self.shared.last_use_ms_if_idle_expired(&metadata).is_some();
         }
         Ok(Some(metadata.encode()))
     }
@@ -69,7 +69,8 @@ impl Engine {
         // Each replica's metadata must show on its own that the session is idle. A partial record may be
         // missing a later touch. Also, a replica whose copy is still live may accept a touch, even if the
         // merged metadata looks idle.
-        let is_certainly_idle = |head: &Session| head.complete && shared.idle_since_ms(head).is_some();
+        let is_certainly_idle =
+            |head: &Session| head.complete && shared.last_use_ms_if_idle_expired(head).is_some();
         let mut is_idle_everywhere = is_certainly_idle(&merged);
         for head in peer_metadata {
             let head = Session::decode(head, &shared.decode_limits)
@@ -77,7 +78,8 @@ impl Engine {
             is_idle_everywhere &= is_certainly_idle(&head);
             merged.merge(head);
         }
-        let Some(last_seen_ms) = shared.idle_since_ms(&merged).filter(|_| is_idle_everywhere) else {
+        let Some(last_seen_ms) = shared.last_use_ms_if_idle_expired(&merged).filter(|_| is_idle_everywhere)
+        else {
             return Ok(false);
         };
         let command = Command::Lapse { last_seen_ms };
@@ -95,8 +97,8 @@ impl EngineShared {
     /// Returns the time of the session's last use, but only if its idle timeout has run out on every node's
     /// clock. Also returns `None` if the session has already ended, or if this node's clock has not been
     /// verified against its peers' clocks.
-    fn idle_since_ms(&self, session: &Session) -> Option<u64> {
-        let now_ms = self.wall_ms_for_deletion()?;
+    fn last_use_ms_if_idle_expired(&self, session: &Session) -> Option<u64> {
+        let now_ms = self.wall_ms_if_safe_for_deletion()?;
         let body = session.body().filter(|_| !session.has_ended())?;
         self.has_deadline_passed_on_all_nodes(session.expires_at_ms(), now_ms).then_some(body.last_seen_ms)
     }

@@ -69,17 +69,17 @@ impl Engine {
                 // The partition's entries are appended under this same lock, so they are all in blocks before
                 // `before_block`.
                 let before_block = shared.log.start_new_block();
-                state.reset_after_release(
+                state.reset_after_partition_moved(
                     shared.local_origin(),
                     before_block,
-                    shared.new_idempotency_window(),
+                    shared.new_idempotency_cache(),
                 );
             });
             shared.namespace_usage_tracker.lock().set_partition_usage(*partition, UsageByNamespace::new());
             shared.ended_session_cache.remove_partition(*partition, shared.config.partition_count);
             cell.vector_advanced_notify.notify_waiters();
         }
-        shared.notify_out_of_band_vector_change();
+        shared.notify_vector_change_without_entry();
         sojourn_base::info!(
             partitions = partitions.len(),
             "released partitions that have moved to other nodes"
@@ -111,7 +111,7 @@ pub(in crate::engine) async fn run_released_partition_cleanup(
 }
 
 impl EngineShared {
-    fn new_idempotency_window(&self) -> IdempotencyCache {
+    fn new_idempotency_cache(&self) -> IdempotencyCache {
         IdempotencyCache::new(self.config.idempotency_items_max, self.config.idempotency_window_ms)
     }
 
@@ -119,7 +119,7 @@ impl EngineShared {
     pub(in crate::engine) fn partitions_pending_cleanup(&self) -> Vec<Partition> {
         let cells = (0..).map(Partition).zip(&self.partition_cells);
         let needs_cleanup =
-            |(_, cell): &(Partition, &PartitionCell)| cell.state.lock().pending_cleanup().is_some();
+            |(_, cell): &(Partition, &PartitionCell)| cell.state.lock().pending_disk_cleanup().is_some();
         cells.filter(needs_cleanup).map(|(partition, _)| partition).collect()
     }
 
@@ -132,13 +132,13 @@ impl EngineShared {
         for partition in partitions {
             let Some(cell) = self.partition_cell(*partition) else { continue };
             let state = cell.state.lock();
-            let Some(pending_cleanup) = state.pending_cleanup() else { continue };
-            before_block.insert(*partition, pending_cleanup.obsolete_before_block);
+            let Some(pending_cleanup) = state.pending_disk_cleanup() else { continue };
+            before_block.insert(*partition, pending_cleanup.entries_obsolete_before_block);
             blocks.extend(&pending_cleanup.blocks_to_rewrite);
         }
         // Write the markers first. After a crash, the node must not load a version vector whose records are
         // partly deleted.
-        self.write_release_markers(&before_block).await?;
+        self.write_released_partition_markers(&before_block).await?;
         for partition in before_block.keys() {
             while self.delete_record_batch(*partition).await? {
                 tokio::time::sleep(PAUSE_BETWEEN_DELETE_BATCHES).await;
@@ -156,12 +156,12 @@ impl EngineShared {
         // The markers and the log are stored separately, so sync the log first. If only the markers' deletion
         // survived a power loss, the next startup would replay the entries.
         self.run_store_operation(|shared| shared.store.sync_log()).await?;
-        self.delete_release_markers(&before_block).await
+        self.delete_released_partition_markers(&before_block).await
     }
 
     /// Replaces each partition's metadata on disk with a marker, which says that the partition has moved away
     /// and that its data is being deleted.
-    async fn write_release_markers(
+    async fn write_released_partition_markers(
         self: &Arc<Self>,
         before_block: &BTreeMap<Partition, u64>,
     ) -> Result<(), EngineError> {
@@ -170,7 +170,7 @@ impl EngineShared {
             batch.put(
                 Tree::Partitions,
                 PartitionKey(*partition).encode(),
-                metadata::encode_release_marker(*before_block),
+                metadata::encode_released_partition_marker(*before_block),
             );
         }
         // A checkpoint in progress would overwrite the markers. Later checkpoints skip these partitions.
@@ -232,7 +232,7 @@ impl EngineShared {
         .await
     }
 
-    async fn delete_release_markers(
+    async fn delete_released_partition_markers(
         self: &Arc<Self>,
         before_block: &BTreeMap<Partition, u64>,
     ) -> Result<(), EngineError> {
@@ -243,7 +243,7 @@ impl EngineShared {
         self.run_store_operation(move |shared| shared.store.apply(batch).and_then(|()| shared.store.sync()))
             .await?;
         for cell in before_block.keys().filter_map(|partition| self.partition_cell(*partition)) {
-            cell.state.lock().finish_release_cleanup();
+            cell.state.lock().mark_disk_cleanup_finished();
             cell.vector_advanced_notify.notify_waiters();
         }
         Ok(())

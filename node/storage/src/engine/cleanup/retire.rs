@@ -19,19 +19,21 @@ impl Engine {
     /// Removes the given origins (past node incarnations) from a partition's version vector, so that the
     /// vector does not grow with every restart. The partition's records must already contain all writes from
     /// those origins.
-    pub fn retire_origins(&self, partition: Partition, mut floors: RetiredOrigins) {
+    pub fn retire_origins(&self, partition: Partition, mut origins_to_retire: RetiredOrigins) {
         let shared = &self.shared;
         let Some(cell) = shared.partition_cell(partition) else { return };
         // A node that started from an old snapshot may be using an incarnation that its peers have retired.
         // Its sequence numbers come from the version vector, so retiring its current origin would make it
         // reuse dots.
         let local_origin = shared.local_origin();
-        if floors.contains(local_origin) {
-            floors.remove(local_origin.replica);
+        if origins_to_retire.contains(local_origin) {
+            origins_to_retire.remove(local_origin.replica);
         }
         let has_changed = shared.with_partition_lock(cell, |state| {
-            let has_changed = state.pending_cleanup().is_none()
-                && state.received_dots.retire_origins(&floors, self.is_global_partition(partition));
+            let has_changed = state.pending_disk_cleanup().is_none()
+                && state
+                    .received_dots
+                    .retire_origins(&origins_to_retire, self.is_global_partition(partition));
             if has_changed {
                 state.mark_metadata_changed();
             }
@@ -39,7 +41,7 @@ impl Engine {
         });
         if has_changed {
             cell.vector_advanced_notify.notify_waiters();
-            shared.notify_out_of_band_vector_change();
+            shared.notify_vector_change_without_entry();
         }
     }
 
@@ -51,12 +53,16 @@ impl Engine {
     /// detects such a loss by reading the record. A global logout's receipt names no record, so its origin is
     /// rewritten only if this node is known to have received the logout.
     #[must_use]
-    pub fn normalize_receipt_vector(&self, partition: Partition, mut vector: VersionVector) -> VersionVector {
+    pub fn normalize_logout_receipt_vector(
+        &self,
+        partition: Partition,
+        mut vector: VersionVector,
+    ) -> VersionVector {
         if let Some(cell) = self.shared.partition_cell(partition) {
             cell.state
                 .lock()
                 .received_dots
-                .collapse_retired_origins(&mut vector, self.is_global_partition(partition));
+                .merge_retired_origins_into_one_entry(&mut vector, self.is_global_partition(partition));
         }
         vector
     }

@@ -10,11 +10,11 @@ use std::time::Duration;
 /// partitions unnecessarily.
 #[derive(Debug)]
 pub(in crate::engine) struct SweepSchedule {
-    slot_duration_ms: u64,
+    time_slot_duration_ms: u64,
     partition_count: u64,
     /// The index of the latest time slot in which a partition's expiry scan (sweep) was started. Slot 0
     /// begins at the Unix epoch.
-    last_swept_slot: u64,
+    last_swept_time_slot: u64,
 }
 
 impl SweepSchedule {
@@ -22,28 +22,33 @@ impl SweepSchedule {
     /// milliseconds.
     pub(in crate::engine) fn new(round_ms: u64, partition_count: usize) -> Self {
         let partition_count = (partition_count as u64).max(1);
-        // `next_due_sweep` clamps `last_swept_slot` to the current slot, so the first sweep runs in the following
+        // `next_due_sweep` clamps `last_swept_time_slot` to the current slot, so the first sweep runs in the following
         // slot.
         Self {
-            slot_duration_ms: (round_ms / partition_count).max(1),
+            time_slot_duration_ms: (round_ms / partition_count).max(1),
             partition_count,
-            last_swept_slot: u64::MAX,
+            last_swept_time_slot: u64::MAX,
         }
     }
 
     /// Returns the index of the next partition to sweep, and the wall clock time in milliseconds at which its
     /// time slot began. If no sweep is due yet, returns `Err` with the time until the next slot.
     pub(in crate::engine) fn next_due_sweep(&mut self, now_ms: u64) -> Result<(u64, u64), Duration> {
-        let current_slot = now_ms / self.slot_duration_ms;
+        let current_slot = now_ms / self.time_slot_duration_ms;
         // Catch up on missed slots, but at most one per partition. If the clock was ahead and has been
         // corrected, continue from the corrected time.
-        self.last_swept_slot =
-            self.last_swept_slot.clamp(current_slot.saturating_sub(self.partition_count), current_slot);
-        if self.last_swept_slot == current_slot {
-            return Err(Duration::from_millis(self.slot_duration_ms - now_ms % self.slot_duration_ms));
+        self.last_swept_time_slot =
+            self.last_swept_time_slot.clamp(current_slot.saturating_sub(self.partition_count), current_slot);
+        if self.last_swept_time_slot == current_slot {
+            return Err(Duration::from_millis(
+                self.time_slot_duration_ms - now_ms % self.time_slot_duration_ms,
+            ));
         }
-        self.last_swept_slot += 1;
-        Ok((self.last_swept_slot % self.partition_count, self.last_swept_slot * self.slot_duration_ms))
+        self.last_swept_time_slot += 1;
+        Ok((
+            self.last_swept_time_slot % self.partition_count,
+            self.last_swept_time_slot * self.time_slot_duration_ms,
+        ))
     }
 }
 

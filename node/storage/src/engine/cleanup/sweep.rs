@@ -9,7 +9,7 @@ use sojourn_model::session::{Key, Partition, SessionView};
 
 use crate::engine::error::EngineError;
 use crate::engine::namespace_usage::{NamespaceUsage, UsageByNamespace, add_usage};
-use crate::engine::partition::deltas::ChangeScope;
+use crate::engine::partition::deltas::ChangedRecordParts;
 use crate::engine::partition::{CacheLookup, PartitionState};
 use crate::engine::shared::{EngineShared, PartitionCell};
 
@@ -44,7 +44,7 @@ impl EngineShared {
         loop {
             let page = self.scan_records(partition, after, RECORDS_PER_PAGE).await?;
             self.with_partition_lock(cell, |state| state.add_records_to_key_filters(&page));
-            let Some(now_ms) = self.wall_ms_for_deletion() else { return Ok(()) };
+            let Some(now_ms) = self.wall_ms_if_safe_for_deletion() else { return Ok(()) };
             let now_ms = now_ms.min(scheduled_start_ms);
             for (key, state) in &page {
                 let Ok(view) = SessionView::open(state, &self.decode_limits) else { continue };
@@ -117,11 +117,17 @@ impl EngineShared {
         loop {
             let remove =
                 |partition: &mut PartitionState| match partition.look_up_record(&key, loaded.as_ref()) {
-                    CacheLookup::CacheMiss { eviction_count } => Some(eviction_count),
+                    CacheLookup::CacheMiss { eviction_count_at_miss } => Some(eviction_count_at_miss),
                     CacheLookup::Absent | CacheLookup::Quarantined => None,
                     CacheLookup::Found(record) if !self.should_remove_record(&record, now_ms) => None,
                     CacheLookup::Found(record) => {
-                        partition.replace_record(key, Some(&record), None, false, ChangeScope::WholeRecord);
+                        partition.replace_record(
+                            key,
+                            Some(&record),
+                            None,
+                            false,
+                            ChangedRecordParts::WholeRecord,
+                        );
                         let expired_sessions = &self.event_counters.expired_sessions;
                         expired_sessions
                             .fetch_add(u64::from(self.session_has_content(&record)), Ordering::Relaxed);
@@ -135,7 +141,9 @@ impl EngineShared {
                     }
                 };
             match self.with_partition_lock(cell, remove) {
-                Some(eviction_count) => loaded = Some(self.load_record(key, eviction_count).await?),
+                Some(eviction_count_at_miss) => {
+                    loaded = Some(self.load_record(key, eviction_count_at_miss).await?)
+                }
                 None => return Ok(()),
             }
         }

@@ -65,7 +65,7 @@ impl EngineShared {
 
     /// Validates a record that a scan returned, and merges in any changed fields that are stored separately
     /// (its delta). Blocks on disk I/O.
-    pub(in crate::engine) fn validate_and_merge_scanned_record(
+    pub(in crate::engine) fn merge_delta_into_scanned_record(
         &self,
         key: Key,
         state: Bytes,
@@ -126,7 +126,7 @@ impl EngineShared {
             detail,
             "found a corrupt record on disk; fetching it from peers"
         );
-        self.partial_record_queue.push(key);
+        self.partial_record_fetch_queue.push(key);
         StoreReadOutcome::Corrupt
     }
 

@@ -18,7 +18,7 @@ pub(in crate::engine) struct CommitRingBuffer {
     has_readers: AtomicBool,
     new_entry_notify: Notify,
     /// Notified when a write is added that other replicas must confirm.
-    urgent_entry_notify: Notify,
+    confirmation_needed_notify: Notify,
     buffered_bytes_max: usize,
 }
 
@@ -54,7 +54,7 @@ impl CommitRingBuffer {
             state: Mutex::default(),
             has_readers: false.into(),
             new_entry_notify: Notify::new(),
-            urgent_entry_notify: Notify::new(),
+            confirmation_needed_notify: Notify::new(),
             buffered_bytes_max,
         }
     }
@@ -82,7 +82,7 @@ impl CommitRingBuffer {
         }
         if is_urgent {
             // `notify_one` stores a permit, so it also wakes a reader that starts waiting later.
-            self.urgent_entry_notify.notify_one();
+            self.confirmation_needed_notify.notify_one();
         }
     }
 }
@@ -136,8 +136,8 @@ impl CommitFeed {
 
     /// Waits until this node commits a write that other replicas must confirm. Only one reader may call this,
     /// because each such write wakes only one waiter.
-    pub async fn wait_for_urgent_entry(&self) {
-        self.commit_buffer.urgent_entry_notify.notified().await;
+    pub async fn wait_for_write_needing_confirmation(&self) {
+        self.commit_buffer.confirmation_needed_notify.notified().await;
     }
 
     /// Returns how many entries this reader has missed by falling behind.
@@ -178,10 +178,10 @@ impl Engine {
 }
 
 impl CommitFeed {
-    #[deprecated(note = "renamed to `wait_for_urgent_entry`")]
+    #[deprecated(note = "renamed to `wait_for_write_needing_confirmation`")]
     #[doc(hidden)]
     pub async fn urgent(&self) {
-        self.wait_for_urgent_entry().await
+        self.wait_for_write_needing_confirmation().await
     }
 
     #[deprecated(note = "renamed to `skipped_entry_count`")]

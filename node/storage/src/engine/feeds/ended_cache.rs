@@ -29,7 +29,7 @@ struct EndedSessionCacheState {
     insertion_order: VecDeque<(Key, u64)>,
     last_insertion_serial: u64,
     cached_bytes: usize,
-    expirations_complete_after_ms: u64,
+    expiry_history_start_ms: u64,
 }
 
 #[derive(Debug)]
@@ -52,25 +52,25 @@ impl Engine {
     /// Returns the partition's sessions that were recently deleted because they expired. Each item is a
     /// session key and its expiry time, in milliseconds since the Unix epoch.
     #[must_use]
-    pub fn deleted_expired_sessions(&self, partition: Partition) -> Vec<(Key, u64)> {
+    pub fn recently_expired_sessions(&self, partition: Partition) -> Vec<(Key, u64)> {
         self.shared.ended_session_cache.expired_sessions(partition, self.shared.config.partition_count)
     }
 
     /// Returns how far back `recently_expired_sessions` is complete, in milliseconds since the Unix epoch.
     /// That list may lack sessions that expired at or before the returned time.
     #[must_use]
-    pub fn expirations_complete_after_ms(&self) -> u64 {
-        self.shared.ended_session_cache.expirations_complete_after_ms()
+    pub fn expiry_history_start_ms(&self) -> u64 {
+        self.shared.ended_session_cache.expiry_history_start_ms()
     }
 }
 
 impl EndedSessionCache {
     /// Creates an empty cache that uses at most about `cached_bytes_max` bytes. Sessions that expired at or
     /// before `expiry_history_start_ms` may have been deleted before the cache existed.
-    pub(in crate::engine) fn new(cached_bytes_max: usize, expirations_complete_after_ms: u64) -> Self {
+    pub(in crate::engine) fn new(cached_bytes_max: usize, expiry_history_start_ms: u64) -> Self {
         Self {
             entries: Mutex::new(EndedSessionCacheState {
-                expirations_complete_after_ms,
+                expiry_history_start_ms,
                 ..EndedSessionCacheState::default()
             }),
             cached_bytes_max,
@@ -118,8 +118,8 @@ impl EndedSessionCache {
 
     /// Returns how far back the cache's list of expired sessions is complete, in milliseconds since the Unix
     /// epoch. The cache may lack sessions that expired at or before the returned time.
-    fn expirations_complete_after_ms(&self) -> u64 {
-        self.entries.lock().expirations_complete_after_ms
+    fn expiry_history_start_ms(&self) -> u64 {
+        self.entries.lock().expiry_history_start_ms
     }
 }
 
@@ -132,24 +132,24 @@ impl EndedSessionCacheState {
             && let Some(ended) = self.sessions_by_key.remove(&key)
         {
             self.cached_bytes -= ended.final_state.len() + ENTRY_OVERHEAD_BYTES;
-            self.expirations_complete_after_ms =
-                self.expirations_complete_after_ms.max(ended.expired_at_ms.unwrap_or_default());
+            self.expiry_history_start_ms =
+                self.expiry_history_start_ms.max(ended.expired_at_ms.unwrap_or_default());
         }
         true
     }
 }
 
 impl Engine {
-    #[deprecated(note = "renamed to `deleted_expired_sessions`")]
+    #[deprecated(note = "renamed to `recently_expired_sessions`")]
     #[doc(hidden)]
     pub fn removed(&self, partition: Partition) -> Vec<(Key, u64)> {
-        self.deleted_expired_sessions(partition)
+        self.recently_expired_sessions(partition)
     }
 
-    #[deprecated(note = "renamed to `expirations_complete_after_ms`")]
+    #[deprecated(note = "renamed to `expiry_history_start_ms`")]
     #[doc(hidden)]
     pub fn removed_unknown_ms(&self) -> u64 {
-        self.expirations_complete_after_ms()
+        self.expiry_history_start_ms()
     }
 }
 
@@ -164,10 +164,10 @@ mod tests {
         for number in 1..=3 {
             cache.insert(Key([number; 16]), state.clone(), Some(u64::from(number) * 100));
         }
-        assert_eq!(cache.expirations_complete_after_ms(), 5);
+        assert_eq!(cache.expiry_history_start_ms(), 5);
         cache.insert(Key([4; 16]), state.clone(), None);
         assert_eq!((cache.get(&Key([1; 16])), cache.get(&Key([4; 16]))), (None, Some(state.clone())));
-        assert_eq!(cache.expirations_complete_after_ms(), 100);
+        assert_eq!(cache.expiry_history_start_ms(), 100);
         let mut expired = cache.expired_sessions(Partition(0), 1);
         expired.sort_by_key(|(_, at_ms)| *at_ms);
         assert_eq!(expired, [(Key([2; 16]), 200), (Key([3; 16]), 300)]);

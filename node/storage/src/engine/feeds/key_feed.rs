@@ -46,7 +46,7 @@ impl Engine {
     /// should fetch their full states from peers.
     #[must_use]
     pub fn subscribe_partial_record_keys(&self) -> KeyFeed {
-        KeyFeed::new(Arc::clone(&self.shared.partial_record_queue))
+        KeyFeed::new(Arc::clone(&self.shared.partial_record_fetch_queue))
     }
 
     /// Returns the keys of up to `items_max` records in `partition` whose full state this node still has to

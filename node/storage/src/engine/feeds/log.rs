@@ -47,10 +47,10 @@ impl UnreadEntries {
 #[derive(Default)]
 struct UnreadEntryLocations {
     /// For each origin (node incarnation), the next consecutive unread entries that share one log block.
-    next_run_by_origin: BTreeMap<Origin, ConsecutiveEntries>,
+    next_unread_entries_by_origin: BTreeMap<Origin, ConsecutiveEntries>,
     /// The part of the reader's result that is known without reading a log block, such as the sequence
     /// numbers to skip. Its `entries` are filled in later.
-    partial_result: UnreadEntries,
+    result_without_entries: UnreadEntries,
 }
 
 impl Engine {
@@ -82,7 +82,7 @@ impl Engine {
             // Register before checking, so that an entry appended in between is not missed.
             appended.as_mut().enable();
             if self.shared.log.end_position() != position
-                || self.out_of_band_vector_change_count() != known_change_count
+                || self.vector_changes_without_log_entry() != known_change_count
             {
                 return;
             }
@@ -93,8 +93,8 @@ impl Engine {
     /// Returns how many times since startup a partition's version vector has changed without a new log entry.
     /// That happens, for example, when records are copied from a peer or an invalid entry is rejected.
     #[must_use]
-    pub fn out_of_band_vector_change_count(&self) -> u64 {
-        self.shared.out_of_band_vector_change_count.load(Ordering::Acquire)
+    pub fn vector_changes_without_log_entry(&self) -> u64 {
+        self.shared.vector_changes_without_log_entry.load(Ordering::Acquire)
     }
 
     /// Returns a partition's next log entries that the version vector `after` does not cover. Reads at most
@@ -109,38 +109,42 @@ impl Engine {
         retired: &RetiredOrigins,
     ) -> UnreadEntries {
         let shared = &self.shared;
-        let UnreadEntryLocations { next_run_by_origin, mut partial_result } =
+        let UnreadEntryLocations { next_unread_entries_by_origin, mut result_without_entries } =
             shared.locate_unread_entries(partition, after, retired);
-        let Some(oldest_block) = next_run_by_origin.values().map(|run| run.block_number).min() else {
-            return partial_result;
+        let Some(oldest_block) = next_unread_entries_by_origin.values().map(|run| run.block_number).min()
+        else {
+            return result_without_entries;
         };
-        let next_run_by_origin: BTreeMap<_, _> =
-            next_run_by_origin.into_iter().filter(|(_, run)| run.block_number == oldest_block).collect();
+        let next_unread_entries_by_origin: BTreeMap<_, _> = next_unread_entries_by_origin
+            .into_iter()
+            .filter(|(_, run)| run.block_number == oldest_block)
+            .collect();
         let partition_count = shared.config.partition_count;
         if let Some(block) = shared.load_log_block(oldest_block).await {
             let is_next = |entry: &LogEntryView<'_>| {
-                let run = next_run_by_origin
+                let run = next_unread_entries_by_origin
                     .get(&entry.origin)
                     .filter(|_| entry.record_key.partition(partition_count) == partition);
                 run.is_some_and(|run| (run.first_seq..=run.last_seq).contains(&entry.seq))
             };
-            partial_result.entries = block.entries().filter(is_next).map(LogEntryView::to_entry).collect();
+            result_without_entries.entries =
+                block.entries().filter(is_next).map(LogEntryView::to_entry).collect();
         }
-        if partial_result.entries.is_empty() {
+        if result_without_entries.entries.is_empty() {
             // The block was deleted after the index was read, or the disk cannot read it.
-            partial_result
-                .lost
-                .extend(next_run_by_origin.into_iter().map(|(origin, run)| (origin, run.last_seq)));
+            result_without_entries.lost.extend(
+                next_unread_entries_by_origin.into_iter().map(|(origin, run)| (origin, run.last_seq)),
+            );
         }
-        partial_result
+        result_without_entries
     }
 }
 
 impl EngineShared {
     /// Reports that a partition's version vector has changed although no log entry was appended. Increments
     /// the counter of such changes, and wakes the log's readers.
-    pub(in crate::engine) fn notify_out_of_band_vector_change(&self) {
-        self.out_of_band_vector_change_count.fetch_add(1, Ordering::AcqRel);
+    pub(in crate::engine) fn notify_vector_change_without_entry(&self) {
+        self.vector_changes_without_log_entry.fetch_add(1, Ordering::AcqRel);
         self.log.wake_log_readers();
     }
 
@@ -166,14 +170,16 @@ impl EngineShared {
             {
                 let first = after.get(&origin).saturating_add(1);
                 match state.log_index.first_entry_run_from_seq(&origin, first) {
-                    Some(run) if run.first_seq == first => drop(next.next_run_by_origin.insert(origin, run)),
-                    Some(run) => next.partial_result.lost.push((origin, run.first_seq - 1)),
+                    Some(run) if run.first_seq == first => {
+                        drop(next.next_unread_entries_by_origin.insert(origin, run))
+                    }
+                    Some(run) => next.result_without_entries.lost.push((origin, run.first_seq - 1)),
                     None => {}
                 }
             }
             // Report the retirement last, because the reader then stops asking for those origins' entries.
-            if next.next_run_by_origin.is_empty() && next.partial_result.lost.is_empty() {
-                next.partial_result.retired_origins = Some(floors.clone());
+            if next.next_unread_entries_by_origin.is_empty() && next.result_without_entries.lost.is_empty() {
+                next.result_without_entries.retired_origins = Some(floors.clone());
             }
         }
         for (origin, contiguous_seq) in &state.received_dots.contiguous_vector().dots {
@@ -186,18 +192,20 @@ impl EngineShared {
                 .next_received_seq(origin, seq + 1)
                 .filter(|first| *first <= contiguous_seq)
             else {
-                next.partial_result.vacant.push((origin, contiguous_seq));
+                next.result_without_entries.vacant.push((origin, contiguous_seq));
                 continue;
             };
             match state.log_index.first_entry_run_from_seq(&origin, first) {
                 Some(run) if run.first_seq == first => {
-                    next.next_run_by_origin.insert(
+                    next.next_unread_entries_by_origin.insert(
                         origin,
                         ConsecutiveEntries { last_seq: run.last_seq.min(contiguous_seq), ..run },
                     );
                 }
-                Some(run) => next.partial_result.lost.push((origin, contiguous_seq.min(run.first_seq - 1))),
-                None => next.partial_result.lost.push((origin, contiguous_seq)),
+                Some(run) => {
+                    next.result_without_entries.lost.push((origin, contiguous_seq.min(run.first_seq - 1)))
+                }
+                None => next.result_without_entries.lost.push((origin, contiguous_seq)),
             }
         }
         next
@@ -225,10 +233,10 @@ impl Engine {
         self.wait_for_log_change(place, jumps).await
     }
 
-    #[deprecated(note = "renamed to `out_of_band_vector_change_count`")]
+    #[deprecated(note = "renamed to `vector_changes_without_log_entry`")]
     #[doc(hidden)]
     pub fn jumps(&self) -> u64 {
-        self.out_of_band_vector_change_count()
+        self.vector_changes_without_log_entry()
     }
 
     #[deprecated(note = "renamed to `entries_after_vector`")]

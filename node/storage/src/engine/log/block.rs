@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::engine::codec::{MalformedDataError, put_length_prefixed, put_number, put_origin};
 
 const BLOCK_FORMAT_VERSION: u8 = 1;
-const NEEDS_CONFIRMATION_FLAG: u8 = 1;
+const NEEDS_REPLICA_CONFIRMATION_FLAG: u8 = 1;
 const CHECKSUM_BYTES: usize = 8;
 /// The memory that a [`LogEntry`] uses in addition to its encoded payload, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
@@ -61,8 +61,15 @@ impl LogEntry {
     }
 
     pub(in crate::engine) fn as_view(&self) -> LogEntryView<'_> {
-        let &Self { origin, seq, key: record_key, ack: needs_confirmation, ref fragment, .. } = self;
-        LogEntryView { origin, seq, record_key, needs_confirmation, fragment }
+        let &Self {
+            origin,
+            seq,
+            key: record_key,
+            ack: needs_replica_confirmation,
+            fragment: ref encoded_change,
+            ..
+        } = self;
+        LogEntryView { origin, seq, record_key, needs_replica_confirmation, encoded_change }
     }
 }
 
@@ -72,8 +79,8 @@ pub(in crate::engine) struct LogEntryView<'a> {
     pub(in crate::engine) origin: Origin,
     pub(in crate::engine) seq: u64,
     pub(in crate::engine) record_key: Key,
-    pub(in crate::engine) needs_confirmation: bool,
-    pub(in crate::engine) fragment: &'a [u8],
+    pub(in crate::engine) needs_replica_confirmation: bool,
+    pub(in crate::engine) encoded_change: &'a [u8],
 }
 
 impl<'a> LogEntryView<'a> {
@@ -83,25 +90,31 @@ impl<'a> LogEntryView<'a> {
         let origin = Origin { replica: ReplicaId(read_varint(rest)?), incarnation: read_varint(rest)? };
         let seq = read_varint(rest)?;
         let record_key = Key(rest.split_off(..16)?.try_into().ok()?);
-        let needs_confirmation = rest.split_off_first()? & NEEDS_CONFIRMATION_FLAG != 0;
+        let needs_replica_confirmation = rest.split_off_first()? & NEEDS_REPLICA_CONFIRMATION_FLAG != 0;
         let length = read_varint(rest)?;
-        Some(Self { origin, seq, record_key, needs_confirmation, fragment: rest.split_off(..length)? })
+        Some(Self {
+            origin,
+            seq,
+            record_key,
+            needs_replica_confirmation,
+            encoded_change: rest.split_off(..length)?,
+        })
     }
 
     /// Returns the approximate memory that this entry would use as an owned `LogEntry`, in bytes.
     pub(in crate::engine) fn memory_bytes(&self) -> usize {
-        self.fragment.len() + ENTRY_OVERHEAD_BYTES
+        self.encoded_change.len() + ENTRY_OVERHEAD_BYTES
     }
 
     /// Copies the view into an owned entry, which does not keep the block in memory.
     pub(in crate::engine) fn to_entry(self) -> LogEntry {
-        let Self { origin, seq, record_key, needs_confirmation, fragment } = self;
+        let Self { origin, seq, record_key, needs_replica_confirmation, encoded_change } = self;
         LogEntry {
             origin,
             seq,
             key: record_key,
-            ack: needs_confirmation,
-            fragment: Bytes::copy_from_slice(fragment),
+            ack: needs_replica_confirmation,
+            fragment: Bytes::copy_from_slice(encoded_change),
             trace: None,
         }
     }
@@ -142,8 +155,12 @@ impl LogBlock {
         put_origin(&mut self.encoded_entries, entry.origin);
         put_number(&mut self.encoded_entries, entry.seq);
         self.encoded_entries.extend_from_slice(&entry.record_key.0);
-        self.encoded_entries.push(if entry.needs_confirmation { NEEDS_CONFIRMATION_FLAG } else { 0 });
-        put_length_prefixed(&mut self.encoded_entries, entry.fragment);
+        self.encoded_entries.push(if entry.needs_replica_confirmation {
+            NEEDS_REPLICA_CONFIRMATION_FLAG
+        } else {
+            0
+        });
+        put_length_prefixed(&mut self.encoded_entries, entry.encoded_change);
         self.entry_count += 1;
         self.memory_bytes += entry.memory_bytes();
     }

@@ -30,7 +30,7 @@ struct IndexSpan {
     entry_count: u8,
     /// Whether the span's first entry was logged in sequence order. If its sequence number is `n`, this is
     /// true when entry `n - 1` was already in the log.
-    was_appended_in_order: bool,
+    was_logged_after_previous_seq: bool,
     /// Each entry's block number minus `base_block_number`. The offsets never decrease.
     block_offsets: [u16; SPAN_ENTRIES_MAX],
 }
@@ -83,26 +83,26 @@ pub(in crate::engine) struct LogIndex {
 impl LogIndex {
     /// Records that the entry with the write ID `dot` is in the given log block. Does nothing if the entry is
     /// already indexed.
-    pub(in crate::engine) fn add_entry(&mut self, dot: Dot, base_block_number: u64) {
+    pub(in crate::engine) fn add_entry(&mut self, dot: Dot, block_number: u64) {
         let spans = self.spans_by_origin.entry(dot.origin).or_default();
         let is_before = |span: &IndexSpan| span.first_seq <= dot.seq;
         // Fast path: an entry almost always follows the newest one.
         let at =
             if spans.back().is_none_or(is_before) { spans.len() } else { spans.partition_point(is_before) };
         let previous_span = at.checked_sub(1).and_then(|previous_span| spans.get_mut(previous_span));
-        let was_appended_in_order = previous_span
+        let was_logged_after_previous_seq = previous_span
             .as_ref()
             .is_some_and(|previous_span| previous_span.last_seq() == dot.seq.wrapping_sub(1));
         if !previous_span.is_some_and(|previous_span| {
-            dot.seq <= previous_span.last_seq() || previous_span.try_push(dot.seq, base_block_number)
+            dot.seq <= previous_span.last_seq() || previous_span.try_push(dot.seq, block_number)
         }) {
             spans.insert(
                 at,
                 IndexSpan {
                     first_seq: dot.seq,
-                    base_block_number,
+                    base_block_number: block_number,
                     entry_count: 1,
-                    was_appended_in_order,
+                    was_logged_after_previous_seq,
                     block_offsets: [0; SPAN_ENTRIES_MAX],
                 },
             );
@@ -126,7 +126,7 @@ impl LogIndex {
             .map(|spans| spans.range(spans.partition_point(|it| it.last_seq() < seq)..));
         let entries = spans.into_iter().flatten().flat_map(|span| {
             span.seqs_and_block_numbers().map(|(seq, block_number)| {
-                (seq, block_number, span.was_appended_in_order || seq > span.first_seq)
+                (seq, block_number, span.was_logged_after_previous_seq || seq > span.first_seq)
             })
         });
         let mut entries = entries.skip_while(move |(entry_seq, ..)| *entry_seq < seq).peekable();
@@ -156,7 +156,7 @@ impl LogIndex {
     }
 
     /// Returns the numbers of all blocks that contain indexed entries, newest first.
-    pub(in crate::engine) fn blocks_newest_first(&self) -> impl Iterator<Item = u64> + use<> {
+    pub(in crate::engine) fn block_numbers_newest_first(&self) -> impl Iterator<Item = u64> + use<> {
         let entries = self.spans_by_origin.values().flatten().flat_map(IndexSpan::seqs_and_block_numbers);
         entries.map(|(_, block)| block).collect::<BTreeSet<u64>>().into_iter().rev()
     }

@@ -28,7 +28,7 @@ pub(super) struct CacheSlot {
     pub(super) is_recently_used: bool,
     /// Whether this record's hash has yet to be added to the partition's digest. A record that is large or
     /// changes repeatedly is hashed only when the digest is next needed, instead of after every change.
-    pub(super) is_hash_pending: bool,
+    pub(super) is_missing_from_digest: bool,
 }
 
 impl CacheSlot {
@@ -63,11 +63,11 @@ impl PartitionState {
         &self,
         after: Option<Key>,
         end: Option<Key>,
-        evictions: u64,
+        earlier_eviction_count: u64,
     ) -> bool {
         let is_within =
             |key: &Key| after.is_none_or(|after| *key > after) && end.is_none_or(|end| *key <= end);
-        self.eviction_history.may_have_evicted_since(evictions, is_within)
+        self.eviction_history.may_have_evicted_since(earlier_eviction_count, is_within)
     }
 
     pub(in crate::engine) fn prefetch_slot(&self, key: &Key) {

@@ -18,7 +18,7 @@ impl PartitionState {
         now: impl FnOnce() -> Duration,
     ) -> VersionVector {
         let mut seen = self.received_dots.highest_received_seqs();
-        self.writes_ahead_of_log.extend_vector_for_record(
+        self.writes_awaiting_log_entries.add_record_writes_to_vector(
             key,
             &mut seen,
             self.received_dots.contiguous_vector(),
@@ -30,7 +30,7 @@ impl PartitionState {
     /// Returns a version vector that covers every write that any record in the partition may contain.
     pub(in crate::engine) fn writes_visible_in_partition(&self, now: Duration) -> VersionVector {
         let mut seen = self.received_dots.highest_received_seqs();
-        self.writes_ahead_of_log.extend_vector_for_all_records(
+        self.writes_awaiting_log_entries.add_all_awaited_writes_to_vector(
             &mut seen,
             self.received_dots.contiguous_vector(),
             now,
@@ -48,21 +48,21 @@ impl PartitionState {
     ) -> bool {
         self.received_dots.has_received_all(required, now_ms)
             || self
-                .writes_ahead_of_log
-                .writes_not_known_in_record(key, required)
+                .writes_awaiting_log_entries
+                .exclude_writes_known_in_record(key, required)
                 .is_some_and(|unconfirmed| self.received_dots.has_received_all(&unconfirmed, now_ms))
     }
 
     /// Remembers the writes in a peer's copy of the record at `key`, so that causal tokens include them until
     /// their log entries arrive. `vectors` is a pair: the writes that the copy definitely contains, and the
     /// writes that it may contain.
-    pub(in crate::engine) fn track_merged_peer_state(
+    pub(in crate::engine) fn track_writes_in_merged_peer_state(
         &mut self,
         key: Key,
         vectors: (&VersionVector, &VersionVector),
         now: Duration,
     ) {
-        self.writes_ahead_of_log.track_merged_state(
+        self.writes_awaiting_log_entries.track_writes_in_merged_peer_state(
             key,
             vectors,
             self.received_dots.contiguous_vector(),
@@ -73,7 +73,15 @@ impl PartitionState {
     /// Remembers the writes in a batch of records from a peer, so that causal tokens include them until their
     /// log entries arrive. Call this before merging the batch. `possible_writes` covers every write that the
     /// batch may contain.
-    pub(in crate::engine) fn track_incoming_transfer(&mut self, seen: &VersionVector, now: Duration) {
-        self.writes_ahead_of_log.track_transfer(seen, self.received_dots.contiguous_vector(), now);
+    pub(in crate::engine) fn track_writes_in_incoming_transfer(
+        &mut self,
+        possible_writes: &VersionVector,
+        now: Duration,
+    ) {
+        self.writes_awaiting_log_entries.track_writes_in_incoming_transfer(
+            possible_writes,
+            self.received_dots.contiguous_vector(),
+            now,
+        );
     }
 }

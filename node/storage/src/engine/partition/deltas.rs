@@ -15,7 +15,7 @@ use sojourn_model::session::{Key, Name, Session};
 
 /// The parts of a record that have changed since it was last written in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::engine) enum ChangeScope {
+pub(in crate::engine) enum ChangedRecordParts {
     /// The named fields have changed. The session's time of last use may have changed too, but nothing else
     /// has.
     Fields(FieldNames),
@@ -34,7 +34,7 @@ pub(in crate::engine) struct FieldNames {
 /// How a large record differs from its last full copy in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::engine) struct RecordDeltaState {
-    pub(in crate::engine) change_scope: ChangeScope,
+    pub(in crate::engine) changed_parts: ChangedRecordParts,
     /// Whether the store has a delta for the record, which contains the fields that changed after its last
     /// full copy.
     pub(in crate::engine) has_stored_delta: bool,
@@ -47,13 +47,13 @@ pub(super) struct DeltaTracker {
     delta_state_by_key: BTreeMap<Key, RecordDeltaState>,
 }
 
-impl Default for ChangeScope {
+impl Default for ChangedRecordParts {
     fn default() -> Self {
         Self::Fields(FieldNames::default())
     }
 }
 
-impl ChangeScope {
+impl ChangedRecordParts {
     /// Returns the parts of `record` that a write changes. `fragment` is a partial session that contains only
     /// that write's changes. Returns `WholeRecord` for a record smaller than `base_bytes_min`, because small
     /// records are always written in full.
@@ -63,10 +63,10 @@ impl ChangeScope {
         base_bytes_min: usize,
     ) -> Self {
         let is_large = record.is_some_and(|record| record.len() >= base_bytes_min);
-        if is_large { Self::from_fragment(fragment) } else { Self::WholeRecord }
+        if is_large { Self::from_session_change(fragment) } else { Self::WholeRecord }
     }
 
-    fn from_fragment(fragment: &Session) -> Self {
+    fn from_session_change(fragment: &Session) -> Self {
         EntrySelection::from_fragment(fragment)
             .map_or(Self::WholeRecord, |parts| Self::Fields(FieldNames::from_selection(&parts)))
     }
@@ -115,7 +115,8 @@ impl RecordDeltaState {
     /// stored delta, if it has one: the fields that changed after it was last written in full.
     pub(in crate::engine) fn from_stored_delta(delta: Option<&Session>) -> Self {
         Self {
-            change_scope: delta.map_or_else(ChangeScope::default, ChangeScope::from_fragment),
+            changed_parts: delta
+                .map_or_else(ChangedRecordParts::default, ChangedRecordParts::from_session_change),
             has_stored_delta: delta.is_some(),
         }
     }
@@ -133,13 +134,15 @@ impl DeltaTracker {
     /// Marks a record's stored data as corrupt, so that the next checkpoint rewrites the whole record and
     /// removes any separately stored changes.
     pub(super) fn mark_record_corrupt(&mut self, key: Key) {
-        self.delta_state_by_key
-            .insert(key, RecordDeltaState { change_scope: ChangeScope::WholeRecord, has_stored_delta: true });
+        self.delta_state_by_key.insert(
+            key,
+            RecordDeltaState { changed_parts: ChangedRecordParts::WholeRecord, has_stored_delta: true },
+        );
     }
 
-    pub(super) fn track_change(&mut self, key: &Key, changed: ChangeScope) {
+    pub(super) fn track_change(&mut self, key: &Key, changed: ChangedRecordParts) {
         if let Some(delta_state) = self.delta_state_by_key.get_mut(key) {
-            delta_state.change_scope.merge(changed);
+            delta_state.changed_parts.merge(changed);
         }
     }
 
@@ -149,7 +152,7 @@ impl DeltaTracker {
         key: &Key,
         names: impl Iterator<Item = &'n str>,
     ) {
-        if let Some(RecordDeltaState { change_scope: ChangeScope::Fields(entries), .. }) =
+        if let Some(RecordDeltaState { changed_parts: ChangedRecordParts::Fields(entries), .. }) =
             self.delta_state_by_key.get_mut(key)
         {
             entries.attributes.extend(names.map(Name::from));
@@ -163,7 +166,11 @@ impl DeltaTracker {
 
     /// Takes the tracked changes of the record at `key`, so that a checkpoint can write them. If `is_large`
     /// is true, starts tracking the record again for the next checkpoint.
-    pub(super) fn take_state_for_checkpoint(&mut self, key: Key, is_large: bool) -> Option<RecordDeltaState> {
+    pub(super) fn take_delta_state_for_checkpoint(
+        &mut self,
+        key: Key,
+        is_large: bool,
+    ) -> Option<RecordDeltaState> {
         let taken = self.delta_state_by_key.remove(&key);
         // Assume that the checkpoint writes the record in full. If it writes a delta instead,
         // `on_delta_written` corrects this state.
@@ -180,7 +187,7 @@ impl DeltaTracker {
         delta_state.has_stored_delta = true;
         if !sojourn_model::injected_bug!(DeltaForgetsTheLast) {
             // The next delta replaces this one in the store, so it must contain these fields too.
-            delta_state.change_scope.merge(ChangeScope::Fields(fields));
+            delta_state.changed_parts.merge(ChangedRecordParts::Fields(fields));
         }
     }
 }

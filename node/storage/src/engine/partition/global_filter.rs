@@ -53,7 +53,7 @@ impl GlobalPartitionFilter {
 
     /// Returns a counter that increases whenever the record at `key` changes. It can also increase when other
     /// records change.
-    pub fn record_revision(&self, key: &Key) -> u64 {
+    pub fn revision_for_key(&self, key: &Key) -> u64 {
         self.revision_counters[key_hash(key) % REVISION_COUNTER_COUNT].load(SeqCst)
     }
 
@@ -132,6 +132,6 @@ mod tests {
         filter.bump_revision(&key(1));
         filter.add_incomplete_record(&key(1));
         filter.bump_all_revisions();
-        assert_eq!((filter.record_revision(&key(1)), filter.record_revision(&key(2))), (3, 1));
+        assert_eq!((filter.revision_for_key(&key(1)), filter.revision_for_key(&key(2))), (3, 1));
     }
 }

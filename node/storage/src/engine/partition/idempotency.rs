@@ -68,7 +68,7 @@ impl CompactWriteOutcome {
 }
 
 #[derive(Debug)]
-struct RememberedWrite {
+struct IdempotencyCacheEntry {
     request_hash: u128,
     recorded_at_ms: u64,
     outcome: CompactWriteOutcome,
@@ -81,7 +81,7 @@ struct RememberedWrite {
 #[derive(Debug)]
 pub(in crate::engine) struct IdempotencyCache {
     /// The saved outcomes of recent writes, oldest first.
-    entries: VecDeque<RememberedWrite>,
+    entries: VecDeque<IdempotencyCacheEntry>,
     /// The serial number of the oldest cache entry. Entries are numbered consecutively as they are inserted,
     /// and the numbers wrap around.
     oldest_entry_serial: u32,
@@ -89,7 +89,7 @@ pub(in crate::engine) struct IdempotencyCache {
     ///
     /// The table is never iterated, so its order cannot affect determinism. A client that provokes hash
     /// collisions can at worst make a lookup compare every entry once.
-    serials_by_hash: HashTable<u32>,
+    entry_serials_by_request_hash: HashTable<u32>,
     entries_max: usize,
     entry_age_max_ms: u64,
 }
@@ -99,7 +99,7 @@ impl IdempotencyCache {
         Self {
             entries: VecDeque::new(),
             oldest_entry_serial: 0,
-            serials_by_hash: HashTable::new(),
+            entry_serials_by_request_hash: HashTable::new(),
             entries_max,
             entry_age_max_ms,
         }
@@ -120,7 +120,7 @@ impl IdempotencyCache {
         self.remove_expired(now_ms);
         let item = |number: &u32| self.entries.get(number.wrapping_sub(self.oldest_entry_serial) as usize);
         let found = self
-            .serials_by_hash
+            .entry_serials_by_request_hash
             .iter_hash(request_hash as u64)
             .filter_map(item)
             .find(|item| item.request_hash == request_hash);
@@ -138,9 +138,9 @@ impl IdempotencyCache {
         while self.entries.len() >= self.entries_max {
             self.remove_oldest();
         }
-        let Self { entries, oldest_entry_serial, serials_by_hash, .. } = self;
+        let Self { entries, oldest_entry_serial, entry_serials_by_request_hash, .. } = self;
         let number = oldest_entry_serial.wrapping_add(entries.len() as u32);
-        entries.push_back(RememberedWrite {
+        entries.push_back(IdempotencyCacheEntry {
             request_hash,
             recorded_at_ms: now_ms,
             outcome: CompactWriteOutcome::new(outcome),
@@ -150,7 +150,7 @@ impl IdempotencyCache {
                 .get(number.wrapping_sub(*oldest_entry_serial) as usize)
                 .map_or(0, |it| it.request_hash as u64)
         };
-        serials_by_hash.insert_unique(request_hash as u64, number, hash);
+        entry_serials_by_request_hash.insert_unique(request_hash as u64, number, hash);
     }
 
     fn remove_expired(&mut self, now_ms: u64) {
@@ -166,7 +166,7 @@ impl IdempotencyCache {
     fn remove_oldest(&mut self) {
         let Some(item) = self.entries.pop_front() else { return };
         if let Ok(entry) = self
-            .serials_by_hash
+            .entry_serials_by_request_hash
             .find_entry(item.request_hash as u64, |number| *number == self.oldest_entry_serial)
         {
             entry.remove();
@@ -197,7 +197,7 @@ mod tests {
         }
         assert!(window.find_outcome(calls[0], 200).is_none());
         assert!(window.find_outcome(calls[1], 200).is_some());
-        assert_eq!((window.entries.len(), window.serials_by_hash.len()), (2, 2));
+        assert_eq!((window.entries.len(), window.entry_serials_by_request_hash.len()), (2, 2));
     }
 
     #[test]

@@ -37,7 +37,7 @@ impl PartitionKeyRange {
 
     /// Returns how far into the range `key` lies, as a fraction from 0 to 1 in units of 2^-64. Keys outside
     /// the range are clamped to its ends.
-    fn relative_position(self, key: &Key) -> u64 {
+    fn fractional_position_of_key(self, key: &Key) -> u64 {
         let leading = (u128::from_be_bytes(key.0) >> 64) as u64;
         leading.saturating_sub(self.first_key_prefix).min(u64::MAX >> self.shared_prefix_bits)
             << self.shared_prefix_bits
@@ -46,7 +46,7 @@ impl PartitionKeyRange {
 
 /// Multiplies `fraction`, which is between 0 and 1, by `count`. Returns the integer part as an index below
 /// `count`, and the remaining fraction. Fractions are fixed-point numbers in units of 2^-64.
-fn locate_in_equal_parts(fraction: u64, count: usize) -> (usize, u64) {
+fn scale_fraction_to_index(fraction: u64, count: usize) -> (usize, u64) {
     let scaled = u128::from(fraction) * count as u128;
     ((scaled >> 64) as usize, scaled as u64)
 }
@@ -82,9 +82,9 @@ impl<V> SortedKeyMap<V> {
     /// Prefetches the entries around the predicted position of `key` into the CPU cache.
     pub(super) fn prefetch(&self, key: &Key) {
         let (bucket, fraction) =
-            locate_in_equal_parts(self.key_range.relative_position(key), self.buckets.len());
+            scale_fraction_to_index(self.key_range.fractional_position_of_key(key), self.buckets.len());
         let entries = &self.buckets[bucket];
-        let (at, _) = locate_in_equal_parts(fraction, entries.len());
+        let (at, _) = scale_fraction_to_index(fraction, entries.len());
         (at.saturating_sub(2)..at + 4).for_each(|near| prefetch_index(entries, near));
     }
 
@@ -137,13 +137,13 @@ impl<V> SortedKeyMap<V> {
     /// if the key is present, and otherwise `Err` with the index at which to insert it.
     fn locate_key(&self, key: &Key) -> (usize, Result<usize, usize>) {
         let (bucket, fraction) =
-            locate_in_equal_parts(self.key_range.relative_position(key), self.buckets.len());
+            scale_fraction_to_index(self.key_range.fractional_position_of_key(key), self.buckets.len());
         let entries = &self.buckets[bucket];
         // An unusually long bucket means that the keys are skewed, and the linear search below would be slow.
         if entries.len() > 8 * TARGET_BUCKET_LEN {
             return (bucket, entries.binary_search_by(|(entry_key, _)| entry_key.cmp(key)));
         }
-        let (mut at, _) = locate_in_equal_parts(fraction, entries.len());
+        let (mut at, _) = scale_fraction_to_index(fraction, entries.len());
         while at > 0 && entries[at].0 > *key {
             at -= 1;
         }
@@ -163,7 +163,7 @@ impl<V> SortedKeyMap<V> {
         let fill = |bucket| {
             let next = || {
                 entries.next_if(|(key, _)| {
-                    locate_in_equal_parts(range.relative_position(key), count).0 == bucket
+                    scale_fraction_to_index(range.fractional_position_of_key(key), count).0 == bucket
                 })
             };
             std::iter::from_fn(next).collect::<Box<[_]>>().into_vec()

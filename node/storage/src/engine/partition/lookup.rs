@@ -17,7 +17,7 @@ pub(in crate::engine) enum CacheLookup {
     Quarantined,
     /// The record is not cached, and must be read from the store. The partition's current eviction count is
     /// included, so that the caller can detect an eviction during that read, which may make its result stale.
-    CacheMiss { eviction_count: u64 },
+    CacheMiss { eviction_count_at_miss: u64 },
 }
 
 /// The result of reading a record from the store.

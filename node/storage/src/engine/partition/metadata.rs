@@ -17,13 +17,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use sojourn_model::session::Key;
 
-use super::ahead_of_log::WritesAheadOfLog;
+use super::ahead_of_log::WritesAwaitingLogEntries;
 use super::vectors::ReceivedDots;
 use crate::engine::codec::{ByteReader, MalformedDataError, put_number};
 use crate::engine::digest::PartitionDigest;
 
 const FORMAT_VERSION_WITHOUT_RETIRED_ORIGINS: u8 = 1;
-const FORMAT_VERSION_RELEASE_MARKER: u8 = 2;
+const FORMAT_VERSION_RELEASED_PARTITION: u8 = 2;
 const FORMAT_VERSION_CURRENT: u8 = 3;
 
 /// The state of a partition as it is recorded on disk.
@@ -32,17 +32,17 @@ pub(in crate::engine) enum StoredPartition {
     Active(Box<PartitionMetadata>),
     /// The partition has moved to other nodes, and this disk may still contain some of its data (see
     /// `cleanup::release`).
-    Released {
+    MovedToOtherNodes {
         /// The number of the first log block that was started after the partition moved away. The partition's
         /// entries in earlier blocks are obsolete.
-        obsolete_before_block: u64,
+        entries_obsolete_before_block: u64,
     },
 }
 
 /// Encodes the placeholder that is stored instead of a partition's metadata after the partition has moved to
 /// other nodes. The partition's entries in log blocks before `before_block` are obsolete.
-pub(in crate::engine) fn encode_release_marker(before_block: u64) -> Vec<u8> {
-    let mut out = vec![FORMAT_VERSION_RELEASE_MARKER];
+pub(in crate::engine) fn encode_released_partition_marker(before_block: u64) -> Vec<u8> {
+    let mut out = vec![FORMAT_VERSION_RELEASED_PARTITION];
     put_number(&mut out, before_block);
     out
 }
@@ -54,7 +54,7 @@ pub(in crate::engine) struct PartitionMetadata {
     pub(in crate::engine) digest: PartitionDigest,
     pub(in crate::engine) needs_digest_rebuild: bool,
     pub(in crate::engine) partial_record_keys: BTreeSet<Key>,
-    pub(in crate::engine) writes_ahead_of_log: WritesAheadOfLog,
+    pub(in crate::engine) writes_awaiting_log_entries: WritesAwaitingLogEntries,
 }
 
 impl PartitionMetadata {
@@ -63,7 +63,7 @@ impl PartitionMetadata {
         digest: PartitionDigest,
         needs_digest_rebuild: bool,
         partial: &BTreeSet<Key>,
-        ahead_of_log: &WritesAheadOfLog,
+        ahead_of_log: &WritesAwaitingLogEntries,
         now: Duration,
     ) -> Vec<u8> {
         let mut out = vec![FORMAT_VERSION_CURRENT];
@@ -81,7 +81,7 @@ impl PartitionMetadata {
         out
     }
 
-    /// Decodes the output of [`Self::encode`] or [`encode_release_marker`].
+    /// Decodes the output of [`Self::encode`] or [`encode_released_partition_marker`].
     ///
     /// # Errors
     /// Returns [`MalformedDataError`] if the bytes are not in either format.
@@ -90,10 +90,10 @@ impl PartitionMetadata {
         let version = reader.read_byte()?;
         match version {
             FORMAT_VERSION_CURRENT | FORMAT_VERSION_WITHOUT_RETIRED_ORIGINS => {}
-            FORMAT_VERSION_RELEASE_MARKER => {
-                let obsolete_before_block = reader.read_varint()?;
+            FORMAT_VERSION_RELEASED_PARTITION => {
+                let entries_obsolete_before_block = reader.read_varint()?;
                 return if reader.is_empty() {
-                    Ok(StoredPartition::Released { obsolete_before_block })
+                    Ok(StoredPartition::MovedToOtherNodes { entries_obsolete_before_block })
                 } else {
                     Err(MalformedDataError)
                 };
@@ -110,7 +110,7 @@ impl PartitionMetadata {
         for _ in 0..reader.read_varint()? {
             partial_record_keys.insert(reader.read_key()?);
         }
-        let writes_ahead_of_log = WritesAheadOfLog::decode(&mut reader)?;
+        let writes_awaiting_log_entries = WritesAwaitingLogEntries::decode(&mut reader)?;
         if version == FORMAT_VERSION_CURRENT {
             received_dots.decode_retired_origins(&mut reader)?;
         }
@@ -122,7 +122,7 @@ impl PartitionMetadata {
             digest,
             needs_digest_rebuild,
             partial_record_keys,
-            writes_ahead_of_log,
+            writes_awaiting_log_entries,
         })))
     }
 }

@@ -39,9 +39,9 @@ pub(super) use snapshot::{CheckpointSnapshot, DirtyRecord};
 
 use super::digest::{PartitionDigest, hash_record};
 use super::log::LogIndex;
-use ahead_of_log::WritesAheadOfLog;
+use ahead_of_log::WritesAwaitingLogEntries;
 use cache::CacheSlot;
-use deltas::{ChangeScope, DeltaTracker};
+use deltas::{ChangedRecordParts, DeltaTracker};
 use digest_rebuild::DigestRebuild;
 use eviction_history::EvictionHistory;
 use idempotency::IdempotencyCache;
@@ -89,7 +89,7 @@ pub(super) struct PartitionState {
     digest: PartitionDigest,
     /// The keys of the records whose hashes are not yet included in `digest`. These records cannot be
     /// evicted, and the next checkpoint hashes them before it writes the digest.
-    keys_pending_hash: Vec<Key>,
+    keys_missing_from_digest: Vec<Key>,
     /// The summary that lets requests check for global logouts and policy changes without locking this
     /// partition. It is `None` except in the global partition.
     global_partition_filter: Option<Arc<GlobalPartitionFilter>>,
@@ -101,21 +101,21 @@ pub(super) struct PartitionState {
     /// The number of the oldest log block with a write that the running checkpoint is storing.
     oldest_block_being_checkpointed: Option<u64>,
     pub(super) received_dots: ReceivedDots,
-    writes_ahead_of_log: WritesAheadOfLog,
+    writes_awaiting_log_entries: WritesAwaitingLogEntries,
     pub(super) log_index: LogIndex,
-    pub(super) idempotency_window: IdempotencyCache,
+    pub(super) idempotency_cache: IdempotencyCache,
     /// The last sequence number that this node assigned to a write before the partition moved to other nodes.
     /// It is 0 if the partition has not moved since startup. If the partition comes back, numbering continues
     /// from here, so that no write ID is reused.
-    last_seq_at_release: u64,
-    pending_cleanup: Option<released::PendingReleaseCleanup>,
+    last_seq_before_partition_moved: u64,
+    pending_disk_cleanup: Option<released::ReleasedPartitionCleanup>,
 }
 
 impl PartitionState {
     pub(super) fn new(
         range: PartitionKeyRange,
         metadata: PartitionMetadata,
-        idempotency_window: IdempotencyCache,
+        idempotency_cache: IdempotencyCache,
     ) -> Self {
         let seen = metadata.received_dots.highest_received_seqs();
         Self {
@@ -136,21 +136,21 @@ impl PartitionState {
             lost_writes_by_key: metadata.partial_record_keys.iter().map(|key| (*key, seen.clone())).collect(),
             partial_record_keys: metadata.partial_record_keys,
             digest: metadata.digest,
-            keys_pending_hash: Vec::new(),
+            keys_missing_from_digest: Vec::new(),
             global_partition_filter: None,
             digest_rebuild: metadata.needs_digest_rebuild.then(DigestRebuild::default),
             oldest_uncheckpointed_block: None,
             oldest_block_being_checkpointed: None,
             received_dots: metadata.received_dots,
-            writes_ahead_of_log: if sojourn_model::injected_bug!(TokenForgetsAtStart) {
-                WritesAheadOfLog::default()
+            writes_awaiting_log_entries: if sojourn_model::injected_bug!(TokenForgetsAtStart) {
+                WritesAwaitingLogEntries::default()
             } else {
-                metadata.writes_ahead_of_log
+                metadata.writes_awaiting_log_entries
             },
             log_index: LogIndex::default(),
-            idempotency_window,
-            last_seq_at_release: 0,
-            pending_cleanup: None,
+            idempotency_cache,
+            last_seq_before_partition_moved: 0,
+            pending_disk_cleanup: None,
         }
     }
 
@@ -171,9 +171,9 @@ impl PartitionState {
 
     /// Returns the partition's digest. First hashes any changed records that the digest does not include yet.
     pub(super) fn digest(&mut self) -> PartitionDigest {
-        for key in std::mem::take(&mut self.keys_pending_hash) {
+        for key in std::mem::take(&mut self.keys_missing_from_digest) {
             let Some(slot) = self.cache_slots.get_mut(&key) else { continue };
-            slot.is_hash_pending = false;
+            slot.is_missing_from_digest = false;
             let postponed_hash = slot.encoded_record.as_ref().map_or(0, |state| hash_record(&key, state));
             self.digest.digest = self.digest.digest.wrapping_add(postponed_hash);
         }
@@ -200,11 +200,11 @@ impl PartitionState {
             slot.is_recently_used = true;
             return match slot.encoded_record.clone() {
                 Some(state) => CacheLookup::Found(state),
-                None => self.absent_or_quarantined(key),
+                None => self.classify_missing_record(key),
             };
         }
         if !self.has_uncached_records() || !self.stored_key_filter.may_contain(key) {
-            return self.absent_or_quarantined(key);
+            return self.classify_missing_record(key);
         }
         // Since the store was read, the record may have been changed, checkpointed and evicted. The result of
         // the read is therefore valid only if the record has not been evicted since.
@@ -232,19 +232,19 @@ impl PartitionState {
                 // namespace that has none, would read the disk. The slot is not marked as used, so that
                 // lookups of made-up IDs do not evict real sessions.
                 self.insert_slot(*key, CacheSlot::default());
-                self.absent_or_quarantined(key)
+                self.classify_missing_record(key)
             }
             Some(LoadedRecord { read_outcome: StoreReadOutcome::Corrupt, .. }) => {
                 self.quarantine_corrupt_record(*key);
                 CacheLookup::Quarantined
             }
-            None => CacheLookup::CacheMiss { eviction_count: self.eviction_count() },
+            None => CacheLookup::CacheMiss { eviction_count_at_miss: self.eviction_count() },
         }
     }
 
     /// Returns the lookup result for a key that has no record. It is `Quarantined` if the record is waiting
     /// to be fetched from a peer, and `Absent` otherwise.
-    fn absent_or_quarantined(&self, key: &Key) -> CacheLookup {
+    fn classify_missing_record(&self, key: &Key) -> CacheLookup {
         if self.partial_record_keys.contains(key) { CacheLookup::Quarantined } else { CacheLookup::Absent }
     }
 
@@ -257,7 +257,7 @@ impl PartitionState {
         old_state: Option<&Bytes>,
         state: Option<Bytes>,
         is_partial: bool,
-        changed: ChangeScope,
+        changed: ChangedRecordParts,
     ) {
         if let Some(filter) = &self.global_partition_filter {
             filter.bump_revision(&key);
@@ -274,7 +274,7 @@ impl PartitionState {
             self.lost_writes_by_key.remove(&key);
         }
         match (old_state, &state) {
-            (_, None) => self.writes_ahead_of_log.remove_record(&key),
+            (_, None) => self.writes_awaiting_log_entries.remove_record(&key),
             (None, Some(_)) => self.stored_key_filter.add(&key),
             (Some(_), Some(_)) => {}
         }
@@ -302,7 +302,11 @@ impl PartitionState {
         if let Some(old_state) = &old_state {
             self.cached_record_count -= 1;
             // An unhashed record counts in the digest with a hash of 0 until `digest` adds its real hash.
-            self.digest.remove_hash(if slot.is_hash_pending { 0 } else { hash_record(&key, old_state) });
+            self.digest.remove_hash(if slot.is_missing_from_digest {
+                0
+            } else {
+                hash_record(&key, old_state)
+            });
             self.digest_rebuild
                 .iter_mut()
                 .for_each(|rebuild| rebuild.apply_record_change(&key, Some(old_state), None));
@@ -318,11 +322,11 @@ impl PartitionState {
             // Postpone hashing a record that is large or changes repeatedly, because only its final state
             // needs a hash.
             if (was_dirty || state.len() >= LAZY_HASH_RECORD_BYTES_MIN)
-                && !std::mem::replace(&mut slot.is_hash_pending, true)
+                && !std::mem::replace(&mut slot.is_missing_from_digest, true)
             {
-                self.keys_pending_hash.push(key);
+                self.keys_missing_from_digest.push(key);
             }
-            self.digest.add_hash(if slot.is_hash_pending { 0 } else { hash_record(&key, state) });
+            self.digest.add_hash(if slot.is_missing_from_digest { 0 } else { hash_record(&key, state) });
             self.digest_rebuild
                 .iter_mut()
                 .for_each(|rebuild| rebuild.apply_record_change(&key, None, Some(state)));
@@ -362,7 +366,7 @@ impl PartitionState {
 
     /// Marks a record as containing writes that are not in the log, and that only a checkpoint can make
     /// durable.
-    pub(super) fn mark_record_unlogged(&mut self, key: Key) {
+    pub(super) fn mark_record_has_unlogged_writes(&mut self, key: Key) {
         self.keys_with_unlogged_writes.insert(key);
     }
 

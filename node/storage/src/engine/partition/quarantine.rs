@@ -9,7 +9,7 @@ use sojourn_model::session::epoch::covers;
 use sojourn_model::session::{Key, VersionVector};
 
 use super::PartitionState;
-use super::deltas::ChangeScope;
+use super::deltas::ChangedRecordParts;
 use super::digest_rebuild::DigestRebuild;
 
 impl PartitionState {
@@ -22,7 +22,7 @@ impl PartitionState {
         self.partial_record_keys.insert(key);
         self.global_partition_filter.iter().for_each(|filter| filter.add_incomplete_record(&key));
         self.lost_writes_by_key.insert(key, self.received_dots.highest_received_seqs());
-        self.writes_ahead_of_log.mark_record_lost(&key);
+        self.writes_awaiting_log_entries.mark_record_lost(&key);
         self.delta_tracker.mark_record_corrupt(key);
         self.update_cache_slot(key, |_| None);
     }
@@ -30,7 +30,7 @@ impl PartitionState {
     /// Marks a record as lost and in need of repair. Call this when a peer copies the partition to this node,
     /// but has no complete copy of that record. A replacement must contain all writes in `vector`, and all
     /// writes that this partition has received.
-    pub(in crate::engine) fn mark_missing_from_transfer(&mut self, key: Key, vector: &VersionVector) {
+    pub(in crate::engine) fn mark_record_missing_from_transfer(&mut self, key: Key, vector: &VersionVector) {
         let seen = self.received_dots.highest_received_seqs();
         self.lost_writes_by_key.entry(key).or_insert(seen).merge(vector.clone());
         self.partial_record_keys.insert(key);
@@ -61,7 +61,7 @@ impl PartitionState {
         if !self.lost_writes_by_key.contains_key(key) {
             return true;
         }
-        if !covered.is_some_and(|covered| self.are_lost_writes_covered(key, covered, now)) {
+        if !covered.is_some_and(|covered| self.vector_covers_lost_writes(key, covered, now)) {
             return false;
         }
         self.lost_writes_by_key.remove(key);
@@ -73,20 +73,20 @@ impl PartitionState {
     ///
     /// Writes whose log entries have not arrived yet count too, because one of them may have revoked the
     /// session.
-    pub(in crate::engine) fn are_lost_writes_covered(
+    pub(in crate::engine) fn vector_covers_lost_writes(
         &mut self,
         key: &Key,
         vector: &VersionVector,
         now: Duration,
     ) -> bool {
         let Some(mut lost) = self.lost_writes_by_key.get(key).cloned() else { return false };
-        self.writes_ahead_of_log.extend_vector_for_record(
+        self.writes_awaiting_log_entries.add_record_writes_to_vector(
             key,
             &mut lost,
             self.received_dots.contiguous_vector(),
             || now,
         );
-        self.received_dots.collapse_retired_origins(&mut lost, false);
+        self.received_dots.merge_retired_origins_into_one_entry(&mut lost, false);
         covers(vector, &lost)
     }
 
@@ -94,7 +94,7 @@ impl PartitionState {
     /// because no peer will then send its full state.
     pub(in crate::engine) fn abandon_repair(&mut self, key: Key) {
         if self.partial_record_keys.contains(&key) && !sojourn_model::injected_bug!(OverIsWaitedFor) {
-            self.replace_record(key, None, None, false, ChangeScope::WholeRecord);
+            self.replace_record(key, None, None, false, ChangedRecordParts::WholeRecord);
         }
     }
 

@@ -12,10 +12,10 @@ use super::{PartitionKeyRange, PartitionState};
 
 /// The log blocks that still contain entries of a partition that has moved to other nodes.
 #[derive(Debug)]
-pub(in crate::engine) struct PendingReleaseCleanup {
+pub(in crate::engine) struct ReleasedPartitionCleanup {
     /// The number of the first log block that was started after the partition moved away. All of the
     /// partition's obsolete entries are in earlier blocks.
-    pub(in crate::engine) obsolete_before_block: u64,
+    pub(in crate::engine) entries_obsolete_before_block: u64,
     /// The numbers of the log blocks that contain the partition's obsolete entries.
     pub(in crate::engine) blocks_to_rewrite: BTreeSet<u64>,
 }
@@ -28,10 +28,10 @@ impl PartitionState {
     ///
     /// `origin` is this node's current origin. Its last sequence number is kept, so that no write ID is
     /// reused.
-    pub(in crate::engine) fn reset_after_release(
+    pub(in crate::engine) fn reset_after_partition_moved(
         &mut self,
         origin: Origin,
-        obsolete_before_block: u64,
+        entries_obsolete_before_block: u64,
         window: IdempotencyCache,
     ) {
         let last_seq = if sojourn_model::injected_bug!(ReleaseForgetsNumbers) {
@@ -39,47 +39,54 @@ impl PartitionState {
         } else {
             self.last_assigned_seq(&origin)
         };
-        let blocks_to_rewrite = self.log_index.blocks_newest_first().collect();
+        let blocks_to_rewrite = self.log_index.block_numbers_newest_first().collect();
         // Advance the eviction count, so that store reads that started before the release are treated as
         // stale.
         let evictions = self.eviction_count() + 1;
         let filter = self.global_partition_filter.take();
         *self = Self::new(self.cache_slots.key_range(), PartitionMetadata::default(), window);
         self.global_partition_filter = filter.inspect(|filter| filter.bump_all_revisions());
-        (self.last_seq_at_release, self.eviction_history) =
+        (self.last_seq_before_partition_moved, self.eviction_history) =
             (last_seq, EvictionHistory::with_eviction_count(evictions));
-        self.pending_cleanup = Some(PendingReleaseCleanup { obsolete_before_block, blocks_to_rewrite });
+        self.pending_disk_cleanup =
+            Some(ReleasedPartitionCleanup { entries_obsolete_before_block, blocks_to_rewrite });
     }
 
     /// Creates the empty state for a partition that has moved to other nodes. This is used at startup if the
     /// partition's old data is not yet deleted from this disk.
-    pub(in crate::engine) fn new_released(
+    pub(in crate::engine) fn new_for_released_partition(
         range: PartitionKeyRange,
         window: IdempotencyCache,
-        obsolete_before_block: u64,
+        entries_obsolete_before_block: u64,
     ) -> Self {
-        let leftovers = PendingReleaseCleanup { obsolete_before_block, blocks_to_rewrite: BTreeSet::new() };
-        Self { pending_cleanup: Some(leftovers), ..Self::new(range, PartitionMetadata::default(), window) }
+        let leftovers =
+            ReleasedPartitionCleanup { entries_obsolete_before_block, blocks_to_rewrite: BTreeSet::new() };
+        Self {
+            pending_disk_cleanup: Some(leftovers),
+            ..Self::new(range, PartitionMetadata::default(), window)
+        }
     }
 
     /// Returns what remains to be deleted after the partition moved to other nodes, or `None` if the
     /// partition is ready to store data.
-    pub(in crate::engine) fn pending_cleanup(&self) -> Option<&PendingReleaseCleanup> {
-        self.pending_cleanup.as_ref()
+    pub(in crate::engine) fn pending_disk_cleanup(&self) -> Option<&ReleasedPartitionCleanup> {
+        self.pending_disk_cleanup.as_ref()
     }
 
     /// Returns whether the partition's entries in the log block `block` are obsolete, because the partition
     /// moved to other nodes after they were written. If so, queues the block for cleanup.
-    pub(in crate::engine) fn mark_block_if_obsolete(&mut self, block: u64) -> bool {
-        let leftovers =
-            self.pending_cleanup.as_mut().filter(|leftovers| block < leftovers.obsolete_before_block);
+    pub(in crate::engine) fn queue_block_for_cleanup_if_obsolete(&mut self, block: u64) -> bool {
+        let leftovers = self
+            .pending_disk_cleanup
+            .as_mut()
+            .filter(|leftovers| block < leftovers.entries_obsolete_before_block);
         leftovers.map(|leftovers| leftovers.blocks_to_rewrite.insert(block)).is_some()
     }
 
     /// Marks the partition as ready to store data again. Call this after the partition has moved to other
     /// nodes, once its old data is deleted from this disk.
-    pub(in crate::engine) fn finish_release_cleanup(&mut self) {
-        self.pending_cleanup = None;
+    pub(in crate::engine) fn mark_disk_cleanup_finished(&mut self) {
+        self.pending_disk_cleanup = None;
     }
 
     /// Returns whether the partition has any records or has received any writes. Returns `false` while its
@@ -88,13 +95,13 @@ impl PartitionState {
         let is_empty = self.digest.records == 0
             && self.received_dots.highest_received_seqs().dots.is_empty()
             && self.partial_record_keys.is_empty();
-        self.pending_cleanup.is_none() && !is_empty
+        self.pending_disk_cleanup.is_none() && !is_empty
     }
 
     /// Returns the highest sequence number that this node has assigned to a write in this partition since
     /// startup. `local_origin` must be this node's current origin.
     pub(in crate::engine) fn last_assigned_seq(&self, local_origin: &Origin) -> u64 {
-        self.last_seq_at_release.max(self.received_dots.contiguous_vector().get(local_origin))
+        self.last_seq_before_partition_moved.max(self.received_dots.contiguous_vector().get(local_origin))
     }
 
     /// Estimates the total size of the partition's records in bytes from the cached ones. Returns `None` if

@@ -39,7 +39,7 @@ impl PartitionState {
     ) -> Option<CheckpointSnapshot> {
         let is_in_progress =
             !self.keys_being_checkpointed.is_empty() || self.oldest_block_being_checkpointed.is_some();
-        if !self.is_metadata_dirty || is_in_progress || self.pending_cleanup.is_some() {
+        if !self.is_metadata_dirty || is_in_progress || self.pending_disk_cleanup.is_some() {
             return None;
         }
         self.is_metadata_dirty = false;
@@ -63,7 +63,7 @@ impl PartitionState {
                 encoded_record.as_ref().is_some_and(|encoded_record| encoded_record.len() >= base_bytes_min);
             DirtyRecord {
                 key: *key,
-                delta_state: deltas.take_state_for_checkpoint(*key, is_large),
+                delta_state: deltas.take_delta_state_for_checkpoint(*key, is_large),
                 encoded_record,
             }
         };
@@ -74,7 +74,7 @@ impl PartitionState {
             digest,
             needs_digest_rebuild,
             &self.partial_record_keys,
-            &self.writes_ahead_of_log,
+            &self.writes_awaiting_log_entries,
             now,
         );
         Some(CheckpointSnapshot { dirty_records, encoded_metadata })
@@ -119,7 +119,7 @@ impl PartitionState {
 mod tests {
     use sojourn_model::session::Partition;
 
-    use super::super::{ChangeScope, IdempotencyCache, PartitionKeyRange};
+    use super::super::{ChangedRecordParts, IdempotencyCache, PartitionKeyRange};
     use super::*;
 
     #[test]
@@ -131,8 +131,14 @@ mod tests {
         );
         let write = |partition: &mut PartitionState, key, state: &'static str| {
             let held = partition.cached_record(&key).cloned();
-            partition.replace_record(key, held.as_ref(), Some(state.into()), false, ChangeScope::WholeRecord);
-            partition.mark_record_unlogged(key);
+            partition.replace_record(
+                key,
+                held.as_ref(),
+                Some(state.into()),
+                false,
+                ChangedRecordParts::WholeRecord,
+            );
+            partition.mark_record_has_unlogged_writes(key);
         };
         let start = |partition: &mut PartitionState| {
             let snapshot = partition.start_checkpoint(Duration::ZERO, usize::MAX).unwrap();

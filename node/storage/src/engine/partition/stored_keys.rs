@@ -19,7 +19,7 @@ const LAYER_GROWTH_FACTOR: usize = 4;
 pub(super) struct StoredKeyFilter {
     /// The filter that answers lookups. It is `None` until the records that were on disk at startup have been
     /// scanned.
-    lookup_filter: Option<ScalableBloomFilter>,
+    active_filter: Option<ScalableBloomFilter>,
     /// The filter that is being rebuilt. It also receives the keys that are added during the rebuild.
     filter_being_rebuilt: Option<ScalableBloomFilter>,
 }
@@ -39,19 +39,19 @@ impl StoredKeyFilter {
     /// `may_contain` returns true for every key until the first rebuild has finished.
     pub(super) fn new(record_count: u64) -> Self {
         Self {
-            lookup_filter: (record_count == 0).then(ScalableBloomFilter::default),
+            active_filter: (record_count == 0).then(ScalableBloomFilter::default),
             filter_being_rebuilt: None,
         }
     }
 
     /// Returns whether the store may contain `key`. If this returns false, it definitely does not.
     pub(super) fn may_contain(&self, key: &Key) -> bool {
-        self.lookup_filter.as_ref().is_none_or(|filter| filter.may_contain(key))
+        self.active_filter.as_ref().is_none_or(|filter| filter.may_contain(key))
     }
 
     /// Adds the key of a newly created record.
     pub(super) fn add(&mut self, key: &Key) {
-        self.lookup_filter
+        self.active_filter
             .iter_mut()
             .chain(&mut self.filter_being_rebuilt)
             .for_each(|filter| filter.add(key));
@@ -74,7 +74,7 @@ impl StoredKeyFilter {
     /// Switches lookups to the rebuilt filter. Call this only after all of the partition's keys have been
     /// added to it.
     pub(super) fn finish_rebuild(&mut self) {
-        self.lookup_filter = self.filter_being_rebuilt.take().or(self.lookup_filter.take());
+        self.active_filter = self.filter_being_rebuilt.take().or(self.active_filter.take());
     }
 }
 
@@ -168,7 +168,7 @@ mod tests {
             || (KEYS..2 * KEYS).filter(|number| keys.may_contain(&key(*number))).count() as u64;
         assert!(false_positives() < KEYS / 10, "{}", false_positives());
         let bytes = keys
-            .lookup_filter
+            .active_filter
             .iter()
             .flat_map(|known| &known.0)
             .map(|layer| layer.blocks.len() * 8 * WORDS_PER_BLOCK);

@@ -41,14 +41,14 @@ pub struct LogPage {
     pub last_seq_read: BTreeMap<(Partition, Origin), u64>,
     /// The partitions for which some requested entries cannot be returned, because the log no longer has
     /// them.
-    pub truncated_partitions: Vec<Partition>,
+    pub partitions_with_truncated_log: Vec<Partition>,
     /// Whether the page reached its size limit, so that more entries may remain.
     pub is_full: bool,
 }
 
 /// Collects the page of log entries that one [`Engine::read_log`] call returns.
 struct LogPageBuilder<'a> {
-    shared: &'a EngineShared,
+    engine: &'a EngineShared,
     page: LogPage,
     page_bytes: usize,
     /// The entries to read next for each unfinished range, grouped by the number of the log block that
@@ -64,9 +64,9 @@ impl Engine {
     /// Reads about `bytes_max` bytes of entries from `ranges`, oldest block first. Returns at least one entry
     /// if any is available.
     pub async fn read_log(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage {
-        let shared = &self.shared;
+        let engine = &self.shared;
         let mut reader = LogPageBuilder {
-            shared,
+            engine,
             page: LogPage::default(),
             page_bytes: 0,
             next_entries_by_block: BTreeMap::new(),
@@ -74,15 +74,15 @@ impl Engine {
         ranges.iter().for_each(|range| reader.queue_next_entries(*range));
         for _ in 0..BLOCKS_PER_PAGE_MAX {
             let Some((number, runs)) = reader.next_entries_by_block.pop_first() else { break };
-            let block = shared.load_log_block(number).await;
+            let block = engine.load_log_block(number).await;
             reader.copy_entries_from_block(block.as_deref(), runs, bytes_max);
             if reader.page.is_full {
                 break;
             }
         }
         reader.page.is_full |= !reader.next_entries_by_block.is_empty();
-        reader.page.truncated_partitions.sort_unstable();
-        reader.page.truncated_partitions.dedup();
+        reader.page.partitions_with_truncated_log.sort_unstable();
+        reader.page.partitions_with_truncated_log.dedup();
         reader.page
     }
 }
@@ -92,8 +92,8 @@ impl LogPageBuilder<'_> {
     /// index. If the log no longer has those entries, adds the partition to the page's
     /// `partitions_with_truncated_log`.
     fn queue_next_entries(&mut self, LogRange { partition, origin, after_seq, last_seq }: LogRange) {
-        let Some(cell) = self.shared.partition_cell(partition) else {
-            return self.page.truncated_partitions.push(partition);
+        let Some(cell) = self.engine.partition_cell(partition) else {
+            return self.page.partitions_with_truncated_log.push(partition);
         };
         let state = cell.state.lock();
         let last = state.received_dots.contiguous_vector().get(&origin).min(last_seq);
@@ -113,7 +113,7 @@ impl LogPageBuilder<'_> {
                     .or_default()
                     .insert((partition, origin), (run, last_seq));
             }
-            None => self.page.truncated_partitions.push(partition),
+            None => self.page.partitions_with_truncated_log.push(partition),
         }
     }
 
@@ -126,7 +126,7 @@ impl LogPageBuilder<'_> {
         bytes_max: usize,
     ) {
         for entry in block.into_iter().flat_map(LogBlock::entries) {
-            let range_key = (entry.record_key.partition(self.shared.config.partition_count), entry.origin);
+            let range_key = (entry.record_key.partition(self.engine.config.partition_count), entry.origin);
             let is_next = |(run, _): &&mut (ConsecutiveEntries, u64)| {
                 run.first_seq == entry.seq && run.first_seq <= run.last_seq
             };
@@ -144,7 +144,7 @@ impl LogPageBuilder<'_> {
         for ((partition, origin), (run, last_seq)) in runs {
             if run.first_seq <= run.last_seq {
                 // The block was deleted or rewritten after the index was read.
-                self.page.truncated_partitions.push(partition);
+                self.page.partitions_with_truncated_log.push(partition);
             } else if run.last_seq < last_seq {
                 self.queue_next_entries(LogRange { partition, origin, after_seq: run.last_seq, last_seq });
             }

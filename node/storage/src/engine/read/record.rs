@@ -46,8 +46,8 @@ impl Engine {
                 }
                 CacheLookup::Absent => return Ok(None),
                 CacheLookup::Quarantined => return Err(EngineError::Refused(StepError::Partial)),
-                CacheLookup::CacheMiss { eviction_count } => {
-                    loaded = Some(shared.load_record(key, eviction_count).await?)
+                CacheLookup::CacheMiss { eviction_count_at_miss } => {
+                    loaded = Some(shared.load_record(key, eviction_count_at_miss).await?)
                 }
             }
         }

@@ -167,7 +167,7 @@ impl EngineShared {
                 Some(state) if state.len() < self.config.base_bytes_min => {
                     StoreReadOutcome::Intact(state.into(), None)
                 }
-                Some(state) => self.validate_and_merge_scanned_record(key, state.into())?,
+                Some(state) => self.merge_delta_into_scanned_record(key, state.into())?,
                 // The value is unreadable. Reading the record individually reports the corruption, so that it
                 // is fetched from peers.
                 None => self.read_stored_record(key)?,

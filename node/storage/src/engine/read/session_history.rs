@@ -30,7 +30,7 @@ impl EngineShared {
     fn newest_blocks_for_partition(&self, partition: Partition) -> Vec<u64> {
         let blocks_max = LOG_SEARCH_BYTES_MAX / self.config.block_bytes_max;
         let Some(cell) = self.partition_cell(partition) else { return Vec::new() };
-        cell.state.lock().log_index.blocks_newest_first().take(blocks_max.max(1)).collect()
+        cell.state.lock().log_index.block_numbers_newest_first().take(blocks_max.max(1)).collect()
     }
 }
 

@@ -30,15 +30,15 @@ impl Engine {
                 let lookup = partition.look_up_record(&key, loaded.as_ref());
                 let now = shared.env.clock.monotonic();
                 let was_deleted_by_peer = matches!(lookup, CacheLookup::Quarantined)
-                    && partition.are_lost_writes_covered(&key, vector, now);
+                    && partition.vector_covers_lost_writes(&key, vector, now);
                 if was_deleted_by_peer && !sojourn_model::injected_bug!(GoneIsWaitedFor) {
                     partition.abandon_repair(key);
                 }
                 (lookup, was_deleted_by_peer)
             };
             match shared.with_partition_lock(cell, try_abandon) {
-                (CacheLookup::CacheMiss { eviction_count }, _) => {
-                    loaded = Some(shared.load_record(key, eviction_count).await?)
+                (CacheLookup::CacheMiss { eviction_count_at_miss }, _) => {
+                    loaded = Some(shared.load_record(key, eviction_count_at_miss).await?)
                 }
                 (_, was_deleted_by_peer) => return Ok(was_deleted_by_peer),
             }

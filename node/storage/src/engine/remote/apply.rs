@@ -54,14 +54,14 @@ pub struct AppliedEntries {
 enum ApplyEntryOutcome {
     Applied(Arc<LogEntry>),
     Duplicate,
-    Deferred {
+    DeferredForFutureTimestamp {
         apply_at_ms: u64,
     },
     Dropped,
     Rejected(String),
     /// The entry's record is not cached, and must be read from the store before the next attempt.
     CacheMiss {
-        eviction_count: u64,
+        eviction_count_at_miss: u64,
     },
 }
 
@@ -109,11 +109,12 @@ impl EngineShared {
                     // A rejected entry can advance the version vector without reaching the log, so wake
                     // everything that waits on the vector.
                     cell.vector_advanced_notify.notify_waiters();
-                    self.notify_out_of_band_vector_change();
+                    self.notify_vector_change_without_entry();
                     applied.refused.push(RejectedEntry { partition, dot, reason });
                 }
                 ApplyEntryOutcome::Dropped => applied.dropped += 1,
-                ApplyEntryOutcome::Deferred { .. } | ApplyEntryOutcome::CacheMiss { .. } => {}
+                ApplyEntryOutcome::DeferredForFutureTimestamp { .. }
+                | ApplyEntryOutcome::CacheMiss { .. } => {}
             }
             self.evict_a_few_records(cell);
         }
@@ -131,15 +132,15 @@ impl EngineShared {
             match self.with_partition_lock(cell, |state| {
                 self.try_merge_remote_entry(state, &entry, loaded.as_ref())
             })? {
-                ApplyEntryOutcome::CacheMiss { eviction_count } => {
-                    loaded = Some(self.load_record(entry.key, eviction_count).await?)
+                ApplyEntryOutcome::CacheMiss { eviction_count_at_miss } => {
+                    loaded = Some(self.load_record(entry.key, eviction_count_at_miss).await?)
                 }
-                ApplyEntryOutcome::Deferred { apply_at_ms } => {
+                ApplyEntryOutcome::DeferredForFutureTimestamp { apply_at_ms } => {
                     let is_deferred =
                         self.deferred_writes.lock().add(apply_at_ms, entry, self.config.held_bytes_max);
                     self.deferred_write_notify.notify_one();
                     *(if is_deferred { &mut applied.held } else { &mut applied.dropped }) += 1;
-                    return Ok(ApplyEntryOutcome::Deferred { apply_at_ms });
+                    return Ok(ApplyEntryOutcome::DeferredForFutureTimestamp { apply_at_ms });
                 }
                 outcome => return Ok(outcome),
             }
@@ -155,7 +156,7 @@ impl EngineShared {
         let dot = entry.dot();
         // An entry of a retired origin is either a late duplicate, or comes from a node that started from an
         // old snapshot. In the second case it is not stored here, so it must not be confirmed.
-        if partition.pending_cleanup().is_some()
+        if partition.pending_disk_cleanup().is_some()
             || partition.received_dots.retired_origins().contains(dot.origin)
         {
             return Ok(ApplyEntryOutcome::Dropped);
@@ -175,7 +176,7 @@ impl EngineShared {
         if !partition.received_dots.can_track_dot(dot) {
             return Ok(ApplyEntryOutcome::Dropped);
         }
-        let fragment = match self.decode_and_validate_fragment(partition, entry) {
+        let fragment = match self.decode_and_validate_entry(partition, entry) {
             Ok(fragment) => fragment,
             Err(_) if sojourn_model::injected_bug!(PoisonIsPassedOn) => {
                 return Ok(ApplyEntryOutcome::Applied(Arc::new(entry.clone())));
@@ -188,7 +189,7 @@ impl EngineShared {
             // The upper 48 bits of a timestamp are wall clock milliseconds. The entry is due once they are
             // within the allowed clock offset.
             let apply_at_ms = (hlc >> 16).saturating_sub(self.config.clock_offset_max_ms);
-            return Ok(ApplyEntryOutcome::Deferred { apply_at_ms });
+            return Ok(ApplyEntryOutcome::DeferredForFutureTimestamp { apply_at_ms });
         }
         if let Some(patch) = self.build_merge_patch(partition, &entry.key, &fragment) {
             let apply = |partition: &mut PartitionState| {
@@ -197,8 +198,8 @@ impl EngineShared {
             return self.append_and_apply_entry(partition, entry, hlc, apply);
         }
         let change = match self.compute_merge(partition, entry.key, fragment, loaded, now_ms) {
-            Ok(MergeOutcome::CacheMiss { eviction_count }) => {
-                return Ok(ApplyEntryOutcome::CacheMiss { eviction_count });
+            Ok(MergeOutcome::CacheMiss { eviction_count_at_miss }) => {
+                return Ok(ApplyEntryOutcome::CacheMiss { eviction_count_at_miss });
             }
             // Log the entry even though it changes nothing. Otherwise, its origin's sequence numbers would
             // have a gap.
@@ -235,7 +236,7 @@ impl EngineShared {
 
     /// Decodes and validates the change that a log entry carries (its fragment). Returns the reason as the
     /// error if it is invalid.
-    fn decode_and_validate_fragment(
+    fn decode_and_validate_entry(
         &self,
         partition: &PartitionState,
         entry: &LogEntry,
@@ -260,7 +261,7 @@ impl EngineShared {
         partition.received_dots.mark_rejected(entry.dot(), self.env.clock.wall_ms());
         partition.mark_metadata_changed();
         // The record may now be missing a write, so request its full state from peers.
-        self.partial_record_queue.push(entry.key);
+        self.partial_record_fetch_queue.push(entry.key);
         ApplyEntryOutcome::Rejected(reason)
     }
 

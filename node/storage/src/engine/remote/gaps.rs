@@ -75,7 +75,7 @@ impl Engine {
                 "entries were lost together with the node that wrote them"
             );
             cell.vector_advanced_notify.notify_waiters();
-            self.shared.notify_out_of_band_vector_change();
+            self.shared.notify_vector_change_without_entry();
         }
     }
 }

@@ -5,7 +5,7 @@ use sojourn_model::session::codec::excerpt;
 use sojourn_model::session::codec::patch::Patch;
 use sojourn_model::session::{DecodeError, Key, Liveness, Session, SessionView};
 
-use crate::engine::partition::deltas::ChangeScope;
+use crate::engine::partition::deltas::ChangedRecordParts;
 use crate::engine::partition::{CacheLookup, LoadedRecord, PartitionState};
 use crate::engine::shared::EngineShared;
 
@@ -16,7 +16,7 @@ pub(in crate::engine) struct PendingRecordChange {
     /// The encoded state after the merge.
     pub(in crate::engine) new_state: Bytes,
     pub(in crate::engine) is_new_state_partial: bool,
-    pub(in crate::engine) change_scope: ChangeScope,
+    pub(in crate::engine) changed_parts: ChangedRecordParts,
     /// Whether the merge ends a live session, by revoking or expiring it. The session's content is then
     /// dropped.
     pub(in crate::engine) ends_session: bool,
@@ -30,7 +30,7 @@ pub(in crate::engine) enum MergeOutcome {
     RetentionExpired,
     /// The record is not cached, and must be read from the store before it can be merged.
     CacheMiss {
-        eviction_count: u64,
+        eviction_count_at_miss: u64,
     },
 }
 
@@ -45,8 +45,8 @@ impl EngineShared {
         now_ms: u64,
     ) -> Result<MergeOutcome, DecodeError> {
         let existing = match partition.look_up_record(&key, loaded) {
-            CacheLookup::CacheMiss { eviction_count } => {
-                return Ok(MergeOutcome::CacheMiss { eviction_count });
+            CacheLookup::CacheMiss { eviction_count_at_miss } => {
+                return Ok(MergeOutcome::CacheMiss { eviction_count_at_miss });
             }
             CacheLookup::Found(existing) => Some(existing),
             // A lost record's full state is fetched from peers. Until then, incoming fragments form a partial
@@ -80,13 +80,13 @@ impl EngineShared {
         let is_same_generation =
             existing_view.is_some_and(|view| view.generation() == other.birth.generation);
         let base = existing.as_ref().filter(|_| is_same_generation);
-        let change_scope = ChangeScope::for_write(&other, base, self.config.base_bytes_min);
+        let changed_parts = ChangedRecordParts::for_write(&other, base, self.config.base_bytes_min);
         let (session, new_state, was_live) = match &existing {
             None => {
                 let new_state = other.encode();
                 (other, new_state, false)
             }
-            Some(existing) if is_same_generation => self.merge_within_same_generation(existing, other)?,
+            Some(existing) if is_same_generation => self.merge_preferring_partial_decode(existing, other)?,
             Some(existing) => self.merge_via_full_decode(existing, other)?,
         };
         if existing.as_ref() == Some(&new_state) {
@@ -104,7 +104,7 @@ impl EngineShared {
             old_state: existing,
             new_state,
             is_new_state_partial,
-            change_scope,
+            changed_parts,
             ends_session,
         }))
     }
@@ -114,7 +114,7 @@ impl EngineShared {
     ///
     /// Returns the merged session (possibly with only the affected fields), the new encoded record, and
     /// whether the session was live before the merge.
-    fn merge_within_same_generation(
+    fn merge_preferring_partial_decode(
         &self,
         record: &Bytes,
         other: Session,
@@ -137,12 +137,12 @@ impl EngineShared {
         other: &Session,
     ) -> Result<Option<(Session, Bytes)>, DecodeError> {
         let Some((mut session, source)) =
-            excerpt::decode_excerpt_for_merge(record, other, &self.decode_limits)?
+            excerpt::decode_partially_for_merge(record, other, &self.decode_limits)?
         else {
             return Ok(None);
         };
         session.merge(other.clone());
-        Ok(source.splice_excerpt(&session).map(|state| (session, state)))
+        Ok(source.encode_with_changes(&session).map(|state| (session, state)))
     }
 
     fn merge_via_full_decode(
@@ -196,20 +196,20 @@ impl EngineShared {
         key: Key,
         change: PendingRecordChange,
     ) {
-        let PendingRecordChange { old_state, new_state, is_new_state_partial, change_scope, ends_session } =
+        let PendingRecordChange { old_state, new_state, is_new_state_partial, changed_parts, ends_session } =
             change;
         partition.replace_record(
             key,
             old_state.as_ref(),
             Some(new_state),
             is_new_state_partial,
-            change_scope,
+            changed_parts,
         );
         if let Some(old_state) = old_state.filter(|_| ends_session) {
             self.ended_session_cache.insert(key, old_state, None);
         }
         if is_new_state_partial {
-            self.partial_record_queue.push(key);
+            self.partial_record_fetch_queue.push(key);
         }
     }
 }

@@ -42,7 +42,7 @@ pub enum WriteCoverage {
 }
 
 impl WriteCoverage {
-    fn guaranteed_writes(&self) -> Option<&VersionVector> {
+    fn writes_guaranteed_to_be_included(&self) -> Option<&VersionVector> {
         match self {
             Self::Unknown { .. } => None,
             Self::EachRecord { whole, .. } | Self::Partition { whole, .. } => Some(whole),
@@ -55,7 +55,7 @@ enum StateMergeOutcome {
     Merged,
     Rejected,
     /// The state was not merged, because its timestamp is too far ahead of this node's clock.
-    FutureTimestamp,
+    TimestampTooFarAhead,
 }
 
 impl Engine {
@@ -87,10 +87,10 @@ impl Engine {
             // Record the transfer before any of its records becomes readable, because a reader's causal token
             // must cover the writes in that record.
             shared.with_partition_lock(cell, |state| {
-                state.track_incoming_transfer(seen, shared.env.clock.monotonic())
+                state.track_writes_in_incoming_transfer(seen, shared.env.clock.monotonic())
             });
         }
-        if cell.state.lock().pending_cleanup().is_some() {
+        if cell.state.lock().pending_disk_cleanup().is_some() {
             return Err(EngineError::not_ready(
                 "the partition was released, and its data is still being deleted",
             ));
@@ -104,13 +104,13 @@ impl Engine {
                 continue;
             }
             if state.is_empty() {
-                shared.mark_missing_from_transfer(cell, key, &covered);
+                shared.mark_record_missing_from_transfer(cell, key, &covered);
                 continue;
             }
             match shared.merge_peer_state(cell, key, &state, &covered).await? {
                 StateMergeOutcome::Merged => {}
                 StateMergeOutcome::Rejected => rejected_count += 1,
-                StateMergeOutcome::FutureTimestamp => future_count += 1,
+                StateMergeOutcome::TimestampTooFarAhead => future_count += 1,
             }
         }
         if rejected_count > 0 {
@@ -134,7 +134,7 @@ impl Engine {
                 state.mark_metadata_changed();
             });
             cell.vector_advanced_notify.notify_waiters();
-            shared.notify_out_of_band_vector_change();
+            shared.notify_vector_change_without_entry();
         }
         Ok(())
     }
@@ -143,10 +143,10 @@ impl Engine {
 impl EngineShared {
     /// Queues a record to be fetched from other peers, because the peer that is copying the partition to this
     /// node has no complete copy of it. Does nothing unless `covered` is `WriteCoverage::Partition`.
-    fn mark_missing_from_transfer(&self, cell: &PartitionCell, key: Key, covered: &WriteCoverage) {
+    fn mark_record_missing_from_transfer(&self, cell: &PartitionCell, key: Key, covered: &WriteCoverage) {
         let WriteCoverage::Partition { whole, .. } = covered else { return };
-        self.with_partition_lock(cell, |partition| partition.mark_missing_from_transfer(key, whole));
-        self.partial_record_queue.push(key);
+        self.with_partition_lock(cell, |partition| partition.mark_record_missing_from_transfer(key, whole));
+        self.partial_record_fetch_queue.push(key);
     }
 
     async fn merge_peer_state(
@@ -175,23 +175,30 @@ impl EngineShared {
                 // node's clock.
                 let offset_max_ms = self.config.clock_offset_max_ms;
                 if self.hybrid_clock.lock().observe(newest_hlc(&session), now_ms, offset_max_ms).is_err() {
-                    return Err(StateMergeOutcome::FutureTimestamp);
+                    return Err(StateMergeOutcome::TimestampTooFarAhead);
                 }
                 match self.compute_merge(partition, key, session.clone(), loaded.as_ref(), now_ms) {
-                    Ok(MergeOutcome::CacheMiss { eviction_count }) => return Ok(Some(eviction_count)),
+                    Ok(MergeOutcome::CacheMiss { eviction_count_at_miss }) => {
+                        return Ok(Some(eviction_count_at_miss));
+                    }
                     // The session's retention period has ended, so a lost copy no longer needs repair.
                     Ok(MergeOutcome::RetentionExpired) => partition.abandon_repair(key),
                     // Ignore a state that may be missing some of a lost record's writes. The record stays
                     // lost.
-                    Ok(_) if !partition.try_accept_peer_state(&key, covered.guaranteed_writes(), now) => {}
+                    Ok(_)
+                        if !partition.try_accept_peer_state(
+                            &key,
+                            covered.writes_guaranteed_to_be_included(),
+                            now,
+                        ) => {}
                     Ok(MergeOutcome::Changed(change)) => {
                         self.apply_record_change(partition, key, change);
                         // The log has no entry for this change, so only a checkpoint can make it durable.
-                        partition.mark_record_unlogged(key);
+                        partition.mark_record_has_unlogged_writes(key);
                         if let WriteCoverage::EachRecord { whole, seen } = covered
                             && !sojourn_model::injected_bug!(TokenForgetsRepairs)
                         {
-                            partition.track_merged_peer_state(key, (whole, seen), now);
+                            partition.track_writes_in_merged_peer_state(key, (whole, seen), now);
                         }
                     }
                     Ok(MergeOutcome::Unchanged) if session.complete => partition.mark_record_complete(&key),
@@ -201,7 +208,9 @@ impl EngineShared {
                 Ok(None)
             };
             match self.with_partition_lock(cell, merge) {
-                Ok(Some(eviction_count)) => loaded = Some(self.load_record(key, eviction_count).await?),
+                Ok(Some(eviction_count_at_miss)) => {
+                    loaded = Some(self.load_record(key, eviction_count_at_miss).await?)
+                }
                 Ok(None) => break,
                 Err(outcome) => return Ok(outcome),
             }

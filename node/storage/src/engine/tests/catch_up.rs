@@ -42,7 +42,7 @@ async fn catch_up_reads_each_block_about_once_across_partitions() {
     let mut entries = 0;
     while !ranges.is_empty() {
         let page = engine.read_log(&ranges, 16 << 10).await;
-        assert_eq!(page.truncated_partitions, []);
+        assert_eq!(page.partitions_with_truncated_log, []);
         assert!(page.entries.iter().map(LogEntry::memory_bytes).sum::<usize>() <= 16 << 10);
         entries += page.entries.len();
         for range in &mut ranges {

@@ -97,7 +97,7 @@ async fn startup_ignores_future_timestamps_once_truncated_from_log() {
     engine.shutdown().await;
     let engine = node.crash_and_reopen(engine);
     assert_eq!(
-        engine.previous_run_wall_ms(),
+        engine.latest_wall_ms_before_startup(),
         START_MS + AHEAD_MS,
         "a future timestamp still in the log must count at startup"
     );
@@ -108,7 +108,7 @@ async fn startup_ignores_future_timestamps_once_truncated_from_log() {
     engine.shared.run_checkpoint().await.unwrap();
     engine.shutdown().await;
     drop(engine);
-    assert_eq!(node.open().previous_run_wall_ms(), START_MS);
+    assert_eq!(node.open().latest_wall_ms_before_startup(), START_MS);
 }
 
 #[tokio::test(start_paused = true)]

@@ -22,10 +22,10 @@ async fn read_all_unread(
             return (delivered, lost);
         }
         for (origin, last) in beyond.vacant {
-            progress.skip_vacant(origin, last);
+            progress.skip_seqs_without_entries(origin, last);
         }
         for (origin, last) in beyond.lost {
-            progress.skip_lost(origin, last);
+            progress.skip_seqs_deleted_from_log(origin, last);
             lost += 1;
         }
         for entry in beyond.entries {
@@ -53,7 +53,7 @@ async fn reader_gets_local_and_remote_entries_in_arrival_order() {
     let (rest, end) = to.entries_after_position(then, NO_LIMIT).unwrap();
     assert_eq!([first, rest].concat(), entries);
     assert_eq!(to.entries_after_position(end, NO_LIMIT).unwrap().0, []);
-    let grown = to.wait_for_log_change(end, to.out_of_band_vector_change_count());
+    let grown = to.wait_for_log_change(end, to.vector_changes_without_log_entry());
     let (grown, written) = tokio::join!(
         tokio::time::timeout(Duration::from_secs(30), grown),
         run_command(&to, 2, set_attribute("c", "d"))
@@ -143,10 +143,10 @@ async fn reader_skips_rejected_entry_and_later_gets_intact_copy() {
     run_command(&from, 1, set_attribute("a", "b")).await.unwrap();
     run_command(&from, 1, set_attribute("a", "c")).await.unwrap();
     let entries = all_log_entries(&from).await;
-    let jumps = to.out_of_band_vector_change_count();
+    let jumps = to.vector_changes_without_log_entry();
     let poison = LogEntry { fragment: entries[1].fragment.slice(..3), ..entries[1].clone() };
     to.apply_remote_entries(vec![entries[0].clone(), poison, entries[2].clone()]).await.unwrap();
-    assert!(to.out_of_band_vector_change_count() > jumps);
+    assert!(to.vector_changes_without_log_entry() > jumps);
     let mut progress = ReaderProgress::default();
     let (delivered, lost) = read_all_unread(&to, Partition(0), &mut progress).await;
     assert_eq!((delivered.iter().map(|dot| dot.seq).collect::<Vec<_>>(), lost), (vec![1, 3], 0));
@@ -155,7 +155,7 @@ async fn reader_skips_rejected_entry_and_later_gets_intact_copy() {
     let intact = to.entries_after_position(position, NO_LIMIT).unwrap().0;
     assert_eq!(intact.len(), 1);
     assert_eq!(
-        (progress.offer(intact[0].dot()), progress.offer(intact[0].dot())),
+        (progress.decide_delivery(intact[0].dot()), progress.decide_delivery(intact[0].dot())),
         (DeliveryDecision::Next, DeliveryDecision::Known)
     );
 }
@@ -170,9 +170,9 @@ async fn reader_reports_transferred_writes_as_lost_and_continues() {
     let full = from.read(key(1)).await.unwrap().unwrap();
     let mut progress =
         ReaderProgress::starting_after(to.contiguous_vector(Partition(0)).0, RetiredOrigins::default());
-    let jumps = to.out_of_band_vector_change_count();
+    let jumps = to.vector_changes_without_log_entry();
     to.merge_states(Partition(0), vec![(key(1), full.state)], partition_coverage(full.vector)).await.unwrap();
-    assert!(to.out_of_band_vector_change_count() > jumps);
+    assert!(to.vector_changes_without_log_entry() > jumps);
     assert_eq!(read_all_unread(&to, Partition(0), &mut progress).await, (vec![], 1));
     run_command(&from, 1, set_attribute("a", "b")).await.unwrap();
     to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
@@ -203,6 +203,6 @@ async fn caches_last_state_of_ended_session() {
     to.set_clock_verdict(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
     two.clock.0.fetch_add(3_600_000 + 60_501, Ordering::Relaxed);
     to.shared.sweep_partition(Partition(0), u64::MAX).await.unwrap();
-    assert_eq!(to.deleted_expired_sessions(Partition(0)), [(key(2), START_MS + 1_800_000)]);
-    assert!(to.expirations_complete_after_ms() < START_MS);
+    assert_eq!(to.recently_expired_sessions(Partition(0)), [(key(2), START_MS + 1_800_000)]);
+    assert!(to.expiry_history_start_ms() < START_MS);
 }

@@ -95,8 +95,11 @@ async fn repeated_revocation_returns_dot_of_original_revocation() {
     let states = vec![(key(1), ended.state.clone())];
     to.merge_states(Partition(0), states, unknown_coverage()).await.unwrap();
     let repeated = run_command(&to, 1, revoke_command()).await.unwrap();
-    assert_eq!((repeated.dot, repeated.receipt_vector()), (None, ended.receipt_vector()));
-    assert_eq!(ended.receipt_vector().get(&from.origin()), 2);
+    assert_eq!(
+        (repeated.dot, repeated.vector_required_for_confirmation()),
+        (None, ended.vector_required_for_confirmation())
+    );
+    assert_eq!(ended.vector_required_for_confirmation().get(&from.origin()), 2);
     assert_eq!(repeated.vector.get(&from.origin()), 2, "the vector must cover the original revocation");
 }
 
@@ -218,7 +221,7 @@ async fn rejects_fragment_with_forged_writes() {
         sojourn_model::session::Register::default().write(Dot { origin, seq }, START_MS << 16, None)
     };
     let present = |origin, seq| {
-        let presence = sojourn_model::session::Presence::default().add(Dot { origin, seq });
+        let presence = sojourn_model::session::MemberPresence::default().add(Dot { origin, seq });
         [(Bytes::from_static(b"member"), presence)].into_iter().collect()
     };
     let share = sojourn_model::session::Counter::default().add(own, 7).unwrap();

@@ -23,7 +23,7 @@ async fn open_after_two_restarts(node: &TestNode) -> (Arc<Engine>, Vec<VersionVe
 fn retire_earlier_incarnations(engine: &Engine, partition: Partition) {
     let floors = engine
         .retired_origins(partition)
-        .with_retired(&engine.advertised_vector(partition), |origin| origin != engine.origin());
+        .with_more_origins_retired(&engine.advertised_vector(partition), |origin| origin != engine.origin());
     engine.retire_origins(partition, floors);
 }
 
@@ -33,13 +33,14 @@ async fn read_like_change_feed(engine: &Engine, progress: &mut ReaderProgress) -
     let mut keys = Vec::new();
     let mut has_missed = false;
     loop {
-        let beyond = engine.entries_after_vector(PARTITION, progress.vector(), progress.retired()).await;
+        let beyond =
+            engine.entries_after_vector(PARTITION, progress.vector(), progress.retired_origins()).await;
         if beyond.is_empty() {
             return (keys, has_missed);
         }
-        has_missed |=
-            !beyond.lost.is_empty() || beyond.retired_origins.is_some_and(|floors| !progress.retire(&floors));
-        beyond.lost.into_iter().for_each(|(origin, last)| progress.skip_lost(origin, last));
+        has_missed |= !beyond.lost.is_empty()
+            || beyond.retired_origins.is_some_and(|floors| !progress.stop_tracking_origins(&floors));
+        beyond.lost.into_iter().for_each(|(origin, last)| progress.skip_seqs_deleted_from_log(origin, last));
         keys.extend(
             beyond
                 .entries
@@ -113,13 +114,20 @@ async fn a_lost_global_logout_is_never_reported_as_applied() {
     let engine = node.open();
     let key = Key::global(&[1; 32], "principal", &["ada"]);
     let global = engine.partition(&key);
-    let durable = engine.execute(key, create_command(), &synced_options()).await.unwrap().receipt_vector();
-    let lost =
-        engine.execute(key, add_to_counter(1), &ExecuteOptions::default()).await.unwrap().receipt_vector();
+    let durable = engine
+        .execute(key, create_command(), &synced_options())
+        .await
+        .unwrap()
+        .vector_required_for_confirmation();
+    let lost = engine
+        .execute(key, add_to_counter(1), &ExecuteOptions::default())
+        .await
+        .unwrap()
+        .vector_required_for_confirmation();
     let engine = node.crash_and_reopen(engine);
     retire_earlier_incarnations(&engine, global);
-    assert_eq!(engine.normalize_receipt_vector(global, durable), engine.advertised_vector(global));
-    assert_eq!(engine.normalize_receipt_vector(global, lost.clone()), lost);
+    assert_eq!(engine.normalize_logout_receipt_vector(global, durable), engine.advertised_vector(global));
+    assert_eq!(engine.normalize_logout_receipt_vector(global, lost.clone()), lost);
 }
 
 #[tokio::test(start_paused = true)]
@@ -128,7 +136,7 @@ async fn never_retires_current_local_origin() {
     run_command(&engine, 1, create_command()).await.unwrap();
     engine.retire_origins(
         PARTITION,
-        RetiredOrigins::default().with_retired(&engine.advertised_vector(PARTITION), |_| true),
+        RetiredOrigins::default().with_more_origins_retired(&engine.advertised_vector(PARTITION), |_| true),
     );
     assert_eq!(run_command(&engine, 2, create_command()).await.unwrap().dot.map(|dot| dot.seq), Some(2));
 }

@@ -21,13 +21,13 @@ async fn detects_rollback_for_lost_block_or_incarnation_but_not_for_crash() {
     });
     assert_eq!(*engine.subscribe_disk_rollbacks().borrow(), Some(RollbackAction::CatchUpFromPeers));
 
-    let known_incarnation = engine.origin().incarnation + 100_000;
-    engine.check_for_disk_rollback(DiskWatermark { incarnation: known_incarnation, ..watermark });
+    let incarnation_known_to_peers = engine.origin().incarnation + 100_000;
+    engine.check_for_disk_rollback(DiskWatermark { incarnation: incarnation_known_to_peers, ..watermark });
     let rollback = engine.subscribe_disk_rollbacks().borrow().unwrap();
-    assert_eq!(rollback, RollbackAction::RestartWithHigherIncarnation { known_incarnation });
+    assert_eq!(rollback, RollbackAction::RestartWithHigherIncarnation { incarnation_known_to_peers });
     engine.persist_rollback_marker(rollback).await.unwrap();
     let engine = node.crash_and_reopen(engine);
-    assert!(engine.origin().incarnation > known_incarnation);
+    assert!(engine.origin().incarnation > incarnation_known_to_peers);
     assert_eq!(
         *engine.subscribe_disk_rollbacks().borrow(),
         Some(RollbackAction::CatchUpFromPeers),

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use sojourn_model::command::{Command, Reply};
 use sojourn_model::session::hlc::from_wall_ms;
-use sojourn_model::session::{AttributeRef, Dot, Key, SessionView, SkippedCounts, Stamp};
+use sojourn_model::session::{AttributeRef, Dot, Key, SessionView, SkippedEntryCounts, Stamp};
 use sojourn_model::step::{OverwriteOutcome, StepContext, overwritten_attributes, try_overwrite_attributes};
 use sojourn_model::validate::limits::check_encoded_size;
 
@@ -12,7 +12,7 @@ use super::ExecuteOptions;
 use crate::engine::error::EngineError;
 use crate::engine::log::{LogEntry, LogEntryView};
 use crate::engine::partition::PartitionState;
-use crate::engine::partition::deltas::ChangeScope;
+use crate::engine::partition::deltas::ChangedRecordParts;
 use crate::engine::partition::idempotency::WriteOutcome;
 use crate::engine::shared::EngineShared;
 
@@ -20,12 +20,12 @@ use crate::engine::shared::EngineShared;
 struct PendingWrite<'w> {
     record_key: Key,
     options: &'w ExecuteOptions,
-    step_context: StepContext<'w>,
+    command_context: StepContext<'w>,
 }
 
 impl PendingWrite<'_> {
     fn to_log_entry(&self, fragment: Bytes) -> LogEntry {
-        let Dot { origin, seq } = self.step_context.dot;
+        let Dot { origin, seq } = self.command_context.dot;
         let ExecuteOptions { ack, trace, .. } = self.options;
         LogEntry { origin, seq, key: self.record_key, ack: *ack, fragment, trace: trace.clone() }
     }
@@ -43,11 +43,12 @@ impl EngineShared {
     ) -> Result<WriteOutcome, EngineError> {
         // The dot is consumed only when the write is logged, so a rejected command leaves no gap in the
         // sequence numbers.
-        let write = self.begin_write(self.next_dot(partition), key, options, now_ms);
+        let write = self.create_pending_write(self.next_dot(partition), key, options, now_ms);
         if let (Some(record), Some(attributes)) =
             (partition.cached_record(&key), overwritten_attributes(command))
             && let Ok(view) = SessionView::open(record, &self.decode_limits)
-            && let Some(overwrite) = try_overwrite_attributes(view, &attributes, command, &write.step_context)
+            && let Some(overwrite) =
+                try_overwrite_attributes(view, &attributes, command, &write.command_context)
         {
             return self.apply_attribute_overwrite(partition, &write, overwrite, &attributes, command);
         }
@@ -59,7 +60,7 @@ impl EngineShared {
         Dot { origin, seq: partition.last_assigned_seq(&origin) + 1 }
     }
 
-    fn begin_write<'w>(
+    fn create_pending_write<'w>(
         &'w self,
         dot: Dot,
         record_key: Key,
@@ -69,11 +70,11 @@ impl EngineShared {
         let configured = self.config.limits_for_partition(record_key.partition(self.config.partition_count));
         let limits = options.limits.as_deref().unwrap_or(configured);
         let stamp = Stamp { hlc: self.next_timestamp(now_ms), origin: dot.origin };
-        let unread = SkippedCounts::default();
+        let unread = SkippedEntryCounts::default();
         PendingWrite {
             record_key,
             options,
-            step_context: StepContext { dot, stamp, now_ms, shown: options.shown, limits, unread },
+            command_context: StepContext { dot, stamp, now_ms, shown: options.shown, limits, unread },
         }
     }
 
@@ -88,9 +89,13 @@ impl EngineShared {
         attributes: &[AttributeRef<'_>],
         command: &Command,
     ) -> Result<WriteOutcome, EngineError> {
-        let PendingWrite { record_key, step_context, .. } = write;
+        let PendingWrite { record_key, command_context, .. } = write;
         let expected = self.config.verify_excerpts.then(|| {
-            self.expected_record_and_fragment(partition.cached_record(record_key)?, command, step_context)
+            self.recompute_write_for_verification(
+                partition.cached_record(record_key)?,
+                command,
+                command_context,
+            )
         });
         let OverwriteOutcome::Patch(patch) = overwrite else {
             assert!(
@@ -105,7 +110,11 @@ impl EngineShared {
         let mut actual = || Some((partition.cached_record(record_key)?.clone(), fragment()));
         assert!(expected.is_none_or(|it| it == actual()), "patching differs from changing the whole session");
         self.commit_buffer.push(|| write.to_log_entry(fragment()));
-        Ok(WriteOutcome { reply: Reply::Updated, dot: Some(step_context.dot), log_block_number: Some(block) })
+        Ok(WriteOutcome {
+            reply: Reply::Updated,
+            dot: Some(command_context.dot),
+            log_block_number: Some(block),
+        })
     }
 
     fn apply_command_to_decoded_session(
@@ -114,14 +123,15 @@ impl EngineShared {
         write: &PendingWrite<'_>,
         command: &Command,
     ) -> Result<WriteOutcome, EngineError> {
-        let &PendingWrite { record_key, ref step_context, .. } = write;
+        let &PendingWrite { record_key, ref command_context, .. } = write;
         let old_record = partition.cached_record(&record_key).cloned();
-        let (step, state) = self.evaluate_command(old_record.as_ref(), command, step_context)?;
+        let (step, state) = self.evaluate_command(old_record.as_ref(), command, command_context)?;
         let Some(fragment) = step.fragment else {
             return Ok(WriteOutcome { reply: step.reply, dot: None, log_block_number: None });
         };
-        check_encoded_size(state.len(), step_context.limits)?;
-        let changed = ChangeScope::for_write(&fragment, old_record.as_ref(), self.config.base_bytes_min);
+        check_encoded_size(state.len(), command_context.limits)?;
+        let changed =
+            ChangedRecordParts::for_write(&fragment, old_record.as_ref(), self.config.base_bytes_min);
         // A create or a revocation replicates its entire state, so reuse the bytes that are already encoded.
         let fragment = if fragment == step.state { state.clone() } else { fragment.encode() };
         let block = self.append_write_to_log(partition, write, &fragment)?;
@@ -130,7 +140,7 @@ impl EngineShared {
             self.ended_session_cache.insert(record_key, old_record, None);
         }
         self.commit_buffer.push(|| write.to_log_entry(fragment));
-        Ok(WriteOutcome { reply: step.reply, dot: Some(step_context.dot), log_block_number: Some(block) })
+        Ok(WriteOutcome { reply: step.reply, dot: Some(command_context.dot), log_block_number: Some(block) })
     }
 
     /// Appends a write to the log, and returns the number of its block.
@@ -141,16 +151,16 @@ impl EngineShared {
         &self,
         partition: &mut PartitionState,
         write: &PendingWrite<'_>,
-        fragment: &[u8],
+        encoded_change: &[u8],
     ) -> Result<u64, EngineError> {
-        let &PendingWrite { record_key, options, step_context: StepContext { dot, stamp, now_ms, .. } } =
+        let &PendingWrite { record_key, options, command_context: StepContext { dot, stamp, now_ms, .. } } =
             write;
         let entry = LogEntryView {
             origin: dot.origin,
             seq: dot.seq,
             record_key,
-            needs_confirmation: options.ack,
-            fragment,
+            needs_replica_confirmation: options.ack,
+            encoded_change,
         };
         let hlc_max = self
             .timestamp_ahead_of_clock_max_ms()

@@ -16,7 +16,7 @@ pub(super) enum CommitAttemptOutcome {
     /// `None` if nothing was logged.
     Executed(Committed, Option<u64>),
     /// The record is not cached, and must be read from the store before the next attempt.
-    CacheMiss { eviction_count: u64 },
+    CacheMiss { eviction_count_at_miss: u64 },
 }
 
 impl EngineShared {
@@ -28,7 +28,7 @@ impl EngineShared {
         options: &ExecuteOptions,
         loaded: Option<&LoadedRecord>,
     ) -> Result<CommitAttemptOutcome, EngineError> {
-        if partition.pending_cleanup().is_some() {
+        if partition.pending_disk_cleanup().is_some() {
             return Err(EngineError::not_ready("the session's partition has moved to other nodes"));
         }
         match partition.look_up_record(&key, loaded) {
@@ -37,8 +37,8 @@ impl EngineShared {
             CacheLookup::Quarantined => return Err(EngineError::Refused(StepError::Partial)),
             // A newly generated ID cannot have a record on disk, so skip the read.
             CacheLookup::CacheMiss { .. } if options.is_new_key && matches!(command, Command::Create(_)) => {}
-            CacheLookup::CacheMiss { eviction_count } => {
-                return Ok(CommitAttemptOutcome::CacheMiss { eviction_count });
+            CacheLookup::CacheMiss { eviction_count_at_miss } => {
+                return Ok(CommitAttemptOutcome::CacheMiss { eviction_count_at_miss });
             }
         }
         let now_ms = self.trusted_wall_ms()?;
@@ -46,13 +46,13 @@ impl EngineShared {
             options.idempotency_key.as_ref().map(|retry_key| IdempotencyCache::hash_request(&key, retry_key));
         // A retry returns the outcome of the first attempt, without applying the command again.
         if let Some(saved_outcome) = request_hash
-            .and_then(|request_hash| partition.idempotency_window.find_outcome(request_hash, now_ms))
+            .and_then(|request_hash| partition.idempotency_cache.find_outcome(request_hash, now_ms))
         {
             return Ok(self.build_commit_result(partition, &key, saved_outcome));
         }
         let outcome = self.apply_command(partition, key, command, options, now_ms)?;
         if let Some(request_hash) = request_hash {
-            partition.idempotency_window.save_outcome(request_hash, outcome.clone(), now_ms);
+            partition.idempotency_cache.save_outcome(request_hash, outcome.clone(), now_ms);
         }
         Ok(self.build_commit_result(partition, &key, outcome))
     }
@@ -69,7 +69,7 @@ impl EngineShared {
             // The revocation may have arrived in a peer's state before its log entry, so add its dot to the
             // causal token explicitly.
             vector.merge((*dot).into());
-            partition.received_dots.collapse_retired_origins(&mut vector, false);
+            partition.received_dots.merge_retired_origins_into_one_entry(&mut vector, false);
         }
         if sojourn_model::injected_bug!(ReceiptOfOwnVector) {
             vector = partition.received_dots.highest_received_seqs();

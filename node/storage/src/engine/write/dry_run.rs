@@ -2,7 +2,7 @@
 
 use sojourn_model::command::Command;
 use sojourn_model::session::hlc::from_wall_ms;
-use sojourn_model::session::{Dot, Key, SkippedCounts, Stamp};
+use sojourn_model::session::{Dot, Key, SkippedEntryCounts, Stamp};
 use sojourn_model::step::StepContext;
 use sojourn_model::validate::limits::check_encoded_size;
 
@@ -35,7 +35,7 @@ impl Engine {
             let mut state = cell.state.lock();
             (
                 request_hash.is_some_and(|request_hash| {
-                    state.idempotency_window.find_outcome(request_hash, now_ms).is_some()
+                    state.idempotency_cache.find_outcome(request_hash, now_ms).is_some()
                 }),
                 state.last_assigned_seq(&origin),
             )
@@ -48,7 +48,7 @@ impl Engine {
         let stamp = Stamp { hlc: self.highest_timestamp().max(from_wall_ms(now_ms)) + 1, origin };
         let limits = options.limits.as_deref().unwrap_or(shared.config.limits_for_partition(partition));
         let shown = options.shown;
-        let unread = SkippedCounts::default();
+        let unread = SkippedEntryCounts::default();
         let ctx = StepContext { dot, stamp, now_ms, shown, limits, unread };
         let (_, state) =
             shared.evaluate_command(record.as_ref().map(|record| &record.state), command, &ctx)?;

@@ -76,7 +76,7 @@ impl Committed {
     /// applied the write. It is used to report which regions have applied a logout. If the command changed
     /// nothing, the vector covers the earlier write that had the same effect.
     #[must_use]
-    pub fn receipt_vector(&self) -> VersionVector {
+    pub fn vector_required_for_confirmation(&self) -> VersionVector {
         let revocation_dot = match &self.reply {
             Reply::Revoked { dot, .. } if !sojourn_model::injected_bug!(ReceiptOfOwnVector) => Some(*dot),
             _ => None,
@@ -108,8 +108,8 @@ impl Engine {
                 shared.try_commit_command(state, key, &command, options, loaded.as_ref())
             })? {
                 CommitAttemptOutcome::Executed(committed, block) => break (committed, block),
-                CommitAttemptOutcome::CacheMiss { eviction_count } => {
-                    loaded = Some(shared.load_record(key, eviction_count).await?)
+                CommitAttemptOutcome::CacheMiss { eviction_count_at_miss } => {
+                    loaded = Some(shared.load_record(key, eviction_count_at_miss).await?)
                 }
             }
         };
@@ -154,7 +154,7 @@ impl Engine {
         let can_acknowledge = || match command {
             Command::Touch => true,
             Command::Update(update) if update.touch => {
-                is_known_durable(&cell.state.lock(), &key, options.durability)
+                is_record_known_durable(&cell.state.lock(), &key, options.durability)
             }
             _ => false,
         };
@@ -184,7 +184,7 @@ impl Engine {
         let now_ms = self.shared.env.clock.wall_ms();
         cell.state
             .lock()
-            .idempotency_window
+            .idempotency_cache
             .find_outcome(IdempotencyCache::hash_request(key, idempotency_key), now_ms)
             .is_some()
     }
@@ -240,12 +240,12 @@ impl EngineShared {
                 _ => {}
             }
         }
-        self.wake_waiters_and_evict(cell, committed.dot);
+        self.wake_waiters_and_evict_records(cell, committed.dot);
     }
 
     /// Wakes the tasks that are waiting for new writes in the partition, if `written_dot` is set. Also evicts
     /// records if the cache is over its limit.
-    fn wake_waiters_and_evict(&self, cell: &PartitionCell, written_dot: Option<Dot>) {
+    fn wake_waiters_and_evict_records(&self, cell: &PartitionCell, written_dot: Option<Dot>) {
         if written_dot.is_some() {
             cell.vector_advanced_notify.notify_waiters();
         }
@@ -255,7 +255,7 @@ impl EngineShared {
 
 /// Returns whether a record is already known to have the requested durability, so that
 /// [`Engine::wait_until_record_durable`] can be skipped.
-fn is_known_durable(partition: &PartitionState, key: &Key, durability: Durability) -> bool {
+fn is_record_known_durable(partition: &PartitionState, key: &Key, durability: Durability) -> bool {
     durability == Durability::Buffered && !partition.record_has_unlogged_writes(key)
 }
 
@@ -266,10 +266,10 @@ fn into_unsynced_error(error: EngineError) -> EngineError {
 }
 
 impl Committed {
-    #[deprecated(note = "renamed to `receipt_vector`")]
+    #[deprecated(note = "renamed to `vector_required_for_confirmation`")]
     #[doc(hidden)]
     pub fn applied(&self) -> VersionVector {
-        self.receipt_vector()
+        self.vector_required_for_confirmation()
     }
 }
 

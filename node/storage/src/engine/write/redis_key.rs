@@ -1,7 +1,7 @@
 //! Executes Redis key writes without waiting. The caller holds the key's lock, and calls
 //! `prepare_redis_write` when a write cannot proceed.
 
-use sojourn_model::command::{Command, KeyAction};
+use sojourn_model::command::{Command, RedisKeyAction};
 use sojourn_model::session::{Dot, Key, SessionView};
 
 use super::ExecuteOptions;
@@ -19,7 +19,7 @@ pub struct LoggedWrite {
 }
 
 impl Engine {
-    /// Applies a Redis write ([`Command::Key`]) if that needs no waiting. Returns `None`, with nothing
+    /// Applies a Redis write ([`Command::WriteRedisKey`]) if that needs no waiting. Returns `None`, with nothing
     /// changed, if the record is not cached or backpressure applies. The caller should then call
     /// [`Self::prepare_redis_write`] and try again.
     pub fn try_write_redis_key(
@@ -33,9 +33,10 @@ impl Engine {
         if !shared.has_write_capacity() || shared.remaining_throttle_time(partition, command).is_some() {
             return Ok(None);
         }
-        let action = if let Command::Key(write) = command { &write.action } else { &KeyAction::Update };
+        let action =
+            if let Command::WriteRedisKey(write) = command { &write.action } else { &RedisKeyAction::Update };
         let write = |state: &mut PartitionState| {
-            if state.pending_cleanup().is_some() {
+            if state.pending_disk_cleanup().is_some() {
                 return Err(EngineError::not_ready("the key's partition has moved to other nodes"));
             }
             if state.cached_record(&key).is_none()
@@ -44,7 +45,7 @@ impl Engine {
                 return Ok(None);
             }
             // Namespace usage includes a record until it is revoked or lapses, even if it has expired.
-            let was_counted = !matches!(action, KeyAction::Update)
+            let was_counted = !matches!(action, RedisKeyAction::Update)
                 && state.cached_record(&key).is_some_and(|record| {
                     SessionView::open(record, &shared.decode_limits).is_ok_and(|view| !view.has_ended())
                 });
@@ -60,15 +61,15 @@ impl Engine {
             return Ok(None);
         };
         match action {
-            KeyAction::StartGeneration(birth) if !was_counted => {
+            RedisKeyAction::StartGeneration(birth) if !was_counted => {
                 shared.namespace_usage_tracker.lock().add_session(partition, &birth.namespace, bytes);
             }
-            KeyAction::Delete { namespace, .. } if was_counted => {
+            RedisKeyAction::Delete { namespace, .. } if was_counted => {
                 shared.namespace_usage_tracker.lock().subtract_session(partition, namespace);
             }
             _ => {}
         }
-        shared.wake_waiters_and_evict(cell, Some(logged.dot));
+        shared.wake_waiters_and_evict_records(cell, Some(logged.dot));
         Ok(Some(logged))
     }
 

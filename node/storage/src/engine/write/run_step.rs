@@ -40,7 +40,7 @@ impl EngineShared {
     /// Runs a command on the fully decoded session, to verify the fast path that patches a record's bytes.
     /// Returns the new encoded record and the encoded change, or `None` if the command fails or changes
     /// nothing.
-    pub(super) fn expected_record_and_fragment(
+    pub(super) fn recompute_write_for_verification(
         &self,
         old_record: &Bytes,
         command: &Command,
@@ -62,13 +62,13 @@ impl EngineShared {
             return Ok(None);
         };
         let excerpt =
-            excerpt::decode_excerpt_for_write(old_record, &parts, ctx.dot.origin, &self.decode_limits);
+            excerpt::decode_partially_for_write(old_record, &parts, ctx.dot.origin, &self.decode_limits);
         let Some((session, source)) = excerpt.map_err(corrupt_record_error)? else { return Ok(None) };
         let step = step(Some(session), command, &StepContext { unread: source.skipped_counts, ..*ctx })?;
         let record = if step.fragment.is_none() {
             Some(old_record.clone())
         } else {
-            source.splice_excerpt(&step.state)
+            source.encode_with_changes(&step.state)
         };
         Ok(record.map(|record| (step, record)))
     }

@@ -49,7 +49,7 @@ impl EngineShared {
         // Allow twice the maximum offset: a peer's clock may be ahead by that offset, and the local clock may
         // be set back by as much.
         let ahead_max_ms = 2 * self.config.clock_offset_max_ms;
-        (self.clock_guard.agrees_with_majority() && !sojourn_model::injected_bug!(StampsStayAhead))
+        (self.wall_clock_validator.agrees_with_majority() && !sojourn_model::injected_bug!(StampsStayAhead))
             .then_some(ahead_max_ms)
     }
 }

@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use sojourn_model::command::{Command, KeyAction};
+use sojourn_model::command::{Command, RedisKeyAction};
 use sojourn_model::session::Partition;
 
 use crate::engine::Engine;
@@ -65,7 +65,7 @@ impl EngineShared {
 fn is_revocation_or_delete(command: &Command) -> bool {
     match command {
         Command::Revoke { .. } => true,
-        Command::Key(write) => matches!(write.action, KeyAction::Delete { .. }),
+        Command::WriteRedisKey(write) => matches!(write.action, RedisKeyAction::Delete { .. }),
         _ => false,
     }
 }

@@ -105,7 +105,7 @@ pub enum MetaKey {
     WrappedKeys = 12,
     /// The key of [`DiskRollbackMarker`], the flag that records that the disk was restored from an old
     /// snapshot.
-    RestoredSnapshot = 13,
+    DiskRollbackMarker = 13,
 }
 
 impl StoreKey for MetaKey {
@@ -130,7 +130,7 @@ impl StoreKey for MetaKey {
             K::SealFingerprint,
             K::Contacts,
             K::WrappedKeys,
-            K::RestoredSnapshot,
+            K::DiskRollbackMarker,
         ];
         known.into_iter().find(|key| bytes == [*key as u8]).ok_or_else(|| invalid_key_error(Self::TREE))
     }
@@ -347,10 +347,10 @@ pub struct LatestStartupTime(pub u64);
 /// A stored flag that tells the next startup that the disk was rolled back, which means restored from an old
 /// disk snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RestoredSnapshot {
+pub struct DiskRollbackMarker {
     /// Whether the snapshot is older than the tombstone retention period. Such a snapshot must not be used,
     /// because it could resurrect deleted keys.
-    pub is_outdated: bool,
+    pub is_past_tombstone_retention: bool,
 }
 
 /// The ID of the cluster that this store belongs to.
@@ -415,9 +415,12 @@ meta_value!(Incarnation, Incarnation, |it| it.0.to_be_bytes().to_vec(), |bytes| 
 meta_value!(LatestStartupTime, LatestStart, |it| it.0.to_be_bytes().to_vec(), |bytes| {
     Some(Self(u64::from_be_bytes(bytes.try_into().ok()?)))
 });
-meta_value!(RestoredSnapshot, RestoredSnapshot, |it| vec![it.is_outdated.into()], |bytes| {
-    Some(Self { is_outdated: <[u8; 1]>::try_from(bytes).ok()? != [0] })
-});
+meta_value!(
+    DiskRollbackMarker,
+    DiskRollbackMarker,
+    |it| vec![it.is_past_tombstone_retention.into()],
+    |bytes| { Some(Self { is_past_tombstone_retention: <[u8; 1]>::try_from(bytes).ok()? != [0] }) }
+);
 meta_value!(ClusterId, ClusterId, |it| it.0.clone().into_bytes(), |bytes| {
     Some(Self(String::from_utf8(bytes.to_vec()).ok()?))
 });

@@ -48,7 +48,7 @@ struct LogFilesState {
     next_frame_sequence: u64,
     /// The sequence number of the first frame (on-disk record) that is not yet synced. All earlier frames are
     /// synced.
-    first_unsynced_sequence: u64,
+    first_unsynced_frame_sequence: u64,
 }
 
 /// The size of a log file, and the number of blocks in it that are still needed.
@@ -114,13 +114,13 @@ impl LogFiles {
     /// `None` to remove the block.
     fn append_changes<'c>(&self, changes: &'c [(u64, Option<Vec<u8>>)]) -> Result<(), StoreError> {
         let mut state = self.state.lock();
-        let (number, file) = self.active_or_new_file(&mut state)?;
+        let (number, file) = self.get_or_create_active_file(&mut state)?;
         let frame = |(sequence, (number, block)): (u64, &'c (u64, Option<Vec<u8>>))| {
             let kind = if block.is_some() { FrameKind::WriteBlock } else { FrameKind::RemoveBlock };
             let head = FrameHeader {
                 kind,
                 sequence,
-                first_unsynced_sequence: state.first_unsynced_sequence,
+                first_unsynced_sequence: state.first_unsynced_frame_sequence,
                 block_number: *number,
             };
             Frame::new(head, block.as_deref().unwrap_or_default())
@@ -148,7 +148,7 @@ impl LogFiles {
         let (file, next) = {
             let state = self.state.lock();
             match &state.active_file {
-                Some(file) if state.first_unsynced_sequence < state.next_frame_sequence => {
+                Some(file) if state.first_unsynced_frame_sequence < state.next_frame_sequence => {
                     (Arc::clone(file), state.next_frame_sequence)
                 }
                 _ => return Ok(()),
@@ -158,7 +158,7 @@ impl LogFiles {
         // then marked as synced.
         file.sync_data().map_err(io_error_mapper("syncing the log"))?;
         let mut state = self.state.lock();
-        state.first_unsynced_sequence = state.first_unsynced_sequence.max(next);
+        state.first_unsynced_frame_sequence = state.first_unsynced_frame_sequence.max(next);
         Ok(())
     }
 
@@ -169,7 +169,7 @@ impl LogFiles {
 
     /// Returns the number and handle of the log file to append to. Starts a new file if there is no active
     /// file or it is full.
-    fn active_or_new_file(&self, state: &mut LogFilesState) -> Result<(u64, Arc<File>), StoreError> {
+    fn get_or_create_active_file(&self, state: &mut LogFilesState) -> Result<(u64, Arc<File>), StoreError> {
         if let (Some((number, size)), Some(file)) =
             (state.files_by_number.last_key_value(), &state.active_file)
         {
@@ -178,7 +178,7 @@ impl LogFiles {
             }
             // Sync the full file first, so that only the newest file can lose frames in a power loss.
             file.sync_data().map_err(io_error_mapper("syncing the log"))?;
-            state.first_unsynced_sequence = state.next_frame_sequence;
+            state.first_unsynced_frame_sequence = state.next_frame_sequence;
         }
         let file =
             File::options().write(true).create_new(true).open(self.file_path(state.next_frame_sequence));

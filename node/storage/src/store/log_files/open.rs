@@ -53,7 +53,7 @@ impl LogFiles {
         // A file without readable frames still uses up its number, so the next file needs a higher one.
         state.next_frame_sequence =
             (last + 1).max(state.files_by_number.keys().next_back().map_or(1, |number| number + 1));
-        state.first_unsynced_sequence = state.next_frame_sequence;
+        state.first_unsynced_frame_sequence = state.next_frame_sequence;
         log.delete_obsolete_files(&mut state)?;
         if let Some(newest) = state.files_by_number.keys().next_back() {
             // A killed process may have left frames in the page cache. Sync them, because they now count as

@@ -20,7 +20,7 @@ use super::{SledStore, StoreConfig, WriterState};
 /// Sets how fast the stored data must shrink for a compaction to be delayed. With a value of 50, a compaction
 /// does not start if the data shrank by more than 1/50 since the previous check. This avoids copying data
 /// that is about to be deleted.
-const DATA_SHRINK_THRESHOLD_DIVISOR: u64 = 50;
+const SHRINK_DIVISOR_TO_DELAY_COMPACTION: u64 = 50;
 
 /// The result of one step of background disk maintenance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ pub(super) struct ActiveCompaction {
 impl ActiveCompaction {
     /// Applies a batch's changes to the new database, but only for keys that the compaction has already
     /// copied. The other keys are copied later, with their new values.
-    pub(super) fn mirror_batch(&self, plan: &SledWritePlan) -> Result<(), StoreError> {
+    pub(super) fn apply_batch_to_copied_keys(&self, plan: &SledWritePlan) -> Result<(), StoreError> {
         self.target_database.apply(plan.sled_writes().filter(|(key, _)| self.copy_cursor.has_passed(key)))
     }
 
@@ -112,14 +112,15 @@ impl SledStore {
             self.check_no_earlier_write_error()?;
             if writer.active_compaction.is_none() {
                 let Some(live_bytes) = writer.live_byte_counter.total_bytes() else {
-                    return self.count_next_page_of_live_bytes(&mut writer);
+                    return self.count_live_bytes_in_next_page(&mut writer);
                 };
                 // Delete the copy that an aborted compaction may have left behind.
                 self.directory.remove_stale_databases()?;
                 // While many sessions are expiring, a compaction would copy data that is about to be deleted.
                 // The delay is finite, because the live data cannot keep shrinking by a fixed share forever.
-                let before = std::mem::replace(&mut writer.live_bytes_at_last_check, live_bytes);
-                let is_shrinking = before.saturating_sub(live_bytes) > before / DATA_SHRINK_THRESHOLD_DIVISOR;
+                let before = std::mem::replace(&mut writer.live_bytes_at_last_compaction_check, live_bytes);
+                let is_shrinking =
+                    before.saturating_sub(live_bytes) > before / SHRINK_DIVISOR_TO_DELAY_COMPACTION;
                 let compacted = writer.last_compaction_sizes.estimate_compacted_disk_bytes(live_bytes);
                 if is_shrinking
                     || !should_compact(self.database_bytes()?, live_bytes, compacted, &self.config)
@@ -185,7 +186,7 @@ impl SledStore {
         environment.spawn.spawn("disk upkeep", Box::pin(task));
     }
 
-    fn count_next_page_of_live_bytes(
+    fn count_live_bytes_in_next_page(
         &self,
         writer: &mut WriterState,
     ) -> Result<MaintenanceProgress, StoreError> {
@@ -198,7 +199,7 @@ impl SledStore {
     pub(super) fn begin_compaction(&self, writer: &mut WriterState) -> Result<(), StoreError> {
         sojourn_base::info!("starting disk compaction");
         let target_database = Arc::new(SledDatabase::open(
-            &self.directory.prepare_next_database_path()?,
+            &self.directory.prepare_compaction_target_path()?,
             self.config.cache_bytes,
         )?);
         let live_bytes_at_start = writer.live_byte_counter.total_bytes().unwrap_or_default();
@@ -253,7 +254,7 @@ impl SledStore {
         let mut current = self.database.write();
         // If this fails, it is unknown which database a restart will open, so the whole store is marked as
         // failed.
-        self.mark_failed_on_error(self.directory.promote_next_database())?;
+        self.mark_failed_on_error(self.directory.switch_to_compacted_database())?;
         Ok(std::mem::replace(&mut *current, target))
     }
 }

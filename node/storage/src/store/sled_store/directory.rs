@@ -35,13 +35,13 @@ use super::large_batch::JournalFormat;
 /// is absent because it did not change the layout.
 ///
 /// [`keys::FORMAT_VERSION`]: crate::store::keys::FORMAT_VERSION
-const SUPPORTED_FORMAT_LINES: [&str; 2] = [FORMAT_LINE_WITH_LOG_IN_DATABASE, "sojourn store format 3"];
-const FORMAT_LINE_WITH_LOG_IN_DATABASE: &str = "sojourn store format 1";
+const SUPPORTED_DIRECTORY_FORMATS: [&str; 2] = [LEGACY_DIRECTORY_FORMAT, "sojourn store format 3"];
+const LEGACY_DIRECTORY_FORMAT: &str = "sojourn store format 1";
 const LOCK_FILE: &str = "LOCK";
-const CURRENT_FILE: &str = "CURRENT";
-const CURRENT_TEMP_FILE: &str = "CURRENT.next";
-const SYNCED_FILE: &str = "SYNCED";
-const SYNCED_TEMP_FILE: &str = "SYNCED.next";
+const DATABASE_POINTER_FILE: &str = "CURRENT";
+const DATABASE_POINTER_TEMP_FILE: &str = "CURRENT.next";
+const SYNCED_BATCH_NUMBER_FILE: &str = "SYNCED";
+const SYNCED_BATCH_NUMBER_TEMP_FILE: &str = "SYNCED.next";
 const DATABASE_DIRECTORY_PREFIX: &str = "db-";
 const LOG_DIRECTORY: &str = "log";
 
@@ -59,7 +59,7 @@ pub(super) struct DataDirectory {
     needs_log_migration: bool,
     /// The highest batch number that this process has saved in the `SYNCED` file. All batches up to that
     /// number are durable.
-    synced_file_batch_number: Mutex<u64>,
+    last_saved_synced_batch_number: Mutex<u64>,
     // This file is kept open to hold the lock. The operating system releases the lock when the process exits,
     // even after a crash.
     _lock: File,
@@ -71,23 +71,24 @@ impl DataDirectory {
         fs::create_dir_all(path).map_err(io_error_mapper("creating the data directory"))?;
         check_no_unrelated_files(path)?;
         let lock = acquire_directory_lock(path)?;
-        let (format, current) = match read_current_file(path)? {
+        let (format, current) = match read_database_pointer_file(path)? {
             Some(found) => found,
             None => {
-                write_current_file(path, 1)?;
+                write_database_pointer_file(path, 1)?;
                 ("", 1)
             }
         };
         let directory = Self {
             path: path.to_owned(),
             current_database_number: Mutex::new(current),
-            needs_log_migration: format == FORMAT_LINE_WITH_LOG_IN_DATABASE,
-            synced_file_batch_number: Mutex::new(0),
+            needs_log_migration: format == LEGACY_DIRECTORY_FORMAT,
+            last_saved_synced_batch_number: Mutex::new(0),
             _lock: lock,
         };
         // Only the first database is named in `CURRENT` before it is created. Any other must already exist.
         if current != 1 && !directory.current_database_path().join("db").exists() {
-            let detail = format!("the database named in {CURRENT_FILE} is missing from {}", path.display());
+            let detail =
+                format!("the database named in {DATABASE_POINTER_FILE} is missing from {}", path.display());
             return Err(StoreError::Unusable { detail });
         }
         Ok(directory)
@@ -118,12 +119,12 @@ impl DataDirectory {
     /// Records that the replication log was moved from the database to separate files. From now on, those
     /// files are authoritative, and releases that expect the old layout reject the directory.
     pub(super) fn mark_log_migrated(&self) -> Result<(), StoreError> {
-        write_current_file(&self.path, *self.current_database_number.lock())
+        write_database_pointer_file(&self.path, *self.current_database_number.lock())
     }
 
     /// Returns the path at which a compaction should create its new database, after deleting any leftover
     /// data at that path.
-    pub(super) fn prepare_next_database_path(&self) -> Result<PathBuf, StoreError> {
+    pub(super) fn prepare_compaction_target_path(&self) -> Result<PathBuf, StoreError> {
         let next = self.database_path(self.current_database_number.lock().saturating_add(1));
         remove_directory(&next)?;
         Ok(next)
@@ -131,21 +132,26 @@ impl DataDirectory {
 
     /// Makes the database that a compaction has just created the current database. The switch is durable when
     /// this returns.
-    pub(super) fn promote_next_database(&self) -> Result<(), StoreError> {
+    pub(super) fn switch_to_compacted_database(&self) -> Result<(), StoreError> {
         let mut current = self.current_database_number.lock();
         let next = current.saturating_add(1);
-        write_current_file(&self.path, next)?;
+        write_database_pointer_file(&self.path, next)?;
         *current = next;
         Ok(())
     }
 
     /// Records in the `SYNCED` file that all batches up to `batch_number` are synced.
     pub(super) fn record_synced_batch(&self, batch_number: u64) -> Result<(), StoreError> {
-        let mut recorded = self.synced_file_batch_number.lock();
+        let mut recorded = self.last_saved_synced_batch_number.lock();
         if batch_number > *recorded {
             let text = format!("{batch_number}\n");
-            replace_file_atomically(&self.path, SYNCED_FILE, SYNCED_TEMP_FILE, &text)
-                .map_err(io_error_mapper("saving the last synced batch number"))?;
+            replace_file_atomically(
+                &self.path,
+                SYNCED_BATCH_NUMBER_FILE,
+                SYNCED_BATCH_NUMBER_TEMP_FILE,
+                &text,
+            )
+            .map_err(io_error_mapper("saving the last synced batch number"))?;
             *recorded = batch_number;
         }
         Ok(())
@@ -158,7 +164,7 @@ impl DataDirectory {
             place: self.current_database_path().display().to_string(),
             detail,
         };
-        let text = match fs::read_to_string(self.path.join(SYNCED_FILE)) {
+        let text = match fs::read_to_string(self.path.join(SYNCED_BATCH_NUMBER_FILE)) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(io_error_mapper("reading the last synced batch number")(error)),
@@ -169,7 +175,7 @@ impl DataDirectory {
                 "it ends at batch {batch_number}, but batch {synced} was synced, so its most recent data is \
                  corrupt"
             ))),
-            Err(_) => Err(corrupt(format!("the file {SYNCED_FILE} does not contain a number"))),
+            Err(_) => Err(corrupt(format!("the file {SYNCED_BATCH_NUMBER_FILE} does not contain a number"))),
         }
     }
 
@@ -225,14 +231,14 @@ fn acquire_directory_lock(path: &Path) -> Result<File, StoreError> {
 /// Checks that `path` is either a Sojourn data directory, which has a `CURRENT` file, or is empty. Any other
 /// directory is rejected, because it could contain unrelated data.
 fn check_no_unrelated_files(path: &Path) -> Result<(), StoreError> {
-    if path.join(CURRENT_FILE).exists() {
+    if path.join(DATABASE_POINTER_FILE).exists() {
         return Ok(());
     }
     for entry in fs::read_dir(path).map_err(io_error_mapper("listing the data directory"))? {
         let name = entry.map_err(io_error_mapper("listing the data directory"))?.file_name();
-        if name != LOCK_FILE && name != CURRENT_TEMP_FILE {
+        if name != LOCK_FILE && name != DATABASE_POINTER_TEMP_FILE {
             let detail = format!(
-                "{} contains {name:?} but no {CURRENT_FILE} file, so it is not a Sojourn data directory; use an \
+                "{} contains {name:?} but no {DATABASE_POINTER_FILE} file, so it is not a Sojourn data directory; use an \
                  existing data directory or an empty directory",
                 path.display()
             );
@@ -242,32 +248,32 @@ fn check_no_unrelated_files(path: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn read_current_file(path: &Path) -> Result<Option<(&'static str, u32)>, StoreError> {
-    let text = match fs::read_to_string(path.join(CURRENT_FILE)) {
+fn read_database_pointer_file(path: &Path) -> Result<Option<(&'static str, u32)>, StoreError> {
+    let text = match fs::read_to_string(path.join(DATABASE_POINTER_FILE)) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error_mapper("reading the name of the current database")(error)),
     };
     let mut lines = text.lines();
     let format_line = lines.next().unwrap_or_default();
-    let Some(format) = SUPPORTED_FORMAT_LINES.into_iter().find(|format| *format == format_line) else {
+    let Some(format) = SUPPORTED_DIRECTORY_FORMATS.into_iter().find(|format| *format == format_line) else {
         let detail = format!(
-            "{} specifies the unsupported format {format_line:?}; supported formats: {SUPPORTED_FORMAT_LINES:?}",
-            path.join(CURRENT_FILE).display()
+            "{} specifies the unsupported format {format_line:?}; supported formats: {SUPPORTED_DIRECTORY_FORMATS:?}",
+            path.join(DATABASE_POINTER_FILE).display()
         );
         return Err(StoreError::Unusable { detail });
     };
     let number = lines.next().and_then(|name| name.strip_prefix(DATABASE_DIRECTORY_PREFIX)?.parse().ok());
     number.map(|number| Some((format, number))).ok_or_else(|| StoreError::Corrupt {
-        place: path.join(CURRENT_FILE).display().to_string(),
+        place: path.join(DATABASE_POINTER_FILE).display().to_string(),
         detail: "it does not name a database".to_owned(),
     })
 }
 
-fn write_current_file(path: &Path, number: u32) -> Result<(), StoreError> {
-    let [.., format] = SUPPORTED_FORMAT_LINES;
+fn write_database_pointer_file(path: &Path, number: u32) -> Result<(), StoreError> {
+    let [.., format] = SUPPORTED_DIRECTORY_FORMATS;
     let text = format!("{format}\n{DATABASE_DIRECTORY_PREFIX}{number:08}\n");
-    replace_file_atomically(path, CURRENT_FILE, CURRENT_TEMP_FILE, &text)
+    replace_file_atomically(path, DATABASE_POINTER_FILE, DATABASE_POINTER_TEMP_FILE, &text)
         .map_err(io_error_mapper("saving the name of the current database"))
 }
 

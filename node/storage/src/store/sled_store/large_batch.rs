@@ -116,7 +116,7 @@ pub(super) fn load_journal(path: &Path) -> Result<Option<(u64, Batch)>, StoreErr
 ///
 /// This also applies to corruption errors, which normally do not stop writes. After a partly applied batch,
 /// the node must stop writing until the next startup completes the batch.
-pub(super) fn into_disk_failure(error: StoreError) -> StoreError {
+pub(super) fn convert_to_disk_failure_error(error: StoreError) -> StoreError {
     match error {
         error @ StoreError::Io { .. } => error,
         error => StoreError::Io { doing: "applying a large batch", detail: error.to_string() },

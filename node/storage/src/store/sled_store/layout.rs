@@ -41,7 +41,7 @@ pub(super) struct SledWritePlan {
 #[derive(Default)]
 pub(super) struct SledEntryChange {
     /// The size in bytes of the entry's key and value before the change, or 0 if the entry did not exist.
-    pub(super) bytes_before: u64,
+    pub(super) entry_bytes_before_change: u64,
     /// The new value, or `None` to remove the entry.
     pub(super) new_value: Option<Vec<u8>>,
 }
@@ -92,8 +92,8 @@ pub(super) fn read_value(
     tree: Tree,
     key: &[u8],
 ) -> Result<Option<Option<Vec<u8>>>, StoreError> {
-    match database.get(&main_entry_key(tree, key))? {
-        Some(head) => Ok(assemble_value(database, tree, key, &head)?.map(Some)),
+    match database.get(&encode_sled_key(tree, key))? {
+        Some(head) => Ok(read_inline_or_chunked_value(database, tree, key, &head)?.map(Some)),
         None => Ok(Some(None)),
     }
 }
@@ -111,10 +111,10 @@ pub(super) fn scan_entries(
     if from >= to {
         return Ok(Some(entries));
     }
-    for found in database.range(main_entry_key(tree, from), main_entry_key(tree, to)).take(items_max) {
+    for found in database.range(encode_sled_key(tree, from), encode_sled_key(tree, to)).take(items_max) {
         let (sled_key, head) = found?;
         let key = sled_key.get(1..).unwrap_or_default();
-        let Some(value) = assemble_value(database, tree, key, &head)? else { return Ok(None) };
+        let Some(value) = read_inline_or_chunked_value(database, tree, key, &head)? else { return Ok(None) };
         entries.push((key.to_vec(), value));
     }
     Ok(Some(entries))
@@ -128,7 +128,7 @@ pub(super) fn scan_keys(
     to: &[u8],
     items_max: usize,
 ) -> Result<Vec<Vec<u8>>, StoreError> {
-    let found = database.range(main_entry_key(tree, from), main_entry_key(tree, to)).take(items_max);
+    let found = database.range(encode_sled_key(tree, from), encode_sled_key(tree, to)).take(items_max);
     found.map(|entry| Ok(entry?.0.get(1..).unwrap_or_default().to_vec())).collect()
 }
 
@@ -139,12 +139,13 @@ pub(super) fn last_entry_before(
     tree: Tree,
     to: &[u8],
 ) -> Result<Option<Option<Entry>>, StoreError> {
-    let Some(found) = database.range(main_entry_key(tree, &[]), main_entry_key(tree, to)).next_back() else {
+    let Some(found) = database.range(encode_sled_key(tree, &[]), encode_sled_key(tree, to)).next_back()
+    else {
         return Ok(Some(None));
     };
     let (sled_key, head) = found?;
     let key = sled_key.get(1..).unwrap_or_default();
-    Ok(assemble_value(database, tree, key, &head)?.map(|value| Some((key.to_vec(), value))))
+    Ok(read_inline_or_chunked_value(database, tree, key, &head)?.map(|value| Some((key.to_vec(), value))))
 }
 
 /// Creates the corruption error for a large value whose chunks fail their checksum even though no write is in
@@ -161,9 +162,12 @@ impl SledWritePlan {
 
     fn put_batch_number(&mut self, number: u64) {
         let value = number.to_be_bytes().to_vec();
-        let bytes_before = if number > 1 { entry_bytes(&LAST_BATCH_NUMBER_KEY, value.len()) } else { 0 };
-        self.changes_by_sled_key
-            .insert(LAST_BATCH_NUMBER_KEY.to_vec(), SledEntryChange { bytes_before, new_value: Some(value) });
+        let entry_bytes_before_change =
+            if number > 1 { entry_bytes(&LAST_BATCH_NUMBER_KEY, value.len()) } else { 0 };
+        self.changes_by_sled_key.insert(
+            LAST_BATCH_NUMBER_KEY.to_vec(),
+            SledEntryChange { entry_bytes_before_change, new_value: Some(value) },
+        );
     }
 
     fn remove_old_value(
@@ -172,22 +176,24 @@ impl SledWritePlan {
         tree: Tree,
         key: &[u8],
     ) -> Result<(), StoreError> {
-        let head_key = main_entry_key(tree, key);
+        let head_key = encode_sled_key(tree, key);
         let Some(head) = database.get(&head_key)? else { return Ok(()) };
         if let Some(header) = ChunkedValueHeader::decode(tree, &head)? {
             for chunk_index in 0..header.chunk_count {
-                let piece_key = chunk_key(tree, key, chunk_index);
-                let bytes_before = entry_bytes(&piece_key, header.chunk_len(chunk_index));
-                self.changes_by_sled_key.insert(piece_key, SledEntryChange { bytes_before, new_value: None });
+                let piece_key = encode_chunk_sled_key(tree, key, chunk_index);
+                let entry_bytes_before_change = entry_bytes(&piece_key, header.chunk_len(chunk_index));
+                self.changes_by_sled_key
+                    .insert(piece_key, SledEntryChange { entry_bytes_before_change, new_value: None });
             }
         }
-        let bytes_before = entry_bytes(&head_key, head.len());
-        self.changes_by_sled_key.insert(head_key, SledEntryChange { bytes_before, new_value: None });
+        let entry_bytes_before_change = entry_bytes(&head_key, head.len());
+        self.changes_by_sled_key
+            .insert(head_key, SledEntryChange { entry_bytes_before_change, new_value: None });
         Ok(())
     }
 
     fn put_new_value(&mut self, tree: Tree, key: &[u8], mut value: Vec<u8>) {
-        let head_key = main_entry_key(tree, key);
+        let head_key = encode_sled_key(tree, key);
         if value.len() < VALUE_CHUNK_BYTES {
             value.insert(0, INLINE_VALUE_TAG);
             self.changes_by_sled_key.entry(head_key).or_default().new_value = Some(value);
@@ -195,7 +201,7 @@ impl SledWritePlan {
         }
         let mut chunk_count = 0;
         for chunk in value.chunks(VALUE_CHUNK_BYTES) {
-            let piece_key = chunk_key(tree, key, chunk_count);
+            let piece_key = encode_chunk_sled_key(tree, key, chunk_count);
             self.changes_by_sled_key.entry(piece_key).or_default().new_value = Some(chunk.to_vec());
             chunk_count += 1;
         }
@@ -207,7 +213,7 @@ impl SledWritePlan {
 
 impl SledEntryChange {
     /// Returns the size in bytes of the entry's key and value after the change, or 0 if the entry is removed.
-    pub(super) fn bytes_after(&self, key: &[u8]) -> u64 {
+    pub(super) fn entry_bytes_after_change(&self, key: &[u8]) -> u64 {
         self.new_value.as_ref().map_or(0, |value| entry_bytes(key, value.len()))
     }
 }
@@ -255,7 +261,7 @@ impl ChunkedValueHeader {
 /// Returns the complete value of `key`. `head` is the key's main sled entry, which contains either the whole
 /// value or a header that describes the value's chunks. Returns `None` if the chunks do not match the
 /// header's length and checksum.
-fn assemble_value(
+fn read_inline_or_chunked_value(
     database: &SledDatabase,
     tree: Tree,
     key: &[u8],
@@ -265,18 +271,20 @@ fn assemble_value(
         return Ok(Some(head.get(1..).unwrap_or_default().to_vec()));
     };
     let mut value = Vec::new();
-    for found in database.range(chunk_key(tree, key, 0), chunk_key(tree, key, header.chunk_count)) {
+    for found in database
+        .range(encode_chunk_sled_key(tree, key, 0), encode_chunk_sled_key(tree, key, header.chunk_count))
+    {
         value.extend_from_slice(&found?.1);
     }
     let matches_header = value.len() as u64 == header.value_len && xxh3_128(&value) == header.checksum;
     Ok(matches_header.then_some(value))
 }
 
-fn main_entry_key(tree: Tree, key: &[u8]) -> Vec<u8> {
+fn encode_sled_key(tree: Tree, key: &[u8]) -> Vec<u8> {
     [&[tree as u8], key].concat()
 }
 
-fn chunk_key(tree: Tree, key: &[u8], chunk_index: u32) -> Vec<u8> {
+fn encode_chunk_sled_key(tree: Tree, key: &[u8], chunk_index: u32) -> Vec<u8> {
     let length = u32::try_from(key.len()).unwrap_or(u32::MAX);
     [&[tree as u8 | CHUNK_KEY_FLAG], &length.to_be_bytes()[..], key, &chunk_index.to_be_bytes()].concat()
 }

@@ -42,8 +42,8 @@ use super::{Batch, Entry, Store, StoreConfig, StoreError, Tree};
 /// How many syncs after startup each save the last synced batch number to the `SYNCED` file, which is used to
 /// detect lost data. After these, the number is saved only once every `SYNCS_BETWEEN_BATCH_NUMBER_SAVES`
 /// syncs.
-const INITIAL_SYNCS_UPDATING_SYNCED_FILE: u64 = 8;
-const SYNCS_PER_SYNCED_FILE_UPDATE: u64 = 256;
+const STARTUP_SYNCS_SAVING_BATCH_NUMBER: u64 = 8;
+const SYNCS_BETWEEN_BATCH_NUMBER_SAVES: u64 = 256;
 
 /// A persistent store in one data directory, based on sled.
 ///
@@ -75,7 +75,7 @@ struct WriterState {
     last_compaction_sizes: CompactionSizes,
     /// The total size of the stored keys and values, in bytes, at the last periodic check for whether to
     /// compact.
-    live_bytes_at_last_check: u64,
+    live_bytes_at_last_compaction_check: u64,
 }
 
 /// A store's disk usage and compaction statistics.
@@ -173,7 +173,7 @@ impl SledStore {
         let applied = chunks.try_for_each(|piece| self.apply_as_one_batch(writer, piece));
         // Recovery uses the batch number to determine which chunks are missing. No other batch may therefore
         // follow a failed chunk, even if only a read failed.
-        self.mark_failed_on_error(applied.map_err(large_batch::into_disk_failure))?;
+        self.mark_failed_on_error(applied.map_err(large_batch::convert_to_disk_failure_error))?;
         self.mark_failed_on_error(self.database.read().sync())?;
         self.mark_failed_on_error(large_batch::remove_journal(&self.directory.journal_path(format)))
     }
@@ -201,10 +201,10 @@ impl SledStore {
         let current = self.database.read();
         let number = self.last_batch_number.load(Ordering::Acquire) + 1;
         let plan = layout::plan_sled_writes(&current, batch, number)?;
-        writer.mirror_batch_to_compaction(&plan);
+        writer.apply_batch_to_compaction_target(&plan);
         self.mark_failed_on_error(current.apply(plan.sled_writes()))?;
         self.last_batch_number.store(number, Ordering::Release);
-        writer.live_byte_counter.account_for_batch(&plan);
+        writer.live_byte_counter.update_total_for_batch(&plan);
         Ok(())
     }
 
@@ -277,7 +277,9 @@ impl Store for SledStore {
         self.mark_failed_on_error(self.database.read().sync())?;
         // The initial syncs cover what a node writes at startup, such as its incarnation.
         let syncs = self.sync_count.fetch_add(1, Ordering::Relaxed) + 1;
-        if syncs <= INITIAL_SYNCS_UPDATING_SYNCED_FILE || syncs.is_multiple_of(SYNCS_PER_SYNCED_FILE_UPDATE) {
+        if syncs <= STARTUP_SYNCS_SAVING_BATCH_NUMBER
+            || syncs.is_multiple_of(SYNCS_BETWEEN_BATCH_NUMBER_SAVES)
+        {
             self.mark_failed_on_error(self.directory.record_synced_batch(applied))?;
         }
         Ok(())
@@ -318,8 +320,10 @@ impl Drop for SledStore {
 impl WriterState {
     /// If a compaction is running, also applies a batch to the compaction's new database. If that fails, the
     /// compaction is aborted, but the batch is still written to the current database.
-    fn mirror_batch_to_compaction(&mut self, plan: &SledWritePlan) {
-        if let Some(Err(error)) = self.active_compaction.as_ref().map(|copying| copying.mirror_batch(plan)) {
+    fn apply_batch_to_compaction_target(&mut self, plan: &SledWritePlan) {
+        if let Some(Err(error)) =
+            self.active_compaction.as_ref().map(|copying| copying.apply_batch_to_copied_keys(plan))
+        {
             sojourn_base::warn!(%error, "disk compaction aborted");
             self.active_compaction = None;
         }

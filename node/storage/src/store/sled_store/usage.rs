@@ -65,11 +65,11 @@ impl LiveByteCounter {
 
     /// Adjusts the total size of the stored data after a batch was applied. Ignores keys that the startup
     /// scan of existing entries has not reached yet, because that scan will count them.
-    pub(super) fn account_for_batch(&mut self, plan: &SledWritePlan) {
+    pub(super) fn update_total_for_batch(&mut self, plan: &SledWritePlan) {
         for (key, change) in &plan.changes_by_sled_key {
             if self.scan_cursor.has_passed(key) {
-                self.counted_bytes =
-                    (self.counted_bytes + change.bytes_after(key)).saturating_sub(change.bytes_before);
+                self.counted_bytes = (self.counted_bytes + change.entry_bytes_after_change(key))
+                    .saturating_sub(change.entry_bytes_before_change);
             }
         }
     }

@@ -10,7 +10,7 @@ use crate::plan::redis::{KeyKind, WorkloadCommand, WorkloadKey};
 const SESSION_TTL_S: u64 = 7 * 24 * 3_600;
 const RELEASE_LOCK_SCRIPT: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) else return 0 end";
-const SET_KEY_PAIR_SCRIPT: &str =
+const GETSET_TWO_KEYS_SCRIPT: &str =
     "return {redis.call('GETSET', KEYS[1], ARGV[1]), redis.call('GETSET', KEYS[2], ARGV[1])}";
 
 /// Derives a key in the format of express-session: `sess:` followed by 32 URL-safe characters.
@@ -44,7 +44,7 @@ pub(super) fn format_command_lines(id: usize, key: WorkloadKey, command: Workloa
     let line = match (command, key.kind) {
         (WorkloadCommand::Read, KeyKind::Hash) => format!("HGETALL {name}"),
         (WorkloadCommand::Read, KeyKind::Set) => format!("SMEMBERS {name}"),
-        (WorkloadCommand::Read, KeyKind::Pair) => format!("MGET {pair}"),
+        (WorkloadCommand::Read, KeyKind::AtomicKeyPair) => format!("MGET {pair}"),
         (WorkloadCommand::Read, _) => format!("GET {name}"),
         (WorkloadCommand::Set(_), KeyKind::ExpressSession | KeyKind::PhpSession) => {
             format!("SETEX {name} {SESSION_TTL_S} {id}")
@@ -62,10 +62,14 @@ pub(super) fn format_command_lines(id: usize, key: WorkloadKey, command: Workloa
         (WorkloadCommand::ReleaseLock(holder), _) => {
             format!("EVAL \"{RELEASE_LOCK_SCRIPT}\" 1 {name} {holder}")
         }
-        (WorkloadCommand::SetPairInScript, _) => format!("EVAL \"{SET_KEY_PAIR_SCRIPT}\" 2 {pair} {id}"),
-        (WorkloadCommand::SetPairInMulti, _) => return transaction("GETSET"),
-        (WorkloadCommand::CommitWatchedPair(_), _) => return transaction("SET"),
-        (WorkloadCommand::WatchPair, _) => return vec![format!("WATCH {pair}"), format!("MGET {pair}")],
+        (WorkloadCommand::SetKeyPairInScript, _) => {
+            format!("EVAL \"{GETSET_TWO_KEYS_SCRIPT}\" 2 {pair} {id}")
+        }
+        (WorkloadCommand::SetKeyPairInTransaction, _) => return transaction("GETSET"),
+        (WorkloadCommand::CommitWatchedKeyPair(_), _) => return transaction("SET"),
+        (WorkloadCommand::WatchAndReadKeyPair, _) => {
+            return vec![format!("WATCH {pair}"), format!("MGET {pair}")];
+        }
     };
     vec![line]
 }

@@ -21,7 +21,7 @@ use crate::record::{NodeState, RedisReply, RedisRequest, RunEvent};
 
 const LOCK_TTL_MS: u64 = 2_500;
 /// The maximum number of reads per pipeline when all keys are read at the end of the run.
-const FINAL_READS_PER_PIPELINE_MAX: usize = 32;
+const END_OF_RUN_READS_PER_PIPELINE_MAX: usize = 32;
 
 /// Runs the region's Redis workload. At the end of the run, reads every key so that the regions' values can
 /// be compared.
@@ -42,10 +42,10 @@ pub(super) async fn run_redis_clients(context: ClientContext) {
     tasks.join_all().await;
     context.shared_state.progress.lock().regions_done_with_redis_workload += 1;
 
-    context.shared_state.wait_for_phase(|stage| *stage >= RunPhase::Comparison).await;
+    context.shared_state.wait_for_phase(|stage| *stage >= RunPhase::ReplicaComparison).await;
     let reads: Vec<_> = keys.into_iter().map(|key| (key, WorkloadCommand::Read)).collect();
-    for (node_selector, reads) in reads.chunks(FINAL_READS_PER_PIPELINE_MAX).enumerate() {
-        while pool.read_for_comparison(node_selector, reads).await.is_none() {
+    for (node_selector, reads) in reads.chunks(END_OF_RUN_READS_PER_PIPELINE_MAX).enumerate() {
+        while pool.read_final_key_values(node_selector, reads).await.is_none() {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
@@ -56,7 +56,7 @@ fn keys_used_by_task(task: &RedisClientTask) -> Vec<WorkloadKey> {
     match task {
         RedisClientTask::Pipeline(commands) => commands.iter().map(|(key, _)| *key).collect(),
         RedisClientTask::HoldLock(key, _)
-        | RedisClientTask::SetPairWithWatch(key)
+        | RedisClientTask::SetKeyPairWithWatch(key)
         | RedisClientTask::WebRequest(key, _) => vec![*key],
     }
 }
@@ -80,7 +80,7 @@ impl ConnectionPool {
     /// Runs one Redis client task, such as a pipeline or taking a lock, on a pooled connection. If a command
     /// fails, closes the connection, skips the rest of the task and returns `None`.
     async fn run_task(self, step: ScheduledRedisTask) -> Option<()> {
-        let mut pooled = self.acquire_connection(step.node_selector).await?;
+        let mut pooled = self.acquire_connection(step.target_node_index).await?;
         match step.task {
             RedisClientTask::Pipeline(commands) => {
                 self.send_pipeline(&mut pooled, &commands).await?;
@@ -93,9 +93,10 @@ impl ConnectionPool {
                     self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::ReleaseLock(id))]).await?;
                 }
             }
-            RedisClientTask::SetPairWithWatch(key) => {
-                let (id, _) = self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::WatchPair)]).await?;
-                self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::CommitWatchedPair(id))]).await?;
+            RedisClientTask::SetKeyPairWithWatch(key) => {
+                let (id, _) =
+                    self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::WatchAndReadKeyPair)]).await?;
+                self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::CommitWatchedKeyPair(id))]).await?;
             }
             RedisClientTask::WebRequest(key, save_ms) => {
                 self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::Read)]).await?;
@@ -107,7 +108,7 @@ impl ConnectionPool {
         Some(())
     }
 
-    async fn read_for_comparison(
+    async fn read_final_key_values(
         &self,
         node_selector: usize,
         reads: &[(WorkloadKey, WorkloadCommand)],

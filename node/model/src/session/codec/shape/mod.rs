@@ -13,21 +13,21 @@ use bytes::Bytes;
 use super::origins::OriginTable;
 use super::read::Reader;
 use super::write::Writer;
-use super::{CREATION_BASE_MS, DecodeError, RecordSection, header};
+use super::{CREATION_TIME_EPOCH_MS, DecodeError, RecordSection, header};
 use crate::session::hlc::from_wall_ms;
 
-/// The maximum size of the constant bytes in a `FragmentShape` template. A change that needs more is sent
+/// The maximum size of the constant bytes in a `FragmentTemplate` template. A change that needs more is sent
 /// without a template.
 const TEMPLATE_LITERAL_BYTES_MAX: usize = 256;
 
-/// The maximum number of placeholders in a `FragmentShape` template. A change that needs more is sent without
+/// The maximum number of placeholders in a `FragmentTemplate` template. A change that needs more is sent without
 /// a template.
 const PLACEHOLDERS_MAX: usize = 64;
 
 /// A template for compressing encoded writes during replication. It contains the bytes that similar writes
 /// share, and placeholders for the fields that vary, such as timestamps and values.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct FragmentShape {
+pub struct FragmentTemplate {
     literal_bytes: Vec<u8>,
     /// The placeholders, each with the offset in `literal_bytes` at which it is inserted, sorted by offset.
     placeholders: Vec<(u16, Placeholder)>,
@@ -49,7 +49,7 @@ enum Placeholder {
 /// The fields that vary between similar replicated writes, such as timestamps and attribute values. They fill
 /// the placeholders of a `FragmentTemplate`.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct VariableFields {
+pub struct PlaceholderValues {
     /// The sequence number of the write.
     pub write_seq: u64,
     /// The hybrid logical clock timestamp of the write. If the write sets no attributes, this is the time of
@@ -66,13 +66,13 @@ pub struct VariableFields {
     pub attribute_values: Vec<Bytes>,
 }
 
-impl FragmentShape {
-    /// Returns whether the template has a placeholder for [`VariableFields::last_seen_ms`].
+impl FragmentTemplate {
+    /// Returns whether the template has a placeholder for [`PlaceholderValues::last_seen_ms`].
     pub fn has_last_seen_placeholder(&self) -> bool {
         self.placeholders.iter().any(|(_, placeholder)| *placeholder == Placeholder::LastSeenTime)
     }
 
-    /// Returns the number of placeholders that `VariableFields::causal_context_seqs` must fill.
+    /// Returns the number of placeholders that `PlaceholderValues::causal_context_seqs` must fill.
     pub fn causal_context_seq_count(&self) -> usize {
         self.placeholders
             .iter()
@@ -91,7 +91,7 @@ impl FragmentShape {
     /// Rebuilds an encoded change by filling the template's placeholders with `fields`.
     ///
     /// Missing fields are written as 0 or empty, and surplus fields are ignored.
-    pub fn fill_placeholders(&self, fields: &VariableFields) -> Bytes {
+    pub fn fill_placeholders(&self, fields: &PlaceholderValues) -> Bytes {
         let values_bytes: usize = fields.attribute_values.iter().map(Bytes::len).sum();
         let bytes = self.literal_bytes.len() + self.placeholders.len() * 8 + values_bytes;
         let mut out = Writer::new(bytes);
@@ -104,7 +104,7 @@ impl FragmentShape {
             out.write_raw(self.literal_bytes.get(copied_until..offset).unwrap_or_default());
             copied_until = offset;
             match placeholder {
-                Placeholder::CreationTimestamp => out.write_hlc(fields.created_hlc, CREATION_BASE_MS),
+                Placeholder::CreationTimestamp => out.write_hlc(fields.created_hlc, CREATION_TIME_EPOCH_MS),
                 Placeholder::LastSeenTime => out.write_varint(fields.last_seen_ms.wrapping_sub(created_ms)),
                 Placeholder::WriteSeq => out.write_varint(fields.write_seq),
                 Placeholder::CausalContextSeq => out.write_varint(seen.next().copied().unwrap_or_default()),
@@ -126,23 +126,30 @@ impl FragmentShape {
 /// template.
 ///
 /// The result depends only on the arguments, and [`FragmentTemplate::fill_placeholders`] reverses the split.
-pub fn split_fragment(fragment: &Bytes, write_seq: u64) -> Option<(FragmentShape, VariableFields)> {
+pub fn split_into_template_and_values(
+    fragment: &Bytes,
+    write_seq: u64,
+) -> Option<(FragmentTemplate, PlaceholderValues)> {
     let mut splitter = FragmentSplitter {
         fragment,
         reader: Reader::new(fragment, PLACEHOLDERS_MAX),
         consumed_offset: 0,
-        shape: FragmentShape { literal_bytes: Vec::with_capacity(64), placeholders: Vec::with_capacity(8) },
-        fields: VariableFields { write_seq, ..VariableFields::default() },
-        has_read_write_timestamp: false,
+        template: FragmentTemplate {
+            literal_bytes: Vec::with_capacity(64),
+            placeholders: Vec::with_capacity(8),
+        },
+        placeholder_values: PlaceholderValues { write_seq, ..PlaceholderValues::default() },
+        is_write_timestamp_parsed: false,
     };
     splitter.split_header().and_then(|()| splitter.split_body()).ok()?;
     splitter.copy_literals_until(fragment.len());
-    let FragmentSplitter { shape, fields, .. } = splitter;
-    let fits = shape.literal_bytes.len() <= TEMPLATE_LITERAL_BYTES_MAX
-        && shape.placeholders.len() <= PLACEHOLDERS_MAX;
+    let FragmentSplitter { template, placeholder_values, .. } = splitter;
+    let fits = template.literal_bytes.len() <= TEMPLATE_LITERAL_BYTES_MAX
+        && template.placeholders.len() <= PLACEHOLDERS_MAX;
     // Verify the round trip, so that the receiver gets exactly the same bytes even if the fragment is
     // malformed.
-    (fits && shape.fill_placeholders(&fields) == *fragment).then_some((shape, fields))
+    (fits && template.fill_placeholders(&placeholder_values) == *fragment)
+        .then_some((template, placeholder_values))
 }
 
 /// The state of the parser that splits an encoded change into a template and its variable fields.
@@ -152,12 +159,12 @@ struct FragmentSplitter<'a> {
     /// The offset in `fragment` up to which all bytes were added to the template, as constant bytes or
     /// placeholders.
     consumed_offset: usize,
-    shape: FragmentShape,
-    fields: VariableFields,
-    has_read_write_timestamp: bool,
+    template: FragmentTemplate,
+    placeholder_values: PlaceholderValues,
+    is_write_timestamp_parsed: bool,
 }
 
-const NO_REUSABLE_SHAPE_ERROR: DecodeError = DecodeError::Malformed("fragment has no reusable shape");
+const NO_REUSABLE_TEMPLATE_ERROR: DecodeError = DecodeError::Malformed("fragment has no reusable shape");
 
 impl<'a> FragmentSplitter<'a> {
     fn split_header(&mut self) -> Result<(), DecodeError> {
@@ -165,13 +172,15 @@ impl<'a> FragmentSplitter<'a> {
         let (generation, _) = header::read_generation(&mut self.reader, flags)?;
         // The epoch of a delete is unique, so its shape would never be reused and would only evict useful
         // ones.
-        if generation.epoch_in_horizon_intervals().is_none() || flags & header::REVOKED_FLAG != 0 {
-            return Err(NO_REUSABLE_SHAPE_ERROR);
+        if generation.epoch_as_gc_interval_count().is_none() || flags & header::REVOKED_FLAG != 0 {
+            return Err(NO_REUSABLE_TEMPLATE_ERROR);
         }
         self.reader.read_prefixed_str()?;
         OriginTable::read_from(&mut self.reader)?;
-        self.fields.created_hlc = self
-            .read_placeholder(Placeholder::CreationTimestamp, |reader| reader.read_hlc(CREATION_BASE_MS))?;
+        self.placeholder_values.created_hlc = self
+            .read_placeholder_value(Placeholder::CreationTimestamp, |reader| {
+                reader.read_hlc(CREATION_TIME_EPOCH_MS)
+            })?;
         // The lifetime and the idle timeout rarely vary, so they stay in the shape.
         self.reader.read_varint()?;
         self.reader.read_varint()?;
@@ -181,12 +190,13 @@ impl<'a> FragmentSplitter<'a> {
     fn split_body(&mut self) -> Result<(), DecodeError> {
         let sections = RecordSection::read_mask(&mut self.reader)?;
         if sections & !(RecordSection::LastSeen as u8 | RecordSection::Attributes as u8) != 0 {
-            return Err(NO_REUSABLE_SHAPE_ERROR);
+            return Err(NO_REUSABLE_TEMPLATE_ERROR);
         }
         if RecordSection::LastSeen.is_in_mask(sections) {
-            let offset_ms = self.read_placeholder(Placeholder::LastSeenTime, Reader::read_varint)?;
-            self.fields.last_seen_ms = (self.fields.created_hlc >> 16).wrapping_add(offset_ms);
-            self.fields.timestamp_hlc = from_wall_ms(self.fields.last_seen_ms);
+            let offset_ms = self.read_placeholder_value(Placeholder::LastSeenTime, Reader::read_varint)?;
+            self.placeholder_values.last_seen_ms =
+                (self.placeholder_values.created_hlc >> 16).wrapping_add(offset_ms);
+            self.placeholder_values.timestamp_hlc = from_wall_ms(self.placeholder_values.last_seen_ms);
         }
         let mut more = RecordSection::Attributes.is_in_mask(sections);
         while more {
@@ -200,27 +210,27 @@ impl<'a> FragmentSplitter<'a> {
     /// attribute contains exactly one write, whose sequence number is `write_seq`.
     fn split_attribute_register(&mut self) -> Result<(), DecodeError> {
         let head = self.reader.read_varint()?;
-        let seq = self.read_placeholder(Placeholder::WriteSeq, Reader::read_varint)?;
-        if head & 1 != 0 || seq != self.fields.write_seq {
-            return Err(NO_REUSABLE_SHAPE_ERROR);
+        let seq = self.read_placeholder_value(Placeholder::WriteSeq, Reader::read_varint)?;
+        if head & 1 != 0 || seq != self.placeholder_values.write_seq {
+            return Err(NO_REUSABLE_TEMPLATE_ERROR);
         }
         if head & 2 != 0 {
             for _ in 0..self.reader.read_varint()? {
-                self.reader.count_item()?;
+                self.reader.count_item_against_limit()?;
                 self.reader.read_varint()?;
-                let seen = self.read_placeholder(Placeholder::CausalContextSeq, Reader::read_varint)?;
-                self.fields.causal_context_seqs.push(seen);
+                let seen = self.read_placeholder_value(Placeholder::CausalContextSeq, Reader::read_varint)?;
+                self.placeholder_values.causal_context_seqs.push(seen);
             }
         }
-        let created_ms = self.fields.created_hlc >> 16;
+        let created_ms = self.placeholder_values.created_hlc >> 16;
         let stamp =
-            self.read_placeholder(Placeholder::WriteTimestamp, |reader| reader.read_hlc(created_ms))?;
+            self.read_placeholder_value(Placeholder::WriteTimestamp, |reader| reader.read_hlc(created_ms))?;
         // The variable fields include only one timestamp, so all attribute writes must share it.
-        if self.has_read_write_timestamp && self.fields.timestamp_hlc != stamp {
-            return Err(NO_REUSABLE_SHAPE_ERROR);
+        if self.is_write_timestamp_parsed && self.placeholder_values.timestamp_hlc != stamp {
+            return Err(NO_REUSABLE_TEMPLATE_ERROR);
         }
-        self.fields.timestamp_hlc = stamp;
-        self.has_read_write_timestamp = true;
+        self.placeholder_values.timestamp_hlc = stamp;
+        self.is_write_timestamp_parsed = true;
         self.split_value()
     }
 
@@ -231,12 +241,12 @@ impl<'a> FragmentSplitter<'a> {
         if head != 0 {
             let value = self.reader.read_shared_bytes(head >> 2)?;
             self.add_placeholder(start, Placeholder::AttributeValue(head as u8 & 3))?;
-            self.fields.attribute_values.push(value);
+            self.placeholder_values.attribute_values.push(value);
         }
         Ok(())
     }
 
-    fn read_placeholder(
+    fn read_placeholder_value(
         &mut self,
         placeholder: Placeholder,
         read: impl FnOnce(&mut Reader<'a>) -> Result<u64, DecodeError>,
@@ -248,16 +258,17 @@ impl<'a> FragmentSplitter<'a> {
     }
 
     fn add_placeholder(&mut self, start: usize, placeholder: Placeholder) -> Result<(), DecodeError> {
-        self.reader.count_item()?;
+        self.reader.count_item_against_limit()?;
         self.copy_literals_until(start);
-        let offset = u16::try_from(self.shape.literal_bytes.len()).map_err(|_| NO_REUSABLE_SHAPE_ERROR)?;
-        self.shape.placeholders.push((offset, placeholder));
+        let offset =
+            u16::try_from(self.template.literal_bytes.len()).map_err(|_| NO_REUSABLE_TEMPLATE_ERROR)?;
+        self.template.placeholders.push((offset, placeholder));
         self.consumed_offset = self.reader.position();
         Ok(())
     }
 
     fn copy_literals_until(&mut self, end: usize) {
-        self.shape
+        self.template
             .literal_bytes
             .extend_from_slice(self.fragment.get(self.consumed_offset..end).unwrap_or_default());
     }

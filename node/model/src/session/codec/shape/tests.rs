@@ -15,9 +15,10 @@ fn encoded_fragment(seq: u64, hlc: u64, bytes: &'static [u8], last_seen_ms: u64)
 
 #[test]
 fn writes_to_the_same_attribute_share_a_shape() {
-    let (shape, fields) = split_fragment(&encoded_fragment(7, 1 << 62, b"one", 0), 7).unwrap();
+    let (shape, fields) =
+        split_into_template_and_values(&encoded_fragment(7, 1 << 62, b"one", 0), 7).unwrap();
     let (other_shape, mut other) =
-        split_fragment(&encoded_fragment(900, 1 << 61, b"another one", 0), 900).unwrap();
+        split_into_template_and_values(&encoded_fragment(900, 1 << 61, b"another one", 0), 900).unwrap();
     assert!(shape == other_shape);
     assert_eq!(
         (fields.write_seq, fields.timestamp_hlc, fields.attribute_values[0].as_ref()),
@@ -25,12 +26,12 @@ fn writes_to_the_same_attribute_share_a_shape() {
     );
     other.attribute_values = vec![Bytes::from_static(b"a third")];
     assert_eq!(shape.fill_placeholders(&other), encoded_fragment(900, 1 << 61, b"a third", 0));
-    assert!(shape != split_fragment(&encoded_fragment(7, 1 << 62, b"one", 5), 7).unwrap().0);
+    assert!(shape != split_into_template_and_values(&encoded_fragment(7, 1 << 62, b"one", 5), 7).unwrap().0);
 }
 
 #[test]
 fn mismatched_sequence_number_has_no_shape() {
-    assert!(split_fragment(&encoded_fragment(7, 1 << 62, b"one", 0), 8).is_none());
+    assert!(split_into_template_and_values(&encoded_fragment(7, 1 << 62, b"one", 0), 8).is_none());
 }
 
 #[test]
@@ -42,7 +43,7 @@ fn a_long_name_has_no_shape() {
         Register::default().write(Dot { origin: origin(1, 3), seq: 1 }, 1, None),
     );
     let fragment = Session::new(creation_metadata(origin(1, 3))).fragment(body).encode();
-    assert!(split_fragment(&fragment, 1).is_none());
+    assert!(split_into_template_and_values(&fragment, 1).is_none());
 }
 
 proptest! {
@@ -50,7 +51,7 @@ proptest! {
     fn filling_is_the_inverse_of_splitting(history in any_history(), seq in 1..6u64) {
         for session in ReplicaSimulation::run(&history).states_and_fragments() {
             let fragment = session.encode();
-            if let Some((shape, own)) = split_fragment(&fragment, seq) {
+            if let Some((shape, own)) = split_into_template_and_values(&fragment, seq) {
                 prop_assert_eq!(shape.fill_placeholders(&own), fragment);
             }
         }
@@ -71,7 +72,7 @@ proptest! {
             bytes.truncate(at);
         }
         let bytes = Bytes::from(bytes);
-        if let Some((shape, own)) = split_fragment(&bytes, 7) {
+        if let Some((shape, own)) = split_into_template_and_values(&bytes, 7) {
             prop_assert_eq!(shape.fill_placeholders(&own), bytes);
         }
     }

@@ -25,7 +25,7 @@ const REJECTED_DOTS_MAX: usize = 1_024;
 
 /// The maximum number of skipped sequence number ranges that a partition remembers. A range is skipped when
 /// no replica has its log entries.
-const SKIPPED_RANGES_MAX: usize = 1_024;
+const SKIPPED_DOT_RANGES_MAX: usize = 1_024;
 
 /// How long this node reports an invalid log entry as missing, in milliseconds, so that a peer with an intact
 /// copy resends it. The time is limited because an entry that is corrupt on every node would otherwise be
@@ -40,7 +40,7 @@ pub(in crate::engine) enum AddDotOutcome {
     /// The write had already been received.
     Duplicate,
     /// The write was not added, because too many entries that arrived out of order are already being tracked.
-    NoCapacity,
+    TooManyOutOfOrderRanges,
 }
 
 /// The IDs (dots) of the writes that a partition has received. It also tracks entries that arrived out of
@@ -52,7 +52,7 @@ pub(in crate::engine) struct ReceivedDots {
     out_of_order_dots: DotRanges,
     /// The IDs of the writes that were skipped because no replica has their log entries. `contiguous_vector`
     /// counts them as received.
-    skipped_dots: DotRanges,
+    dots_skipped_as_lost: DotRanges,
     /// Maps the ID of each write whose log entry was invalid to the time of its rejection, in milliseconds
     /// since the Unix epoch. These writes still count as received, so that they leave no gap in the version
     /// vector. The times are not persisted, and are 0 after loading from disk.
@@ -140,15 +140,15 @@ impl ReceivedDots {
     /// Returns whether the write `dot` was received and applied. That excludes invalid entries, and entries
     /// that were skipped because no replica had them.
     pub(in crate::engine) fn contains(&self, dot: Dot) -> bool {
-        self.counts_as_received(dot)
+        self.is_received_or_skipped(dot)
             && !self.rejected_at_ms_by_dot.contains_key(&dot)
-            && !self.skipped_dots.contains(dot)
+            && !self.dots_skipped_as_lost.contains(dot)
     }
 
     /// Returns whether the write `dot` has arrived or is no longer expected. This includes invalid entries,
     /// entries that no replica had, and all writes from past node incarnations that were removed from the
     /// version vector.
-    fn counts_as_received(&self, dot: Dot) -> bool {
+    fn is_received_or_skipped(&self, dot: Dot) -> bool {
         dot.seq <= self.contiguous_vector.get(&dot.origin)
             || self.out_of_order_dots.contains(dot)
             || self.retired_origins.contains(dot.origin)
@@ -157,7 +157,7 @@ impl ReceivedDots {
     /// Returns whether any write is known to count as received without having been applied, because its entry
     /// was invalid or no replica had it.
     pub(in crate::engine) fn has_rejected_or_skipped_entries(&self) -> bool {
-        !self.rejected_at_ms_by_dot.is_empty() || self.skipped_dots.range_count() > 0
+        !self.rejected_at_ms_by_dot.is_empty() || self.dots_skipped_as_lost.range_count() > 0
     }
 
     /// Returns the lowest sequence number of `origin`, starting at `seq`, whose entry was received and
@@ -168,7 +168,7 @@ impl ReceivedDots {
                 seq = self.out_of_order_dots.first_seq_at_or_after(origin, seq)?;
             }
             let dot = Dot { origin, seq };
-            seq = match self.skipped_dots.end_of_range_containing(dot) {
+            seq = match self.dots_skipped_as_lost.end_of_range_containing(dot) {
                 Some(last) => last.checked_add(1)?,
                 None if self.rejected_at_ms_by_dot.contains_key(&dot) => seq.checked_add(1)?,
                 None => return Some(seq),
@@ -193,14 +193,14 @@ impl ReceivedDots {
 
     pub(in crate::engine) fn add(&mut self, dot: Dot) -> AddDotOutcome {
         // A rejected or skipped dot already counts toward the vector, but its entry is new to this replica.
-        if self.rejected_at_ms_by_dot.remove(&dot).is_some() || self.skipped_dots.remove(dot) {
+        if self.rejected_at_ms_by_dot.remove(&dot).is_some() || self.dots_skipped_as_lost.remove(dot) {
             return AddDotOutcome::Added;
         }
-        if self.counts_as_received(dot) {
+        if self.is_received_or_skipped(dot) {
             return AddDotOutcome::Duplicate;
         }
         if !self.can_track_dot(dot) {
-            return AddDotOutcome::NoCapacity;
+            return AddDotOutcome::TooManyOutOfOrderRanges;
         }
         if dot.seq == self.contiguous_vector.get(&dot.origin) + 1
             || sojourn_model::injected_bug!(VectorSkipsHoles)
@@ -232,9 +232,9 @@ impl ReceivedDots {
             return false;
         }
         let (origin, first, last) = gap;
-        self.skipped_dots.add_range(origin, first, last);
-        if self.skipped_dots.range_count() > SKIPPED_RANGES_MAX {
-            self.skipped_dots.remove_lowest_range();
+        self.dots_skipped_as_lost.add_range(origin, first, last);
+        if self.dots_skipped_as_lost.range_count() > SKIPPED_DOT_RANGES_MAX {
+            self.dots_skipped_as_lost.remove_lowest_range();
         }
         self.contiguous_vector.dots.insert(origin, last);
         self.extend_contiguous_vector(origin);
@@ -243,7 +243,7 @@ impl ReceivedDots {
 
     /// Restarts the period in which peers are asked to resend each rejected entry. Call this at startup,
     /// because the rejection times are not persisted.
-    pub(in crate::engine) fn restart_resend_windows(&mut self, now_ms: u64) {
+    pub(in crate::engine) fn restart_rejected_entry_timers(&mut self, now_ms: u64) {
         self.rejected_at_ms_by_dot.values_mut().for_each(|since_ms| *since_ms = now_ms);
     }
 
@@ -256,7 +256,7 @@ impl ReceivedDots {
             if *origin == Origin::RETIRED || self.retired_origins.contains(*origin) {
                 continue;
             }
-            self.skipped_dots.remove_seqs_up_to(*origin, *seq);
+            self.dots_skipped_as_lost.remove_seqs_up_to(*origin, *seq);
             if *seq > self.contiguous_vector.get(origin) {
                 self.contiguous_vector.dots.insert(*origin, *seq);
                 self.extend_contiguous_vector(*origin);
@@ -277,7 +277,7 @@ impl ReceivedDots {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         put_version_vector(out, &self.contiguous_vector);
         self.out_of_order_dots.encode(out);
-        self.skipped_dots.encode(out);
+        self.dots_skipped_as_lost.encode(out);
         put_number(out, self.rejected_at_ms_by_dot.len() as u64);
         for dot in self.rejected_at_ms_by_dot.keys() {
             put_origin(out, dot.origin);
@@ -287,7 +287,7 @@ impl ReceivedDots {
 
     pub(super) fn decode(reader: &mut ByteReader) -> Result<Self, MalformedDataError> {
         let mut vectors = Self { contiguous_vector: reader.read_version_vector()?, ..Self::default() };
-        (vectors.out_of_order_dots, vectors.skipped_dots) =
+        (vectors.out_of_order_dots, vectors.dots_skipped_as_lost) =
             (DotRanges::decode(reader)?, DotRanges::decode(reader)?);
         for _ in 0..reader.read_varint()? {
             vectors

@@ -22,12 +22,12 @@ impl ReceivedDots {
     /// a given write from that origin was received or lost.
     pub(in crate::engine) fn retire_origins(
         &mut self,
-        floors: &RetiredOrigins,
-        keeps_last_seqs: bool,
+        origins_to_retire: &RetiredOrigins,
+        remember_last_seqs: bool,
     ) -> bool {
         let before = self.retired_origins.clone();
-        let is_exact = before.agrees_with_proposal(&self.contiguous_vector, floors);
-        self.retired_origins.merge(floors);
+        let is_exact = before.can_accept_retirement_proposal(&self.contiguous_vector, origins_to_retire);
+        self.retired_origins.merge(origins_to_retire);
         if self.retired_origins == before {
             return false;
         }
@@ -38,11 +38,11 @@ impl ReceivedDots {
             .filter(|(origin, _)| self.retired_origins.contains(*origin))
         {
             self.out_of_order_dots.remove_seqs_up_to(origin, u64::MAX);
-            self.skipped_dots.remove_seqs_up_to(origin, u64::MAX);
+            self.dots_skipped_as_lost.remove_seqs_up_to(origin, u64::MAX);
             // This replica's last sequence number is reliable only if it has exactly the entries that are
             // being retired.
             if let Some(last) =
-                self.contiguous_vector.dots.remove(&origin).filter(|_| keeps_last_seqs && is_exact)
+                self.contiguous_vector.dots.remove(&origin).filter(|_| remember_last_seqs && is_exact)
             {
                 self.last_seqs_of_retired_origins.dots.insert(origin, last);
             }
@@ -69,11 +69,15 @@ impl ReceivedDots {
     ///
     /// If `only_if_received` is true, an origin is replaced only if this partition is known to have received
     /// all of its writes that `vector` covers.
-    pub(in crate::engine) fn collapse_retired_origins(&self, vector: &mut VersionVector, only_known: bool) {
+    pub(in crate::engine) fn merge_retired_origins_into_one_entry(
+        &self,
+        vector: &mut VersionVector,
+        only_if_received: bool,
+    ) {
         let before = vector.dots.len();
         vector.dots.retain(|origin, seq| {
             !self.retired_origins.contains(*origin)
-                || only_known && self.last_seqs_of_retired_origins.get(origin) < *seq
+                || only_if_received && self.last_seqs_of_retired_origins.get(origin) < *seq
         });
         if vector.dots.len() < before {
             let entries = vector.dots.entry(Origin::RETIRED).or_default();
