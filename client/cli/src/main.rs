@@ -56,7 +56,7 @@ fn main() -> ExitCode {
             return report_error(&output, &CliError::from_io_error("cannot start the runtime", error));
         }
     };
-    let selector = cli.access.find_cluster_selector(&matches).map_err(CliError::Usage);
+    let selector = cli.cluster_selection.find_cluster_selector(&matches).map_err(CliError::Usage);
     let outcome = selector.and_then(|selector| runtime.block_on(run_command(cli, selector, &output)));
     // Do not wait for background work: a proxy or a stream may be blocked on input that never arrives.
     runtime.shutdown_background();
@@ -83,7 +83,7 @@ fn report_error(output: &Output, error: &CliError) -> ExitCode {
 }
 
 async fn run_command(cli: Cli, selector: Option<ClusterSelector>, output: &Output) -> Result<(), CliError> {
-    let cluster_selection = cli.access;
+    let cluster_selection = cli.cluster_selection;
     // Resolve the cluster lazily, so that offline commands work even if the selected context is invalid.
     let resolve_target = || ClusterLocation::resolve(&cluster_selection, selector);
     match cli.command {

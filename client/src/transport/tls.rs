@@ -48,7 +48,7 @@ impl TlsCredentials {
         Ok(Self { trusted_roots, client_certificate: Arc::new(client_certificate.into()), crypto_provider })
     }
 
-    /// Builds the TLS configuration for a connection to the node with the `expected` identity.
+    /// Builds the TLS configuration for a connection to the node that has `expected_identity`.
     ///
     /// # Errors
     /// Fails only if the crypto provider lacks TLS 1.3, which the `ring` provider supports.

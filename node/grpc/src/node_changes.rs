@@ -27,19 +27,19 @@ impl ClusterServiceImpl {
         let changes = to_membership_changes(&nodes, request)?;
         let plan = self.compute_change_plan(&membership, &changes)?;
         let ids = |ids: &BTreeSet<ReplicaId>| ids.iter().map(|replica| replica.0.into()).collect();
-        let partition_move = |partition_move: &sojourn_model::placement::Move| pb::PartitionMove {
+        let encode_move = |partition_move: &sojourn_model::placement::Move| pb::PartitionMove {
             partition: partition_move.partition.0.into(),
             gaining_replica_ids: ids(&partition_move.gaining),
             leaving_replica_ids: ids(&partition_move.leaving),
         };
         let encode_region =
-            |(encode_region, (replicas_before, after)): (String, (usize, usize))| pb::RegionReplicas {
-                region: encode_region,
+            |(region, (replicas_before, after)): (String, (usize, usize))| pb::RegionReplicas {
+                region,
                 replicas: u32::try_from(replicas_before).unwrap_or(u32::MAX),
                 replicas_after: u32::try_from(after).unwrap_or(u32::MAX),
             };
         Ok(pb::NodeChangePlan {
-            moves: plan.moves.iter().map(partition_move).collect(),
+            moves: plan.moves.iter().map(encode_move).collect(),
             lost_partitions: plan.lost.iter().map(|partition| partition.0.into()).collect(),
             missing_entries: self.count_unreceived_writes_from(&nodes),
             voter_replica_ids: ids(&plan.voters),

@@ -76,7 +76,7 @@ fn check_key_pair_writes_are_atomic(history: &KeyHistory<'_>) -> Result<(), Stri
             && must_be_atomic(pair[0].observed_value)
             && must_be_atomic(pair[1].observed_value)
         {
-            return Err(format!("{reader} saw half of a transfer"));
+            return Err(format!("{reader} saw only one of two keys that were written atomically"));
         }
     }
     Ok(())

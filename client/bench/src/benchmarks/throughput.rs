@@ -382,10 +382,10 @@ fn report_node_to_echo_cpu_ratio(
     target: &str,
     report: &mut BenchReport,
 ) {
-    if let (Some(node_result), Some(echo_result)) = (
+    if let (Some(node_cpu_us), Some(echo_cpu_us)) = (
         node_result.server_cpu_us_per_request,
-        echo_result.server_cpu_us_per_request.filter(|echo_result| *echo_result > 0.0),
+        echo_result.server_cpu_us_per_request.filter(|cpu_us| *cpu_us > 0.0),
     ) {
-        report.add_metric(&format!("{name}: server CPU / echo"), node_result / echo_result, "", target);
+        report.add_metric(&format!("{name}: server CPU / echo"), node_cpu_us / echo_cpu_us, "", target);
     }
 }

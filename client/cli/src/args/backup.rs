@@ -21,7 +21,7 @@ pub(crate) struct BackupArgs {
     pub(crate) dir: PathBuf,
     /// The encryption key file, the region to back up from, and the request timeout.
     #[command(flatten)]
-    pub(crate) copy: ExportImportArgs,
+    pub(crate) transfer_options: ExportImportArgs,
 }
 
 /// The arguments of `sojourn restore`.
@@ -43,5 +43,5 @@ pub(crate) struct RestoreArgs {
     pub(crate) verify: bool,
     /// The encryption key file, the region to restore into, and the request timeout.
     #[command(flatten)]
-    pub(crate) copy: ExportImportArgs,
+    pub(crate) transfer_options: ExportImportArgs,
 }

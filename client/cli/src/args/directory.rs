@@ -30,7 +30,7 @@ pub(crate) struct PrincipalArgs {
     pub(crate) command: PrincipalCommand,
     /// The region or node to send requests to, the namespace, and the request timeout.
     #[command(flatten)]
-    pub(crate) reach: RequestTargetArgs,
+    pub(crate) request_target: RequestTargetArgs,
 }
 
 /// The subcommands of `sojourn principal`, which list or revoke the sessions of a user or machine.
@@ -127,7 +127,7 @@ pub(crate) struct PolicyArgs {
     pub(crate) command: PolicyCommand,
     /// The region or node to send requests to, the namespace, and the request timeout.
     #[command(flatten)]
-    pub(crate) reach: RequestTargetArgs,
+    pub(crate) request_target: RequestTargetArgs,
 }
 
 /// The subcommands of `sojourn policy`.
@@ -138,7 +138,7 @@ pub(crate) enum PolicyCommand {
     Show {
         /// Namespace whose policy is shown [default: default].
         #[arg(value_name = "NAMESPACE", id = POSITIONAL_NAMESPACE_ARG_ID, conflicts_with = "namespace")]
-        of: Option<String>,
+        positional_namespace: Option<String>,
     },
     /// List all namespaces that have a policy, with their settings.
     #[command(after_help = "Example:\n  sojourn policy list")]
@@ -165,7 +165,7 @@ requests, use --write-consistency, --read-consistency and --write-durability.")]
 pub(crate) struct PolicySetArgs {
     /// Namespace whose policy is replaced [default: default].
     #[arg(value_name = "NAMESPACE", id = POSITIONAL_NAMESPACE_ARG_ID, conflicts_with = "namespace")]
-    pub(crate) of: Option<String>,
+    pub(crate) positional_namespace: Option<String>,
     /// Use the timeouts of a NIST SP 800-63B-4 assurance level: aal1, aal2 or aal3.
     #[arg(long, default_value = "", hide_default_value = true, value_name = "NAME")]
     pub(crate) preset: String,

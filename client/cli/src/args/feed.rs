@@ -17,7 +17,7 @@ pub(crate) struct ChangeFeedSourceArgs {
     pub(crate) namespace: NamespaceArgs,
     /// The region to read the change feed from, and the connection timeout.
     #[command(flatten)]
-    pub(crate) teller: FeedConnectionArgs,
+    pub(crate) feed_connection: FeedConnectionArgs,
 }
 
 /// The `--region` and `--timeout` options of `sojourn watch`, `sojourn archive` and `sojourn explain`.
@@ -123,7 +123,7 @@ pub(crate) struct ExplainArgs {
     namespace: Option<String>,
     /// The region to send the request to, and the connection timeout.
     #[command(flatten)]
-    pub(crate) teller: FeedConnectionArgs,
+    pub(crate) feed_connection: FeedConnectionArgs,
 }
 
 impl ExplainArgs {

@@ -56,7 +56,7 @@ pub(crate) struct Cli {
     pub(crate) json: bool,
     /// The options that select the cluster that the command runs against.
     #[command(flatten)]
-    pub(crate) access: ClusterSelectionArgs,
+    pub(crate) cluster_selection: ClusterSelectionArgs,
     /// The subcommand to run.
     #[command(subcommand)]
     pub(crate) command: Command,

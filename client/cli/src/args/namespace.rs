@@ -99,7 +99,7 @@ The exit code is 5 if a region listed in --wait has not applied the logout withi
         wait: Vec<String>,
         /// The region to send requests to, and the request timeout.
         #[command(flatten)]
-        asked: RegionAndTimeoutArgs,
+        region_and_timeout: RegionAndTimeoutArgs,
     },
 }
 
@@ -129,7 +129,7 @@ pub(crate) struct ExportArgs {
     pub(crate) dir: Option<PathBuf>,
     /// The encryption key file, the region to export from, and the request timeout.
     #[command(flatten)]
-    pub(crate) copy: ExportImportArgs,
+    pub(crate) transfer_options: ExportImportArgs,
 }
 
 /// The arguments of `sojourn namespace import`.
@@ -149,7 +149,7 @@ pub(crate) struct ImportArgs {
     pub(crate) file: PathBuf,
     /// The encryption key file, the region to import into, and the request timeout.
     #[command(flatten)]
-    pub(crate) copy: ExportImportArgs,
+    pub(crate) transfer_options: ExportImportArgs,
 }
 
 /// The options that the export, import, backup and restore commands share: the encryption key file, the
@@ -161,7 +161,7 @@ pub(crate) struct ExportImportArgs {
     pub(crate) key_file: PathBuf,
     /// The region to send requests to, and the request timeout.
     #[command(flatten)]
-    pub(crate) asked: RegionAndTimeoutArgs,
+    pub(crate) region_and_timeout: RegionAndTimeoutArgs,
 }
 
 /// The options that set the region to send requests to, and the request timeout.

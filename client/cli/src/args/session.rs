@@ -30,7 +30,7 @@ pub(crate) struct SessionArgs {
     pub(crate) command: SessionCommand,
     /// The region or node to send requests to, the namespace, and the request timeout.
     #[command(flatten)]
-    pub(crate) reach: RequestTargetArgs,
+    pub(crate) request_target: RequestTargetArgs,
     /// Causal token from an earlier response; the request sees at least that state. Has no effect on `create` and `receipt`.
     #[arg(long, global = true, value_name = "BASE64")]
     pub(crate) causal_token: Option<String>,

@@ -26,8 +26,8 @@ pub(crate) async fn create_backup(
     args: BackupArgs,
     output: &Output,
 ) -> Result<(), CliError> {
-    let key = read_export_key(&args.copy.key_file)?;
-    let client = args.copy.asked.connect(target).await?;
+    let key = read_export_key(&args.transfer_options.key_file)?;
+    let client = args.transfer_options.region_and_timeout.connect(target).await?;
     let write_error = |error| CliError::from_file_error("cannot write to", &args.dir, error);
     std::fs::create_dir_all(&args.dir).map_err(write_error)?;
     // Write to a hidden directory and rename it at the end, so that an interrupted backup is never mistaken

@@ -23,7 +23,7 @@ pub(crate) async fn restore_backups(
     args: RestoreArgs,
     output: &Output,
 ) -> Result<(), CliError> {
-    let key = read_export_key(&args.copy.key_file)?;
+    let key = read_export_key(&args.transfer_options.key_file)?;
     let mut backups = Vec::new();
     let progress = ProgressSpinner::new(output);
     for path in &args.paths {
@@ -37,7 +37,7 @@ pub(crate) async fn restore_backups(
         output.print_json(&summary);
         return Ok(());
     }
-    let client = args.copy.asked.connect(&resolve_target()?).await?;
+    let client = args.transfer_options.region_and_timeout.connect(&resolve_target()?).await?;
     // Import all sources together, so that the logouts in a newer backup are applied before the sessions in
     // an older one.
     let files: Vec<_> = backups.into_iter().flat_map(|source| source.files).collect();

@@ -26,7 +26,7 @@ pub(crate) async fn run(
     std::fs::create_dir_all(&args.dir)
         .map_err(|error| CliError::from_file_error("cannot create directory", &args.dir, error))?;
     let cursor_file = args.dir.join("cursor");
-    let client = feed::connect_to_change_feed(target, &args.source.teller).await?;
+    let client = feed::connect_to_change_feed(target, &args.source.feed_connection).await?;
     let namespace = args.source.namespace.name();
     let mut request = client.watch(namespace).final_state();
     if let Some(cursor) = feed::read_cursor(&cursor_file)? {

@@ -21,7 +21,7 @@ pub(crate) async fn run(
 ) -> Result<(), CliError> {
     let (namespace, id) = args.namespace_and_session_id().map_err(CliError::Usage)?;
     let id = session::read_session_id(id)?;
-    let client = feed::connect_to_change_feed(target, &args.teller).await?;
+    let client = feed::connect_to_change_feed(target, &args.feed_connection).await?;
     let explanation = client.explain(namespace, &id).await;
     let explanation =
         explanation.map_err(|error| CliError::from(error).with_not_found_hint(namespace, client.region()))?;

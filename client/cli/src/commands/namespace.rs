@@ -26,7 +26,9 @@ pub(crate) async fn run(
     output: &Output,
 ) -> Result<(), CliError> {
     match command {
-        NamespaceCommand::List(asked) => list_namespaces(target, asked, output).await,
+        NamespaceCommand::List(region_and_timeout) => {
+            list_namespaces(target, region_and_timeout, output).await
+        }
         NamespaceCommand::Key { out } => {
             ExportKey::generate_file(&out)
                 .map_err(|error| export_file_error_to_cli_error("cannot create the key file", &out, error))?;
@@ -39,8 +41,8 @@ pub(crate) async fn run(
         }
         NamespaceCommand::Export(args) => run_export(target, args, output).await,
         NamespaceCommand::Import(args) => run_import(target, args, output).await,
-        NamespaceCommand::Logout { namespace, write, wait, asked } => {
-            let client = asked.connect(target).await?;
+        NamespaceCommand::Logout { namespace, write, wait, region_and_timeout } => {
+            let client = region_and_timeout.connect(target).await?;
             let namespace = namespace.into_name();
             let request = with_write_levels!(client.end_namespace(&namespace), write);
             let response = with_region_wait!(request, AwaitedRegions::new(wait.clone())).await?;
@@ -55,8 +57,8 @@ pub(crate) async fn run(
 }
 
 async fn run_export(target: &ClusterLocation, args: ExportArgs, output: &Output) -> Result<(), CliError> {
-    let key = read_export_key(&args.copy.key_file)?;
-    let client = args.copy.asked.connect(target).await?;
+    let key = read_export_key(&args.transfer_options.key_file)?;
+    let client = args.transfer_options.region_and_timeout.connect(target).await?;
     if let Some(dir) = &args.dir {
         std::fs::create_dir_all(dir)
             .map_err(|error| CliError::from_file_error("cannot create directory", dir, error))?;
@@ -125,9 +127,9 @@ impl RegionAndTimeoutArgs {
 }
 
 async fn run_import(target: &ClusterLocation, args: ImportArgs, output: &Output) -> Result<(), CliError> {
-    let key = read_export_key(&args.copy.key_file)?;
+    let key = read_export_key(&args.transfer_options.key_file)?;
     let file = VerifiedExportFile::verify(&args.file, &key)?;
-    let client = args.copy.asked.connect(target).await?;
+    let client = args.transfer_options.region_and_timeout.connect(target).await?;
     let header = &file.header;
     let at = format_datetime(header.began_at_ms);
     let ago = format_relative_time(header.began_at_ms, host::now_unix_ms());

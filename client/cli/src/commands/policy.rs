@@ -18,17 +18,17 @@ use crate::time_format::format_duration_ms;
 /// Lists the policies (timeouts, limits and default consistency levels) of all namespaces, or shows or
 /// replaces the policy of one namespace.
 pub(crate) async fn run(target: &ClusterLocation, args: PolicyArgs, output: &Output) -> Result<(), CliError> {
-    let client = connect_from_args(&target.load_cluster_state().await?, &args.reach).await?;
-    let namespace_flag = args.reach.namespace;
+    let client = connect_from_args(&target.load_cluster_state().await?, &args.request_target).await?;
+    let namespace_flag = args.request_target.namespace;
     let (namespace, policy) = match args.command {
         PolicyCommand::List => return list_policies(&client, output).await,
-        PolicyCommand::Show { of } => {
-            let namespace = of.unwrap_or(namespace_flag);
+        PolicyCommand::Show { positional_namespace } => {
+            let namespace = positional_namespace.unwrap_or(namespace_flag);
             let policy = client.policy(&namespace).await?;
             (namespace, policy)
         }
         PolicyCommand::Set(args) => {
-            let namespace = args.of.clone().unwrap_or(namespace_flag);
+            let namespace = args.positional_namespace.clone().unwrap_or(namespace_flag);
             let levels = WriteArgs { consistency: args.consistency, durability: args.durability };
             let set = client.set_policy(&namespace, &args.preset, policy_from_args(&args));
             let policy = with_write_levels!(set, levels).await?;

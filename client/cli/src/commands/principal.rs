@@ -21,8 +21,8 @@ pub(crate) async fn run(
     args: PrincipalArgs,
     output: &Output,
 ) -> Result<(), CliError> {
-    let client = connect_from_args(&target.load_cluster_state().await?, &args.reach).await?;
-    let namespace = &args.reach.namespace;
+    let client = connect_from_args(&target.load_cluster_state().await?, &args.request_target).await?;
+    let namespace = &args.request_target.namespace;
     match args.command {
         PrincipalCommand::Sessions { principal } => {
             print_sessions(&client.list_sessions(namespace, &principal).await?, output);

@@ -38,8 +38,9 @@ pub(crate) async fn run(
     let state = target.load_cluster_state().await?;
     let causal_token =
         args.causal_token.as_deref().map(|text| parse_causal_token("--causal-token", text)).transpose()?;
-    let client = connect_from_args(&state, &args.reach).await?;
-    let runner = SessionCommandRunner { client, namespace: args.reach.namespace, causal_token, output };
+    let client = connect_from_args(&state, &args.request_target).await?;
+    let runner =
+        SessionCommandRunner { client, namespace: args.request_target.namespace, causal_token, output };
     let outcome = match args.command {
         SessionCommand::Create(args) => runner.create_session(*args).await,
         SessionCommand::Get(args) => runner.show_session(args).await,

@@ -31,7 +31,7 @@ pub(crate) async fn run(target: &ClusterLocation, args: WatchArgs, output: &Outp
 }
 
 async fn start_watch(target: &ClusterLocation, args: &WatchArgs) -> Result<Watch, CliError> {
-    let client = feed::connect_to_change_feed(target, &args.source.teller).await?;
+    let client = feed::connect_to_change_feed(target, &args.source.feed_connection).await?;
     let mut request = client.watch(args.source.namespace.name());
     if let Some(principal) = &args.principal {
         request = request.principal(principal);

@@ -89,7 +89,7 @@ pub async fn serve(
     serve_with_admission(listener, tls, routes, limits, env, Arc::new(AdmitAll), shutdown).await
 }
 
-/// Serves `routes` like [`serve`], but applies the `admission` policy, which rejects removed nodes and
+/// Serves `routes` like [`serve`], but applies `admission_policy`, which rejects removed nodes and
 /// unauthorized clients.
 ///
 /// # Errors

@@ -33,15 +33,11 @@ impl RequestHandler {
         // Treat an unreadable record as missing, so that the event is still delivered.
         let current_session_state =
             self.coordinator.engine.read(key).await.ok().flatten().map(|record| record.state);
-        let mut principal = current_session_state
-            .as_ref()
-            .and_then(|current_session_state| self.read_principal(current_session_state));
+        let mut principal = current_session_state.as_ref().and_then(|state| self.read_principal(state));
         let mut last_live_session_state = None;
         if principal.is_none() {
             last_live_session_state = self.coordinator.engine.final_state(&key);
-            principal = last_live_session_state
-                .as_ref()
-                .and_then(|current_session_state| self.read_principal(current_session_state));
+            principal = last_live_session_state.as_ref().and_then(|state| self.read_principal(state));
         }
         SessionDataForEvent { current_session_state, last_live_session_state, principal }
     }

@@ -20,7 +20,7 @@ pub struct Hlc {
 }
 
 impl Hlc {
-    /// Creates a clock whose timestamps are all greater than `last`, such as a high-water mark saved before a
+    /// Creates a clock whose timestamps are all greater than `last_timestamp`, such as a high-water mark saved before a
     /// restart.
     #[must_use]
     pub fn starting_after(last_timestamp: u64) -> Self {

@@ -81,7 +81,7 @@ struct JsonWebKeySet {
 }
 
 impl TokenIssuer {
-    /// Creates the token issuer of a cluster. `secrets` lists each secret with its name, starting with the
+    /// Creates the token issuer of a cluster. `named_secrets` lists each secret with its name, starting with the
     /// one to sign with.
     #[must_use]
     pub fn new(

@@ -73,11 +73,7 @@ impl<'r> Transaction<'r> {
             keys.into_iter().map(open).collect::<CommandResult<_>>()?;
         let key_index_by_name = match keys.len() {
             1 => BTreeMap::new(),
-            _ => keys
-                .iter()
-                .enumerate()
-                .map(|(key_index_by_name, key)| (key.name, key_index_by_name))
-                .collect(),
+            _ => keys.iter().enumerate().map(|(index, key)| (key.name, index)).collect(),
         };
         Ok(Self {
             request_context,

@@ -41,6 +41,6 @@ fn cluster_flags_are_shown_where_they_apply_and_accepted_everywhere() {
         ["sojourn --data there link list", "sojourn link list --data there", "sojourn demo --data there"]
     {
         let cli = Cli::from_arg_matches(&build_cli_parser().get_matches_from(line.split(' '))).unwrap();
-        assert_eq!(cli.access.data.unwrap().to_str(), Some("there"), "{line}");
+        assert_eq!(cli.cluster_selection.data.unwrap().to_str(), Some("there"), "{line}");
     }
 }

@@ -40,7 +40,7 @@ fn up_parses_region_and_wan_options() {
 fn accepts_global_flags_after_subcommand() {
     let cli = Cli::try_parse_from(["sojourn", "status", "--output", "json", "--data", "/x"]).unwrap();
     assert_eq!(cli.output, Format::Json);
-    assert_eq!(cli.access.data_dir(), std::path::PathBuf::from("/x"));
+    assert_eq!(cli.cluster_selection.data_dir(), std::path::PathBuf::from("/x"));
 }
 
 #[test]
@@ -79,7 +79,10 @@ fn session_commands_accept_id_with_leading_hyphen() {
         let Command::Session(session) = Cli::try_parse_from(line).unwrap().command else {
             panic!("{rest:?}")
         };
-        assert_eq!(session.reach.namespace, "shop", "{rest:?}: options after the ID must still be parsed");
+        assert_eq!(
+            session.request_target.namespace, "shop",
+            "{rest:?}: options after the ID must still be parsed"
+        );
         match session.command {
             SessionCommand::Create(_) => panic!("expected a subcommand that takes an ID"),
             SessionCommand::Get(args) => args.target.id,

@@ -67,14 +67,14 @@ impl CommitRingBuffer {
         if !self.has_readers.load(Ordering::Acquire) {
             return;
         }
-        let build_entry = Arc::new(build_entry());
-        let bytes = build_entry.memory_bytes();
-        let is_urgent = build_entry.ack;
+        let entry = Arc::new(build_entry());
+        let bytes = entry.memory_bytes();
+        let is_urgent = entry.ack;
         let mut ring = self.state.lock();
         // A reader waits only after it has consumed every entry, so other readers need no wakeup.
         let has_waiting_reader = ring.reader_positions.values().any(|next| *next == ring.end_position());
         ring.buffered_bytes += bytes;
-        ring.entries.push_back((build_entry, bytes));
+        ring.entries.push_back((entry, bytes));
         ring.drop_oldest_while(|ring| ring.buffered_bytes > self.buffered_bytes_max);
         drop(ring);
         if has_waiting_reader {

@@ -171,7 +171,7 @@ impl EngineShared {
                 let first = after.get(&origin).saturating_add(1);
                 match state.log_index.first_entry_run_from_seq(&origin, first) {
                     Some(run) if run.first_seq == first => {
-                        drop(next.next_unread_entries_by_origin.insert(origin, run))
+                        next.next_unread_entries_by_origin.insert(origin, run);
                     }
                     Some(run) => next.result_without_entries.lost.push((origin, run.first_seq - 1)),
                     None => {}
