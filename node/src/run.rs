@@ -278,7 +278,7 @@ impl BoundRedisListener {
             client_buffers,
         };
         let server = RedisServer::new(parts).serve(self.listener, node.stream_shutdown.stopping.clone());
-        env.spawn.spawn("redis.accept", Box::pin(server));
+        env.spawn.spawn("redis.accept", server);
     }
 }
 

@@ -23,6 +23,7 @@ mod workload;
 
 use std::path::Path;
 
+use futures::future::LocalBoxFuture;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 use sojourn_toolkit::progress::ProgressSpinner;
@@ -45,7 +46,21 @@ const DEFAULT_TWO_REGIONS: [&str; 2] = ["eu", "us"];
 
 /// Runs the selected benchmarks, or stops early on Ctrl-C. If `data_dir` is set, measures the local cluster
 /// in that directory instead of a temporary cluster.
-pub async fn run(data_dir: Option<&Path>, args: BenchArgs, output: &Output) -> Result<(), CliError> {
+///
+/// The future is boxed so that the load generator is compiled in this crate, with full optimization.
+pub fn run<'a>(
+    data_dir: Option<&'a Path>,
+    args: BenchArgs,
+    output: &'a Output,
+) -> LocalBoxFuture<'a, Result<(), CliError>> {
+    Box::pin(run_until_interrupted(data_dir, args, output))
+}
+
+async fn run_until_interrupted(
+    data_dir: Option<&Path>,
+    args: BenchArgs,
+    output: &Output,
+) -> Result<(), CliError> {
     args.request_mix().map_err(CliError::Usage)?;
     if args.callers > args.sessions.max(1) * 1_000 {
         return Err(CliError::Usage("--callers must not exceed 1,000 times --sessions".into()));

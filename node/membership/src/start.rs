@@ -5,6 +5,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use openraft::SnapshotPolicy;
 use openraft::error::{InitializeError, RaftError};
 use sojourn_base::env::{Environment, Rng};
@@ -35,7 +36,22 @@ use super::{
 /// The replica ID of the node that bootstraps the cluster.
 pub(super) const BOOTSTRAP_REPLICA_ID: ReplicaId = ReplicaId(1);
 
-pub(super) async fn start_membership_service(
+/// Bootstraps, joins or resumes the cluster's Raft group on this node.
+///
+/// The future is boxed so that the Raft code is compiled once, in this crate. The body of an `async fn` is
+/// compiled in each crate that awaits it.
+pub(super) fn start_membership_service(
+    local_node: LocalNode,
+    config: MembershipConfig,
+    store: Arc<dyn Store>,
+    env: Environment,
+    grpc_channels: Arc<dyn PeerChannels>,
+    startup_service: &StartupService,
+) -> BoxFuture<'_, Result<MembershipHandle, MembershipError>> {
+    Box::pin(bootstrap_join_or_resume(local_node, config, store, env, grpc_channels, startup_service))
+}
+
+async fn bootstrap_join_or_resume(
     local_node: LocalNode,
     config: MembershipConfig,
     store: Arc<dyn Store>,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use sojourn_base::env::Environment;
 use sojourn_base::security::PasswordStore;
 use sojourn_base::transport::ClientBufferBudget;
@@ -91,7 +92,13 @@ impl RedisServer {
     }
 
     /// Starts the background tasks, and accepts connections until `stopping` is canceled.
-    pub async fn serve(self, mut listener: RedisListener, stopping: CancellationToken) {
+    ///
+    /// The future is boxed so that the caller's crate does not compile the request path again.
+    pub fn serve(self, listener: RedisListener, stopping: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(self.spawn_tasks_and_accept(listener, stopping))
+    }
+
+    async fn spawn_tasks_and_accept(self, mut listener: RedisListener, stopping: CancellationToken) {
         let receive =
             stopping.clone().run_until_cancelled_owned(receive_pubsub_broadcasts(self.server_state.clone()));
         self.env.spawn.spawn("redis.broadcasts", Box::pin(async { receive.await.unwrap_or_default() }));

@@ -10,6 +10,7 @@ mod tests;
 use std::net::Ipv4Addr;
 use std::process::Stdio;
 
+use futures::future::LocalBoxFuture;
 use sojourn_toolkit::cluster::ClusterState;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
@@ -24,7 +25,13 @@ use crate::args::EchoArgs;
 
 /// Runs the echo server in this process until stdin is closed. Prints the listening address to stdout, where
 /// the parent benchmark process reads it.
-pub async fn run(args: EchoArgs, output: &Output) -> Result<(), CliError> {
+///
+/// The future is boxed so that the server is compiled in this crate, with the same optimization as a node.
+pub fn run(args: EchoArgs, output: &Output) -> LocalBoxFuture<'_, Result<(), CliError>> {
+    Box::pin(serve_until_parent_exits(args, output))
+}
+
+async fn serve_until_parent_exits(args: EchoArgs, output: &Output) -> Result<(), CliError> {
     let tls = tls::server_config(&args.ca, &args.cert, &args.key)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
         .await
