@@ -1,5 +1,6 @@
 //! The revocations that a token verifier has learned from the change feed.
 
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 
 use super::{Claims, TokenRefused};
@@ -13,9 +14,7 @@ const REVOCATION_RETENTION_MS: u64 = 2 * 3_600_000;
 pub(super) struct RevocationList {
     /// The time at which each session was revoked, keyed by the session's `sid` claim.
     revoked_at_ms_by_sid: HashMap<String, u64>,
-    /// The logouts that revoked all of a principal's sessions, by principal. Each value is the time of the
-    /// logout, and the `sid` claim of the session that it exempted, if any.
-    global_logouts_by_principal: HashMap<String, (u64, Option<String>)>,
+    global_logouts_by_principal: HashMap<String, GlobalLogouts>,
     namespace_logout_at_ms: Option<u64>,
     /// The time from which this list is known to contain every revocation, in milliseconds since the Unix
     /// epoch. It starts as the time of the change feed subscription, and moves forward whenever the feed
@@ -24,6 +23,41 @@ pub(super) struct RevocationList {
     /// The sessions that a node has confirmed as live, identified by their `sid` claim. The set is cleared
     /// whenever the change feed misses events.
     confirmed_live_sids: HashSet<String>,
+}
+
+/// A logout of all sessions of a principal.
+struct GlobalLogout {
+    at_ms: u64,
+    /// The `sid` claim of the session that stays logged in, if any.
+    exempt_sid: Option<String>,
+}
+
+/// The combined effect of a principal's global logouts, which the change feed may deliver in any order.
+struct GlobalLogouts {
+    latest: GlobalLogout,
+    /// The time of the latest logout that applies to the session that `latest` exempts.
+    exempt_session_logout_at_ms: Option<u64>,
+}
+
+impl GlobalLogouts {
+    fn add(&mut self, mut logout: GlobalLogout) {
+        if logout.at_ms > self.latest.at_ms {
+            std::mem::swap(&mut self.latest, &mut logout);
+        }
+        // `logout` is now the earlier of the two. It matters only if it applies to the exempt session.
+        if logout.exempt_sid != self.latest.exempt_sid {
+            self.exempt_session_logout_at_ms = self.exempt_session_logout_at_ms.max(Some(logout.at_ms));
+        }
+    }
+
+    /// Returns the time of the latest logout that does not exempt the session `sid`.
+    fn latest_logout_at_ms(&self, sid: &str) -> Option<u64> {
+        if self.latest.exempt_sid.as_deref() == Some(sid) {
+            self.exempt_session_logout_at_ms
+        } else {
+            Some(self.latest.at_ms)
+        }
+    }
 }
 
 /// Formats `key`, the hash that identifies a session in the change feed, as the hexadecimal string that a
@@ -44,10 +78,18 @@ impl RevocationList {
                 self.revoked_at_ms_by_sid.insert(format_sid_claim(event.key), at_ms);
             }
             (WatchKind::LoggedOut { kept }, Some(principal)) => {
-                self.global_logouts_by_principal
-                    .insert(principal.clone(), (at_ms, kept.map(format_sid_claim)));
+                let logout = GlobalLogout { at_ms, exempt_sid: kept.map(format_sid_claim) };
+                match self.global_logouts_by_principal.entry(principal.clone()) {
+                    Entry::Occupied(logouts) => logouts.into_mut().add(logout),
+                    Entry::Vacant(slot) => {
+                        slot.insert(GlobalLogouts { latest: logout, exempt_session_logout_at_ms: None });
+                    }
+                }
             }
-            (WatchKind::LoggedOut { .. }, None) => self.namespace_logout_at_ms = Some(at_ms),
+            (WatchKind::LoggedOut { .. }, None) => {
+                // After a network partition heals, an older logout can arrive after a newer one.
+                self.namespace_logout_at_ms = self.namespace_logout_at_ms.max(Some(at_ms));
+            }
             (WatchKind::Missed { .. }, _) => {
                 // Always advance the time, so that `mark_session_live` discards any response that was
                 // requested before this gap.
@@ -88,7 +130,7 @@ impl RevocationList {
             self.confirmed_live_sids = HashSet::new();
         }
         self.revoked_at_ms_by_sid.retain(|_, at_ms| is_recent(*at_ms));
-        self.global_logouts_by_principal.retain(|_, (at_ms, _)| is_recent(*at_ms));
+        self.global_logouts_by_principal.retain(|_, logouts| is_recent(logouts.latest.at_ms));
     }
 
     /// Returns true if the token's session was revoked, either directly or by a logout of its user or its
@@ -105,9 +147,7 @@ impl RevocationList {
         };
         let logged_out = self.global_logouts_by_principal.get(&claims.sub);
         self.revoked_at_ms_by_sid.contains_key(&claims.sid)
-            || logged_out.is_some_and(|(at_ms, exempt_sid)| {
-                exempt_sid.as_ref() != Some(&claims.sid) && is_before(*at_ms)
-            })
+            || logged_out.and_then(|logouts| logouts.latest_logout_at_ms(&claims.sid)).is_some_and(is_before)
             || self.namespace_logout_at_ms.is_some_and(is_before)
     }
 }
@@ -130,14 +170,44 @@ mod tests {
         }
     }
 
+    fn logout_event(principal: Option<&str>, at_s: u64, exempt_session: Option<u8>) -> WatchEvent {
+        WatchEvent {
+            partition: 0,
+            key: [0; 16],
+            namespace: "shop".into(),
+            principal: principal.map(String::from),
+            principal_unknown: false,
+            at_ms: Some(at_s * 1_000),
+            replica_id: 1,
+            region: None,
+            kind: WatchKind::LoggedOut { kept: exempt_session.map(|session| [session; 16]) },
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn every_logout_applies_whatever_the_order_of_arrival(
+            logouts in proptest::collection::vec((proptest::bool::weighted(0.2), 1..8_u64, proptest::option::of(0..3_u8)), 1..6),
+        ) {
+            let mut revocations = RevocationList::default();
+            for &(is_namespace, at_s, exempt) in &logouts {
+                revocations.apply_feed_event(&logout_event((!is_namespace).then_some("ada"), at_s, exempt), 0);
+            }
+            for (session, login_s) in (0..3).flat_map(|session| (1..9).map(move |login_s| (session, login_s))) {
+                let expected = logouts
+                    .iter()
+                    .any(|&(is_namespace, at_s, exempt)| login_s <= at_s && (is_namespace || exempt != Some(session)));
+                proptest::prop_assert_eq!(revocations.is_revoked(&sample_claims("ada", session, 9, login_s)), expected);
+            }
+        }
+    }
+
     #[test]
     fn logout_revokes_earlier_tokens_except_for_exempt_session() {
         let mut revocations = RevocationList::default();
         assert!(!revocations.is_revoked(&sample_claims("ada", 1, 100, 0)));
         revocations.revoked_at_ms_by_sid.insert(format_sid_claim([9; 16]), 50_000);
-        revocations
-            .global_logouts_by_principal
-            .insert("ada".into(), (100_000, Some(format_sid_claim([2; 16]))));
+        revocations.apply_feed_event(&logout_event(Some("ada"), 100, Some(2)), 0);
         for (claims, expected) in [
             (sample_claims("ada", 1, 100, 0), true),
             (sample_claims("ada", 1, 101, 0), false),
