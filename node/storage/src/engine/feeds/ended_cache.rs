@@ -25,7 +25,7 @@ pub(in crate::engine) struct EndedSessionCache {
 struct EndedSessionCacheState {
     sessions_by_key: BTreeMap<Key, EndedSession>,
     /// The inserted keys with their serial numbers, oldest first. A key that was inserted several times
-    /// appears once per insertion.
+    /// may appear more than once.
     insertion_order: VecDeque<(Key, u64)>,
     last_insertion_serial: u64,
     cached_bytes: usize,
@@ -91,6 +91,7 @@ impl EndedSessionCache {
             entries.cached_bytes -= replaced.final_state.len() + ENTRY_OVERHEAD_BYTES;
         }
         while entries.cached_bytes > self.cached_bytes_max && entries.evict_oldest() {}
+        entries.compact_insertion_order();
     }
 
     pub(in crate::engine) fn remove_partition(&self, partition: Partition, partition_count: u32) {
@@ -124,6 +125,16 @@ impl EndedSessionCache {
 }
 
 impl EndedSessionCacheState {
+    /// Drops the queue entries of replaced and removed states once they outnumber the cached states. Eviction
+    /// alone would not drop them, because they do not count toward the size limit.
+    fn compact_insertion_order(&mut self) {
+        if self.insertion_order.len() > 2 * self.sessions_by_key.len() {
+            self.insertion_order.retain(|(key, serial)| {
+                self.sessions_by_key.get(key).is_some_and(|ended| ended.insertion_serial == *serial)
+            });
+        }
+    }
+
     /// Evicts the state that was cached first. Returns `false` if there is nothing left to evict.
     fn evict_oldest(&mut self) -> bool {
         let Some((key, serial)) = self.insertion_order.pop_front() else { return false };
@@ -180,7 +191,7 @@ mod tests {
             cache.insert(Key([1; 16]), Bytes::from_static(&[7; 10]), None);
         }
         assert_eq!(cache.entries.lock().cached_bytes, ENTRY_OVERHEAD_BYTES + 10);
-        assert!(cache.entries.lock().insertion_order.len() <= 100);
+        assert!(cache.entries.lock().insertion_order.len() <= 2);
         cache.insert(Key([2; 16]), Bytes::from_static(&[7; 10]), None);
         assert!(cache.get(&Key([1; 16])).is_some());
     }
