@@ -1,6 +1,6 @@
 //! Deterministic simulation of the production node and client library.
 //!
-//! A [`preview_changes`] describes the cluster, the workload and the faults. [`run`] executes a plan at one of two
+//! A [`plan::Plan`] describes the cluster, the workload and the faults. [`run()`] executes a plan at one of two
 //! levels: the core level simulates only the core logic, and the full level simulates whole nodes and
 //! clients. At both levels, the [`record`] of events is checked against the same invariants and the same
 //! model of correct behavior (the oracle).
