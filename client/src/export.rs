@@ -40,8 +40,9 @@ pub struct Export {
 }
 
 impl Client {
-    /// Exports a namespace's live sessions, policy and principals in the form that [`Self::import`] accepts.
-    /// The export is not a point-in-time snapshot: concurrent writes may or may not be included.
+    /// Exports a namespace's live sessions, its policy and its per-user (principal) records, in the form that
+    /// [`Self::import`] accepts. The export is not a point-in-time snapshot: concurrent writes may or may not
+    /// be included.
     #[must_use]
     pub fn export(&self, namespace: &str) -> Export {
         Export {
@@ -237,7 +238,7 @@ impl Export {
     }
 }
 
-/// Lets the retry loop drive an export: each attempt tries to receive the next chunk.
+/// Makes receiving the export's next chunk a request that can be retried.
 impl RetryableRequest for Export {
     type Reply = pb::ExportChunk;
 

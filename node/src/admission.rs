@@ -9,8 +9,8 @@ use sojourn_base::transport::{AdmissionPolicy, BufferAccount, ClientBufferBudget
 use sojourn_membership::MembershipWatch;
 use sojourn_service::access::AccessControl;
 
-/// How many bytes each gRPC connection may buffer on its own. Anything beyond this counts against a buffer
-/// limit that all clients share. It is enough for the streams that the client library normally opens.
+/// The buffer memory that each gRPC connection may always use, in bytes. This amount covers the streams that
+/// the client library normally opens. Any excess counts against a limit that all clients share.
 const BASE_BUFFER_BYTES_PER_CONNECTION: usize = 1 << 20;
 
 /// Decides who may use the gRPC port. Other nodes are checked against the cluster membership, and clients

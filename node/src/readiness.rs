@@ -48,8 +48,8 @@ pub(crate) fn spawn_readiness_task(
     env.spawn.spawn("run.readiness", Box::pin(task));
 }
 
-/// Spawns the task that keeps the replication layer informed of whether this node is ready and has a writable
-/// disk. Replication needs this because only such a node may be chosen to commit a partition's Redis writes.
+/// Spawns a task that reports this node's health to the replication layer. Healthy means ready, with a
+/// writable disk. Only a healthy node may be chosen to commit Redis writes.
 pub(crate) fn start_sending_health_to_replication(
     readiness: &Readiness,
     engine: Arc<Engine>,

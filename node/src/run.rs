@@ -37,8 +37,8 @@ pub use crate::run_error::RunError;
 /// How long to wait during shutdown for idle connections to close.
 const IDLE_CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The state that a node shares with the process that runs it, such as its readiness, metrics and web
-/// console.
+/// The handles that a running node shares with the code that started it, such as `sojournd`'s HTTP server and
+/// signal handlers. They include the node's readiness, metrics and web console.
 #[derive(Clone, Default)]
 pub struct ProcessContext {
     /// Whether the node is ready to serve traffic. The health probes report this value.
@@ -282,7 +282,6 @@ impl BoundRedisListener {
     }
 }
 
-/// The components of a running node.
 struct RunningNode {
     peer_channels: Arc<dyn PeerChannels>,
     engine: Arc<Engine>,

@@ -35,7 +35,7 @@ pub enum RunError {
     Grants {
         /// The path of the grants file.
         file: String,
-        /// The problem with the grants file.
+        /// Why the file with the clients' permissions could not be loaded.
         error: GrantsError,
     },
     /// The audit log cannot be opened.

@@ -34,8 +34,8 @@ impl RunFailure {
     }
 }
 
-/// Converts the error of an unfinished run, such as a panic, into a run failure. Node numbers in the message
-/// are not replaced with node names, because they differ from the node IDs in the simulation plan.
+/// Converts the error that aborted a simulation, such as a panic, into a failure report. The message keeps
+/// its raw node numbers: they are not the simulation plan's node IDs, so they cannot be mapped to node names.
 impl From<&RunError> for RunFailure {
     fn from(error: &RunError) -> Self {
         Self { invariant_id: "panic".to_owned(), description: to_single_line(&error.to_string()) }

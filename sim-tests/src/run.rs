@@ -17,8 +17,8 @@ thread_local! {
     static CURRENT_RUN_DESCRIPTION: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Returns the seed, scenario and level of the simulation that this thread is running, as text. Returns
-/// `None` outside a simulation thread.
+/// Describes the simulation that this thread is running: its seed, its scenario, and whether it simulates
+/// whole nodes or only their core logic. Returns `None` outside a simulation thread.
 #[must_use]
 pub fn current_run_description() -> Option<String> {
     CURRENT_RUN_DESCRIPTION.with_borrow(Clone::clone)

@@ -210,9 +210,10 @@ async fn open_or_start_cluster(
     BenchCluster::start_temporary(args, args.regions.clone().unwrap_or_else(default_regions)).await
 }
 
-/// Returns a cluster for the cross-region benchmarks. That is the cluster in `data_dir`, if it is set and no
-/// throughput or memory benchmark is selected. Otherwise it is a new temporary cluster with at least two
-/// regions.
+/// Returns a cluster for the cross-region benchmarks.
+///
+/// Starts a temporary cluster with at least two regions if `data_dir` is `None`, or if a throughput or memory
+/// benchmark is also selected. Otherwise, uses the cluster in `data_dir`.
 async fn start_multi_region_cluster(
     data_dir: Option<&Path>,
     args: &BenchArgs,

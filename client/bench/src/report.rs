@@ -14,8 +14,8 @@ pub(crate) struct BenchReport {
     /// The throughput and latency of each workload.
     #[serde(rename = "loads")]
     pub(crate) workload_results: Vec<WorkloadResult>,
-    /// The measured values other than workload throughput and latency, such as memory usage or the ratio
-    /// between two workloads' results.
+    /// Additional benchmark results, such as memory usage. Each workload's throughput and latency are stored
+    /// separately.
     #[serde(rename = "figures")]
     pub(crate) metrics: Vec<Metric>,
     /// Messages for the user, such as why a benchmark was skipped.
@@ -113,8 +113,8 @@ impl WorkloadResult {
 }
 
 impl BenchReport {
-    /// Adds a metric to the report. `target` is the goal that the value should meet, such as `≤ 2.5`. `unit`
-    /// and `target` may be empty.
+    /// Adds a metric to the report. `goal_text` is the goal that the value should meet, such as `≤ 2.5`.
+    /// `unit` and `goal_text` may be empty.
     pub(crate) fn add_metric(&mut self, name: &str, value: f64, unit: &str, goal_text: &str) {
         let name = name.to_owned();
         let unit = unit.to_owned();

@@ -111,8 +111,8 @@ impl CacheEntries {
         sessions.iter().for_each(|feed_key| self.remove_by_change_feed_key(feed_key));
     }
 
-    /// Removes a session's cache entry, if there is one. `session` is the same for all IDs that rotations
-    /// have given the session.
+    /// Removes a session's cache entry, if there is one. The cache key, `session`, does not change when the
+    /// session ID is rotated.
     pub(super) fn remove(&mut self, session: &SessionHash) {
         if let Some((sequence, bytes, entry)) = self.entries_by_session.remove(session) {
             self.sessions_by_insertion_order.remove(&sequence);

@@ -28,9 +28,9 @@ impl InvalidationLog {
         self.total_invalidations += 1;
     }
 
-    /// Returns true if the session `key` may have been invalidated since `earlier_total` was read from
-    /// `total_invalidations`. The result is also true if the log is too short to tell, because it has dropped
-    /// some of the newer entries.
+    /// Returns true if the session `key` may have been invalidated since the counter `total_invalidations`
+    /// had the value `earlier_total`. If more invalidations have happened since then than the log can store,
+    /// assumes that it was.
     pub(super) fn may_have_been_invalidated_since(
         &self,
         earlier_total: u64,

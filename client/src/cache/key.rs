@@ -29,8 +29,8 @@ impl CacheKey {
         }
     }
 
-    /// Returns the index of the counter that the read cache increments when this session is written. The
-    /// cache uses the counter to detect a write that overlaps a read.
+    /// Returns the index of this session's write counter in the read cache. Several sessions can share a
+    /// counter. If the counter changes during a read, a write may have overlapped that read.
     pub(super) fn write_counter_stripe_index(&self) -> usize {
         self.pre_rotation_session_id_hash[0].into()
     }

@@ -71,9 +71,9 @@ impl ReadCache {
         }
     }
 
-    /// Returns the cached read result for `key`, unless it has expired. If the causal token `token` is not
-    /// empty, the result is returned only if its own request or response carried the same token. Otherwise it
-    /// might be older than the token requires.
+    /// Returns the cached read result for `key`, unless it has expired. If a causal token is given, the
+    /// cached read's request or response must have carried the same token. This guarantees that the result is
+    /// as recent as the token requires.
     pub(crate) fn get(&self, key: &CacheKey, token: &[u8]) -> Option<Read> {
         self.state.lock().entries.get(key, token, runtime::now())
     }

@@ -83,8 +83,8 @@ macro_rules! read_settings {
                 self
             }
 
-            /// Makes the result include the responding node's replication lag for revocations from each
-            /// region. The lag bounds the age of any logout that the node may not have received yet.
+            /// Asks the node to report how far it may be behind on each region's logouts. For example, a lag
+            /// of 2 seconds means that the node may be missing the logouts of the last 2 seconds.
             pub fn report_revocations_staleness(mut self) -> Self {
                 self.options().report_revocations_staleness = true;
                 self

@@ -12,8 +12,8 @@ use crate::error::Error;
 /// A request that replaces a namespace's policy (its timeouts, limits and default consistency levels).
 /// Created by [`Client::set_policy`].
 ///
-/// Set the consistency level for this write on the request itself. The levels inside the policy apply only to
-/// later session requests.
+/// The policy's consistency levels apply only to later session requests. To choose the consistency level of
+/// the policy update itself, set it on this request.
 #[must_use = "a request does nothing until it is awaited"]
 pub struct SetPolicyCall<'c> {
     client: &'c Client,

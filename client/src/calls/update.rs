@@ -41,10 +41,11 @@ impl<'c> UpdateCall<'c> {
         self
     }
 
-    /// Changes the session's idle timeout, in milliseconds, and touches the session. The new timeout can be
+    /// Changes the session's idle timeout, in milliseconds, and restarts that timeout. The new timeout can be
     /// longer or shorter than before. It is clamped to the range that the namespace's policy allows, and
-    /// [`Self::return_session`] shows the result. The absolute deadline never moves. Nodes that run the first
-    /// release only touch the session.
+    /// [`Self::return_session`] shows the result. The absolute deadline never moves.
+    ///
+    /// A node that runs Sojourn's first release ignores the new value, and restarts the existing timeout.
     ///
     /// ```no_run
     /// # use sojourn_client::{Changes, Client, Error, SessionId};

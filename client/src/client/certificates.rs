@@ -21,9 +21,9 @@ impl Client {
         self.inner.dialer.reload_credentials(tls)
     }
 
-    /// Checks these files every ten seconds and reloads them when they change, until the client is dropped.
-    /// If the files are invalid or do not match, the client logs a warning and keeps the previous
-    /// certificates.
+    /// Reloads the client's TLS certificates and key when the files `ca`, `cert` or `key` change. The files
+    /// are checked every ten seconds until the client is dropped. If they are invalid or do not match, the
+    /// client logs a warning and keeps the previous certificates.
     ///
     /// ```no_run
     /// # async fn connect(config: sojourn_client::ClientConfig) -> Result<(), sojourn_client::Error> {

@@ -107,7 +107,8 @@ struct LayoutWatcher {
     /// them until it has tried every node. Otherwise it would keep retrying the nodes in its own region, even
     /// if they were permanently gone.
     tried_node_indexes: Vec<usize>,
-    /// The number of failed attempts since the last layout was received.
+    /// How many attempts to watch the cluster's partition assignment have failed since the last update
+    /// arrived.
     consecutive_failures: u32,
     /// True if every node in the current layout has been tried, and none has sent a layout.
     all_nodes_unreachable: bool,

@@ -11,8 +11,8 @@ use super::ClientInner;
 use super::node::NodeConnectionPool;
 use crate::routing::{RouteTarget, RoutingTable};
 
-/// The prefix of every record key in the global partition, which stores policies and principals. No session
-/// key starts with this prefix.
+/// The key prefix of the records that store namespace policies and principals (users). Every node stores
+/// these records. No session key starts with this prefix.
 const GLOBAL_PARTITION_KEY_PREFIX: [u8; 2] = [0xff; 2];
 
 impl ClientInner {
@@ -61,8 +61,10 @@ impl ClientInner {
         Some((node_label(node), client))
     }
 
-    /// Returns the number of partitions that store sessions. The result is also the ID of the global
-    /// partition (for policies and principals), which is numbered directly after the session partitions.
+    /// Returns the number of partitions that store sessions.
+    ///
+    /// Partition IDs start at 0, so this number is also the ID of the one extra partition, which stores
+    /// policies and principals.
     pub(crate) fn session_partition_count(&self) -> u32 {
         self.routes().table.partition_count()
     }

@@ -69,7 +69,7 @@ pub enum Error {
     #[error("consistency level not reached: {0}")]
     ConsistencyNotReached(Box<Details>),
     /// The replica may be missing logouts from other regions, because its replication lag may exceed the
-    /// limit that the read set. The metadata has the keys `staleness_ms`, `staleness_ms_max` and `regions`.
+    /// request's limit. The error's metadata has the keys `staleness_ms`, `staleness_ms_max` and `regions`.
     #[error("revocations too stale: {0}")]
     RevocationsTooStale(Box<Details>),
     /// The read required a recent login at a minimum assurance level, and the session does not have one. The
@@ -99,7 +99,7 @@ pub enum Error {
     Server(Box<Details>),
 }
 
-/// The details of an error, as reported by a node.
+/// What a node reported about a failed request: a message, an error code and a retry hint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Details {
     /// A human-readable description of the error.

@@ -9,7 +9,8 @@ use crate::model::{CausalToken, SessionId};
 /// rolled back and will keep replicating, but it may not be visible everywhere yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partial {
-    /// The regions in which enough replicas confirmed the write.
+    /// The regions that met the consistency level: enough of their replicas applied the write and confirmed
+    /// it.
     pub applied: Vec<String>,
     /// The regions in which too few replicas have confirmed the write so far.
     pub pending: Vec<String>,

@@ -13,7 +13,8 @@ use super::CausalToken;
 pub struct Receipt {
     /// The revocation's status in each region that stores the session, by region name.
     pub regions: BTreeMap<String, RegionReceipt>,
-    /// A token that identifies the revocation. Use it to request an up-to-date receipt.
+    /// A token that identifies the revocation. Use it to check again which regions have applied the
+    /// revocation.
     pub token: CausalToken,
 }
 

@@ -113,7 +113,7 @@ impl fmt::Debug for Session {
     }
 }
 
-/// The result of creating a session.
+/// A newly created session, with its secret ID and a token for read-your-writes.
 #[derive(Clone, Debug)]
 pub struct Created {
     /// The new session's ID. Store it, because nodes keep only its hash and cannot return it later.
@@ -139,8 +139,8 @@ pub struct Read {
     /// True if the read used an old session ID that a rotation has replaced. That ID is accepted only until
     /// its grace period ends. The new ID was returned to the caller that requested the rotation.
     pub id_replaced: bool,
-    /// The responding replica's replication lag for revocations, in milliseconds, by the name of the source
-    /// region. The replica may be missing logouts that are newer than this. Each value is an upper bound, and
+    /// For each region, how far the responding replica may be behind on that region's logouts, in
+    /// milliseconds. A value of 2,000 means that it may be missing the logouts of the last 2 seconds, and
     /// `None` means unknown. The map is empty unless the read requested it.
     pub revocations_staleness_ms: BTreeMap<String, Option<u64>>,
 }
@@ -150,7 +150,7 @@ pub struct Read {
 pub struct Rotated {
     /// The session's new ID. Store it, because no later read returns it.
     pub id: SessionId,
-    /// The session after the rotation. `None` unless the request used `return_session`.
+    /// The session's state after its ID was rotated. `None` unless the request used `return_session`.
     pub session: Option<Session>,
     /// A causal token. A later request that passes it, in any region, sees at least this rotation. Without
     /// the token, a region that has not yet received the rotation still accepts the old ID.
@@ -160,7 +160,7 @@ pub struct Rotated {
     pub replica_id: u32,
 }
 
-/// The result of updating a session.
+/// The response to a successful session update.
 #[derive(Clone, Debug)]
 pub struct Updated {
     /// The session after the update. `None` unless the request used `return_session`.
@@ -183,7 +183,8 @@ pub struct Touched {
     pub replica_id: u32,
 }
 
-/// The result of revoking a session.
+/// The response to a successful revocation (logout). It says when the session was revoked, and which regions
+/// have applied the revocation.
 #[derive(Clone, Debug)]
 pub struct Revoked {
     /// When the session was revoked, in milliseconds since the Unix epoch. If it was revoked more than once,

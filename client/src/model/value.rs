@@ -8,7 +8,7 @@ use sojourn_proto::session::v1;
 /// A typed attribute value. The `Debug` output shows only its kind and length.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Value {
-    /// Raw bytes, stored unchanged.
+    /// An opaque byte string, which the cluster stores without interpreting it.
     Data(Bytes),
     /// UTF-8 text.
     Text(String),

@@ -15,7 +15,7 @@ use super::stream::{Pipeline, StreamWriterAction};
 /// The stream of request batches that tonic polls and sends to the node.
 pub(crate) struct OutgoingBatches {
     pipeline: Arc<Pipeline>,
-    /// Signals that the node has accepted the stream. `None` once the signal has arrived.
+    /// Receives a signal when the node accepts the gRPC stream. Set to `None` after that.
     stream_accepted_rx: Option<oneshot::Receiver<()>>,
     /// True if the send queue was empty at the last poll. The next poll then yields once, so that more
     /// requests can join the batch.

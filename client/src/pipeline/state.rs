@@ -81,8 +81,8 @@ impl PipelineState {
             .is_some_and(|(required, incarnation)| required != incarnation)
     }
 
-    /// Cancels the queued retries of writes that were first sent before the node restarted. Returns their
-    /// response senders, so that the caller can report the failure.
+    /// Cancels each queued retry of a write whose server has restarted since the first attempt. Returns the
+    /// response channels of those writes, so that the caller can report the failure.
     pub(super) fn cancel_requests_for_restarted_node(&mut self) -> Vec<oneshot::Sender<PipelineResult>> {
         let stale = self
             .send_queue

@@ -49,11 +49,12 @@ impl Pipeline {
         })
     }
 
-    /// Sends a request and waits for its response until `deadline`. `timeout_ms` is the timeout that the node
-    /// applies. A request that times out or is dropped while still queued is never sent.
+    /// Sends a request and waits for its response until `deadline`. `timeout_ms` is the server-side timeout.
+    /// A request that times out or is dropped while still queued is never sent.
     ///
-    /// If `required_incarnation` is set, the request is not sent if the node has restarted since that
-    /// incarnation. A restarted node would not recognize a retried write, and would apply it again.
+    /// If `required_incarnation` is set, the request is sent only if the node still has that incarnation (a
+    /// number that increases at each restart). A restarted node would not recognize a retried write, and
+    /// would apply it again.
     pub(crate) async fn send_request(
         &self,
         call: Call,
@@ -164,8 +165,8 @@ impl Pipeline {
         }
     }
 
-    /// Returns the next action for the task that writes to the stream. If the send queue is empty, registers
-    /// `waker` to be woken by the next request.
+    /// Returns what the task that writes to the gRPC request stream must do next: send a batch, wait, or end
+    /// the stream. If no request is queued, registers `waker` to be woken by the next one.
     pub(super) fn next_writer_action(&self, waker: &Waker) -> StreamWriterAction {
         let mut state = self.state.lock();
         if state.close_error.is_some() {
@@ -222,7 +223,7 @@ impl Pipeline {
     }
 }
 
-/// A guard that cancels a request if its caller is dropped before the response arrives.
+/// A guard that cancels a request if the future that awaits its response is dropped.
 struct RequestCancelGuard<'p> {
     pipeline: &'p Pipeline,
     request_id: u64,

@@ -46,7 +46,8 @@ pub(crate) struct Backoff<'c> {
 }
 
 impl<'c> Backoff<'c> {
-    /// Creates a backoff that starts at the configured `backoff_base_ms` and grows up to `max_ms`.
+    /// Creates a retry backoff whose delay starts at the configured `backoff_base_ms`, and grows up to
+    /// `max_ms` milliseconds.
     pub(crate) fn new(config: &ClientConfig, max_ms: u32, environment: &'c Environment) -> Self {
         let base_delay_ms = config.backoff_base_ms;
         Self { base_delay_ms, delay_ms_max: max_ms.max(base_delay_ms), environment }

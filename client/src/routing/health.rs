@@ -20,8 +20,8 @@ impl NodeHealth {
     /// Returns a penalty that steers requests away from this node if it has failed recently. The penalty is 0
     /// if the node may be used, and otherwise its number of consecutive failures.
     ///
-    /// `can_retry_elsewhere` is true if the request can fail over to another node. Requests that cannot fail
-    /// over avoid a failed node for longer, so that safer requests test first whether it has recovered.
+    /// Requests that can fail over (`can_retry_elsewhere`) return to a failed node sooner than other
+    /// requests, because they can safely test whether it has recovered.
     pub(crate) fn routing_penalty(&self, can_retry_elsewhere: bool, now: impl FnOnce() -> Duration) -> u32 {
         let is_eligible =
             if can_retry_elsewhere { self.is_out_of_cooldown(now) } else { self.has_no_recent_failure(now) };
@@ -35,8 +35,8 @@ impl NodeHealth {
             || self.cooldown_until_ms.load(Ordering::Relaxed) <= duration_to_ms(now())
     }
 
-    /// Returns true if the node's last request succeeded, or if its last failure is long past. A failure is
-    /// long past once its cooldown has been over for `COOLDOWN_MAX_MS`.
+    /// Returns true if the last request to the node succeeded, or if the backoff after its last failure ended
+    /// at least `COOLDOWN_MAX_MS` ago.
     fn has_no_recent_failure(&self, now: impl FnOnce() -> Duration) -> bool {
         self.consecutive_failures.load(Ordering::Relaxed) == 0
             || self.cooldown_until_ms.load(Ordering::Relaxed).saturating_add(COOLDOWN_MAX_MS)

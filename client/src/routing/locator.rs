@@ -32,10 +32,11 @@ pub(crate) enum RouteTarget {
 }
 
 impl RouteTarget {
-    /// Returns the routing target for a session, computed the same way as on the nodes.
+    /// Returns the two-byte hash that determines which partition stores a session. Nodes compute the same
+    /// hash.
     ///
-    /// The key prefix is the first two bytes of a BLAKE3 hash in key derivation mode. The input is the
-    /// namespace, a zero byte and the session's original ID.
+    /// It is the start of a BLAKE3 hash in key derivation mode. The input is the namespace, a zero byte and
+    /// the ID that the session was created with.
     pub(crate) fn for_session(namespace: &str, session_id: &str) -> Self {
         let mut hasher = blake3::Hasher::new_from_context_key(&PARTITIONING_HASH_KEY);
         hasher

@@ -76,8 +76,8 @@ pub(super) struct VerifiedProof {
 }
 
 impl KeyProof<'_> {
-    /// Verifies the proof's signature, and checks that it matches this request, the current time and
-    /// `access_token`. Returns `None` if any check fails.
+    /// Verifies a `DPoP` proof of possession (RFC 9449). Checks its signature, and that it matches the HTTP
+    /// request, the current time and `access_token`. Returns `None` if any check fails.
     pub(super) fn verify(&self, access_token: Option<&str>, now_s: u64) -> Option<VerifiedProof> {
         let (signed, signature) = self.header.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;

@@ -32,10 +32,12 @@ struct GlobalLogout {
     exempt_sid: Option<String>,
 }
 
-/// The combined effect of a principal's global logouts, which the change feed may deliver in any order.
+/// Combines all of one user's "log out everywhere" events. The result does not depend on the order in which
+/// the change feed delivers them.
 struct GlobalLogouts {
     latest: GlobalLogout,
-    /// The time of the latest logout that applies to the session that `latest` exempts.
+    /// The `latest` logout may exempt one session, but an earlier logout may still have ended that session.
+    /// This is the time of the most recent such logout, in milliseconds since the Unix epoch.
     exempt_session_logout_at_ms: Option<u64>,
 }
 
@@ -100,19 +102,21 @@ impl RevocationList {
         }
     }
 
-    /// Records that a node has confirmed that the session `sid` is live.
+    /// Records a node's confirmation that the session `sid` is live. Ignores the confirmation if the change
+    /// feed has missed events since the node was asked, because one of them may be a revocation.
     ///
-    /// The last argument is the value of `all_revocations_known_since_ms` from before the node was asked. A
-    /// different value now means that the change feed has missed events, possibly a revocation. The
-    /// confirmation is then ignored.
+    /// To detect this, pass the value that `all_revocations_known_since_ms` had before the request as
+    /// `complete_since_ms`.
     pub(super) fn mark_session_live(&mut self, sid: String, complete_since_ms: u64) {
         if complete_since_ms == self.all_revocations_known_since_ms {
             self.confirmed_live_sids.insert(sid);
         }
     }
 
-    /// Returns an error if the token's session was revoked. Also returns an error if the token is older than
-    /// this list's complete history, unless a node has confirmed that its session is live.
+    /// Returns an error if the token's session was revoked, or if that cannot be ruled out.
+    ///
+    /// This list may lack revocations from before `all_revocations_known_since_ms`. A token issued before
+    /// then passes only if a node has confirmed that its session is live.
     pub(super) fn check_not_revoked(&self, claims: &Claims) -> Result<(), TokenRefused> {
         if self.is_revoked(claims) {
             return Err(TokenRefused::Ended);
@@ -136,9 +140,8 @@ impl RevocationList {
     /// Returns true if the token's session was revoked, either directly or by a logout of its user or its
     /// whole namespace.
     ///
-    /// A logout revokes a token if it happened after the token's login. The issue time is not enough, because
-    /// a region that has not yet received the logout can still issue tokens. A login in the same second as
-    /// the logout counts as revoked.
+    /// Such a logout applies if the user logged in before it, or within the same second. The token's issue
+    /// time is not enough to decide, because a region keeps issuing tokens until the logout reaches it.
     fn is_revoked(&self, claims: &Claims) -> bool {
         let is_before = |at_ms: u64| {
             let is_login_known = claims.auth_time > 0;

@@ -74,8 +74,9 @@ impl<B, S: Service<Request<B>>> Service<Request<B>> for Outside<S> {
     }
 }
 
-/// The inner service that [`CookieAge`] inserts between the session middleware and the application. It puts
-/// the request's session into a task-local slot, so that the store can shorten its expiry.
+/// The inner service that [`CookieAge`] inserts between the session middleware and the application. It makes
+/// the request's session available to the store through a task-local variable, so that the store can shorten
+/// the cookie's lifetime.
 #[derive(Clone, Debug)]
 pub struct Inside<S>(S);
 

@@ -29,16 +29,17 @@ impl SessionFingerprint {
         Self { value_hashes, idle_timeout_ms }
     }
 
-    /// Returns the number of session attributes that the fingerprint has a hash for.
+    /// Returns the number of session attributes that were hashed.
     pub(super) fn len(&self) -> usize {
         self.value_hashes.len()
     }
 
-    /// Compares `data` with the stored hashes, and returns the attribute writes and removals that make the
-    /// session equal to `data`.
+    /// Returns the attribute writes and removals that turn the saved session into `data`. Changed values are
+    /// detected by their hashes.
     ///
     /// # Errors
-    /// Fails if `data` contains the reserved key `BASELINE_KEY`.
+    /// Fails if `data` contains the key `sojourn.loaded` (`BASELINE_KEY`), which this library reserves for
+    /// itself.
     pub(super) fn changes_needed_to_match(&self, data: &RecordData) -> Result<Changes, Error> {
         let mut changes = Changes::new();
         for name in self.value_hashes.keys().filter(|name| !data.contains_key(*name)) {

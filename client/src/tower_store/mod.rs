@@ -88,11 +88,11 @@ impl SojournStore {
         }
     }
 
-    /// Sets the maximum lifetime of a session regardless of activity, in milliseconds. If the application
-    /// creates a session with a longer `tower-sessions` expiry, that expiry becomes the maximum lifetime
-    /// instead. The namespace's policy provides the default and the upper limit.
+    /// Sets the maximum lifetime of a session regardless of activity, in milliseconds. The namespace's policy
+    /// provides the default and the upper limit. If the application creates a session with a longer
+    /// `tower-sessions` expiry, that expiry is used instead.
     ///
-    /// Even if a session ends early, nodes keep a tombstone of a few bytes until this lifetime has passed.
+    /// After a logout or idle timeout, nodes keep a tombstone of a few bytes for the rest of this lifetime.
     #[must_use]
     pub fn absolute_timeout_ms(mut self, timeout_ms: u64) -> Self {
         self.absolute_timeout_ms = Some(timeout_ms);

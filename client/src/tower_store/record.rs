@@ -21,9 +21,8 @@ const BASELINE_IDLE_TIMEOUT_FIELD: &str = "idle_timeout_ms";
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct SessionDiffBaseline {
     pub(super) attributes: BTreeMap<String, Json>,
-    /// The original stored form of each attribute that parsing and serializing with `serde_json` would alter,
-    /// by attribute name. `Some` contains the original JSON text. `None` means that the attribute was stored
-    /// as plain text instead of JSON.
+    /// The attributes that would not survive a round trip through `serde_json` unchanged, by name. Each maps
+    /// to its original JSON text, or to `None` if it was stored as plain text instead of JSON.
     original_json_by_attribute: BTreeMap<String, Option<String>>,
     pub(super) idle_timeout_ms: u64,
 }
@@ -48,9 +47,11 @@ impl SessionDiffBaseline {
         baseline
     }
 
-    /// Returns a snapshot of a session that was just created with `attributes`, for the next save to compare
-    /// against. `loaded` is the snapshot of the session that the new one replaces, if any. It supplies the
-    /// original JSON text of unchanged values.
+    /// Returns a snapshot of a newly created session, which the next save compares against to find what
+    /// changed.
+    ///
+    /// After a session ID change, `loaded` is the old session's snapshot, and unchanged values keep their
+    /// original JSON text from it. Otherwise, `loaded` is empty.
     pub(super) fn for_created_session(loaded: &Self, attributes: &RecordData, idle_timeout_ms: u64) -> Self {
         let original_json_by_attribute = loaded
             .original_json_for_unchanged_values(attributes)
@@ -60,9 +61,10 @@ impl SessionDiffBaseline {
         Self { attributes, original_json_by_attribute, idle_timeout_ms }
     }
 
-    /// Returns the original stored form of each attribute that has the same value in `data` as when it was
-    /// loaded. Includes only attributes that `serde_json` would serialize differently. Each item is (name,
-    /// parsed value, original JSON text or `None` for plain text).
+    /// Returns how each unchanged attribute was originally stored, if `serde_json` would serialize it
+    /// differently. An attribute is unchanged if `data` still has the value that was loaded.
+    ///
+    /// Each item is the name, the parsed value, and the original JSON text (`None` for plain text).
     fn original_json_for_unchanged_values(
         &self,
         data: &RecordData,
@@ -92,9 +94,9 @@ impl SessionDiffBaseline {
     }
 }
 
-/// Removes and returns the snapshot of the loaded session (the baseline) that the store embedded in a
-/// `tower-sessions` record's `data`. Returns `None` if there is none, for example because the application
-/// cleared the record.
+/// Removes and returns the copy of the originally loaded session, which the store keeps inside `data` to
+/// detect changes. Returns `None` if there is no copy, for example because the application cleared the
+/// session.
 pub(super) fn extract_embedded_baseline(data: &mut RecordData) -> Option<SessionDiffBaseline> {
     let Json::Object(mut baseline) = data.remove(BASELINE_KEY)? else { return None };
     let idle_timeout_ms =
@@ -111,9 +113,8 @@ pub(super) fn extract_embedded_baseline(data: &mut RecordData) -> Option<Session
 
 /// Returns the changes that write all of `data` to a new session.
 ///
-/// `loaded` is the content of the session that the new one replaces, if any. A value that is unchanged from
-/// `loaded` is copied in its original stored form, because parsing and serializing it with `serde_json` could
-/// alter it.
+/// If the new session replaces an old one, `loaded` is the old content. Unchanged values are copied from it
+/// byte for byte, because a round trip through `serde_json` could alter them.
 ///
 /// # Errors
 /// Fails if `data` contains the reserved key `BASELINE_KEY`.
@@ -133,7 +134,8 @@ pub(super) fn changes_for_new_session(
 /// that a save can detect changes.
 ///
 /// # Errors
-/// Fails only if the data contains `BASELINE_KEY`, which `SessionDiffBaseline::from_session` rules out.
+/// Does not fail in practice. The copy is stored under the reserved name `BASELINE_KEY`, and a session
+/// attribute with that name is skipped.
 pub(super) fn record_from_session(id: Id, session: &Session) -> Result<Record, Error> {
     let baseline = SessionDiffBaseline::from_session(session);
     let mut data: RecordData =

@@ -27,23 +27,23 @@ const ATTRIBUTES_PER_CACHE_GENERATION_MAX: usize = 65_536;
 #[derive(Default)]
 pub(super) struct LastSaveCache(Mutex<LastSaveCacheGenerations>);
 
-/// The last saved state of each record, keyed by the record's memory address. Entries are split into a
-/// current and a previous generation, so that old entries can be dropped in bulk.
+/// The last saved state of each `tower-sessions` `Record`, keyed by its memory address, which stays the same
+/// during a request. The cache consists of a newer and an older map, so that old entries can be dropped in
+/// bulk.
 #[derive(Default)]
 struct LastSaveCacheGenerations {
     current_generation: HashMap<usize, LastSaveCacheEntry>,
-    /// Older cache entries, keyed by each record's memory address. They are all dropped when
-    /// `current_generation` fills up and replaces them.
+    /// The older cache entries, keyed by the memory address of the session record. When `current_generation`
+    /// is full, it replaces this map, which evicts these entries.
     previous_generation: HashMap<usize, LastSaveCacheEntry>,
-    /// The size of `current_generation`: the number of attribute names in its entries, plus one for each
-    /// entry.
+    /// How full the `current_generation` map is. Each cached session counts as 1 plus its number of
+    /// attributes.
     current_generation_size: usize,
 }
 
 struct LastSaveCacheEntry {
-    /// Identifies the `tower-sessions` record that this entry belongs to. Entries are keyed by memory
-    /// address, which a later record may reuse. That record's `HashMap` has a different random seed, from
-    /// which this value is derived.
+    /// A value derived from the random seed of the session record's `HashMap`. The cache is keyed by memory
+    /// address, so this value detects when a different record has reused the address.
     record_hash_map_seed: u64,
     fingerprint: Arc<SessionFingerprint>,
 }
@@ -77,8 +77,8 @@ impl LastSaveCache {
         }
     }
 
-    /// Removes the cache entry for `record`. Call this when a new session is created from the record. The
-    /// next save must then compare against the new session's content, instead of an earlier save.
+    /// Forgets the values that `record` had at its last save. Call this after creating a new session from the
+    /// record, so that the next save detects changes relative to the new session.
     pub(super) fn remove(&self, record: &Record) {
         self.0.lock().remove(record_memory_address(record));
     }

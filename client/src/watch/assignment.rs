@@ -33,12 +33,12 @@ impl Watch {
         }
     }
 
-    /// Returns the partition whose replicas should stream the events of `partition`. That is normally
+    /// Returns the partition that determines which node streams the events of `partition`. That is normally
     /// `partition` itself.
     ///
-    /// The exception is a watch on a single session, which always uses the session's partition. Logouts of a
-    /// whole user are stored in a separate, global partition. Only a replica of the session knows the
-    /// session's user, and can therefore report which of those logouts affect the session.
+    /// A watch on a single session always uses that session's partition, even for user-wide logouts, which
+    /// are stored in another partition. Only the session's replicas know its user, so only they can tell
+    /// which logouts affect it.
     fn partition_to_route_by(&self, partition: u32) -> u32 {
         if self.request_template.session_id.is_empty() {
             return partition;

@@ -57,8 +57,8 @@ impl<'c> WatchCall<'c> {
         self
     }
 
-    /// Limits the feed to events that revoke sessions (single revocations and global logouts), and to events
-    /// that report a gap in the feed. Nodes that run older releases ignore this filter.
+    /// Limits the feed to logouts, whether of one session or of all of a user's sessions. Gaps in the feed
+    /// are still reported. Nodes that run older releases ignore this filter.
     pub fn revocations_only(mut self) -> Self {
         self.request.revocations_only = true;
         self

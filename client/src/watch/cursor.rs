@@ -48,8 +48,8 @@ impl WatchCursor {
         bytes.into()
     }
 
-    /// Deserializes a cursor from the output of [`Self::to_bytes`]. Nodes validate the individual partition
-    /// positions later, when the feed starts.
+    /// Deserializes a cursor from the output of [`Self::to_bytes`]. Checks only the format: nodes check the
+    /// feed positions in the cursor when the change feed is resumed.
     ///
     /// # Errors
     /// Fails if the bytes are not a cursor.

@@ -57,8 +57,8 @@ pub enum WatchKind {
     /// A user or machine (the event's principal) was logged out everywhere, which permanently revokes its
     /// existing sessions. If the event has no principal, every session in the namespace was revoked.
     LoggedOut {
-        /// The one session that the logout left active, if any. The value is the hash that identifies the
-        /// session in events (`WatchEvent::key`).
+        /// The one session that stays logged in, if any. It is identified by the same hash as in
+        /// `WatchEvent::key`.
         kept: Option<[u8; 16]>,
     },
     /// The session was permanently revoked, either by its ID or through the session list of its user.
@@ -66,8 +66,10 @@ pub enum WatchKind {
         /// The reason that was given for the revocation, such as `logout`.
         reason: String,
         /// The session's state before the revocation, if the subscription requested it and the node still has
-        /// it. Always `None` if the session was revoked through the session list of its user. The later
-        /// `Expired` event then carries the state.
+        /// it.
+        ///
+        /// Always `None` if the revocation addressed the session through its user instead of by session ID.
+        /// In that case, the session's later `Expired` event carries the state.
         final_state: Option<Session>,
     },
     /// The session expired.
@@ -123,7 +125,7 @@ pub struct CounterChange {
 /// A change to one set.
 #[derive(Clone, PartialEq)]
 pub struct SetChange {
-    /// The set's name.
+    /// The name of the session's set whose members changed.
     pub name: String,
     /// The members that were added to the set. Empty unless the subscription used `include_values`.
     pub added: Vec<Bytes>,

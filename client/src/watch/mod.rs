@@ -110,9 +110,10 @@ impl Watch {
         Ok(())
     }
 
-    /// Waits for the next message or failure from any node's stream, and handles it. First reopens missing
-    /// streams if their retry time (`resubscribe_at`) has come. Returns without an event if that time arrives
-    /// during the wait.
+    /// Handles the next message or failure from any node's change feed stream.
+    ///
+    /// Also reopens closed streams once `resubscribe_at` has passed. The wait for a message ends early at
+    /// that time, so that the next call can reopen them.
     async fn process_next_stream_event(&mut self) -> Result<(), Error> {
         if !self.partitions_without_stream.is_empty() && runtime::now() >= self.resubscribe_at {
             self.open_missing_streams();

@@ -9,8 +9,8 @@ use serde_json::{Map, Value as Json};
 use super::error::WebError;
 use crate::model::{Changes, Value, json};
 
-/// Deserializes one attribute as `T`. A document that `serde_json` cannot parse is treated as a string with
-/// the document's text.
+/// Deserializes one session attribute as `T`. If the attribute is marked as JSON but cannot be parsed, its
+/// text is treated as a plain string.
 ///
 /// # Errors
 /// Fails if the attribute contains raw bytes, or JSON that does not match `T`.

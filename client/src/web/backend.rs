@@ -125,8 +125,8 @@ impl SessionBackend {
         is_replaced && self.ms_since_revocation_or_rotation(error).is_some_and(|ago_ms| ago_ms < grace_ms)
     }
 
-    /// Returns how many milliseconds ago the session was revoked or its ID rotated, by the responding node's
-    /// clock. Returns `None` if the error has no timestamp.
+    /// Returns the time since the session revocation or ID rotation that caused `error`, in milliseconds on
+    /// the responding node's clock. Returns `None` if the error has no timestamp.
     fn ms_since_revocation_or_rotation(&self, error: &Error) -> Option<u64> {
         let metadata = &error.details()?.metadata;
         let timestamp = |name: &str| metadata.get(name)?.parse::<u64>().ok();
@@ -168,8 +168,8 @@ impl SessionBackend {
         Ok(token)
     }
 
-    /// Restarts a session's idle timeout. The request has only a short timeout (`token_wait_ms`), because a
-    /// failure is harmless: the user's next HTTP request tries again.
+    /// Marks a session as in use, which extends its idle deadline. Gives up after only `token_wait_ms`,
+    /// because a failure is harmless: the user's next HTTP request tries again.
     pub(super) async fn touch_session(&self, cookie: &CookiePayload) -> Result<(), Error> {
         let call = self.client.touch(&self.config.namespace, &cookie.session_id).after(&cookie.causal_token);
         call.timeout_ms(self.config.token_wait_ms).await.map(drop)

@@ -17,8 +17,8 @@ pub struct WriteLevel {
     pub durability: Option<Durability>,
 }
 
-/// What the layer does with the response when a handler changes a session that was revoked, expired or
-/// replaced during the request.
+/// How the session middleware responds when it cannot save a handler's changes, because the session was
+/// revoked, expired or replaced during the request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnEnded {
     /// Replace the handler's response with an empty error response, so that the browser learns that nothing
@@ -65,14 +65,15 @@ pub struct SessionConfig {
     /// response with the new ID is logged out when the grace period ends. Default: `None`, so the ID changes
     /// only at login.
     pub rotate_after_ms: Option<u64>,
-    /// What to do with the response if the session ended during the request. Default: [`OnEnded::Refuse`].
+    /// Whether to send an error instead of the handler's response if the handler changed a session that was
+    /// revoked, expired or replaced during the request. Default: [`OnEnded::Refuse`], which sends an error.
     pub on_ended: OnEnded,
     /// The consistency level and durability for saving session changes. Default: those in the namespace's
     /// policy.
     pub save: WriteLevel,
-    /// The consistency level and durability for logins. Default: `Synced`, at the consistency level in the
-    /// namespace's policy. Without a policy, that level is `LocalOne`, so logins work as long as one node is
-    /// up.
+    /// The consistency level and durability for logins. By default, a login is synced to disk, and uses the
+    /// consistency level from the namespace's policy. If there is no policy, it uses `LocalOne`, so logins
+    /// work as long as one node is up.
     ///
     /// If a login replaces another user's session, that session is revoked with the `logout` settings. The
     /// login succeeds even if too few replicas confirm the revocation, because the revocation keeps

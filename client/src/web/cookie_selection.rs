@@ -7,7 +7,8 @@ use super::state::LiveSession;
 use crate::error::Error;
 use crate::model::Read;
 
-/// The result of looking up all session cookies in a request.
+/// The live session that one of a request's cookies refers to, or the reason why there is none. A browser can
+/// send several session cookies.
 pub(super) enum CookieSelection {
     LiveSessionFound {
         session: Box<LiveSession>,

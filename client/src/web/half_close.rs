@@ -104,8 +104,8 @@ impl<I: AsyncRead + Unpin> AsyncRead for HalfCloseStream<I> {
 }
 
 impl<I> HalfCloseStream<I> {
-    /// Clears `has_pending_request` once a write to the socket completes, because the server has then started
-    /// its response. Also wakes the reading task, so that it reports any disconnect that was held back.
+    /// Clears `has_pending_request` once a socket write completes, because the response has then started. If
+    /// the browser disconnected while the request was pending, wakes the reading task to report that now.
     /// Returns `written` unchanged.
     fn clear_pending_request_on_write(
         &mut self,

@@ -27,7 +27,8 @@ pub struct SessionLayer {
 }
 
 impl SessionLayer {
-    /// Creates the layer from a client and a configuration.
+    /// Creates the session middleware, which uses `client` to load and save sessions. Logs a warning if the
+    /// cookie is not configured as `Secure`.
     ///
     /// # Errors
     /// Fails if a field of `config` is invalid.

@@ -69,8 +69,7 @@ impl RequestSession {
 
     /// Loads the session if it is not loaded yet. The caller must hold `load_and_write_lock`.
     ///
-    /// Returns true if the cookie's session has ended so recently that it may still have been valid when the
-    /// browser sent this request. Returns false in all other cases.
+    /// Returns true only if the session has just ended, possibly after the browser sent this request.
     pub(super) async fn load_while_locked(&self) -> Result<bool, WebError> {
         let Some(cookies) = self.state().cookies_to_look_up() else { return Ok(false) };
         let selection = self.backend.select_cookie_with_live_session(cookies).await?;

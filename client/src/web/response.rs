@@ -40,11 +40,14 @@ pub(super) fn finalize_response<B: Default>(
     response
 }
 
-/// Updates the HTTP response to report that session changes were not saved, and adds the cause to its
-/// extensions.
+/// Replaces a successful HTTP response with an empty error response, because the session's changes were not
+/// saved. The cause is always added to the response's extensions.
 ///
-/// A non-error response is replaced with an empty error response. With `OnEnded::PassOn`, the response is
-/// kept if the cause is an ended session or a replaced ID.
+/// The original response is kept in two cases:
+///
+/// - It is already an error.
+/// - `on_ended` is `OnEnded::PassOn`, and the save failed because the session had ended or its ID had been
+///   rotated.
 fn report_save_failure<B: Default>(
     on_ended: OnEnded,
     not_saved: NotSaved,

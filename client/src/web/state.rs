@@ -144,8 +144,8 @@ impl RequestSessionState {
         }
     }
 
-    /// Makes `live`, a session that was just created or given a new ID, this request's session. The response
-    /// then sets the cookie to that ID.
+    /// Replaces this request's session with `live`, and makes the response set the cookie to its ID. Call
+    /// this after creating a session or rotating its ID.
     pub(super) fn switch_to_session(&mut self, live: LiveSession) {
         (self.status, self.cookie_change) = (SessionStatus::Live(Box::new(live)), CookieChange::Set);
     }

@@ -26,9 +26,9 @@ pub(super) enum LoginPlan {
         /// The changes to write together with the new session ID: the login itself, and the handler's unsaved
         /// changes.
         login_changes: Changes,
-        /// The content for a separate new session: the login, plus a copy of everything in the current
-        /// session. It is used only if the rotation fails because a concurrent request has rotated the ID
-        /// first.
+        /// The content of a fallback session, which is created if a concurrent request replaces the session
+        /// ID before this login does. It consists of the login and a copy of everything in the current
+        /// session.
         new_session_content_on_conflict: Box<Changes>,
     },
 }
@@ -57,8 +57,9 @@ impl RequestSessionState {
         !self.pending_changes.is_empty() || matches!(&self.status, SessionStatus::Live(live) if is_due(live))
     }
 
-    /// Decides which write saves the session, and moves the handler's unsaved changes into it. `now_ms` is
-    /// the cluster's time, in milliseconds since the Unix epoch.
+    /// Decides how to save the session: create it, update it, rotate its ID, extend its idle timeout, or do
+    /// nothing. Moves the request handler's unsaved changes into the returned action. `now_ms` is the
+    /// cluster's time, in milliseconds since the Unix epoch.
     pub(super) fn take_changes_and_plan_save(
         &mut self,
         config: &SessionConfig,
@@ -123,8 +124,8 @@ impl RequestSessionState {
 }
 
 impl LiveSession {
-    /// Returns true if the session ID is at least `after_ms` old and no other request has rotated it already.
-    /// Returns false if `after_ms` is `None`, which disables periodic rotation.
+    /// Returns whether the session ID is due for periodic rotation: it is at least `after_ms` old, and no
+    /// other request has rotated it. An `after_ms` of `None` disables periodic rotation.
     fn is_id_rotation_due(&self, after_ms: Option<u64>, now_ms: u64) -> bool {
         let since_ms = self.session.rotated_at_ms.max(self.session.created_at_ms);
         let age_ms = now_ms.saturating_sub(since_ms);

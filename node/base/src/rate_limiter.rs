@@ -47,8 +47,8 @@ impl RateLimiter {
     }
 }
 
-/// Returns when the rate limiter's leaky bucket will be empty, after adding `events` events to it at `now`.
-/// The result is in nanoseconds of the monotonic clock.
+/// Returns when the leaky bucket would be empty if `events` more events were added at `now`. The result is a
+/// monotonic clock reading in nanoseconds.
 fn bucket_empty_at_ns_after_adding(empty_at_ns: u64, now: Duration, per_second: u32, events: u64) -> u64 {
     let interval_ns = NANOSECONDS_PER_SECOND / u64::from(per_second.max(1));
     empty_at_ns.max(to_nanoseconds(now)).saturating_add(interval_ns.saturating_mul(events))

@@ -15,7 +15,7 @@ pub enum AuditFailureAction {
     /// were lost.
     #[default]
     Continue,
-    /// Reject the requests with `AUDIT_FAILED`.
+    /// Reject requests that must be audited with `AUDIT_FAILED`, until the audit log is writable again.
     Refuse,
 }
 

@@ -85,8 +85,8 @@ pub struct KeyFiles {
     /// on all nodes. Default: empty, which uses the cluster key.
     #[serde(default)]
     pub id_key_file: PathBuf,
-    /// The files with additional keys for hashing session IDs, which are accepted during a key rotation: the
-    /// upcoming key, and old keys that existing sessions still use. Default: none.
+    /// Additional key files for hashing session IDs, for use during a key rotation. List the upcoming key,
+    /// and any old keys that existing sessions still use. Default: none.
     #[serde(default)]
     pub other_id_key_files: Vec<PathBuf>,
 }
@@ -125,8 +125,8 @@ fn default_weight() -> u32 {
     1
 }
 
-/// Returns the default for `bootstrap_wait_ms`. The members of an existing cluster retry an unreachable node
-/// twice within this time, so they can contact it before it mistakenly creates a second cluster.
+/// Returns the default for `bootstrap_wait_ms`: how long a new node waits to hear from an existing cluster
+/// before it creates its own. The wait covers two reconnection attempts by that cluster's members.
 fn default_bootstrap_wait_ms() -> u64 {
     2_000
 }

@@ -47,8 +47,8 @@ pub struct PrefixConfig {
     pub starts_with: String,
     /// Whether a key with this prefix can be written again after it was deleted, for example by a logout.
     pub after_delete: Option<WriteAfterDeleteRule>,
-    /// Whether the values of these keys are JSON objects. If so, concurrent writes are merged for each
-    /// top-level field separately.
+    /// Whether keys with this prefix store JSON objects. If so, concurrent writes are merged separately for
+    /// each top-level field.
     pub json: Option<bool>,
     /// The session field that contains the user name. Use dots for a field that is nested in JSON or in a
     /// serialized Java object. An empty string means that there is no such field.
@@ -63,13 +63,14 @@ pub struct PrefixConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WriteAfterDeleteRule {
-    /// A write always recreates the key, as in Redis.
+    /// A deleted key can always be written again, as in Redis.
     #[default]
     Always,
     /// A write recreates the deleted key, unless the writing connection last read the key before the delete.
     /// Such a write contains stale data, and is discarded.
     IfSeenAbsent,
-    /// A write never recreates the key. This suits libraries that generate a new key for every session.
+    /// Once a key is deleted, writes to it are discarded instead of recreating it. This suits session
+    /// libraries that generate a new key for every session.
     Never,
 }
 

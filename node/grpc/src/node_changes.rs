@@ -10,9 +10,10 @@ use sojourn_proto::cluster::v1 as pb;
 use super::cluster_service::{ClusterServiceImpl, encode_member};
 use super::status::{Failure, Reason};
 
-/// How long before the client's timeout the node stops waiting for a membership change, so that its error
-/// response still arrives in time. It is also the longest that the node waits to apply a committed change
-/// locally.
+/// The time that is reserved for sending an error response: a node stops waiting for a membership change this
+/// long before the client's timeout.
+///
+/// The same value also limits the wait for a committed change to be applied on this node.
 const CLIENT_TIMEOUT_SAFETY_MARGIN: Duration = Duration::from_millis(500);
 
 impl ClusterServiceImpl {

@@ -21,11 +21,11 @@ const RECORDS_PER_SCAN_BATCH: usize = 256;
 /// busy.
 const SESSION_COUNT_TIME_BUDGET: Duration = Duration::from_millis(50);
 
-/// The record counts from scanning all or part of a partition.
+/// The numbers of live and ended sessions per namespace, from a full or partial scan of one partition.
 #[derive(Debug, Default)]
 pub(super) struct RecordCounts {
-    /// The number of live sessions in each namespace. For the global partition, which stores no sessions, it
-    /// counts the user (principal) and policy records instead.
+    /// The number of live sessions in each namespace. One special partition stores user and policy records
+    /// instead of sessions. For that partition, those records are counted.
     pub(super) live_count_by_namespace: BTreeMap<String, u64>,
     /// The number of records in each namespace that are not live, such as expired and revoked sessions.
     pub(super) expired_or_revoked_by_namespace: BTreeMap<String, u64>,

@@ -14,10 +14,10 @@ use tonic::Status;
 use super::status::{Failure, Reason};
 
 /// How long a client may stop reading a response stream before the node closes the stream. It is long enough
-/// for a person who pages through events.
+/// for a person to read the output in a pager.
 ///
-/// Reading is detected by counting polls. A stream with nothing to send is not polled, so it must send
-/// keepalive messages to avoid this timeout.
+/// A stream with nothing to send also looks stalled, so it must send keepalive messages to avoid this
+/// timeout.
 const READER_STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A response stream that is shared with a watchdog task, which drops the stream if the client stops reading

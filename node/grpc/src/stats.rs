@@ -11,9 +11,9 @@ use sojourn_storage::engine::EngineStats;
 use super::handler::RequestHandler;
 
 impl RequestHandler {
-    /// Returns the revocation lag for each region: this node may not have received the logouts that the
-    /// region accepted within that time. The lag is the maximum over this node's partitions, or `None` if it
-    /// is unknown for any of them.
+    /// Returns how far this node may be behind on each region's logouts. With a lag of 2 seconds, it may be
+    /// missing the logouts of the last 2 seconds. Each lag is the maximum over this node's partitions, or
+    /// `None` if it is unknown for any of them.
     pub(super) fn revocation_lag_by_region(&self) -> BTreeMap<String, Option<Duration>> {
         let now = self.coordinator.env.clock.monotonic();
         let count = u16::try_from(self.coordinator.partition_count).unwrap_or(u16::MAX);

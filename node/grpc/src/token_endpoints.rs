@@ -27,7 +27,7 @@ const REVOKE_SEARCH_NAMESPACES_MAX: usize = 64;
 
 /// The name and password with which an HTTP client authenticates.
 pub struct ClientCredentials {
-    /// The client's name.
+    /// The name that the HTTP client presented, which selects the password to check against.
     pub client_name: String,
     /// The password that the client presented.
     pub password: String,
@@ -51,8 +51,8 @@ pub enum TokenEndpointError {
     NotGranted,
     /// The request has an invalid field, such as a malformed namespace name.
     Invalid,
-    /// The client must repeat its revocation request with a namespace. The request named none, and a partial
-    /// search of the namespaces did not find the token's session.
+    /// The client must repeat its revocation request and specify a namespace. The token's session was not
+    /// found, but this node could not search every namespace.
     NamespaceRequired,
     /// The request cannot be completed at the moment, and can be retried.
     Failed(Failure),
@@ -213,9 +213,9 @@ impl TokenEndpoints {
         self.token_issuer.verify(token, self.handler.coordinator.env.clock.wall_ms())
     }
 
-    /// Checks the name and password of the HTTP client that connected from the address `from`. The
-    /// credentials that it sent may decode in more than one way, so `candidates` lists each decoding.
-    /// Authentication succeeds if any candidate is correct.
+    /// Authenticates the HTTP client at the address `from` by name and password. `candidates` lists each
+    /// possible decoding of the credentials that the client sent. Authentication succeeds if any of them is
+    /// correct.
     pub async fn authenticate(
         &self,
         from: SocketAddr,

@@ -6,8 +6,8 @@ use sojourn_base::transport::NodeRemovalCheck;
 use super::{Membership, NodeState};
 
 impl Membership {
-    /// Returns whether the node with this name and region was removed from the cluster. If the name was
-    /// reused, only the node that joined last counts. Returns `false` if no such node has ever joined.
+    /// Returns whether the node with this name and region was removed from the cluster. If several nodes have
+    /// used the name, checks the newest. Returns `false` for an unknown node.
     #[must_use]
     pub fn is_node_removed(&self, name: &str, region: &str) -> bool {
         let mut matching = self.nodes.values().filter(|node| node.name == name && node.region == region);

@@ -29,13 +29,11 @@ pub struct JoinCandidate {
     pub zone: String,
     /// The random 16-byte ID of the node's data directory, in hexadecimal.
     pub store_id: String,
-    /// Whether a rejoining node keeps the weight (its share of the partitions) that the cluster has stored,
-    /// and `weight` is ignored.
+    /// Whether to ignore `weight`, so that a rejoining node keeps its current share of the partitions.
     ///
-    /// A node sets this flag if its configured weight has not changed since it last reported it, so that a
-    /// restart does not undo a weight that an operator has set at runtime.
-    /// [`Change::with_stored_weight_if_requested`] clears the flag before the change is written to the Raft
-    /// log.
+    /// A node sets this flag unless the weight in its configuration has changed. A restart then does not undo
+    /// a weight that an operator has set at runtime. [`Change::with_stored_weight_if_requested`] clears the
+    /// flag before the change is written to the Raft log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_weight: bool,
 }
@@ -44,7 +42,7 @@ pub struct JoinCandidate {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// Creates (bootstraps) a new cluster with its first node, which becomes active immediately.
+    /// Founds (bootstraps) a new cluster with its first node, which becomes active immediately.
     Found {
         /// The ID of the new cluster.
         cluster_id: String,
@@ -132,7 +130,7 @@ pub enum ChangeRejection {
     /// A node tried to bootstrap a cluster that already exists.
     #[error("the cluster has already been bootstrapped as {cluster_id:?}")]
     AlreadyFounded {
-        /// The ID of the existing cluster.
+        /// The ID with which the cluster was already bootstrapped.
         cluster_id: String,
     },
     /// The cluster has not been bootstrapped yet.
@@ -203,13 +201,13 @@ pub enum ChangeRejection {
         replica: ReplicaId,
         /// The node's current state.
         from: NodeState,
-        /// The requested state.
+        /// The state that the node was asked to change to.
         to: NodeState,
     },
-    /// The change would leave the cluster without an active node.
+    /// The node to drain or remove is the cluster's last active node.
     #[error("replica {replica} is the last active node and cannot be drained or removed")]
     LastActive {
-        /// The replica ID of the cluster's only active node.
+        /// The node that cannot be drained or removed, because it is the last active one.
         replica: ReplicaId,
     },
     /// No more nodes can join, because all 32,767 replica IDs have been assigned and IDs are never reused.

@@ -29,7 +29,7 @@ pub enum MembershipError {
         what: &'static str,
         /// The cluster ID or node name that is stored in the data directory.
         on_disk: String,
-        /// The cluster ID or node name in the configuration.
+        /// The configured value of the identifier that does not match: the cluster ID or the node name.
         configured: String,
     },
     /// This node was permanently removed from the cluster.
@@ -64,13 +64,13 @@ pub enum MembershipError {
     OtherKeyOnDisk {
         /// The fingerprint of the key that the data directory was written with.
         on_disk: KeyFingerprint,
-        /// The fingerprint of the key that is configured now.
+        /// The fingerprint of the cluster key that is currently in this node's key file.
         ours: KeyFingerprint,
         /// The path of this node's cluster key file.
         key_file: String,
     },
-    /// This node's data directory is empty, but its cluster already exists and the node knows no member's
-    /// address through which to rejoin. The node has probably lost its data.
+    /// This node has probably lost its data: its cluster already exists, but its data directory is empty. It
+    /// cannot rejoin, because it does not know the address of any member.
     #[error(
         "cluster {cluster_id:?} already exists{}, but the data directory of node {name:?} is empty; if its \
          data was lost, run `sojourn node replace {name}` on another node, list other nodes in node.seeds, \
@@ -95,9 +95,10 @@ pub enum MembershipError {
     FoundedTwice {
         /// This node's name.
         name: String,
-        /// The ID of the cluster that this node mistakenly bootstrapped a second time.
+        /// The cluster ID, which the original cluster and the accidental second cluster share.
         cluster_id: String,
-        /// The name of the node that contacted this node, and that belongs to the original cluster.
+        /// The name of the peer that revealed that the cluster already existed before this node bootstrapped
+        /// it again.
         member: String,
     },
     /// The contacted node belongs to a different cluster.

@@ -29,8 +29,8 @@ pub(super) type Snapshot = openraft::Snapshot<TypeConfig>;
 pub(super) type StorageError = openraft::StorageError<u64>;
 pub(super) type StorageIoError = openraft::StorageIOError<u64>;
 
-/// The address and identity of a Raft member. The copy that Raft stores keeps the address that the member had
-/// when it was added, which may be outdated. The `Membership` value has the current address.
+/// The address and identity of a Raft member. Raft does not update the stored address when a member moves, so
+/// use `Membership` for the current one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RaftPeer {
     pub(super) address: String,

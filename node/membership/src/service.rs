@@ -200,9 +200,11 @@ impl MembershipRpc {
         Err(Status::failed_precondition(format!("this node is replica {local_id}, not replica {recipient}")))
     }
 
-    /// Rejects the join request of a new node whose cluster key differs from the cluster's key. An existing
-    /// member is never rejected here, because the node that handles the request may be the one with the wrong
-    /// key.
+    /// Rejects a new node's join request if the node has the wrong cluster key (the secret that all nodes
+    /// share).
+    ///
+    /// Existing members are never rejected here, because a mismatch could also mean that this node has the
+    /// wrong key.
     fn check_cluster_key(
         &self,
         candidate: &JoinCandidate,
@@ -305,9 +307,8 @@ fn check_joining_node_not_removed(view: &Membership, store_id: &str, epoch: u64)
 
 /// Builds the gRPC error that tells a calling node that it was removed from the cluster.
 ///
-/// There is one exception. The caller's membership version, `epoch`, may show that the caller took part in a
-/// recovery from a lost Raft majority that this node missed. The caller's membership is then the valid one,
-/// so the error is `UNAVAILABLE` instead, and this node will later learn that it was removed itself.
+/// Returns `UNAVAILABLE` instead if the caller's membership version (`epoch`) comes from a forced Raft
+/// recovery that this node missed. In that case, the removed node is this one, not the caller.
 fn status_for_removed_caller(view: &Membership, replica: ReplicaId, epoch: u64) -> Status {
     if RecoveryGeneration::from_epoch(epoch) > RecoveryGeneration::from_epoch(view.epoch) {
         return Status::unavailable(

@@ -50,7 +50,7 @@ pub struct Node {
 /// A snapshot of the cluster membership, as this node knows it.
 #[derive(Clone, Debug)]
 pub struct Membership {
-    /// The ID of the cluster.
+    /// The cluster's name, which is the same on all nodes and appears in their certificates.
     pub cluster_id: String,
     /// The version of the membership, which is the Raft log index of the last entry that it includes.
     pub epoch: u64,

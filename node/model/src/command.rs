@@ -30,7 +30,7 @@ pub enum Command {
     /// Drops the content of a session whose idle timeout has passed, unless it was used after `last_seen_ms`.
     /// Only nodes issue this command, never clients.
     Lapse {
-        /// The time of the session's last use that all replicas agree on, in milliseconds since the Unix
+        /// The latest time at which the session was used on any replica, in milliseconds since the Unix
         /// epoch.
         last_seen_ms: u64,
     },
@@ -106,8 +106,8 @@ pub struct RedisKeyWrite {
     /// The key's generation when the writer read the key. The generation is a version that increases when the
     /// key is deleted or recreated.
     pub observed_generation: Generation,
-    /// The time at which the writer read the key, in milliseconds since the Unix epoch. TTLs are relative to
-    /// this time.
+    /// The current time as the Redis command saw it when it read the key, in milliseconds since the Unix
+    /// epoch. TTLs in this write count from this time.
     pub now_ms: u64,
     /// The changes to apply, or the initial content if the write creates or replaces the key.
     pub changes: Changes,
@@ -126,33 +126,36 @@ pub enum RedisKeyAction {
     Delete {
         /// The key's namespace.
         namespace: Arc<str>,
-        /// Whether the tombstone gets a generation (version) even if the key had none. Without a generation,
-        /// the key cannot be created again.
+        /// Whether to give the tombstone a version number (generation) if the deleted Redis key had none. The
+        /// key can be created again only if its tombstone has one.
         ///
-        /// This is `false` while nodes of the previous release, which cannot decode generations, may read the
-        /// tombstone.
+        /// This is `false` while the cluster may contain nodes of the previous release, which cannot decode
+        /// that number.
         should_assign_generation: bool,
     },
 }
 
-/// The properties that a Redis key gets when it is created or replaced, such as its initial TTL. They stay
-/// fixed until the key is replaced or deleted.
+/// The properties with which a Redis key is created or replaced, such as its namespace and maximum lifetime.
+/// They apply until the key is replaced again or deleted.
 #[derive(Debug, Clone)]
 pub struct NewGeneration {
     /// The key's namespace.
     pub namespace: Arc<str>,
-    /// Why the Redis key is being created or replaced. This determines the key's new generation (version).
+    /// Why the Redis key is being created or replaced, for example a write to an absent key. The key's next
+    /// version number (generation) is computed differently for each cause.
     pub cause: GenerationCause,
-    /// The Redis key's initial TTL in milliseconds, unless [`RedisKeyWrite::ttl_change`] overrides it.
+    /// The Redis key's initial TTL in milliseconds, which is stored as a session's idle timeout.
+    /// [`RedisKeyWrite::ttl_change`] can override it.
     pub idle_timeout_ms: u64,
     /// The maximum lifetime of the created or replaced Redis key, in milliseconds.
     pub absolute_timeout_ms: u64,
-    /// The two-bit code of the Redis key's logout rule, which decides whether the key may be written again
-    /// after a delete. It is stored as [`crate::session::CreationMetadata::redis_logout_rule_code`].
+    /// The key's `after_delete` setting, encoded in two bits. The setting decides whether a deleted Redis key
+    /// may be written again. It is stored as [`crate::session::CreationMetadata::redis_logout_rule_code`].
     pub redis_logout_rule_code: u8,
 }
 
-/// Why a Redis key is being created or replaced. This determines the key's new generation (version).
+/// Why a write creates a Redis key or replaces all of its content. The cause determines the key's next
+/// generation, a version number that keeps old content from merging into the new key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GenerationCause {
     /// The key is created without a generation (version), so that nodes of the previous release can read its
@@ -174,10 +177,11 @@ pub enum TtlChange {
     /// Sets the TTL, in milliseconds. The special value `UNLIMITED_TIMEOUT_MS` (100 years) means that the key
     /// has no TTL.
     Set(u64),
-    /// Removes the TTL, so that the key never expires. This wins over a concurrent [`Self::RestoreInitial`].
+    /// Removes the TTL, so that the key never expires. This wins over a concurrent write that resets the TTL
+    /// to its value at creation ([`Self::RestoreInitial`]).
     Persist,
-    /// Restores the TTL that the key was created with. This lets the record of a Redis hash or set expire
-    /// after its last element was removed.
+    /// Restores the TTL that the key was created with. It is used when a Redis hash or set without a TTL
+    /// becomes empty, so that the empty record can expire.
     RestoreInitial,
 }
 
@@ -186,7 +190,7 @@ pub enum TtlChange {
 pub struct Create {
     /// The session's namespace, which the caller has already validated.
     pub namespace: Arc<str>,
-    /// The idle timeout, in milliseconds.
+    /// How long the new session stays valid without activity, in milliseconds.
     pub idle_timeout_ms: u64,
     /// The absolute timeout (the maximum lifetime), in milliseconds.
     pub absolute_timeout_ms: u64,
@@ -204,8 +208,8 @@ pub struct Update {
     /// A new idle timeout in milliseconds, which is clamped to the session's limits. Setting it also moves
     /// the idle deadline.
     pub idle_timeout_ms: Option<u64>,
-    /// Whether the session's idle deadline must be updated to within a second. If `false`, the deadline is
-    /// extended only after 5% of the idle timeout has passed, which saves writes.
+    /// Whether the stored idle deadline must be within 500 ms of the requested one. If `false`, the deadline
+    /// is extended only after 5% of the idle timeout has passed, which saves writes.
     pub exact_deadline: bool,
     /// Preconditions for the update. If any of them is not met on this replica, nothing is changed.
     pub expected: Vec<AttributePrecondition>,
@@ -229,13 +233,14 @@ pub struct Rotate {
     /// [`crate::session::rotation::GRACE_MS_MAX`]. A login uses 0, which immediately invalidates all earlier
     /// IDs.
     pub grace_ms: u64,
-    /// The update to apply atomically with the rotation.
+    /// The update to apply to the session in the same atomic write that changes its ID.
     pub update: Update,
 }
 
 /// Changes to a session's content, which are applied atomically.
 ///
-/// If an attribute is set more than once, the last value wins. Several amounts for the same counter add up.
+/// If an attribute is set more than once, the last value wins. If a counter is incremented more than once,
+/// the increments are summed.
 #[derive(Debug, Clone, Default)]
 pub struct Changes {
     /// Attributes to write.
@@ -244,7 +249,7 @@ pub struct Changes {
     pub remove_attributes: Vec<Name>,
     /// Amounts to add to counters.
     pub add_counters: Vec<(Name, i64)>,
-    /// Members to add to or remove from sets.
+    /// The changes to the session's sets: for each named set, the members to add and remove.
     pub change_sets: Vec<SetChange>,
     /// A new login, which replaces the entire current login.
     pub set_auth: Option<AuthBlock>,
@@ -267,7 +272,7 @@ impl Changes {
 pub struct SetChange {
     /// The set's name.
     pub name: Name,
-    /// Members to add.
+    /// The members to add to the set.
     pub add: Vec<Bytes>,
     /// Members to remove. Members that are not in the set are ignored.
     pub remove: Vec<Bytes>,
@@ -289,16 +294,16 @@ pub enum Reply {
     Updated,
     /// An imported session was merged into the local state.
     Merged,
-    /// A command to expire an idle session was handled. It either dropped the session's content, or changed
-    /// nothing, for example because the session was used again.
+    /// An attempt to expire an idle session has finished. The session may be unchanged, for example because
+    /// it was used again.
     LapseJudged,
     /// The session's ID was rotated.
     Rotated {
         /// The hash of the secret part of the session's current ID.
         secret: SecretHash,
     },
-    /// A command to record the use of an invalidated session ID was handled. Recording is rate-limited, so
-    /// the command may have changed nothing.
+    /// A request with an invalidated session ID was reported. The session may be unchanged, because it
+    /// records such requests only at a limited rate.
     ReplayMarked,
     /// The session was marked as in use. Its idle deadline was extended, unless the extension was too small
     /// to be worth a write.

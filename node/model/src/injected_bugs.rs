@@ -13,9 +13,9 @@ macro_rules! injected_bugs {
         core { $($core:ident $core_name:literal $core_what:literal),* $(,)? }
         full { $($full:ident $full_name:literal $full_what:literal),* $(,)? }
     ) => {
-        /// A deliberately injected bug, which tests whether the simulator can detect it. Unless a bug's
-        /// description says otherwise, it must be detected both by simulations of the core logic and by
-        /// simulations of whole nodes.
+        /// A bug that can be enabled on purpose, to verify that the simulator detects it. Unless its
+        /// description says otherwise, the simulator must detect it in both modes: core logic only, and whole
+        /// nodes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum InjectedBug {
             $(#[doc = $core_what] $core,)*
@@ -38,8 +38,8 @@ macro_rules! injected_bugs {
                 match self { $(Self::$core => $core_what,)* $(Self::$full => $full_what),* }
             }
 
-            /// Returns whether the bug is in the core logic, so that even a simulation without gRPC, the
-            /// change feed and the replication connection tasks runs its code.
+            /// Returns whether a simulation of only the core logic can trigger this bug. Such a simulation
+            /// omits gRPC, the change feed and the replication connection tasks.
             #[must_use]
             pub fn is_in_core(self) -> bool {
                 match self { $(Self::$core => true,)* $(Self::$full => false),* }

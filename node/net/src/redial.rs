@@ -12,16 +12,16 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt};
 
-/// How often a timer checks that a connection attempt is still being polled. If the timer fires more than one
-/// interval late, the caller must have stopped polling the attempt for a while.
+/// The interval of the timer that detects when a caller has paused polling a connection attempt. A tick that
+/// is more than one interval late indicates such a pause.
 const POLLING_GAP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Opens a connection by calling `attempt` with a timeout, and tries again if the attempt went stale.
+/// Opens a connection by calling `attempt`, and tries again if the result is out of date.
 ///
-/// An attempt is suspended while no request polls it, for example because the request that started it was
-/// canceled. It is stale if it has failed or its connection has closed by the time it is resumed. A suspended
-/// attempt that produces an open connection is still used, so that a series of short requests can eventually
-/// establish a slow connection.
+/// An attempt is suspended while nothing polls it, for example after its request was canceled. When a later
+/// request resumes it, the attempt may have failed or its connection may have closed. In that case, a new
+/// attempt starts. An open connection is used as it is, so that a series of short requests can complete one
+/// slow attempt.
 ///
 /// # Errors
 /// Fails if an attempt that was not suspended fails or exceeds `timeout`.

@@ -31,8 +31,8 @@ use super::stats::InfoCommandStats;
 
 /// The number of logical databases. `SELECT` numbers them from 0.
 pub(super) const DATABASE_COUNT: u32 = 16;
-/// The number of bytes that each connection may buffer without counting against the node's memory limit for
-/// client buffers. This is enough for a pipeline of commands on sessions of typical size.
+/// The number of bytes that each connection may buffer before the node-wide limit on client buffers applies.
+/// This is enough for a typical pipeline of session commands.
 const BUFFER_BYTES_EXEMPT_FROM_BUDGET: usize = 128 << 10;
 
 /// The state that all Redis connections of a node share.

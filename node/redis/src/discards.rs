@@ -12,9 +12,9 @@ const LOG_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// bounded rate.
 #[derive(Default)]
 pub(super) struct DiscardedWriteReporter {
-    /// The monotonic time at which a discarded write was last logged, for rate-limiting the log. There is one
-    /// entry per `after_delete` setting that can discard writes: index 0 is for `if_seen_absent`, and index 1
-    /// is for `never`.
+    /// The monotonic time of the last log message about a write that was discarded because its key had been
+    /// deleted. These messages are rate-limited separately for two values of the `after_delete` setting:
+    /// `if_seen_absent` (index 0) and `never` (index 1).
     last_logged_at: Mutex<[Option<Duration>; 2]>,
 }
 

@@ -13,8 +13,8 @@ use sojourn_service::service::keys::{KeyCount, RedisKeyService};
 /// The minimum time for which the key counts in the `INFO` reply are cached. Caching avoids frequent
 /// recounts, because many clients send `INFO` each time they connect.
 const KEY_COUNT_CACHE_TTL_MIN: Duration = Duration::from_millis(900);
-/// The multiplier for how long key counts are cached: the cache TTL is at least this many times as long as
-/// counting the keys took. With a multiplier of 20, the node spends at most 5% of its time counting.
+/// Key counts are cached for at least this many times as long as it took to count the keys. With a ratio of
+/// 20, the node spends at most 5% of its time counting.
 const KEY_COUNT_CACHE_TTL_MULTIPLIER: u32 = 20;
 
 /// The key counts by database number.

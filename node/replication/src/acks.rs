@@ -13,9 +13,8 @@ use super::Consistency;
 use super::core::Message;
 use super::quorum::{QuorumRequirements, QuorumTally};
 
-/// The maximum number of writes whose replica confirmations are kept while no request waits for them. A
-/// confirmation may arrive before the request starts waiting, and a caller may wait again for a higher
-/// consistency level.
+/// The maximum number of tracked writes that no request is waiting for. Their confirmations from replicas are
+/// kept because a request may start waiting later, or wait again at a higher consistency level.
 const TRACKED_WRITES_WITHOUT_WAITER_MAX: usize = 16_384;
 
 /// The error for a write that too few replicas confirmed in time. The write is not rolled back, and continues
@@ -30,8 +29,8 @@ pub struct AckShortfall {
     pub missing: BTreeMap<String, usize>,
 }
 
-/// Identifies a write by its partition, its origin (the node and run that accepted it) and its sequence
-/// number.
+/// Uniquely identifies a write. `Origin` is the ID and restart count of the node that accepted the write, and
+/// the `u64` is the write's sequence number.
 pub(super) type WriteId = (Partition, Origin, u64);
 
 /// Tracks which replicas have confirmed syncing each of this node's writes to disk.
@@ -43,8 +42,8 @@ pub struct ConfirmationTracker {
 #[derive(Default)]
 struct ConfirmationTrackerState {
     confirmations_by_write: BTreeMap<WriteId, WriteConfirmations>,
-    /// The writes whose confirmations may be evicted, oldest first. No request was waiting for them when they
-    /// were added, but one may have started waiting since.
+    /// The writes that may be evicted from `confirmations_by_write` to bound its size, oldest first. A write
+    /// is queued when no request is waiting for it, but a request may start waiting later.
     eviction_queue: VecDeque<WriteId>,
     /// The version of the newest layout (assignment of partitions to nodes) that each replica has reported
     /// knowing.
@@ -59,8 +58,9 @@ struct WriteConfirmations {
 }
 
 impl ConfirmationTracker {
-    /// Records the write confirmations or the layout version in a peer's message, and ignores other messages.
-    /// Also ignores confirmations of writes that this node made before its last restart.
+    /// Records what a peer reports in `message`: which of this node's writes it has synced to disk, or which
+    /// version of the partition assignment it has. Ignores other messages, and reports about writes from
+    /// before this node's last restart.
     pub fn record_peer_message(&self, me: Origin, from: ReplicaId, message: &Message) {
         match message {
             Message::Applied(applied) if applied.incarnation == me.incarnation => {
@@ -89,7 +89,8 @@ impl ConfirmationTracker {
         self.wait_for_quorums(partition, dot, me, membership, quorums, timeout).await
     }
 
-    /// Records that replica `from` has synced the given writes of `origin` to disk.
+    /// Records that replica `from` has synced some writes to disk. `origin` identifies the node that made the
+    /// writes, and `dots` has each write's partition and sequence number.
     fn record_confirmations(&self, from: ReplicaId, origin: Origin, dots: &[(Partition, u64)]) {
         let mut inner = self.state.lock();
         for (partition, seq) in dots {
@@ -104,10 +105,10 @@ impl ConfirmationTracker {
         *known = version.max(*known);
     }
 
-    /// Waits until enough replicas have confirmed the write `dot` to satisfy `quorums`, which is evaluated
-    /// again whenever the membership changes.
+    /// Waits until a quorum of replicas has confirmed the write with ID `dot`. `quorums` computes the
+    /// required quorums, and is called again whenever the membership changes.
     ///
-    /// Only explicit confirmations count. A replica's version vector does not, because it also includes
+    /// Only explicit confirmations count. A replica's version vector is not enough, because it also includes
     /// writes that are not yet synced to disk.
     async fn wait_for_quorums(
         &self,
@@ -153,8 +154,8 @@ impl ConfirmationTracker {
         })
     }
 
-    /// Counts the replicas that have confirmed `write`, plus those that are otherwise known to have it
-    /// according to `is_known_to_hold`.
+    /// Counts the replicas that have `write`, toward `quorums`. A replica counts if it has confirmed the
+    /// write, or if `is_known_to_hold` returns `true` for it.
     pub(super) fn count_confirmations(
         &self,
         write: Option<WriteId>,

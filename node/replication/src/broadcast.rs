@@ -42,7 +42,7 @@ impl Broadcast {
 /// A queued broadcast, which counts against its queue's byte limit until it is dropped.
 #[derive(Clone)]
 pub struct QueuedBroadcast {
-    /// The queued pub/sub event.
+    /// The pub/sub message, or the announcement that a node has subscribers.
     pub broadcast: Broadcast,
     _byte_permit: Arc<OwnedSemaphorePermit>,
 }

@@ -25,9 +25,9 @@ pub struct ReplicationConfig {
     pub gossip_interval_ms: u64,
     /// Number of peers that each gossip round contacts.
     pub gossip_fanout: usize,
-    /// How long a lagging peer may make no progress before gossip resends the log entries that it lacks, in
-    /// milliseconds. Progress is tracked per writing node. Until then, the entries are probably still in
-    /// flight.
+    /// How long a lagging peer may make no progress before gossip resends its missing log entries, in
+    /// milliseconds. The delay avoids resending entries that are still in flight. Progress is tracked
+    /// separately for each node that wrote entries.
     pub gossip_stall_ms: u64,
     /// Interval between heartbeats on each link, in milliseconds.
     pub heartbeat_ms: u64,
@@ -50,8 +50,8 @@ pub struct ReplicationConfig {
     pub transfers_max: usize,
     /// Maximum bytes of forwarded client requests that are in flight to one node.
     pub forward_bytes_max: usize,
-    /// How long a node keeps a partition that has moved to other nodes, in milliseconds. The delay starts
-    /// once all replicas have this node's data.
+    /// How long a node waits before it deletes a partition that has moved to other nodes, in milliseconds.
+    /// The wait starts once all of the partition's replicas have received this node's records.
     ///
     /// It must exceed `engine.sync_interval_ms` and `engine.checkpoint_interval_ms` on every node, so that
     /// the replicas have written the data to disk before this node deletes it.
@@ -91,7 +91,7 @@ impl Default for ReplicationConfig {
 pub struct ReplicationConfigError {
     /// The setting's name.
     pub field: &'static str,
-    /// The configured value.
+    /// The setting's configured value, which is outside the allowed range.
     pub actual: u64,
     /// A description of the allowed range, such as `10 to 600000`.
     pub allowed: String,

@@ -1,6 +1,6 @@
 //! Consistency levels, which set how many replicas take part in a request before the node responds.
 
-/// The consistency level of a request.
+/// How many replicas, and in which regions, must take part in a read or write before it succeeds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Consistency {
     /// One replica in the local region.

@@ -18,18 +18,20 @@ pub type Coverage = BTreeMap<String, RegionCoverage>;
 /// How many of one region's replicas have a given set of writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RegionCoverage {
-    /// The number of replicas that are known to have all of the writes.
+    /// The number of the region's replicas that are known to have received every write in the checked version
+    /// vector.
     pub holding: usize,
     /// The number of replicas of the partition in the region, including new replicas that are still being
     /// added.
     pub replicas: usize,
-    /// Whether every replica in the region has all of the writes.
+    /// Whether every replica in the region has all the writes that the caller asked about.
     pub complete: bool,
 }
 
 impl Replication {
     /// Returns, for each region, how many replicas are known to have all writes in `vector`. A replica counts
-    /// if it has confirmed syncing them, or has reported having them on a link that is still open.
+    /// if it has confirmed that the writes are on its disk. It also counts if it reported having them over a
+    /// connection that is still open.
     #[must_use]
     pub fn replication_status_by_region(&self, partition: Partition, vector: &VersionVector) -> Coverage {
         let membership = self.context.membership();

@@ -18,12 +18,14 @@ fn is_idle_expiry_coordinator(membership: &Membership, me: ReplicaId, partition:
     replicas.and_then(|replicas| replicas.values().flatten().min()) == Some(&me)
 }
 
-/// Expires the sessions in `keys` that have exceeded their idle timeout on every replica, and returns how
-/// many it expired.
+/// Expires the sessions in `keys` that have exceeded their idle timeout on every replica. Returns the number
+/// of sessions that it expired.
 ///
-/// Skips partitions in which this node is not the replica with the lowest ID. Also skips a batch of keys if
-/// any replica does not respond within `timeout`. `fetch_heads` returns a replica's newest layout version,
-/// and the metadata of its records for the keys.
+/// Only a partition's replica with the lowest ID does this, so keys in other partitions are skipped. A batch
+/// of keys is also skipped if any replica does not respond within `timeout`.
+///
+/// `fetch_heads` queries one replica. It returns the version of the newest partition assignment that the
+/// replica knows, and the replica's metadata for each session.
 pub async fn expire_idle_sessions<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     engine: &dyn Replica,
     membership: &MembershipWatch,
@@ -64,9 +66,11 @@ pub async fn expire_idle_sessions<FetchFuture: Future<Output = Option<(u64, Vec<
     expired_count
 }
 
-/// Expires each session in `keys` that the other replicas also consider idle, and returns how many it
-/// expired. `heads` has the session metadata from those replicas: one item per key for the first replica, in
-/// the order of `keys`, then the same for the next replica.
+/// Expires each session in `keys` that the other replicas also consider idle, and returns the number of
+/// expired sessions.
+///
+/// The argument `heads` contains each session's metadata as reported by the other replicas. It is grouped by
+/// replica, and each group is in the order of `keys`.
 async fn expire_if_idle_on_all_replicas(
     engine: &dyn Replica,
     partition: Partition,

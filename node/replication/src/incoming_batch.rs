@@ -34,8 +34,8 @@ impl IncomingBatch {
         }
     }
 
-    /// Combines the batch's metadata with the result of applying it. Returns the event for the replication
-    /// core, and the IDs of the writes to confirm once the log is synced to disk.
+    /// Builds the event that tells the replication core that this batch was applied. Also returns the IDs of
+    /// the writes that this node must acknowledge as durable once its log is synced to disk.
     #[must_use]
     pub fn into_event_and_writes_to_confirm(
         self,

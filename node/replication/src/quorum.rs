@@ -63,7 +63,8 @@ pub(super) struct QuorumRequirements {
 pub(super) struct QuorumTally {
     /// The number of replicas that have responded and count toward the quorum, by region.
     pub(super) responded_count_by_region: BTreeMap<String, usize>,
-    /// The number of replicas that are still needed, by region. Regions with enough replicas are omitted.
+    /// The number of additional replicas that must respond in each region to reach the quorum. Regions that
+    /// have reached it are omitted.
     pub(super) missing_count_by_region: BTreeMap<String, usize>,
 }
 

@@ -83,8 +83,8 @@ async fn compare_partition_records<FetchFuture: Future<Output = Option<(u64, Vec
 
 /// Returns whether the `remote` record contains all data of the `local` record.
 ///
-/// Also returns `true` if the remote replica has deleted the record, which replicas do only after the session
-/// has ended. That is the case if it has received all of `local_writes` but has no record.
+/// Also returns `true` if the remote replica has received all of `local_writes` but has no record. It must
+/// then have deleted the record, which happens only after the session has ended.
 fn is_local_record_contained_in_remote(
     local: &Bytes,
     remote: &PeerRecord,

@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 
 use super::core::{LeaseState, Topology};
 
-/// How early a Redis request extends the period in which this node keeps renewing its leases. The request
-/// extends the period if less than this time is left of it.
+/// A node renews its Redis leases only for a while after a Redis request. A new request extends that period
+/// if less than this much of it remains.
 pub(super) const LEASE_RENEWAL_LEAD_TIME: Duration = Duration::from_secs(1);
 
 /// The node that commits a partition's Redis writes in this region.
@@ -35,8 +35,8 @@ struct PartitionRoute {
     has_local_replica: bool,
 }
 
-/// A snapshot of which node in the region commits each partition's Redis writes, and of how long this node
-/// may read and write locally.
+/// A snapshot of how Redis requests are routed in this region. It lists the node that commits each
+/// partition's writes (its owner), and says until when this node may serve reads and writes itself.
 #[derive(Debug, Default)]
 pub struct RegionOwnershipView {
     pub(super) leases: LeaseState,
@@ -81,7 +81,8 @@ impl RegionOwnershipView {
         self.leases.nodes_claiming_partition_ownership.contains(&replica)
     }
 
-    /// Returns whether any node in this region accepts Redis writes.
+    /// Returns whether any node in this region can act as a partition owner, which is the replica that
+    /// commits a partition's Redis writes.
     pub fn has_partition_owners(&self) -> bool {
         !self.leases.nodes_claiming_partition_ownership.is_empty()
             || !self.leases.nodes_without_lease_support.is_empty()
@@ -92,8 +93,8 @@ impl RegionOwnershipView {
         self.has_other_regions
     }
 
-    /// Returns whether a Redis key that is missing on its partition's owner may still exist on another node.
-    /// That is possible if there are other regions, or if a node of this region currently accepts no Redis
+    /// Returns whether another node may have a Redis key that the key's primary replica in this region lacks.
+    /// This is possible if there are other regions, or if some node in this region is not accepting Redis
     /// writes.
     pub fn redis_keys_may_exist_on_other_nodes(&self) -> bool {
         self.has_other_regions || !self.all_region_peers_accept_redis_writes
@@ -104,8 +105,9 @@ impl RegionOwnershipView {
 /// Replication updates this state, and the request service reads it.
 #[derive(Default)]
 pub(super) struct RegionOwnershipState {
-    /// The current leases, and the node that commits each partition's Redis writes. A Redis write holds this
-    /// lock for reading while it is applied, so a change of owner waits for the writes in progress.
+    /// Which node commits each partition's Redis writes, and until when this node may serve Redis requests. A
+    /// Redis write holds the read lock while it is applied, so a partition changes owners only after
+    /// in-flight writes finish.
     pub(super) view: RwLock<RegionOwnershipView>,
     pub(super) view_change_notifier: Notify,
     /// Wakes the requests that wait for this node's writes to reach the region's other replicas, whenever an
@@ -119,8 +121,10 @@ pub(super) struct RegionOwnershipState {
 }
 
 impl RegionOwnershipState {
-    /// Stores the new leases and partition owners, and wakes the tasks that wait for a change. Must be called
-    /// with the replication core locked, after each event that can change the leases.
+    /// Publishes which node commits each partition's Redis writes, and how long this node may serve Redis
+    /// requests (its leases). Wakes the tasks that wait for a change.
+    ///
+    /// Must be called with the replication core locked, after each event that can change the leases.
     pub(super) fn publish_view(&self, leases: LeaseState, topology: &Topology, is_new_topology: bool) {
         // Most events change nothing. Check under the read lock first, because the write lock blocks all
         // requests.
@@ -147,9 +151,11 @@ impl RegionOwnershipState {
     }
 }
 
-/// Determines, for every partition, which node commits its Redis writes and whether this node has a replica.
-/// The owner is the partition's first replica in the region that claims ownership or runs the previous
-/// release.
+/// Determines, for every partition, whether this node has a replica and which node is the owner (the node
+/// that commits its Redis writes).
+///
+/// The owner is the first replica in this region that claims ownership. A replica that runs the previous
+/// release cannot make a claim, and is treated as if it had.
 fn compute_partition_routes(
     leases: &LeaseState,
     layout: &Layout,

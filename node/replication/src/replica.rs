@@ -34,12 +34,12 @@ pub struct FullState {
     /// The partition's version vector from before the read. `state` contains every write to the record that
     /// this vector includes.
     pub vector: VersionVector,
-    /// An upper bound on the writes that `state` may contain, as the highest sequence number per writing
-    /// node.
+    /// A version vector that covers every write that `state` might contain. It may also cover writes that
+    /// `state` lacks.
     pub seen: VersionVector,
-    /// Whether the record may exist even though `state` is `None`. That is the case if this replica has only
-    /// some of the record's writes, or has lost the record. It is also the case if the replica has rejected
-    /// or skipped any log entry of the partition.
+    /// Whether this replica's data may be incomplete, so that the record may exist even though `state` is
+    /// `None`. This is the case if the replica has only some of the record's writes, has lost the record, or
+    /// has rejected or skipped any log entry of the partition.
     pub held_in_part: bool,
 }
 
@@ -63,12 +63,12 @@ pub trait LocalWriteSubscription: Send {
     async fn urgent(&mut self);
 }
 
-/// A subscription to the keys of records that must be checked with other replicas, such as incomplete records
-/// or sessions that appear to be idle.
+/// A stream of keys whose records this node must compare with other replicas. For example, a record may be
+/// missing some writes, or a session that looks idle here may have been used elsewhere.
 #[async_trait]
 pub trait RecordKeySubscription: Send {
-    /// Waits until at least one key is available, and returns the next batch of keys. Each key is delivered
-    /// at least once.
+    /// Waits until some records need to be checked with other replicas, and returns their keys. Each key is
+    /// delivered at least once.
     async fn next(&mut self) -> Vec<Key>;
 }
 
@@ -92,14 +92,15 @@ pub trait Replica: LocalState + Send + Sync + 'static {
     /// startup.
     fn clock_bounds(&self) -> ClockBounds;
 
-    /// Records the result of comparing this node's clock with its peers' clocks.
+    /// Records whether this node's clock can be trusted, based on a comparison with its peers' clocks. It
+    /// does not change the time.
     fn set_clock(&self, verdict: ClockVerdict);
 
     /// Subscribes to the writes that this node commits from now on.
     fn commits(&self) -> Box<dyn LocalWriteSubscription>;
 
-    /// Subscribes to the keys of partial records, of which this node has only some writes. Their full state
-    /// must be fetched from other replicas.
+    /// Subscribes to the keys of incomplete records. A record is incomplete if this node has only some of its
+    /// writes, so the rest must be fetched from other replicas.
     fn partial_keys(&self) -> Box<dyn RecordKeySubscription>;
 
     /// Subscribes to the keys of sessions that appear to have exceeded their idle timeout.
@@ -109,24 +110,26 @@ pub trait Replica: LocalState + Send + Sync + 'static {
     /// some of the record's writes.
     async fn head(&self, key: Key) -> Result<Option<Bytes>, ReplicaError>;
 
-    /// Expires a session if it has exceeded its idle timeout according to both the local record and `heads`,
-    /// the session's metadata from all other replicas. Returns whether the session was expired.
+    /// Expires an idle session and drops its content, if all replicas agree that its idle timeout has passed.
+    /// `heads` contains each other replica's encoded metadata for the session. Returns whether the session
+    /// was expired.
     async fn lapse(&self, key: Key, heads: Vec<Bytes>) -> Result<bool, ReplicaError>;
 
     /// Returns the keys of up to `items_max` partial records in `partition`. A record is partial if this node
     /// has only some of its writes.
     fn partials(&self, partition: Partition, items_max: usize) -> Vec<Key>;
 
-    /// Returns the highest sequence number per writing node that any record of `partition` may contain. This
-    /// includes writes that arrived inside a copied record, before their log entries.
+    /// Returns an upper bound on the writes that the records of `partition` contain, as one sequence number
+    /// per writing node. It can be ahead of the local log, because a record copied from a peer may contain
+    /// writes whose log entries have not arrived yet.
     fn seen_in_records(&self, partition: Partition) -> VersionVector;
 
-    /// Gives up restoring a record that this node has lost, if a peer has provably deleted it. Returns
-    /// whether it gave up.
+    /// Stops trying to restore a record that this node has lost, if a peer has provably deleted that record.
+    /// Returns whether the repair was abandoned.
     ///
-    /// Call this after a peer has reported that it has no record for `key`. `vector` is that peer's version
-    /// vector. If it includes every lost write, the peer once had the record and has deleted it, so there is
-    /// nothing to restore.
+    /// Call this after a peer reports that it has no record for `key`, and pass the peer's version vector. If
+    /// `vector` covers every lost write, the peer once had the record and has deleted it, so there is nothing
+    /// to restore.
     async fn forgo(&self, key: Key, vector: &VersionVector) -> Result<bool, ReplicaError>;
 
     /// Merges entries from other nodes and appends them to the log. An error means that the engine cannot
@@ -144,8 +147,8 @@ pub trait Replica: LocalState + Send + Sync + 'static {
     /// each restart. The records must already contain all writes of those incarnations.
     fn retire_origins(&self, partition: Partition, origins: RetiredOrigins);
 
-    /// Checks whether the disk was restored from an old snapshot. `remembered` is how far this node had
-    /// written its disk before it restarted, according to a peer.
+    /// Checks whether this node's disk was restored from an old snapshot. `remembered` is the disk's last
+    /// write position before the restart, as a peer remembers it.
     fn check_for_disk_rollback(&self, remembered: DiskWatermark);
 
     /// Sets the monotonic time until which this node may serve requests from its own state.
@@ -192,8 +195,8 @@ pub trait MembershipReporter: Send + Sync + 'static {
     /// Repeating the report is harmless.
     async fn report_synced(&self, layout_version: u64) -> Result<(), ReplicaError>;
 
-    /// Reports that the link to a peer has closed, so that the membership module can rediscover the peer. It
-    /// may return at a new address, or with an empty disk.
+    /// Reports that the connection to a peer has closed, so that the membership module contacts the peer
+    /// again. The peer may have restarted with a new address or an empty disk.
     fn link_lost(&self, _peer: ReplicaId) {}
 }
 

@@ -104,8 +104,8 @@ pub(super) struct NodeChangePlanView {
     moved_partitions: usize,
     /// The number of partitions that would be left without a reachable replica.
     lost_partitions: usize,
-    /// The number of writes that the node being changed has accepted, but that the responding node has not
-    /// received. It counts only writes that the responding node knows about.
+    /// The number of writes that the affected node has accepted, but not yet replicated to the node that
+    /// computed this preview. It omits writes that the latter does not know about.
     #[serde(rename = "missing_entries")]
     unreplicated_write_count: u64,
     regions: Vec<RegionReplicaCountsView>,
@@ -114,10 +114,11 @@ pub(super) struct NodeChangePlanView {
 #[derive(Serialize)]
 struct RegionReplicaCountsView {
     region: String,
-    /// The lowest replica count of any partition in the region before the change.
+    /// The current number of replicas of the region's least replicated partition.
     #[serde(rename = "replicas")]
     replicas_before: u32,
-    /// The lowest replica count of any partition in the region after the change.
+    /// The number of replicas that the region's least replicated partition would have after the planned node
+    /// change, such as a drain.
     replicas_after: u32,
 }
 

@@ -43,8 +43,9 @@ pub struct ConsoleParts {
     pub channels: Arc<dyn PeerChannels>,
     /// The process's logging handle, for showing recent log lines.
     pub logs: Option<Arc<Logs>>,
-    /// The password for logging in to the console, stored under an empty user name. If no password is stored,
-    /// nobody can log in.
+    /// The password for logging in to the console. If none is set, nobody can log in.
+    ///
+    /// The store looks up passwords by user name, and the console uses the empty name.
     pub console_password: Arc<PasswordStore>,
     /// Whether a visitor must log in to view the cluster state and the node's log messages.
     pub requires_login_to_view: bool,

@@ -97,7 +97,8 @@ struct EndedSessionCountsView {
 #[derive(Debug, Serialize)]
 struct RevocationLagView {
     region: String,
-    /// The node's replication lag for logouts from this region, in milliseconds, or `None` if it is unknown.
+    /// How far the node may be behind on the logouts that happened in `region`, in milliseconds. `None` if
+    /// unknown.
     #[serde(rename = "age_ms")]
     lag_ms: Option<u64>,
 }

@@ -22,8 +22,8 @@ pub(crate) fn plan_from_args(args: &PlanArgs) -> Result<Plan, CliError> {
     plan_from_seed(args.seed.unwrap_or_default(), resolve_simulation_level(args.level, scenario), scenario)
 }
 
-/// Returns the simulation level given by `--level`. If that flag is absent, returns the scenario's default
-/// level, or `Level::Core` if there is no scenario.
+/// Decides whether to simulate only the core logic or whole nodes. Uses the `--level` flag if it is given,
+/// then the scenario's default, and otherwise `Level::Core`.
 pub(crate) fn resolve_simulation_level(
     requested: Option<args::Level>,
     scenario: Option<&str>,
@@ -74,8 +74,8 @@ pub(crate) fn replay_command_for_args(args: &PlanArgs, plan: &Plan) -> String {
     }
 }
 
-/// Returns the `sojourn-sim replay` command line for the plan file at `path`. If `level` is `None`, the
-/// replay uses the simulation level stored in the file.
+/// Returns the `sojourn-sim replay` command line for the plan file at `path`. `level` selects whether to
+/// simulate only the core logic or whole nodes. If it is `None`, the file's setting applies.
 pub(crate) fn replay_command_for_file(path: &Path, level: Option<SimulationLevel>) -> String {
     let level = level.map(|level| format!(" --level {}", level.name())).unwrap_or_default();
     format!("sojourn-sim replay --plan {}{level}", path.display())

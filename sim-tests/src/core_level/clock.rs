@@ -67,13 +67,13 @@ impl NodeClock {
         self.was_read_during_fault.store(false, Ordering::Relaxed);
     }
 
-    /// Returns whether the node read the wall clock during the current fault.
+    /// Returns whether the node has read its wall clock since the current clock fault was injected.
     pub(super) fn was_read_during_fault(&self) -> bool {
         self.was_read_during_fault.load(Ordering::Relaxed)
     }
 
-    /// Returns the wall time in Unix milliseconds, for the simulator's own use. Unlike `wall_ms`, this does
-    /// not count as the node having read its faulty clock.
+    /// Returns the node's wall clock time in Unix milliseconds, without side effects. In contrast, `wall_ms`
+    /// also records whether the clock was read during an injected clock fault.
     pub(super) fn peek_wall_ms(&self) -> u64 {
         let now_us = self.true_time.now_us();
         let wall_us = i64::try_from(START_UNIX_MS * 1_000 + now_us).unwrap_or(i64::MAX);

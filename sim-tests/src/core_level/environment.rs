@@ -9,8 +9,8 @@ use sojourn_node::env::{Connection, Environment, Listener, Network, SharedRng};
 use super::clock::NodeClock;
 use super::tasks::TaskGroup;
 
-/// A `Network` whose `listen` and `connect` always fail. Core-level simulations pass messages in memory, and
-/// never open a socket.
+/// A `Network` whose `listen` and `connect` always fail. It is for simulations that run only the nodes' core
+/// logic, which pass messages in memory and never open a socket.
 struct NoNetwork;
 
 #[async_trait]

@@ -8,9 +8,10 @@ use crate::plan::{NodeId, SessionId};
 use crate::record::{RegionReplicationProgress, RunEvent};
 
 impl World {
-    /// Records how up to date `node` claims to be on the partition of `session`, so that the invariant checks
-    /// can verify the claim. For each region, the claim is the latest time at which the node had every write
-    /// that the region's replicas had. The API reports the same times for a session without a login.
+    /// Records the replication progress that `node` reports for the partition of `session`, so that the
+    /// invariant checks can verify it. The progress is one time per region: when the node was last fully
+    /// caught up with that region. Clients get the same times from the API when they read an anonymous
+    /// session.
     pub(super) fn record_reported_catch_up_times(&mut self, node: NodeId, session: SessionId) {
         let partition = self.client_sessions.partition_of_session(session);
         let now = self.true_time.elapsed();

@@ -118,7 +118,7 @@ struct World {
 }
 
 impl World {
-    /// Creates a world that has no nodes yet.
+    /// Creates the shared state of a simulation. The simulated cluster has no nodes yet.
     fn new(plan: &Plan, recorder: Recorder) -> SharedWorld {
         let true_time = SimTime::start();
         let plan = Arc::new(plan.clone());
@@ -266,8 +266,8 @@ impl World {
         None
     }
 
-    /// Drops all nodes and pending actions at the end of a run. Returns the event recorder, which
-    /// `placeholder` replaces, and the elapsed simulated time in microseconds.
+    /// Drops all nodes and pending actions at the end of a simulation. Returns the event recorder and the
+    /// elapsed simulated time in microseconds. `placeholder` is left in the recorder's place.
     fn tear_down(&mut self, placeholder: Recorder) -> (Recorder, u64) {
         self.event_queue.clear();
         self.machines.clear();

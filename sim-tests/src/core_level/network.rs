@@ -143,9 +143,9 @@ impl NetworkModel {
         sample_latency_in_range_us(self.intra_region_latency, rng)
     }
 
-    /// Returns the index of an active fault that randomly hits one message, or `None` if no fault does. The
-    /// faults are tried in order. `permille_of` returns a fault's hit probability in parts per thousand, or
-    /// `None` to skip the fault.
+    /// Decides at random whether a network fault affects one message, and returns the index of the first
+    /// active fault that does. `permille_of` returns a fault's probability in parts per thousand, or `None`
+    /// to skip the fault.
     pub(super) fn pick_fault_affecting_message(
         &self,
         rng: &mut StdRng,

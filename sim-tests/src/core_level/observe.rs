@@ -20,8 +20,8 @@ use crate::record::{LOST_RECORD_SENTINEL_HASH, NodeSample, ObservedState, RunEve
 
 const OBSERVATION_INTERVAL_US: u64 = 500_000;
 
-/// The number of observation rounds that it takes to read every session on a node. Each round reads a
-/// different subset of the sessions.
+/// The simulator inspects each node periodically, and reads a different subset of its sessions in each round.
+/// This many rounds cover all sessions.
 const ROUNDS_TO_READ_ALL_SESSIONS: u32 = 4;
 
 /// The state of the observer, which periodically records each node's status and sessions for the invariant
@@ -33,8 +33,8 @@ pub(super) struct Observer {
     /// The membership that each node had when it was last observed, with its hash. This avoids hashing an
     /// unchanged membership again.
     membership_hash_cache: BTreeMap<NodeId, (Arc<Membership>, u64)>,
-    /// For each node and session, whether the read for the end-of-run check that replicas are identical has
-    /// finished. An entry is added when the read starts.
+    /// Whether each node's final read of each session has finished. The simulator makes these reads at the
+    /// end of the run, to check that the replicas are identical. An entry is added when its read starts.
     is_final_read_done_by_replica: BTreeMap<(NodeId, SessionId), bool>,
 }
 
@@ -183,8 +183,8 @@ impl World {
         }
     }
 
-    /// Records the state of `session` on `node` when that requires a disk read. The read loads the session's
-    /// record, or the policy and principal records that decide whether the session is valid.
+    /// Reads the state of `session` from `node`'s disk, and records it for the invariant checks. Used when
+    /// the session, or the policy and user records that decide its validity, are not in memory.
     fn probe_session_from_disk(&mut self, node: NodeId, session: SessionId, key: Key) {
         let Some(running) = self.machine_mut(node).and_then(|machine| machine.running_process.as_ref())
         else {
@@ -219,8 +219,8 @@ impl World {
         });
     }
 
-    /// Returns whether the record of `key` in `node`'s memory differs from `probed_state`, the state that an
-    /// earlier disk read returned.
+    /// Returns whether the record of `key` has changed on `node` since an earlier disk read returned
+    /// `probed_state`. Only the node's in-memory copy is checked.
     fn has_record_changed(&self, node: NodeId, key: Key, probed_state: Option<&bytes::Bytes>) -> bool {
         let running = self
             .machines

@@ -225,7 +225,8 @@ impl World {
         spawn.spawn("replication.partials", Box::pin(run_incomplete_record_repair(weak_world, context)));
     }
 
-    /// Spawns the task that drops the content of sessions whose idle timeout has expired on all replicas.
+    /// Spawns the task that expires idle sessions. It drops a session's content once all replicas agree that
+    /// the idle timeout has passed.
     pub(super) fn spawn_idle_expiry_task(&self, context: &Arc<NodeContext>) {
         let weak_world = self.weak_handle();
         let spawn = context.env.spawn.clone();
@@ -285,9 +286,10 @@ async fn run_idle_expiry_task(weak_world: WeakWorld, context: Arc<NodeContext>) 
     }
 }
 
-/// Sets the node's `is_expiring_idle_sessions` flag, and returns `true`. Once the end-of-run check that
-/// replicas are identical has begun, returns `false` instead, because expiry would change the replicas during
-/// that check.
+/// Records whether the node is currently expiring idle sessions, and returns `true` on success.
+///
+/// Returns `false` once the simulation has started its final comparison of the replicas. Expiry must not run
+/// then, because it would change the data being compared.
 fn try_set_idle_expiry_in_progress(weak_world: &WeakWorld, context: &NodeContext, is_expiring: bool) -> bool {
     let Some(sim) = weak_world.upgrade() else { return false };
     let mut world = sim.lock();
@@ -351,8 +353,9 @@ impl World {
     }
 }
 
-/// Fetches the missing data of the incomplete records in `partitions`, and persists it. Then reports to the
-/// cluster that this node has all of its data (`Change::Synced`). Returns `None` if any step fails.
+/// Finishes copying `partitions` to this node. Fetches the full state of each record that still lacks some
+/// writes, and persists it. Then reports to the cluster that the copy is complete (`Change::Synced`). Returns
+/// `None` if any step fails.
 async fn repair_and_report_partitions_synced(
     weak_world: &WeakWorld,
     context: &NodeContext,

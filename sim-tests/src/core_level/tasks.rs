@@ -13,7 +13,7 @@ use tokio::task::AbortHandle;
 
 use crate::plan::LatencyRange;
 
-/// When a `TaskGroup` stores this many task handles, it discards the handles of finished tasks.
+/// The number of task handles at which a `TaskGroup` starts to discard the handles of finished tasks.
 const TASK_HANDLE_COUNT_BEFORE_CLEANUP: usize = 64;
 
 /// The latency model of a node's disk.

@@ -56,16 +56,17 @@ impl FaultCoverage {
         self.run_counts_by_fault_class.values().map(|counts| counts.runs_with_fault_injected).sum()
     }
 
-    /// Returns how many pairs of fault kinds have been tested together, and how many such pairs exist at the
-    /// simulation `level`. A pair counts as tested if both kinds had an effect in the same run.
+    /// Returns the number of fault kind pairs that were tested together, and the number of possible pairs. A
+    /// pair counts as tested if both kinds had an effect in the same run. `level` (core logic only, or whole
+    /// nodes) determines which fault kinds are possible.
     #[must_use]
     pub fn covered_and_possible_fault_pairs(&self, level: SimulationLevel) -> (usize, usize) {
         let classes = supported_fault_classes(level).count();
         (self.fault_pairs_with_effect_in_same_run.len(), classes * classes.saturating_sub(1) / 2)
     }
 
-    /// Returns the kinds of fault that the simulation `level` supports, but that have not had an effect in
-    /// any run.
+    /// Returns the kinds of fault that have not had an effect in any run. Only includes faults that the
+    /// simulator can inject in the mode `level` (core logic only, or whole nodes).
     pub fn uncovered_fault_classes(&self, level: SimulationLevel) -> impl Iterator<Item = FaultClass> {
         supported_fault_classes(level)
             .filter(|class| self.run_counts_for(*class).runs_where_fault_had_effect == 0)

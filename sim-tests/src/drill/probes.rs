@@ -16,16 +16,16 @@ const FAULTS_WITH_LOGOUT_TEST_MAX: usize = 16;
 const SESSION_AGE_AT_LOGOUT_MS: u64 = 2_000;
 /// How long after the start of a fault the test session is logged out.
 const LOGOUT_DELAY_AFTER_FAULT_START_MS: u64 = 100;
-/// How long after a fault ends clients continue to check whether a logged-out test session is still accepted.
-/// For a logout with no fault, this time counts from the logout.
+/// How long clients keep checking whether a logged-out test session is still accepted, in milliseconds. The
+/// time counts from the end of the fault, or from the logout if there is no fault.
 const PROBE_DURATION_AFTER_FAULT_END_MS: u64 = 10_000;
 /// The delay between a logout and the first probe, which is a request that checks whether the session is
 /// still accepted. The interval between probes then doubles until it reaches
 /// `STEADY_LOGOUT_PROBE_INTERVAL_MS`.
 const FIRST_PROBE_DELAY_AFTER_LOGOUT_MS: u64 = 20;
 const STEADY_LOGOUT_PROBE_INTERVAL_MS: u64 = 250;
-/// The approximate maximum number of requests that each region sends with one logged-out session. During a
-/// long fault, the requests are spaced further apart to stay within this limit.
+/// Roughly how many requests each region may send to test whether a logged-out session is still accepted.
+/// During a long fault, the requests are sent less often to stay within this limit.
 const PROBES_PER_SESSION_AND_REGION_MAX: u64 = 200;
 
 /// Returns whether `client` is dedicated to testing if logged-out sessions are still accepted. There is one

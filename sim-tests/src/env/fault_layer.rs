@@ -230,8 +230,8 @@ impl NetworkFaultLayer {
         self.record_link_faults_had_effect((connection.local_host, connection.peer_host));
     }
 
-    /// Records a socket read of `bytes` bytes in the hash that verifies that runs are deterministic. If
-    /// packet loss is active and randomly hits this read, returns the retransmission delay to apply.
+    /// Adds a socket read of `bytes` bytes to the simulation's trace hash, which is used to detect
+    /// nondeterminism. Returns a retransmission delay if simulated packet loss hits this read.
     pub(super) fn record_read_and_simulate_packet_loss(
         &self,
         connection: &ConnectionEnd,

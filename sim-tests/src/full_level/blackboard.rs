@@ -138,8 +138,8 @@ pub(super) struct RunProgress {
     /// The running nodes that are not cluster members, such as a node with a cloned disk. Redis clients never
     /// connect to them.
     pub(super) non_member_nodes: BTreeSet<NodeId>,
-    /// For each node, the sessions that could not be read from it yet, for the end-of-run check that replicas
-    /// are identical. A node has no entry before the first attempt.
+    /// The sessions that the final replica comparison still has to read from each node. A node is absent from
+    /// the map until the first attempt to read from it.
     pub(super) uncompared_sessions_by_node: BTreeMap<NodeId, Vec<SessionId>>,
     pub(super) successful_overload_request_count: u64,
     /// The membership changes that the simulated operator has yet to commit, oldest first.
@@ -151,8 +151,7 @@ pub(super) struct RunProgress {
 }
 
 impl RunProgress {
-    /// Returns whether the end-of-run check that replicas are identical has read every session that `node`
-    /// stores.
+    /// Returns whether the final comparison of replicas has read every session that `node` stores.
     pub(super) fn has_read_all_sessions_on_node(&self, node: NodeId) -> bool {
         self.uncompared_sessions_by_node.get(&node).is_some_and(Vec::is_empty)
     }

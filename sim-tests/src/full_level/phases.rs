@@ -175,8 +175,8 @@ fn has_converged(world: &World, since_us: u64, require_records: bool) -> bool {
         && (!require_records || reports.iter().any(|report| report.record_count > 0))
 }
 
-/// Returns whether the end-of-run check that replicas are identical has read every session on every cluster
-/// member.
+/// Returns whether every session has been read on every cluster member. These reads are used at the end of
+/// the simulation to verify that the replicas are identical.
 fn has_read_all_sessions_on_all_members(world: &World) -> bool {
     let members = world.member_nodes();
     let state = world.shared_state.progress.lock();

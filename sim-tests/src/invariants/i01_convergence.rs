@@ -148,11 +148,11 @@ fn may_record_be_deleted(oracle: &Oracle, session: SessionId, at_us: u64) -> boo
     oracle.absolute_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us + margin_us)
 }
 
-/// Returns whether the session's idle timeout may expire before the end-of-run comparison of replicas
-/// finishes. Replicas could then differ, because each node drops an expired session's content on its own.
+/// Returns whether the session may reach its idle timeout while the replicas are compared at the end of the
+/// simulation. They could then differ, because each node drops expired content independently.
 ///
-/// This is possible only when whole nodes are simulated, because they are inspected one at a time. In that
-/// case, the liveness invariant (I17) checks that all replicas were equal at some point.
+/// Only a full-stack simulation is affected, because it inspects the nodes one at a time. The liveness
+/// invariant (I17) then checks that all replicas were equal at some point.
 fn may_expire_during_replica_comparison(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
     oracle.plan().level == SimulationLevel::Full
         && oracle.idle_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us)

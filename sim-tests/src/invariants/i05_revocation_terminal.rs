@@ -21,8 +21,7 @@ pub(crate) struct RevocationPermanenceInvariant {
 #[derive(Clone, Copy)]
 struct AppliedRevocation {
     persistence: WritePersistence,
-    /// The start and end time of the request that showed that the node had applied the revocation, in
-    /// microseconds.
+    /// When a request observed the revocation on the node: the request's start and end time, in microseconds.
     observed_time_span_us: (u64, u64),
 }
 
@@ -110,8 +109,8 @@ impl RevocationPermanenceInvariant {
         }
     }
 
-    /// Returns whether a node applied the session's revocation before `from_us`, and must still have it at
-    /// `until_us`.
+    /// Returns whether `node` must know that the session is revoked from `from_us` to `until_us`. That is the
+    /// case if it applied the revocation earlier, and no fault can have erased it since.
     fn must_node_have_revocation(
         &self,
         node: NodeId,

@@ -6,12 +6,12 @@ use crate::oracle::{Oracle, TrackedRequest};
 use crate::plan::{NodeId, SessionId};
 use crate::record::{ObservedState, RequestResult, RunEvent};
 
-/// Checks that a global logout (of one principal) or a namespace logout ends every affected session that
-/// existed before it.
+/// Checks that logging out all sessions of a user or a namespace ends every such session that already
+/// existed.
 ///
-/// The node that acknowledged the logout must not report such a session as live, unless it may have lost the
-/// logout. If the logout is durable, no replica may report the session as live at the end of the run. This
-/// includes sessions that the acknowledging node had never seen.
+/// The node that acknowledged the logout must not report those sessions as live, unless a fault may have
+/// erased the logout there. If the logout must have survived all faults, no replica may report them as live
+/// at the end of the run. This includes sessions that the acknowledging node had never seen.
 pub(crate) struct GlobalLogoutInvariant;
 
 impl Invariant for GlobalLogoutInvariant {

@@ -9,16 +9,15 @@ use crate::record::{ObservedState, RequestResult, RunEvent, START_UNIX_MS};
 /// heartbeats from its peers. The period starts over when the node restarts.
 const CLOCK_ERROR_DETECTION_US_MAX: u64 = 5_000_000;
 
-/// The multiple of the permitted clock offset (`clock_offset_ms_max`) above which a node must detect that its
-/// clock is wrong. Smaller errors can go unnoticed, because a node can only estimate the median of all
-/// clocks, with which it compares its own.
+/// A node must detect that its clock is wrong once the error exceeds `clock_offset_ms_max` times this factor.
+/// Smaller errors can go unnoticed, because a node has only an estimate of the cluster's median time.
 const DETECTABLE_MULTIPLE_OF_OFFSET_LIMIT: u64 = 3;
 
 /// Checks that nodes do not serve expired sessions, and that they stop serving when their clock is wrong.
 ///
-/// A healthy clock is off by at most half of `clock_offset_ms_max`. So it is a violation to report a session
-/// as live more than `clock_offset_ms_max` after its deadline. A node whose clock made a large jump must
-/// reject requests once it has had time to detect the jump.
+/// A node may serve a session for at most `clock_offset_ms_max` past its deadline. This allows for skew
+/// between healthy clocks, each of which is off by at most half of that limit. After a large clock jump, a
+/// node must reject requests once it has had time to detect the jump.
 pub(crate) struct SessionExpiryInvariant;
 
 impl Invariant for SessionExpiryInvariant {
@@ -107,7 +106,8 @@ fn check_node_may_serve_request(
     }
 }
 
-/// Fails if a node served a request although it must have detected that its clock had jumped.
+/// Fails if a node served a request after a large jump of its clock, although it had enough time and healthy
+/// peers to detect the jump.
 fn check_clock_step_detected(
     node: NodeId,
     request: &TrackedRequest,

@@ -112,8 +112,8 @@ fn writes_required_on_node(
     writes
 }
 
-/// Returns whether `request` is a revocation of a session that another request may already have revoked. Such
-/// a request succeeds with any of the session's IDs, because a revoked session no longer stores its IDs.
+/// Returns whether `request` revokes a session that another request may already have revoked. A repeated
+/// revocation succeeds even with an outdated session ID, because a revoked session no longer stores its IDs.
 fn may_be_redundant_revocation(request: &TrackedRequest, oracle: &Oracle) -> bool {
     let is_revoke = |request: &TrackedRequest| request.planned_operation.action == Action::Revoke;
     is_revoke(request)

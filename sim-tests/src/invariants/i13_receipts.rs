@@ -18,9 +18,9 @@ const FAILURE_DETECTION_US_MAX: u64 = 5_000_000;
 /// shortly before the receipt, which the reporting node may not have detected yet.
 #[derive(Default)]
 pub(crate) struct RevocationReceiptInvariant {
-    /// Records when each replica was first reported to have applied each session's revocation. The value is
-    /// the report's time in microseconds and the reporting node. If the replica may have lost the revocation
-    /// since, the next report replaces the entry.
+    /// The first report that a replica has applied a session's revocation, as `(time in microseconds,
+    /// reporting node)`. A later report replaces it if the replica may have lost the revocation in the
+    /// meantime.
     first_revocation_confirmations: BTreeMap<(NodeId, SessionId), (u64, NodeId)>,
 }
 

@@ -10,10 +10,9 @@ use crate::record::{RegionReplicationProgress, RunEvent};
 
 /// Checks that a node never understates its replication lag.
 ///
-/// A node reports the time up to which it has all writes from a region's replicas. If one of those replicas
-/// revoked a session by that time, the node must not report the session as live. The exception is a
-/// revocation that the replica may have lost since. Only a session's first revocation is checked, because
-/// repeating a revocation may write nothing.
+/// If a node claims to have all of a region's writes up to time T, it must not serve a session that the
+/// region revoked by T. Two cases are not checked: a revocation that its replica may have lost since, and a
+/// repeated revocation, which may write nothing.
 #[derive(Default)]
 pub(crate) struct RevocationLagInvariant {
     /// For each session: the node that revoked it first, and the time of the response in microseconds.

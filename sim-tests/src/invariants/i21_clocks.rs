@@ -24,13 +24,13 @@ const CLOCK_RECOVERY_AFTER_FAULTS_US: u64 = 15_000_000;
 /// counter per partition, and each restart increases its incarnation.
 type WriteSequenceKey = (u16, u32, u16);
 
-/// Checks the timestamps and the unique IDs (dots) that nodes assign to writes.
+/// Checks the timestamps and sequence numbers that nodes assign to writes.
 ///
-/// - A node's timestamps strictly increase. The node may forget unsynced timestamps in a power loss, and may
-///   abandon timestamps that only a wrong clock can have issued.
-/// - If a node's clock is healthy, its timestamps are at most `clock_offset_ms_max` ahead of that clock,
-///   however far ahead a peer is. After a clock fault, the node must issue correct timestamps again once the
-///   run has been free of faults for a while.
+/// - A node's timestamps strictly increase. They may go back only if a power loss erased unsynced timestamps,
+///   or if earlier timestamps came from a wrong clock.
+/// - A node with a healthy clock issues timestamps at most `clock_offset_ms_max` ahead of it, even if a
+///   peer's clock is far ahead. After a clock fault, this must be true again once no fault has been active
+///   for a while.
 /// - Between two restarts, a node numbers its writes to each partition without gaps or repeats.
 #[derive(Default)]
 pub(crate) struct TimestampAndWriteIdInvariant {
@@ -135,9 +135,9 @@ impl TimestampAndWriteIdInvariant {
     }
 }
 
-/// Fails if `node` issued a timestamp (`hlc`) that is too far in the future, compared with what its clock
-/// would show without faults. A node that has had a clock fault is checked only if `has_no_recent_fault` is
-/// true.
+/// Fails if `node` issued a timestamp (`hlc`) that is too far ahead of what its clock would show without
+/// faults. If the node's clock has ever had a fault, the check is skipped until all faults have ended and
+/// clocks have had time to recover (`has_no_recent_fault`).
 fn check_timestamp_not_far_in_future(
     node: NodeId,
     hlc: u64,

@@ -9,8 +9,8 @@ use crate::record::{NodeState, RequestResult, RunEvent};
 
 /// Checks that a node acknowledges no writes between its first failed disk operation and its next restart.
 ///
-/// This applies to synced writes immediately, and to buffered writes once the node must have attempted a
-/// sync. Retries and writes that may change nothing are exempt, because they need no disk access.
+/// Buffered writes are still allowed until the node's next fsync is due. Retries and possible no-op writes
+/// are always allowed, because they need no disk access.
 #[derive(Default)]
 pub(crate) struct DiskFailureInvariant {
     disk_failure_us_by_node: BTreeMap<NodeId, u64>,

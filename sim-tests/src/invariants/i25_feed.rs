@@ -8,12 +8,12 @@ use crate::oracle::{Oracle, TrackedRequest};
 use crate::plan::{Action, SessionId, SimulationLevel};
 use crate::record::{FeedEvent, Phase, RunEvent};
 
-/// Checks that each region's change feed is complete and has no duplicates, although its client repeatedly
-/// disconnects and resumes.
+/// Checks that each region's change feed is complete and has no duplicates, even when its client disconnects
+/// and resumes.
 ///
 /// The feed must never report an attribute write twice. By the end of the run, it must have reported every
-/// durable attribute write and revocation, unless it later reported a gap in that partition. This also
-/// applies to a feed that delivered no events.
+/// durable attribute write and revocation. A missing event is excused only if the feed later reported a gap
+/// in that partition. A feed that delivered no events is checked too.
 #[derive(Default)]
 pub(crate) struct ChangeFeedInvariant {
     /// The events that each region's feed has reported, by region index.
@@ -29,8 +29,8 @@ struct FeedHistory {
     reported_writes: BTreeSet<FeedWriteId>,
     reported_operation_indexes: BTreeSet<usize>,
     revoked_sessions: BTreeSet<SessionId>,
-    /// For each partition, the last time at which the feed reported that it had missed writes, in
-    /// microseconds.
+    /// When the change feed last warned its client that some writes were missing from the feed, in
+    /// microseconds, for each partition.
     missed_writes_at_us_by_partition: BTreeMap<u32, u64>,
 }
 
@@ -113,8 +113,8 @@ impl ChangeFeedInvariant {
 }
 
 impl FeedHistory {
-    /// Returns the last time at which the feed reported missed writes in `partition`, or in any partition if
-    /// `partition` is `None`.
+    /// Returns when the change feed last told its watcher that it had skipped writes in `partition`. If
+    /// `partition` is `None`, all partitions are considered.
     fn last_missed_writes_at_us(&self, partition: Option<&u32>) -> Option<u64> {
         match partition {
             Some(partition) => self.missed_writes_at_us_by_partition.get(partition).copied(),
@@ -141,8 +141,8 @@ impl FeedHistory {
     }
 }
 
-/// Returns whether the change feed is allowed to omit the event for `request`. It is if the request was sent
-/// before `gap_us`, the time at which the feed last reported that it had missed writes.
+/// Returns whether the change feed may omit the event for `request`. `gap_us` is when the feed last reported
+/// missed writes, and any request sent before then may be omitted.
 ///
 /// A revocation may also be omitted if another revocation of the session was sent before `gap_us`, because
 /// only the first one produces an event.

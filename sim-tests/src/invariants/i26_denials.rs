@@ -10,12 +10,12 @@ use crate::record::{ObservedState, RunEvent};
 
 /// Checks that no node responds with "not found" for a session that is live on another responsive node.
 ///
-/// A node must query its peers before it responds with "not found". If a region is unreachable, the node must
-/// not give that response, because the session may exist there. The exception is a request with a causal
-/// token, if the node has all writes that the token includes.
+/// A node must query its peers before it responds with "not found". While a region is unreachable, the node
+/// must not give that response, because the session may exist there. It may do so only if the request has a
+/// causal token and the node has all of that token's writes.
 ///
-/// The check is skipped during faults on individual links, because the peer that responds for a region may
-/// then lack that region's latest writes.
+/// The check is skipped during faults on individual links, because the queried peer may then lack the latest
+/// writes of its own region.
 pub(crate) struct NoFalseNotFoundInvariant;
 
 impl Invariant for NoFalseNotFoundInvariant {

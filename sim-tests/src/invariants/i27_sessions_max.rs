@@ -47,8 +47,8 @@ impl Invariant for SessionsPerPrincipalInvariant {
     }
 }
 
-/// Returns whether `principal` has a login to the session that was acknowledged, and that no fault can have
-/// destroyed.
+/// Returns whether `principal` has logged in to the session durably: the login was acknowledged, and no
+/// injected fault could have lost it.
 fn has_durable_login(session: SessionId, principal: &str, oracle: &Oracle) -> bool {
     let is_login =
         |action| matches!(action, Action::Login { principal: number } if format!("p{number}") == principal);

@@ -60,8 +60,10 @@ fn is_stale_write(history: &KeyHistory<'_>, write: &RedisOperation, delete: &Red
     history.key.kind == KeyKind::PhpSession && history.preceding_read(write).is_some_and(is_stale)
 }
 
-/// Returns whether the key must end up deleted when `delete` conflicts with `write`. It must if the node that
-/// accepted `write` had not yet seen `delete`, or any other delete that may be more recent.
+/// Returns whether `delete` must win over a conflicting `write`, leaving the key deleted.
+///
+/// This requires that the clocks were healthy, and that the writing node had seen neither `delete` nor any
+/// delete that may be newer.
 fn must_write_lose_to_delete(
     history: &KeyHistory<'_>,
     write: &RedisOperation,

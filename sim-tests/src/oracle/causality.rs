@@ -33,9 +33,8 @@ impl Oracle {
     /// Returns whether the write `earlier` must have been overwritten on a replica that has applied all
     /// `required` writes.
     ///
-    /// The predicate `conflicts` selects the writes that can overwrite `earlier`. One such required write
-    /// must be causally after `earlier`. If `earlier` was retried, this must be true for each attempt that
-    /// may have taken effect.
+    /// That is the case if a write in `required` satisfies `conflicts` and is causally after `earlier`. If
+    /// `earlier` was retried, each attempt that may have taken effect needs such a write.
     pub(super) fn is_write_superseded(
         &self,
         earlier: &TrackedRequest,

@@ -16,7 +16,7 @@ const RECONNECT_DELAY_US_MAX: u64 = 10_000_000;
 /// How long a node's clock may remain wrong after a clock fault ends.
 const CLOCK_RECOVERY_US_MAX: u64 = 10_000_000;
 
-/// How a node stored a write, which determines when the write must have reached its disk.
+/// When a write becomes durable on a node: immediately, at the next log sync, or at the next checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WritePersistence {
     /// The node acknowledged the write as synced to disk.
@@ -37,7 +37,8 @@ pub(crate) struct ClusterHistory {
     network_healthy_since_us: u64,
     /// The time at which a network fault last ended.
     last_network_fault_end_us: Option<u64>,
-    /// The period of each fault that can disrupt links within a region, by the fault's index in the plan.
+    /// The start and end time of each fault that can disrupt the network within a region, by the fault's
+    /// index in the plan.
     intra_region_network_fault_spans: BTreeMap<usize, TimeSpan>,
     may_have_rebalanced: bool,
     /// The time at which each disk backup was taken, by the fault's index in the plan.

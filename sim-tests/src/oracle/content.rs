@@ -16,7 +16,7 @@ pub(crate) struct SessionObservation<'a> {
     pub(crate) presented_id: SessionIdVersion,
     /// The node that reported the state, if it is known.
     pub(crate) node: Option<NodeId>,
-    /// The latest time at which the state may have been read, in microseconds.
+    /// An upper bound on the time at which the node read the session, in simulated microseconds.
     pub(crate) latest_read_time_us: u64,
 }
 
@@ -125,7 +125,8 @@ impl Oracle {
     }
 
     /// Checks that a read may return `value` for the session attribute `name`. Some request must have written
-    /// the value, and none of the `required` writes may have overwritten it.
+    /// the value. It must not have been overwritten by a write in `required`, the writes that the read is
+    /// guaranteed to see.
     fn check_attribute_value(
         &self,
         session: SessionId,
@@ -212,8 +213,9 @@ impl Oracle {
         Err(format!("{member} is in the set of {session}, but it was never added or was later removed"))
     }
 
-    /// Checks that a read may report the user `principal` as logged in to the session. Some request must have
-    /// logged that user in, and none of the `required` writes may be a later login.
+    /// Checks the logged-in user (`principal`) that a read returned for a session. Some request must have
+    /// logged that user in. That login must not have been replaced by any write in `required`, the writes
+    /// that the read is guaranteed to see.
     fn check_principal(
         &self,
         session: SessionId,

@@ -17,8 +17,8 @@ impl Oracle {
         1_000 * self.plan().shape.clock_offset_ms_max + 100_000
     }
 
-    /// Returns whether the session may have expired by the time it was observed, assuming that the replica
-    /// had applied all `required` writes.
+    /// Returns whether the session may have expired by the time of `observation`. `required` lists the writes
+    /// that the observed replica must have applied. Only those count as extending the idle timeout.
     pub(super) fn may_be_expired(
         &self,
         observation: SessionObservation<'_>,

@@ -12,7 +12,8 @@ use crate::retry_policy::may_retry_on_other_node;
 pub(crate) struct SessionIdObservation {
     pub(crate) session: SessionId,
     pub(crate) presented_id: SessionIdVersion,
-    /// The earliest and latest time at which the node may have checked the ID, in microseconds.
+    /// The earliest and latest time at which the node may have checked the session ID that the client
+    /// presented, in microseconds.
     pub(crate) request_time_span_us: (u64, u64),
 }
 
@@ -41,8 +42,8 @@ impl Oracle {
         !has_rotation || self.possible_id_rotations(session).count() >= REMEMBERED_OLD_IDS_MAX
     }
 
-    /// Checks that a replica was allowed to accept a session ID, given that it has applied all `required`
-    /// writes.
+    /// Checks that a replica was right to accept a session ID. `required` lists the writes that the replica
+    /// must have applied by then.
     ///
     /// # Errors
     /// Returns an error if one of those writes is an ID rotation that had already invalidated the ID.
@@ -122,10 +123,10 @@ impl Oracle {
         Err(format!("{session} was rejected with {presented_id} before that ID's grace period ended"))
     }
 
-    /// Checks that some request may have replaced the session ID `id` with a new ID (an ID rotation).
+    /// Checks that a node was justified in reporting the session ID `id` as rotated (replaced by a new ID).
     ///
     /// # Errors
-    /// Returns an error if no rotation can have replaced the ID.
+    /// Fails if no request could have rotated that ID.
     pub(crate) fn check_id_may_be_replaced(
         &self,
         session: SessionId,
@@ -137,12 +138,13 @@ impl Oracle {
         Err(format!("{session} was reported as rotated, but no rotation replaced {id}"))
     }
 
-    /// Returns whether every replica that applies `rotation` must reject the session ID `id`. `rotation` is a
-    /// request that replaces the session's ID immediately, with no grace period.
+    /// Returns whether the session ID `id` must be rejected after `rotation`, a request that replaces the
+    /// session's ID with no grace period.
     ///
-    /// The ID that `rotation` generated stays valid, as do the IDs that later replaced it. All other IDs
-    /// become invalid. The exception is an ID that descends from a concurrent rotation with no grace period,
-    /// because that rotation may win the conflict.
+    /// Such a rotation invalidates every ID except:
+    /// - the ID that it generated, and that ID's later replacements;
+    /// - IDs that come from a concurrent rotation with no grace period, because that rotation may win the
+    ///   conflict.
     fn is_id_invalidated_by_rotation(&self, id: SessionIdVersion, rotation: &TrackedRequest) -> bool {
         let lineage = self.rotations_leading_to_id(id);
         if lineage.contains(&rotation.id.0) {
@@ -170,8 +172,8 @@ impl Oracle {
         }
     }
 
-    /// Returns whether the request `rotation` may have replaced the session ID `id` with a new ID. Returns
-    /// `false` if that request generated `id`, or is known to be older than `id`.
+    /// Returns whether the ID rotation request `rotation` may have replaced the session ID `id`. A rotation
+    /// cannot replace the ID that it generated, or an ID that was generated after it.
     fn may_rotation_replace_id(&self, rotation: &TrackedRequest, id: SessionIdVersion) -> bool {
         let operation = rotation.id.0;
         SessionIdVersion::FromRotation(operation) != id

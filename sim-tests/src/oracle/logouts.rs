@@ -82,8 +82,8 @@ impl Oracle {
         self.possibly_applied_writes(session).filter(move |request| request.planned_operation.action == login)
     }
 
-    /// Returns whether every login of the user `principal` to the session was applied before the request
-    /// `logout` was first sent. If so, the logout must end the session.
+    /// Returns whether the request `logout` was sent only after all of `principal`'s logins in this session
+    /// were applied. If so, the logout must end the session.
     ///
     /// If `logout` is a retry, the original request's send time is used, because a node that remembers the
     /// original does not apply the retry.

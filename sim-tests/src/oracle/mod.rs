@@ -54,8 +54,8 @@ pub(crate) struct Oracle {
     /// For each session, the writes that a request must see if it sends the newest causal token that any
     /// client has received.
     writes_covered_by_newest_token: BTreeMap<SessionId, BTreeSet<RequestId>>,
-    /// The state of each session on each node, as last read during the final comparison of replicas. The
-    /// value is the time in microseconds, the state and its hash.
+    /// The last read of each session on each node during the end-of-run comparison of replicas. Each value is
+    /// (read time in microseconds, session state, hash of the state).
     final_session_states: BTreeMap<(SessionId, NodeId), (u64, ObservedState, u128)>,
 }
 
@@ -254,11 +254,10 @@ impl Oracle {
         self.phase
     }
 
-    /// Returns the earliest time at which a probe that finished at `at_us` may have started. A probe is the
-    /// simulator's own read of a session on one node.
+    /// Returns the earliest possible start time of a read that the simulator itself made on a node, and that
+    /// finished at `at_us`.
     ///
-    /// A probe is instantaneous if only the core logic is simulated. If whole nodes are simulated, it is an
-    /// RPC and takes time.
+    /// Such a read is an RPC that takes time if whole nodes are simulated. Otherwise, it is instantaneous.
     pub(crate) fn earliest_probe_start_us(&self, at_us: u64) -> u64 {
         match self.plan.level {
             SimulationLevel::Core => at_us,
@@ -289,13 +288,13 @@ impl Oracle {
         self.session_requests(session).filter(|request| request.may_have_effect())
     }
 
-    /// Returns whether the plan lists `session`. Other sessions are created only to check recovery after the
-    /// faults, and their writes are not tracked.
+    /// Returns whether `session` is part of the simulation's planned workload. Other sessions are created
+    /// only to check recovery after the faults, and their writes are not tracked.
     pub(crate) fn is_planned_session(&self, session: SessionId) -> bool {
         session.0 < self.plan.shape.sessions
     }
 
-    /// Returns every session for which a client has sent a planned request.
+    /// Returns every session to which the simulated workload has sent at least one request.
     pub(crate) fn sessions_with_requests(&self) -> impl Iterator<Item = SessionId> + '_ {
         self.requests_by_session.keys().copied()
     }

@@ -67,12 +67,13 @@ impl Oracle {
         })
     }
 
-    /// Returns whether a write must still exist on another replica after `coordinator`, the node that
-    /// accepted it, was drained.
+    /// Returns whether a write must survive because `coordinator`, the node that accepted it, was drained
+    /// afterward.
     ///
-    /// A drain completes only once every replica in every region has all of the node's data. So the write
-    /// survives if the node still had it at that point, and at least one other replica has had no fault since
-    /// that could erase it.
+    /// A drain copies the node's data to the replicas in every region. The write must therefore survive if
+    /// both of these are true:
+    /// - The node still had the write when the drain completed.
+    /// - At least one other replica has had no fault since then that could erase the write.
     fn is_write_preserved_by_handover(&self, request: &TrackedRequest, coordinator: NodeId) -> bool {
         let Some(applied_us) = request.completed_at_us else { return false };
         let nodes = self.cluster_history();
@@ -141,8 +142,8 @@ impl Oracle {
 
     /// Returns the writes that a quorum read on `node` must see.
     ///
-    /// These are the writes that were acknowledged before the read by a quorum that overlaps the read's
-    /// quorum. A write is excluded if any node in the overlapping region may have lost it since.
+    /// A write must be seen if it was acknowledged before the read started, and the two quorums share a
+    /// replica. It is exempt if any node in that replica's region may have lost it since.
     pub(crate) fn writes_visible_to_quorum(
         &self,
         read: &TrackedRequest,

@@ -42,7 +42,8 @@ pub enum SimulationLevel {
 }
 
 impl SimulationLevel {
-    /// Returns the level's name as it is written on the command line.
+    /// Returns the command-line name of this simulation mode: `core` (only the core logic) or `full` (whole
+    /// nodes and clients).
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::SessionId;
 
-/// The consistency level of a request: how many replicas take part before the response. This is a
-/// serializable copy of the product's levels.
+/// The consistency level of a request: how many replicas take part before the response. It mirrors Sojourn's
+/// consistency levels, but can be serialized in a simulation plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Consistency {
@@ -15,7 +15,7 @@ pub enum Consistency {
     LocalQuorum,
     /// A majority of the replicas in each region. This level applies only to writes.
     EachQuorum,
-    /// Every replica in every region.
+    /// The request waits for every replica in every region.
     All,
 }
 
@@ -36,10 +36,10 @@ pub enum Durability {
 pub enum CausalTokenChoice {
     /// The request sends no causal token.
     None,
-    /// The newest token that the sending client has received for the session.
+    /// The request sends the newest causal token that its own client has received for the session.
     #[serde(rename = "own")]
     NewestFromThisClient,
-    /// The newest token that any client has received for the session.
+    /// The newest causal token that any client has received for the session.
     #[serde(rename = "newest")]
     NewestFromAnyClient,
     /// A forged token, which refers to writes that no node has accepted.
@@ -54,7 +54,7 @@ pub enum SessionIdChoice {
     /// The session's newest ID, skipping any ID that a node has already rejected as outdated.
     #[default]
     Newest,
-    /// The second newest ID, or the only ID if the session was never rotated.
+    /// The session ID from before the latest rotation, or the original ID if the session was never rotated.
     #[serde(rename = "before")]
     Previous,
     /// The ID that the session was created with.
@@ -69,12 +69,12 @@ pub enum SessionIdChoice {
 pub enum Action {
     /// Creates the session.
     Create,
-    /// Writes the session attribute named `a{field}`, such as `a0`.
+    /// Writes one of the session attributes `a0`, `a1` and so on.
     Set {
         /// Selects the attribute to write. For example, 0 selects `a0`.
         field: u8,
     },
-    /// Removes the session attribute named `a{field}`, such as `a0`.
+    /// Removes one of the session attributes `a0`, `a1` and so on.
     Remove {
         /// Selects the attribute to remove. For example, 0 selects `a0`.
         field: u8,
@@ -85,7 +85,7 @@ pub enum Action {
         /// The amount to add, which may be negative.
         amount: i32,
     },
-    /// Adds the member `m{member}` to the session's only set, which is named `s`.
+    /// Adds a member to a set that is stored in the session. Simulated sessions have only one set, named `s`.
     AddMember {
         /// Selects the set member to add. For example, 0 selects `m0`.
         member: u8,
@@ -97,7 +97,7 @@ pub enum Action {
     },
     /// Logs the user (principal) named `p{principal}` in to the session.
     Login {
-        /// Selects the user who logs in. For example, 0 selects `p0`.
+        /// The number of the user who logs in. User 0 is named `p0`, user 1 is named `p1`, and so on.
         principal: u8,
     },
     /// Ends all sessions of the user (principal) named `p{principal}`. The operation's `session` field is
@@ -138,7 +138,7 @@ pub struct PlannedOperation {
     /// The session that the operation targets. An operation other than a create is skipped if the session is
     /// not known to have been created.
     pub session: SessionId,
-    /// The action to perform.
+    /// What the client's request does, such as reading the session or writing an attribute.
     pub action: Action,
     /// The request's consistency level. For a read, `EachQuorum` is treated as `All`.
     pub consistency: Consistency,
@@ -167,8 +167,8 @@ impl Action {
         self != Self::Read
     }
 
-    /// Returns whether the action applies to a single session. That is true of all actions except global and
-    /// namespace logouts.
+    /// Returns whether the action applies to a single session. Only logging out all sessions of a user or of
+    /// a namespace does not.
     #[must_use]
     pub fn targets_session(self) -> bool {
         !matches!(self, Self::LogOutEverywhere { .. } | Self::LogOutNamespace)

@@ -11,13 +11,13 @@ pub enum KeyKind {
     Set,
     /// A counter that is never deleted.
     Counter,
-    /// A lock with a TTL.
+    /// A key with a TTL that clients use as a distributed lock.
     Lock,
     /// Two keys that are always overwritten together, atomically and with the same value.
     AtomicKeyPair,
     /// A session of the Express web framework. Once the key is deleted, it can never be written again.
     ExpressSession,
-    /// A PHP session. If a client reads the key and the key is then deleted, that client's later write is
+    /// A PHP session. A client that read the key before it was deleted cannot recreate it: its write is
     /// discarded.
     PhpSession,
 }
@@ -61,12 +61,13 @@ pub enum WorkloadCommand {
     Increment,
     /// Runs a script that deletes a lock, but only if the request with the given ID acquired it.
     ReleaseLock(usize),
-    /// Overwrites both keys of a key pair with `GETSET`, in one `MULTI` transaction.
+    /// Overwrites two Redis keys that must always be equal, with a `GETSET` for each in one `MULTI`
+    /// transaction.
     SetKeyPairInTransaction,
-    /// Overwrites both keys of a key pair with `GETSET`, in one script.
+    /// Overwrites two Redis keys that must always be equal, with a `GETSET` for each in one script.
     SetKeyPairInScript,
-    /// Starts an optimistic transaction on a key pair: watches both keys with `WATCH`, and reads them with
-    /// `MGET`.
+    /// Starts an optimistic transaction on two Redis keys that must always be equal. Watches both with
+    /// `WATCH`, and reads them with `MGET`.
     WatchAndReadKeyPair,
     /// Completes an optimistic transaction by overwriting both watched keys in one `MULTI` block. The `usize`
     /// is the ID of the [`WorkloadCommand::WatchAndReadKeyPair`] request that started the transaction.
@@ -80,7 +81,8 @@ pub enum RedisClientTask {
     Pipeline(Vec<(WorkloadKey, WorkloadCommand)>),
     /// Acquires a lock, and releases it after the given number of milliseconds.
     HoldLock(WorkloadKey, u64),
-    /// Overwrites both keys of a key pair, in an optimistic transaction that uses `WATCH`.
+    /// Overwrites two related Redis keys atomically with the same value, in an optimistic transaction that
+    /// uses `WATCH`.
     SetKeyPairWithWatch(WorkloadKey),
     /// Simulates a web request, which reads a session and saves it after the given number of milliseconds.
     WebRequest(WorkloadKey, u64),

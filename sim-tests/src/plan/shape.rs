@@ -89,8 +89,8 @@ pub struct ClusterShape {
     /// How long nodes keep an expired session's data before they delete it, in milliseconds
     /// (`engine.removal_margin_ms`).
     pub removal_margin_ms: u64,
-    /// The size limit of each node's replication log on disk (`engine.log_disk_bytes_max`). A smaller log
-    /// shortens the outage after which a peer can still catch up from it.
+    /// The size limit of each node's replication log on disk (`engine.log_disk_bytes_max`). With a smaller
+    /// log, the entries that an offline peer needs for catching up are deleted sooner.
     pub log_disk_bytes_max: u64,
     /// The maximum size of one block of a node's replication log, in bytes (`engine.block_bytes_max`).
     pub block_bytes_max: usize,

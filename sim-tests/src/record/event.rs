@@ -45,7 +45,7 @@ pub enum NodeState {
 pub enum DiskLoss {
     /// The node lost the writes that it had not synced.
     UnsyncedWrites,
-    /// At most one record was corrupted. The node can detect the corruption.
+    /// Disk corruption, which the node can detect, destroyed at most one stored record, such as a session.
     OneRecord,
     /// The node lost its whole disk.
     WholeDisk,
@@ -63,8 +63,8 @@ pub enum SessionIdVersion {
     /// The ID that the session was created with.
     #[default]
     Original,
-    /// The ID that a rotation assigned to the session. The value is the rotation's index in the plan's
-    /// operations.
+    /// A new session ID that replaced an earlier one. The value is the index, in the test plan, of the
+    /// operation that changed the ID.
     FromRotation(usize),
 }
 
@@ -182,8 +182,8 @@ pub struct NodeSample {
     /// The number of bytes of gossip (anti-entropy) messages that the node has sent since it started. It is
     /// `None` if only the core logic is simulated, because these messages are then not encoded.
     pub sent_gossip_bytes: Option<u64>,
-    /// The number of peers that the node is connected to. It is always 0 unless the simulation runs whole
-    /// nodes.
+    /// The number of peers that the node is connected to. Always 0 in simulations that run only the core
+    /// logic instead of the full server.
     pub connected_peer_count: usize,
 }
 
@@ -217,7 +217,7 @@ pub enum FeedEvent {
         /// The revoked session.
         session: SessionId,
     },
-    /// The feed has a gap: it cannot report some of the partition's writes.
+    /// The change feed reported a gap: some writes to the partition cannot be delivered to the client.
     WritesMissed,
 }
 
@@ -231,7 +231,8 @@ pub enum RunEvent {
         /// The operation's index in the plan. An index past the end of the plan identifies a request that
         /// checks recovery after all faults have ended.
         operation: usize,
-        /// Whether this request is the retry of an operation that the plan sends twice.
+        /// Whether this request is a deliberate retry. The simulation sends some operations twice, and this
+        /// is true for the second request.
         is_retry: bool,
         /// The session ID that the client sent with the request.
         presented_id: SessionIdVersion,
@@ -240,7 +241,8 @@ pub enum RunEvent {
     RequestCompleted {
         /// The operation's index in the plan.
         operation: usize,
-        /// Whether this request is the retry of an operation that the plan sends twice.
+        /// Whether this is the second request for an operation that the simulated client deliberately sends
+        /// twice.
         is_retry: bool,
         /// The result that the client saw.
         result: RequestResult,
@@ -258,14 +260,14 @@ pub enum RunEvent {
     NodeStateChanged {
         /// The node whose state changed.
         node: NodeId,
-        /// The node's new state.
+        /// The lifecycle state that the node has entered, such as `Down`.
         state: NodeState,
     },
     /// A node lost some or all of its disk contents.
     DiskDataLost {
         /// The node that lost data.
         node: NodeId,
-        /// The extent of the loss.
+        /// The data that the node lost, such as its unsynced writes or its whole disk.
         loss: DiskLoss,
     },
     /// A node finished draining: it reported that the other replicas have all of its data, so it may delete
@@ -303,7 +305,8 @@ pub enum RunEvent {
         node: NodeId,
         /// The session that was inspected.
         session: SessionId,
-        /// The state that the node would return to a reader, according to its own clock.
+        /// The session's state as the node would report it to a client. Expiry is judged by the node's own
+        /// clock.
         observed: ObservedState,
         /// A hash of the encoded session state. It is 0 if the node has no record of the session, and
         /// [`LOST_RECORD_SENTINEL_HASH`] if the node has lost the record to disk corruption.
@@ -420,8 +423,8 @@ pub struct RequestCounts {
 pub struct RunOutcome {
     /// The first invariant violation, if there was one.
     pub violation: Option<Violation>,
-    /// Whether the run ended early, because nodes were holding back writes with future timestamps. See
-    /// [`RunEvent::EndedEarlyWithDeferredWrites`].
+    /// Whether the simulation stopped early because nodes could not yet apply replicated writes whose
+    /// timestamps were too far in the future. See [`RunEvent::EndedEarlyWithDeferredWrites`].
     pub ended_early_with_deferred_writes: bool,
     /// A hash of all events and low-level details of the run. Two runs with the same hash were identical.
     pub trace_hash: u128,

@@ -55,7 +55,7 @@ pub struct RedisRequestCounts {
 }
 
 impl RedisRequestCounts {
-    /// Adds the counts of another run.
+    /// Adds the Redis request statistics of another simulation run to these totals.
     pub fn add(&mut self, other: &Self) {
         self.acknowledged_count += other.acknowledged_count;
         self.count_with_full_guarantees += other.count_with_full_guarantees;

@@ -125,9 +125,10 @@ fn count_distinct_digests(
     digest_sets.iter().map(|digest_sets| u8::try_from(digest_sets.len()).unwrap_or(u8::MAX)).collect()
 }
 
-/// Appends a column to the heat map of replica divergence, or extends the last column if the two are
-/// identical or would be too narrow to show separately. An extended column keeps the higher digest count for
-/// each partition.
+/// Adds a sample to the heat map of replica divergence, as a new column.
+///
+/// The sample is merged into the last column instead if the two are identical, or too close in time to draw
+/// separately. A merged column shows each partition's worst divergence.
 fn append_or_merge_column(
     columns: &mut Vec<DivergenceHeatMapColumn>,
     at_us: u64,

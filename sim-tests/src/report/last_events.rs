@@ -60,9 +60,8 @@ pub(super) fn render_last_events_table(
     html
 }
 
-/// Returns whether the state of `session` on `node` is relevant to the invariant violation. It is relevant if
-/// the violation's message mentions the session, or if the message mentions no sessions but mentions the
-/// node.
+/// Returns whether the invariant violation's message mentions `session`. If the message mentions no sessions
+/// at all, returns whether it mentions `node` instead.
 fn is_involved_in_violation(node: NodeId, session: SessionId, subjects: &EntitiesInViolation) -> bool {
     match subjects.sessions.is_empty() {
         true => subjects.nodes.contains(&node),

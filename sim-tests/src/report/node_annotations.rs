@@ -88,7 +88,7 @@ fn svg_symbol_id_for_event(event: &RunEvent, lane_node: NodeId) -> Option<&'stat
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ClockOffsetSeverity {
     Small,
-    /// The clock offset is within the permitted maximum, but more than half of it.
+    /// The clock offset is between 50% and 100% of the permitted maximum.
     Large,
     /// The clock offset exceeds the permitted maximum.
     Forbidden,

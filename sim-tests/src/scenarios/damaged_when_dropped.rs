@@ -23,7 +23,7 @@ const BIT_FLIP_AT_MS: u64 = 36_000;
 const READS_START_MS: u64 = 46_000;
 const NETWORK_PARTITION_END_MS: u64 = 50_000;
 
-/// How many times each session is read. It is enough for the reads to reach every replica in the region.
+/// How many times each session is read, so that the reads reach every replica in the region.
 const READS_PER_SESSION: u64 = 4;
 
 fn build_plan(seed: u64, level: SimulationLevel) -> Plan {

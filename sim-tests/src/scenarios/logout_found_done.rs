@@ -18,9 +18,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const ROUND_COUNT: u64 = 12;
 
-/// The number of extra reads that steer the second logout to a chosen replica: the one that learned of the
-/// first logout by read repair. A client contacts its region's three replicas round-robin, so two reads bring
-/// it back to that replica.
+/// The number of filler reads that make the second logout go to the replica that learned of the first logout
+/// by read repair. The client uses its three replicas round-robin, so two reads skip the other two.
 const READS_BEFORE_SECOND_LOGOUT: u64 = 2;
 
 fn build_plan(seed: u64, level: SimulationLevel) -> Plan {

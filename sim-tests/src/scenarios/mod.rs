@@ -63,7 +63,8 @@ pub struct Scenario {
 /// Where a scenario's simulation plans come from: a generator function or stored JSON.
 #[derive(Clone, Copy, Debug)]
 pub enum PlanSource {
-    /// A function that generates the simulation plan from a random seed and a simulation level.
+    /// A function that generates the simulation plan. Its arguments are the random seed, and whether to
+    /// simulate whole nodes or only their core logic.
     Generated(fn(u64, SimulationLevel) -> Plan),
     /// The JSON of a simulation plan that once exposed a bug. The plan is fixed, so the seed affects only the
     /// randomness during the run.
@@ -79,7 +80,8 @@ pub struct InvalidStoredPlan {
 }
 
 impl Scenario {
-    /// Returns this scenario's simulation plan for a random seed and a simulation level.
+    /// Returns the cluster, workload and faults that this scenario simulates for a random seed. `level`
+    /// selects whether only the core logic or whole nodes are simulated.
     ///
     /// # Errors
     /// Returns [`InvalidStoredPlan`] if the scenario's stored plan cannot be parsed.
@@ -142,9 +144,9 @@ pub fn all_scenarios() -> impl Iterator<Item = &'static Scenario> {
     GENERATED_SCENARIOS.iter().chain(REGRESSIONS.iter().map(|regression| &regression.scenario))
 }
 
-/// Returns how much of Sojourn the scenario `name` simulates by default. Redis scenarios simulate whole nodes
-/// (`Full`). A regression test uses the level at which it first failed. All other scenarios simulate only the
-/// core logic (`Core`).
+/// Returns whether the scenario `name` simulates complete nodes (`Full`) or only their core logic (`Core`) by
+/// default. Redis scenarios use `Full`, a regression test uses the mode that found its bug, and all others
+/// use `Core`.
 #[must_use]
 pub fn default_simulation_level(name: &str) -> SimulationLevel {
     if [late_save::SCENARIO.name, redis_failover::SCENARIO.name, redis_long_freeze::SCENARIO.name]

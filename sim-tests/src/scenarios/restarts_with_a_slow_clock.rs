@@ -21,8 +21,8 @@ const PERMITTED_CLOCK_OFFSET_MS: u64 = 8_000;
 const CLOCK_SKEW_MS: i64 = 3_000;
 const FIRST_RESTART_MS: u64 = 6_000;
 const RESTART_INTERVAL_MS: u64 = 5_000;
-/// The number of node restarts, counted from the first, during which clients write. The nodes with slow
-/// clocks restart first, and this number is large enough to include them all.
+/// Clients write only during this many node restarts at the start of the rolling restart. That covers every
+/// node with a slow clock, because those nodes restart first.
 const RESTARTS_DURING_WHICH_CLIENTS_WRITE: u64 = 3;
 const WRITES_PER_RESTART: u64 = 20;
 

@@ -19,7 +19,7 @@ use crate::workload::{Workload, ZipfDistribution};
 const SESSION_COUNT: usize = 60_000;
 const CONCURRENT_REQUESTS: u32 = 64;
 const SESSION_SHAPE: SessionShape = SessionShape { attribute_count: 8, value_bytes: 64 };
-/// A cache size that fits about one fifth of the sessions.
+/// A cache size with room for only about 20% of the benchmark's sessions.
 const SMALL_CACHE_BYTES: u64 = 24 << 20;
 const DISK_SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 

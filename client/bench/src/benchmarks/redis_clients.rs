@@ -13,8 +13,8 @@ use crate::report::BenchReport;
 use crate::{DEFAULT_SINGLE_REGION, procfs};
 
 const SESSION_VALUE_BYTES: usize = 512;
-/// The pattern from which `redis-benchmark` generates keys for non-JSON sessions. It replaces `__rand_int__`
-/// with 12 digits, so the keys are as long as those of the Express web framework's sessions.
+/// The key pattern that is passed to `redis-benchmark` for the plain `GET` and `SET` workloads. The tool
+/// replaces `__rand_int__` with 12 digits, which makes each key as long as an Express session key.
 const SESSION_KEY_PATTERN: &str = "sess:0123456789abcdefghij__rand_int__";
 const JSON_SESSION_KEY_PATTERN: &str = "sess:json456789abcdefghij__rand_int__";
 /// The start of a JSON session value in the format of the Express web framework. `redis-benchmark` puts a

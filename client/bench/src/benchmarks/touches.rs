@@ -21,32 +21,30 @@ const SESSION_COUNT: u32 = 2_000;
 const REQUEST_INTERVAL_MS_MEAN: u64 = 400;
 const REQUEST_INTERVAL_MS_MIN: u64 = 200;
 const REQUEST_INTERVAL_MS_MAX: u64 = 600;
-/// Each request is a read with a probability of 1 in this number. All other requests are touches, which
-/// extend the session's idle timeout.
+/// On average, one request in this many is a read. The others only extend the session's idle timeout.
 const READ_ONE_IN_N_REQUESTS: u32 = 10;
-/// The session idle timeout for the run in which every touch (a request that extends the timeout) is
-/// replicated. A node skips a touch that comes within 1/20 of the timeout (150 ms) after the previous one,
-/// but the benchmark's requests are at least 200 ms apart.
+/// An idle timeout that is so short that every touch (a request that extends the timeout) is replicated. A
+/// node skips a touch only within 1/20 of the timeout (150 ms) after the previous one. The benchmark's
+/// touches are at least 200 ms apart.
 const SHORT_IDLE_TIMEOUT_MS: u64 = 3_000;
-/// The session idle timeout for the run in which nodes skip most touches (requests that extend the timeout)
-/// instead of replicating them. It equals 180 request intervals, like the default timeout of 30 minutes for a
-/// user who clicks every 10 seconds.
+/// A session idle timeout that is long enough for nodes to skip replicating most timeout extensions
+/// (touches). Its ratio to the request interval matches a 30-minute timeout and a click every 10 seconds.
 const LONG_IDLE_TIMEOUT_MS: u64 = REQUEST_INTERVAL_MS_MEAN * 180;
-/// The period over which the sessions are gradually created. A node replicates a session's idle timeout
-/// extension at most once in this period (1/20 of the timeout), so staggering the sessions over it spreads
-/// the replication traffic evenly.
+/// The time over which the benchmark spreads the creation of its sessions, so that replication traffic is
+/// even. It equals the minimum interval at which a node replicates a session's extended expiry time: 1/20 of
+/// the idle timeout.
 const RAMP_UP_DURATION: Duration = Duration::from_millis(LONG_IDLE_TIMEOUT_MS / 20);
-/// The time from creating the first session until all sessions are active.
+/// How long the benchmark waits before it starts measuring, so that all sessions have been created.
 const WARMUP_DURATION: Duration = RAMP_UP_DURATION.saturating_add(Duration::from_secs(1));
-/// How long traffic is measured. In this time, each session's idle timeout extension is replicated about
-/// three times, even with `LONG_IDLE_TIMEOUT_MS`.
+/// How long the benchmark measures traffic. This is long enough for each session to replicate about three
+/// extensions of its idle timeout, even with `LONG_IDLE_TIMEOUT_MS`.
 const MEASUREMENT_DURATION: Duration = Duration::from_secs(12);
 
 const PHASE_MEASURING: u8 = 1;
 const PHASE_FINISHED: u8 = 2;
 
-/// The counters of touch requests (idle timeout extensions) that all simulated users share, and the benchmark
-/// phase, which determines when they count.
+/// Counts the touch requests (idle timeout extensions) of all simulated users. `measurement_phase` tells the
+/// users when to count.
 #[derive(Default)]
 struct SharedTouchCounters {
     measurement_phase: AtomicU8,

@@ -21,7 +21,7 @@ pub(super) fn build_request(request_bytes: usize, response_bytes: usize) -> Byte
     request.into()
 }
 
-/// Returns the response size in the request's header, capped at `RESPONSE_BYTES_MAX`.
+/// Returns how many response bytes `request` asks for in its header, up to `RESPONSE_BYTES_MAX`.
 pub(super) fn requested_response_bytes(request: &Bytes) -> usize {
     let header = request.first_chunk::<REQUEST_HEADER_BYTES>().copied().unwrap_or_default();
     (u32::from_le_bytes(header) as usize).min(RESPONSE_BYTES_MAX)

@@ -62,7 +62,8 @@ pub(crate) struct RegionAnomalies {
     sessions_live_after_logout: usize,
 }
 
-/// The result of a soak test: its request statistics, and the number of incorrect sessions in each region.
+/// The result of a soak test: its request statistics, and each region's count of anomalies, such as lost
+/// sessions.
 #[derive(Clone, Debug, Serialize)]
 struct SoakReport {
     #[serde(flatten)]

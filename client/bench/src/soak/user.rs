@@ -14,12 +14,11 @@ use super::{RequestStats, elapsed_ms};
 /// The name of the session counter that a simulated user increments each time it uses a session.
 pub(super) const VISITS_COUNTER_NAME: &str = "visits";
 
-/// The interval between a simulated user's rounds of activity. In each round, the user sends up to five
-/// requests.
+/// The interval between a simulated user's bursts of up to five requests.
 const ACTIVITY_ROUND_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The maximum number of live sessions per simulated user. Above this limit, the user revokes its oldest
-/// session.
+/// The maximum number of valid sessions that a simulated user keeps. A user with more sessions revokes the
+/// oldest.
 const LIVE_SESSIONS_PER_USER_MAX: usize = 200;
 
 /// The number of activity rounds between a simulated user's periodic logouts. Without these logouts, a short

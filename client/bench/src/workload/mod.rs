@@ -25,7 +25,7 @@ use crate::args::{BenchArgs, RequestMix};
 /// How long to wait for in-flight requests after the measurement ends.
 const IN_FLIGHT_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The type of request that an operation sends.
+/// The type of a benchmark request: a read, a write or a touch.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum OperationKind {
     /// Reads a session.

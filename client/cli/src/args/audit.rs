@@ -17,7 +17,7 @@ Example:
 
 The exit code is 1 if verification fails. This command does not contact a cluster.")]
     Verify {
-        /// Current audit log file; rotated files in the same directory are also verified.
+        /// Audit log file to verify. Its older, rotated files in the same directory are verified too.
         #[arg(value_name = "FILE")]
         file: PathBuf,
         /// Cluster key file, which is needed to authenticate the log.

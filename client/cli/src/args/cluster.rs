@@ -28,10 +28,10 @@ pub(crate) struct UpArgs {
     /// gRPC port of the first node [default: 7001, or the existing cluster's port].
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..))]
     pub(crate) base_port: Option<u16>,
-    /// Console and metrics port of the first node [default: 7101 if the base port is 7001].
+    /// Console and metrics port of the first node [default: 7101, or disabled if the base port is not 7001].
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..))]
     pub(crate) operations_port: Option<u16>,
-    /// Redis protocol port of the first node [default: 7201 if the base port is 7001].
+    /// Redis protocol port of the first node [default: 7201, or disabled if the base port is not 7001].
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..))]
     pub(crate) redis_port: Option<u16>,
 }
@@ -113,7 +113,7 @@ relayed through it. To cut all links of a region, use `sojourn link isolate`.")]
         #[arg(long, conflicts_with = "from")]
         all: bool,
     },
-    /// List all links with their state, latency, bandwidth and traffic.
+    /// List the emulated network links between regions, with their state, latency, bandwidth and traffic.
     #[command(after_help = "Example:\n  sojourn link list")]
     List,
 }
@@ -177,9 +177,10 @@ Examples:
   sojourn node log-filter eu-1 info,sojourn_node::replication=debug
   sojourn node log-filter eu-1   # revert to the configured filter")]
     LogFilter {
-        /// Node whose filter is changed, for example eu-1.
+        /// Node whose log filter is changed, for example eu-1.
         name: String,
-        /// Filter in the syntax of `telemetry.log_filter`; omit it to revert to the configured one.
+        /// Log filter, such as `debug`, in the syntax of the `telemetry.log_filter` setting; omit it to
+        /// restore the configured filter.
         #[arg(default_value = "", hide_default_value = true)]
         filter: String,
     },
@@ -188,7 +189,7 @@ Examples:
 /// The `--node` option, which selects the node that a command connects through.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ContactNodeArgs {
-    /// Connect through this node. Another node of its region may respond.
+    /// Node to connect to. The request may still be served by another node in the same region.
     #[arg(long, value_name = "NAME")]
     pub(crate) node: Option<String>,
 }

@@ -46,7 +46,7 @@ Examples:
         #[arg(value_name = "PRINCIPAL")]
         principal: String,
     },
-    /// Revoke one of a principal's sessions by its reference.
+    /// Revoke one of a principal's sessions, using a reference from `sojourn principal sessions`.
     #[command(after_help = "\
 Examples:
   sojourn principal end alice REFERENCE

@@ -9,7 +9,7 @@ use sojourn_files::quantity::{parse_bytes, parse_duration};
 use super::JSON_OUTPUT_ARG_ID;
 use super::namespace::NamespaceArgs;
 
-/// The options that select which namespace's change feed to read, and from which region.
+/// The options that select a change feed: its namespace, and the region to read it from.
 #[derive(Args, Debug)]
 pub(crate) struct ChangeFeedSourceArgs {
     /// The namespace whose change feed is read.
@@ -112,7 +112,7 @@ then shows whether each replica is up to date. Attribute names and sizes are sho
 are not."
 )]
 pub(crate) struct ExplainArgs {
-    /// Namespace of the session [default: default].
+    /// Namespace of the session. Omit it to use --namespace or the default namespace [default: default].
     #[arg(value_name = "NAMESPACE", allow_hyphen_values = true)]
     first: String,
     /// Session ID, or - to read it from standard input.

@@ -30,7 +30,7 @@ code is 1 if access is denied. This command does not contact a cluster.")]
         /// Namespace of the request; required for methods that operate on a namespace.
         #[arg(value_name = "NAMESPACE", id = POSITIONAL_NAMESPACE_ARG_ID, conflicts_with = "namespace")]
         argument: Option<String>,
-        /// Namespace of the request, as an alternative to the positional argument.
+        /// Namespace in which to check access, as an alternative to the positional argument.
         #[arg(long, value_name = "NAME")]
         namespace: Option<String>,
         /// Grants file to check.

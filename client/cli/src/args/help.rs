@@ -100,8 +100,8 @@ fn render_grouped_command_list(command: &Command) -> String {
     text
 }
 
-/// Hides from the help of the subcommand at `path` all `flags` that are not listed in `used`. Hidden flags
-/// are still accepted, because scripts pass them to every command.
+/// Hides unused flags in the help of the subcommand at `path`. A flag in `flags` is unused if `used` does not
+/// list it. Hidden flags are still accepted, because scripts pass them to every command.
 fn hide_unused_cluster_flags(command: Command, path: &[&str], flags: &[Arg], used: &[&str]) -> Command {
     match path.split_first() {
         Some((name, rest)) => command

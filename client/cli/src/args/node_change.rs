@@ -88,7 +88,7 @@ The new weight takes effect without a restart. It persists across restarts until
 pub(crate) struct ReweightArgs {
     /// Node to reweight, for example eu-1.
     pub(crate) name: String,
-    /// New weight, from 1 to 1000.
+    /// New weight (the node's relative share of its region's partitions), from 1 to 1000.
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) weight: u32,
     /// The `--dry-run`, `--yes` and `--wait` options.

@@ -111,7 +111,7 @@ pub(crate) struct CreateArgs {
     /// The initial attributes of the new session.
     #[command(flatten)]
     pub(crate) attributes: InitialAttributeArgs,
-    /// The user or machine to log in to the new session, if any, and how it authenticated.
+    /// Optional login for the new session: the user or machine, and how it authenticated.
     #[command(flatten)]
     pub(crate) auth: AuthArgs,
     /// Idle timeout [default: from the policy, or the node configuration].
@@ -149,10 +149,10 @@ pub(crate) struct GetArgs {
     /// Replicas to read from [default: from the policy, or local-one].
     #[arg(long, value_enum)]
     pub(crate) consistency: Option<ReadConsistencyLevel>,
-    /// Fail if the revocation lag for any region exceeds this duration.
+    /// Fail if the node may be further behind than this on any region's logouts (revocation lag).
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) revocations_age_max: Option<Duration>,
-    /// Print the revocation lag for each region.
+    /// Print how far the node may be behind on each region's logouts (the revocation lag).
     #[arg(long)]
     pub(crate) revocations_age: bool,
 }

@@ -17,8 +17,8 @@ use crate::args::BackupArgs;
 use crate::export::{ExportKey, VerifiedExportFile, export_namespace, read_export_key};
 use crate::time_format::{format_datetime, format_file_timestamp};
 
-/// The longest that a region's logouts may lag in replication, in milliseconds, before `sojourn backup` warns
-/// that the backup may be missing some of them.
+/// `sojourn backup` warns that logouts may be missing from the backup if their replication lag exceeds this
+/// many milliseconds.
 const REVOCATION_LAG_WARNING_THRESHOLD_MS: u64 = 10_000;
 
 pub(crate) async fn create_backup(

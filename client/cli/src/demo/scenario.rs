@@ -17,7 +17,8 @@ const NODE_TO_KILL: &str = "us-2";
 
 /// The IDs of the two sessions that the demo uses.
 struct DemoSessions {
-    /// The session that stays valid throughout the network partition.
+    /// The session that the demo never logs out. It is written on both sides of the network partition, and
+    /// then merged.
     surviving_session_id: SessionId,
     /// The session that is revoked during the network partition.
     revoked_session_id: SessionId,

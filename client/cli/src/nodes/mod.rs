@@ -35,8 +35,8 @@ struct MembershipCommand<'a> {
     /// The `sojourn` command to suggest if the user stops waiting. Running it continues to show the progress
     /// of the membership change.
     resume_command_line: String,
-    /// The version number of the member list after this command's most recent change. Until the cluster's
-    /// partition assignment reports at least this version, the assignment does not include that change.
+    /// The membership version that this command's most recent change produced. A partition assignment
+    /// reflects that change only if it is based on this version or a later one.
     membership_epoch_after_change: AtomicU64,
 }
 

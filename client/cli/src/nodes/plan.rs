@@ -37,7 +37,8 @@ pub(super) struct MembershipChangePreview {
 }
 
 impl MembershipChangePreview {
-    /// Asks the cluster to plan `change` without applying it, and adds size estimates and risks.
+    /// Previews a membership change without applying it. Asks the cluster which partitions would move, then
+    /// estimates the amount of data to transfer and lists the risks.
     pub(super) async fn fetch(
         client: &Client,
         snapshot: &ClusterSnapshot,

@@ -71,7 +71,8 @@ impl<'a> MembershipChangeMonitor<'a> {
         }
     }
 
-    /// Waits until the newest node called `name` has finished joining the cluster.
+    /// Waits until the node called `name` has finished joining the cluster. If several members have had that
+    /// name, waits for the one that was added last.
     pub(super) async fn wait_for_join(mut self, name: &str) -> Result<(), CliError> {
         loop {
             let members =

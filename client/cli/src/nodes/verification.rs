@@ -128,8 +128,10 @@ fn find_under_replication(layout: &Layout) -> Vec<String> {
     messages
 }
 
-/// Returns the numbers of the partitions whose replicas all reported the same digest (content hash). The
-/// partition that every node stores is included in the comparison, under the number `layout.partition_count`.
+/// Returns the numbers of the partitions whose replicas all reported the same content hash.
+///
+/// Number `layout.partition_count` stands for the extra partition that stores policies and user records on
+/// every node.
 fn partitions_with_equal_digests(
     layout: &Layout,
     statuses: &BTreeMap<u32, GetStatusResponse>,

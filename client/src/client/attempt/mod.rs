@@ -156,7 +156,7 @@ impl RoutedRequest<'_> {
 }
 
 impl ClientInner {
-    /// Sends the request to `node` once, and records the outcome in the node's health.
+    /// Sends the request to `node` once, and marks the node as healthy or unhealthy depending on the outcome.
     /// `required_incarnation`, if set, is the node's restart counter at an earlier attempt. The request is
     /// not sent if the node has restarted since then.
     async fn attempt_at_node(
@@ -233,8 +233,8 @@ fn indicates_unhealthy_node(error: &Error) -> bool {
     matches!(error.reason(), "NOT_READY" | "OVERLOADED" | "STORE_FAILED")
 }
 
-/// Returns true if `changes` leaves all attributes, counters and sets unchanged. A login in `changes` is
-/// ignored, because a login is safe to repeat: it has the same effect and yields the same session ID.
+/// Returns whether `changes` leaves all attributes, counters and sets unchanged. A login does not count as a
+/// change here, because repeating it has the same effect and yields the same session ID.
 fn has_no_content_changes(changes: &Changes) -> bool {
     let Changes { set_attributes, remove_attributes, add_counters, change_sets, .. } = changes;
     set_attributes.is_empty()

@@ -7,7 +7,7 @@ use http::header::{COOKIE, HeaderMap, HeaderValue};
 use super::crypto::{decode_cookie_value, encode_cookie_value};
 use super::{CookieConfig, CookiePayload, SameSite};
 
-/// The maximum accepted length of a cookie value, in bytes. This layer never sets a longer one.
+/// The maximum accepted length of a cookie value, in bytes. The session middleware never sets a longer one.
 const COOKIE_VALUE_BYTES_MAX: usize = 4_096;
 /// The maximum number of session cookies to decode per request. A request can have several, because other
 /// paths and domains can set cookies with the same name.

@@ -26,8 +26,7 @@ pub struct ClusterTopologyArgs {
     pub wan_bandwidth: Option<u64>,
 }
 
-/// The options that set the region or node that receives a command's requests, the namespace, and the request
-/// timeout.
+/// The options for a command's requests: the region or node to send them to, the namespace, and the timeout.
 #[derive(Args, Debug)]
 pub struct RequestTargetArgs {
     /// Region to send requests to [default: the first that responds].
@@ -36,7 +35,7 @@ pub struct RequestTargetArgs {
     /// Node to connect to first; requests are then routed within its region.
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) node: Option<String>,
-    /// Namespace to use.
+    /// Namespace (named group of sessions) to operate on.
     #[arg(long, global = true, default_value = "default", value_name = "NAME")]
     pub namespace: String,
     /// Timeout for each request.

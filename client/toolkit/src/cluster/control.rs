@@ -22,7 +22,7 @@ use crate::wan::LinkMode;
 pub enum ControlRequest {
     /// Creates or heals an emulated network partition between two regions.
     SetLink {
-        /// The region at the sending end of the link.
+        /// The name of the region at the sending end of the emulated network link.
         from: String,
         /// The region at the receiving end of the link.
         to: String,

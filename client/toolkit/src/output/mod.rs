@@ -31,7 +31,7 @@ pub struct Output {
 }
 
 impl Output {
-    /// Creates a printer for `format`.
+    /// Creates a printer that writes command results as text or JSON, depending on `format`.
     pub fn new(format: Format) -> Self {
         Self { format }
     }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// The latency, jitter and bandwidth limit of one direction of a link.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct LinkConditions {
-    /// The one-way latency.
+    /// How long data takes to cross the emulated WAN link in one direction, before jitter is added.
     pub(crate) one_way_latency: Duration,
     /// The maximum random deviation above or below `one_way_latency`.
     pub(crate) jitter: Duration,

@@ -15,9 +15,10 @@ pub struct SessionIdKeys {
 }
 
 impl SessionIdKeys {
-    /// Creates the key set from the current key and the `others` that are also accepted, ignoring duplicates.
-    /// `cluster_key_fingerprint` is the fingerprint of the cluster's shared secret, which may itself be one
-    /// of these keys.
+    /// Creates the set of keys that hash session IDs. New sessions use `current_key`, and sessions that use
+    /// one of the `others` are still accepted. Duplicate keys are ignored.
+    ///
+    /// `cluster_key_fingerprint` identifies the cluster's shared secret, which may be one of these keys.
     #[must_use]
     pub fn new(
         current_key: ClusterKey,
@@ -37,9 +38,9 @@ impl SessionIdKeys {
         std::iter::once(&self.current_key).chain(&self.additional_keys)
     }
 
-    /// Returns the secrets with which [`sojourn_model::session::Key::derive`] hashes session IDs. The first
-    /// element is the current key's secret, which new sessions use. The second lists the secrets of the other
-    /// accepted keys.
+    /// Returns the secrets with which [`sojourn_model::session::Key::derive`] hashes session IDs, as
+    /// `(current, others)`. New sessions use the current secret. The others are also accepted, which allows
+    /// key rotation.
     #[must_use]
     pub fn session_secrets(&self) -> ([u8; 32], Vec<[u8; 32]>) {
         (
@@ -48,11 +49,11 @@ impl SessionIdKeys {
         )
     }
 
-    /// Returns a `(key name, secret)` pair for each key, from which the signing keys of access tokens are
-    /// derived. The current key, which signs new tokens, comes first.
+    /// Returns the secrets from which access token signing keys are derived, as `(name, secret)` pairs. There
+    /// is one pair for each session ID hashing key. The first pair is used to sign new tokens.
     ///
-    /// The name is the key's fingerprint. If the key is the cluster's shared secret (the cluster key), the
-    /// name is empty instead.
+    /// The name is the hashing key's fingerprint. It is empty if the cluster's shared secret serves as that
+    /// key.
     #[must_use]
     pub fn token_secrets(&self) -> Vec<(String, [u8; 32])> {
         let name_and_secret = |key: &ClusterKey| {

@@ -51,7 +51,7 @@ impl LogTarget {
         self
     }
 
-    /// Returns the target as text.
+    /// Returns the log target as a module path, such as `sojourn_node::replication`.
     #[must_use]
     pub const fn as_str(&self) -> &str {
         match str::from_utf8(self.bytes.split_at(self.len).0) {

@@ -177,8 +177,9 @@ impl RedisCounters {
         *self.connection_counts.lock()
     }
 
-    /// Replaces the list of Redis key prefixes that appear to store sessions, but whose keys a late write
-    /// could recreate after a logout. Each prefix is paired with the number of keys created under it.
+    /// Sets the Redis key prefixes that seem to store sessions but have no logout protection: a request that
+    /// is still running could recreate such a key after a logout deletes it. Each prefix is paired with the
+    /// number of keys created under it.
     pub fn set_unprotected_session_prefixes(&self, prefixes: Vec<(String, u64)>) {
         *self.unprotected_session_prefixes.lock() = prefixes;
     }

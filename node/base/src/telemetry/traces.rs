@@ -115,8 +115,8 @@ pub fn current_traceparent() -> Option<TraceParent> {
     carrier.remove(TRACEPARENT_HEADER).map(Arc::from)
 }
 
-/// Converts a `traceparent` header value that a peer sent. Returns `None` if the value is empty or too long.
-/// Its syntax is not checked.
+/// Wraps a W3C `traceparent` header value from a peer in a `TraceParent`, without checking its syntax.
+/// Returns `None` if the value is empty or too long.
 #[must_use]
 pub fn traceparent_from_peer(traceparent: &str) -> Option<TraceParent> {
     (!traceparent.is_empty() && traceparent.len() <= TRACEPARENT_BYTES_MAX).then(|| traceparent.into())

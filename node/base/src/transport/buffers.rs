@@ -20,9 +20,9 @@ pub struct ClientBufferBudget {
 
 #[derive(Default)]
 struct BufferUsageLedger {
-    /// The connections whose buffer memory exceeds their free allowance, which is the amount that does not
-    /// count toward the shared budget. Maps each connection's account ID to its excess bytes and the token
-    /// that closes it.
+    /// The connections that use more buffer memory than the per-connection allowance, by their
+    /// `BufferAccount` ID. Each value is the excess in bytes, and a token that closes the connection. Only
+    /// the excess counts toward the shared memory budget.
     usage_by_account: BTreeMap<u64, (usize, CancellationToken)>,
     total_bytes_over_allowance: usize,
     eviction_count: u64,

@@ -26,7 +26,7 @@ pub enum ExpectedPeerIdentity {
     Node {
         /// The expected node name.
         name: String,
-        /// The expected region.
+        /// The region that the peer's certificate must name.
         region: String,
     },
     /// Any node of this cluster. A joining node uses this for its seed addresses, because it does not know

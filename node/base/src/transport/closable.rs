@@ -28,8 +28,8 @@ impl<S, T> ClosableStream<S, T> {
         if self.close_signal.is_some() { Ok(()) } else { Err(io::ErrorKind::ConnectionAborted.into()) }
     }
 
-    /// Fails a blocked write with `ConnectionAborted` if the close signal has fired. Otherwise, returns
-    /// `written` unchanged.
+    /// Returns `ConnectionAborted` if a write is blocked and the connection has been told to close.
+    /// Otherwise, returns the write's poll result, `written`, unchanged.
     ///
     /// Without this check, a peer that stops reading could keep the connection open. Writes that make
     /// progress need no check, because HTTP/2 always has a read pending, and every read checks the close

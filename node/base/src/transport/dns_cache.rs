@@ -112,7 +112,7 @@ impl DnsCache {
         known.iter().map(|(address, known)| (address.clone(), known.resolved_address.clone())).collect()
     }
 
-    /// Restores the entries that [`Self::snapshot`] returned before a restart.
+    /// Fills the cache with the resolved addresses that an earlier process saved from [`Self::snapshot`].
     pub(super) fn restore(&self, resolved: &BTreeMap<String, String>) {
         let known = resolved.iter().map(|(address, reached)| {
             (

@@ -53,8 +53,8 @@ impl Listener for SharedListener {
 
 /// Serves `routes` until the future `work` completes, and returns its output.
 ///
-/// Requests that are still in flight may finish in the background. Their connections are then closed, because
-/// no [`AdmissionPolicy`] checked them when they were accepted.
+/// This temporary server accepts connections without an [`AdmissionPolicy`] check, so they must not stay open
+/// afterward. Each is closed in the background once its in-flight requests have finished.
 pub async fn serve_until_complete<T>(
     listener: &SharedListener,
     tls: NodeTls,

@@ -11,8 +11,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// How long a new connection waits for a free slot before it closes the longest-idle connection. The wait
-/// lets some connections of a legitimate burst finish on their own.
+/// How long a new connection waits at the connection limit before it evicts the longest-idle connection.
+/// During a legitimate burst, other connections may finish in that time.
 const EVICTION_DELAY: Duration = Duration::from_millis(2);
 
 /// A limit on the number of open connections. At the limit, a new connection closes the one that has been

@@ -15,7 +15,7 @@ use sojourn_service::service::{BatchRead, MalformedOperation, RequestSource, Ses
 use super::write::{decode_changes, decode_preconditions};
 use super::{decode_read_options, decode_revocation_wait_options, decode_write_options};
 
-/// A gRPC request that has been converted to the request service's types.
+/// A gRPC request that has been converted from protobuf to the node's internal request types.
 #[allow(clippy::large_enum_variant, reason = "it is matched at once, and a box would cost an allocation")]
 pub(crate) enum DecodedRequest {
     SingleSession(SessionRequest),

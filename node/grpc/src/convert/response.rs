@@ -23,9 +23,8 @@ pub(crate) fn encode_reply(response: SessionResponse) -> Reply {
     )
 }
 
-/// Passes a session response to one of two callbacks, and returns that callback's result. The result of a
-/// read goes to `on_read` unchanged. Any other response is converted to a protobuf reply and goes to
-/// `on_reply`.
+/// Calls `on_read` with the result if the response is for a read. Otherwise, converts the response to a
+/// protobuf reply and calls `on_reply`. Returns the callback's result.
 pub(crate) fn dispatch_read_or_encoded_reply<R, T>(
     SessionResponse { outcome, session_key, replica_id, new_session_id }: SessionResponse<R>,
     on_read: impl FnOnce(R) -> T,

@@ -11,7 +11,7 @@ use super::super::timeout;
 use crate::access::{FilterNamespacesByGrants, RequiresGrant};
 use crate::status::Failure;
 
-/// The implementation of the gRPC `DirectoryService`.
+/// The gRPC service that lists and revokes a user's sessions, and manages namespace policies.
 pub(crate) struct DirectoryServiceImpl {
     handler: Arc<RequestHandler>,
 }
@@ -22,8 +22,8 @@ impl DirectoryServiceImpl {
     }
 }
 
-/// Implements `DirectoryService`. Each generated method authorizes the request, runs its handler, and removes
-/// from the response the namespaces that the caller may not see.
+/// Generates the methods of `DirectoryService`. Each method authorizes the request and runs its handler. It
+/// then filters the response down to the namespaces that the caller may see.
 macro_rules! unary {
     ($($method:ident: $request:ident -> $response:ident by $handler:ident $(with $permit:ident)?;)*) => {
         #[tonic::async_trait]

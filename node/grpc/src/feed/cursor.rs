@@ -17,10 +17,11 @@ use sojourn_service::coordinator::CausalToken;
 
 use crate::status::{Failure, Reason};
 
-/// The cursor format version that contains an expiry position and a version vector.
+/// Version 1 of the change feed cursor's encoding. It records which session expiry events were delivered, and
+/// a version vector of the delivered writes.
 const CURSOR_FORMAT_V1: u8 = 1;
-/// The cursor format version that also lists the earlier runs of nodes (retired origins) that the version
-/// vector no longer tracks individually.
+/// Version 2 of the change feed cursor format. It adds a list of the old node incarnations that were pruned
+/// from the cursor's version vector.
 const CURSOR_FORMAT_V2: u8 = 2;
 
 /// The maximum accepted size of a cursor, in bytes. For comparison, a cursor whose version vector has 1,000

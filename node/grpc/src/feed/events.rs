@@ -42,8 +42,9 @@ impl RequestHandler {
         SessionDataForEvent { current_session_state, last_live_session_state, principal }
     }
 
-    /// Returns the principal in an encoded session, or an empty string if no one is logged in. Returns `None`
-    /// if the session has ended, is only partly replicated or is malformed.
+    /// Returns the name of the user who is logged in to an encoded session, or an empty string if there is
+    /// none. Returns `None` if the session has ended, is malformed, or lacks writes that have not reached
+    /// this node yet.
     fn read_principal(&self, state: &Bytes) -> Option<String> {
         let view = SessionView::open(state, &self.coordinator.decode_limits).ok()?;
         if view.has_ended() || !view.is_complete() {
@@ -111,8 +112,10 @@ impl RequestHandler {
         Some(event)
     }
 
-    /// Builds the change feed events for `logouts`: one for each logout of all sessions of a user or
-    /// namespace, and one for each individually revoked session. Omits the events that `filter` excludes.
+    /// Converts `logouts` to change feed events, omitting those that `filter` excludes.
+    ///
+    /// A logout of a whole user or namespace becomes a single event. Each individually revoked session gets
+    /// its own event.
     pub(super) fn build_logout_events(
         &self,
         filter: &EventFilter,

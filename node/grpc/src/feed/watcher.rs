@@ -32,8 +32,8 @@ use crate::status::Failure;
 /// replication log.
 const LOG_TAIL_ENTRIES_PER_BATCH_MAX: usize = 256;
 
-/// The starting position for session expiry events, which are ordered by time and then by session key. Every
-/// real expiry sorts after it.
+/// A cursor position that lies before every session expiry event. These events are ordered by expiry time,
+/// and then by session key.
 const EARLIEST_EXPIRY_POSITION: ExpiryFrontier = ExpiryFrontier { ms: 0, key: Key([0; 16]) };
 
 /// The progress of one change feed stream in one partition: which events it has delivered, and whether it has
@@ -73,9 +73,9 @@ pub(super) struct FeedWatcher {
     filter: EventFilter,
     partition_states: BTreeMap<Partition, PartitionFeedState>,
     log_tail_position: LogPosition,
-    /// The last value read from the storage engine's counter of changes that bypass the replication log, such
-    /// as records copied from another replica. When the counter changes, the watcher checks every partition
-    /// for writes that it has missed.
+    /// How many changes had bypassed the replication log when the watcher last checked. Records copied from
+    /// another replica are one example. When the storage engine's count changes, the watcher checks every
+    /// partition for missed writes.
     last_seen_unlogged_change_count: u64,
     work_queue: VecDeque<WatcherWorkItem>,
     pending_events: Vec<pb::WatchEvent>,
@@ -451,7 +451,8 @@ impl FeedWatcher {
         self.pending_events.extend(event);
     }
 
-    /// Queues the sessions that have expired in each partition since the previous scan.
+    /// Scans each partition for sessions that have expired since the previous scan, and queues them to be
+    /// reported to the change feed's client.
     async fn queue_expired_sessions(&mut self) -> Result<(), Failure> {
         let Some(until) = self.handler.expiry_reporting_cutoff().filter(|_| !self.filter.revocations_only)
         else {

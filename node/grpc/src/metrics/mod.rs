@@ -184,7 +184,7 @@ impl Metrics {
     }
 
     /// Returns this node's replication lag: the maximum age of the writes that it may not have received yet.
-    /// Unreachable regions add to the lag only if more than half of all regions are unreachable.
+    /// Unreachable regions are ignored, unless they make up more than half of all regions.
     #[must_use]
     pub fn catch_up_lag(&self) -> Duration {
         self.handler.replication.replication_lag()

@@ -104,8 +104,8 @@ pub(super) struct PipelineResponseStream<S, R> {
     shutdown_listener: ShutdownListener,
     /// Tracks the memory that the stream's buffered messages use. `None` on streams between nodes.
     pub(super) memory_meter: Option<Arc<StreamBufferMeter>>,
-    /// A guard that counts the client's latest message toward the stream's memory usage until it is dropped.
-    /// Each in-flight request from that message holds a clone, because it keeps the whole message in memory.
+    /// Counts the client's latest message toward the stream's memory usage. Each in-flight request from that
+    /// message has a clone of this guard, because any one request keeps the whole message in memory.
     request_message_memory_guard: Option<Arc<BufferMemoryGuard>>,
     response_batch: R,
 }

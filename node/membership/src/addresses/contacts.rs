@@ -21,8 +21,7 @@ pub(crate) struct SavedPeerAddresses {
     pub(crate) cluster_exists: bool,
     #[serde(rename = "book")]
     pub(crate) address_book: AddressBook,
-    /// The cached DNS results for peers. Maps each `host:port` to the IP address and port at which that peer
-    /// was last reached.
+    /// A DNS cache that maps each peer's `host:port` to the `ip:port` at which the peer was last reached.
     #[serde(rename = "resolved")]
     pub(crate) dns_cache: BTreeMap<String, String>,
     /// The peer addresses that this node collected from incoming requests before it joined the cluster. The

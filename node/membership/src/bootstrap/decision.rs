@@ -35,7 +35,7 @@ pub(super) enum BootstrapDecision {
 
 /// Decides whether this node creates a new cluster, joins an existing one, or keeps waiting.
 ///
-/// The node creates a cluster once more than half of the other seed nodes report that none exists, or once
+/// The node creates a cluster when a majority of the other seed nodes report that none exists, or when
 /// `seed_response_wait_max` has elapsed. A majority is required because any two majorities have a seed node
 /// in common. The node does not count itself, because its empty disk may be the result of data loss.
 pub(super) fn decide_bootstrap(progress: &ClusterDiscoveryProgress) -> BootstrapDecision {

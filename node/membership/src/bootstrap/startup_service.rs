@@ -44,19 +44,21 @@ struct StartupState {
 /// The settings of a node that has never belonged to a cluster.
 struct NewNodeSettings {
     local_node: LocalNode,
-    /// Whether the node will bootstrap the cluster unless it detects an existing one.
+    /// Whether this node is allowed to create a new cluster if it finds no existing one.
     may_bootstrap: bool,
 }
 
 /// Signs that a cluster already exists, which a starting node collects from the requests that it receives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ExistingClusterEvidence {
-    /// The name of a cluster member that contacted this node.
+    /// The name of the last cluster member that contacted this node during startup, if any. Such a request
+    /// proves that the cluster already exists.
     pub(crate) calling_member_name: Option<String>,
     /// Whether another node is about to bootstrap the same cluster, and has priority because its name sorts
     /// before this node's name.
     pub(crate) is_other_node_bootstrapping: bool,
-    /// The node addresses that the incoming requests contained. This node can use them to join the cluster.
+    /// The addresses of other nodes, learned from the requests that this node received while starting. It can
+    /// use them to join the cluster.
     pub(crate) peer_addresses: BTreeSet<String>,
 }
 

@@ -42,8 +42,8 @@ pub struct ClusterState {
     /// The version of the newest assignment of partitions to nodes (the layout). It increases when the active
     /// nodes or their weights or zones change, and when a node that still serves partitions is removed.
     pub layout_version: u64,
-    /// The previous assignment of partitions to nodes, which keeps serving requests while a rebalancing is in
-    /// progress. `None` if no rebalancing is in progress.
+    /// The old assignment of partitions to nodes, which is used for requests until rebalancing completes.
+    /// `None` if no rebalancing is in progress.
     #[serde(default)]
     pub serving: Option<PreRebalanceLayout>,
     /// The number of partitions (shards), which is fixed when the cluster is bootstrapped.

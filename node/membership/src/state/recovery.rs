@@ -14,9 +14,9 @@ use sojourn_model::session::ReplicaId;
 use super::ClusterState;
 use crate::{Change, ChangeOutcome, ChangeRejection, NodeState, REPLICA_ID_MAX};
 
-/// The number of low bits of an epoch (the 64-bit membership version) that count Raft log entries. The high
-/// bits store the `RecoveryGeneration`, which increases whenever the cluster is recovered after losing its
-/// Raft majority.
+/// How many low bits of the 64-bit membership version (the epoch) count Raft log entries. The high bits store
+/// the `RecoveryGeneration`, which increases each time the cluster is recovered from the loss of its Raft
+/// majority.
 const EPOCH_LOG_INDEX_BIT_COUNT: u32 = 28;
 
 /// The number of low bits in a `RecoveryGeneration` that contain the replica ID of the node that ran the
@@ -42,15 +42,15 @@ const LAYOUT_VERSIONS_SKIPPED_BY_RECOVERY: u64 = 1 << 20;
 pub struct RecoveryGeneration(u64);
 
 impl RecoveryGeneration {
-    /// Extracts the recovery generation (the counter of recoveries from a lost Raft majority) from the high
-    /// bits of the membership version `epoch`.
+    /// Extracts the recovery generation from the high bits of `epoch`, the membership's version number. The
+    /// generation increases each time the cluster recovers from losing its Raft majority.
     #[must_use]
     pub fn from_epoch(epoch: u64) -> Self {
         Self(epoch >> EPOCH_LOG_INDEX_BIT_COUNT)
     }
 
-    /// Returns the next recovery generation, for a recovery from a lost Raft majority that runs on the node
-    /// `replica`.
+    /// Returns the generation number for the next recovery from a lost Raft majority. The number includes
+    /// `replica`, the ID of the node that performs the recovery.
     fn next_generation(self, replica: ReplicaId) -> Self {
         Self((((self.0 >> REPLICA_ID_BIT_COUNT) + 1) << REPLICA_ID_BIT_COUNT) | u64::from(replica.0))
     }

@@ -23,8 +23,7 @@ pub struct PreRebalanceLayout {
     /// The nodes from which this partition assignment was computed. The list includes nodes that have been
     /// removed since then, although they no longer serve requests.
     pub nodes: Vec<LayoutNode>,
-    /// The nodes that have finished copying the data of the partitions that they will store after the
-    /// rebalancing.
+    /// The nodes that have finished copying the partitions that the rebalancing assigns to them.
     pub synced: BTreeSet<ReplicaId>,
 }
 
@@ -45,9 +44,9 @@ impl ClusterState {
         nodes.filter(|replica| self.is_removed_or_unknown(*replica)).collect()
     }
 
-    /// Starts moving partitions to a new assignment of partitions to nodes, or restarts a rebalancing that is
-    /// in progress. This is needed when the set of active nodes changes, or when a node that still serves
-    /// partitions is removed. `before` lists the nodes that were active before that change.
+    /// Starts rebalancing the partitions after a membership change, or restarts a rebalancing that is in
+    /// progress. Call this when the set of active nodes changes, or when a node that still serves partitions
+    /// is removed. `before` lists the previously active nodes.
     pub(super) fn begin_rebalancing(&mut self, before: Vec<LayoutNode>) {
         // If rebalancing is already in progress, the same old layout keeps serving, but the sync reports are
         // discarded.

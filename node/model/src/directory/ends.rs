@@ -14,27 +14,30 @@ use crate::session::{Dot, Key, Session};
 /// logout.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EndedSessions {
-    /// The principal whose sessions ended. Empty for a namespace logout, which affects all principals.
+    /// The principal (user or machine) whose sessions ended. Empty if all sessions in the namespace were
+    /// logged out.
     pub principal: Arc<str>,
     /// The time of the write according to the node that accepted it, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// The logout of all sessions of the principal or namespace, or `None` if the write ended only individual
-    /// sessions.
+    /// Set if all sessions of the user or namespace were logged out together. `None` if only individual
+    /// sessions were logged out.
     pub everywhere: Option<GlobalLogout>,
-    /// The keys of the sessions that were ended individually, each with the reason.
+    /// The sessions that were revoked one by one, as opposed to by a logout of all the user's sessions. Each
+    /// item is a session's key and the reason for revoking it.
     pub by_name: Vec<(Key, Arc<str>)>,
 }
 
 /// A logout that ends all sessions of a principal or namespace, optionally except one.
 #[derive(Clone, PartialEq, Eq)]
 pub struct GlobalLogout {
-    /// The key of the session that stays logged in, if any.
+    /// The key of the one session that is exempt from this logout, if any.
     pub kept: Option<Key>,
 }
 
-/// Returns the sessions that the write with the ID `dot` ended, or `None` if it ended no sessions.
+/// Returns the sessions that one write logged out, or `None` if it logged out no sessions.
 ///
-/// `fragment` is the change that the write made to a principal's or policy's record.
+/// `dot` is the write's ID. `fragment` is its change to the record of a user (principal) or of a namespace
+/// policy.
 #[must_use]
 pub fn sessions_ended_by_write(fragment: &Session, dot: Dot) -> Option<EndedSessions> {
     let body = fragment.body()?;

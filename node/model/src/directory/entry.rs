@@ -59,7 +59,8 @@ impl SessionListEntryHeader {
 }
 
 impl SessionListEntry {
-    /// Encodes the entry for storage as a set member in the principal's record.
+    /// Encodes this entry of a user's session list. The list is stored as a set in the user's record, and the
+    /// returned bytes are one member of that set.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut bytes = Vec::with_capacity(HEADER_BYTES + 1 + self.region.len() + self.device.len());
@@ -72,7 +73,8 @@ impl SessionListEntry {
         bytes.into()
     }
 
-    /// Decodes an entry from a set member. Returns `None` if the bytes are malformed.
+    /// Decodes one entry of a user's session list, which is stored as a member of a CRDT set. Returns `None`
+    /// if the bytes are malformed.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let SessionListEntryHeader { login_ms, session_key, absolute_deadline_ms } =

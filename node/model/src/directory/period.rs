@@ -15,8 +15,8 @@ use crate::session::limits::TIMEOUT_MS_CEILING;
 use crate::session::retention::has_unlimited_lifetime;
 use crate::session::{Key, SessionView};
 
-/// The length of the time period that one record of a principal covers, in milliseconds. A principal's logins
-/// and logouts are split into one record per period, so that old data expires.
+/// The length of each time bucket in a user's history of logins and logouts, in milliseconds. Each bucket is
+/// stored as a separate record, so that old history expires.
 pub const PRINCIPAL_RECORD_PERIOD_MS: u64 = TIMEOUT_MS_CEILING;
 
 /// A generous upper bound on how far a writer's clock can be ahead of a reader's, in milliseconds.
@@ -48,8 +48,9 @@ pub struct PrincipalRecordLocator<'a> {
 }
 
 impl PrincipalRecordLocator<'_> {
-    /// Returns the key of the principal's record for the current time period, and the time at which that
-    /// record expires, in milliseconds since the Unix epoch.
+    /// Returns the key of the principal's current record, and that record's expiry time in milliseconds since
+    /// the Unix epoch. A principal (user) gets a new record every 100 days, so that old logins and logouts
+    /// expire.
     #[must_use]
     pub fn current_key_and_deadline_ms(&self, now_ms: u64) -> (Key, u64) {
         let period = now_ms / PRINCIPAL_RECORD_PERIOD_MS;
@@ -58,8 +59,9 @@ impl PrincipalRecordLocator<'_> {
         (self.key_for_period(period), (period + 2).saturating_mul(PRINCIPAL_RECORD_PERIOD_MS))
     }
 
-    /// Returns the keys of the principal's records that must be read to validate a session at `now_ms`,
-    /// oldest first.
+    /// Returns the keys of the records to read when validating one of this user's sessions at `now_ms`,
+    /// oldest first. There are several, because a user's logins and logouts are stored in one record per time
+    /// period.
     pub fn record_keys(self, now_ms: u64) -> impl Iterator<Item = Key> {
         let first = now_ms.saturating_sub(PRINCIPAL_RECORD_PERIOD_MS) / PRINCIPAL_RECORD_PERIOD_MS;
         // A writer whose clock is ahead may already be writing to the next period's record.

@@ -26,12 +26,12 @@ pub enum WriteEventKind {
     Changed(ContentChanges),
     /// The session ID was rotated.
     Rotated {
-        /// Whether the old ID became invalid immediately.
+        /// Whether the rotation invalidated the previous session ID immediately, with no grace period.
         without_grace: bool,
         /// The content changes that were applied together with the rotation.
         changed: ContentChanges,
     },
-    /// A request used a session ID that a rotation had invalidated.
+    /// A request used an old session ID, which was no longer valid because the session's ID had been rotated.
     Replayed,
     /// The session was revoked.
     Revoked {
@@ -49,7 +49,7 @@ pub struct ContentChanges {
     pub counters: Vec<Name>,
     /// The changes to each set.
     pub sets: Vec<SetChange>,
-    /// The new login, if the write replaced it.
+    /// The session's new login data, or `None` if the write did not change the login.
     pub login: Option<AuthBlock>,
 }
 
@@ -58,7 +58,7 @@ pub struct ContentChanges {
 pub struct SetChange {
     /// The name of the set.
     pub name: Name,
-    /// The members that the write added.
+    /// The members that the write added to the set.
     pub added: Vec<Bytes>,
     /// The members that the write removed.
     pub removed: Vec<Bytes>,

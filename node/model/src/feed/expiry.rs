@@ -6,23 +6,24 @@ use crate::session::{Key, SessionView};
 /// Whether the change feed's periodic scan for expired sessions should report a given session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpiryStatus {
-    /// The session has expired since the previous scan, and must be reported now. The field contains its
-    /// expiry time and session key.
+    /// The session has expired since the previous scan, so the change feed must report it now. The value
+    /// contains the session's expiry time and key.
     Now(ExpiryFrontier),
     /// The session has not expired yet. It will expire later, unless it is used again first.
     Later {
         /// The expiry time, in milliseconds since the Unix epoch.
         expires_at_ms: u64,
     },
-    /// There is nothing to report: the expiry was already reported, or the session was revoked.
+    /// The change feed will not emit an expiry event for this session, because it already did or because the
+    /// session was revoked.
     Never,
 }
 
-/// Decides whether the change feed's current scan must report a session as expired. The scan covers expiries
-/// after `reported`, where the previous scan ended, up to and including `until`.
+/// Decides whether the change feed must report a session's expiry now, later or never. The expiry is due now
+/// if it lies after `reported` (the end of the previous scan) and no later than `until`.
 ///
-/// If this replica has only part of the session, the time of its last use is unknown, so only the absolute
-/// deadline is checked.
+/// If this replica lacks some of the session's writes, the time of its last use is unknown, so only the
+/// absolute deadline is checked.
 #[must_use]
 pub fn expiry_status(
     key: Key,

@@ -20,7 +20,7 @@ pub enum WriteKind {
     RemoveAttribute,
     /// The login was replaced.
     Login,
-    /// A node added to or subtracted from a counter.
+    /// A counter was incremented or decremented.
     Counter,
     /// Members were added to or removed from a set.
     Set,
@@ -43,34 +43,40 @@ pub enum WriteKind {
 /// What became of a write: whether it is in effect, and why it won or lost against other writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteResolution {
-    /// The write is in effect, and had no conflict.
+    /// The write is still in effect, and no concurrent write conflicted with it.
     Holds,
     /// The write won because it has the highest timestamp among concurrent writes.
     HoldsHigherStamp,
-    /// The write won because a value takes precedence over a concurrent removal.
+    /// The write set a value while a concurrent write removed it. The value wins such a conflict, so this
+    /// write is in effect.
     HoldsOverRemoval,
-    /// The login won because it has the lowest assurance level among concurrent logins.
+    /// This login won a conflict with concurrent logins to the same session, because it has the lowest
+    /// assurance level (authentication strength).
     HoldsLowerPrivilege,
-    /// The login won because it is the earliest of the concurrent logins with the same assurance level.
+    /// The login won a conflict with concurrent logins. They had the same assurance level (authentication
+    /// strength), and this login was the earliest.
     HoldsFirstLogin,
-    /// The session ID rotation won, because it or an earlier rotation had no grace period (as at a login),
-    /// and the concurrent rotations had not seen that one.
+    /// The session ID rotation won over concurrent rotations, because a rotation without a grace period (as
+    /// at a login) takes precedence. Either this rotation had no grace period, or it followed such a rotation
+    /// that the others had not seen.
     HoldsWithoutGrace,
-    /// The rotation lost to a concurrent rotation without a grace period.
+    /// This session ID rotation lost to a concurrent one. The winner takes precedence because it invalidated
+    /// the old ID immediately, as a login does, or followed a rotation that did.
     LostToRotationWithoutGrace,
     /// The write lost to a concurrent write with a higher timestamp.
     LostLowerStamp,
     /// The removal lost to a concurrent write of a value.
     LostRemoval,
-    /// The login lost to a concurrent login with a lower assurance level.
+    /// The login lost to a concurrent login that was less strongly authenticated. The lowest assurance level
+    /// wins such a conflict.
     LostHigherPrivilege,
-    /// The login lost to an earlier concurrent login with the same assurance level.
+    /// This login was overridden by a concurrent login with the same assurance level, because the earlier of
+    /// the two wins.
     LostLaterLogin,
-    /// The write is in effect together with all concurrent writes, because it cannot conflict. Counter
-    /// increments and set changes are examples.
+    /// The write took effect, because writes of its kind never conflict with concurrent writes. Examples are
+    /// counter increments and set changes.
     Counts,
-    /// The write was discarded because the session was revoked, or its content was dropped after the idle
-    /// timeout.
+    /// The write was discarded when the session ended, either by revocation or by idle timeout.
     LostToEnd,
     /// The write was in effect until a later write overwrote it.
     Replaced,
@@ -96,8 +102,8 @@ impl WriteResolution {
 pub struct ExplainedWrite {
     /// The kind of change that the write made.
     pub kind: WriteKind,
-    /// The name of the attribute, counter or set, or the reason for ending the session. Empty for other kinds
-    /// of write.
+    /// The name of the attribute, counter or set that the write changed. If the write was a logout, this
+    /// field contains the logout's reason instead. It is empty for all other writes.
     pub name: Arc<str>,
     /// The node that accepted the write, with its incarnation (restart number), if known.
     pub origin: Option<Origin>,
@@ -112,11 +118,11 @@ pub struct ExplainedWrite {
     /// For a set, this is the number of members that the write changed. If the write was derived from the
     /// session's state instead of the replication log, this is the number of members in the set.
     pub size: u64,
-    /// The amount that the write added to a counter, or `None` if it is unknown or the write is of another
-    /// kind.
+    /// The amount that the write added to a counter. `None` if the amount is unknown, or if the write did not
+    /// change a counter.
     ///
-    /// If the write was derived from the session's state instead of the replication log, this is the total
-    /// that the writing node has added.
+    /// If this description was reconstructed from the stored session instead of the replication log, the
+    /// amount is the sum of all increments by the same node.
     pub amount: Option<i64>,
 }
 

@@ -7,15 +7,16 @@ use crate::session::Key;
 /// Positions are ordered by expiry time and then by session key, so no two sessions have the same position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ExpiryFrontier {
-    /// The expiry time, in milliseconds since the Unix epoch.
+    /// The session expiry time that the change feed has reached, in milliseconds since the Unix epoch.
     pub ms: u64,
-    /// The last reported session among those that expired in the millisecond `ms`.
+    /// The key of the last session whose expiry the change feed has reported. It breaks ties between sessions
+    /// that expire in the same millisecond.
     pub key: Key,
 }
 
 impl ExpiryFrontier {
-    /// Returns the position that comes after every session that expires at or before `ms`, in milliseconds
-    /// since the Unix epoch.
+    /// Returns the change feed position just after all sessions that expire at or before `ms` (Unix time in
+    /// milliseconds).
     #[must_use]
     pub fn end_of_millisecond(ms: u64) -> Self {
         Self { ms, key: Key([0xff; 16]) }

@@ -2,8 +2,9 @@
 
 use crate::session::{Dot, Origin, RetiredOrigins, VersionVector};
 
-/// The maximum number of skipped ranges of sequence numbers that a change feed reader remembers. When the
-/// list is full, its first range is dropped.
+/// The maximum number of gaps in the log (ranges of missing sequence numbers) that a change feed reader
+/// remembers, so that it can still deliver entries that arrive late. At the limit, the first gap in the list
+/// is forgotten.
 const SKIPPED_SEQ_RANGES_MAX: usize = 64;
 
 /// Whether a log entry should be delivered to a change feed reader.
@@ -26,9 +27,11 @@ pub struct ReaderProgress {
     /// The past node incarnations that this reader no longer tracks, because they make no more writes and
     /// every replica has their entries. `delivered_vector` omits them.
     retired_origins: RetiredOrigins,
-    /// The inclusive ranges of sequence numbers that the reader skipped because the log had no entries for
-    /// them. Such an entry must still be delivered if it arrives later, as when a valid copy follows one that
-    /// was rejected.
+    /// The gaps in the log that the reader skipped, each as (writing node, first sequence number, last
+    /// sequence number).
+    ///
+    /// An entry that later fills a gap must still be delivered. For example, a valid copy of an entry may
+    /// arrive after an invalid copy was rejected.
     skipped_seq_ranges: Vec<(Origin, u64, u64)>,
 }
 
@@ -43,14 +46,15 @@ impl ReaderProgress {
         Self { delivered_vector, retired_origins, skipped_seq_ranges: Vec::new() }
     }
 
-    /// Returns the version vector of the entries that were delivered or skipped.
+    /// Returns the reader's position in the log, as a version vector. It covers every log entry that the
+    /// reader has received or skipped.
     #[must_use]
     pub fn vector(&self) -> &VersionVector {
         &self.delivered_vector
     }
 
-    /// Returns the past node incarnations that this reader no longer tracks, because they make no more writes
-    /// and every replica has their entries.
+    /// Returns the past node incarnations that this change feed reader no longer tracks. They make no more
+    /// writes, and every replica has their log entries.
     #[must_use]
     pub fn retired_origins(&self) -> &RetiredOrigins {
         &self.retired_origins
@@ -67,8 +71,8 @@ impl ReaderProgress {
         wanted.dots.iter().all(is_delivered)
     }
 
-    /// Stops tracking the past node incarnations in `retired`, whose writes every replica has. Returns `true`
-    /// if the reader had received all of their entries, and `false` if it missed some.
+    /// Removes the old node incarnations in `retired` from this change feed position. Returns `false` if the
+    /// feed's subscriber missed any of the writes that those incarnations made.
     pub fn stop_tracking_origins(&mut self, retired: &RetiredOrigins) -> bool {
         let is_complete =
             self.retired_origins.can_accept_retirement_proposal(&self.delivered_vector, retired);
@@ -96,10 +100,10 @@ impl ReaderProgress {
         }
     }
 
-    /// Advances the reader to the entry `dot` while it catches up from the log. Returns `false` if the reader
-    /// has already passed that entry.
+    /// Advances a change feed reader to the write `dot` while it catches up from the log. Returns `false` if
+    /// the reader has already passed that write.
     ///
-    /// Any sequence numbers in between have no log entry. They are remembered, so that their entries are
+    /// If this skips sequence numbers that have no log entry, they are remembered. Their entries are then
     /// still delivered if they arrive later.
     pub fn advance_to(&mut self, dot: Dot) -> bool {
         let delivered_seq = self.delivered_vector.get(&dot.origin);

@@ -30,11 +30,11 @@ struct SessionHistory {
     rotations: RegisterHistory<Rotation>,
 }
 
-/// Describes the attribute writes, logins and session ID rotations in the replication log `entries`,
-/// including whether each is still in effect.
+/// Describes a session's attribute writes, logins and ID rotations, and whether each is still in effect.
 ///
-/// Omits the writes in `known`, which the caller has already found in the session's state. If the session has
-/// ended, `before` is its last live state.
+/// - `entries` are the session's entries in the replication log.
+/// - `before` is the session's last live state, if the session has ended.
+/// - `known` are the writes to omit, because the caller has already described them.
 #[must_use]
 pub fn explain_writes_from_log(
     session: &Session,

@@ -41,22 +41,25 @@ pub struct Layout {
     pub next: Option<NextLayout>,
 }
 
-/// The target layout of a rebalancing, which does not serve reads yet.
+/// The assignment of partitions to nodes that will take effect when the current rebalancing finishes. Reads
+/// do not use it until then.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NextLayout {
-    /// The version that the layout will have when it takes over.
+    /// The version number that this layout will have once rebalancing finishes and it replaces the current
+    /// layout.
     pub version: u64,
     /// The replicas that will serve each partition once rebalancing completes, indexed by partition.
     pub partitions: Vec<RegionReplicas>,
-    /// The nodes that must still copy partition data before this layout can take over. A node is removed when
-    /// it reports that it has finished.
+    /// The nodes that have not yet reported that they finished copying their new partitions. This layout
+    /// cannot take effect until the set is empty.
     pub unsynced: BTreeSet<ReplicaId>,
     /// The union of the current and next replicas, indexed by partition.
     write_replicas: Vec<RegionReplicas>,
 }
 
 impl Layout {
-    /// Returns the serving replicas of each session partition, without the global partition.
+    /// Returns the current replicas of each partition that stores sessions. The extra partition for policies
+    /// and users is omitted.
     pub fn session_partitions(&self) -> impl Iterator<Item = &RegionReplicas> {
         let count = usize::try_from(self.partition_count).unwrap_or(usize::MAX);
         self.partitions.iter().take(count)
@@ -91,7 +94,8 @@ impl Layout {
         self.next.as_ref().map_or(self.version, |next| next.version)
     }
 
-    /// Starts rebalancing to `next`, which takes over once all required nodes have synced.
+    /// Starts rebalancing to `next`, the new assignment of partitions to nodes. It replaces the current
+    /// assignment once the affected nodes have copied their data.
     #[must_use]
     pub fn with_next_layout(mut self, next: Self) -> Self {
         let pairs = || self.partitions.iter().zip(&next.partitions);

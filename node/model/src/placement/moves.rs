@@ -16,8 +16,8 @@ pub struct Move {
     pub leaving: BTreeSet<ReplicaId>,
 }
 
-/// Returns, for each region, the replica count of its least replicated session partition. Regions without
-/// replicas are omitted.
+/// Returns, for each region, the lowest number of replicas that any partition has there. Considers only the
+/// partitions that store sessions, and omits regions without replicas.
 #[must_use]
 pub fn lowest_replica_count_by_region(layout: &Layout) -> BTreeMap<String, usize> {
     let mut fewest = BTreeMap::new();

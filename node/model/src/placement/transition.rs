@@ -35,8 +35,8 @@ pub(super) fn nodes_to_sync(current: &RegionReplicas, next: &RegionReplicas) -> 
     nodes
 }
 
-/// Returns the union of a partition's current and next replicas. In each region, the current replicas come
-/// first.
+/// Returns all nodes that store a partition before (`current`) or after (`next`) rebalancing. In each region,
+/// the current replicas come first.
 pub(super) fn replica_union(current: &RegionReplicas, next: &RegionReplicas) -> RegionReplicas {
     let mut union = current.clone();
     for (region, replicas) in next {
@@ -47,15 +47,15 @@ pub(super) fn replica_union(current: &RegionReplicas, next: &RegionReplicas) -> 
     union
 }
 
-/// Returns the groups of current replicas from which a node in `region` may copy a partition during
-/// rebalancing. Each group consists of one region's replicas.
+/// Returns the replicas from which a node in `region` may copy a partition during rebalancing, grouped by
+/// region.
 ///
-/// If `region` already has replicas, the node must use them, because only they are sure to have the writes
-/// that a local quorum acknowledged.
+/// If `region` already has replicas, only they are returned. Other regions may lack writes that were
+/// acknowledged by a local quorum.
 ///
-/// A region without replicas has acknowledged no writes itself. It needs only the writes that a majority in
-/// *each* region acknowledged, and any one region has those. An unreachable region therefore does not block
-/// the copy.
+/// Otherwise, every region with replicas is returned. The node then needs only the writes that were
+/// acknowledged by a quorum in *each* region. Any one region has those, so an unreachable region does not
+/// block the copy.
 pub(super) fn sync_source_groups(current: &RegionReplicas, region: &str) -> Vec<Vec<ReplicaId>> {
     match current.get(region).filter(|local| !local.is_empty()) {
         Some(local) => vec![local.clone()],

@@ -23,8 +23,8 @@ pub struct AuthBlock {
     pub roles: Vec<Arc<str>>,
     /// The application's secret for protection against cross-site request forgery (CSRF).
     pub csrf_secret: Bytes,
-    /// A version vector of the principal's global logouts that had already happened and were known at login.
-    /// Any other global logout ends this session.
+    /// The "log out all of this user's sessions" operations that were already known at login, as a version
+    /// vector. Any such logout that the vector does not cover ends this session.
     pub epoch_seen: VersionVector,
 }
 

@@ -6,9 +6,9 @@ use super::{Generation, Stamp};
 
 /// The metadata that is fixed when a session is created.
 ///
-/// Every replicated change (fragment) includes a copy, so even a delayed change carries the session's
-/// deadline. All replicas of a session should have the same values. If they differ, a merge takes the minimum
-/// of each field, so that a deadline can never be extended.
+/// Every replicated write includes a copy, so a replica knows the session's deadline even if it has only that
+/// write. If two copies ever differ, a merge takes the minimum of each field, so the deadline is never
+/// extended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreationMetadata {
     /// The namespace that the session belongs to.
@@ -21,16 +21,18 @@ pub struct CreationMetadata {
     pub idle_timeout_ms: u64,
     /// The generation of a Redis key, which increases when the key is deleted or recreated.
     pub generation: Generation,
-    /// The two-bit code of a Redis key's logout rule, which decides whether the key may be written again
-    /// after a delete. It is stored for statistics, and is 0 if `generation` is `Generation::NONE`.
+    /// A two-bit code for the rule that decides whether this Redis key may be written again after a delete.
+    /// It is stored for statistics. It is 0 if the record has no key version (`Generation::NONE`).
     pub redis_logout_rule_code: u8,
 }
 
 impl CreationMetadata {
-    /// Merges another replica's copy of the metadata by taking the minimum of each field. Both copies must
-    /// have the same generation.
+    /// Merges another replica's copy of this creation metadata, by taking the minimum of each field. Both
+    /// copies must have the same `generation`, the version number that changes when a Redis key is deleted
+    /// and recreated.
     ///
-    /// If a Redis key was created twice concurrently, the later creation's metadata wins as a whole instead.
+    /// Exception: if two writes created the same Redis key concurrently, all fields come from the later
+    /// write.
     pub fn merge(&mut self, other: Self) {
         // Regions may create the same key concurrently. The later creation supplies the value, so it also
         // supplies the TTL.

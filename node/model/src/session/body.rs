@@ -28,7 +28,8 @@ pub struct Body {
     pub lapsed: Option<Stamp>,
     /// The rotations of the session ID. If several were concurrent, [`Register::winning_rotation`] picks one.
     pub ids: Register<Rotation>,
-    /// The latest attempts to use a session ID that a rotation had invalidated.
+    /// The most recent attempts to use one of this session's old IDs after it had been replaced and was no
+    /// longer valid.
     pub replays: ReplayAttempts,
     /// The session's login. If several logins were concurrent, [`Register::winning_login`] picks one.
     pub auth: Register<AuthBlock>,
@@ -36,7 +37,7 @@ pub struct Body {
     pub attributes: BTreeMap<Name, Register<Value>>,
     /// The counters by name.
     pub counters: BTreeMap<Name, Counter>,
-    /// The sets by name.
+    /// The session's sets, as a map from each set's name to its members.
     pub sets: BTreeMap<Name, Members>,
 }
 
@@ -58,8 +59,9 @@ impl fmt::Debug for Body {
 }
 
 impl Body {
-    /// Returns the body of a session whose content was dropped after its idle timeout. It keeps only the time
-    /// of the last use and `lapsed`, the timestamp of the write that dropped the content.
+    /// Returns the empty body that replaces a session's content after its idle timeout. The body keeps only
+    /// two times: when the session was last used (`last_seen_ms`), and when its content was dropped
+    /// (`lapsed`).
     #[must_use]
     pub fn after_idle_expiry(last_seen_ms: u64, lapsed: Stamp) -> Self {
         Self { last_seen_ms, lapsed: Some(lapsed), ..Self::default() }

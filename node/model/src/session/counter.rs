@@ -10,8 +10,8 @@ use super::Origin;
 /// that it subtracts.
 pub const AMOUNT_MAX: u64 = i64::MAX as u64;
 
-/// The error for a counter change that would take one node's total increments or total decrements above 2^63
-/// - 1.
+/// The error for a counter change that would make one node's total increments, or its total decrements,
+/// exceed `i64::MAX`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("one node's increments to a counter may total at most {AMOUNT_MAX}, and so may its decrements")]
 pub struct CounterFull;
@@ -84,8 +84,8 @@ impl Counter {
         self.origins.iter().map(|&origin| self.contribution_of_origin(origin))
     }
 
-    /// Adds the totals of a writer that has not contributed to this counter yet. Does nothing if both totals
-    /// are 0.
+    /// Records the total increments and decrements of a writer that has not changed this counter before. Does
+    /// nothing if both are 0.
     pub(crate) fn insert_contribution(&mut self, share: CounterContribution) {
         let CounterContribution { origin, added, subtracted } = share;
         for (counter, dir) in [(added, pncounter::Dir::Pos), (subtracted, pncounter::Dir::Neg)] {

@@ -5,11 +5,13 @@ use crdts::{CmRDT, CvRDT};
 
 use super::{DecodeError, DecodeLimits, Dot, SessionView, VersionVector};
 
-/// The name of the set in a principal's record that has one member per global logout. A login stores the IDs
-/// of the writes that added these members, to record which logouts came before it.
+/// The name of the set that records a user's global logouts (logouts of all of the user's sessions). The set
+/// is stored in the user's record, with one member per logout.
+///
+/// Each login stores the write IDs of the logouts that came before it.
 pub(crate) const GLOBAL_LOGOUTS_SET: &str = "logouts";
-/// The name of the set of a principal's individually ended sessions. Each member is a session key followed by
-/// the reason.
+/// The name of the set in a user's record that lists the sessions that were ended one by one, rather than by
+/// a global logout. Each member is a session key followed by the reason why the session ended.
 pub(crate) const ENDED_SESSIONS_SET: &str = "ended";
 
 /// Returns whether a principal's record contains a global logout or an individually ended session, without
@@ -18,42 +20,43 @@ pub fn contains_any_logout(record: &Bytes, limits: &DecodeLimits) -> Result<bool
     SessionView::open(record, limits)?.has_set_with_any_name(&[ENDED_SESSIONS_SET, GLOBAL_LOGOUTS_SET])
 }
 
-/// A version vector of all global logouts of one principal (user).
+/// A version vector of all global logouts ("log out everywhere") of one user.
 ///
-/// A login stores a copy of the vector. The session is valid only while that copy includes every known global
-/// logout. A global logout therefore also ends concurrent logins, and sessions that had not reached the node
-/// that performed the logout.
+/// Each login stores a copy of the vector. A session is valid only while its copy includes every known global
+/// logout. A logout therefore also ends sessions that the logging-out node had not seen yet, including
+/// concurrent logins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GlobalLogoutVector {
     vector: VersionVector,
 }
 
 impl GlobalLogoutVector {
-    /// Wraps a version vector that covers a principal's global logouts.
+    /// Wraps a version vector that identifies every global logout ("log out of all sessions") of one user.
     #[must_use]
     pub fn new(vector: VersionVector) -> Self {
         Self { vector }
     }
 
-    /// Returns the version vector of the principal's global logouts. A new login stores a copy of it.
+    /// Returns the version vector that covers each time the user was logged out of all sessions. A new login
+    /// stores a copy, so that those earlier logouts do not end it.
     #[must_use]
     pub fn vector(&self) -> &VersionVector {
         &self.vector
     }
 
-    /// Records the global logout with the write ID `dot`, which ends every session whose login had not seen
-    /// that logout.
+    /// Records a logout of all of a user's sessions. `dot` is the ID of the logout's write. A session
+    /// survives only if this logout was already known when it logged in.
     pub fn record_global_logout(&mut self, dot: Dot) {
         self.vector.apply(dot.into());
     }
 
-    /// Merges another copy into this one.
+    /// Adds the global logouts that `other` has recorded, so that `self` covers the logouts of both.
     pub fn merge(&mut self, other: Self) {
         self.vector.merge(other.vector);
     }
 
-    /// Returns whether `seen_logouts`, the global logouts that were known at a login, includes all of the
-    /// principal's global logouts. If so, no global logout has ended that login.
+    /// Returns whether a login is unaffected by the user's "log out everywhere" requests. That is the case if
+    /// all of them were already known at the time of the login. `seen_logouts` lists those that were known.
     #[must_use]
     pub fn is_covered_by(&self, seen_logouts: &VersionVector) -> bool {
         covers(seen_logouts, &self.vector)

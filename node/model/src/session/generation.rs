@@ -11,32 +11,38 @@ use super::hlc::from_wall_ms;
 use super::limits::DAY_MS;
 use super::retention::RECORD_RETENTION_MS;
 
-/// The step by which the garbage collection horizon advances, in milliseconds.
+/// The garbage collection horizon, a time 60 to 90 days ago, is rounded down to a multiple of this many
+/// milliseconds.
 ///
-/// The horizon is a time 60 to 90 days ago. A newly created Redis key gets at least this time as its
-/// `epoch_hlc`, so that it wins over garbage-collected records. The step is long, so that regions that create
-/// the same key concurrently almost always compute the same horizon.
+/// A new Redis key's version (`epoch_hlc`) starts no lower than the horizon, so that the key wins over
+/// records that were garbage-collected. The coarse rounding means that regions that create the same key
+/// concurrently almost always compute the same horizon.
 const GC_HORIZON_INTERVAL_MS: u64 = 30 * DAY_MS;
 const GC_HORIZON_INTERVAL_HLC: u64 = GC_HORIZON_INTERVAL_MS << 16;
 
-/// The version of a Redis key, which increases when the key is deleted or recreated.
+/// Distinguishes successive uses of the same Redis key name. It increases when the key is deleted or
+/// recreated, so that old content cannot merge into the new key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Generation {
-    /// The major part of a Redis key's version, as a hybrid logical clock timestamp. It is the time of the
-    /// key's latest known delete. If there was no recent delete, it is the garbage collection horizon, a time
-    /// 60 to 90 days before the key was created.
+    /// When the Redis key was last deleted, as a hybrid logical clock timestamp. This is the most significant
+    /// part of the key's version.
+    ///
+    /// If no recent delete is known, it is a time 60 to 90 days before the key was created (the garbage
+    /// collection horizon).
     pub epoch_hlc: u64,
-    /// The minor part of a Redis key's version: how many times the key was created or rewritten since
-    /// `epoch_hlc` last changed. It is 0 for the tombstone of a delete.
+    /// How many times the Redis key was created or rewritten since its last delete, whose time is
+    /// `epoch_hlc`. Without a recent delete, it counts from when `epoch_hlc` was set. It is 0 for a deleted
+    /// key.
     pub rewrites_in_epoch: u32,
 }
 
 impl Generation {
-    /// The placeholder for records that have no generation: sessions created over gRPC, and Redis keys stored
-    /// before data format 6. Such a record cannot be recreated after a delete.
+    /// The value for records that have no version number: sessions created over gRPC, and Redis keys stored
+    /// before on-disk format 6. Such a record cannot be recreated after a delete.
     pub const NONE: Self = Self { epoch_hlc: 0, rewrites_in_epoch: 0 };
 
-    /// Returns the next generation (version) of a Redis key when the key is deleted at the timestamp `hlc`.
+    /// Returns the generation (version number) that a Redis key has after a delete. `hlc` is the delete's
+    /// hybrid logical clock timestamp.
     #[must_use]
     pub fn next_after_delete(self, hlc: u64) -> Self {
         // The epoch must increase even if this node's clock is behind the previous delete's timestamp.
@@ -49,8 +55,8 @@ impl Generation {
         }
     }
 
-    /// Returns the next generation (version) of a Redis key when the key is rewritten without a delete. Only
-    /// the minor part, `rewrites_in_epoch`, increases, so a concurrent delete still wins.
+    /// Returns the version that a Redis key gets when it is overwritten without being deleted first. It is
+    /// lower than the version that a delete would assign, so a concurrent delete still wins.
     #[must_use]
     pub fn next_after_rewrite(self) -> Self {
         Self { rewrites_in_epoch: self.rewrites_in_epoch.saturating_add(1), ..self }
@@ -58,9 +64,10 @@ impl Generation {
 
     /// Returns the generation (version) for a write that creates a Redis key that does not currently exist.
     ///
-    /// This replica may have garbage-collected an old record of the key that another replica still stores.
-    /// The new key must win over that record, but still lose to a recent delete. The result's `epoch_hlc` is
-    /// therefore at least a time 60 to 90 days ago, which is later than that of every collected record.
+    /// Another replica may still store an old record of the key that this replica has garbage-collected. The
+    /// new key must win over that record, but lose to a recent delete. The result's `epoch_hlc` therefore has
+    /// a lower bound, which lies 60 to 90 days in the past. Every garbage-collected record is older than that
+    /// bound.
     #[must_use]
     pub fn next_for_absent_key(self, now_ms: u64) -> Self {
         let horizon_ms = now_ms.saturating_sub(RECORD_RETENTION_MS - GC_HORIZON_INTERVAL_MS);
@@ -74,22 +81,24 @@ impl Generation {
         next.max(Self { epoch_hlc, rewrites_in_epoch: 1 })
     }
 
-    /// Returns whether the key was deleted between the `earlier` generation and this one.
+    /// Returns whether the Redis key was deleted at some point between its `earlier` version and this
+    /// version.
     #[must_use]
     pub fn was_deleted_since(self, earlier: Self) -> bool {
         self.epoch_hlc > earlier.epoch_hlc && self.epoch_as_gc_interval_count().is_none()
     }
 
-    /// Returns `epoch_hlc` divided by `GC_HORIZON_INTERVAL_HLC`, which is shorter to encode. Returns `None`
-    /// if the division has a remainder, which means that `epoch_hlc` is the timestamp of a delete.
+    /// Returns a shorter encoding of `epoch_hlc`: its value divided by `GC_HORIZON_INTERVAL_HLC` (30 days).
+    /// Returns `None` if `epoch_hlc` is the time of a delete, which is never an exact multiple.
     pub(super) fn epoch_as_gc_interval_count(self) -> Option<u64> {
         self.epoch_hlc
             .is_multiple_of(GC_HORIZON_INTERVAL_HLC)
             .then_some(self.epoch_hlc / GC_HORIZON_INTERVAL_HLC)
     }
 
-    /// Returns the `epoch_hlc` that is `number` times `GC_HORIZON_INTERVAL_HLC`, or `None` on overflow. This
-    /// reverses `epoch_as_gc_interval_count`.
+    /// Converts a number of `GC_HORIZON_INTERVAL_HLC` steps to a hybrid logical clock timestamp, or returns
+    /// `None` on overflow. A Redis key's version stores its timestamp as such a number where possible, to
+    /// save space.
     pub(super) fn epoch_from_gc_interval_count(number: u64) -> Option<u64> {
         number.checked_mul(GC_HORIZON_INTERVAL_HLC)
     }

@@ -37,7 +37,8 @@ pub enum Change {
     Revoke,
 }
 
-/// Simulated replicas of one session, with their states and all changes (fragments) that they have produced.
+/// A test simulation of one session's replicas. It stores each replica's current state, and the change that
+/// each write produced.
 #[derive(Debug)]
 pub struct ReplicaSimulation {
     pub(crate) replica_states: Vec<Session>,
@@ -67,7 +68,7 @@ impl ReplicaSimulation {
         simulation
     }
 
-    /// Returns the state of every replica, followed by every change that the replicas have produced.
+    /// Returns each replica's full session state, followed by the CRDT delta of every write so far.
     pub fn states_and_fragments(&self) -> Vec<Session> {
         self.replica_states.iter().chain(&self.fragments).cloned().collect()
     }
@@ -97,8 +98,8 @@ impl ReplicaSimulation {
     }
 }
 
-/// Returns the partial session state that replicates `change`, or `None` if the session was revoked or a
-/// counter would overflow.
+/// Converts `change` into a CRDT delta, which other replicas merge to apply the change. Returns `None` if the
+/// session was revoked or a counter would overflow.
 fn build_fragment(state: &Session, change: &Change, dot: Dot, hlc: u64) -> Option<Session> {
     let current = state.body()?;
     let mut body = Body::default();

@@ -6,7 +6,7 @@
 pub struct TimestampTooFarAhead {
     /// How far the timestamp is ahead of the wall clock, in milliseconds.
     pub ahead_ms: u64,
-    /// The maximum allowed clock offset, in milliseconds.
+    /// How far a timestamp may be ahead of the local clock, in milliseconds.
     pub offset_max_ms: u64,
 }
 
@@ -59,16 +59,15 @@ impl Hlc {
         Ok(())
     }
 
-    /// Resets the clock to `wall_ms` if it is more than `offset_max_ms` ahead. This happens after a wall
-    /// clock that ran fast has been corrected. The caller must first have checked `wall_ms` against its
-    /// peers' clocks.
+    /// Resets this hybrid logical clock to `wall_ms` if it is more than `offset_max_ms` ahead, as happens
+    /// after a fast wall clock is corrected. Without the reset, peers would delay this node's writes for
+    /// being too far in the future.
     ///
-    /// Peers do not apply a write while its timestamp is too far in the future. Without the reset, they would
-    /// delay all later writes from this node.
+    /// The caller must first verify `wall_ms` against the peers' clocks.
     ///
-    /// The reset does not reorder sequential writes, because timestamps decide only between concurrent ones.
-    /// There is one exception: if this node loses a future-dated write in a crash while a peer keeps it, that
-    /// write can win over the node's later writes.
+    /// Sequential writes keep their order, because timestamps only resolve conflicts between concurrent
+    /// writes. The exception is a future-dated write that this node loses in a crash but a peer keeps. It can
+    /// win over this node's later writes.
     pub fn rewind_if_ahead(&mut self, wall_ms: u64, offset_max_ms: u64) {
         if (self.last_timestamp >> 16).saturating_sub(wall_ms) > offset_max_ms {
             self.last_timestamp = from_wall_ms(wall_ms);

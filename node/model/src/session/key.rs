@@ -50,12 +50,13 @@ type HashInput = SmallVec<[u8; 128]>;
 /// The BLAKE3 context string for hashing the first two bytes of a session key, which select its partition.
 const PARTITION_PREFIX_HASH_CONTEXT: &str = "sojourn 2026-11 session locator v1";
 
-/// The BLAKE3 context key for hashing the two bytes of a session key that select its partition. It is cached
-/// because deriving it costs an extra hash.
+/// The BLAKE3 context key used to compute a session key's first two bytes, which select the session's
+/// partition. It is cached because deriving it costs an extra hash.
 static PARTITION_PREFIX_CONTEXT_KEY: LazyLock<ContextKey> =
     LazyLock::new(|| hash_derive_key_context(PARTITION_PREFIX_HASH_CONTEXT));
 
-/// The first two bytes of every key in the global partition. No session key starts with them.
+/// The first two bytes of every key in the global partition, which stores the policies and each user's logins
+/// and logouts. No session key starts with these bytes.
 const GLOBAL_PARTITION_KEY_PREFIX: [u8; 2] = [0xff; 2];
 
 impl Key {
@@ -65,7 +66,8 @@ impl Key {
         Self::derive_from_bytes(secret, namespace, session_id.as_bytes())
     }
 
-    /// Derives the key of a session ID that need not be valid UTF-8.
+    /// Derives a session's storage key from its namespace and ID. The ID may contain arbitrary bytes,
+    /// including invalid UTF-8.
     pub fn derive_from_bytes(secret: &[u8; 32], namespace: &str, session_id: &[u8]) -> Self {
         let mut key = [0; 16];
         let mut input = HashInput::from_slice(namespace.as_bytes());

@@ -68,8 +68,8 @@ impl Default for SessionLimits {
 }
 
 impl SessionLimits {
-    /// Returns the limits for policy and principal records, which are stored in the global partition. They
-    /// are higher than for sessions, because policies never expire and a principal can have many sessions.
+    /// Returns the limits for the records that store a namespace policy or a user's logins. They are higher
+    /// than for sessions, because policies never expire and a user can have many sessions.
     #[must_use]
     pub fn for_global_partition() -> Self {
         const FOREVER_MS: u64 = 1_000 * 365 * DAY_MS;
@@ -103,7 +103,7 @@ impl SessionLimits {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field} is {actual}; it must be from {min} to {max}")]
 pub struct LimitsError {
-    /// The name of the setting.
+    /// The name of the configuration setting that is out of range.
     pub field: &'static str,
     /// The rejected value.
     pub actual: u64,
@@ -113,14 +113,14 @@ pub struct LimitsError {
     pub max: u64,
 }
 
-/// The highest allowed value of `session_bytes_max`. It is only a quarter of the default decoding limit,
-/// because merging concurrent writes can make a record larger than any single write may.
+/// The highest allowed value of `session_bytes_max`. Merging concurrent writes can grow a session beyond that
+/// setting, so this is only a quarter of the largest record that a node decodes by default (4 MiB).
 const SESSION_BYTES_CEILING: u64 = 1 << 20;
 
-/// The longest timeout that can be configured, in milliseconds (100 days).
+/// The longest session timeout that can be configured, in milliseconds (100 days).
 ///
-/// A principal's logouts must outlive its sessions, so this value also determines how long principal records
-/// are kept.
+/// This value also determines how long a user's logouts are stored, because a logout must be remembered until
+/// the sessions that it revoked have expired.
 pub const TIMEOUT_MS_CEILING: u64 = 100 * DAY_MS;
 
 impl SessionLimits {

@@ -29,8 +29,8 @@ impl MemberPresence {
         added
     }
 
-    /// Returns the member's state after removing all additions seen so far. The result is also the change to
-    /// replicate.
+    /// Returns the CRDT state that results from removing this member from its set. The removal cancels only
+    /// the additions that this replica has seen. The returned state is also the change to replicate.
     #[must_use]
     pub fn remove(&self) -> Self {
         let mut removed = self.clone();
@@ -45,7 +45,8 @@ impl MemberPresence {
         self.crdt.contains(&()).val
     }
 
-    /// Merges another copy into this one. An addition wins over a concurrent removal.
+    /// Merges another replica's state of this set member. If the member was added and removed concurrently,
+    /// it stays in the set.
     pub fn merge(&mut self, other: Self) {
         if crate::injected_bug!(RemovalBeatsUnseenAdd) && !other.is_present() {
             *self = self.remove();
@@ -53,15 +54,15 @@ impl MemberPresence {
         self.crdt.merge(other.crdt);
     }
 
-    /// Returns two version vectors of the writes that added this member to the set. The first covers all such
-    /// writes, and the second only those that no removal has undone.
+    /// Returns two version vectors: all writes that added this member to the set, and the additions that no
+    /// removal has undone.
     pub(crate) fn all_and_active_additions(&self) -> (VersionVector, VersionVector) {
         let read = self.crdt.contains(&());
         (read.add_clock, read.rm_clock)
     }
 
-    /// Records an addition of the member by the write with the ID `dot`. If `is_active` is false, the
-    /// addition is recorded as already removed.
+    /// Records that the write with the ID `dot` added this member to its set. `is_active` is false if a later
+    /// write has already undone that addition.
     pub(crate) fn record_addition(&mut self, dot: Dot, is_active: bool) {
         // An `Add` without members advances only the clock, which is how an ORSWOT represents a removed
         // addition.

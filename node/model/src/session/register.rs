@@ -11,8 +11,8 @@ pub struct Write<T> {
     pub dot: Dot,
     /// The write's hybrid logical clock timestamp.
     pub hlc: u64,
-    /// The causal context: the writes that this write had seen. It omits the earlier writes of `dot.origin`,
-    /// which are always implied.
+    /// The causal context: the writes that this write had seen. Earlier writes by the same node incarnation
+    /// are implied, and therefore omitted.
     pub seen: VersionVector,
     /// The written value, or `None` for a removal.
     pub value: Option<T>,
@@ -25,7 +25,8 @@ impl<T> Write<T> {
         Stamp { hlc: self.hlc, origin: self.dot.origin }
     }
 
-    /// Returns the version vector that covers this write and all writes that it had seen.
+    /// Returns this write's vector clock, which covers the write itself and all writes that happened before
+    /// it.
     #[must_use]
     pub fn clock(&self) -> VersionVector {
         let mut clock = self.seen.clone();
@@ -141,8 +142,8 @@ impl<T> Register<T> {
         self.winner().and_then(|write| write.value.as_ref())
     }
 
-    /// Builds a register from its writes. Returns `None` unless they are sorted by write ID, and none of them
-    /// had seen another.
+    /// Builds a register from its writes. Returns `None` unless the writes are sorted by ID and are all
+    /// concurrent with each other.
     pub(crate) fn from_writes(writes: Vec<Write<T>>) -> Option<Self> {
         let ascending =
             writes.windows(2).all(|pair| pair[0].canonical_sort_key() < pair[1].canonical_sort_key());

@@ -21,16 +21,16 @@ pub const FOREIGN_REPLICA_MIN: u16 = 0x8000;
 const FOREIGN_ORIGIN_HASH_CONTEXT: &str = "sojourn 2026-11 foreign origin v1";
 
 impl Origin {
-    /// Returns whether this origin identifies a writer in another cluster.
+    /// Returns whether this writer ID belongs to a node of another cluster.
     #[must_use]
     pub fn is_foreign(self) -> bool {
         self.replica.0 >= FOREIGN_REPLICA_MIN
     }
 
-    /// Returns the identity under which a writer from another cluster appears in an imported session. It has
-    /// a reserved replica ID, so that it cannot be confused with a node of this cluster.
+    /// Maps the ID of a writing node in another cluster to the ID that represents that node in imported
+    /// sessions. The result has a reserved replica ID, so it never collides with a node of this cluster.
     ///
-    /// The mapping is deterministic. A writer that was already mapped by an earlier import stays the same,
+    /// The mapping is deterministic. An ID that an earlier import already mapped is returned unchanged,
     /// regardless of `source_cluster_id`.
     #[must_use]
     pub fn to_foreign(self, source_cluster_id: &[u8; 16]) -> Self {

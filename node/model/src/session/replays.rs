@@ -6,16 +6,16 @@ use super::{Dot, ReplicaId, Stamp};
 /// newest are kept.
 pub const REPLAYS_MAX: usize = 8;
 
-/// The minimum time between two replay attempts (uses of an invalidated session ID) that one node records for
-/// a session, in milliseconds.
+/// The rate limit for recording uses of an invalidated session ID (replay attempts). Each node records at
+/// most one attempt per session in this many milliseconds.
 pub const REPLAY_INTERVAL_MS: u64 = 60_000;
 
-/// One attempt to use a session ID that a rotation has invalidated.
+/// One attempt to use an old session ID, which became invalid when the session was given a new ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplayAttempt {
-    /// The hybrid logical clock timestamp of the attempt.
+    /// When a client tried to use the invalidated session ID, as a hybrid logical clock timestamp.
     pub hlc: u64,
-    /// The ID of the write that recorded the attempt.
+    /// The ID of the write that recorded this attempt to use an invalidated session ID.
     pub dot: Dot,
 }
 
@@ -23,13 +23,13 @@ pub struct ReplayAttempt {
 /// keeps the newest entries of both copies, so replicas converge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplayAttempts {
-    /// The recorded attempts, oldest first.
+    /// The recorded attempts to use an invalidated session ID, oldest first.
     attempts: Vec<ReplayAttempt>,
 }
 
 impl ReplayAttempts {
-    /// Returns a list with one attempt to use an invalidated session ID. Merge it into a session's list to
-    /// record the attempt.
+    /// Creates a history of replay attempts (uses of an invalidated session ID) with a single entry. To
+    /// record the attempt, merge the result into the session's history.
     #[must_use]
     pub fn from_attempt(dot: Dot, stamp: Stamp) -> Self {
         Self { attempts: vec![ReplayAttempt { hlc: stamp.hlc, dot }] }
@@ -46,7 +46,8 @@ impl ReplayAttempts {
         fresh.clone().count() < REPLAYS_MAX && fresh.clone().all(|mark| mark.dot.origin.replica != replica)
     }
 
-    /// Merges another copy into this one, keeping the newest `REPLAYS_MAX` attempts.
+    /// Merges in another replica's list of attempts to use an invalidated session ID. Keeps only the newest
+    /// `REPLAYS_MAX` attempts.
     pub fn merge(&mut self, other: Self) {
         if other.attempts.is_empty() {
             return;
@@ -70,8 +71,8 @@ impl ReplayAttempts {
         self.attempts.is_empty()
     }
 
-    /// Builds the list from decoded attempts. Returns `None` if there are none, more than `REPLAYS_MAX`, or
-    /// if they are not strictly ascending.
+    /// Builds a session's list of attempts to use an invalidated session ID. Returns `None` if `attempts` is
+    /// empty, longer than `REPLAYS_MAX`, or not strictly ascending.
     pub(crate) fn from_sorted_attempts(attempts: Vec<ReplayAttempt>) -> Option<Self> {
         let ascending = attempts.windows(2).all(|pair| pair[0] < pair[1]);
         (ascending && (1..=REPLAYS_MAX).contains(&attempts.len())).then_some(Self { attempts })

@@ -28,8 +28,9 @@ pub fn has_unlimited_lifetime(created_ms: u64, absolute_deadline_ms: u64) -> boo
 }
 
 impl SessionLimits {
-    /// Returns whether these limits allow sessions without an absolute timeout. This is the case if
-    /// `RECORD_RETENTION_MS` is between the maximum idle timeout and the maximum absolute timeout, inclusive.
+    /// Returns whether these limits allow sessions that have no absolute timeout. That requires a maximum
+    /// idle timeout of at most 90 days (`RECORD_RETENTION_MS`), and a maximum absolute timeout of at least 90
+    /// days.
     pub fn allows_unlimited_lifetime(&self) -> bool {
         (self.idle_timeout_ms_max..=self.absolute_timeout_ms_max).contains(&RECORD_RETENTION_MS)
     }

@@ -9,26 +9,28 @@ use std::collections::BTreeMap;
 use super::{Origin, ReplicaId, VersionVector};
 
 impl Origin {
-    /// A special version vector key that stands for all past node incarnations whose writes every replica
-    /// has. Its value is the total number of their writes. It cannot collide with a node, because no node has
-    /// the replica ID 0.
+    /// A placeholder origin that keeps version vectors small. Once every replica has all writes of a past
+    /// node incarnation, vectors stop listing that incarnation and add its write count to this entry. No real
+    /// origin equals it, because no node has the replica ID 0.
     pub const RETIRED: Self = Self { replica: ReplicaId(0), incarnation: 0 };
 }
 
-/// The past incarnations of one node that version vectors no longer list, and the number of their writes. An
-/// incarnation is retired in this way once every replica has all of its writes.
+/// Summarizes the writes that one node made in its earlier incarnations (periods between restarts). Once
+/// every replica has all writes of an incarnation, it is retired: version vectors stop listing it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RetiredIncarnations {
     /// The node's highest incarnation (restart number) whose writes every replica has. All lower incarnations
     /// are retired too.
     pub highest_incarnation: u32,
-    /// The total number of log entries that the node wrote in the partition, up to and including
-    /// `highest_incarnation`.
+    /// The number of log entries that a node wrote to this partition, summed over all its process lifetimes
+    /// up to and including number `highest_incarnation`.
     pub log_entry_count: u64,
 }
 
-/// The past node incarnations that one partition's version vectors no longer list, which keeps the vectors
-/// small. An incarnation (an origin) is retired in this way once every replica has all of its writes.
+/// The past node incarnations that have been pruned from one partition's version vectors.
+///
+/// Each restart of a node starts a new incarnation, which gets its own entry in the vectors. To keep the
+/// vectors small, that entry is pruned once every replica has all of the incarnation's writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetiredOrigins(BTreeMap<ReplicaId, RetiredIncarnations>);
 
@@ -39,28 +41,31 @@ impl RetiredOrigins {
         self.0.is_empty()
     }
 
-    /// Returns whether the node incarnation `origin` is retired, which means that every replica has its
-    /// writes and version vectors omit it.
+    /// Returns whether the node incarnation `origin` was pruned from the version vectors. An incarnation is
+    /// pruned only after all of its writes have reached every replica.
     #[must_use]
     pub fn contains(&self, origin: Origin) -> bool {
         self.0.get(&origin.replica).is_some_and(|floor| origin.incarnation <= floor.highest_incarnation)
     }
 
-    /// Returns the highest incarnation of the node `replica` that version vectors omit, and the number of log
-    /// entries that the node wrote up to and including that incarnation. Both are 0 if there is none.
+    /// Returns which past incarnations (restarts) of the node `replica` have been pruned from version
+    /// vectors. The result has the newest pruned incarnation, and the total number of log entries that the
+    /// pruned incarnations wrote. Both are 0 if none was pruned.
     #[must_use]
     pub fn retired_incarnations(&self, replica: ReplicaId) -> RetiredIncarnations {
         self.0.get(&replica).copied().unwrap_or_default()
     }
 
-    /// Returns the total number of log entries that all retired node incarnations wrote. Version vectors
-    /// store this number under [`Origin::RETIRED`], instead of listing those incarnations.
+    /// Returns the total number of log entries from all writers that were pruned from the version vector. A
+    /// writer is one node between two restarts. The vector stores only this total for them, under
+    /// [`Origin::RETIRED`].
     #[must_use]
     pub fn total_log_entries(&self) -> u64 {
         self.0.values().fold(0, |sum, floor| sum.saturating_add(floor.log_entry_count))
     }
 
-    /// Merges another copy into this one, keeping the higher incarnation number for each node.
+    /// Merges another replica's list of the node incarnations that were pruned from version vectors. For each
+    /// node, keeps the higher incarnation (restart number).
     pub fn merge(&mut self, other: &Self) {
         for (replica, floor) in &other.0 {
             let existing = self.0.entry(*replica).or_default();
@@ -68,16 +73,16 @@ impl RetiredOrigins {
         }
     }
 
-    /// Removes the entry of the node `replica`, so that none of its incarnations counts as retired (omitted
-    /// from version vectors).
+    /// Removes the node `replica` from this set, so that its writes no longer count as pruned from version
+    /// vectors.
     pub fn remove(&mut self, replica: ReplicaId) {
         self.0.remove(&replica);
     }
 
-    /// Returns a copy of this set, extended by the node incarnations in `vector` for which `should_retire`
-    /// returns `true`.
+    /// Returns a copy of `self` that marks more node incarnations as pruned: those in `vector` for which
+    /// `should_retire` returns `true`.
     ///
-    /// If `should_retire` selects an incarnation, it must also select all lower incarnations of the same
+    /// If `should_retire` selects an incarnation, it must also select all earlier incarnations of the same
     /// node.
     #[must_use]
     pub fn with_more_origins_retired(
@@ -99,11 +104,11 @@ impl RetiredOrigins {
         extended
     }
 
-    /// Returns whether a replica can agree to remove the node incarnations in `proposed` from version
-    /// vectors. It can if it has exactly as many log entries from them as `proposed` states.
+    /// Returns whether a replica can agree to drop the old node incarnations in `proposed` from its version
+    /// vector, `vector`. The replica and the proposal must count the same number of writes from those
+    /// incarnations.
     ///
-    /// `self` contains the incarnations that the replica has already removed, and `vector` is its version
-    /// vector.
+    /// `self` lists the incarnations that the replica has already dropped.
     #[must_use]
     pub fn can_accept_retirement_proposal(&self, vector: &VersionVector, proposed: &Self) -> bool {
         let local = self.with_more_origins_retired(vector, |origin| proposed.contains(origin));
@@ -115,8 +120,9 @@ impl RetiredOrigins {
         })
     }
 
-    /// Converts this set to a version vector, so that it can be encoded like one. Each node's highest retired
-    /// incarnation maps to its total number of log entries.
+    /// Converts this set to a version vector, to reuse that type's encoding. The vector has one entry per
+    /// node. Its key is the node's latest pruned incarnation, and its value is the number of log entries that
+    /// all of the node's pruned incarnations wrote.
     #[must_use]
     pub fn to_vector(&self) -> VersionVector {
         let dot = |(replica, floor): (&ReplicaId, &RetiredIncarnations)| {
@@ -125,7 +131,7 @@ impl RetiredOrigins {
         VersionVector { dots: self.0.iter().map(dot).collect() }
     }
 
-    /// Restores the retired origins from the result of [`Self::to_vector`].
+    /// Decodes the set of past node incarnations from the version vector that [`Self::to_vector`] returns.
     #[must_use]
     pub fn from_vector(vector: &VersionVector) -> Self {
         let dots = vector.dots.iter().filter(|(origin, _)| origin.replica != Origin::RETIRED.replica);

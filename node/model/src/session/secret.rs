@@ -23,8 +23,8 @@ pub fn has_only_session_id_characters(id: &[u8]) -> bool {
     id.iter().fold(true, |valid, byte| valid & (b'!'..ROTATED_ID_SEPARATOR as u8).contains(byte))
 }
 
-/// The keyed hash of the secret part of a rotated session ID. Records store only this hash, so a usable ID
-/// cannot be recovered from disks or from traffic between nodes.
+/// The keyed hash of the secret in a session ID that was issued by an ID rotation. Records store only this
+/// hash, so a usable ID cannot be recovered from disks or from traffic between nodes.
 #[derive(Clone, Copy, Default, Eq, PartialOrd, Ord, Hash)]
 #[allow(clippy::derived_hash_with_manual_eq, reason = "equal values have equal bytes")]
 pub struct SecretHash(pub [u8; 16]);

@@ -19,8 +19,8 @@ use super::stamp::Stamp;
 pub struct Session {
     /// The metadata that was fixed when the session was created.
     pub birth: CreationMetadata,
-    /// Whether this is the session's full state, rather than only some changes to it. Always true once the
-    /// session was revoked, or dropped its content after the idle timeout.
+    /// Whether this value is the session's full state, rather than only some changes to it. Always true for a
+    /// revoked session, and for one that was emptied after its idle timeout.
     pub complete: bool,
     /// The session's content, or its tombstone if it was revoked.
     pub root: SessionState,
@@ -76,8 +76,8 @@ impl Session {
         Self { birth, complete: true, root: SessionState::Revoked(revocation) }
     }
 
-    /// Returns this session with its content dropped, because it has been idle since `last_seen_ms` and has
-    /// expired. The result is also the change to replicate.
+    /// Returns an emptied copy of this session, marked as expired because it has been idle since
+    /// `last_seen_ms`. The caller both stores this copy and sends it to the other replicas.
     ///
     /// The session stays expired even if another replica later reports a newer use. Its expiry time does not
     /// change.
@@ -101,10 +101,10 @@ impl Session {
         self.body().is_none_or(|body| body.lapsed.is_some())
     }
 
-    /// Returns whether merging this expired or revoked session could end an older copy that is still live. If
-    /// not, the session is not worth exporting or importing.
+    /// Returns whether this session, which has expired or was revoked, is still worth exporting or importing.
+    /// It is if another cluster could have an older copy that is still valid, and that a merge would end.
     ///
-    /// That is possible only if the session was revoked, its content was dropped, its idle timeout was
+    /// Such a copy can exist only if the session was revoked, its content was dropped, its idle timeout was
     /// changed, or it is a Redis key. Otherwise, both copies have the same timeouts, so the older copy has
     /// already expired.
     #[must_use]
@@ -141,8 +141,11 @@ impl Session {
         Ok(merged)
     }
 
-    /// Merges another full or partial state of the same session into this one. If a Redis key was deleted or
-    /// recreated, the higher generation replaces the lower one completely.
+    /// Merges `other` into this session. `other` can be a full copy of the same session, or only some changes
+    /// to it.
+    ///
+    /// A Redis key gets a higher version (generation) when it is deleted or recreated. If the versions
+    /// differ, nothing is merged: the higher version replaces the lower one.
     pub fn merge(&mut self, other: Self) {
         match other.birth.generation.cmp(&self.birth.generation) {
             Ordering::Less if crate::injected_bug!(MergeIgnoresGenerations) => {}
@@ -167,7 +170,8 @@ impl Session {
         }
     }
 
-    /// Returns whether the session may be served at `now_ms`, in milliseconds since the Unix epoch.
+    /// Returns the session's status (live, incomplete, expired or revoked) at `now_ms`, in milliseconds since
+    /// the Unix epoch.
     #[must_use]
     pub fn liveness(&self, now_ms: u64) -> Liveness {
         LivenessInputs {

@@ -62,7 +62,8 @@ pub struct AttributeRef<'a> {
     pub(crate) bytes: &'a [u8],
 }
 
-/// The attributes of one write. Most writes have so few that they fit inline, without an allocation.
+/// The list of attributes that one request writes. Up to two are stored inline, so most writes need no
+/// allocation.
 pub type AttributeRefs<'a> = SmallVec<[AttributeRef<'a>; 2]>;
 
 impl<'a> AttributeRef<'a> {

@@ -36,8 +36,8 @@ pub struct SessionView<'a> {
 
 static EMPTY_OPTIONAL_METADATA: LazyLock<OptionalMetadata> = LazyLock::new(OptionalMetadata::default);
 
-/// Session metadata that many records do not have. It is boxed, so that a view without it is cheap to create
-/// and move.
+/// Session metadata that many records do not have. It is boxed to keep `SessionView` small and cheap to
+/// create.
 #[derive(Clone, Default)]
 struct OptionalMetadata {
     idle_timeout_ms: Register<u64>,
@@ -157,8 +157,8 @@ impl<'a> SessionView<'a> {
         self.header.generation
     }
 
-    /// Returns the two-bit code of a Redis key's logout rule, which decides whether the key may be written
-    /// again after a delete.
+    /// Returns the rule for whether this Redis key may be written again after it is deleted, encoded in two
+    /// bits.
     pub fn redis_logout_rule_code(&self) -> u8 {
         self.header.redis_logout_rule_code
     }
@@ -238,8 +238,8 @@ impl<'a> SessionView<'a> {
         Session { birth, complete: self.header.is_complete, root }
     }
 
-    /// Returns whether the session was revoked, or dropped its content after the idle timeout, like
-    /// [`super::Session::has_ended`].
+    /// Returns whether the session was revoked, or its content was deleted after an idle timeout. The result
+    /// matches [`super::Session::has_ended`].
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.header.is_revoked || self.optional_metadata().idle_expiry_stamp.is_some()
@@ -275,8 +275,8 @@ impl<'a> SessionView<'a> {
         Ok(self.take_login()?.map(AuthBlock::from))
     }
 
-    /// Decodes the login that is in effect, without copying its strings. The view advances past the login, so
-    /// later calls return `None`.
+    /// Decodes the session's current login (its user and authentication details), without copying any
+    /// strings. This consumes the login, so later calls return `None`.
     pub fn take_login(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
         if !RecordSection::Auth.is_in_mask(self.section_mask) {
             return Ok(None);
@@ -295,8 +295,8 @@ impl<'a> SessionView<'a> {
         self.selected_content(&[])
     }
 
-    /// Like [`Self::content`], but returns only the login and the named attributes. If `attributes` is empty,
-    /// returns all content.
+    /// Like [`Self::content`], but decodes only the named attributes and the session's authentication state.
+    /// If `attributes` is empty, decodes all content.
     pub fn selected_content(mut self, attributes: &[String]) -> Result<Content<'a>, DecodeError> {
         let mut content = Content { auth: self.take_login()?.map(AuthBlock::from), ..Content::default() };
         if RecordSection::Attributes.is_in_mask(self.section_mask) {
@@ -311,10 +311,9 @@ impl<'a> SessionView<'a> {
     }
 
     /// Calls `visit` for each of the named attributes, or for all attributes, counters and sets if
-    /// `attributes` is empty.
+    /// `attributes` is empty. Entries of each kind are visited in name order.
     ///
-    /// Entries of each kind are visited in name order. The view advances past them, so call this method only
-    /// once per view.
+    /// Call this method only once per view, because the view decodes the record in a single pass.
     ///
     /// # Errors
     /// Returns a `DecodeError` if the record is malformed, like [`Self::content`].
@@ -390,7 +389,8 @@ impl<'a> SessionView<'a> {
         Ok(())
     }
 
-    /// Calls `visit` for each wanted attribute that has a value, and stops reading once all have been found.
+    /// Calls `visit` for each attribute that is named in `wanted` and has a value. Stops reading once all of
+    /// them have been found.
     fn for_each_wanted_attribute(
         &mut self,
         wanted: &[impl AsRef<str>],

@@ -30,7 +30,7 @@ pub enum StepError {
     LimitExceeded {
         /// The name of the limit that would be exceeded.
         field: &'static str,
-        /// The maximum that the limit allows.
+        /// The configured maximum, such as a number of bytes or attributes, that the write would exceed.
         limit: u64,
         /// The size or count that the write would have produced.
         actual: u64,

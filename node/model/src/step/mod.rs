@@ -18,21 +18,21 @@ use import::import_session;
 pub use overwrite::{OverwriteOutcome, overwritten_attributes, try_overwrite_attributes};
 pub use redis_key::REDIS_DELETE_REASON;
 
-/// How many times per idle timeout the use of a session may cause a write. With 20, the idle deadline is
-/// extended only once 5% of the idle timeout has passed.
+/// Limits how often activity on a session is written, to this many writes per idle timeout period. With 20,
+/// the idle deadline is extended only after 5% of the idle timeout has passed.
 const TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX: u64 = 20;
 
-/// The tolerance for changes to a session's idle timeout, in milliseconds. A requested timeout counts as
-/// unchanged if it, or the resulting deadline, differs by at most this much. Clients recompute the timeout
-/// for each request, so it varies slightly.
+/// The upper bound on the tolerance for idle timeout changes, in milliseconds. Clients recompute the timeout
+/// for each request, so it varies slightly. A requested timeout counts as unchanged if it is within the
+/// tolerance of the current timeout, or barely moves the session's expiry time.
 const IDLE_TIMEOUT_TOLERANCE_MS: u64 = 1_000;
 
 /// How far the stored idle deadline may differ from the requested one when an update sets `exact_deadline`,
 /// in milliseconds.
 const EXACT_DEADLINE_TOLERANCE_MS: u64 = 500;
 
-/// The inputs for applying a command, other than the session and the command: the write's ID, the time and
-/// the limits.
+/// The context in which a command is applied to a session, including the write's ID, the current time and the
+/// session limits.
 #[derive(Debug, Clone, Copy)]
 pub struct StepContext<'a> {
     /// The unique ID of the write. All changes that the command makes share it.
@@ -229,8 +229,8 @@ fn touch_session(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput
     Ok(StepOutput { state, fragment, reply })
 }
 
-/// Adds the new last-use time and idle timeout that `update` requests to `fragment`, the change to replicate.
-/// Adds nothing if the idle deadline would move too little to be worth a write.
+/// Extends the session's idle deadline as `update` requests, by writing the new last-use time and idle
+/// timeout to `fragment` (the change to replicate). Does nothing if the deadline would barely move.
 ///
 /// `current_timeout_ms` is the session's idle timeout before the update.
 fn add_touch_to_fragment(

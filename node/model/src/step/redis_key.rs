@@ -46,8 +46,10 @@ pub(super) fn apply_key_write(
     }
 }
 
-/// Updates a Redis key, provided that it was not deleted or recreated since the writer read it. The key's TTL
-/// is not checked again, because the write is ordered at the time of that read, when the key had not expired.
+/// Updates a Redis key. Fails if the key was deleted or recreated since the writer read it.
+///
+/// The update succeeds even if the key has expired since that read, because it counts as happening at the
+/// time of the read.
 fn update_existing_key(
     mut state: Session,
     write: &RedisKeyWrite,

@@ -12,10 +12,10 @@ use crate::session::{Dot, Origin, Session, SessionState};
 /// The reason why a session state or change from another node is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidStateError {
-    /// The state refers to a write by this node that this node never made.
+    /// Session data from a peer attributes a write to this node, but this node never made that write.
     #[error("it refers to a write by this node that this node never made")]
     ForgedLocalWrite,
-    /// A log entry claims to have seen a later write from the same node, which is impossible.
+    /// A log entry depends on a write that the same node made later, which is impossible.
     #[error("it refers to a later write from its own origin")]
     RefersToLaterWrite,
     /// A change from another node modifies this node's contribution to a counter.
@@ -59,8 +59,8 @@ pub fn validate_fragment(
     Ok(())
 }
 
-/// Checks that a session state from elsewhere does not claim to contain writes from this node that this node
-/// never made.
+/// Checks a received session state for forged writes. A write is forged if its ID names this node as the
+/// writer, but has a sequence number that this node has not used yet.
 pub fn check_no_forged_local_writes(
     state: &Session,
     local_writes: LocalWriteRange,
@@ -94,8 +94,10 @@ pub fn newest_hlc(session: &Session) -> u64 {
         .fold(session.birth.created.hlc.max(last_touch).max(lapsed), u64::max)
 }
 
-/// Returns whether `predicate` is true for any write ID (dot) that the session stores. Ignores the global
-/// logouts that a login refers to, because their write IDs belong to another partition.
+/// Returns whether `predicate` is true for any write ID (dot) in the session.
+///
+/// A login also stores the write IDs of the user's earlier "log out everywhere" requests. Those IDs are
+/// skipped, because they belong to another partition.
 fn has_matching_dot(session: &Session, predicate: impl Fn(Dot) -> bool) -> bool {
     let body = match &session.root {
         SessionState::Revoked(revocation) => return predicate(revocation.dot()),

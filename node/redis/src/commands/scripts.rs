@@ -30,9 +30,10 @@ const PUBLISHED_BYTES_PER_TRANSACTION_MAX: usize = 16 << 20;
 pub(crate) struct TransactionRunner<'a> {
     client: &'a ClientContext,
     permit: &'a Permit<'a>,
-    /// The arguments and the reply of each `KEYS`, `SCAN` or `DBSIZE` call that a script has made. These
-    /// commands are async, and a script cannot await them. The runner therefore discards the script's run,
-    /// executes the command, and reruns the script with the reply cached here.
+    /// The replies to a script's `KEYS`, `SCAN` and `DBSIZE` calls, each with the call's arguments.
+    ///
+    /// A script cannot await these async commands. It is therefore aborted while the command executes, and
+    /// then rerun with the cached reply.
     cached_key_scan_replies: Vec<(Vec<Bytes>, Reply)>,
     pending_key_scan_command: Option<(Command, Vec<Bytes>)>,
     /// The messages that scripts have published. They are sent only after the commit.
@@ -68,9 +69,11 @@ impl<'a> TransactionRunner<'a> {
         }
     }
 
-    /// Runs the transaction's commands and scripts in order, and returns their replies. On a rerun, first
-    /// discards the previous run's pending pub/sub messages and its command count. If this method fails, the
+    /// Runs the transaction's commands and scripts in order, and returns their replies. If this fails, the
     /// transaction must not be committed.
+    ///
+    /// A transaction can be retried, so each call first discards the previous attempt's unpublished pub/sub
+    /// messages and resets its command count.
     pub(super) fn run_commands(
         &mut self,
         keys: &mut Transaction<'_>,

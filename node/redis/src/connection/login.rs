@@ -51,8 +51,8 @@ impl Connection {
         self.has_authenticated || self.client_context.server_state.passwords.is_empty()
     }
 
-    /// Authenticates the connection. If `user` has no password of its own in the configuration, the client
-    /// must present the default user's password, and then has the default user's permissions.
+    /// Authenticates the connection. A `user` who has no configured password is treated as the default user,
+    /// for both the password check and permissions.
     pub(crate) async fn log_in(&mut self, user: &[u8], password: &[u8]) -> CommandResult {
         let shared = self.client_context.server_state.clone();
         if shared.passwords.is_empty() {

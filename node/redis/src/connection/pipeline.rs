@@ -38,8 +38,8 @@ impl InFlightKeyAccess {
     }
 }
 
-/// The replies of one or more consecutive commands. They may not be available yet, because a command is still
-/// running or because its writes have not been acknowledged.
+/// The replies to one or more consecutive commands. They may still be pending, while a command runs or waits
+/// for its writes to reach the required durability and consistency level.
 struct ReplySegment {
     /// The encoded replies (`Ok`), or the future that will produce them (`Err`). Here, `Err` means pending
     /// and is not a failure.
@@ -57,11 +57,12 @@ impl ReplySegment {
     }
 }
 
-/// The unsent replies of one connection, in command order. A reply passes through up to three stages:
+/// The unsent replies of one connection, in command order. A reply passes through up to three buffers:
 ///
-/// 1. `staged_replies` collects the replies of the latest commands.
-/// 2. `queued_segments` contains replies that wait for a running command or for a write acknowledgment.
-/// 3. `ready_replies` contains the replies that can be sent.
+/// 1. `staged_replies`: the reply was just produced, and more replies may still be added to its batch.
+/// 2. `queued_segments`: the reply is waiting for an earlier command to finish, or for a write to be
+///    acknowledged.
+/// 3. `ready_replies`: the reply can be sent.
 #[derive(Default)]
 pub(super) struct ReplyPipeline {
     /// The encoded replies that can be sent now.

@@ -27,9 +27,9 @@ use sojourn_service::service::keys::{
 
 use super::json::{extract_members_in_given_order, join_object, split_object};
 
-/// The attribute names that Sojourn reserves in a key's record. They store the key's string value, the order
-/// of its JSON members, and the key's name. User data with one of these names, such as a hash field, is never
-/// stored under that name.
+/// The attribute names that are reserved for a Redis key's string value, the order of its JSON members, and
+/// its name. To avoid collisions, a hash field with such a name is escaped, and a JSON object with such a
+/// member is stored whole.
 const RESERVED_ATTRIBUTES: [&str; 3] =
     [STRING_VALUE_ATTRIBUTE, JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE];
 /// The prefix that marks an escaped hash field name. A field name that is empty, reserved or not UTF-8 is not
@@ -62,8 +62,9 @@ pub(super) struct KeyStorageFlags {
 }
 
 impl<'r> KeyContent<'r> {
-    /// Decodes a key's content from its record, together with flags that describe how the key is stored. The
-    /// content is `None` if the last hash field or set member was removed.
+    /// Decodes a Redis key's value from its stored record. The value is `None` if the key is a hash or set
+    /// that has become empty. Also returns flags that later writes need, such as whether the record stores
+    /// the key's name.
     #[inline]
     pub(super) fn from_record(
         view: &mut SessionView<'r>,

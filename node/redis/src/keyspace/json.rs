@@ -27,8 +27,9 @@ pub(super) fn split_object(text: &[u8]) -> Option<ObjectMembers<'_>> {
 /// The name of an object member, and its value as JSON text.
 pub(super) type JsonMember<'a> = (&'a str, &'a [u8]);
 
-/// Removes the members that `order` names from `members`, and returns them in the order in which it names
-/// them. `order` is the text of a JSON array of member names. `members` must be sorted by name.
+/// Takes the JSON object members that are listed in `order` out of `members`, and returns them in that order.
+///
+/// `order` is a JSON array of names, such as `["b","a"]`. `members` must be sorted by name.
 pub(super) fn extract_members_in_given_order<'a>(
     order: &str,
     members: &mut Vec<JsonMember<'a>>,

@@ -31,20 +31,19 @@ pub(crate) struct TransactionKey<'r> {
 pub(super) struct StoredKeyState<'r> {
     pub(super) status: KeyStatus,
     pub(super) generation: Generation,
-    /// Whether the same storage record can be used again if the key is recreated after a delete or an expiry.
-    /// `false` if nodes of the previous release must still be able to read the record, because they cannot
-    /// decode a reused record.
+    /// Whether the same storage record can be reused if the key is created again after a delete or an expiry.
+    /// `false` if nodes on an older Sojourn release, which cannot decode a reused record, must still be able
+    /// to read it.
     pub(super) can_reuse_record_after_delete: bool,
-    /// The key's encoded record, or `None` if the key is not live, for example because it has expired or was
-    /// deleted. The record can be present but empty, if its last hash field or set member was removed.
+    /// The Redis key's encoded record, or `None` if the key is absent, for example because it has expired or
+    /// was deleted. A hash or set whose last element was removed can still have a record, with no content.
     pub(super) encoded_record_if_live: Option<&'r Bytes>,
     pub(super) has_content: bool,
     pub(super) has_ttl: bool,
     pub(super) storage_flags: KeyStorageFlags,
     pub(super) principal: &'r str,
-    /// The end of the key's maximum lifetime, in milliseconds since the Unix epoch. The key expires at this
-    /// time even if its TTL is extended. If the key does not exist, this is an upper bound for the deadline
-    /// that it gets when it is created.
+    /// The time at which the key expires even if its TTL is extended, in milliseconds since the Unix epoch.
+    /// For a key that does not exist yet, it is the latest such time that the key may be created with.
     pub(super) absolute_deadline_ms: Option<u64>,
 }
 
@@ -154,9 +153,8 @@ impl<'r> TransactionKey<'r> {
         }
     }
 
-    /// Returns the time at which an existing key expires, in milliseconds since the Unix epoch. This is the
-    /// earliest of three times: the end of its TTL, the end of its maximum lifetime, and the timeout that its
-    /// namespace's policy sets.
+    /// Returns when an existing key expires, in milliseconds since the Unix epoch. It expires when its TTL,
+    /// its maximum lifetime or its namespace's timeout runs out, whichever comes first.
     pub(crate) fn effective_expiry_ms(&self) -> Option<u64> {
         let is_same_generation =
             self.stored_state.encoded_record_if_live.is_some() && !self.pending_changes.is_deleted;

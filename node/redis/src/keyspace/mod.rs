@@ -34,9 +34,10 @@ use super::protocol::Reply;
 
 /// The maximum total size of the values that one command or transaction may return, in bytes.
 const REPLY_BYTES_MAX: usize = 64 << 20;
-/// The maximum total size of the command arguments in one script or `MULTI` block, in bytes. If a command
-/// grows a string by more bytes than its arguments contain, the growth is counted instead. Otherwise, a short
-/// `SETRANGE` command could generate megabytes without being counted.
+/// The maximum total size of the command arguments in one script or `MULTI` block, in bytes.
+///
+/// A short command such as `SETRANGE` can grow a string by megabytes. A command therefore counts as the size
+/// of its arguments or the number of bytes that it adds, whichever is larger.
 const TRANSACTION_INPUT_BYTES_MAX: usize = 64 << 20;
 
 pub(super) fn check_reply_size(bytes: usize) -> CommandResult<()> {
@@ -141,9 +142,9 @@ impl<'r> Transaction<'r> {
         Ok(())
     }
 
-    /// Runs one command of a script or `MULTI` block, and adds the size of its reply to the transaction's
-    /// total. Fails if the total exceeds the reply size limit. Some commands add to that total themselves
-    /// while they run. Their additions are undone, so that no reply is counted twice.
+    /// Runs one command of a script or `MULTI` block. Fails if the transaction's replies together exceed the
+    /// size limit. The command's reply counts only once, even if the command already counted parts of it
+    /// while running.
     pub(super) fn run_and_count_reply_bytes(
         &mut self,
         run: impl FnOnce(&mut Self) -> CommandResult<Reply>,

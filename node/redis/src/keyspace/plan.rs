@@ -22,9 +22,8 @@ use super::principal::{extract_principal_from_hash_field, extract_principal_from
 use super::read_history::ReadHistory;
 use crate::rules::{KeyPrefixCounter, KeyRules};
 
-/// The rules for whether a deleted key can be written again, in the order of their numeric codes 1, 2 and 3.
-/// When a key is created, its record stores the code of its rule. Keys that were created before on-disk
-/// format version 6 have the code 0.
+/// The rules for whether a deleted key can be written again, ordered by the code (1 to 3) that a key's record
+/// stores at creation. Code 0 means that the key was created before data format version 6.
 pub(crate) const LOGOUT_RULES_BY_STORED_CODE: [WriteAfterDeleteRule; 3] =
     [WriteAfterDeleteRule::Always, WriteAfterDeleteRule::IfSeenAbsent, WriteAfterDeleteRule::Never];
 /// The maximum size of the tombstones that removed hash fields and set members leave in one record, in bytes.
@@ -37,9 +36,8 @@ const STORED_KEY_NAME_BYTES_MAX: usize = 64 << 10;
 /// The side effects to apply after a transaction has committed.
 #[derive(Debug, Default)]
 pub(crate) struct CommitEffects {
-    /// The reason for each write that was discarded because its key had been deleted or its user logged out.
-    /// The reason is the `after_delete` setting that forbade the write. It is reported in the metrics and the
-    /// log.
+    /// One item for each discarded write, to report in the metrics and the log. The item is the
+    /// `after_delete` setting that forbade writing the key after its deletion or its user's logout.
     pub(crate) discarded_write_reasons: Vec<WriteAfterDeleteRule>,
     pub(crate) deleted_keys: Vec<Bytes>,
     /// The names of the keys whose TTL was set, with their expiry times in milliseconds since the Unix epoch.
@@ -51,8 +49,9 @@ pub(crate) struct CommitEffects {
 pub(crate) struct WritePlanner<'a> {
     pub(crate) key_rules: &'a KeyRules,
     pub(crate) key_prefix_counter: &'a Mutex<KeyPrefixCounter>,
-    /// The version of each key that this connection last read. For keys with `after_delete =
-    /// "if_seen_absent"`, a write is discarded if the key was deleted after this connection read it.
+    /// The version of each key that this connection last read. It is used to detect a write to a key that was
+    /// deleted after the read. Such a write is discarded if the key is configured with `after_delete =
+    /// "if_seen_absent"`.
     pub(crate) read_history: &'a Mutex<ReadHistory>,
     pub(crate) selected_database: u32,
     /// Whether to collect keyspace notifications. They are needed only if some client is subscribed.
@@ -64,8 +63,9 @@ impl WritePlanner<'_> {
     /// Returns the storage write for the transaction's changes to `key`, or `None` if there is nothing to
     /// write.
     ///
-    /// For keys with `after_delete = "if_seen_absent"`, also records which version of the key this connection
-    /// read. The connection's later write is then discarded if the key was deleted in between.
+    /// If the key is configured with `after_delete = "if_seen_absent"`, also remembers which version of the
+    /// key this connection read. That allows a later write to be discarded if the key was deleted after the
+    /// read.
     #[inline]
     pub(super) fn plan_key_write(&mut self, key: &mut TransactionKey<'_>) -> Option<RedisKeyWrite> {
         let edits = &key.pending_changes;
@@ -147,9 +147,8 @@ impl WritePlanner<'_> {
         })
     }
 
-    /// Checks whether this write must be discarded because it would bring back a deleted or logged-out key.
-    /// If so, returns the key's `after_delete` setting, which forbids the write. Returns `None` if the write
-    /// is allowed. Deletes are always allowed.
+    /// Returns the key's `after_delete` rule if that rule forbids this write, because the write would bring
+    /// back a deleted or logged-out key. Returns `None` if the write is allowed, as deletes always are.
     fn find_rule_that_discards_write(
         &self,
         key: &TransactionKey<'_>,
@@ -365,9 +364,10 @@ fn has_excess_field_tombstones(key: &TransactionKey<'_>, record: &Bytes) -> bool
         && record.len() > sum_attribute_bytes(record, |_| true) + FIELD_TOMBSTONE_BYTES_MAX
 }
 
-/// Returns the number of bytes that `record` uses for the hash fields that this write overwrites or removes.
-/// The caller excludes these bytes when it estimates the record's wasted space, so that an ordinary overwrite
-/// does not trigger a compaction.
+/// Returns the stored size, in bytes, of the hash fields that the pending write overwrites or removes.
+///
+/// These bytes must not count as wasted space in `record`, or an ordinary overwrite could trigger a
+/// compaction.
 fn sum_stored_bytes_of_changed_fields(key: &TransactionKey<'_>, record: &Bytes) -> usize {
     sum_attribute_bytes(record, |name| {
         key.pending_changes.changed_fields_or_members.contains(name.as_bytes())
@@ -389,7 +389,8 @@ fn for_each_record_entry<'r>(record: &'r Bytes, visit: impl FnMut(ContentEntry<'
     debug_assert!(read.is_ok(), "the same record was read when the key was opened");
 }
 
-/// Returns the changes that write all of `content`, without removing anything from the record.
+/// Converts a Redis key's `content` into the changes that store it in a record. The changes remove nothing
+/// from the record. If `merges_json` is true, each member of a JSON object is stored separately.
 fn build_changes_to_write_content(content: KeyContent<'_>, merges_json: bool) -> Changes {
     match content {
         KeyContent::Set(members) => build_set_member_changes(members.into_iter().collect(), Vec::new()),

@@ -17,8 +17,8 @@ const READ_HISTORY_CAPACITY_MIN: usize = 1_024;
 #[derive(Debug, Default)]
 pub(crate) struct ReadHistory {
     recent_reads: BTreeMap<u128, Generation>,
-    /// The older part of the read history. When `recent_reads` becomes full, it replaces this map. This
-    /// evicts the oldest reads in bulk, which is cheaper than tracking the age of each entry.
+    /// The keys that the connection read before those in `recent_reads`. When `recent_reads` is full, its
+    /// contents replace this map. Evicting old keys in bulk is cheaper than tracking the age of each key.
     older_reads: BTreeMap<u128, Generation>,
 }
 

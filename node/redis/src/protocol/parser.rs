@@ -41,8 +41,8 @@ pub(crate) struct CommandReader {
     /// The fully parsed commands that have not been executed yet. Each command is a range of indexes into
     /// `argument_ranges`.
     complete_commands: VecDeque<Range<usize>>,
-    /// The index in `argument_ranges` at which the partially received command starts. All earlier entries
-    /// belong to complete commands.
+    /// The number of entries in `argument_ranges` that belong to complete commands. Any later entries belong
+    /// to a command that is still being received.
     partial_command_first_arg_index: usize,
     /// The number of arguments that have yet to be parsed for the command that is still being received.
     arguments_left_to_parse: usize,

@@ -42,8 +42,8 @@ impl KeyRules {
         }
     }
 
-    /// Returns the key's logout rule, which decides whether the key can be written again after a delete. Only
-    /// the key's name is considered. This runs on every read, so it must not allocate.
+    /// Returns the rule that decides whether the key `name` can be written again after it is deleted. The
+    /// key's value is not considered. This runs on every read, so it must not allocate.
     pub(crate) fn logout_rule(&self, name: &[u8]) -> WriteAfterDeleteRule {
         self.logout_rule_for_value(name, &[])
     }
@@ -59,9 +59,8 @@ impl KeyRules {
         }
     }
 
-    /// Returns whether the configuration explicitly sets `after_delete` for a prefix of this key. That
-    /// setting decides whether a deleted key can be written again. Explicitly setting it to its default,
-    /// `always`, also counts.
+    /// Returns whether the configuration has an explicit `after_delete` rule for a prefix of this key, even
+    /// if that rule is the default, `always`. The rule decides whether a deleted key can be written again.
     pub(crate) fn has_configured_logout_rule(&self, name: &[u8]) -> bool {
         self.logout_rule_by_prefix.get(name).is_some()
     }
@@ -82,9 +81,9 @@ impl KeyRules {
         }
     }
 
-    /// Returns whether the key's name is stored in its record, so that `KEYS` and `SCAN` can return it. The
-    /// `listed` setting of the first configured prefix that matches the key decides. For example, an entry
-    /// for `app:secret:` overrides a later entry for `app:`.
+    /// Returns whether the key's name is stored in its record, so that `KEYS` and `SCAN` can return it. This
+    /// is configured per key prefix, with the `listed` setting. If several prefixes match, the first in the
+    /// configuration wins: `app:secret:` overrides a later `app:`.
     pub(crate) fn stores_key_name(&self, name: &[u8]) -> bool {
         self.stores_key_name_by_prefix.get(name).is_some_and(|listed| *listed)
     }

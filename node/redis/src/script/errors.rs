@@ -18,8 +18,8 @@ pub(super) fn redis_error(message: impl Into<String>) -> mlua::Error {
     mlua::Error::external(RedisError(message.into()))
 }
 
-/// Creates an error for a library function. Like Lua's own errors, the message starts with the caller's
-/// position in the script.
+/// Creates an error for a Rust function that a Lua script has called. Like Lua's own errors, the message
+/// starts with the script's line number.
 pub(super) fn error_with_script_line(lua: &Lua, message: impl std::fmt::Display) -> mlua::Error {
     mlua::Error::runtime(match script_line_at_stack_level(lua, 1) {
         Some(line) => format!("user_script:{line}: {message}"),

@@ -78,8 +78,8 @@ struct Interpreter {
     /// The Lua function, defined in `sandbox.lua`, that runs a compiled script in isolation from other
     /// scripts.
     sandbox_runner: Function,
-    /// The cache of compiled scripts, keyed by source code. The table is on Lua's heap, so that
-    /// `REUSED_INTERPRETER_HEAP_BYTES_MAX` limits its size.
+    /// The cache of compiled scripts, keyed by source code. It is a Lua table, so it counts toward the
+    /// interpreter's heap limit (`REUSED_INTERPRETER_HEAP_BYTES_MAX`).
     compiled_scripts: Table,
     lua: Lua,
 }

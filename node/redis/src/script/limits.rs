@@ -22,7 +22,7 @@ const INSTRUCTIONS_PER_LIMIT_CHECK: u32 = 32;
 #[derive(Clone)]
 pub(crate) struct Deadline {
     pub(crate) clock: Arc<dyn Clock>,
-    /// The deadline on the monotonic clock.
+    /// The monotonic time at which the transaction's scripts and commands must stop running.
     pub(crate) expires_at: Duration,
 }
 

@@ -175,9 +175,11 @@ struct EntryHeader {
     origin: Origin,
     seq_delta: u64,
     template_id: Option<u64>,
-    /// The length of the entry's payload in bytes. For a payload that was compressed with a template, it is
-    /// the length of the last attribute value. `None` for the batch's last entry, which extends to the end of
-    /// the batch.
+    /// The length of the entry's payload in bytes. `None` for the batch's last entry, which extends to the
+    /// end of the batch.
+    ///
+    /// If the payload is compressed (`template_id` is set), this is only the length of its last attribute
+    /// value.
     content_length_bytes: Option<usize>,
 }
 

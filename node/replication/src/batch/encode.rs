@@ -105,8 +105,8 @@ impl Encoder {
         (has_table, out)
     }
 
-    /// Appends the log entry's payload to `out`. If the receiver has cached a template that matches the
-    /// payload, appends only the values for the template's placeholders.
+    /// Appends the log entry's payload to `out`. If an earlier payload had the same structure, the receiver
+    /// has cached that structure as a template, and only the variable parts are appended.
     ///
     /// Returns the template ID, if one was used, and the length to write in the entry's header.
     fn encode_fragment(&mut self, out: &mut Vec<u8>, entry: &LogEntry) -> (Option<u64>, usize) {

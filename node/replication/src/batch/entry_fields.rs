@@ -19,13 +19,15 @@ use crate::varint::{self, ReadError, Reader};
 /// The mask for the 48 bits of wall-clock milliseconds in a timestamp.
 const WALL_CLOCK_MS_MASK: u64 = (1 << 48) - 1;
 
-/// The largest difference between two hybrid logical clock timestamps that is encoded as a single varint. A
-/// larger difference is encoded as milliseconds and a logical counter, which would take more bytes for close
-/// timestamps.
+/// The largest difference between two hybrid logical clock timestamps that is encoded as a single varint.
+/// Larger differences are split into milliseconds and a logical counter. For small differences, the single
+/// varint is shorter.
 const SINGLE_VARINT_TIMESTAMP_DELTA_MAX: u64 = 0x3fff;
 
-/// Appends to `out` the timestamps, sequence numbers and values that fill the placeholders of `template`. The
-/// timestamp is encoded relative to `previous_hlc`, the last timestamp sent on the link.
+/// Appends to `out` the fields that vary between similar writes: timestamps, sequence numbers and attribute
+/// values. `template` has the bytes that those writes share.
+///
+/// The write's timestamp is encoded relative to `previous_hlc`, the last timestamp sent on the connection.
 pub(super) fn write_placeholder_values(
     out: &mut Vec<u8>,
     template: &FragmentTemplate,
@@ -50,8 +52,9 @@ pub(super) fn write_placeholder_values(
     }
 }
 
-/// Reads the timestamps, sequence numbers and values that [`write_placeholder_values`] wrote. The last value
-/// has `length` bytes, or extends to the end of the input if `length` is `None`.
+/// Decodes a write's timestamps, sequence numbers and attribute values, as encoded by
+/// [`write_placeholder_values`]. `length` is the size of the last attribute value in bytes. If it is `None`,
+/// that value extends to the end of the input.
 pub(super) fn read_placeholder_values(
     reader: &mut Reader,
     template: &FragmentTemplate,
@@ -103,8 +106,10 @@ fn read_timestamp(reader: &mut Reader, previous_hlc: u64) -> Result<u64, ReadErr
     Ok(wall_ms << 16 | read_optional_hlc_counter(reader, head & 2 != 0)?)
 }
 
-/// Appends `number` as a varint, followed by the logical `counter` of an HLC timestamp unless it is zero. Bit
-/// `presence_bit` of `number` must be clear, because this function sets it to signal that a counter follows.
+/// Appends `number` and the logical `counter` of an HLC timestamp as two varints. A zero counter is omitted.
+///
+/// Bit `presence_bit` of the first varint signals whether the counter follows, so that bit must be clear in
+/// `number`.
 fn write_varint_and_hlc_counter(out: &mut Vec<u8>, number: u64, presence_bit: u32, counter: u64) {
     varint::write_varint(out, number | u64::from(counter != 0) << presence_bit);
     if counter != 0 {

@@ -13,15 +13,17 @@ use sojourn_model::session::{Origin, Partition};
 /// with typical attribute names.
 const CACHED_TEMPLATES_MAX: usize = 1024;
 
-/// The maximum number of cached sequence numbers. One is cached per partition and origin (writing node).
+/// The maximum number of sequence numbers that a connection remembers for delta encoding. It remembers the
+/// latest one for each pair of partition and writing node.
 const CACHED_SEQUENCE_NUMBERS_MAX: usize = 32_768;
 
-/// The recent timestamps, sequence numbers and payload templates that are used to compress the batches in one
-/// direction of a link.
+/// The compression state for one direction of a replication connection. It remembers recent timestamps,
+/// sequence numbers and the bytes that similar writes share, so that later batches need not repeat them.
 #[derive(Default)]
 pub(super) struct CompressionHistory {
-    /// The hybrid logical clock timestamp from which the next log entry's timestamp is delta-encoded. Entries
-    /// that cannot be compressed with a template do not update it.
+    /// The hybrid logical clock timestamp of the last log entry that was compressed. The next entry's
+    /// timestamp is encoded as a difference from this value. Entries whose payload is sent verbatim leave it
+    /// unchanged.
     pub(super) last_timestamp_hlc: u64,
     last_seq_by_origin_and_partition: BTreeMap<(Origin, Partition), u64>,
     templates_by_id: Vec<FragmentTemplate>,
@@ -42,7 +44,8 @@ impl CompressionHistory {
         self.last_seq_by_origin_and_partition.insert((origin, partition), seq).unwrap_or_default()
     }
 
-    /// Returns the last sequence number of `origin` in `partition`, or 0 if none is cached.
+    /// Returns the last sequence number that is cached for the writing node `origin` in `partition`, or 0 if
+    /// there is none.
     pub(super) fn last_seq(&self, origin: Origin, partition: Partition) -> u64 {
         self.last_seq_by_origin_and_partition.get(&(origin, partition)).copied().unwrap_or_default()
     }
@@ -55,8 +58,9 @@ impl CompressionHistory {
         self.templates_by_id.get(usize::try_from(id).ok()?)
     }
 
-    /// Caches a payload template, so that later log entries that match it can refer to it by ID. Evicts the
-    /// oldest template if the cache is full.
+    /// Caches a compression template, which contains the bytes that similar log entries share. Later entries
+    /// can then send the template's ID instead of those bytes. Evicts the oldest template if the cache is
+    /// full.
     pub(super) fn cache_template(&mut self, template: FragmentTemplate) {
         if self.ids_by_template.contains_key(&template) {
             return;

@@ -82,7 +82,7 @@ pub enum BatchError {
         what: &'static str,
         /// The size that exceeded the limit.
         actual: u64,
-        /// The largest size that the receiver accepts.
+        /// The maximum number of bytes or entries that the receiver accepts in one batch.
         limit: usize,
     },
 }

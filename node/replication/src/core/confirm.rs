@@ -11,12 +11,13 @@ use sojourn_model::session::{Dot, Origin, Partition};
 
 use super::{EventContext, Message, ReplicationCore, WriteConfirmation};
 
-/// The maximum number of write confirmations that are kept per peer for resending, at ten bytes each. The
-/// limit exceeds the number of writes that a peer waits for concurrently.
+/// How many write confirmations this node keeps per peer, to resend them after a reconnect. Each takes ten
+/// bytes. The limit is higher than the number of writes that a peer has waiting for confirmation at one time.
 const RECENT_CONFIRMATIONS_MAX: usize = 1_024;
 
-/// The most recent writes of one peer that this node has confirmed as synced to disk, oldest first. They are
-/// kept for resending after a reconnect, and all belong to one incarnation of the peer.
+/// The latest confirmations that this node sent to one peer, oldest first. Each reports that a write from
+/// that peer is synced to this node's disk. They are resent after a reconnect, and all refer to the same
+/// incarnation of the peer.
 #[derive(Debug, Default)]
 pub(super) struct RecentConfirmations {
     peer_incarnation: u32,
@@ -34,8 +35,9 @@ impl RecentConfirmations {
         self.confirmed_writes.drain(..surplus);
     }
 
-    /// Returns the confirmations to resend on a new link to the peer `origin`. Returns `None` if there are
-    /// none, or if the peer has restarted since it made the writes.
+    /// Returns the message to resend after reconnecting to the peer `origin`, which confirms that the peer's
+    /// writes are on this node's disk. Returns `None` if there is nothing to confirm, or if the peer has
+    /// restarted since those writes.
     pub(super) fn confirmation_to_resend(&self, origin: Origin) -> Option<WriteConfirmation> {
         let should_resend = origin.incarnation == self.peer_incarnation && !self.confirmed_writes.is_empty();
         should_resend.then(|| WriteConfirmation {

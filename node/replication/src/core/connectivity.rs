@@ -15,7 +15,8 @@ use super::ReplicationCore;
 /// The state of this node's connections to the other nodes in its region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RegionConnectivity {
-    /// Whether this node has just started, and is still waiting to connect to a majority of its region.
+    /// Whether a majority of the region is still awaited: this node has just started, and has not yet
+    /// connected to that many nodes.
     pub is_awaited: bool,
     /// The nodes of this region that this node is not connected to. The list is left empty while this node is
     /// connected to a majority of the region.
@@ -23,8 +24,9 @@ pub struct RegionConnectivity {
 }
 
 impl ReplicationCore {
-    /// Returns the current state of this node's connections within its region, and records whether it has
-    /// reached a majority.
+    /// Reports whether this node is connected to a majority of the nodes in its region, and if not, which
+    /// nodes are missing. Also remembers that a majority was connected, which ends the wait for one at
+    /// startup.
     pub fn region_connectivity(&mut self, now: Duration) -> RegionConnectivity {
         let is_in_region =
             |replica: ReplicaId| self.topology.region_of(replica) == Some(self.topology.region());

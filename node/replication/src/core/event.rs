@@ -18,7 +18,7 @@ pub enum Event {
     Connected {
         /// The peer's replica ID and current incarnation (a number that increases with each restart).
         peer: Origin,
-        /// The ID that distinguishes this link from earlier links to the same peer.
+        /// The ID of the new connection, which distinguishes it from earlier connections to the same peer.
         link: u64,
     },
     /// A link to a peer has closed.
@@ -30,8 +30,9 @@ pub enum Event {
     },
     /// This node has committed new client writes, which must be pushed to its peers.
     Committed(Vec<Arc<LogEntry>>),
-    /// The core missed some local writes, for example because the queue that reports them overflowed. The
-    /// core must exchange version vectors with its peers, so that they still receive those writes.
+    /// Replication was not notified of some local writes, for example because the notification queue
+    /// overflowed. This node must exchange version vectors with its peers, so that they still receive those
+    /// writes.
     CommitsSkipped,
     /// The storage engine has processed a batch of log entries from a peer.
     EntriesApplied {
@@ -41,8 +42,8 @@ pub enum Event {
         link: u64,
         /// The number of log entries in the batch, including those that the engine did not apply.
         taken: u64,
-        /// The new entries that this node must forward to the other replicas in its region. Empty unless the
-        /// sender asked this node to relay the batch.
+        /// The new log entries that this node must forward to the other replicas in its region. Empty unless
+        /// the sender asked for the batch to be forwarded.
         pass_on: Vec<Arc<LogEntry>>,
     },
     /// This node has synced the listed replicated writes to disk, and must now confirm that to the nodes that
@@ -59,7 +60,7 @@ pub enum Event {
     },
     /// The log read that [`Effect::ReadLog`] requested has completed.
     LogRead {
-        /// The peer that the entries were read for.
+        /// The peer to which the log entries will be sent.
         peer: ReplicaId,
         /// The ID of the link that the entries were read for.
         link: u64,
@@ -89,13 +90,13 @@ pub enum Event {
         /// rollbacks.
         supports_recovery_protocol: bool,
     },
-    /// Reports whether this node can open connections to a peer. An open link is no proof, because the peer
-    /// may have opened it.
+    /// Reports whether this node can dial a peer. Being connected does not imply this, because the peer may
+    /// have dialed this node.
     OutboundConnectivityChanged {
         /// The peer that this node tries to dial.
         peer: ReplicaId,
-        /// The ID of the replication link that was open while this node tried to dial the peer. The core
-        /// ignores the event if that link has since closed.
+        /// The ID of the existing replication link with the peer, at the time of the connection attempt. The
+        /// event is ignored if that link has since closed.
         link_id: u64,
         /// Whether an outgoing connection to the peer has succeeded.
         is_dialable: bool,
@@ -137,12 +138,13 @@ pub enum Message {
     /// Starts a gossip exchange. It carries hashes of the sender's version vectors and records, which the
     /// receiver compares with its own.
     Hashes(GossipHashes),
-    /// A hash of the sender's records in each partition that both nodes replicate. It is sent when gossip
-    /// finds equal version vectors. It is empty if the two nodes' records are equal too.
+    /// The sender's hash of the records in each partition that both nodes replicate. Gossip sends these
+    /// hashes when the two nodes have equal version vectors but different records. An empty map means that
+    /// the records now match.
     Digests(PartitionDigests),
     /// The sender's version vectors, from which the receiver determines what the sender lacks.
     Vectors {
-        /// One version vector per partition.
+        /// The writes that the sender has received, as one version vector per partition.
         vectors: PartitionVectors,
         /// Whether the receiver must reply with its own version vectors.
         reply_wanted: bool,
@@ -153,11 +155,11 @@ pub enum Message {
     /// Announces the version of the newest layout (assignment of partitions to nodes) that the sender knows.
     /// Earlier messages on this link were sent before the sender knew that layout.
     LayoutVersion(u64),
-    /// Requests the receiver's highest sequence numbers in partitions that are moving to the sender. The
-    /// receiver responds only once it knows the new assignment of partitions.
+    /// Asks how far the sender must catch up in the partitions that it gains in a rebalancing. The receiver
+    /// replies with its highest sequence numbers, once it has learned of that rebalancing.
     SyncRequest {
-        /// The version of the layout (assignment of partitions to nodes) under which the sender gains the
-        /// partitions.
+        /// The version of the new layout (assignment of partitions to nodes) that moves the requested
+        /// partitions to the sender.
         layout_version: u64,
         /// The partitions to sync, in ascending order.
         partitions: Vec<Partition>,
@@ -167,13 +169,14 @@ pub enum Message {
     SyncPoint {
         /// The `layout_version` of the `SyncRequest` that this message responds to.
         layout_version: u64,
-        /// The sender's highest sequence numbers in each partition, even if it is missing some earlier
-        /// entries.
+        /// For each partition, the highest sequence number that the sender has received from each writer. The
+        /// sender may still be missing entries with lower numbers.
         vectors: PartitionVectors,
     },
     /// Asks whether the receiver has any of the log entries in these ranges, which the sender is missing.
     GapsAsked(Vec<Gap>),
-    /// The response to `GapsAsked`. It lists those of the queried log ranges that the sender is missing too.
+    /// Responds to a `GapsAsked` query for missing log entries. Lists the ranges of entries that both nodes
+    /// are missing.
     GapsShared(Vec<Gap>),
     /// Reports the sender's highest sequence numbers in the shared partitions, so that the receiver can tell
     /// how stale its data is. Includes only the numbers that changed since the last report on this link. A
@@ -184,38 +187,42 @@ pub enum Message {
     /// Asks another node of the region for a lease, which permits the sender to serve Redis reads from its
     /// own copy.
     LeaseRequest(LeaseRequest),
-    /// The response to a lease request.
+    /// Grants or denies the receiver a lease: a time-limited permission to serve Redis reads from its own
+    /// replica.
     LeaseGrant(LeaseGrant),
-    /// Proposes to remove past runs of nodes (origins) from the version vectors, and asks the receiver to
+    /// Proposes to remove old node incarnations (origins) from the version vectors, and asks the receiver to
     /// vote.
     OriginRetirementProposal {
-        /// The number of this voting round. The receiver repeats it in its vote.
+        /// Identifies this proposal to prune version vectors. The receiver copies the number into its vote.
         round: u64,
-        /// The old node incarnations to remove from each partition's version vector if the vote passes.
-        /// Includes those that earlier votes removed.
+        /// The past node incarnations to remove from each partition's version vector if the peers accept this
+        /// proposal. The set is cumulative: it includes those that earlier proposals removed.
         retired_origins: RetiredOriginsByPartition,
     },
-    /// The sender's vote on a proposal to remove past runs of nodes (origins) from the version vectors.
+    /// The sender's vote on a proposal to prune the version vector entries that nodes used before they
+    /// restarted.
     OriginRetirementVote {
-        /// The number of the voting round, copied from the proposal.
+        /// Identifies the proposal that this vote responds to. It is copied from the proposal.
         round: u64,
-        /// The partitions for which the sender votes against the proposal. In these partitions, the sender
-        /// does not have exactly the log entries that the proposal expects.
+        /// The partitions in which the sender votes against pruning old entries from the version vector,
+        /// because its log entries differ from those that the proposing node expects.
         rejected_partitions: Vec<Partition>,
     },
-    /// Announces that the sender has removed these past runs of nodes (origins) from its version vectors.
+    /// Announces that the sender has removed these old node incarnations (origins) from its version vectors.
     OriginsRetired(RetiredOriginsByPartition),
-    /// Tells a restarted node how far it had written its disk before the restart, as the sender remembers it.
-    /// If the node's disk is now behind that position, it was restored from an old snapshot.
+    /// Tells a restarted node the last synced log position that it reported before the restart. If the node's
+    /// log now ends earlier, its disk was restored from an old snapshot.
     DiskWatermarkBeforeRestart(DiskWatermark),
 }
 
 /// Hashes that let two nodes check cheaply whether their shared partitions are identical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GossipHashes {
-    /// A hash of the sender's version vectors for the partitions that both nodes replicate.
+    /// A single hash over the sender's version vectors for all partitions that both nodes replicate. Equal
+    /// hashes mean that both nodes have received the same writes.
     pub vectors: u128,
-    /// A combined hash of the sender's records in the partitions that both nodes replicate.
+    /// One hash over all of the sender's records in the partitions that both the sender and the receiver
+    /// store.
     pub digests: u128,
     /// Whether the two nodes' records differed at the last comparison. If so, the receiver must reply even if
     /// the records now match, so that the sender learns that the difference is gone.
@@ -226,7 +233,8 @@ pub struct GossipHashes {
 /// accepted those writes from a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteConfirmation {
-    /// The incarnation (restart number) that the receiver had when it accepted the confirmed writes.
+    /// The incarnation (restart counter) of the node that accepted the writes from a client, at the time that
+    /// it accepted them.
     pub incarnation: u32,
     /// The partition and sequence number of each confirmed write.
     pub dots: Vec<(Partition, u64)>,
@@ -235,7 +243,7 @@ pub struct WriteConfirmation {
 /// The payload of a heartbeat message. Fields in microseconds come from monotonic clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// The send time on the sender's monotonic clock, in microseconds.
+    /// When this heartbeat was sent, in microseconds on the sender's monotonic clock.
     pub sent_us: u64,
     /// The `sent_us` of the last heartbeat that the sender received, or 0 if it has received none. The
     /// receiver uses it to measure the round-trip time.
@@ -245,7 +253,8 @@ pub struct Heartbeat {
     pub held_us: u64,
     /// The sender's wall clock in milliseconds since the Unix epoch, or 0 if not reported.
     pub wall_ms: u64,
-    /// The number of the first log block that the sender has not yet synced to disk, or 0 if not reported.
+    /// How far the sender has synced its write-ahead log to disk, as the number of the first unsynced block.
+    /// It is 0 if the sender did not report it.
     pub first_unsynced_log_block: u64,
 }
 
@@ -271,7 +280,7 @@ pub enum Effect {
         to: ReplicaId,
         /// The entries, in the order in which to send them.
         entries: Vec<Arc<LogEntry>>,
-        /// Whether the peer must forward the entries within its region.
+        /// Whether the receiving peer must forward the log entries to the other replicas in its region.
         relay: bool,
     },
     /// Send a control message to a peer.
@@ -299,9 +308,10 @@ pub enum Effect {
         /// The partition to transfer.
         partition: Partition,
     },
-    /// Complete the sync of the partitions that rebalancing assigns to this node, now that all their log
-    /// entries have arrived. The caller must fetch any incomplete records, make the data durable, and report
-    /// the sync to the membership module. The core repeats this effect until the membership records the sync.
+    /// All log entries have arrived for the partitions that rebalancing assigns to this node.
+    ///
+    /// The caller must now fetch any incomplete records, sync the data to disk, and report completion to the
+    /// membership module. This effect repeats until the membership shows that report.
     Synced {
         /// The version of the layout (assignment of partitions to nodes) under which this node gains the
         /// partitions.
@@ -314,18 +324,20 @@ pub enum Effect {
     CompareRecords(Vec<Partition>),
     /// Delete the local data of these partitions, which have moved to other nodes.
     Release(Vec<Partition>),
-    /// Remove these past runs of nodes (origins) from the version vectors, because their writes have reached
-    /// every replica.
+    /// Remove the entries for these old node incarnations from the version vectors. Every replica already has
+    /// their writes.
     RetireOrigins(RetiredOriginsByPartition),
-    /// Check whether this node's disk was restored from an old snapshot. The value is how far this node had
-    /// written its disk before it restarted, as a peer remembers it.
+    /// Check whether this node's disk was restored from an old snapshot. The value is the disk's last write
+    /// position that a peer saw before this node restarted. A disk that is now behind that position was
+    /// rolled back.
     CheckDiskRollback(DiskWatermark),
-    /// Skip a range of missing log entries that no node has anymore, so that the version vector can advance.
+    /// Skip a range of log entries that every node has lost, so that the version vector can advance past
+    /// them.
     PassOver(Gap),
     /// Set the time until which this node's local data is recent enough to serve requests.
     SetServingDeadline {
-        /// The monotonic time at which the node must stop serving, as
-        /// [`super::ReplicationCore::serving_deadline`] returns it.
+        /// The monotonic time after which this node's data may be too stale to serve client requests. See
+        /// [`super::ReplicationCore::serving_deadline`].
         until: Duration,
     },
     /// Block local writes while the region's replicas catch up.

@@ -42,9 +42,9 @@ impl ReplicationCore {
         self.advance_handover(context);
     }
 
-    /// Sends this node's version vectors to `peer`. When the peer's vectors next arrive, this node may
-    /// immediately send the entries that the peer lacks. In ordinary gossip, it first waits for
-    /// `gossip_stall_ms`.
+    /// Sends this node's version vectors to `peer`, to find the log entries that either node lacks. When the
+    /// peer's vectors next arrive, this node may send the missing entries immediately, without the usual
+    /// `gossip_stall_ms` delay.
     pub(super) fn start_version_vector_exchange(
         &mut self,
         peer: ReplicaId,
@@ -74,8 +74,9 @@ impl ReplicationCore {
         shared.iter().map(|partition| (*partition, local_state.vector(*partition))).collect()
     }
 
-    /// Compares a gossiping peer's hashes with the local ones. If the version vectors differ, replies with
-    /// this node's vectors. Otherwise, compares the record hashes.
+    /// Handles a gossip message with hashes of a peer's version vectors and records. If the peer's version
+    /// vectors differ from the local ones, replies with the local vectors. Otherwise, checks that the record
+    /// hashes match too.
     pub(super) fn on_gossip_hashes(
         &mut self,
         from: ReplicaId,
@@ -157,9 +158,11 @@ impl ReplicationCore {
         self.send_queued_entries(from, context);
     }
 
-    /// Returns whether this node should now send peer `to` the log entries that it lacks, which are those
-    /// after `peer_last_received_seq` up to `until`. `key` selects their partition and origin (writing node).
-    /// Also tracks how long the peer has made no progress.
+    /// Returns whether this node should now send the peer `to` its missing log entries. Also tracks how long
+    /// the peer has made no progress.
+    ///
+    /// `key` identifies the entries' partition and the node that wrote them. Their sequence numbers range
+    /// from `peer_last_received_seq + 1` to `until`.
     fn should_start_catch_up(
         &mut self,
         to: ReplicaId,
@@ -191,9 +194,9 @@ impl ReplicationCore {
         send_immediately || stalled
     }
 
-    /// Returns whether this node is the one chosen to send peer `to` the log entries of the writing node
-    /// `origin` that it lacks. The chosen node sends them immediately. Other nodes send them only after the
-    /// peer has stopped making progress.
+    /// Returns whether this node is the preferred sender of the log entries that peer `to` is missing from
+    /// the writing node `origin`. The preferred sender sends them immediately. Other nodes wait until the
+    /// peer stops making progress.
     fn is_designated_catch_up_sender(&self, to: ReplicaId, (partition, origin): (Partition, Origin)) -> bool {
         let local_region = self.topology.region();
         let peer_region = self.topology.region_of(to);

@@ -134,11 +134,11 @@ pub(super) struct Link {
     /// The send buffer space that is reserved for the result of an in-flight log read, in bytes. `None` if no
     /// read is in flight.
     pub(super) bytes_reserved_for_log_read: Option<usize>,
-    /// The highest sequence number per partition and writing node that this node has told the peer that it
-    /// has. These numbers are sent with the heartbeats on this link.
+    /// This node's replication progress, as last reported to the peer in the link's heartbeats: the highest
+    /// sequence number received, per partition and writing node.
     pub(super) latest_seqs_reported_to_peer: PartitionVectors,
-    /// Whether the peer's version vectors have arrived and been compared since this node last sent its own to
-    /// start an exchange.
+    /// Whether this node has received and compared the peer's version vectors in the current exchange. It is
+    /// reset when this node starts a new exchange.
     pub(super) has_compared_version_vectors: bool,
     /// Whether the peer has sent its version vectors on this link.
     pub(super) has_received_version_vectors: bool,
@@ -147,8 +147,8 @@ pub(super) struct Link {
     pub(super) is_dialable: bool,
     pub(super) last_message_at: Duration,
     pub(super) round_trip_time: Option<Duration>,
-    /// Two times for the peer's last heartbeat: when the peer sent it, in microseconds on the peer's clock,
-    /// and when it arrived, on the local monotonic clock. `None` before the first heartbeat.
+    /// When the peer's last heartbeat was sent (in microseconds on the peer's clock) and when it arrived (on
+    /// the local monotonic clock). `None` before the first heartbeat.
     last_peer_heartbeat_times: Option<(u64, Duration)>,
 }
 
@@ -184,11 +184,11 @@ impl Link {
             + self.bytes_reserved_for_log_read.unwrap_or(0)
     }
 
-    /// Queues an entry for sending. If the buffer is full, records only the entry's sequence number, so that
-    /// the entry is later sent from the log.
+    /// Queues a log entry for sending to the peer. If the send buffer is full, remembers only the entry's
+    /// sequence number, and later reads the entry back from the log.
     ///
-    /// If `in_order` is `true`, the entry never overtakes earlier entries from the same writing node that are
-    /// still to be sent from the log.
+    /// If `in_order` is `true`, also does so whenever earlier entries from the same writer are waiting to be
+    /// read back. This keeps the writer's entries in order.
     pub(super) fn enqueue(
         &mut self,
         partition: Partition,

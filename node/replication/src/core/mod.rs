@@ -97,12 +97,12 @@ use super::vectors::PartitionVectors;
 
 /// A read-only view of the data in this node's storage engine.
 pub trait LocalState {
-    /// Returns the partition's version vector. For each origin (one run of a writing node), it has the
+    /// Returns the partition's version vector. For each incarnation of a writing node, it contains the
     /// sequence number up to which this node has received every entry.
     fn vector(&self, partition: Partition) -> VersionVector;
 
-    /// Returns how many of the log entries in `wanted` this node lacks in the partition. Ignores retired
-    /// origins, which are past runs of nodes whose writes have reached every replica.
+    /// Returns how many of the log entries in `wanted` this node lacks in the partition. Ignores old node
+    /// incarnations that were pruned from version vectors, because every replica has all of their writes.
     fn count_missing_entries(&self, partition: Partition, wanted: &VersionVector) -> u64 {
         let local = self.vector(partition);
         let retired = self.retired_origins(partition);
@@ -110,8 +110,8 @@ pub trait LocalState {
         wanted.map(|(origin, seq)| seq.saturating_sub(local.get(origin))).fold(0, u64::saturating_add)
     }
 
-    /// Returns the partition's retired origins: the past runs of nodes whose writes have reached every
-    /// replica. The version vector omits them.
+    /// Returns the writers that were pruned from the partition's version vector. Each is a node process that
+    /// has exited, and whose writes have reached every replica.
     fn retired_origins(&self, partition: Partition) -> RetiredOrigins;
 
     /// Returns the origins (writing nodes) of the log entries that this node is holding back because their
@@ -136,7 +136,7 @@ pub trait LocalState {
     /// power loss.
     fn first_unsynced_log_block(&self) -> u64;
 
-    /// Returns whether this node stores any data of the partition.
+    /// Returns whether this node still keeps any of the partition's data in its local storage.
     fn is_kept(&self, partition: Partition) -> bool;
 }
 
@@ -158,15 +158,15 @@ pub struct ReplicationCore {
     /// The partitions whose record hashes differ from a peer's although both nodes have received the same
     /// writes, keyed by peer and partition.
     digest_mismatches: BTreeMap<(ReplicaId, Partition), DigestMismatch>,
-    /// The repair state of each partition that was copied from a peer because the two nodes' record hashes
-    /// differed.
+    /// The progress and backoff of each partition's anti-entropy repair. A repair copies the partition from a
+    /// peer whose hash of the records differs from this node's.
     digest_repairs: BTreeMap<Partition, RepairState>,
-    /// For each partition that has moved away from this node, the monotonic time since which all its replicas
-    /// are known to have this node's log entries. A partition is removed from the map when that stops being
-    /// true.
+    /// When each partition's handover was confirmed, in monotonic time. The handover of a partition that has
+    /// moved away is confirmed once all its replicas have this node's log entries. If that stops being true,
+    /// the partition is removed from the map.
     handover_confirmed_since: BTreeMap<Partition, Duration>,
-    /// Whether this node is currently checking that another replica has all records of the partitions that it
-    /// is about to delete.
+    /// Whether a safety check is running before this node deletes partitions that have moved away. The check
+    /// verifies that another replica has all of their records.
     is_comparing_records: bool,
     next_gossip_at: Duration,
     next_heartbeat_at: Duration,
@@ -189,22 +189,23 @@ struct Peer {
     link: Option<Link>,
     /// The replica ID and incarnation (restart number) that the peer reported on its most recent link.
     last_known_origin: Option<Origin>,
-    /// Whether the peer's release supports the recovery protocol. That protocol prunes old node incarnations
-    /// from version vectors, transfers only the records that differ, and detects disk rollbacks.
+    /// Whether the peer's release supports three features that together form the recovery protocol: pruning
+    /// version vectors, transferring only the records that differ, and detecting disk rollbacks.
     supports_recovery_protocol: bool,
     /// The first log block that the peer has not yet synced to disk, according to its latest heartbeat. Reset
     /// when the peer restarts.
     first_unsynced_log_block: u64,
-    /// How far the peer had written its disk before its last restart. It is sent to the peer, which uses it
-    /// to detect a restore from an old snapshot.
+    /// The high-water mark of the data on the peer's disk, from before the peer's last restart. This node
+    /// sends it back to the peer. If the peer's disk is behind the mark, it was restored from an old
+    /// snapshot.
     disk_watermark_before_restart: DiskWatermark,
-    /// The monotonic time at which the last message arrived on the peer's previous link. A link is ignored if
-    /// it closed before the peer sent its version vectors.
+    /// The monotonic time of the last message on the previous connection to the peer. Connections that closed
+    /// before the peer sent its version vectors do not update this time.
     last_contact_before_disconnect_at: Duration,
     /// The partitions that both this node and the peer replicate.
     shared_partitions: Vec<Partition>,
-    /// The log entries that need not be sent to the peer again, because it has acknowledged them or included
-    /// them in its version vectors.
+    /// The version vector of each partition's log entries that were delivered to the peer, and need not be
+    /// resent. An entry counts as delivered once the peer has acknowledged it or reported having it.
     delivered_version_vectors: PartitionVectors,
     /// The log entries that the peer has applied, according to the version vectors that it sent. An
     /// acknowledgment does not update this field, because the peer also acknowledges entries that it defers
@@ -215,13 +216,14 @@ struct Peer {
     /// Tracks how long the peer has made no progress in catching up. There is one tracker per partition and
     /// origin (writing node) in which the peer is behind.
     stall_trackers: BTreeMap<(Partition, Origin), PeerStallTracker>,
-    /// The most recent confirmations that this node has synced the peer's writes to disk, kept for resending
-    /// after a reconnect.
+    /// The latest confirmations sent to the peer, each reporting that this node has synced some of the peer's
+    /// writes to disk. They are resent after a reconnect.
     recent_confirmations: RecentConfirmations,
     disconnected_since: Duration,
 }
 
-/// Measures how long a lagging peer has received no further log entries from one writing node.
+/// Tracks how long a lagging peer has been stuck at the same sequence number. Each tracker covers one node's
+/// writes to one partition.
 struct PeerStallTracker {
     peer_last_received_seq: u64,
     stalled_since: Duration,
@@ -312,7 +314,7 @@ impl ReplicationCore {
         self.next_gossip_at.min(self.next_heartbeat_at).min(self.leases.next_renewal_time())
     }
 
-    /// Returns this node's view of the membership and layout.
+    /// Returns this node's view of the cluster's members and of the partitions that each one stores.
     pub(super) fn topology(&self) -> &Topology {
         &self.topology
     }

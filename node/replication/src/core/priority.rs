@@ -14,8 +14,8 @@ use sojourn_storage::engine::LogEntry;
 use super::link::{OutboundEntry, entry_size_bytes};
 use super::{EventContext, ReplicationCore};
 
-/// The number of entries that a reconnecting peer must be missing before urgent entries, such as revocations,
-/// are sent ahead of the rest. A shorter backlog arrives after about one log read anyway.
+/// The minimum number of log entries that a reconnecting peer must lack before urgent entries, such as
+/// revocations, are sent first. A smaller backlog is sent quickly enough in log order.
 const BACKLOG_TO_SEND_URGENT_FIRST_MIN: u64 = 256;
 
 /// This node's most recent urgent log entries (revocations, and writes that wait for confirmation), which are

@@ -11,8 +11,8 @@ use super::topology::pick_by_rendezvous_hash;
 use super::{CloseReason, Effect, EventContext, Message, ReplicationCore};
 
 impl ReplicationCore {
-    /// Sends this node's new writes to the other replicas in its region, and to one replica in each other
-    /// region, which forwards them there.
+    /// Sends this node's new writes to the other replicas in its region, and to one replica in each remote
+    /// region. That replica forwards them within its own region.
     pub(super) fn push_local_writes(&mut self, entries: Vec<Arc<LogEntry>>, context: &mut EventContext<'_>) {
         let mut peers_to_flush = BTreeSet::new();
         for entry in entries {
@@ -45,8 +45,9 @@ impl ReplicationCore {
         destinations
     }
 
-    /// Chooses the connected replica in `replicas` that receives the entries written by `origin` and forwards
-    /// them within its region. A lagging replica is chosen only if there is no other.
+    /// Chooses the relay for another region: the replica that receives the log entries of node `origin` and
+    /// forwards them to the rest of that region. Picks a connected member of `replicas`, and prefers one that
+    /// is not lagging.
     pub(super) fn choose_relay(
         &self,
         partition: Partition,
@@ -102,8 +103,8 @@ impl ReplicationCore {
         }
     }
 
-    /// Sends peer `to` as many queued entries as the flow-control window allows. If the peer is lagging, also
-    /// requests the next log read for it.
+    /// Sends as many queued log entries to the peer `to` as the flow-control window allows. If the peer has
+    /// fallen behind, also starts reading the next entries that it needs from the local log.
     pub(super) fn send_queued_entries(&mut self, to: ReplicaId, context: &mut EventContext<'_>) {
         let config = &self.config;
         let Some(link) = self.peers.get_mut(&to).and_then(|peer| peer.link.as_mut()) else { return };
@@ -171,9 +172,9 @@ impl ReplicationCore {
         self.send_queued_entries(from, context);
     }
 
-    /// Finds a new relay for the entries that the disconnected peer `old_relay` should have forwarded within
-    /// its region, but did not acknowledge. Sends them to another replica in that region. The disconnected
-    /// peer catches up when it reconnects.
+    /// Resends the unacknowledged log entries that `old_relay` was supposed to forward within its region
+    /// before it disconnected. Another replica in that region forwards them instead. `old_relay` catches up
+    /// when it reconnects.
     pub(super) fn reroute_relayed_entries(
         &mut self,
         old_relay: ReplicaId,

@@ -9,8 +9,8 @@ use sojourn_storage::engine::DiskWatermark;
 use super::{EventContext, Message, ReplicationCore};
 
 impl ReplicationCore {
-    /// Tells a connecting peer how far it had written its disk before its last restart, so that it can detect
-    /// a restore from an old snapshot.
+    /// Sends a connecting peer the log position that the peer had reached before its last restart. The peer
+    /// uses it to detect that its disk was restored from an old snapshot.
     ///
     /// Call this before updating `Peer::last_known_origin`, because a restart is detected by comparing that
     /// field with `new_origin`.

@@ -33,7 +33,8 @@ fn hash_region_placement(layout: &Layout, region: &str) -> u64 {
 }
 
 impl Topology {
-    /// Builds the topology of `membership` as seen by the node `local_origin`.
+    /// Builds this node's view of the cluster from `membership`: each node's region, and the assignment of
+    /// partitions to nodes. `local_origin` identifies this node.
     #[must_use]
     pub fn new(local_origin: Origin, membership: &Membership) -> Self {
         let node_regions: BTreeMap<ReplicaId, String> = membership
@@ -129,8 +130,8 @@ impl Topology {
         self.layout.next.is_some() && !sojourn_model::injected_bug!(NextLayoutIsForgotten)
     }
 
-    /// Returns the partitions that this node must sync before rebalancing can complete. Each is paired with
-    /// the groups of replicas that its data can be copied from.
+    /// Returns the partitions that this node must copy before rebalancing can complete. Each partition maps
+    /// to its possible sources, as lists of replicas. Copying from a majority of any one list is enough.
     pub(super) fn partitions_to_sync(&self) -> BTreeMap<Partition, Vec<Vec<ReplicaId>>> {
         self.layout.partitions_to_sync(self.local_origin.replica, &self.local_region)
     }

@@ -7,8 +7,8 @@ use sojourn_model::session::{Dot, Partition, ReplicaId};
 use super::{Effect, EventContext, ReplicationCore};
 
 impl ReplicationCore {
-    /// Queues a copy of each partition's records from peer `from`, whose log no longer has the entries that
-    /// this node lacks.
+    /// Schedules a transfer of all records in `partitions` from the peer `from` to this node. This is needed
+    /// when the peer's log no longer has the entries that this node is missing.
     pub(super) fn queue_transfers(
         &mut self,
         from: ReplicaId,
@@ -26,11 +26,12 @@ impl ReplicationCore {
         self.start_queued_transfers(context);
     }
 
-    /// Handles the end of an incoming partition transfer, and starts the next queued one.
+    /// Finishes copying a partition from a peer, and starts the next queued transfer.
     ///
-    /// The transferred writes will not arrive as log entries, so this method confirms them to the nodes that
-    /// wrote them. A later exchange of version vectors delivers the writes made during the transfer, or
-    /// triggers a retry if the transfer failed.
+    /// Each copied write is acknowledged here to the node that made it, because it will not arrive as a log
+    /// entry.
+    ///
+    /// Anti-entropy later fetches any writes made during the transfer, and retries a transfer that failed.
     pub(super) fn on_transfer_ended(
         &mut self,
         partition: Partition,

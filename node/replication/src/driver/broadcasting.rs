@@ -12,8 +12,8 @@ use crate::broadcast::{
     Broadcast, BroadcastQueues, MESSAGES_PER_REQUEST_MAX, QueuedBroadcast, group_into_requests,
 };
 
-/// Timeout for one broadcast request to a peer. The next request waits until this one has finished, which
-/// keeps messages in order.
+/// Timeout for sending one pub/sub broadcast request to a peer. Requests to a peer are sent one at a time,
+/// which keeps the messages in order.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Replication {

@@ -10,12 +10,13 @@ use crate::acks::AckShortfall;
 use crate::reachability::{UNRESPONSIVE_PEER_WAIT_MAX, wait_for_confirmations};
 
 impl Replication {
-    /// Waits until enough replicas have synced a write of this node to satisfy the consistency `level`. This
-    /// node counts as one of the replicas. The write must have its `ack` flag set.
+    /// Waits until enough replicas to satisfy `level` have synced the write `dot` to disk. This node counts
+    /// as one of them. It must have accepted the write itself, with the `ack` flag that asks replicas to
+    /// confirm it.
     ///
     /// # Errors
-    /// Returns `AckShortfall` if too few replicas confirm within `timeout`, or if too few have an open link
-    /// to this node. The write continues to replicate.
+    /// Returns `AckShortfall` if too few replicas confirm within `timeout`, or if too few are connected to
+    /// this node. The write continues to replicate.
     pub async fn wait_for_confirmations(
         &self,
         partition: Partition,

@@ -34,11 +34,11 @@ pub struct LinkIdentity {
 }
 
 impl LinkIdentity {
-    /// Returns whether this new link should replace the `open` link.
+    /// Returns whether this new connection should replace `open`, the existing connection to the same peer.
     ///
-    /// It always does if the peer has restarted in between. If both nodes dial concurrently, they must keep
-    /// the same link, so the one dialed by the lower replica ID wins. If that link is dead, it closes after
-    /// missed heartbeats, and the other node dials again.
+    /// It does if the peer has restarted since `open` was established. Otherwise, the connection dialed by
+    /// the node with the lower replica ID wins, so that two nodes that dial concurrently keep the same one.
+    /// If the winner is dead, missed heartbeats close it, and the other node dials again.
     #[must_use]
     pub fn should_replace(self, open: Self) -> bool {
         self.peer != open.peer || self.dialer <= open.dialer

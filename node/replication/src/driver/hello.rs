@@ -59,7 +59,7 @@ pub enum PeerRejection {
         /// The fingerprint of the caller's cluster key.
         theirs: KeyFingerprint,
     },
-    /// The caller uses this node's own replica ID.
+    /// The connecting peer claims the same replica ID as this node.
     #[error(
         "replica {0} is this node's own ID; the caller may be running on a copy of this node's data directory"
     )]

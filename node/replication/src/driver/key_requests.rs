@@ -19,7 +19,8 @@ use crate::forward::ForwardError;
 /// Handles the Redis key requests that other nodes forward to this node because it commits the writes for
 /// those keys.
 pub trait RedisKeyRequestHandler: Send + Sync + 'static {
-    /// Serves a forwarded request for Redis keys whose writes this node commits.
+    /// Serves a Redis request that another node has forwarded, because this node is responsible for writes to
+    /// the request's keys.
     fn handle_key_request(self: Arc<Self>, request: pb::KeyRequest) -> BoxFuture<'static, pb::KeyResponse>;
 }
 

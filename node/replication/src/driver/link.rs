@@ -52,8 +52,8 @@ pub(super) struct PendingLink {
 }
 
 impl ReplicationContext {
-    /// Creates a link to peer `to` that is not yet registered. Returns the link and its stream of outgoing
-    /// frames.
+    /// Creates a replication link to peer `to`, and returns the link and its stream of outgoing frames. The
+    /// caller must still register the link.
     pub(super) fn new_pending_link(
         &self,
         to: ReplicaId,
@@ -112,8 +112,8 @@ impl ReplicationContext {
         end
     }
 
-    /// Adds the link to the open links, and notifies the core. Returns the new link ID, or `None` if an
-    /// existing link to the peer takes precedence.
+    /// Registers a new connection to `peer`, and notifies the replication state machine. Returns the new
+    /// link's ID, or `None` if an existing link to the peer takes precedence.
     fn register_link(self: &Arc<Self>, peer: Origin, pending_link: PendingLink) -> Option<u64> {
         let PendingLink { peer_features, dialer, outgoing_sender, close_token } = pending_link;
         let identity = LinkIdentity { peer, dialer };

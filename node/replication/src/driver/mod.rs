@@ -85,8 +85,8 @@ pub(crate) struct ReplicationContext {
     redis_key_request_streams: RequestStreams<RedisKeysRpc>,
     pub(crate) redis_key_request_handler: OnceLock<Weak<dyn RedisKeyRequestHandler>>,
     pub(crate) region_ownership: RegionOwnershipState,
-    /// Whether peers must support key generations, the version numbers of Redis keys that were deleted and
-    /// created again. Set once the cluster stores such records, which the previous release cannot read.
+    /// Whether peers must support versioned Redis keys, whose version increases when a key is deleted and
+    /// created again. Set once the cluster stores such keys, because the previous release cannot read them.
     requires_redis_key_generations: AtomicBool,
     pub(crate) broadcast_queues: super::broadcast::BroadcastQueues,
     pub(crate) shutdown_token: CancellationToken,
@@ -104,15 +104,15 @@ pub(crate) struct ReplicationContext {
     pub(crate) state: Mutex<DriverState>,
 }
 
-/// The replication core and the open links, guarded by one lock.
+/// The replication state machine and the open connections to peers, guarded by one lock.
 pub(crate) struct DriverState {
     pub(crate) core: ReplicationCore,
     rng: StdRng,
     links: BTreeMap<ReplicaId, OpenLink>,
     last_link_id: u64,
-    /// For each peer, whether it ran a release without Redis key generations when it last connected. A
-    /// generation is a version number that increases when a key is deleted and created again. The map has
-    /// every peer that has connected since this node started.
+    /// Whether each peer runs a release that is too old to version Redis keys across a delete and
+    /// re-creation. The value is from the peer's latest connection. Peers that have not connected since this
+    /// node started are absent.
     peer_lacks_redis_key_generations: BTreeMap<ReplicaId, bool>,
 }
 
@@ -212,11 +212,11 @@ impl Replication {
         self.context.state.lock().core.missing_entry_count(&*self.context.local_replica)
     }
 
-    /// Returns whether every peer has reported support for Redis key generations since this node started. A
-    /// generation is a version number that increases when a key is deleted and created again.
+    /// Returns whether all peers support Redis key generations: version numbers that increase when a key is
+    /// deleted and created again.
     ///
-    /// An offline peer's report remains valid. The peer cannot be downgraded, because the previous release
-    /// does not open its data directory.
+    /// Each peer must have reported its support since this node started. It need not still be online, because
+    /// a peer cannot be downgraded: the previous release would not open its data directory.
     pub fn peers_support_redis_key_generations(&self) -> bool {
         let state = self.context.state.lock();
         state

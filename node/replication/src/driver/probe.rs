@@ -18,8 +18,8 @@ use crate::core::Event;
 use crate::fetch::{FetchError, FetchScope};
 use crate::reachability::UNRESPONSIVE_PEER_WAIT_MAX;
 
-/// How long a peer in the same region may be silent before this node checks its health, prior to forwarding
-/// it a request. If that peer freezes, only the writes forwarded within this time can hang.
+/// Before forwarding a request to a peer in the same region, this node probes the peer if it has been silent
+/// for longer than this. So if a peer freezes, only the writes forwarded within this time can hang.
 const SAME_REGION_SILENCE_BEFORE_PROBE_MAX: Duration = Duration::from_millis(20);
 
 /// The initial backoff between health checks of a peer. It is short because a starting peer connects just

@@ -18,8 +18,9 @@ impl Replication {
         self.context.handle_event(Event::ServingStatusChanged(is_serving));
     }
 
-    /// Returns the region's current partition owners and this node's leases. Calling it also keeps the leases
-    /// renewed for a few more seconds.
+    /// Returns which node in the region handles each partition's Redis writes, and this node's leases
+    /// (time-limited permissions to serve Redis requests locally). Each call also keeps lease renewal active
+    /// for a few more seconds.
     ///
     /// Do not hold the guard across an await, or while calling any other method of `Replication`. Those
     /// methods may need the write lock to update the view.
@@ -55,8 +56,9 @@ impl Replication {
         self.context.region_ownership.view_change_notifier.notified()
     }
 
-    /// Waits until no replica in this region can serve a read that misses these local `writes`. Returns
-    /// `true` if every write has also reached the memory of at least one other replica.
+    /// Waits until every later read in this region is guaranteed to see `writes`. Each of them is a write
+    /// that this node accepted, given as a partition and a sequence number. Returns `true` if each write is
+    /// also in the memory of at least one other replica.
     pub async fn wait_until_visible_in_region(&self, writes: &[(Partition, u64)]) -> bool {
         let shared = &self.context;
         let written_at = shared.env.clock.monotonic();

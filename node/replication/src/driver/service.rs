@@ -56,7 +56,8 @@ impl Service {
         check_caller(&self.context.membership(), self.context.local_origin.replica, caller, identity)
     }
 
-    /// Authorizes the caller, validates the partition number, and starts an outgoing transfer.
+    /// Starts sending a partition's records to the calling peer. Fails if the caller is not authorized, or
+    /// the partition number is out of range.
     fn begin_outgoing_transfer(
         &self,
         caller: Option<&pb::Caller>,

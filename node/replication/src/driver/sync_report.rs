@@ -12,8 +12,8 @@ use super::ReplicationContext;
 use crate::fetch::PARTIAL_RECORDS_PER_FETCH_MAX;
 use crate::replica::Replica;
 
-/// The maximum number of incomplete records per partition that a new replica repairs in one attempt to finish
-/// syncing. The rest wait for the next attempt.
+/// The maximum number of records with missing writes that a new replica repairs, per partition, in one
+/// attempt to finish syncing. The rest wait for the next attempt.
 const PARTIAL_RECORDS_PER_ATTEMPT_MAX: usize = 1_024;
 
 impl ReplicationContext {
@@ -66,12 +66,13 @@ impl ReplicationContext {
     }
 }
 
-/// Repairs the partial records of `partition`, which are those of which this node has only some writes.
-/// `fetch_batch` fetches the full state of a batch of keys. It returns the keys that are still partial, and
-/// the replicas that responded.
+/// Repairs the records of `partition` for which this node is missing some writes.
 ///
-/// A record may stay partial if a majority of the replicas has responded without it. Such a record was never
-/// acknowledged to a client, so it is no reason to fail.
+/// `fetch_batch` fetches the full records for a batch of keys. It returns the keys that are still incomplete,
+/// and the replicas that responded.
+///
+/// A record may stay incomplete if a majority of the replicas responded, because its missing writes were then
+/// never acknowledged to a client.
 ///
 /// # Errors
 /// Returns the reason why this node (`me`) cannot serve the partition yet.
@@ -98,8 +99,8 @@ pub async fn repair_partial_records_in_partition<Completed: Future<Output = (Vec
     Err(format!("{partition:?} has too many incomplete records"))
 }
 
-/// Returns whether the records in `keys` are all complete now, and the partition has fewer than
-/// `PARTIAL_RECORDS_PER_ATTEMPT_MAX` incomplete records left.
+/// Returns whether this node now has a full copy of every record in `keys`. Also returns `false` if the
+/// partition still has at least `PARTIAL_RECORDS_PER_ATTEMPT_MAX` partly replicated records.
 fn are_partial_records_repaired(replica: &dyn Replica, partition: Partition, keys: &[Key]) -> bool {
     let remaining = replica.partials(partition, PARTIAL_RECORDS_PER_ATTEMPT_MAX);
     !remaining.iter().any(|key| keys.contains(key)) && remaining.len() < PARTIAL_RECORDS_PER_ATTEMPT_MAX

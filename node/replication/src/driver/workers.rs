@@ -17,8 +17,8 @@ use crate::fetch::{
 use crate::idle_expiry::expire_idle_sessions;
 use crate::record_comparison::compare_records_with_nearest_replica;
 
-/// How often this node retries fetching the full state of records that are still incomplete. The interval
-/// restarts whenever another record becomes incomplete.
+/// How often this node retries fetching the records that it has received only in part. The timer restarts
+/// whenever another such record appears.
 const PARTIAL_RECORD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long to collect writes into one batch before sending them to peers, if no request is waiting for them
@@ -124,7 +124,8 @@ impl ReplicationContext {
         }
     }
 
-    /// Expires the idle sessions that this node is responsible for, until shutdown.
+    /// Expires idle sessions until shutdown. In each partition, only the replica with the lowest ID does
+    /// this.
     pub(super) async fn run_idle_session_expiry_loop(self: Arc<Self>) {
         let mut idle_keys = self.local_replica.idle_keys();
         loop {
@@ -143,8 +144,8 @@ impl ReplicationContext {
         }
     }
 
-    /// Checks whether another replica has all records of the `partitions` that this node is about to delete,
-    /// and passes the result to the core.
+    /// Checks whether another replica has all records of the `partitions` that this node is about to delete.
+    /// Reports the result to the replication state machine as an `Event::RecordsCompared`.
     pub(super) async fn compare_records_before_deletion(self: Arc<Self>, partitions: Vec<Partition>) {
         let fetch_states = |replica, keys: Vec<Key>| {
             let shared = &self;
@@ -166,8 +167,8 @@ impl ReplicationContext {
             .collect()
     }
 
-    /// Fetches the full state of the `missing` records from the connected replicas, nearest first, until all
-    /// are complete. Returns the keys that are still missing, and the replicas that responded.
+    /// Repairs records that this node has lost or only partly received, by fetching them from the connected
+    /// replicas, nearest first. Returns the keys that could not be repaired, and the replicas that responded.
     pub(super) async fn fetch_missing_records(
         &self,
         partition: Partition,

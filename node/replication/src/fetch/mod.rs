@@ -55,11 +55,11 @@ pub struct PeerRecord {
     /// The replica's version vector of the partition, taken before the read. `state` includes every write to
     /// the record that this vector covers.
     pub vector: VersionVector,
-    /// An upper bound on the writes that `state` may include, as the highest sequence number per writing
-    /// node.
+    /// The highest sequence number that the replica has seen from each writing node. `state` contains no
+    /// writes beyond this version vector.
     pub seen: VersionVector,
-    /// Whether the record may exist although `state` is `None`. The replica may have only part of it, may
-    /// have missed it, or may have omitted it to limit the response size.
+    /// Whether the record may exist even though the replica did not return it. This happens if the replica
+    /// has only some of its writes, may have missed it, or left it out to limit the response size.
     pub held_in_part: bool,
 }
 

@@ -7,14 +7,15 @@ use sojourn_model::session::{Key, Partition, ReplicaId, VersionVector};
 use super::PeerRecord;
 use crate::replica::Replica;
 
-/// The maximum number of incomplete records whose full state is fetched in one request.
+/// The maximum number of records with missing writes whose full state is fetched in one request.
 pub const PARTIAL_RECORDS_PER_FETCH_MAX: usize = 64;
 
-/// Repairs the records in `missing`, which this node has lost or stores only partially. Fetches and merges
-/// their full state from each replica in turn, until none is missing. Returns the keys that are still
-/// missing, and the replicas that responded.
+/// Repairs the records in `missing`, which this node has lost or which lack some of their writes. Fetches
+/// them from one replica after another and merges the copies, until all are repaired. Returns the keys that
+/// still need repair, and the replicas that responded.
 ///
-/// A lost record is given up if no replica returns it and some replica has provably deleted it.
+/// The repair of a lost record is abandoned if no replica returns the record and one of them has provably
+/// deleted it.
 pub async fn repair_partial_records<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     engine: &dyn Replica,
     partition: Partition,

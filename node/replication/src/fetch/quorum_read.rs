@@ -18,15 +18,16 @@ use crate::quorum::{QuorumRequirements, QuorumTally};
 pub struct ReadShortfall {
     /// The number of replicas that responded in each region, including this node.
     pub reached: BTreeMap<String, usize>,
-    /// The number of further responses that each region needed. Regions with enough responses are omitted.
+    /// How many more replica responses each region needed to reach its quorum. Regions that reached it are
+    /// omitted.
     pub missing: BTreeMap<String, usize>,
 }
 
-/// Queries other replicas until enough have responded for the consistency `level`, counting `me` as one of
-/// them.
+/// Reads records from other replicas until enough have responded for the consistency `level`. This node
+/// (`me`) counts as one response.
 ///
-/// `fetch_from` returns a replica's newest known layout version and its records, or `None` if the replica
-/// does not respond.
+/// `fetch_from` queries one replica, and returns `None` if it does not respond. A response contains the
+/// version of the newest partition assignment that the replica knows, and the replica's records.
 ///
 /// # Errors
 /// Too few replicas responded within `timeout`.

@@ -121,15 +121,16 @@ impl LookupService {
         Arc::new(Self { local_replica, peer_client, membership, env, state: Mutex::new(state) })
     }
 
-    /// Double-checks a session that this node would reject as unknown or expired, by querying all other
-    /// replicas and merging their records.
+    /// Queries all other replicas for a session that this node would reject as unknown or expired, and merges
+    /// their records into the local one.
     ///
-    /// `check_denial` returns `Some` while newer data could still overturn the rejection. Once it returns
-    /// `None`, this method returns `Ok`, and the caller must evaluate the request again.
+    /// `check_denial` must return `Some` while the session is still rejected but newer data could make it
+    /// valid. As soon as it returns `None`, this method returns `Ok`. The caller must then evaluate the
+    /// request again.
     ///
     /// # Errors
-    /// Returns why the session was not found, if it is still rejected after all replicas have responded or
-    /// `timeout` has elapsed. Also fails if the lookup limits are exceeded.
+    /// Fails if the session is still rejected after all replicas have responded, or after `timeout`. Also
+    /// fails if too many lookups are in flight, or if their rate limit is exceeded.
     pub async fn recheck_rejected_session_on_replicas<
         Judged: Future<Output = Option<PossiblyStaleDenial>>,
     >(
@@ -161,9 +162,9 @@ impl LookupService {
         outcome
     }
 
-    /// Queries all other replicas for a record that this node stores only partially, and merges their
-    /// responses. Returns as soon as the record is complete, all replicas have responded, or `timeout` has
-    /// elapsed.
+    /// Completes a record for which this node has received some changes, but not the full state. Queries all
+    /// other replicas and merges their responses. Returns as soon as the record is complete, all replicas
+    /// have responded, or `timeout` has elapsed.
     pub async fn repair_partial_record<Judged: Future<Output = bool>>(
         self: &Arc<Self>,
         id: LookupKey,
@@ -185,8 +186,9 @@ impl LookupService {
         self.state.lock().find_running_lookup_or_admit_new(id, self.env.clock.monotonic()).err()
     }
 
-    /// Joins the in-flight lookup for a session ID, or starts a new one. Fails if a recent lookup found
-    /// nothing, or if the lookup limits are exceeded. These checks keep forged IDs cheap.
+    /// Starts asking other replicas for a session, or joins a lookup that is already doing so. Fails if a
+    /// recent lookup found nothing, or if too many lookups are running or started recently. These checks
+    /// limit the load that forged session IDs can cause.
     fn join_or_start_lookup_within_limits(
         self: &Arc<Self>,
         id: LookupKey,
@@ -195,10 +197,12 @@ impl LookupService {
         Ok(existing.unwrap_or_else(|| self.join_or_start_lookup(id, true)))
     }
 
-    /// Joins the in-flight lookup for a session ID, or starts a new one without checking the limits.
+    /// Joins the in-flight search of other replicas for a session ID, or starts a new one even if the rate
+    /// limit is exceeded.
     ///
-    /// If `is_rate_limited` is `true`, a new lookup counts against the rate limit. Lookups that repair
-    /// incomplete records pass `false`, because the number of stored records already bounds them.
+    /// If `is_rate_limited` is `true`, a new search still counts toward the rate limit for later searches.
+    /// Searches that repair incomplete records pass `false`, because the number of stored records already
+    /// bounds them.
     fn join_or_start_lookup(
         self: &Arc<Self>,
         lookup_key: LookupKey,
@@ -258,10 +262,11 @@ impl LookupService {
         )
     }
 
-    /// Removes from the unchecked regions in `miss` those that cannot have kept the idle session alive.
+    /// Narrows down the regions that must be queried before a session is reported as expired.
     ///
-    /// A session cannot be extended after its idle timeout has expired. A region therefore need not be
-    /// queried if this node has all of its writes up to that expiry, allowing for clock skew.
+    /// Another region may have extended the session, but only before its idle timeout ran out. A region is
+    /// therefore removed from `miss` if this node already has that region's writes up to that time, allowing
+    /// for clock skew.
     fn exclude_up_to_date_regions(
         &self,
         miss: LookupMiss,
@@ -378,12 +383,13 @@ impl LookupService {
 }
 
 impl InFlightSessionLookup {
-    /// Waits until records from other replicas settle whether the session is valid, which `check_denial`
-    /// signals by returning `None`. The check runs again after each merged record, and its latest `Some`
-    /// result is stored in `last_denial`.
+    /// Waits until records from other replicas show whether the session is valid.
+    ///
+    /// Calls `check_denial` after each record is merged. `None` ends the wait. `Some` means that the session
+    /// still looks unknown or expired, and is stored in `last_denial`.
     ///
     /// # Errors
-    /// Returns why the session was not found, if `check_denial` still returns `Some` after all replicas have
+    /// Returns why the session was not found, if it still looks unknown or expired after all replicas have
     /// responded or `timeout` has elapsed.
     async fn wait_until_resolved<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
         &self,
@@ -419,8 +425,8 @@ impl InFlightSessionLookup {
 }
 
 impl LookupServiceState {
-    /// Returns the in-flight lookup for a session ID, or `None` if a new one may start. Fails if a recent
-    /// lookup found nothing, or if the lookup limits are exceeded.
+    /// Returns the query that is already asking other replicas for this session ID, or `None` if the caller
+    /// may start one. Fails if a recent query found nothing, or if the concurrency or rate limit is reached.
     fn find_running_lookup_or_admit_new(
         &mut self,
         id: &LookupKey,

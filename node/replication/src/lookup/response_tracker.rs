@@ -12,15 +12,15 @@ use sojourn_model::session::{Partition, ReplicaId};
 pub enum LookupMiss {
     /// Every region was checked, so the session does not exist.
     Everywhere,
-    /// These regions did not respond, and may have the session.
+    /// The named regions could not be checked, so they may have the session.
     Unasked(Vec<String>),
     /// Too many lookups were running or had started recently, so no replica was queried.
     TooMany,
 }
 
 impl LookupMiss {
-    /// Marks the regions for which `has_nothing` returns `true` as checked, because they are known not to
-    /// have the session. Returns `Everywhere` if no unchecked region remains.
+    /// Narrows the list of regions that may have the session, by removing those for which `has_nothing`
+    /// returns `true`. If no region remains, the result says that the session does not exist (`Everywhere`).
     #[must_use]
     pub fn exclude_regions(self, has_nothing: impl Fn(&str) -> bool) -> Self {
         let Self::Unasked(mut regions) = self else { return self };
@@ -85,7 +85,7 @@ impl ReplicaResponseTracker {
         replicas.filter(|(_, state)| **state == QueryState::Pending).map(|(replica, _)| *replica)
     }
 
-    /// Records that a replica has responded, or has failed if `has_responded` is `false`.
+    /// Records the outcome of the query to `replica`. `has_responded` is `false` if the query failed.
     pub fn record_response(&mut self, replica: ReplicaId, has_responded: bool) {
         let outcome = if has_responded { QueryState::Responded } else { QueryState::Failed };
         let state = self.query_states_by_region.values_mut().find_map(|region| region.get_mut(&replica));

@@ -8,24 +8,24 @@ use sojourn_model::session::{SecretHash, SessionIdStatus, SessionView};
 /// newer data that shows it to be valid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PossiblyStaleDenial {
-    /// The time at which the session's idle timeout expired, in milliseconds since the Unix epoch. Activity
-    /// on another replica may have extended it. `None` if the session or the presented ID is unknown on this
-    /// replica.
+    /// When the session expired from inactivity according to this replica, in milliseconds since the Unix
+    /// epoch. Another replica may have seen a later use. `None` if this replica does not know the session or
+    /// the ID that the client sent.
     pub idle_from_ms: Option<u64>,
 }
 
-/// Returns `Some` if rejecting the session may be wrong, because another replica may have newer data. That is
-/// the case if:
+/// Checks whether this replica might wrongly reject a session because another replica has newer data. Returns
+/// `Some` in these cases:
 ///
-/// - this replica has no record;
-/// - the presented ID may come from an ID rotation that has not arrived yet; or
-/// - the session has exceeded its idle timeout here, but may have been used elsewhere.
+/// - This replica has no record of the session.
+/// - The client's session ID may come from an ID rotation that has not arrived yet.
+/// - The session has exceeded its idle timeout here, but may have been used elsewhere.
 ///
-/// A rejection is final if the session has reached its maximum lifetime, was revoked, was expired by
-/// agreement of all replicas, or if the ID was replaced. An incomplete record also yields `None`, because the
-/// caller fetches the rest of it instead of rejecting the session.
+/// Returns `None` if the rejection is final: the session was revoked, it reached its maximum lifetime, all
+/// replicas agreed that it expired, or its ID was replaced. Also returns `None` if the record lacks some
+/// writes, because the caller then fetches them instead of rejecting the session.
 ///
-/// `policy_deadline_ms` maps the time of the session's last use to the expiry time under the namespace's
+/// `policy_deadline_ms` maps the time of the session's last use to its expiry time under the namespace's
 /// current policy. All times are in milliseconds since the Unix epoch.
 pub fn detect_possibly_stale_denial(
     record: Option<&SessionView<'_>>,

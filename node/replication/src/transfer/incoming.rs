@@ -13,9 +13,9 @@ use crate::fetch::FetchError;
 use crate::replica::Replica;
 use crate::vectors;
 
-/// The maximum number of transferred writes that the receiver of a partition confirms to each node that wrote
-/// them. Only the newest writes are confirmed, because client requests are unlikely to be waiting for older
-/// ones.
+/// After receiving a copy of a partition, a node confirms the copied writes to the nodes that made them. This
+/// is the maximum number of confirmations per writer. Only the newest writes are confirmed, because clients
+/// are unlikely to be waiting for older ones.
 const CONFIRMATIONS_PER_ORIGIN_MAX: u64 = 1_024;
 
 /// The receiving side of a partition transfer.
@@ -76,8 +76,8 @@ impl<'a> IncomingTransfer<'a> {
         }))
     }
 
-    /// Returns a request with the next part of this replica's record summary, if the sender has asked for
-    /// more in `chunk`.
+    /// Builds a request with more of this replica's set reconciliation sketch, which the sender uses to find
+    /// the records that differ. Returns `None` if `chunk` does not ask for more.
     pub fn build_requested_sketch_part(&mut self, chunk: &pb::TransferChunk) -> Option<pb::ReconcileRequest> {
         self.build_next_sketch_part(usize::try_from(chunk.symbols_wanted).ok().filter(|wanted| *wanted > 0)?)
     }
@@ -89,9 +89,11 @@ impl<'a> IncomingTransfer<'a> {
         Some(pb::ReconcileRequest { symbols, ..pb::ReconcileRequest::default() })
     }
 
-    /// Merges one chunk of records. After the last chunk, persists the partition and returns the IDs of the
-    /// newest writes that the transfer added. The caller must confirm those writes, because they will not
-    /// arrive as log entries and their writers may be waiting.
+    /// Merges one chunk of a peer's records into the local partition.
+    ///
+    /// After the last chunk, persists the partition and returns the IDs of the newest writes received. The
+    /// caller must acknowledge those writes to the nodes that made them, which may be waiting. No log entry
+    /// will arrive to trigger that acknowledgment.
     ///
     /// # Errors
     /// Fails if the chunk is malformed, or if the engine cannot merge or persist it.

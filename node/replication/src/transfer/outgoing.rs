@@ -15,13 +15,15 @@ use crate::vectors;
 /// Number of records read from the engine per scan while sending a partition.
 const RECORDS_PER_SCAN: usize = 64;
 
-/// The number of engine scans after which the sender emits an empty chunk while it is still summarizing its
-/// records. The chunk keeps the receiver from timing out.
+/// How many pages of records the sender scans between keepalives, while it works out which records the
+/// receiver needs. A keepalive is an empty chunk that keeps the receiver from timing out.
 const SCANS_BETWEEN_KEEPALIVES: usize = 64;
 
-/// The factor by which the sender's requests for the receiver's record summary (sketch) grow. While the
-/// sender cannot tell which records differ, it asks for this many times the amount that it already has.
-/// Saving round trips matters more than saving a few bytes.
+/// How fast the sender's requests for reconciliation data grow during a transfer.
+///
+/// The sender uses a compact summary (sketch) of the receiver's records to find the records that differ. If
+/// it has too little of the sketch, it asks for this multiple of what it has so far. Saving round trips
+/// matters more than saving a few bytes.
 const SKETCH_REQUEST_GROWTH_FACTOR: usize = 3;
 
 /// The sending side of a partition transfer. It produces the records in chunks of limited size.
@@ -36,15 +38,15 @@ pub struct OutgoingTransfer {
     buffered_records: VecDeque<(Key, Bytes)>,
     /// The last key that the current scan of the partition has read, or `None` before its first page.
     scan_cursor: Option<Key>,
-    /// The keys of the records that were incomplete on this node at any time during the transfer. The
-    /// transfer may have skipped these records. The last chunk therefore lists their keys, so that the
-    /// receiver fetches them from another replica.
+    /// The keys of the records for which this node was missing some writes during the transfer. The transfer
+    /// may have skipped these records, so its last chunk lists their keys. The receiver then fetches them
+    /// from another replica.
     partial_record_keys: BTreeSet<Key>,
 }
 
 enum TransferPhase {
-    /// The sender is scanning its records and XORing them into the receiver's summary (sketch), so that equal
-    /// records cancel out.
+    /// The sender is finding out which records differ from the receiver's. It subtracts its own records from
+    /// the receiver's invertible Bloom lookup table, so that only the differences remain.
     BuildingSketch {
         sketch: SetReconciliationSketch,
         received_symbol_count: usize,
@@ -86,12 +88,14 @@ impl OutgoingTransfer {
         }
     }
 
-    /// Processes a request that carries part of the receiver's record summary (sketch symbols). Pass the
-    /// first request before producing any chunk, and later requests only when
+    /// Processes part of the receiver's summary of the records that it already has. This node uses the
+    /// summary to send only the records that differ.
+    ///
+    /// Pass the first request before producing any chunk. Pass later requests only when
     /// [`Self::is_awaiting_sketch_symbols`] returns `true`.
     ///
     /// # Errors
-    /// Fails if the symbols are malformed or were not requested.
+    /// Fails if the summary data is malformed or was not requested.
     pub fn handle_reconcile_request(&mut self, request: &pb::ReconcileRequest) -> Result<(), TransferError> {
         let is_first = matches!(self.phase, TransferPhase::SendingAllRecords) && self.scan_cursor.is_none();
         // If the receiver lacks more than half of the records, send them all. Finding the equal ones is not
@@ -235,9 +239,12 @@ impl OutgoingTransfer {
     }
 }
 
-/// Tries to find the differing records from the first `received_symbol_count` cells of `sketch`, and returns the
-/// transfer's next phase. Those cells must already combine the records of both replicas. Falls back to
-/// sending all records if even the whole sketch is not enough.
+/// Decodes `sketch` to find the records that differ between two replicas, and returns the transfer's next
+/// phase. If decoding fails, the transfer waits for more sketch symbols, or sends all records if there are no
+/// more.
+///
+/// Only the first `received_symbol_count` symbols are used. The peer's symbols must already be combined into
+/// them.
 fn decode_sketch_and_pick_next_phase(
     sketch: SetReconciliationSketch,
     received_symbol_count: usize,

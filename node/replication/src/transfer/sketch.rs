@@ -16,8 +16,9 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 pub(super) const ENCODED_SKETCH_SYMBOL_BYTES: usize = 32;
 
-/// The number of symbols (cells of the invertible Bloom lookup table) that the receiver of a transfer sends
-/// in its first request. That is usually enough to find one changed record.
+/// The minimum number of symbols (cells) in a sketch, the invertible Bloom lookup table that finds the
+/// records in which two replicas differ. The first request sends this many, which is usually enough to find
+/// one such record.
 pub(super) const SYMBOLS_PER_SKETCH_MIN: usize = 8;
 
 /// The maximum number of cells (symbols) in the summary of a partition's records. They take 2 MiB, and can
@@ -30,8 +31,8 @@ const SYMBOLS_PER_SKETCH_MAX: usize = 1 << 16;
 struct SketchSymbol {
     xor_of_keys: u128,
     xor_of_record_hashes: u64,
-    /// The XOR of the checksums of all records in this symbol. It equals the hash of the other two fields
-    /// only if the symbol contains exactly one record.
+    /// The XOR of the checksums of all records in this cell of the invertible Bloom lookup table. The cell
+    /// contains exactly one record if this value equals the hash of the other two fields.
     xor_of_checksums: u64,
 }
 
@@ -55,8 +56,8 @@ impl SketchSymbol {
         self.xor_of_checksums ^= other.xor_of_checksums;
     }
 
-    /// Returns the positions in the sketch that a record is XORed into, in ascending order. Position `i` is
-    /// chosen with probability `1 / (1 + i / 2)`. `self` must be the symbol of a single record.
+    /// Returns the indexes of the Bloom table cells that a record is XORed into, in ascending order. Index
+    /// `i` is chosen with probability `1 / (1 + i / 2)`. `self` must contain exactly one record.
     fn sketch_positions_of_item(self) -> impl Iterator<Item = usize> {
         // Seed the sequence from the item, so that both replicas map the item to the same symbols.
         let mut random = self.xor_of_checksums;
@@ -79,9 +80,8 @@ pub(super) struct SetReconciliationSketch {
 }
 
 impl SetReconciliationSketch {
-    /// Creates an empty sketch, sized for a receiving replica that has `record_count` records. If more
-    /// records differ than this size can identify, sending all records costs about as much as a larger sketch
-    /// would.
+    /// Creates an empty sketch with one cell for each of the receiving replica's `record_count` records,
+    /// within fixed limits. A larger sketch would cost about as much as sending all records.
     pub(super) fn new(seed: u64, record_count: u64) -> Self {
         let len = usize::try_from(record_count)
             .unwrap_or(usize::MAX)
@@ -104,7 +104,8 @@ impl SetReconciliationSketch {
             .for_each(|index| self.symbols[index].xor(item));
     }
 
-    /// Encodes up to `count` of the sketch's cells for sending, starting at index `first`.
+    /// Encodes up to `count` symbols (cells of the invertible Bloom lookup table) for sending to a peer,
+    /// starting at index `first`.
     pub(super) fn encode_symbols(&self, first: usize, count: usize) -> Bytes {
         let mut out = Vec::new();
         for symbol in self.symbols.iter().skip(first).take(count) {
@@ -115,9 +116,11 @@ impl SetReconciliationSketch {
         out.into()
     }
 
-    /// XORs the `encoded` cells of another replica's sketch into this sketch, starting at index `first`, so
-    /// that equal records cancel out. Returns the number of cells. Returns `None` if the input is empty, ends
-    /// in an incomplete cell, or extends past the end of this sketch.
+    /// Subtracts (XORs) part of another replica's invertible Bloom lookup table from this one, so that equal
+    /// records cancel out. `encoded` contains the other table's symbols (cells), starting at index `first`.
+    ///
+    /// Returns the number of symbols, or `None` if `encoded` is empty, is truncated, or extends past the end
+    /// of this table.
     pub(super) fn subtract_encoded_symbols(&mut self, first: usize, mut encoded: &[u8]) -> Option<usize> {
         let count = encoded.len() / ENCODED_SKETCH_SYMBOL_BYTES;
         if count == 0 || !encoded.len().is_multiple_of(ENCODED_SKETCH_SYMBOL_BYTES) {

@@ -62,9 +62,10 @@ impl ReplicationContext {
         }
     }
 
-    /// Returns the stream of chunks for an outgoing transfer. Chunks are produced only as fast as the
-    /// receiver reads them. `requests` carries further parts of the receiver's record summary, if only the
-    /// differing records are being transferred.
+    /// Streams a partition's records to another node in chunks, only as fast as that node reads them.
+    ///
+    /// If only the records that differ are sent, `requests` delivers the set reconciliation data that
+    /// identifies them.
     pub(crate) fn outgoing_chunks(
         &self,
         outgoing: OutgoingTransfer,

@@ -62,8 +62,8 @@ impl Caller {
         )
     }
 
-    /// Counts `requests` commands that a Redis Lua script has already run against the client's rate limit.
-    /// Never fails, because rejecting a command would abort the script halfway.
+    /// Deducts `requests` from the client's rate limit allowance, for commands that a Redis Lua script has
+    /// already run. Never fails, because rejecting a command would abort the script halfway.
     pub fn charge_rate_limit(&self, requests: u64) {
         let limit = self.client_and_grants().and_then(|(client, grants)| grants.calls_per_second_max(client));
         if let (Some(usage), Some(per_second)) = (&self.usage, limit) {

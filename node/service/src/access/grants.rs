@@ -12,7 +12,8 @@ use super::methods::Role;
 /// The name that matches every client or every namespace.
 const WILDCARD: &str = "*";
 
-/// The maximum total number of grants, limits and quotas in the file.
+/// The maximum number of entries in the access control (grants) file. Its `grant`, `limit` and `quota`
+/// entries all count.
 const GRANTS_FILE_ENTRIES_MAX: usize = 10_000;
 
 /// An error in loading a grants file. No part of an invalid file takes effect.

@@ -64,8 +64,9 @@ impl FailedLogins {
 }
 
 impl AccessControl {
-    /// Runs `check`, which verifies a password and returns `None` if it is wrong. A wrong password is counted
-    /// and audited. If `source` has had too many recent failures, the check is delayed.
+    /// Runs the password check `check`, which must return `None` for a wrong password. Each failure is
+    /// counted and audited. To slow down password guessing, the check is delayed if the same client
+    /// (`source`) has had too many recent failures.
     pub async fn run_password_check<T>(
         &self,
         source: LoginSource,

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A set of permissions that a grant gives to a client.
+/// A set of permissions that can be granted to a client, for role-based access control.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {

@@ -159,7 +159,7 @@ impl AccessControl {
         }
     }
 
-    /// Returns the `Caller` for the client with this name.
+    /// Creates the handle through which the requests of the client `name` are authorized and rate limited.
     pub fn caller_for_client(self: &Arc<Self>, name: &str) -> Caller {
         let client: Arc<str> = name.into();
         let usage = self.grants.read().is_some().then(|| self.client_usage(&client));

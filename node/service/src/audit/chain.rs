@@ -25,8 +25,8 @@ const FORMAT_VERSION: u32 = 2;
 pub struct Entry {
     /// When the request completed, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// The name in the client's certificate, or the Redis user name. It is empty for another node or this
-    /// process.
+    /// Who sent the request: the name in the client's certificate, or the Redis user name. Empty if the
+    /// request came from another node or from this process itself.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub client: String,
     /// The name of the gRPC method, Redis command or other audited action.

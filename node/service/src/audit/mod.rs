@@ -80,11 +80,10 @@ impl AuditLog {
         }))
     }
 
-    /// Rejects a request that needs an audit entry if the audit log is failing and is configured to block
-    /// requests.
+    /// Checks that a request that must be audited may proceed.
     ///
     /// # Errors
-    /// Fails if the log cannot be written and `audit.on_failure` is `refuse`.
+    /// Fails if the audit log cannot be written and `audit.on_failure` is `refuse`.
     pub fn enforce_write_failure_policy(&self) -> Result<(), Failure> {
         if self.write_failure_policy == AuditFailureAction::Refuse
             && self.writer_state.is_failing.load(Ordering::Relaxed)

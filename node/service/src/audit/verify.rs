@@ -13,14 +13,14 @@ use sojourn_config::AUDIT_FILE_COUNT_UPPER_BOUND;
 pub struct VerifiedLog {
     /// The number of the log's first line. It is greater than 1 if older files have been deleted.
     pub first: u64,
-    /// The number of the log's last line, or 0 if the log is empty.
+    /// The line number of the last entry in the audit log, or 0 if the log is empty.
     pub last: u64,
     /// The number of files that the log spans.
     pub files: u32,
     /// The number of incomplete lines, which a process leaves if it stops during a write.
     pub torn: u64,
-    /// Whether the log's first line could be verified. It cannot be if older files were deleted and the line
-    /// uses the legacy log format (version 1), which omits the previous line's hash.
+    /// Whether the log's first line was verified. This is `false` if older files were deleted and the line
+    /// has format version 1, which omits the previous line's hash.
     pub is_first_line_verified: bool,
 }
 
@@ -72,9 +72,9 @@ pub fn verify(path: &Path, key: [u8; 32]) -> Result<VerifiedLog, VerifyError> {
 struct Verifier {
     chain: HashChain,
     summary: VerifiedLog,
-    /// A verification error that is not reported yet, because the legacy log format (version 1) allows the
-    /// defect, such as an incomplete line. The error is discarded if an authenticated line shows that the log
-    /// used that format.
+    /// An error that is held back until the audit log's format version is known. Version 1 allows some
+    /// defects, such as an incomplete line, so the error is dropped if an authenticated line proves that the
+    /// log used version 1.
     deferred_error: Option<VerifyError>,
 }
 

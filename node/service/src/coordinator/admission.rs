@@ -39,9 +39,11 @@ impl Coordinator {
         })
     }
 
-    /// Returns the wall-clock time in milliseconds since the Unix epoch, or an error if this node's clock
-    /// cannot be trusted. A request that has not passed admission control gets `MustWait` instead of the
-    /// error, and admission control then rejects it.
+    /// Returns the wall-clock time in milliseconds since the Unix epoch. Fails if this node's clock cannot be
+    /// trusted.
+    ///
+    /// If the request has not passed admission control yet, the failure is `MustWait`, so that admission
+    /// control runs and rejects the request.
     pub(super) fn trusted_now_ms(&self, progress: &RequestProgress) -> Attempt<u64> {
         self.engine.trusted_wall_ms().or_else(|error| {
             progress.require_admission()?;

@@ -26,13 +26,14 @@ pub enum AttemptError<W = WaitReason> {
 /// What a request must wait for before its next attempt.
 /// [`Coordinator::resume_request`](super::Coordinator::resume_request) does the waiting.
 pub enum WaitReason {
-    /// Waits for admission control, which gives the request an in-flight slot and a deadline. A write that
-    /// will wait after its commit must pass admission control before the commit, so that an overload error
-    /// always means that nothing was changed.
+    /// Waits for admission control, which counts the request against the in-flight limit and sets its
+    /// deadline. Admission never happens after a write has committed, so an overload error always means that
+    /// nothing was changed.
     Admission,
     /// Waits for a session's record to load from disk.
     SessionRecordLoad(Key),
-    /// Waits for a policy or principal record to load from disk or from another replica.
+    /// Waits until a namespace's policy, or a user's logins and logouts, are loaded from disk or from another
+    /// replica.
     GlobalRecordLoad(Key),
     /// Waits until this replica has the writes that a causal token covers.
     CatchUpToCausalToken(SessionTarget, Bytes),
@@ -41,7 +42,8 @@ pub enum WaitReason {
     /// Waits while the other replicas are queried for a session that is unknown or expired on this replica.
     /// The `Bytes` are the request's causal token.
     ReplicaLookup(SessionTarget, Bytes),
-    /// Waits for other replicas to supply a session record that this replica has received only in part.
+    /// Waits to fetch a session's full record from other replicas, because this replica has only some of the
+    /// session's writes.
     PartialRecordFetch(SessionTarget),
     /// The client used a session ID that a rotation has replaced. Waits until this use is recorded in the
     /// session, and then fails the request with the given error.
@@ -52,13 +54,14 @@ pub enum WaitReason {
     /// Waits until a session that is logging in has been added to the list of its principal's (user's)
     /// sessions.
     SessionListAddition(Box<PendingLogin>),
-    /// Waits until a long-lived session has been added again to the list of its principal's (user's)
-    /// sessions. This is needed because a new list is started every 100 days.
+    /// Waits while a long-lived session is added to its user's current session list. Each user gets a new
+    /// list every 100 days, so older sessions must be added again.
     SessionListEntryRenewal(Box<SessionListEntryId>),
     /// Waits for the write that removes a session from its principal's session list.
     SessionListRemoval(Box<SessionListEntryId>),
-    /// Waits for a write that the storage engine could not commit immediately, because the log is full or the
-    /// record must be loaded from disk. A write that the engine rejected is also retried here.
+    /// Waits for a write that the storage engine could not commit immediately, for example because the log is
+    /// full or the record must be loaded from disk. The write is executed again, this time with waiting
+    /// allowed. Rejected writes also take this path, because another replica may have the session.
     SlowPathCommit(Box<PendingCommit>),
     /// Waits for the fsync of the log block with this number.
     LogBlockSync(u64),

@@ -25,8 +25,8 @@ pub struct ResolvedWriteOptions {
     pub(crate) client_options: WriteOptions,
     /// The limits on the session's content, or `None` to use the node's configuration.
     pub session_limits: Option<Arc<SessionLimits>>,
-    /// Whether the response reports which regions have applied the write, which is a revocation. If so, other
-    /// replicas must confirm the write even if its consistency level does not require that.
+    /// Whether the response must report which regions have applied this revocation. If so, other replicas
+    /// must confirm the write even if its consistency level does not require that.
     pub(crate) needs_revocation_receipt: bool,
     /// Whether the session ID was randomly generated for this write. No record can exist for such an ID, so
     /// the engine skips the disk read.
@@ -34,7 +34,9 @@ pub struct ResolvedWriteOptions {
 }
 
 impl ResolvedWriteOptions {
-    /// Converts these options into the engine's options for a write to `target`.
+    /// Builds the storage engine's options for a write to the session `target`. They request confirmations
+    /// from other replicas only if the consistency level needs them, or if the response must report which
+    /// regions have applied a logout.
     pub(super) fn to_execute_options(&self, target: SessionTarget) -> ExecuteOptions {
         let WriteOptions { consistency, durability, idempotency_key, .. } = &self.client_options;
         ExecuteOptions {
@@ -114,8 +116,9 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Returns the result of [`Self::try_commit_command`] if the write has been synced and replicated as its
-    /// options require. Otherwise, returns `MustWait` for the fsync or for the other replicas' confirmations.
+    /// Returns the committed write once it meets the requested durability and consistency level. Until then,
+    /// returns `MustWait`, so that the caller waits for the fsync or for confirmations from other replicas.
+    /// Call this after [`Self::try_commit_command`].
     pub(super) fn require_write_acknowledged<'p>(
         target: SessionTarget,
         resolved_options: &ResolvedWriteOptions,
@@ -136,8 +139,8 @@ impl Coordinator {
         Ok(committed)
     }
 
-    /// Commits a command on the slow path, which waits for log space, disk reads and the fsync. If the
-    /// session is missing, expired or only partly replicated here, queries the other replicas and retries
+    /// Commits a command, waiting as needed for log space, disk reads and the fsync. If this node finds the
+    /// session missing or expired, or lacks some of its writes, it queries the other replicas and retries
     /// once.
     pub(super) async fn commit_on_slow_path(
         &self,

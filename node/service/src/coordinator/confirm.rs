@@ -76,8 +76,10 @@ impl Coordinator {
         is_confirmed.then_some(()).ok_or_else(partial_success)
     }
 
-    /// Counts, per region, the replicas that have the session state in `committed`, and those whose `fetched`
-    /// record lacks it. Returns the two counts in that order. This node counts as having the state.
+    /// Counts the replicas in each region that have the `committed` session state, and those that lack it.
+    /// Returns `(up_to_date, behind)`.
+    ///
+    /// `fetched` contains the peers' copies of the session. This node always counts as up to date.
     fn count_up_to_date_replicas(
         &self,
         fetched: &[PeerRecord],

@@ -16,15 +16,15 @@ pub(super) struct DenialHandler<'a> {
 }
 
 impl DenialHandler<'_> {
-    /// Fails if an earlier attempt of this request has already denied access to the session, and returns that
-    /// attempt's error.
+    /// Returns the saved error if an earlier attempt of this request found that the session may not be used.
     pub(super) fn fail_if_already_denied(self) -> Attempt<()> {
         self.progress.final_denial_error.clone().map_or(Ok(()), |denial| Err(denial.into()))
     }
 
-    /// Converts the reason why a session is invalid into the request's next step. Returns `MustWait` if other
-    /// replicas must be queried or the denial must be recorded first. Otherwise, returns the error for the
-    /// client.
+    /// Decides how a request continues after its session was found invalid.
+    ///
+    /// Returns `MustWait` if the request must first query other replicas, record the use of an old session
+    /// ID, or evict a session. Otherwise, returns the error for the client.
     pub(super) fn handle_denial(self, denial: DenialReason, now_ms: u64) -> AttemptError {
         match denial {
             DenialReason::Expired | DenialReason::UnknownSessionId => self.handle_not_found(),
@@ -64,8 +64,9 @@ impl DenialHandler<'_> {
         }
     }
 
-    /// Handles a session whose record is incomplete on this replica. Returns `MustWait` so that the record is
-    /// fetched from other replicas, or the client's error if that was already tried.
+    /// Handles a session for which this replica has received only some of the writes. The first call returns
+    /// `MustWait`, so that the full record is fetched from other replicas. If that fetch did not help,
+    /// returns the error to send to the client.
     fn handle_partial_record(self) -> AttemptError {
         let fetched = self
             .progress

@@ -8,9 +8,9 @@ use tracing::Instrument;
 use super::{Attempt, AttemptError, Coordinator, Deadline, RequestProgress, WaitReason};
 
 impl Coordinator {
-    /// Runs a request to completion by alternating between waiting and calling `attempt`. Starts by waiting
-    /// for `wait`, and then waits for each `WaitReason` that `attempt` returns. The loop ends because the
-    /// result of each wait is stored in the [`RequestProgress`], so the next attempt gets further.
+    /// Calls `attempt` until the request succeeds or fails. Before each call, waits for what the request
+    /// needs: at first `wait`, and then the `WaitReason` from the previous call. The result of each wait is
+    /// saved in the [`RequestProgress`], so every attempt gets further than the last.
     pub(super) async fn drive_to_completion<T>(
         &self,
         mut wait: WaitReason,

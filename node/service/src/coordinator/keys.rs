@@ -19,13 +19,14 @@ use super::{
     ResolvedWriteOptions, WaitReason, WriteOptions,
 };
 
-/// Whether a Redis key exists, according to its record, its principal and its namespace's policy.
+/// Whether a Redis key exists, and if not, why. It also reflects logouts of the key's user, and the
+/// namespace's timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyStatus {
     /// The key exists and has not expired.
     Live {
-        /// When the key expires under the timeouts in its namespace's policy, in milliseconds since the Unix
-        /// epoch. `None` unless the policy applies its timeouts to existing keys.
+        /// When the key expires under its namespace's current timeouts, in milliseconds since the Unix epoch.
+        /// `None` if the namespace's policy sets no timeouts, or does not apply them retroactively.
         policy_imposed_expiry_ms: Option<u64>,
     },
     /// This replica has no record for the key.
@@ -36,8 +37,8 @@ pub enum KeyStatus {
     Expired,
     /// The key's record is a tombstone.
     Deleted,
-    /// The key no longer gives access to its session, although it has not expired or been deleted. Either its
-    /// user was logged out, or a gRPC client has rotated the session's ID.
+    /// The Redis key is no longer valid, because its user was logged out or a gRPC client rotated the
+    /// session's ID. The key has not expired or been deleted.
     LoggedOut,
 }
 
@@ -92,7 +93,8 @@ impl Coordinator {
         self.check_key_status(key, view, policy, now_ms, &LoadedRecords::default())
     }
 
-    /// Returns a key's status, loading its principal's records if necessary.
+    /// Returns whether a Redis key is live, or else why it is not. If necessary, loads the records of the
+    /// key's principal (user) to check for a logout.
     pub(crate) async fn load_key_status(
         &self,
         key: Key,
@@ -111,8 +113,8 @@ impl Coordinator {
         self.drive_with_default_deadline(attempt).await
     }
 
-    /// Checks the validity of the session that stores a Redis key. Returns the key's status and its
-    /// principal, which is empty if no one is logged in.
+    /// Returns whether a Redis key is live, expired, deleted or logged out, by checking the session record in
+    /// which it is stored. Also returns the name of the logged-in user, or an empty string if there is none.
     #[inline(always)]
     fn check_key_status<'r>(
         &self,
@@ -192,8 +194,9 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Adds a Redis key to the session list of the principal (user) who logs in with `auth`. Also records in
-    /// `auth` which global logouts happened before this login, so that they do not revoke it.
+    /// Registers a login that is stored in a Redis key, by adding the key to the user's list of sessions.
+    /// `auth` identifies the user. It is updated with the user's earlier global logouts, so that they do not
+    /// revoke the new login.
     pub(crate) async fn add_key_to_session_list(
         &self,
         namespace: &str,
@@ -207,7 +210,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Removes a key from the session list of the principal in `auth`.
+    /// Removes the session stored under `key` from the session list of the user who is logged in to it
+    /// (`auth`).
     pub(crate) async fn remove_key_from_session_list(
         &self,
         namespace: &str,
@@ -224,9 +228,9 @@ impl Coordinator {
         }
     }
 
-    /// Keeps a Redis key that has no absolute timeout in the list of its principal's (user's) sessions. A new
-    /// list is started every 100 days, so the key is added again if it was last used before the current list
-    /// was started.
+    /// Adds a Redis key to its user's session list again, if necessary. A new list is started every 100 days,
+    /// so a key without an absolute timeout can outlive its list. The key is added if it was last used before
+    /// the current list was started.
     pub(crate) async fn renew_key_in_session_list(
         &self,
         key: Key,
@@ -242,8 +246,8 @@ impl Coordinator {
             .await
     }
 
-    /// Creates a permanent, empty record in the global partition. The record's existence serves as a
-    /// cluster-wide flag.
+    /// Sets a cluster-wide flag, by creating a permanent, empty record that is replicated to every node. The
+    /// flag is set if the record exists.
     pub(crate) async fn create_cluster_flag_record(
         &self,
         key: Key,

@@ -117,7 +117,8 @@ impl<'r> LiveSessionRecord<'r> {
         Self { selected_attributes, ..self }
     }
 
-    /// Returns when the session ID was last rotated, or 0 if it never was.
+    /// Returns when the session's ID was last replaced (rotated), in milliseconds since the Unix epoch, or 0
+    /// if it never was.
     pub fn rotated_at_ms(&self) -> u64 {
         rotated_at_ms(&self.view)
     }

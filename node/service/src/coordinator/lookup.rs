@@ -53,9 +53,9 @@ impl Coordinator {
         }
     }
 
-    /// Checks whether the session might be invalid here only because this replica is missing writes, and
-    /// returns `Some` if so. Returns `None` if the record or the policy cannot be read, because the request
-    /// reports that error itself.
+    /// Returns `Some` if this replica would reject the session, but might be wrong because it has not
+    /// received all writes yet. If the record or the policy cannot be read, returns `None` and leaves it to
+    /// the request to report that error.
     async fn find_possibly_stale_denial(&self, target: SessionTarget) -> Option<PossiblyStaleDenial> {
         let now_ms = self.engine.trusted_wall_ms().ok()?;
         let Some(record) = self.engine.read(target.key).await.ok()? else {

@@ -111,7 +111,8 @@ pub struct CoordinatorParts {
     pub config: ApiConfig,
     /// The session limits that apply unless a namespace's policy overrides them.
     pub limits: SessionLimits,
-    /// The counters behind the request metrics.
+    /// The node's counts of reads, writes and errors, and its latency histograms, which are exported as
+    /// metrics.
     pub counters: Arc<Counters>,
     /// Reports whether this node is ready to serve requests.
     pub readiness: Arc<Readiness>,
@@ -135,9 +136,11 @@ pub struct Coordinator {
     /// The API settings, such as request timeouts and the in-flight limit.
     pub config: ApiConfig,
     session_limits: SessionLimits,
-    /// The limits for decoding records.
+    /// The maximum size and item count of a record that this node will decode. They bound the memory that
+    /// decoding uses.
     pub decode_limits: DecodeLimits,
-    /// The counters behind the request metrics.
+    /// The node's counts of reads, writes and errors, and its latency histograms, which are exported as
+    /// metrics.
     pub counters: Arc<Counters>,
     /// Reports whether this node is ready to serve requests.
     pub readiness: Arc<Readiness>,
@@ -152,18 +155,18 @@ pub struct Coordinator {
 /// The session that a request addresses, and the ID that the client presented for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionTarget {
-    /// The session key.
+    /// The key under which the session is stored, which is a hash of its namespace and ID.
     pub key: Key,
     /// The partition that contains the session.
     pub partition: Partition,
-    /// Identifies which of the session's IDs the client presented. Each ID rotation issues an ID with a new
-    /// secret suffix, and this is the hash of that suffix. `SecretHash::ORIGINAL_ID` stands for the ID that
-    /// the session was created with.
+    /// The hash of the secret suffix of the session ID that the client presented. It tells the session's old
+    /// and new IDs apart, because each ID rotation generates a new suffix. `SecretHash::ORIGINAL_ID` stands
+    /// for the ID that the session was created with.
     pub shown: SecretHash,
 }
 
 impl Coordinator {
-    /// Creates a coordinator from its dependencies.
+    /// Creates the request coordinator. It reads the cluster's partition count from the current membership.
     #[must_use]
     pub fn new(parts: CoordinatorParts) -> Self {
         let partition_count = parts.membership.borrow().layout.partition_count;

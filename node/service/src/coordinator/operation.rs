@@ -42,7 +42,7 @@ pub enum OperationOutcome<R = ReadResult> {
     Touched(WriteResult),
     /// The result of rotating a session's ID.
     Rotated(WriteResult),
-    /// The result of revoking a session.
+    /// The session was revoked. The result says when, and which regions have applied the revocation so far.
     Revoked(RevokeResult),
     /// The report of which regions have applied an earlier revocation.
     Receipt(RevocationReceipt),
@@ -63,11 +63,12 @@ impl Coordinator {
     /// Tries to complete a request without waiting. If that is not possible, changes nothing and returns what
     /// the request must wait for.
     ///
-    /// For a read, `encode_read` receives the record and the causal token, so that a front end can encode
-    /// them without a copy.
+    /// For a read, `encode_read` receives the record and the causal token, so that the caller can encode them
+    /// into its response without a copy.
     ///
     /// # Errors
-    /// The request failed, or [`Self::resume_request`] must continue it.
+    /// Returns an error if the request failed or must wait. To continue a request that must wait, call
+    /// [`Self::resume_request`].
     pub fn attempt_request<R>(
         &self,
         context: RequestContext<'_>,
@@ -89,9 +90,9 @@ impl Coordinator {
         self.advance_request(context, &mut None, &mut RequestProgress::default(), encode_read)
     }
 
-    /// Completes a request for which `attempt_request` returned `MustWait(wait)`. For a request that has not
-    /// been attempted yet, pass [`WaitReason::Admission`]. Must be called inside
-    /// [`Self::run_with_in_flight_slot`].
+    /// Waits for whatever blocked a request in `attempt_request`, and then runs the request to completion. If
+    /// the request has not been attempted yet, pass [`WaitReason::Admission`] as `wait`. Call this only
+    /// inside [`Self::run_with_in_flight_slot`].
     ///
     /// # Errors
     /// No valid session has the ID, the request is invalid, or the requested consistency or durability cannot

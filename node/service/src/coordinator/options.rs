@@ -11,7 +11,7 @@ use super::Coordinator;
 /// The options of a read request.
 #[derive(Clone, Default)]
 pub struct ReadOptions {
-    /// The consistency level, or `None` for the policy's default.
+    /// The consistency level, or `None` for the namespace's default.
     pub consistency: Option<Consistency>,
     /// A causal token from an earlier response. The read must see the writes that the token covers. Empty if
     /// there is no such requirement.
@@ -19,13 +19,13 @@ pub struct ReadOptions {
     /// The maximum acceptable replication lag of revocations from any region to this node, in milliseconds.
     /// The read fails if the lag is greater.
     pub revocations_staleness_ms_max: Option<u64>,
-    /// Whether the response reports the replication lag of revocations from each region to this node.
+    /// Whether the response should report how far this node is behind on each region's revocations (logouts).
     pub report_revocations_staleness: bool,
     /// The names of the attributes to return. If empty, the whole content is returned.
     pub attributes: Vec<String>,
     /// The minimum assurance level (authentication strength) of the session's login, or 0 for no requirement.
     pub login_level_min: u32,
-    /// The maximum age of the session's login, in milliseconds.
+    /// The maximum time since the user logged in, in milliseconds. The read fails if the login is older.
     pub login_age_ms_max: Option<u64>,
     /// Whether to extend the session's idle deadline before the read.
     pub touch_session: bool,
@@ -34,7 +34,7 @@ pub struct ReadOptions {
 /// The options of a write request.
 #[derive(Clone, Default)]
 pub struct WriteOptions {
-    /// The consistency level to reach before responding, or `None` for the policy's default.
+    /// The consistency level to reach before responding, or `None` for the namespace's default.
     pub consistency: Option<Consistency>,
     /// Whether to sync the write to the local disk before responding, or `None` for the policy's default.
     pub durability: Option<Durability>,

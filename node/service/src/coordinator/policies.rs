@@ -13,8 +13,8 @@ use super::{
     check_namespace,
 };
 
-/// The maximum number of records that are scanned to build one page of policies. Principal records are stored
-/// in the same partition, so they count toward this limit.
+/// The maximum number of records that are scanned to build one page of namespace policies. Policies are
+/// stored among the records of principals (users), so those records count toward this limit too.
 const RECORDS_SCANNED_PER_PAGE_MAX: usize = 4_096;
 
 /// The number of records read from the engine at a time.

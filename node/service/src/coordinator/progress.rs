@@ -15,7 +15,8 @@ use super::{Attempt, AttemptError, RevocationReceipt, WaitReason};
 /// such as a disk read. The default value, used for a first attempt, does not allocate.
 #[derive(Default)]
 pub struct RequestProgress {
-    /// Whether the request has an in-flight slot and a deadline.
+    /// Whether the request has passed admission control. If so, it counts toward the node's limit on
+    /// in-flight requests, and has a deadline.
     pub(super) is_admitted: bool,
     pub(super) loaded_records: LoadedRecords,
     pub(super) causal_token_wait_result: WaitResult,
@@ -23,12 +24,13 @@ pub struct RequestProgress {
     pub(super) quorum_read_result: WaitResult,
     pub(super) replica_lookup_result: WaitResult,
     pub(super) partial_record_fetch_result: WaitResult,
-    /// The error with which the request must fail, saved by an attempt that denied access and then recorded
-    /// the denial with a write. Later attempts return this error without checking the session again, because
-    /// that write may have changed the session's state.
+    /// The error from an earlier attempt of this request that denied access to the session. Later attempts
+    /// return it without checking the session again, because recording the denial may itself have changed the
+    /// session.
     pub(super) final_denial_error: Option<Failure>,
-    /// The result of adding the session to the list of its principal's (user's) sessions at login. The
-    /// version vector identifies the principal's earlier global logouts, which must not revoke this login.
+    /// The result of adding the session to its user's session list during a login. The version vector
+    /// identifies the user's earlier "log out everywhere" operations, so that they do not revoke the new
+    /// login.
     pub(super) session_list_addition_result: WaitResult<VersionVector>,
     pub(super) session_list_renewal_result: WaitResult,
     pub(super) session_list_removal_result: WaitResult,
@@ -41,8 +43,8 @@ pub struct RequestProgress {
 }
 
 impl RequestProgress {
-    /// Succeeds if the request already has an in-flight slot and a deadline. Otherwise, makes the request
-    /// wait for them with `WaitReason::Admission`.
+    /// Succeeds if the request has passed admission control, which limits the number of concurrent requests
+    /// and sets their deadlines. Otherwise, tells the caller to wait for admission (`WaitReason::Admission`).
     pub(super) fn require_admission(&self) -> Attempt<()> {
         if self.is_admitted { Ok(()) } else { Err(AttemptError::MustWait(WaitReason::Admission)) }
     }
@@ -67,8 +69,9 @@ impl<T> WaitResult<T> {
         self.0 = Some(result);
     }
 
-    /// Returns the operation's stored result. If the operation has not run yet, returns `MustWait(wait())`,
-    /// so that the request runs it and tries again.
+    /// Returns the result of an asynchronous step of a request, such as a fetch from a peer. If the step has
+    /// not run yet, returns `MustWait(wait())`, which tells the caller to run the step and then retry the
+    /// request.
     pub(super) fn get_or_wait(&self, wait: impl FnOnce() -> WaitReason) -> Attempt<&T> {
         match &self.0 {
             Some(Ok(value)) => Ok(value),
@@ -79,10 +82,10 @@ impl<T> WaitResult<T> {
 }
 
 /// The records that one request has loaded from disk: at most one session, one policy, and three records of
-/// the session's principal (user).
+/// the session's user.
 ///
-/// The request keeps these copies because the cache may evict a record before the next attempt. Without them,
-/// the request could reload the same record indefinitely.
+/// After each disk read, the request runs again from the start. By then, the cache may have evicted the
+/// record. These copies keep the request from reloading it indefinitely.
 #[derive(Default)]
 pub(super) struct LoadedRecords(Vec<(Key, Result<Option<Record>, Failure>)>);
 

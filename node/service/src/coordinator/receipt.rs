@@ -9,10 +9,10 @@ use sojourn_replication::Coverage;
 
 use super::{Attempt, CausalToken, Coordinator, Deadline, RequestProgress, SessionTarget, WaitReason};
 
-/// The regions that must apply a revocation before the response is sent.
+/// Selects the regions that must have applied a revocation before the node responds to the client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RevocationWaitOptions {
-    /// Whether to wait for all regions.
+    /// Whether to wait until every region that stores the session has applied the revocation.
     pub all: bool,
     /// The names of the regions to wait for. Must be empty if `all` is set.
     pub regions: Vec<String>,
@@ -47,11 +47,12 @@ impl AwaitedRegions {
 }
 
 impl Coordinator {
-    /// Validates `wait` and returns the regions to wait for. Call this before writing, so that an invalid
-    /// request changes nothing.
+    /// Returns the regions that must apply a revocation before the client gets its response. Call this before
+    /// writing, so that invalid `wait` options change nothing.
     ///
     /// # Errors
-    /// `wait` sets both of its fields, or names a region that does not store the partition.
+    /// Fails if both `wait.all` and `wait.regions` are set, or if a listed region does not store the
+    /// partition.
     pub(super) fn resolve_awaited_regions(
         &self,
         wait: RevocationWaitOptions,
@@ -68,9 +69,10 @@ impl Coordinator {
         Ok(self.awaited_regions_unchecked(&wait, partition))
     }
 
-    /// Converts `wait` into the set of regions that must apply a revocation, without validating it.
-    /// [`Self::resolve_awaited_regions`] must have validated `wait` earlier. A region that has left the
-    /// cluster since then is not waited for.
+    /// Returns the regions that must apply a revocation before the client gets its response. If the client
+    /// requested all regions, those that have since left the cluster are omitted.
+    ///
+    /// The region names in `wait` must already have been validated by [`Self::resolve_awaited_regions`].
     pub(super) fn awaited_regions_unchecked(
         &self,
         wait: &RevocationWaitOptions,
@@ -119,11 +121,11 @@ impl Coordinator {
         Ok(receipt)
     }
 
-    /// Reports which regions have applied a revocation that is stored in a principal's record, such as a
-    /// global logout. First waits for the regions in `wait`.
+    /// Reports which regions have applied a user-level revocation, such as a global logout. First waits for
+    /// the regions in `wait` to apply it.
     ///
     /// # Errors
-    /// The token does not belong to such a revocation, or `wait` names an unknown region.
+    /// Fails if `token` does not identify such a revocation, or if `wait` names an unknown region.
     pub async fn query_principal_revocation_receipt(
         &self,
         token: &[u8],
@@ -153,9 +155,10 @@ impl Coordinator {
         RevocationReceipt { regions, token: CausalToken::encode(partition, vector) }
     }
 
-    /// Returns whether a revocation was lost, which means that this replica's version vector includes the
-    /// revocation, but the session is still valid. This happens when replication has to skip a write because
-    /// no node stores it anymore.
+    /// Returns whether a revocation was lost: this replica counts it as received, but the session is still
+    /// valid.
+    ///
+    /// This happens when replication skips a write because no node stores it anymore.
     fn is_revocation_lost(
         &self,
         target: SessionTarget,

@@ -30,8 +30,9 @@ pub trait ReplicaClient: Send + Sync + 'static {
     /// Returns which regions are known to have all the writes in `vector`.
     fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage;
 
-    /// Waits until the writes in `vector` have replicated far enough, as decided by `is_wanted`, or until
-    /// `timeout` elapses. Returns the writes' replication progress in each region.
+    /// Waits until the writes in `vector` have reached enough replicas, or until `timeout` elapses. Returns
+    /// their replication progress in each region. The callback `is_wanted` receives the current progress, and
+    /// returns true to stop waiting.
     async fn wait_coverage(
         &self,
         partition: Partition,
@@ -40,8 +41,8 @@ pub trait ReplicaClient: Send + Sync + 'static {
         timeout: Duration,
     ) -> Coverage;
 
-    /// Returns, for each region, the time up to which this node has all of that region's writes to
-    /// `partition`. Times are on this node's monotonic clock, and `None` means unknown.
+    /// Returns how fresh this node's copy of `partition` is: for each region, the time up to which all of
+    /// that region's writes have arrived. Times are on this node's monotonic clock, and `None` means unknown.
     fn fresh_as_of(&self, partition: Partition) -> BTreeMap<String, Option<Duration>>;
 }
 

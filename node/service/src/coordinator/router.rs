@@ -12,8 +12,8 @@ use sojourn_model::session::{Partition, ReplicaId};
 pub enum PartitionLocation {
     /// This node serves the partition.
     Here,
-    /// Only other nodes serve the partition. Nodes in this region come first, and each region's nodes are in
-    /// order of preference.
+    /// Only the listed other nodes serve the partition. Nodes in this region come first, and each region's
+    /// nodes are in order of preference.
     There(Vec<ReplicaId>),
 }
 
@@ -55,8 +55,8 @@ impl Router {
         &self.region
     }
 
-    /// Returns whether this node serves `partition`, and if not, which nodes do. A node that is still
-    /// receiving the partition during rebalancing does not count, because it may lack acknowledged writes.
+    /// Returns whether this node serves `partition`, and if not, which nodes do. During rebalancing, a node
+    /// does not serve a partition that it is still receiving, because it may lack acknowledged writes.
     #[must_use]
     pub fn locate_partition(&self, partition: Partition) -> PartitionLocation {
         if self.serves_partition(partition) {
@@ -104,7 +104,8 @@ impl Router {
             .clone()
     }
 
-    /// Returns whether this node serves at least one partition other than the global partition.
+    /// Returns whether this node serves at least one partition of sessions. The partition for policies and
+    /// principals, which every node stores, does not count.
     #[must_use]
     pub fn serves_any_partition(&self) -> bool {
         let membership = self.membership.borrow();

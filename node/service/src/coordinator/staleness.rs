@@ -16,16 +16,16 @@ type CaughtUpTimeByRegion = BTreeMap<String, Option<Duration>>;
 pub struct RegionStaleness {
     /// The name of the region.
     pub region: String,
-    /// An upper bound on the lag, in milliseconds, or `None` if it is unknown. This node may be missing the
-    /// region's revocations from this most recent period.
+    /// An upper bound on how far this node is behind on the region's revocations, in milliseconds, or `None`
+    /// if it is unknown. For example, 2,000 means that revocations from the last 2 seconds may be missing.
     pub staleness_ms: Option<u64>,
 }
 
 /// A snapshot, taken before a read, of how up to date this node is with each region's writes.
 pub(super) struct ReplicationProgressSnapshot {
     session_partition_caught_up_to: CaughtUpTimeByRegion,
-    /// For each region, the time up to which this node has received its writes to the global partition. That
-    /// partition stores global logouts, which can revoke the session too.
+    /// For each region, the time up to which this node has received the region's global logouts. A global
+    /// logout revokes all of a user's sessions, and is replicated separately from them.
     global_partition_caught_up_to: CaughtUpTimeByRegion,
     revocation_lag_ms_max: Option<u64>,
 }
@@ -39,9 +39,9 @@ impl ReadOptions {
 }
 
 impl Coordinator {
-    /// Records, for each region, the time up to which this node has received its writes. Call this before
-    /// reading the session and its principal, so that the data that is read is at least as new as the
-    /// snapshot.
+    /// Returns how up to date this node is: for each region, the time up to which all of that region's writes
+    /// have arrived here. Call this before reading the session and its user's record, so that the data is at
+    /// least as new as the returned times.
     pub(super) fn snapshot_replication_progress(
         &self,
         options: &ReadOptions,
@@ -54,11 +54,11 @@ impl Coordinator {
         }
     }
 
-    /// Returns the replication lag of revocations from each region, which is the time since this node was
-    /// last known to be caught up according to `snapshot`.
+    /// Returns how far this node may be behind on each region's revocations. The lag is the time since the
+    /// node was last known to be caught up with that region.
     ///
     /// # Errors
-    /// The request sets a limit, and some region's lag exceeds it or is unknown.
+    /// Fails if the request sets a maximum lag, and some region's lag exceeds it or is unknown.
     pub(super) fn check_revocation_lag(
         &self,
         snapshot: &ReplicationProgressSnapshot,

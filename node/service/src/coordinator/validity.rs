@@ -17,7 +17,7 @@ use super::{
 /// The kind of access for which a session's validity is checked.
 #[derive(Clone, Copy)]
 pub(super) enum AccessKind {
-    /// A read, with the hash of the session ID that the client presented.
+    /// The request reads the session. The hash identifies which of the session's IDs the client presented.
     Read(SecretHash),
     /// A write, with the hash of the session ID that the client presented.
     Write(SecretHash),
@@ -28,10 +28,11 @@ pub(super) enum AccessKind {
 /// The result of a validity check: a valid session, or the reason for denying it.
 pub(super) type ValidityCheckResult<'r> = Result<ValidSession<'r>, DenialReason>;
 
-/// The details that a validity check collects about a valid session.
+/// What a node learned while checking that a session may be used: its login, whether the client sent an old
+/// session ID, and when the namespace's policy expires it.
 pub(super) struct ValidSession<'r> {
-    /// The session's login. The validity check moves the login out of the `SessionView`, so callers must read
-    /// it from this field.
+    /// The session's authentication state, such as its user and roles. Read it from this field, because
+    /// validation has moved it out of the `SessionView`.
     pub(super) auth: Option<AuthView<'r>>,
     /// Whether the client presented an old session ID, which a rotation has replaced but which is still
     /// accepted during a grace period.
@@ -47,8 +48,8 @@ impl<'r> ValidSession<'r> {
         self.auth.as_ref().map(|auth| auth.principal).filter(|principal| !principal.is_empty())
     }
 
-    /// Combines the results of the validity check with the session's `view` into the record that a read
-    /// returns. `view` must be the view that was checked at `checked_at_ms`.
+    /// Builds the result of a read for a session that passed the validity check. `view` must be the same
+    /// session data that was checked at `checked_at_ms`.
     pub(super) fn into_record(self, view: SessionView<'r>, checked_at_ms: u64) -> LiveSessionRecord<'r> {
         LiveSessionRecord {
             expires_at_ms: view.expires_at_ms().min(self.policy_imposed_expiry_ms.unwrap_or(u64::MAX)),
@@ -70,7 +71,8 @@ pub enum DenialReason {
     Expired,
     /// The session was revoked, and its record is a tombstone.
     Revoked(Option<Revocation>),
-    /// The session's record exists, but the ID that the client presented was never issued for it.
+    /// The session exists, but this replica does not recognize the client's session ID as either its current
+    /// ID or one from before a rotation.
     UnknownSessionId,
     /// A rotation has replaced the presented ID.
     ReplacedId {
@@ -79,18 +81,18 @@ pub enum DenialReason {
     },
     /// All sessions in the session's namespace were revoked at once (a namespace logout).
     NamespaceRevoked,
-    /// The session was revoked by a write to the record of its principal (user), for example by a logout of
-    /// all of that user's sessions.
+    /// The session was revoked by an operation on its user rather than on the session itself, such as a
+    /// logout of all of the user's sessions.
     RevokedViaPrincipalRecord(SessionEndCause),
-    /// The session's principal (user) has too many sessions, and this is one of the excess ones. The
-    /// contained write revokes them permanently. It must be committed before the client receives the error,
-    /// or the session would become valid again when a newer session ends.
+    /// The session's user has more sessions than allowed, and this session must be evicted. The payload is
+    /// the write that revokes the excess sessions. Commit it before returning the error, or this session
+    /// would become valid again when a newer one ends.
     OverSessionLimit(Box<PendingEviction>),
 }
 
 impl Coordinator {
-    /// Decides whether a session is valid, without changing it. Returns `MustWait` only if the records of the
-    /// session's principal must be loaded.
+    /// Decides whether a session is valid, without changing it. Returns `MustWait` only if the user's logouts
+    /// or list of sessions must be loaded first.
     #[inline(always)]
     pub(super) fn check_validity<'r>(
         &self,

@@ -34,9 +34,10 @@ pub struct WriteResult {
     pub expires_after_last_use_ms: u64,
 }
 
-/// A write that has passed its validity checks and is ready to commit. If the request has to wait and run
-/// again, it reuses this plan instead of repeating the checks, because the write may already have changed the
-/// session.
+/// A write that has passed its validity checks and is ready to commit.
+///
+/// A request that must wait is run again later, and reuses this plan. Repeating the checks would be wrong,
+/// because the first run may already have applied the write.
 pub(super) struct WritePlan<'a> {
     pub(super) target: SessionTarget,
     pub(super) command: Cow<'a, Command>,
@@ -57,8 +58,8 @@ pub(super) struct StateBeforeWrite {
     pub(super) absolute_deadline_ms: u64,
 }
 
-/// Returns the write plan that an earlier attempt of the request stored in `saved_plan`. If there is none,
-/// calls `plan` and stores the result.
+/// Returns the validated, ready-to-commit write in `saved_plan`. If it is empty, first calls `plan` to fill
+/// it. Later attempts of the request thereby skip the validation.
 pub(super) fn get_or_create_plan<'p, 'a>(
     saved_plan: &'p mut Option<WritePlan<'a>>,
     plan: impl FnOnce() -> Attempt<WritePlan<'a>>,

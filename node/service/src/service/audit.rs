@@ -21,8 +21,9 @@ pub(super) fn is_audited(request: &SessionRequest) -> bool {
 }
 
 impl Service {
-    /// Runs a request that does not address a single session, such as a policy change or a global logout. The
-    /// request gets an in-flight slot and a deadline, and is audited if its method requires it.
+    /// Runs a request that does not address a single session, such as a policy change or a logout of all of a
+    /// user's sessions. The request has a deadline, counts against the limits on concurrent requests, and is
+    /// audited if its method requires it.
     pub async fn run_with_admission_and_audit<T, Work: Future<Output = Result<T, Failure>>>(
         &self,
         permit: &Permit<'_>,

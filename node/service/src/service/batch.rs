@@ -58,8 +58,8 @@ impl Service {
         results
     }
 
-    /// Reads a session as one step of a larger request. The caller must already have an in-flight slot and a
-    /// deadline from [`Self::run_with_admission_and_audit`].
+    /// Reads a session as one step of a larger request. That request must already have passed admission
+    /// control in [`Self::run_with_admission_and_audit`], which also supplies `deadline`.
     pub async fn read_session_in_admitted_request(
         &self,
         permit: &Permit<'_>,
@@ -125,9 +125,11 @@ impl Service {
     }
 }
 
-/// Turns a not-found error into a retryable error if some regions could not be queried, because the session
-/// may exist there. A single read can rule that out with its causal token, but a batch has only one token,
-/// which cannot cover all of its sessions.
+/// Turns a not-found error into a retryable error if some regions were unreachable, because the session may
+/// exist there.
+///
+/// A single read can use its causal token to rule that out. A batch cannot, because its one token does not
+/// cover all of its sessions.
 fn make_uncertain_not_found_retryable(failure: Failure) -> Failure {
     match failure
         .metadata_value(UNREACHABLE_REGIONS_KEY)

@@ -11,9 +11,11 @@ use crate::coordinator::{
 };
 
 impl Service {
-    /// Completes a request that could not finish on the fast path. If this node is already serving the
-    /// request, resumes it after `wait`. Otherwise, routes it to a node that stores the session. The large
-    /// routing future is boxed to keep this future small.
+    /// Completes a request that could not be served without waiting.
+    ///
+    /// If the request has already started on this node's replica, waits for `wait` and resumes it. Otherwise,
+    /// routes it to a node that stores the session. The large routing future is boxed to keep this future
+    /// small.
     pub(super) async fn dispatch_request(
         &self,
         namespace: &str,

@@ -18,15 +18,16 @@ const SESSION_ID_BYTES_MAX: usize = 256;
 /// characters to encode 128 bits.
 const CLIENT_SUPPLIED_ID_BYTES_MIN: usize = 22;
 
-/// The minimum length of a rotation's idempotency key, in bytes. The key must be unguessable, because anyone
-/// who has it and the old ID can obtain the new ID.
+/// The minimum length of the idempotency key in a request to rotate a session ID, in bytes. The key must be
+/// unguessable, because anyone who has both the key and the old ID can obtain the new ID.
 const ROTATION_IDEMPOTENCY_KEY_BYTES_MIN: usize = 16;
 
 /// A session ID that a client presented, split into its parts. The format is `<original ID>`, or `<original
 /// ID>~<secret in base64url>` after a rotation.
 #[derive(Clone, Copy)]
 pub(super) struct ParsedSessionId<'a> {
-    /// The session's original ID, which locates its record.
+    /// The ID that the session was created with, before any ID rotation. The session stays stored under this
+    /// ID's hash.
     pub(super) original_id: &'a str,
     /// The secret that a rotation appended to the ID, or `None` for a session's original ID.
     pub(super) rotation_secret: Option<[u8; SECRET_BYTES]>,
@@ -63,9 +64,10 @@ pub(super) fn format_rotated_id(original_id: &str, secret: &[u8; SECRET_BYTES]) 
     format!("{original_id}{ROTATED_ID_SEPARATOR}{}", URL_SAFE_NO_PAD.encode(secret))
 }
 
-/// Returns the secret suffix for the new session ID in an ID rotation. The suffix is random unless the
-/// request has an idempotency key. In that case, it is derived from that key and `presented_id`, so that a
-/// retry gets the same new ID although no node stores it.
+/// Generates the secret part of the new ID when a session's ID is rotated.
+///
+/// Without an idempotency key, the secret is random. With one, it is derived from that key and the old ID
+/// (`presented_id`). A retry therefore gets the same new ID, and no node has to store that ID.
 pub(super) fn new_rotation_secret(
     key_secret: &[u8; 32],
     rng: &SharedRng,

@@ -79,7 +79,7 @@ impl Service {
         &self.id_cipher
     }
 
-    /// Returns this node's replica ID as the `u32` that responses contain.
+    /// Returns this node's replica ID (its number in the cluster), converted to `u32` for use in responses.
     pub fn replica_id(&self) -> u32 {
         self.coordinator.router.local_replica().0.into()
     }

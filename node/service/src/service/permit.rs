@@ -60,7 +60,8 @@ impl<'a> Permit<'a> {
         }
     }
 
-    /// Converts this into an owned permit, for a request that outlives the buffer that it arrived in.
+    /// Copies the borrowed caller and namespace, so that this proof of authorization can outlive the buffer
+    /// that the request arrived in.
     #[must_use]
     pub fn into_owned(self) -> Permit<'static> {
         let caller = Cow::Owned(self.caller.into_owned());

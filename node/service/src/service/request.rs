@@ -10,7 +10,7 @@ use crate::coordinator::{OperationOutcome, ReadResult, SessionOperation};
 /// Whether a request came directly from a client or was forwarded by a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestSource {
-    /// A client sent the request, so it may be forwarded.
+    /// The request came directly from a client. This node may forward it to a node that stores the session.
     Client,
     /// Another node forwarded the request after authorizing the client. It is never forwarded again.
     Peer,
@@ -27,8 +27,8 @@ pub struct SessionRequest {
     pub operation: Result<SessionOperation, MalformedOperation>,
 }
 
-/// An operation that the front end could not decode. The request is rate-limited, audited and counted in the
-/// metrics like a valid request, and then fails.
+/// A client request that could not be decoded. It is still rate-limited, audited and counted in the metrics
+/// before it fails.
 pub struct MalformedOperation {
     /// The method that was called.
     pub method: Method,

@@ -17,8 +17,8 @@ use crate::coordinator::{
 /// The reason why a request could not complete in its first, non-blocking attempt. That attempt has changed
 /// nothing.
 pub enum RequestWaitReason {
-    /// The request must take the slow path, which handles in-flight slots, quotas, the audit log, and
-    /// forwarding to another node.
+    /// The request must be handled asynchronously (the slow path). Only that path applies concurrency limits
+    /// and quotas, writes the audit log, and forwards requests to other nodes.
     NeedsSlowPath,
     /// This node stores the session and will serve the request, but must first wait for an event such as a
     /// disk read.
@@ -135,7 +135,8 @@ impl Service {
         }
     }
 
-    /// Runs a request with a deadline, and with an in-flight slot if `admission` requires one.
+    /// Runs a request with a deadline. `admission` determines whether the request counts against the node's
+    /// limit on concurrent requests.
     pub(super) async fn run_with_admission<T, Work: Future<Output = Result<T, Failure>>>(
         &self,
         admission: AdmissionMode,

@@ -18,7 +18,8 @@ use crate::coordinator::{SessionTarget, check_namespace};
 pub(super) struct IdHashSecrets {
     /// The secret that hashes the IDs of new sessions.
     pub(super) current_secret: [u8; 32],
-    /// The other configured secrets, with which the IDs of existing sessions may have been hashed.
+    /// The secrets that are used only to find existing sessions, such as the previous secret after a key
+    /// rotation.
     pub(super) alternate_secrets: Vec<[u8; 32]>,
 }
 
@@ -40,9 +41,11 @@ impl IdHashSecrets {
 }
 
 impl Service {
-    /// Validates the namespace and the session ID, and hashes them to the session's key and partition. If
-    /// several hash secrets are configured, prefers a key whose record is in memory, and otherwise uses the
-    /// current secret. Unlike [`Self::resolve_target_checking_disk`], never reads the disk.
+    /// Validates a namespace and a session ID, and hashes them to find the session's key and partition.
+    ///
+    /// While the hash secret is being rotated, each secret gives a different key. This returns the first key
+    /// whose record is in memory, or else the current secret's key. [`Self::resolve_target_checking_disk`]
+    /// also searches the disk.
     pub(super) fn resolve_target(&self, namespace: &str, id: &str) -> Result<SessionTarget, Failure> {
         check_namespace(namespace)?;
         let id = ids::parse_session_id(id)?;
@@ -70,8 +73,9 @@ impl Service {
         (is_secret_known && is_served).then_some(target)
     }
 
-    /// Maps a session ID to its key and partition, reading the disk if necessary to find out which secret
-    /// hashed the ID.
+    /// Maps a session ID to its storage key and partition. The key is a keyed hash of the ID. If several hash
+    /// secrets are configured, this method may read the disk to find out which of the possible keys has a
+    /// record.
     pub(super) async fn resolve_target_checking_disk(
         &self,
         namespace: &str,
@@ -117,9 +121,10 @@ impl Service {
         )
     }
 
-    /// Returns the keys under which the session with this ID may be stored, with the most likely first. There
-    /// is one key for each configured secret for hashing IDs. If the session's record is in memory, returns
-    /// only its key.
+    /// Returns the storage keys that the session with this ID may have, with the most likely first.
+    ///
+    /// A key is a keyed hash of the ID. The hash secret can be rotated, so each configured secret gives one
+    /// candidate. If the current secret's key has a record in memory, only that key is returned.
     pub(super) async fn list_targets_to_try(
         &self,
         namespace: &str,
@@ -132,9 +137,11 @@ impl Service {
         self.list_targets_existing_record_first(namespace, id).await
     }
 
-    /// Returns the keys under which the session with this ID may be stored in the permit's namespace. There
-    /// is one key for each configured secret for hashing IDs. A key that has a record on this node comes
-    /// first.
+    /// Returns the storage keys that the session with this ID may have, in the namespace that `permit`
+    /// authorizes.
+    ///
+    /// A key is a keyed hash of the ID. The hash secret can be rotated, so each configured secret gives one
+    /// candidate. A key that has a record on this node comes first.
     pub async fn list_possible_targets_for_id(
         &self,
         permit: &Permit<'_>,

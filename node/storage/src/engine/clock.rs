@@ -17,15 +17,15 @@ use super::error::EngineError;
 pub struct ClockVerdict {
     /// Whether this node's clock agrees with its peers' clocks.
     pub state: ClockState,
-    /// This node's wall clock minus the median of all clocks, in milliseconds.
+    /// How far this node's wall clock is ahead of the median of the cluster's clocks, in milliseconds.
+    /// Negative if it is behind.
     pub offset_ms: i64,
-    /// The expected difference between the wall clock and the monotonic clock
-    /// ([`ClockReading::wall_minus_monotonic_ms`]), in milliseconds. If the actual difference deviates from it, the
-    /// wall clock has jumped.
+    /// The expected value of wall-clock time minus monotonic time
+    /// ([`ClockReading::wall_minus_monotonic_ms`]), in milliseconds. A deviation from it means that the wall
+    /// clock has jumped. `None` in a single-node cluster.
     ///
-    /// The value is chosen as if this node's wall clock showed the median of all nodes' clocks. Until a
-    /// majority of clocks has agreed, it is the difference that was measured at startup. It is `None` in a
-    /// single-node cluster.
+    /// At first, this is the value measured at startup. Once a majority of the nodes' clocks agree, it is
+    /// based on their median time.
     pub expected_ms: Option<i64>,
 }
 
@@ -60,7 +60,7 @@ pub enum ClockError {
     Off {
         /// This node's clock minus its peers' clocks, in milliseconds.
         offset_ms: i64,
-        /// The maximum allowed offset in either direction, in milliseconds.
+        /// How far this node's clock may be ahead of or behind its peers' clocks, in milliseconds.
         offset_max_ms: u64,
     },
     /// The node is still waiting for its peers to report their clocks.
@@ -77,7 +77,8 @@ impl From<ClockError> for EngineError {
     }
 }
 
-/// The value of the atomic `expected_wall_minus_monotonic_ms` field that stands for `None`.
+/// The sentinel that represents `None` in `expected_wall_minus_monotonic_ms`, because an atomic cannot store
+/// an `Option`.
 const NO_EXPECTED_CLOCK_DIFFERENCE: i64 = i64::MIN;
 
 /// Decides whether the wall clock can be trusted, based on its latest comparison with the peers' clocks. The
@@ -87,8 +88,8 @@ pub(super) struct WallClockValidator {
     is_out_of_sync: AtomicBool,
     is_waiting_for_peer_clocks: AtomicBool,
     agrees_with_majority: AtomicBool,
-    /// The expected difference between the wall clock and the monotonic clock in milliseconds, or
-    /// `NO_EXPECTED_CLOCK_DIFFERENCE` if there is no expectation.
+    /// The expected value of wall clock time minus monotonic clock time, in milliseconds. A deviation from it
+    /// reveals a wall clock jump. `NO_EXPECTED_CLOCK_DIFFERENCE` disables this check.
     expected_wall_minus_monotonic_ms: AtomicI64,
     pub(super) comparison_result_sender: watch::Sender<ClockVerdict>,
 }

@@ -17,24 +17,23 @@ pub struct EngineConfig {
     /// The size limits for a session.
     #[serde(skip)]
     pub limits: SessionLimits,
-    /// The size limits for a record in the global partition, which stores policies and each principal's
-    /// logins and logouts.
+    /// The size limits for the records that store a namespace's policy, or a user's logins and logouts.
     #[serde(skip)]
     pub global_limits: SessionLimits,
-    /// The memory limit for cached records, in bytes. Changed records count toward the limit, but cannot be
-    /// evicted until a checkpoint has written them.
+    /// The memory limit for cached records, in bytes. Changed records count toward it, but cannot be evicted
+    /// until a checkpoint has written them to disk. The default, 0, means 256 MiB.
     ///
-    /// The default is 0, which means 256 MiB for a standalone engine, while `sojournd` derives a limit from
-    /// the machine's memory. In the `sojournd` configuration file, this setting is the memory budget of the
-    /// whole process, and records get a share of it.
+    /// `sojournd` interprets this setting differently: it is the memory budget of the whole process, of which
+    /// the cache gets a share, and 0 derives the budget from the machine's memory.
     pub cache_bytes_max: usize,
     /// The maximum total size of the records that are waiting for a checkpoint, in bytes. Writes wait when it
     /// is exceeded. The default is 0, which means half of the cache, but at least 64 MiB.
     pub dirty_bytes_max: usize,
     /// The interval between checkpoints, in milliseconds. The default is 5,000.
     ///
-    /// Under load, checkpoints may be up to twelve intervals apart. The next one runs sooner if the log grows
-    /// by four times the size of the changed records, or by half of `log_disk_bytes_max`.
+    /// Under write load, a checkpoint may be postponed, but at least one runs every twelve intervals. It is
+    /// not postponed once the log has grown by four times the size of the changed records, or by half of
+    /// `log_disk_bytes_max`.
     pub checkpoint_interval_ms: u64,
     /// The maximum time for which a `BUFFERED` write stays unsynced, in milliseconds. The default is 100.
     pub sync_interval_ms: u64,
@@ -72,9 +71,11 @@ pub struct EngineConfig {
     /// The memory limit for deferred writes (remote entries whose timestamps are too far in the future), in
     /// bytes. The default is 4 MiB.
     pub held_bytes_max: usize,
-    /// The safety margin before expired data is deleted, in milliseconds. A record is kept this long after
-    /// its absolute deadline, and an idle session's content this long after its idle deadline.
-    /// `clock_offset_max_ms` is added to the margin. The default is 60,000.
+    /// How long to wait before deleting expired data, in milliseconds. The default is 60,000, and
+    /// `clock_offset_max_ms` is added to it.
+    ///
+    /// The wait starts at the absolute deadline for a whole record, and at the idle deadline for an idle
+    /// session's content.
     pub removal_margin_ms: u64,
     /// How long the background sweep takes to check every record once for expiry and idleness, in
     /// milliseconds. The default is 600,000.
@@ -90,12 +91,12 @@ pub struct EngineConfig {
     /// record's size. If the delta would be larger, the record is written in full. The default is 50.
     #[serde(skip)]
     pub delta_percent_max: usize,
-    /// Whether to check each optimized write path against the unoptimized one, and panic on a mismatch. This
-    /// is slow, and is meant for tests and simulations.
+    /// Whether to verify the storage engine's optimizations, and panic on a mismatch. This is slow, and is
+    /// meant for tests and simulations.
     ///
-    /// Some writes patch a record's bytes, or decode only part of the record (an excerpt). Each is compared
-    /// with the same write on the fully decoded session. When a checkpoint stores only a record's changed
-    /// fields, the record is compared with what a restart would read.
+    /// - A write that patches a record's bytes, or decodes only part of the record, must give the same result
+    ///   as on the fully decoded session.
+    /// - If a checkpoint stores only a record's changed fields, a restart must read back the same record.
     #[serde(skip)]
     pub verify_excerpts: bool,
 }

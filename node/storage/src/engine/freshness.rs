@@ -40,8 +40,8 @@ impl Engine {
         micros == u64::MAX || self.shared.env.clock.monotonic() < Duration::from_micros(micros)
     }
 
-    /// Waits until this node has caught up with its peers if `should_be_caught_up` is true, or until it has
-    /// fallen behind if it is false. See [`Self::is_caught_up`].
+    /// Waits until [`Self::is_caught_up`] equals `should_be_caught_up`. Pass `true` to wait for this node to
+    /// catch up with its peers, or `false` to wait for it to fall behind.
     pub async fn wait_for_caught_up_state(&self, should_be_caught_up: bool) {
         let mut changes = self.shared.replica_freshness_deadline.deadline_sender.subscribe();
         loop {

@@ -19,7 +19,7 @@ pub struct NamespaceUsage {
 
 pub(super) type UsageByNamespace = BTreeMap<Box<str>, NamespaceUsage>;
 
-/// The usage estimates of all namespaces, per partition and in total.
+/// The estimated number and total size of each namespace's sessions, per partition and for the whole node.
 #[derive(Debug, Default)]
 pub(super) struct NamespaceUsageTracker {
     usage_by_partition: BTreeMap<Partition, UsageByNamespace>,

@@ -29,8 +29,8 @@ use crate::store::Store;
 /// A partition's state behind its mutex, with a notifier for the tasks that wait on the partition.
 pub(super) struct PartitionCell {
     pub(super) state: Mutex<PartitionState>,
-    /// Notified when the partition's version vector advances. If the partition has moved to other nodes, also
-    /// notified once its old data is deleted and it can accept data again.
+    /// Wakes waiting tasks when the partition's version vector advances. Also wakes them when the cleanup of
+    /// a partition that moved to other nodes has finished, so that it can accept data again.
     pub(super) vector_advanced_notify: Notify,
 }
 
@@ -40,7 +40,8 @@ pub(super) struct EngineShared {
     pub(super) config: EngineConfig,
     pub(super) decode_limits: DecodeLimits,
     pub(super) env: Environment,
-    /// The partitions, indexed by number. The last one is the global partition.
+    /// The partitions, indexed by number. The last one stores policies and each user's logins and logouts,
+    /// instead of sessions.
     pub(super) partition_cells: Vec<PartitionCell>,
     pub(super) global_partition_filter: Arc<GlobalPartitionFilter>,
     pub(super) log: ReplicationLog,
@@ -48,8 +49,8 @@ pub(super) struct EngineShared {
     /// The keys of partial records: those for which this node has only some writes, and not the full state.
     /// Replication fetches their full state from peers.
     pub(super) partial_record_fetch_queue: Arc<KeyQueue>,
-    /// The keys of sessions that have exceeded their idle timeout on this node. Replication asks the other
-    /// replicas whether they have seen a later use.
+    /// The keys of sessions that have exceeded their idle timeout on this node. Replication takes each key
+    /// from this queue, and asks the other replicas whether the session was used more recently.
     pub(super) idle_session_queue: Arc<KeyQueue>,
     pub(super) ended_session_cache: EndedSessionCache,
     /// The number of times that a partition's version vector has changed without a new log entry, for example

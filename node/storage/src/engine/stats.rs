@@ -30,8 +30,8 @@ pub struct EngineStats {
     pub log_disk_bytes: u64,
     /// The total size of the log entries that are not yet written to disk, in bytes.
     pub log_pending_bytes: u64,
-    /// The total size of deferred writes (remote entries whose timestamps are too far in the future), in
-    /// bytes.
+    /// The total size, in bytes, of the replicated writes that this node is holding back because their
+    /// timestamps are too far in the future.
     pub held_bytes: u64,
     /// The number of log entries from peers that failed validation since startup.
     pub refused_entries: u64,

@@ -35,8 +35,8 @@ impl Engine {
         }
     }
 
-    /// Runs a checkpoint, which makes all current state durable. That includes full records that were copied
-    /// from peers, which are not in the log.
+    /// Runs a checkpoint, which makes all current state durable. This includes the records that were copied
+    /// directly from peers, which the write-ahead log does not contain.
     ///
     /// # Errors
     /// Returns [`EngineError::Store`] if the disk fails.

@@ -29,12 +29,12 @@ pub struct SimStore {
 /// The kind of a simulated crash, which determines how much unsynced data survives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// All unsynced data is lost.
+    /// The crash loses all data that was not synced to disk, so it leaves no partial (torn) writes.
     Clean,
-    /// Only some unsynced data survives: a random number of the oldest unsynced batches, from none to all.
-    /// The number of unsynced log changes that survive is chosen separately.
+    /// The crash loses a random number of the newest unsynced write batches, from none to all. The
+    /// replication log loses a separate random number of its unsynced changes.
     Torn {
-        /// The random seed that determines how much survives.
+        /// The random seed that determines how much unsynced data survives the crash.
         seed: u64,
     },
 }

@@ -21,10 +21,11 @@ pub(crate) struct RunArgs {
     /// Number of seeds to run [default: 1000, or unlimited with --until-failure].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) seeds: Option<u64>,
-    /// The first seed.
+    /// Random seed of the first simulation run; later runs use the following numbers.
     #[arg(long, default_value_t = 0, value_name = "SEED")]
     pub(crate) seed_base: u64,
-    /// How much of Sojourn to simulate [default: core, or the scenario's own level].
+    /// Whether to simulate only the nodes' core logic (`core`) or whole nodes and clients (`full`) [default:
+    /// core, unless the scenario specifies otherwise].
     #[arg(long, value_enum)]
     pub(crate) level: Option<Level>,
     /// Run this scenario. By default, each seed generates a random cluster, workload and faults.
@@ -36,8 +37,8 @@ pub(crate) struct RunArgs {
     /// Number of seeds to run in parallel [default: number of CPU cores].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) jobs: Option<u16>,
-    /// Also fail if some kind of fault never had an effect. In runs with Redis clients, also fail if no Redis
-    /// write was acknowledged during some kind of fault.
+    /// Also fail unless every kind of fault had an effect at least once. With Redis clients, also require an
+    /// acknowledged Redis write during every kind of fault.
     #[arg(long)]
     pub(crate) require_coverage: bool,
     /// Print progress as plain lines instead of a progress bar.
@@ -56,7 +57,7 @@ The file defines the cluster, the workload and the faults. The seed varies the
 individual requests and message latencies. See docs/operate/drills.md for all
 settings and fault kinds.")]
 pub(crate) struct DrillArgs {
-    /// The drill file.
+    /// TOML file that describes the outage to simulate.
     #[arg(value_name = "FILE.toml")]
     pub(crate) file: PathBuf,
     /// Number of runs, each with a different seed.
@@ -96,7 +97,8 @@ pub(crate) struct InjectedBugsArgs {
     /// Use this scenario. By default, each bug is tested with random plans or a scenario that triggers it.
     #[arg(long, value_name = "NAME")]
     pub(crate) scenario: Option<String>,
-    /// Maximum number of seeds per bug [default: 2000 at the core level, 60 at the full level].
+    /// Maximum number of seeds to try per bug [default: 2000 when simulating only the core logic, 60 when
+    /// simulating whole nodes].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) seeds_max: Option<u64>,
     /// Print the results as a Markdown table.

@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::Level;
 
-/// Selects the plan to run.
+/// Selects the simulation plan (cluster, workload and faults) to run.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct PlanArgs {
     /// The seed that generates the plan.
@@ -62,12 +62,12 @@ pub(crate) struct ShrinkArgs {
     /// Output file for the reduced plan [default: plan-SEED.json].
     #[arg(short, long = "out", value_name = "FILE.json")]
     pub(crate) out: Option<PathBuf>,
-    /// Maximum number of runs to try.
+    /// Maximum number of simulations to run while searching for a smaller failing plan.
     #[arg(long, default_value_t = 5_000, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) tries: u64,
 }
 
-/// Arguments of `report`.
+/// Selects the simulation that `sojourn-sim report` runs, and the file to which it writes the HTML report.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -84,7 +84,7 @@ pub(crate) struct ReportArgs {
     pub(crate) out: PathBuf,
 }
 
-/// Arguments of `hash`.
+/// The arguments of `sojourn-sim hash`, which prints a hash of a simulation's event trace.
 #[derive(Args, Debug)]
 pub(crate) struct TraceHashArgs {
     #[command(flatten)]

@@ -39,8 +39,8 @@ pub(crate) struct BatchStats {
 }
 
 impl BatchStats {
-    /// Creates empty statistics for a batch of runs with the given simulation level and optional scenario
-    /// name.
+    /// Creates empty statistics for a batch of simulation runs. `simulation_level` says whether they simulate
+    /// whole nodes or only the core logic.
     pub(crate) fn new(simulation_level: SimulationLevel, scenario_name: Option<String>) -> Self {
         Self {
             simulation_level,

@@ -30,8 +30,8 @@ pub(super) struct FaultTracker {
     started_fault_indexes: BTreeSet<usize>,
     /// The indexes of the faults that have had an effect on a node or a message.
     faults_with_observed_effect: BTreeSet<usize>,
-    /// The condition that would prove that a fault affected a node, by fault index. A fault is listed only
-    /// until that condition occurs.
+    /// The effect that each injected fault is expected to have on a node, by fault index. An entry is removed
+    /// once its effect is observed.
     expected_effects_by_fault: BTreeMap<usize, ExpectedEffect>,
     disk_backups_by_fault: BTreeMap<usize, DiskBackup>,
     /// The nodes that each `RegionLost` fault destroyed.

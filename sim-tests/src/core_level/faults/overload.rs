@@ -30,8 +30,8 @@ const UNKNOWN_ID_READS_PER_BURST: u32 = 50;
 /// have lower numbers.
 const FIRST_BACKGROUND_SESSION_NUMBER: u32 = 2_000_000;
 
-/// The first number in the range of sessions that are never created. Overload faults read sessions in this
-/// range to trigger lookups of unknown IDs.
+/// Sessions numbered from this value upward are never created. Overload faults read them to make nodes look
+/// up unknown session IDs.
 const FIRST_NONEXISTENT_SESSION_NUMBER: u32 = 3_000_000;
 
 const BACKGROUND_ATTRIBUTE_BYTES: usize = 256;

@@ -35,8 +35,8 @@ const OVERSIZED_ENTRY_PAYLOAD_BYTES: usize = (4 << 20) + 1;
 
 const DECADE_MS: u64 = 10 * 365 * 86_400_000;
 
-/// Tracks the active `Poison` faults, which corrupt the log entries that a node receives. Stores each fault's
-/// target node and the number of entries that it has corrupted.
+/// Tracks the active faults that corrupt the log entries which a node receives. For each fault, stores the
+/// target node and the number of entries corrupted so far.
 #[derive(Default)]
 pub(super) struct PoisonFaultTracker {
     node_and_poisoned_count_by_fault: BTreeMap<usize, (NodeId, usize)>,

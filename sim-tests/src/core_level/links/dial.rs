@@ -95,9 +95,9 @@ impl World {
         self.schedule_on_node(process, jittered_ms * 1_000, move |world| world.dial_peer(process, peer));
     }
 
-    /// Returns whether the removal of `caller` from the cluster is still in progress, so that accepting its
-    /// connection is not a fencing violation. This is the case if the removal is planned but not committed,
-    /// or is committed but not yet in the accepting node's `membership`.
+    /// Returns whether `caller` is being removed from the cluster, but the accepting node cannot know that
+    /// yet and so may still accept its connection. Either the removal is not committed yet, or it has not
+    /// reached that node's `membership`.
     fn is_peer_removal_still_propagating(
         &self,
         caller: NodeId,

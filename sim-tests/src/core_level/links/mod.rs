@@ -32,8 +32,8 @@ pub(super) enum Frame {
     Close,
 }
 
-/// A simulated connection between two nodes. Each array has one element per side: index 0 is the node that
-/// dialed, and index 1 is the node that accepted. A side's stream carries the frames that it sends.
+/// A simulated connection between two nodes. In both arrays, index 0 belongs to the node that dialed, and
+/// index 1 to the node that accepted.
 pub(super) struct LinkConnection {
     ends: [ConnectionEnd; 2],
     outgoing_streams: [FrameStream; 2],
@@ -88,7 +88,8 @@ impl ConnectionEnd {
 }
 
 impl World {
-    /// Encodes log entries as one batch, and sends the batch from the given side of a connection.
+    /// Sends log entries as one batch over a simulated connection. `side` (0 or 1) is the sending end.
+    /// `relay` asks the receiver to forward the entries within its region.
     pub(super) fn send_entries(&mut self, conn: u64, side: usize, entries: &[Arc<LogEntry>], relay: bool) {
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         let from = connection.end(side).node;

@@ -91,9 +91,9 @@ async fn send_operation(
 impl World {
     /// Returns whether the create request `operation` may be sent now.
     ///
-    /// The first create request for a session is always allowed. A repeat is allowed only before the session
-    /// can have expired. After that, the repeat would create a second session with the same ID, and the
-    /// invariant checks would confuse the two.
+    /// The first create request for a session is always allowed. A repeated request must finish within half
+    /// of the session's absolute timeout. If it arrived after the session expired, it would create a second
+    /// session with the same ID, and the invariant checks would confuse the two.
     fn may_send_create_request(&mut self, operation: &PlannedOperation) -> bool {
         let now_us = self.now_us();
         let first_us =

@@ -20,7 +20,7 @@ pub(super) use request::{ClientRequest, RequestKind, build_create_request, encod
 pub(super) use routing::send_request;
 pub(super) use serve::to_observed_state;
 
-/// The namespace of all sessions in a core-level simulation.
+/// The namespace that all simulated sessions belong to.
 pub(super) const NAMESPACE: &str = "web";
 
 /// The secret key with which the simulated cluster hashes session IDs into session keys.

@@ -7,8 +7,8 @@ use crate::plan::{Action, Plan, SessionId};
 use crate::prose::{ClusterNames, format_count, format_duration_ms};
 use crate::record::{ObservedState, Rejection, RequestResult};
 
-/// Statistics on how often, and for how long, sessions were still accepted after their logout. They cover
-/// either the logouts during a fault or those with no fault, over all runs.
+/// How often, and for how long, sessions were still accepted after their logout, over all simulation runs.
+/// Logouts during a fault are counted separately from the others.
 #[derive(Debug, Default)]
 struct LogoutExposureStats {
     logout_count: u64,

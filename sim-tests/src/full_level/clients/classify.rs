@@ -18,7 +18,8 @@ pub(super) enum FailedRequestOutcome {
     PossiblyApplied,
 }
 
-/// Converts the error of a failed read to `FailedRequestOutcome::Rejected`, with the matching reason.
+/// Classifies the client error from a failed read. A read changes nothing, so every error counts as a
+/// definite rejection. Errors without a more specific reason become `Rejection::Unavailable`.
 pub(super) fn classify_read_error(error: &Error) -> FailedRequestOutcome {
     FailedRequestOutcome::Rejected(match error {
         Error::NotFound => Rejection::NotFound,

@@ -7,7 +7,8 @@ use super::super::content::{NAMESPACE, changes_for_action, proto_changes_for_act
 use crate::plan::{self, Action, ClusterShape, PlannedOperation};
 use crate::record::{ObservedState, SessionIdVersion};
 
-/// The result of a successful request.
+/// The data that a simulated client extracts from a successful response, such as the causal token and the
+/// replica that handled the request.
 pub(super) struct RequestSuccess {
     /// The ID of the replica that served the read or accepted the write.
     pub(super) replica_id: u32,
@@ -33,8 +34,8 @@ pub(super) struct PlannedRequest<'a> {
     pub(super) causal_token: Option<CausalToken>,
 }
 
-/// Returns an operation's idempotency key. The key is deliberately long, because a node rejects a session ID
-/// rotation whose key is too short.
+/// Returns an operation's idempotency key. It is deliberately long, because requests to rotate a session ID
+/// require an idempotency key of a minimum length.
 pub(super) fn idempotency_key_for(operation_index: usize) -> String {
     format!("operation number {operation_index}")
 }
@@ -271,9 +272,8 @@ writes!(CreateCall, UpdateCall, TouchCall, RotateCall, RevokeCall, EndAllSession
 
 /// Returns a forged causal token, which refers to writes that never happened.
 ///
-/// The token claims that replica 1 made the writes after a restart that is still in the future. Naming an
-/// earlier process of the replica would be unreliable, because nodes eventually stop tracking old processes
-/// individually.
+/// The token names replica 1 with the highest possible incarnation (startup number). A past incarnation would
+/// be unreliable, because nodes eventually stop tracking those individually.
 pub(super) fn forged_causal_token(partition: u16) -> CausalToken {
     let mut bytes = vec![1];
     // After the version byte come five varints: the partition, the number of origins, the replica ID, the

@@ -93,8 +93,9 @@ impl FeedConsumer {
         session.map(|session| FeedEvent::Revoked { session: *session })
     }
 
-    /// Remembers which simulated session the key `key` belongs to. `changed` is the content of the session's
-    /// creation event. Its `INITIAL_ATTRIBUTE` stores the index of the operation that created the session.
+    /// Maps a session key from the change feed to the simulated session that it belongs to. The session is
+    /// identified from its creation event, `changed`, in which `INITIAL_ATTRIBUTE` contains the index of the
+    /// operation that created the session.
     fn register_session(&mut self, key: [u8; 16], changed: &Changed) {
         let initial_attribute = changed.attributes.iter().find(|change| change.name == INITIAL_ATTRIBUTE);
         let number = initial_attribute

@@ -14,8 +14,8 @@ use crate::plan::{Fault, NodeId};
 use crate::record::{DiskLoss, NodeState, RunEvent};
 use crate::run_error::RunError;
 
-/// How long the cluster may take to reject a node that must not be a member. The timeout restarts while a
-/// network fault affects the node.
+/// How long the cluster may take to reject an illegitimate node, such as a removed node or one with a cloned
+/// disk. The timeout restarts while a network fault affects the node.
 const NODE_REJECTION_TIMEOUT_US: u64 = 20_000_000;
 
 pub(super) fn inject_fencing_fault(
@@ -72,7 +72,8 @@ pub(super) fn inject_fencing_fault(
     })
 }
 
-/// Returns a fault that checks that the cluster permanently rejects the newly added `node`.
+/// Starts checking that the cluster permanently rejects `node`, which has a cloned disk or the wrong cluster
+/// key. Returns the active fault that performs the check.
 fn expect_node_rejection(world: &mut World, node: NodeId) -> MaybeActiveFault {
     world.nodes_in_use_by_active_faults.insert(node);
     world.shared_state.progress.lock().non_member_nodes.insert(node);

@@ -16,7 +16,8 @@ pub(crate) type KeyElementValue = Option<usize>;
 pub(crate) enum ObservedValue {
     Exactly(KeyElementValue),
     PresentWithAnyValue,
-    /// The value is absent, or was written by a request other than the one with this ID.
+    /// The request with this ID did not write the observed value. The value is absent, or another request
+    /// wrote it.
     NotWrittenBy(usize),
 }
 

@@ -15,7 +15,8 @@ const RECONNECT_DELAY_US_MAX: u64 = 10_000_000;
 /// The maximum time that a node takes, after its wrong clock is corrected, to consider the clock healthy
 /// again.
 const CLOCK_RECOVERY_US_MAX: u64 = 2_000_000;
-/// How long a ready node may still lack the writes that it missed while it was down or paused.
+/// The time that a node is given to catch up on missed writes after an outage or pause, even if it already
+/// reports that it is ready.
 const CATCH_UP_DURATION_US_MAX: u64 = 3_000_000;
 /// How long an acknowledged write may still be in flight to a slow replica.
 const WRITE_IN_FLIGHT_US_MAX: u64 = 20_000;
@@ -29,7 +30,8 @@ enum RegionImpairment {
     ClockSkew,
     /// The given node is down, paused or not ready.
     NodeOutage(NodeId),
-    /// The given node may lack some writes. `None` means a node that is joining the region.
+    /// A node may be missing some writes. Contains the node's ID, or `None` for a new node that is joining
+    /// the region.
     IncompleteReplica(Option<NodeId>),
     /// Commands may be slow or rejected.
     SlowOrRejectedCommands,
@@ -126,7 +128,8 @@ impl ClusterHealthHistory {
             )
     }
 
-    /// Returns whether a region had to behave like a single Redis server from `from_us` to `until_us`.
+    /// Returns whether `region` was required to give the same results as a standalone Redis server from
+    /// `from_us` to `until_us`. Some faults suspend that requirement.
     pub(crate) fn must_act_as_single_server_during(
         &self,
         region: usize,
@@ -263,9 +266,10 @@ impl RegionHealth {
         }
     }
 
-    /// Returns whether a network partition splits this region, so that the region has nodes on both sides.
-    /// `left` lists the nodes on one side, and never contains nodes that joined during the run. The `bridge`
-    /// node is on neither side.
+    /// Returns whether this region has nodes on both sides of a network partition.
+    ///
+    /// `left` lists the nodes on one side. Nodes that joined during the simulation are always on the other
+    /// side. `bridge` is a node that can still reach both sides, and counts for neither.
     fn is_split_by_network_partition(&self, left: &[NodeId], bridge: Option<NodeId>) -> bool {
         let is_right = |node: &NodeId| !left.contains(node) && Some(*node) != bridge;
         self.initial_nodes.iter().any(|node| left.contains(node))

@@ -89,8 +89,8 @@ pub(crate) struct RedisHistory {
     operations_by_request_id: BTreeMap<usize, RedisOperation>,
     /// The fault, node state and disk loss events, each with its time in microseconds.
     cluster_events: Vec<(u64, RunEvent)>,
-    /// For each node, the time at which it first reported that the cluster's initial rebalancing was over, in
-    /// microseconds.
+    /// When each node first reported that no partitions were being moved between nodes, in microseconds.
+    /// Reports from before the fault injection phase are ignored.
     initial_rebalancing_end_us: BTreeMap<NodeId, u64>,
     event_count: u64,
     has_chaos_phase_started: bool,

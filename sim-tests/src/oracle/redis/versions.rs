@@ -18,8 +18,8 @@ struct KeyElementWrite<'a> {
     operation: &'a RedisOperation,
     element_index: u8,
     value: KeyElementValue,
-    /// Whether the write is known to have taken effect. This requires that it was acknowledged and was not a
-    /// no-op. It is false if the node may have discarded the write because the session had been logged out.
+    /// Whether the write definitely took effect: it was acknowledged, was not a no-op, and cannot have been
+    /// discarded as a write to a logged-out session.
     is_certainly_applied: bool,
 }
 
@@ -150,7 +150,10 @@ impl<'a> KeyHistory<'a> {
         })
     }
 
-    /// Returns whether a write must be visible to the node that served `reader`.
+    /// Returns whether the consistency guarantees require the operation `reader` to see `write`.
+    ///
+    /// This applies only to a write that precedes the read. Either their region had to behave like a single
+    /// Redis server, or the write is durable and `reader` is one of the simulation's final reads.
     pub(crate) fn must_write_be_visible(&self, write: &RedisOperation, reader: &RedisOperation) -> bool {
         write.precedes(reader)
             && (self.cluster_health.must_act_as_single_server_for_both(write, reader)
@@ -178,9 +181,10 @@ impl<'a> KeyHistory<'a> {
         self.oracle.plan().shape.clock_offset_ms_max * 1_000 + 20_000
     }
 
-    /// Returns whether `write` must still exist on some replica when the operation `reader` runs. It must if
-    /// the region always had a complete replica, or if no node that may store the write had a fault that
-    /// could erase it.
+    /// Returns whether `write` is guaranteed to survive on some replica until the operation `reader` runs.
+    /// Either of these conditions is enough:
+    /// - The region had to behave like a single Redis server for the whole time.
+    /// - No node that may store the write had a fault that could erase it.
     fn is_write_durable(&self, write: &RedisOperation, reader: &RedisOperation) -> bool {
         let region = write.request.region_index;
         let nodes = self.oracle.cluster_history();
@@ -240,8 +244,8 @@ impl<'a> KeyHistory<'a> {
         (may_be_live, write.sent_at.at_us + ttl_us <= reader.acknowledged_at.at_us + self.clock_skew_us_max())
     }
 
-    /// Returns whether a node may have discarded `write` as a stale write, which would re-create a session
-    /// that a logout had deleted.
+    /// Returns whether a node may have discarded `write` to keep it from re-creating a session that a logout
+    /// had deleted.
     fn may_be_discarded_as_stale(&self, write: &RedisOperation) -> bool {
         let may_follow_delete = !write.is_delete() && self.deletes().any(|delete| !write.precedes(delete));
         match self.key.kind {

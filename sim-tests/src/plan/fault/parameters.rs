@@ -20,14 +20,15 @@ pub(crate) trait FaultParameterSource {
 
     fn partition_mode(&mut self) -> Result<NetworkPartitionMode, Self::Error>;
 
-    /// Returns a node that the fault targets.
+    /// Returns the node that the fault targets. `field` is the name of this parameter in a TOML outage
+    /// description.
     fn node(&mut self, field: &'static str) -> Result<NodeId, Self::Error>;
 
     /// Returns the node at the other end of a link that starts at `from`.
     fn peer_node(&mut self, field: &'static str, from: NodeId) -> Result<NodeId, Self::Error>;
 
-    /// Returns the nodes on one side of a network partition. `bridge` is a node that both sides can reach,
-    /// and that belongs to neither.
+    /// Returns the nodes on one side of a network partition. The optional `bridge` node stays reachable from
+    /// both sides, and is never in the result.
     fn nodes_on_one_partition_side(
         &mut self,
         field: &'static str,

@@ -24,7 +24,8 @@ pub fn supported_fault_classes(level: SimulationLevel) -> impl Iterator<Item = F
     FaultClass::ALL.iter().copied().filter(move |class| is_fault_supported(level, *class))
 }
 
-/// Returns whether the simulation level `level` can inject faults of this class.
+/// Returns whether the simulator can inject faults of this class. That depends on `level`: whether it runs
+/// only the core logic, or whole nodes.
 #[must_use]
 pub fn is_fault_supported(level: SimulationLevel, class: FaultClass) -> bool {
     let unsupported = match level {

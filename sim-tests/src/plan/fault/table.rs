@@ -85,14 +85,14 @@ faults! {
     RegionCut "region_cut" "region cut" {
         /// The index of the isolated region.
         region: u16 = region(),
-        /// Whether messages across the partition are dropped or queued.
+        /// Whether messages to and from the isolated region are dropped or queued.
         cut: NetworkPartitionMode = partition_mode(),
     };
     /// A network partition splits the nodes into two sides that cannot reach each other.
     Partition "partition" "partition" {
         /// The nodes on one side of the network partition. All other nodes are on the other side.
         left: Vec<NodeId> = nodes_on_one_partition_side("left", None),
-        /// Whether messages across the partition are dropped or queued.
+        /// Whether messages between the two sides are dropped or queued.
         cut: NetworkPartitionMode = partition_mode(),
     };
     /// Messages from one node to another are dropped, while the opposite direction still works.
@@ -112,7 +112,7 @@ faults! {
     };
     /// Messages from one node to another are queued until the fault ends.
     Clog "clog" "clogged link" {
-        /// The node whose messages are queued.
+        /// The sending node, whose messages to `to` are held back until the fault ends.
         from: NodeId = node("from"),
         /// The node that receives the messages late.
         to: NodeId = peer_node("to", from),
@@ -272,7 +272,7 @@ faults! {
     /// A peer sends replication log entries that are malformed, are too large, or name the wrong node as
     /// their writer.
     Poison "poison" "poison" {
-        /// The node that receives the invalid entries.
+        /// The node to which a faulty peer sends invalid replication log entries.
         node: NodeId = node("node"),
     };
     /// All nodes are restarted gracefully, one at a time.

@@ -105,8 +105,8 @@ fn is_rare_fault_class(class: FaultClass) -> bool {
     )
 }
 
-/// Picks the relative frequency (weight) of each fault class that `level` supports. A random subset of the
-/// classes gets weight 0, which disables them.
+/// Picks a random weight for each fault class, which sets how often the class is injected. Some classes get
+/// weight 0, which disables them. Classes that this kind of simulation (`level`) cannot inject are left out.
 fn pick_fault_class_weights(rng: &mut PlanRng, level: SimulationLevel) -> Vec<(FaultClass, u64)> {
     let enabled_percent = rng.pick_or(&[15, 30, 30, 60], 30);
     let enabled_percent =

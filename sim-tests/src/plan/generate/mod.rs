@@ -16,10 +16,11 @@ pub use self::redis::{generate_redis_tasks, has_redis_workload};
 use self::rng::{PlanRng, RngStream};
 use super::{FaultClass, PLAN_VERSION, Plan, SimulationLevel};
 
-/// Generates the random plan for a seed and simulation level.
+/// Generates a random simulation plan (cluster, workload and faults) from `seed`. `level` selects whether
+/// whole nodes or only their core logic will be simulated.
 ///
-/// The cluster shape, faults and operations each have their own random number generator, so a change to how
-/// one of them is generated does not shift the random numbers of the others.
+/// The cluster, faults and operations each use a separate random number generator, so changing how one is
+/// generated does not shift the random numbers of the others.
 #[must_use]
 pub fn generate_plan(seed: u64, level: SimulationLevel) -> Plan {
     let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::ClusterShape);

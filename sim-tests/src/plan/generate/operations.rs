@@ -58,7 +58,8 @@ pub(super) fn generate_operations(
 enum BurstKind {
     /// All clients are in one region and use `LocalQuorum`.
     RegionalQuorum,
-    /// Writers in one region use `LocalQuorum`, and readers in the other regions use `All`.
+    /// Clients in one region write at consistency level `LocalQuorum`, while clients in the other regions
+    /// read at level `All`.
     CrossRegion,
     /// All clients are in one region, and each request has a randomly chosen consistency level.
     MixedConsistency,

@@ -14,7 +14,7 @@ const REDIS_SCENARIO_PREFIX: &str = "redis-";
 /// The interval at which the workload switches to new keys. Fresh keys keep the checks effective, because a
 /// key that a fault has affected may be exempt from some checks for the rest of the run.
 const NEW_KEY_INTERVAL_MS: u64 = 12_000;
-/// The maximum random delay before each of the clients that concurrently write one key starts, in
+/// When several clients write one key concurrently, each starts after a random delay of up to this many
 /// milliseconds.
 const WRITER_START_JITTER_MS_MAX: u64 = 15;
 

@@ -6,8 +6,8 @@
 use super::{PlanSource, Scenario};
 use crate::plan::SimulationLevel;
 
-/// A regression test: a stored simulation plan that once violated an invariant, with the seed and simulation
-/// level that reproduced the failure.
+/// A regression test that replays a simulation that once violated an invariant. It stores the scenario, the
+/// random seed, and whether to simulate the full server or only the core logic.
 #[derive(Clone, Copy, Debug)]
 pub struct RegressionTest {
     /// The scenario that reproduces the bug: its name, its description and its stored simulation plan.

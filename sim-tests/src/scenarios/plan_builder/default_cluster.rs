@@ -12,8 +12,8 @@ const NODES_PER_REGION: u16 = 3;
 const PERMITTED_CLOCK_OFFSET_MS: u64 = 500;
 const HOUR_MS: u64 = 3_600_000;
 
-/// Returns a three-region cluster with random clock offsets. Each region has three nodes, or two with
-/// `Level::Full`, because whole nodes are slow to simulate.
+/// Returns a three-region cluster with random clock offsets. Each region has three nodes. A full-stack
+/// simulation uses only two per region, because it is much slower.
 pub(super) fn default_cluster_shape(rng: &mut StdRng, level: SimulationLevel) -> ClusterShape {
     let nodes = match level {
         SimulationLevel::Core => NODES_PER_REGION,

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use crate::command::{Changes, Create};
 use crate::session::{Body, Dot, Key, Name, Register, Session, SessionLimits, Value, ValueKind};
 
-/// The label that is hashed into the key of a policy record, so that the key cannot collide with those of
-/// other record types.
+/// The record type name for namespace policies. It is hashed into each policy's storage key, so that the key
+/// cannot collide with those of other record types.
 const POLICY_RECORD_KIND: &str = "policy";
 
 /// The action to take when a login would exceed a principal's session limit.
@@ -70,9 +70,9 @@ pub struct PolicyError {
     pub field: &'static str,
     /// The rejected value.
     pub actual: u64,
-    /// The lowest allowed value.
+    /// The lowest value that the policy setting allows.
     pub min: u64,
-    /// The highest allowed value.
+    /// The highest value that the policy setting allows.
     pub max: u64,
 }
 
@@ -150,8 +150,8 @@ impl Policy {
         policy
     }
 
-    /// Returns the changes that write this policy to its stored record. The changes also remove the settings
-    /// that are `None`, and increment the policy's version.
+    /// Builds the update that saves this policy in its stored record. The update removes each setting that is
+    /// `None`, and increments the policy's version.
     #[must_use]
     pub fn to_changes(&self) -> Changes {
         let set: Vec<(Name, Value)> =
@@ -175,8 +175,8 @@ impl Policy {
         }
     }
 
-    /// Returns the time of the namespace logout that the write with the ID `dot` performed, in milliseconds
-    /// since the Unix epoch. Returns `None` if the write did not log out the namespace.
+    /// If the write with the ID `dot` logged out all sessions of the namespace, returns its time in
+    /// milliseconds since the Unix epoch. Otherwise returns `None`.
     pub(super) fn namespace_logout_time_ms(body: &Body, dot: Dot) -> Option<u64> {
         let ended = body.attributes.get(NAMESPACE_LOGOUT_TIME_ATTRIBUTE)?;
         ended.writes().iter().find(|write| write.dot == dot).map(|write| write.hlc >> 16)

@@ -20,12 +20,13 @@ use crate::session::{
     AuthBlock, Body, DecodeError, DecodeLimits, Dot, Key, Members, Session, Value, ValueKind, VersionVector,
 };
 
-/// The name of the set that lists the sessions that are exempt from a global logout. Each member is a session
-/// key followed by the logout's ID.
+/// The name of the set that lists the sessions that stay valid when their user logs out everywhere else. Each
+/// member is a session key followed by the logout's ID.
 const LOGOUT_EXEMPTIONS_SET: &str = "kept";
 /// The reason recorded for a session that was ended to enforce the session limit.
 const SESSION_LIMIT_REASON: &[u8] = b"sessions_max";
-/// The name of the set that stores the session list. Each member is an encoded `SessionListEntry`.
+/// The name of the set in which a user's record lists that user's sessions. Each member is an encoded
+/// `SessionListEntry`.
 const SESSION_LIST_SET: &str = "sessions";
 /// The name of the attribute that stores the principal's name.
 ///
@@ -33,11 +34,11 @@ const SESSION_LIST_SET: &str = "sessions";
 /// from the hashed record key.
 const PRINCIPAL_NAME_ATTRIBUTE: &str = "principal";
 
-/// The session list of a principal (a user or machine) and its global logouts, decoded from its records.
+/// The stored state of one principal (a user or machine): the list of its sessions, and its global logouts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Principal {
-    /// The principal's global logouts. Maps each logout's random ID to a version vector of the writes that
-    /// recorded that logout.
+    /// The user's global logouts, keyed by each logout's random ID. The value is a version vector that
+    /// identifies the writes that stored the logout.
     global_logouts: BTreeMap<Bytes, VersionVector>,
     /// The sessions that are exempt from a global logout, as pairs of session key and logout ID.
     logout_exemptions: BTreeSet<(Key, Bytes)>,
@@ -51,7 +52,7 @@ pub struct Principal {
 pub enum SessionEndCause {
     /// A global logout of the principal ended the session.
     Everywhere,
-    /// The session was ended individually.
+    /// A request ended this specific session, as opposed to all sessions of the principal.
     ByName {
         /// The reason that was recorded for ending the session.
         reason: Arc<str>,
@@ -162,8 +163,10 @@ impl Principal {
         self.session_end_cause_given_logouts(key, &auth.epoch_seen, sessions_max, now_ms)
     }
 
-    /// Returns why the session `key` was ended, or `None` if it was not. Unlike [`Self::session_end_cause`],
-    /// this needs only `seen_logouts`, the global logouts that were known when the session logged in.
+    /// Returns why the session `key` was revoked, or `None` if it was not.
+    ///
+    /// Unlike [`Self::session_end_cause`], this takes only `seen_logouts`: the user's "log out everywhere"
+    /// requests that were already known at the session's login, and so do not affect it.
     pub fn session_end_cause_given_logouts(
         &self,
         key: &Key,
@@ -209,7 +212,9 @@ impl Principal {
     /// millisecond.
     #[must_use]
     pub fn next_login_time_ms(&self, now_ms: u64) -> u64 {
-        /// How far a burst of logins may push login times ahead of the clock, in milliseconds.
+        /// How far a recorded login time may be ahead of the clock, in milliseconds. Logins in the same
+        /// millisecond get increasing times to keep them in order, so a burst of logins runs ahead of the
+        /// clock.
         const LOGIN_TIME_AHEAD_OF_CLOCK_MS_MAX: u64 = 50;
 
         let times = self.listed_sessions.values().map(|entry| entry.login_ms);
@@ -219,20 +224,17 @@ impl Principal {
             .map_or(now_ms, |at_ms| at_ms + 1)
     }
 
-    /// Returns whether the session is in the principal's session list, was not ended individually, and is not
-    /// past its absolute deadline.
+    /// Returns whether the session `key` is in this user's session list. A session does not count if it is
+    /// past its absolute deadline, or was ended by a logout of that session alone.
     #[must_use]
     pub fn is_listed(&self, key: &Key, now_ms: u64) -> bool {
         self.sessions_newest_first(now_ms).any(|entry| entry.key == *key)
     }
 
-    /// Returns the changes that add a login to the session list and enforce the session limit.
+    /// Returns the changes that add a login to the user's list of sessions, and evict any sessions beyond
+    /// `sessions_max`. An evicted session stays invalid even if the user later drops below the limit.
     ///
-    /// Sessions over the limit are ended permanently, so they cannot become valid again when a newer session
-    /// ends.
-    ///
-    /// `inactive` lists sessions that the caller believes have already ended. The changes evict these first,
-    /// which spares live sessions.
+    /// The sessions in `inactive`, which the caller believes have already ended, are evicted first.
     #[must_use]
     pub fn record_login(
         &self,
@@ -263,9 +265,11 @@ impl Principal {
         ])
     }
 
-    /// Returns the changes that copy a session's list entry into the principal's record for the current time
-    /// period, so that the entry survives when the older record expires. Returns `None` if the session is not
-    /// in the list.
+    /// Returns the changes that keep a long-lived session in its user's session list, or `None` if the
+    /// session is not listed.
+    ///
+    /// The list is stored in one record per 100-day period, and old records expire. The changes copy the
+    /// session's entry into the current record.
     pub fn renew_session_list_entry(&self, key: &Key) -> Option<Changes> {
         Some(build_set_changes([(
             SESSION_LIST_SET,
@@ -274,11 +278,11 @@ impl Principal {
         )]))
     }
 
-    /// Returns the changes that remove an ended session from the list, or `None` if the session is not
-    /// listed.
+    /// Returns the changes that remove an ended session from the principal's session list, or `None` if the
+    /// session is not listed.
     ///
-    /// The changes also permanently end any sessions over the limit, so that the freed slot does not make one
-    /// of them valid again.
+    /// If the principal has more than `sessions_max` sessions, the changes also end the excess ones
+    /// permanently. Otherwise, the freed slot could make one of them valid again.
     #[must_use]
     pub fn remove_session_list_entry(&self, key: &Key, sessions_max: usize, now_ms: u64) -> Option<Changes> {
         let entry = self.listed_sessions.get(key)?;
@@ -292,10 +296,10 @@ impl Principal {
         ]))
     }
 
-    /// Returns the changes that end one session.
+    /// Returns the changes that end one of the user's sessions.
     ///
-    /// The changes also permanently end any sessions over the limit, so that the freed slot does not make one
-    /// of them valid again.
+    /// If the user has more than `sessions_max` sessions, the excess ones are permanently ended too.
+    /// Otherwise, one of them would become valid again when the count drops.
     #[must_use]
     pub fn end_session(&self, key: &Key, reason: &str, sessions_max: usize, now_ms: u64) -> Changes {
         let mut ended = encode_evicted_sessions(self.sessions_newest_first(now_ms), sessions_max, 0);
@@ -318,11 +322,11 @@ impl Principal {
         )])
     }
 
-    /// Returns the changes for a global logout, which ends all sessions except `exempt_session`. This
-    /// includes sessions that this node has not received yet.
+    /// Returns the changes that log this user out of every session except `exempt_session`. The logout also
+    /// ends sessions that this node has not received yet.
     ///
-    /// `logout_id` is random, and must never be reused. The changes also remove the ended sessions from the
-    /// list, so that they no longer count toward the session limit.
+    /// The changes remove the ended sessions from the user's session list, so that they no longer count
+    /// toward the session limit. `logout_id` must be random, and must never be reused.
     #[must_use]
     pub fn log_out_everywhere(&self, logout_id: [u8; 16], exempt_session: Option<&Key>) -> Changes {
         let logout_id = Bytes::copy_from_slice(&logout_id);
@@ -343,8 +347,8 @@ impl Principal {
         ])
     }
 
-    /// Adds the principal's name to `changes` if they end any session, so that the change feed can report the
-    /// name.
+    /// Stores the user's name along with `changes` if those changes revoke any session, so that the change
+    /// feed can report whose sessions ended.
     #[must_use]
     pub fn with_principal_name(mut changes: Changes, principal: &str) -> Changes {
         let ends_sessions =
@@ -358,12 +362,13 @@ impl Principal {
     }
 }
 
-/// Returns the IDs of the global logouts in a principal's record.
+/// Returns the IDs of a user's "log out everywhere" operations. `body` is the content of the user's record.
 pub(super) fn logout_ids(body: &Body) -> impl Iterator<Item = &Bytes> {
     find_set(body, GLOBAL_LOGOUTS_SET).into_iter().flatten().map(|(logout, _)| logout)
 }
 
-/// Returns the global logout exemptions in a principal's record, as pairs of session key and logout ID.
+/// Returns the sessions that were kept valid when their user was logged out everywhere else. Each item is the
+/// session's key and the ID of the logout that spared it.
 fn logout_exemptions(body: &Body) -> impl Iterator<Item = (Key, &[u8])> {
     find_set(body, LOGOUT_EXEMPTIONS_SET)
         .into_iter()
@@ -371,7 +376,8 @@ fn logout_exemptions(body: &Body) -> impl Iterator<Item = (Key, &[u8])> {
         .filter_map(|(member, _)| decode_key_with_suffix(member))
 }
 
-/// Returns the session that is exempt from the given global logout, if any.
+/// Returns the session that stays logged in when `logout` ends all of the user's other sessions, if there is
+/// one.
 pub(super) fn session_exempt_from_logout(body: &Body, logout: &Bytes) -> Option<Key> {
     logout_exemptions(body).find(|(_, logout_id)| logout_id == logout).map(|(key, _)| key)
 }
@@ -385,8 +391,8 @@ pub(super) fn individually_ended_sessions(body: &Body) -> Vec<(Key, Arc<str>)> {
     ended.map(|(key, reason)| (key, String::from_utf8_lossy(reason).into())).collect()
 }
 
-/// Returns the principal name that the write with the ID `dot` stored, and the time of that write in
-/// milliseconds since the Unix epoch.
+/// Finds the write with the ID `dot` in a user's record. Returns the user name that it stored, and its time
+/// in milliseconds since the Unix epoch.
 pub(super) fn principal_name_and_write_time_ms(body: &Body, dot: Dot) -> Option<(Arc<str>, u64)> {
     let write =
         body.attributes.get(PRINCIPAL_NAME_ATTRIBUTE)?.writes().iter().find(|write| write.dot == dot)?;
@@ -408,8 +414,10 @@ fn decode_key_with_suffix(member: &[u8]) -> Option<(Key, &[u8])> {
     Some((Key(*key), suffix))
 }
 
-/// Encodes the oldest sessions beyond `sessions_max` as members of `ENDED_SESSIONS_SET`. Adding them to that
-/// set evicts the sessions. `reserved_slots` lowers the limit, to leave space for new logins.
+/// Selects a user's oldest sessions for eviction, so that at most `sessions_max - reserved_slots` remain.
+/// Returns them encoded for insertion into `ENDED_SESSIONS_SET`.
+///
+/// `reserved_slots` leaves space for new logins. A `sessions_max` of 0 means no limit.
 fn encode_evicted_sessions<'a>(
     newest_first: impl Iterator<Item = &'a SessionListEntry>,
     sessions_max: usize,

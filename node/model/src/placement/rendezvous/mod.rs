@@ -15,15 +15,16 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{Layout, LayoutNode, RegionReplicas};
 use crate::session::ReplicaId;
 
-/// The seed of the placement hash. Changing it changes every layout.
+/// The seed of the hash that assigns partitions to nodes. Changing it would change that assignment in every
+/// cluster.
 const PLACEMENT_HASH_SEED: u64 = 0x736f_6a6f_7572_6e01;
 
 /// The number of fractional bits in a fixed-point logarithm.
 const LOG2_FRACTION_BITS: u32 = 32;
 
 impl Layout {
-    /// Computes a layout with `partition_count` session partitions, followed by the global partition, which
-    /// is placed on all nodes.
+    /// Assigns partitions to `nodes`. There are `partition_count` session partitions, followed by one
+    /// partition for policies and per-user records, which every node stores.
     ///
     /// Each session partition gets `replicas_per_region` replicas in every region, in distinct zones where
     /// possible. A region with fewer nodes uses all of them. The order of `nodes` does not matter, and a

@@ -174,19 +174,19 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Looks ahead for the session's changed idle timeout, without advancing the decoder. Returns an empty
-    /// register if the timeout has not changed since the session was created. The decoder must be at the
-    /// start of the record's login section.
+    /// Reads the idle timeout that overrides the session's original one, without advancing the decoder. The
+    /// result is empty if the timeout was never changed. The decoder must be at the start of the record's
+    /// login section.
     pub(crate) fn peek_idle_timeout_ms(&mut self, sections: u8) -> Result<Register<u64>, DecodeError> {
         Ok(self
             .peek_idle_timeout_with(sections, |it| it.read_register(Self::read_duration_ms))?
             .unwrap_or_default())
     }
 
-    /// Looks ahead for the session's changed idle timeout and decodes it with `read`, without advancing the
-    /// decoder. Returns `None` if the timeout has not changed since the session was created.
+    /// Decodes the session's idle timeout with `read`, without advancing the decoder. Returns `None` if the
+    /// session still has the timeout that it was created with.
     ///
-    /// The decoder must be at the start of the record's login section. The idle timeout is stored as the
+    /// The decoder must be at the start of the record's login section. An updated timeout is stored as the
     /// first attribute, so only the login has to be skipped.
     #[inline(always)]
     pub(crate) fn peek_idle_timeout_with<T>(
@@ -458,7 +458,8 @@ impl<'a> Decoder<'a> {
         Ok(members)
     }
 
-    /// Skips all writes of the login register.
+    /// Advances past the session's encoded login (principal, roles and so on), including any concurrent
+    /// versions of it.
     pub(crate) fn skip_auth(&mut self) -> Result<(), DecodeError> {
         loop {
             let flags = self.skip_write_metadata()?;

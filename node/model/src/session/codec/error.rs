@@ -11,9 +11,10 @@ pub enum DecodeError {
     TooLarge {
         /// The unit of the count that exceeds its limit, such as "bytes" or "items".
         what: &'static str,
-        /// The highest allowed count.
+        /// The maximum number of bytes or items that a session record may have.
         limit: usize,
-        /// The record's count, or a lower bound on it if decoding stopped at the limit.
+        /// The number of bytes or items in the record. It is only a lower bound if decoding stopped at the
+        /// limit.
         actual: usize,
     },
     /// The record has an encoding version that this node does not support.
@@ -21,7 +22,7 @@ pub enum DecodeError {
     Version {
         /// The record's encoding version.
         found: u8,
-        /// The newest version that this node supports.
+        /// The newest version of the session record format that this node can decode.
         expected: u8,
     },
     /// The record violates the format, or is not the canonical encoding of its state.

@@ -47,8 +47,9 @@ pub struct EntrySelection<'n> {
 }
 
 impl<'n> EntrySelection<'n> {
-    /// Selects the attributes, counters and sets that a replicated change modifies. Returns `None` if it also
-    /// modifies data that requires decoding the whole session, such as the login.
+    /// Selects the attributes, counters and sets that the replicated write `fragment` changes. Returns `None`
+    /// if the write also changes something else, such as the login, so that the whole session must be
+    /// decoded.
     pub fn from_fragment(fragment: &'n Session) -> Option<Self> {
         let Body { attributes, counters, sets, .. } = body_if_only_entries_changed(fragment)?;
         let only_set = sets.values().next().filter(|_| sets.len() == 1);
@@ -62,8 +63,8 @@ impl<'n> EntrySelection<'n> {
     }
 }
 
-/// Returns the content of a replicated change (`fragment`), provided that it modifies only attributes,
-/// counters, sets and the session's last-use time. Returns `None` for any other change.
+/// Returns the session data in the replicated write `fragment`, if the write changes nothing but attributes,
+/// counters, sets and the time of last use. Otherwise returns `None`.
 pub(super) fn body_if_only_entries_changed(fragment: &Session) -> Option<&Body> {
     let body = fragment.body().filter(|_| !fragment.complete)?;
     // The pattern lists every field, so that a new field of `Body` causes a compile error here.
@@ -94,16 +95,17 @@ fn entry_names<T>(entries: &BTreeMap<Name, T>) -> Vec<&str> {
 /// still count toward the session limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SkippedEntryCounts {
-    /// The number of attributes that were not decoded, including removed ones.
+    /// The number of attributes that the partial decode skipped, including the tombstones of removed
+    /// attributes.
     pub attributes: usize,
-    /// The number of counters that were not decoded.
+    /// The number of the session's counters that were skipped when its record was partially decoded.
     pub counters: usize,
     /// The number of sets that were not decoded.
     pub sets: usize,
-    /// The number of members in the largest set that was not decoded.
+    /// The number of members in the largest of the sets that partial decoding skipped.
     pub set_members: usize,
-    /// The number of members that were skipped in a set of which only selected members were decoded. At most
-    /// one set is decoded in this way, and all other sets are then skipped.
+    /// The number of members that were not decoded in the partially decoded set. There is at most one such
+    /// set, and all other sets are then skipped entirely.
     pub skipped_members_of_decoded_set: usize,
 }
 
@@ -129,13 +131,16 @@ pub struct PartiallyDecodedRecord<'n> {
     pub skipped_counts: SkippedEntryCounts,
 }
 
-/// The byte offsets of a record's attribute, counter or set section, and of the selected entries in it.
+/// The location of one section (attributes, counters or sets) in an encoded record, and of the entries in it
+/// that the caller asked to decode.
 struct SectionOffsets<'n> {
     start_offset: usize,
     end_offset: usize,
-    /// The byte offset of the section's last entry, or `None` if the section is empty.
+    /// The byte offset of the last attribute, counter or set in this section of the record, or `None` if the
+    /// section is empty.
     last_entry_offset: Option<usize>,
-    /// The byte ranges of the selected entries, sorted by name.
+    /// The byte range of each attribute, counter or set that the caller asked to decode, sorted by name. The
+    /// range is empty if the record has no such name.
     selected_entries: Vec<EntrySpan<'n>>,
 }
 
@@ -161,8 +166,9 @@ pub fn decode_partially_for_write<'n>(
     decode_partially(record, selection, |table| table.contains(origin), limits)
 }
 
-/// Decodes only those attributes, counters and sets of a record that the replicated change `fragment`
-/// modifies, so that the change can be merged. Returns `None` if the merge needs the whole session.
+/// Decodes just enough of `record` to merge `fragment`, a write from another replica. Only the attributes,
+/// counters and sets that the write modifies are decoded. Returns `None` if the merge needs the whole
+/// session.
 pub fn decode_partially_for_merge<'n>(
     record: &Bytes,
     fragment: &'n Session,
@@ -179,11 +185,11 @@ pub fn decode_partially_for_merge<'n>(
     Ok(excerpt.filter(|(session, _)| session.birth == fragment.birth))
 }
 
-/// Returns a partial session that contains only the selected attributes, counters and sets, and the session's
-/// last-use time. Returns `None` if the session has ended.
+/// Extracts the selected attributes, counters and sets from `record`, along with the time of the session's
+/// last use. Returns `None` if the session has ended.
 ///
-/// The result works as a delta: if only those entries have changed since an older copy of the record, merging
-/// the result into that copy gives the current record.
+/// The result can serve as a delta. Merging it into an older copy of the record gives the current record,
+/// provided that nothing else has changed.
 pub fn extract_selected_entries(
     record: &Bytes,
     selection: &EntrySelection<'_>,
@@ -419,12 +425,14 @@ fn estimate_attribute_bytes(body: &Body) -> usize {
 }
 
 impl SectionOffsets<'_> {
-    /// Returns the total size of the selected entries in the original record, in bytes.
+    /// Returns how many bytes of the original record are occupied by the attributes, counters or sets that
+    /// were selected for decoding.
     fn selected_entries_size_bytes(&self) -> usize {
         self.selected_entries.iter().map(|span| span.end_offset - span.start_offset).sum()
     }
 
-    /// Writes the whole section, encoding the `changed` entries and copying all others from `record`.
+    /// Re-encodes one section of `record`: its attributes, its counters or its sets. The entries in `changed`
+    /// are encoded with `write`, and all others are copied unchanged.
     fn write_with_changes<T>(
         &self,
         record: &[u8],

@@ -6,8 +6,8 @@ use super::write::Writer;
 use super::{CREATION_TIME_EPOCH_MS, DecodeError, VERSION_WITH_GENERATION, VERSION_WITHOUT_GENERATION};
 use crate::session::{CreationMetadata, Generation, Session, Stamp};
 
-/// The units in which the header can store its timeouts, in milliseconds. The encoder picks the longest unit
-/// that loses no precision.
+/// The time units that a record header can use for its timeouts: a millisecond, a second or a minute. The
+/// encoder picks the longest unit that loses no precision.
 const TIME_UNITS_MS: [u64; 3] = [1, 1_000, 60_000];
 
 pub(super) const REVOKED_FLAG: u8 = 1;
@@ -151,8 +151,10 @@ pub fn read_header<'a>(reader: &mut Reader<'a>) -> Result<(RecordHeader<'a>, Ori
     ))
 }
 
-/// Reads a Redis key's generation (version) and the two-bit code of its logout rule from a record's header.
-/// Encoding version 1 stores neither, so for such a record this returns `Generation::NONE` and 0.
+/// Reads two fields of a Redis key from a record's header: its generation (version), and the two-bit code of
+/// the rule that decides whether the key can be written again after a delete.
+///
+/// Encoding version 1 has neither field, so it yields `Generation::NONE` and 0.
 #[inline(always)]
 pub(super) fn read_generation(reader: &mut Reader<'_>, flags: u8) -> Result<(Generation, u8), DecodeError> {
     const NON_CANONICAL_GENERATION_ERROR: DecodeError = DecodeError::Malformed("non-canonical generation");

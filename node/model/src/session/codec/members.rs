@@ -54,7 +54,8 @@ impl<'a> Decoder<'a> {
         Ok((members, skipped_count, first_offset))
     }
 
-    /// Decodes the `wanted` members, which must be sorted, and returns them with their byte offsets.
+    /// Decodes only the `wanted` members of a set that is stored in a session, and returns them with their
+    /// byte offsets in `record`. `wanted` must be sorted.
     pub(super) fn read_selected_members<'n>(
         &mut self,
         wanted: &[&'n [u8]],

@@ -53,17 +53,18 @@ pub use self::excerpt::Unread;
 
 use super::Session;
 
-/// The encoding version for records without a generation, which is the version number of a Redis key. Every
-/// release can read this encoding.
+/// The original version of the record encoding, which every release can read. It is used for records that
+/// have no generation (the version number of a Redis key).
 const VERSION_WITHOUT_GENERATION: u8 = 1;
-/// The encoding version for records with a generation, which is the version number of a Redis key. This
-/// encoding requires version 6 of the on-disk data format.
+/// The encoding version of a record that stores a generation, a number that increases when a Redis key is
+/// deleted and created again. It requires on-disk data format 6.
 const VERSION_WITH_GENERATION: u8 = 2;
 
-/// The reserved attribute name under which a changed idle timeout is stored.
+/// The reserved attribute name that stores a session's idle timeout, if the timeout was changed after
+/// creation.
 ///
-/// No real attribute can have this name, and it sorts first. Nodes of the first release do not know its
-/// meaning, but store and replicate it like any other attribute.
+/// No real attribute can have this name, and it sorts first. Older nodes that do not know its meaning still
+/// store and replicate it like any other attribute.
 const IDLE_TIMEOUT_ATTRIBUTE: &str = "";
 
 /// The reference time 2026-01-01T00:00:00Z, in milliseconds since the Unix epoch. A record stores its

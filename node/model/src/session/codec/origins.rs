@@ -15,7 +15,8 @@ use crate::session::{Origin, ReplicaId, Session, SessionState, VersionVector};
 #[derive(Clone, Debug)]
 pub struct OriginTable {
     origins: SmallVec<[Origin; 4]>,
-    /// For each entry of `origins` except the first, whether the decoder has read a reference to it.
+    /// Whether the record being decoded has referred to each writer in the table, so that unused entries can
+    /// be rejected as malformed. The first writer, the session's creator, has no flag.
     is_origin_referenced: SmallVec<[bool; 8]>,
 }
 
@@ -38,7 +39,8 @@ impl OriginTable {
         }
     }
 
-    /// Returns the index of `origin`, or its insertion point if it is not in the table.
+    /// Returns the index of the writer ID `origin` in this record's table of writers. If it is absent,
+    /// returns the index at which it would be inserted.
     pub(super) fn index_of(&self, origin: Origin) -> u64 {
         if self.origins.first() == Some(&origin) {
             return 0;
@@ -79,7 +81,8 @@ impl OriginTable {
         Ok(origins)
     }
 
-    /// Reads one table entry. Returns the origin, and whether another entry follows.
+    /// Reads one entry from a record's table of writers. Returns the writer's identity (replica ID and
+    /// restart count), and whether another entry follows.
     #[inline(always)]
     fn read_entry(reader: &mut Reader<'_>) -> Result<(Origin, bool), DecodeError> {
         reader.count_item_against_limit()?;
@@ -114,8 +117,8 @@ impl OriginTable {
     }
 }
 
-/// Calls `visit` for each writer that a session's content or revocation refers to. A writer can be visited
-/// more than once.
+/// Calls `visit` with the ID of each node whose writes the session's content or revocation refers to. The
+/// same ID can be visited more than once.
 pub(super) fn for_each_origin(session: &Session, visit: &mut impl FnMut(Origin)) {
     let body = match &session.root {
         SessionState::Revoked(revocation) => return visit(revocation.stamp.origin),

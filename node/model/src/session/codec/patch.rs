@@ -19,16 +19,16 @@ use super::write::Writer;
 use super::{DecodeError, DecodeLimits, RecordSection, SkippedEntryCounts};
 use crate::session::{AttributeRef, Dot, Session, SessionView};
 
-/// The largest patched record that is copied to a new buffer when its length changes, in bytes. Larger
-/// records are resized in place. Copying a small record is faster, because resizing reads allocator tables
-/// that are rarely in the CPU cache.
+/// When an update changes the length of an encoded record, records up to this size in bytes are copied to a
+/// new buffer, and larger ones are resized in place. Copying a small record is faster, because resizing reads
+/// allocator tables that are rarely in the CPU cache.
 const COPY_INSTEAD_OF_RESIZE_BYTES_MAX: usize = 2 << 10;
 
 /// A compact version vector: the ID of each writer's latest write, sorted by writer.
 type InlineVersionVector = SmallVec<[Dot; 2]>;
 
-/// The location of one attribute in an encoded record, with a version vector of the attribute's stored writes
-/// and all writes that they had seen.
+/// The byte range of one attribute in an encoded record, and the attribute's causal history as a version
+/// vector.
 struct LocatedAttribute {
     writes_byte_range: Range<usize>,
     version_vector: InlineVersionVector,
@@ -42,8 +42,8 @@ pub(crate) struct PatchTarget<'r> {
     last_seen_ms: u64,
     last_seen_byte_range: Range<usize>,
     located_attributes: SmallVec<[LocatedAttribute; 1]>,
-    /// Counts of all attributes, counters and sets in the record, which are needed to enforce the session
-    /// limits.
+    /// How many attributes, counters and sets the record contains. The counts are used to enforce the limits
+    /// on a session's size.
     pub(crate) entry_counts: SkippedEntryCounts,
 }
 
@@ -52,8 +52,8 @@ pub struct Patch {
     /// The replacements, sorted by offset. Each pairs a byte range in the record with the range in
     /// `replacement_writer` that replaces it.
     splices: SmallVec<[(Range<usize>, Range<usize>); 2]>,
-    /// The buffer that contains the replacement bytes. For a new local write, the buffer starts with the
-    /// encoded change to send to other replicas, and the replacement bytes follow.
+    /// The buffer with the new bytes to insert into the record. For a local write, they are preceded by the
+    /// encoded change that is sent to other replicas.
     replacement_writer: Writer,
     encoded_fragment_len: usize,
 }
@@ -103,12 +103,11 @@ impl<'r> PatchTarget<'r> {
         Ok(names.next().is_none().then_some(located))
     }
 
-    /// Builds the patch that overwrites this target's attributes with `attributes`. The patch also contains
-    /// the encoded change to send to other replicas. A `last_seen_ms` of 0 leaves the session's last-use time
-    /// unchanged.
+    /// Builds a patch that overwrites `attributes` in the encoded record. The patch also contains the encoded
+    /// change to send to other replicas. A `last_seen_ms` of 0 leaves the session's last-use time unchanged.
     ///
-    /// Returns `None` if the writing node is not in the record's table of writers yet, or if an attribute's
-    /// version vector already covers `dot`.
+    /// Returns `None` if the record does not list the writing node among its writers yet, or if an attribute
+    /// already includes the write `dot`.
     pub(crate) fn build_write_patch(
         mut self,
         (dot, hlc): (Dot, u64),
@@ -164,11 +163,11 @@ impl<'r> PatchTarget<'r> {
         encoder.writer
     }
 
-    /// Builds a patch that replaces each of this target's attributes with the matching element of `writes`,
-    /// as encoded by `encode_write`.
+    /// Builds a patch that overwrites the located attributes of an encoded record. `writes` has one new value
+    /// per attribute, in the same order, and `encode_write` encodes each value.
     ///
-    /// `fragment` becomes the patch's buffer, to which the replacement bytes are appended. It is either
-    /// empty, or contains the encoded change to send to other replicas.
+    /// The encoded values are appended to the `fragment` buffer. That buffer may already contain the encoded
+    /// change to send to other replicas.
     fn build_patch<T>(
         self,
         fragment: Writer,
@@ -195,8 +194,10 @@ impl<'r> PatchTarget<'r> {
 }
 
 impl Patch {
-    /// Builds the patch that merges the replicated change `fragment` into `record`. Returns `None` if the
-    /// change does nothing, or does more than overwrite existing attributes and the time of the last use.
+    /// Builds a patch that applies `fragment`, a change from another replica, to the encoded `record`.
+    ///
+    /// A patch can only overwrite existing attributes and the session's last-used time. Returns `None` if the
+    /// change needs a full merge, or has no effect.
     pub fn from_fragment(record: &Bytes, fragment: &Session, limits: &DecodeLimits) -> Option<Self> {
         let body = super::excerpt::body_if_only_entries_changed(fragment)
             .filter(|it| it.counters.is_empty() && it.sets.is_empty())?;
@@ -232,8 +233,8 @@ impl Patch {
         (!patch.splices.is_empty()).then_some(patch)
     }
 
-    /// Returns the encoded change that must be sent to other replicas. It is empty if the patch applies a
-    /// change that was itself received from another replica.
+    /// Returns the write that this patch applies, encoded for sending to other replicas. Empty if the write
+    /// was received from another replica.
     pub fn encoded_fragment(&self) -> &[u8] {
         &self.replacement_writer.buffer[..self.encoded_fragment_len]
     }
@@ -283,9 +284,9 @@ fn covers_dot(clock: &InlineVersionVector, dot: Dot) -> bool {
 }
 
 impl Decoder<'_> {
-    /// Iterates over a record's list of attributes, counters or sets. Calls `read` with each entry's name,
-    /// which is not validated, and `read` must consume the rest of the entry. Pass `false` for `has_more` if
-    /// the record has no such list.
+    /// Calls `read` for each entry in a record's list of attributes, counters or sets. `read` receives the
+    /// entry's unvalidated name, and must consume the rest of the entry. `has_more` says whether the list has
+    /// any entries.
     pub(super) fn for_each_entry(
         &mut self,
         mut has_more: bool,

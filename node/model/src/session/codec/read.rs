@@ -144,7 +144,9 @@ impl<'a> Reader<'a> {
         Ok((self.read_utf8(head >> 1)?, head & 1 == 1))
     }
 
-    /// Like [`Self::read_name`], but skips UTF-8 validation, for names that are only compared.
+    /// Reads the name of an attribute, counter or set as bytes, and returns it with whether another entry
+    /// follows. Unlike [`Self::read_name`], it skips UTF-8 validation, which is unnecessary for comparing
+    /// names.
     #[inline(always)]
     pub(crate) fn read_raw_name(&mut self) -> Result<(&'a [u8], bool), DecodeError> {
         let head = self.read_usize()?;

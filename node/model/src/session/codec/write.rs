@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use crate::session::varint;
 
-/// The largest encoding buffer that a thread keeps for reuse, in bytes. A larger buffer is returned as the
-/// encoded record itself, because copying such a record would take as long as the rest of the write.
+/// The largest encoding buffer that a thread keeps for reuse, in bytes. Reuse requires copying the encoded
+/// record out of the buffer, which would double the cost of writing a larger record.
 const REUSABLE_BUFFER_BYTES_MAX: usize = 8 << 10;
 
 thread_local! {

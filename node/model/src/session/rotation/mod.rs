@@ -20,12 +20,12 @@ pub const GRACE_MS_MAX: u64 = 600_000;
 pub struct Rotation {
     /// The hash of the secret part of the new session ID.
     pub secret: SecretHash,
-    /// The timestamp of the latest rotation that had no grace period, such as a login. That is either this
-    /// rotation or one that it had seen.
+    /// The timestamp of the most recent ID rotation without a grace period, such as a login. Only this
+    /// rotation and the rotations that causally precede it count.
     ///
-    /// Concurrent rotations are compared by this field first, so a rotation that has seen a login wins over
-    /// all that have not. The value always increases with each login, even if a faulty clock gave an earlier
-    /// login a higher timestamp.
+    /// Concurrent rotations are compared by this field first. A rotation that follows a login therefore wins
+    /// over those that did not know about the login. Each login increases the value, even if a faulty clock
+    /// gave an earlier login a higher timestamp.
     pub cut: Option<Stamp>,
     /// The time until which the new ID is still accepted if this rotation loses to a concurrent one, in
     /// milliseconds since the Unix epoch. It is 0 for a rotation without a grace period.
@@ -76,7 +76,8 @@ impl Write<Rotation> {
 }
 
 impl Register<Rotation> {
-    /// Returns the winning rotation, or `None` if the ID was never rotated.
+    /// Returns the write that set the session's current ID, or `None` if the ID was never rotated. If several
+    /// rotations were concurrent, this is the one that wins the conflict.
     #[must_use]
     pub fn winning_rotation(&self) -> Option<&Write<Rotation>> {
         self.writes().iter().max_by_key(|write| write.conflict_sort_key())
@@ -105,8 +106,8 @@ impl Register<Rotation> {
         }
     }
 
-    /// Returns the register after a new rotation that supersedes all known rotations. The result is also the
-    /// change to replicate.
+    /// Records a rotation of the session ID, which supersedes all known rotations. Returns the updated CRDT
+    /// register, which is also the change to replicate.
     #[must_use]
     pub fn rotate(&self, dot: Dot, stamp: Stamp, secret: SecretHash, grace_ms: u64, now_ms: u64) -> Self {
         let grace_ends_ms = if grace_ms == 0 { 0 } else { now_ms.saturating_add(grace_ms) };
@@ -130,11 +131,11 @@ impl Register<Rotation> {
         self.write(dot, stamp.hlc, Some(Rotation { secret, cut, grace_ends_ms, replaced }))
     }
 
-    /// Returns the time until which a replaced session ID is still accepted, in milliseconds since the Unix
-    /// epoch. Returns `None` if the ID is unknown.
+    /// Returns the end of a replaced session ID's grace period, in milliseconds since the Unix epoch. The old
+    /// ID is accepted until then. Returns `None` if the ID is unknown.
     ///
-    /// A grace period is ignored if the rotation that granted it had not seen the latest login. Otherwise, an
-    /// ID from before the login could access the logged-in session.
+    /// Rotating the ID at login cancels all earlier and concurrent grace periods. Otherwise, an ID from
+    /// before the login could access the logged-in session.
     fn grace_period_end_ms(&self, presented: &SecretHash) -> Option<u64> {
         let winner = self.winning_rotation()?;
         // The first ID always existed, so it counts as replaced even after it has dropped off the list.
@@ -150,7 +151,8 @@ impl Register<Rotation> {
         until_ms
     }
 
-    /// Returns the hashes of all known IDs, starting with those that clients are most likely to present.
+    /// Returns the hashes of the session's current and replaced IDs. The IDs that clients are most likely to
+    /// present come first.
     fn known_secret_hashes(&self) -> Vec<SecretHash> {
         let mut writes: Vec<_> = self.writes().iter().collect();
         writes.sort_by_key(|write| std::cmp::Reverse(write.conflict_sort_key()));
@@ -160,10 +162,11 @@ impl Register<Rotation> {
     }
 }
 
-/// Returns `stamp`, increased if necessary so that it is greater than `earlier`.
+/// Returns the timestamp `stamp`, increased if necessary so that it is later than `earlier`.
 ///
-/// A rotation without a grace period stores the result in `Rotation::cut`. It must win over concurrent
-/// rotations that still store `earlier`, even if this node's clock is behind.
+/// An ID rotation without a grace period, such as a login, stores the result in `Rotation::cut`. The higher
+/// timestamp lets it win over concurrent rotations that still store `earlier`, even if this node's clock is
+/// behind.
 fn raise_stamp_above(earlier: Option<Stamp>, stamp: Stamp) -> Stamp {
     match earlier {
         Some(cut) if cut >= stamp => Stamp { hlc: cut.hlc.saturating_add(1), ..stamp },

@@ -18,14 +18,13 @@ use super::json::may_be_json;
 /// The field that contains the user name if a session stores the user as an object, such as Spring Security's
 /// `User`.
 const USERNAME_FIELD: &str = "username";
-/// The name of the field in which a Spring Security OAuth or OpenID Connect user object stores its attribute
-/// map. One entry of that map is the user name. The field named by `OAUTH_USERNAME_ATTRIBUTE_KEY_FIELD`
-/// contains that entry's key.
+/// The field of a Spring Security OAuth or OpenID Connect user object that contains the user's attributes.
+/// The user name is one of these attributes, and the object's `OAUTH_USERNAME_ATTRIBUTE_KEY_FIELD` field says
+/// which.
 const OAUTH_ATTRIBUTES_FIELD: &str = "attributes";
 const OAUTH_USERNAME_ATTRIBUTE_KEY_FIELD: &str = "nameAttributeKey";
-/// The name of the field in which a Spring Security SAML 2 user object stores the user name. It is read only
-/// from SAML user objects, which are recognized by their `sessionIndexes` field. In other objects, `name` may
-/// not identify a user uniquely.
+/// The field that holds the user name in a Spring Security SAML 2 user object. Read it only from objects that
+/// also have a `sessionIndexes` field. In other objects, `name` may not be unique.
 const SAML_NAME_FIELD: &str = "name";
 const SAML_SESSION_INDEXES_FIELD: &str = "sessionIndexes";
 

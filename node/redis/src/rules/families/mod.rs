@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 
 use super::id_format::{contains_subslice, is_base64url, is_uuid};
 
-/// The maximum number of distinct key prefixes that are counted at the same time.
+/// The maximum number of Redis key prefixes for which a count of created keys is kept. This bounds the memory
+/// needed to find the most common prefixes.
 const TRACKED_KEY_PREFIXES_MAX: usize = 64;
 /// The maximum number of key prefixes that appear in the metric for unprotected sessions. That metric lists
 /// prefixes whose keys look like sessions, but which a stale write could bring back after a logout.
@@ -19,9 +20,8 @@ const REPORTED_KEY_PREFIXES_MAX: usize = 8;
 /// The minimum number of keys that must have been created with a prefix before the metrics report that
 /// prefix.
 const KEYS_PER_REPORTED_PREFIX_MIN: u64 = 100;
-/// The divisor that sets a prefix's minimum share of keys: a prefix is reported only if it has at least
-/// 1/1,000 of all counted keys. This filters out false prefixes, which arise when the start of a random ID
-/// happens to look like a word.
+/// A key prefix is reported only if at least one in this many counted keys has it. This filters out false
+/// prefixes, which arise when the start of a random ID happens to look like a word.
 const PREFIX_REPORT_THRESHOLD_DIVISOR: u64 = 1000;
 const KEY_PREFIX_LEN_MAX: usize = 64;
 const GENERATED_ID_LEN_MIN: usize = 16;
@@ -39,8 +39,8 @@ pub(crate) struct KeyPrefixCounter {
 }
 
 impl KeyPrefixCounter {
-    /// Increments the count for the prefix of a newly created key, if the key's name looks like a session
-    /// key. The caller passes only unprotected keys, which a stale write could bring back after a logout.
+    /// Counts a newly created Redis key under its name prefix, if the name looks like that of a session. Call
+    /// this only for keys that a stale write could recreate after a logout.
     pub(crate) fn record_created_key(&mut self, name: &[u8]) {
         let Some(prefix) = prefix_of_session_like_key(name) else { return };
         self.total_key_count += 1;

@@ -29,8 +29,8 @@ use sojourn_storage::engine::{ClockState, ClockVerdict};
 pub struct ClockBounds {
     /// The maximum permitted clock skew between nodes, in milliseconds.
     pub offset_max_ms: u64,
-    /// The latest wall-clock time recorded on this node's disk before startup, in milliseconds since the Unix
-    /// epoch. 0 if the disk has none.
+    /// A lower bound for the wall clock: the latest time saved on this node's disk before startup, in
+    /// milliseconds since the Unix epoch. It is 0 if the disk has no saved time.
     pub wall_ms_min: u64,
 }
 
@@ -43,14 +43,14 @@ const SKEW_RECOVERY_PERIOD: Duration = Duration::from_secs(10);
 struct PeerClockEstimate {
     /// The peer's wall clock minus this node's monotonic clock, in milliseconds.
     wall_minus_monotonic_ms: i64,
-    /// The maximum error of the estimate in either direction, in milliseconds.
+    /// How far the peer's actual clock may be from this estimate, in either direction, in milliseconds.
     uncertainty_ms: i64,
     measured_at: Duration,
 }
 
 /// The median of all nodes' clocks, relative to the local clock.
 struct MedianClock {
-    /// How far the median is ahead of the local clock, in milliseconds.
+    /// How far the median of all nodes' clocks is ahead of this node's clock, in milliseconds.
     ahead_of_local_clock_ms: i64,
     /// Whether a majority of the nodes' clocks is within the permitted skew of the median.
     majority_of_clocks_agrees: bool,
@@ -71,15 +71,16 @@ pub(super) struct ClockMonitor {
     /// The offset from the local monotonic clock to the wall-clock time on which a majority of nodes last
     /// agreed, in milliseconds. `None` if there has been no agreement.
     majority_wall_minus_monotonic_ms: Option<i64>,
-    /// The monotonic time at which a skewed local clock came back within the skew limit. `None` unless the
-    /// clock is within the limit but not yet trusted again.
+    /// The monotonic time at which the local clock came back within the skew limit. It is set only during the
+    /// probation period that follows, before the clock is trusted again.
     back_within_skew_limit_since: Option<Duration>,
     local_clock_status: ClockVerdict,
 }
 
 impl ClockMonitor {
-    /// Creates a monitor that discards estimates of peers' clocks after `peer_estimate_ttl`. Until
-    /// `startup_majority_wait_deadline`, it waits for a majority of nodes to agree on the time.
+    /// Creates a clock skew monitor. Its estimate of a peer's clock expires after `peer_estimate_ttl`. Before
+    /// `startup_majority_wait_deadline`, the local clock is trusted only once a majority of nodes agree on
+    /// the time.
     pub(super) fn new(
         bounds: ClockBounds,
         peer_estimate_ttl: Duration,
@@ -132,9 +133,11 @@ impl ClockMonitor {
         self.peer_clock_estimates.retain(|peer, _| is_peer(*peer));
     }
 
-    /// Checks whether the local clock can be trusted, and returns the new status if it has changed.
-    /// `is_only_node` means that the cluster has no other nodes. The time that former peers agreed on is then
-    /// discarded.
+    /// Checks whether the local clock can be trusted by comparing it with the peers' clocks. Returns the new
+    /// status if it has changed.
+    ///
+    /// If the cluster has no other nodes left (`is_only_node`), this node stops comparing its clock with the
+    /// time that it learned from former peers.
     pub(super) fn evaluate_local_clock(
         &mut self,
         now: ClockReading,
@@ -195,9 +198,10 @@ impl ClockMonitor {
         Some(MedianClock { ahead_of_local_clock_ms, majority_of_clocks_agrees, largest_peer_offset_ms })
     }
 
-    /// Checks whether the local clock can be trusted while no majority of nodes agrees on the time. It
-    /// compares the clock with the time that was last agreed, or else with the time at startup, plus the
-    /// monotonic time elapsed since.
+    /// Checks whether the local wall clock can be trusted while no majority of nodes agrees on the time.
+    ///
+    /// The wall clock is compared with an expected time: the last time that a majority agreed on, plus the
+    /// monotonic time elapsed since. If no majority has ever agreed, the startup time is used instead.
     ///
     /// `largest_peer_offset_ms` is `None` if no peer has reported its clock.
     fn evaluate_clock_without_majority(
@@ -233,9 +237,10 @@ impl ClockMonitor {
         wall_ms.saturating_add(self.bounds.offset_max_ms) < self.bounds.wall_ms_min
     }
 
-    /// Returns the clock skew limit that currently applies, in milliseconds. To prevent flapping, the limit
-    /// is 25% lower while the clock is marked as skewed. The normal limit applies again once the clock has
-    /// stayed within it for `SKEW_RECOVERY_PERIOD`.
+    /// Returns the clock skew limit that currently applies, in milliseconds.
+    ///
+    /// To prevent flapping, a clock that is marked as skewed gets a 25% lower limit. That ends once its skew
+    /// has stayed within the normal limit for `SKEW_RECOVERY_PERIOD`.
     fn effective_skew_limit_ms(&self, now: Duration) -> u64 {
         let has_passed_probation = self
             .back_within_skew_limit_since

@@ -19,8 +19,8 @@ use super::{EventContext, GossipHashes, LocalState, Message, ReplicationCore};
 /// A hash of all records in each partition, by partition.
 pub(crate) type PartitionDigests = BTreeMap<Partition, u128>;
 
-/// How long a partition's record hash must differ from a peer's before the partition is repaired, in
-/// multiples of `gossip_stall_ms`. Until then, in-flight entries may still resolve the difference.
+/// How long a partition's content may differ from a peer's copy before it is repaired, as a multiple of the
+/// `gossip_stall_ms` setting. Until then, writes that are still in flight may resolve the difference.
 const REPAIR_DELAY_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
 
 /// How many consecutive comparisons must find that a partition's record hash differs from a peer's before the
@@ -39,7 +39,8 @@ pub(super) struct DigestMismatch {
     observation_count: u32,
 }
 
-/// The state of a partition's current repair, and the backoff from earlier repairs.
+/// The anti-entropy repair state of one partition. It tracks the pending repair, and counts recent repairs
+/// that changed nothing so that the next one can back off.
 #[derive(Clone, Copy, Default)]
 pub(super) struct RepairState {
     /// The hash of the partition's local records when the repair was requested, which later shows whether the
@@ -68,8 +69,9 @@ impl ReplicationCore {
         shared.iter().map(|partition| (*partition, local_state.digest(*partition))).collect()
     }
 
-    /// Compares this node's combined record hash with that of a peer that has received the same writes. If
-    /// the hashes differ, sends the peer one record hash per partition.
+    /// Checks whether this node and a peer that has received the same writes also store the same records.
+    /// Compares one hash over all partitions that they share. If that hash differs, sends the peer a separate
+    /// hash for each partition.
     pub(super) fn compare_digests(
         &mut self,
         from: ReplicaId,

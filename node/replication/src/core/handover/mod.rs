@@ -25,17 +25,17 @@ use crate::vectors::PartitionVectors;
 pub struct HandoverProgress {
     /// The number of partitions that have moved to other nodes, but that this node still stores.
     pub partitions: usize,
-    /// The number of moved partitions for which some replica has not yet confirmed having all of this node's
-    /// log entries.
+    /// The number of partitions that have moved to other nodes, but whose new replicas have not all confirmed
+    /// that they have this node's log entries.
     pub unconfirmed: usize,
 }
 
 impl ReplicationCore {
-    /// Continues handing over the partitions that have moved to other nodes.
+    /// Continues sending this node's data to the new replicas of the partitions that were reassigned.
     ///
-    /// Sends this node's version vectors to each connected replica that may still lack entries. The replies
-    /// show which entries to send. Once all replicas have the entries, starts the final comparison of
-    /// records.
+    /// Exchanges version vectors with each connected replica that may still lack log entries, to find out
+    /// which entries to send. Once all replicas have them, starts a final comparison of records before the
+    /// local copy is deleted.
     pub(super) fn advance_handover(&mut self, context: &mut EventContext<'_>) {
         let unassigned = self.vectors_of_moved_partitions(context.local_state);
         for (id, peer) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
@@ -76,9 +76,10 @@ impl ReplicationCore {
             .collect()
     }
 
-    /// Returns the local version vectors with which to reply to `peer_vectors`. The reply also covers
-    /// partitions that have moved away from the peer, so that the peer can tell which entries it must still
-    /// hand over.
+    /// Returns this node's version vectors for the partitions in `peer_vectors`, to send as the reply.
+    ///
+    /// Partitions that have moved away from the peer are included. The peer uses them to work out which log
+    /// entries it must still send.
     pub(super) fn vectors_for_handover_reply(
         &self,
         from: ReplicaId,
@@ -112,9 +113,9 @@ impl ReplicationCore {
         HandoverProgress { partitions: unassigned.len(), unconfirmed }
     }
 
-    /// Returns whether every replica of the partition has confirmed, on a link that is still open, that it
-    /// has all of this node's log entries. Always returns `false` during rebalancing, which may still be
-    /// reverted.
+    /// Returns whether every replica of the partition has confirmed that it has all of this node's log
+    /// entries. A confirmation counts only while its connection stays open. Returns `false` during
+    /// rebalancing, because the new partition assignment may still be canceled.
     fn is_handover_confirmed(&self, partition: Partition, local_state: &dyn LocalState) -> bool {
         let wanted = local_state.seen(partition);
         let mut replicas = self.topology.serving_replicas(partition).peekable();
@@ -152,9 +153,11 @@ impl ReplicationCore {
         }
     }
 
-    /// Handles the final record comparison for partitions that have moved away from this node. Deletes each
-    /// partition that another replica has in full. Keeps a partition if it was assigned back to this node in
-    /// the meantime, or if a replica is no longer known to have its log entries.
+    /// Deletes each partition that has moved away from this node, if the comparison shows that another
+    /// replica has all its records.
+    ///
+    /// A partition is kept if it has since been assigned back to this node, or if it is no longer certain
+    /// that the new replicas have its log entries.
     pub(super) fn on_records_compared(
         &mut self,
         compared: Vec<(Partition, RecordComparisonOutcome)>,

@@ -13,16 +13,19 @@ use crate::core::ReplicationCore;
 /// replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteAckStatus {
-    /// The monotonic time at which the write may be acknowledged to the client, even if some replicas have
-    /// not received it.
+    /// The monotonic time until which the client's response waits for replicas to receive the write. After
+    /// that time, the write may be acknowledged even if some replicas still lack it.
     pub wait_until: Duration,
     /// Whether another replica has the write in memory, so that it survives a crash of this process.
     pub is_replicated: bool,
 }
 
 impl ReplicationCore {
-    /// Returns how long the local write with sequence number `seq` must wait before it is acknowledged to the
-    /// client. `written_at` must not be earlier than the time at which the write was applied.
+    /// Returns when the local write numbered `seq` may be acknowledged to the client, and whether another
+    /// replica has it. The acknowledgment waits for the region's other replicas, which could otherwise serve
+    /// stale reads.
+    ///
+    /// `written_at` must be at or after the time at which the write was applied.
     #[must_use]
     pub fn write_ack_status(
         &self,
@@ -59,8 +62,8 @@ impl ReplicationCore {
         status
     }
 
-    /// Returns whether node `id` is keeping up with this node's writes: it is not catching up on them from
-    /// the log, and no entry has waited `LEASE_DURATION` for its acknowledgment.
+    /// Returns whether node `id` is keeping up with this node's writes. It is not if it must catch up on them
+    /// from the log, or if it has left a write unacknowledged for `LEASE_DURATION`.
     pub(super) fn is_neighbor_keeping_up(&self, id: ReplicaId, now: Duration) -> bool {
         let Some(link) = self.peers.get(&id).and_then(|peer| peer.link.as_ref()) else { return false };
         let oldest = link.in_flight_entries.front().into_iter().chain(link.send_queue.front());

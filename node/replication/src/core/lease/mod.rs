@@ -50,14 +50,16 @@ const RENEWAL_INTERVAL: Duration = Duration::from_millis(100);
 /// If a timer fires later than this, the process is assumed to have been suspended. Failure detection then
 /// starts over, because this node could not receive messages in the meantime.
 const PROCESS_PAUSE_THRESHOLD: Duration = Duration::from_millis(200);
-/// If the process was suspended for longer than this, the node stops acting as the owner that commits Redis
-/// writes. The other nodes of its region may have closed their links and taken over.
+/// The longest process pause after which this node may keep committing Redis writes for its partitions. After
+/// a longer pause, the other nodes of its region may have disconnected from it and taken over those
+/// partitions.
 const PAUSE_BEFORE_LOSING_OWNERSHIP_MAX: Duration = Duration::from_secs(1);
-/// How long a node may fail to get a usable read lease from another node of its region before it stops
-/// committing Redis writes.
+/// The time limit for getting a usable read lease from another node in the region. If it is exceeded, this
+/// node stops committing Redis writes.
 const LEASE_ACQUISITION_TIMEOUT: Duration = Duration::from_millis(400);
-/// The maximum number of leases from one node that are queued until the writes that they require arrive.
-/// Further leases are merged into the newest queued one.
+/// The maximum number of not yet usable leases that this node queues per granting node. A lease to serve
+/// Redis reads becomes usable once this node has the writes that it lists. When the queue is full, a new
+/// lease is merged into the last one.
 const PENDING_LEASES_PER_NEIGHBOR_MAX: usize = 4;
 
 /// Asks another node of the region for a lease, which permits the sender to serve Redis reads from its own
@@ -69,8 +71,8 @@ pub struct LeaseRequest {
     /// The ID of the sender's claim to be a partition owner, that is, the replica that commits a partition's
     /// Redis writes. 0 if the sender has no claim.
     pub ownership_claim_id: u64,
-    /// The sender's version vectors for the partitions in which it is waiting for writes. The sender needs
-    /// those writes before it can use a lease that it was granted earlier.
+    /// The sender's version vector for each partition in which it is missing writes. Until those writes
+    /// arrive, the sender cannot use the read lease that it already has.
     pub lagging_partition_version_vectors: PartitionVectors,
 }
 
@@ -83,35 +85,37 @@ pub struct LeaseGrant {
     /// Whether the granting node is unable to open connections to the requester. If so, it cannot forward
     /// Redis writes there, so the requester must not own partitions.
     pub cannot_dial_requester: bool,
-    /// Whether the lease is granted. A lease is denied to a requester that lags far behind in replication,
-    /// because writes would have to wait for it.
+    /// Whether the requester gets the lease, which lets it serve Redis reads from its own copy. A requester
+    /// that lags far behind in replication is denied, because writes would have to wait for it.
     pub is_granted: bool,
-    /// Acknowledges the requester's claim to commit Redis writes. It is the claim ID that the granting node
-    /// knew before this request, or 0 if it knew of none.
+    /// Acknowledges that the requester has claimed the right to commit Redis writes. The value is the ID of
+    /// the requester's claim as the granting node knew it before this request, or 0 if it knew of no claim.
     pub acked_ownership_claim_id: u64,
     /// The ID of the granting node's claim to be a partition owner, that is, the replica that commits a
     /// partition's Redis writes. 0 if it has no claim.
     pub grantor_ownership_claim_id: u64,
-    /// The version of the layout (assignment of partitions to nodes) that the granting node currently uses
+    /// The version of the layout (assignment of partitions to nodes) that the lease's grantor currently uses
     /// for reads.
     pub layout_version: u64,
-    /// A hash of how the region's partitions are assigned to nodes, as the granting node sees it.
+    /// A hash of the region's partition assignment, as known to the node that grants this lease. The
+    /// recipient compares it with its own hash.
     pub region_placement_hash: u64,
-    /// The region's writes that the requester must have before it uses the lease. Includes only the changes
-    /// since the last grant on this link.
+    /// The writes from this region that the requester must apply before the lease lets it serve reads from
+    /// its own copy. Omits the writes that earlier grants on this connection already listed.
     pub writes_required_before_use: PartitionVectors,
 }
 
-/// A snapshot of how long this node may read and write Redis keys locally, and of which nodes in the region
-/// may own partitions. Times are on the monotonic clock.
+/// A snapshot of this node's leases: the time-limited permissions to serve Redis reads and writes locally. It
+/// also lists the nodes in the region that may own partitions. Times are on the monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseState {
-    /// The time until which this node's replicas are guaranteed to have every acknowledged write of the
-    /// region.
+    /// The time until which this node may serve Redis reads from its local data. Until then, it is guaranteed
+    /// to have every write to its partitions that its region has acknowledged.
     pub may_read_until: Duration,
     /// The time until which this node may commit Redis writes for the partitions that it owns.
     pub may_write_until: Duration,
-    /// The time until which leases are renewed without further client activity.
+    /// The time at which this node stops renewing its leases for serving Redis keys locally, unless clients
+    /// use them again.
     pub renew_leases_until: Duration,
     /// The nodes of the region that have claimed the right to commit Redis writes, in ascending order.
     pub nodes_claiming_partition_ownership: Vec<ReplicaId>,
@@ -119,8 +123,9 @@ pub struct LeaseState {
     pub nodes_without_lease_support: Vec<ReplicaId>,
 }
 
-/// This node's claim to commit Redis writes, and the read leases that it exchanges with each other node of
-/// its region.
+/// Tracks the leases that this node exchanges with the other nodes in its region. A lease lets a replica
+/// serve Redis reads from its own copy. Also tracks whether this node claims the right to commit Redis
+/// writes.
 #[derive(Debug)]
 pub(super) struct LeaseTracker {
     neighbors: BTreeMap<ReplicaId, NeighborLeaseState>,
@@ -133,8 +138,8 @@ pub(super) struct LeaseTracker {
     next_renewal_at: Duration,
     /// The monotonic time at which this process started, or last resumed after being suspended.
     started_or_resumed_at: Duration,
-    /// The monotonic time by which all leases that this node no longer tracks have expired. It granted those
-    /// leases before it restarted, or before the region's partitions were reassigned.
+    /// The monotonic time at which the last untracked lease expires. This node loses track of the leases that
+    /// it has granted when it restarts, or when the region's partitions are reassigned.
     previously_granted_leases_expire_at: Duration,
 }
 
@@ -142,19 +147,20 @@ pub(super) struct LeaseTracker {
 struct NeighborLeaseState {
     lacks_lease_support: bool,
     is_down: bool,
-    /// Whether the neighboring node's last lease grant on this link reported that it cannot open connections
-    /// to this node.
+    /// Whether the peer cannot open connections to this node, as the peer reported in its last response to a
+    /// lease request. Reset when the link to the peer changes.
     cannot_dial_this_node: bool,
-    /// The ID of the neighboring node's claim to commit Redis writes, or 0 if it has no claim. `None` means
-    /// unknown, in which case the node is assumed to have a claim.
+    /// The ID under which the peer has announced that it will commit Redis writes for its partitions, or 0 if
+    /// it will not. `None` means unknown, in which case the peer is assumed to commit them.
     ownership_claim_id: Option<u64>,
-    /// The monotonic time at which this node last granted the neighboring node a read lease.
+    /// The monotonic time at which this node last granted the peer a lease, which lets the peer serve Redis
+    /// reads from its own replicas.
     last_granted_at: Option<Duration>,
-    /// The writes that this node has already required the neighboring node to have, in the leases that it
-    /// granted on this link. Later leases list only newer writes.
+    /// The writes listed in the read leases that this node has granted to the peer on this connection. The
+    /// peer must have those writes before it uses a lease. Later leases list only newer writes.
     writes_required_by_granted_leases: PartitionVectors,
-    /// The newest read lease from the neighboring node that has taken effect. A lease takes effect once this
-    /// node has the writes that the lease lists.
+    /// The latest usable lease that this peer granted, which lets this node serve Redis reads from its own
+    /// replicas. A lease lists writes, and becomes usable once this node has received them all.
     active_lease: Option<ReceivedLease>,
     /// The received lease grants that are not yet in effect, oldest first, each with the writes that must
     /// arrive before it takes effect.
@@ -162,14 +168,15 @@ struct NeighborLeaseState {
     /// The monotonic time at which this node sent its oldest unanswered lease request to the neighboring
     /// node.
     request_unanswered_since: Option<Duration>,
-    /// The monotonic time since which the neighboring node's responses to lease requests have not produced a
-    /// usable lease. `None` once a lease takes effect.
+    /// When the neighboring node first responded to a lease request without providing a usable lease, in
+    /// monotonic time. Reset to `None` when a lease takes effect.
     lease_acquisition_failing_since: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct ReceivedLease {
-    /// The monotonic time at which the lease expires, or zero if the lease was denied or cannot be used.
+    /// The monotonic time at which this lease for serving Redis reads expires. It is zero if the peer denied
+    /// the lease, or granted it under an incompatible partition assignment.
     expires_at: Duration,
     acked_ownership_claim_id: u64,
     has_grantor_given_up_ownership: bool,
@@ -208,8 +215,8 @@ impl ReplicationCore {
         self.leases.neighbors.keys().copied()
     }
 
-    /// Returns how long this node may read and write Redis keys locally, and which nodes in the region may
-    /// own partitions.
+    /// Returns until when this node may read and write Redis keys locally, and which nodes in the region are
+    /// eligible to commit Redis writes.
     #[must_use]
     pub fn lease_state(&self) -> LeaseState {
         let leases = &self.leases;
@@ -253,8 +260,9 @@ impl ReplicationCore {
         state
     }
 
-    /// Updates the set of nodes with which this node exchanges leases. If `is_new_placement` is `true`, the
-    /// region's partitions were reassigned, which invalidates all leases.
+    /// Updates the list of same-region nodes with which this node exchanges leases for serving Redis reads.
+    /// If `is_new_placement` is `true`, the region's partitions were reassigned, which invalidates all
+    /// leases.
     pub(super) fn update_lease_neighbors(&mut self, is_new_placement: bool, now: Duration) {
         let topology = &self.topology;
         let is_neighbor = |id: &ReplicaId| topology.region_of(*id) == Some(topology.region());
@@ -277,8 +285,9 @@ impl ReplicationCore {
         self.leases.next_renewal_at = now;
     }
 
-    /// Resets the lease state for node `id` after its link has opened or closed. Pending grants are
-    /// discarded, because the writes that they require may have been lost with the old link.
+    /// Resets the Redis read leases exchanged with peer `id`, after the connection to it opens or closes.
+    /// Leases that are still waiting for writes to arrive are discarded, because those writes may have been
+    /// lost with the old connection.
     pub(super) fn reset_neighbor_lease_state(&mut self, id: ReplicaId, is_linked: bool, now: Duration) {
         let Some(neighbor) = self.leases.neighbors.get_mut(&id) else { return };
         neighbor.writes_required_by_granted_leases.clear();
@@ -368,9 +377,10 @@ impl ReplicationCore {
         }
     }
 
-    /// Claims or gives up the right to commit Redis writes. This node gives up its claim if it is unable to
-    /// commit writes. It makes a new claim once it is able to, and has read leases from the other nodes of
-    /// its region.
+    /// Claims or gives up this node's right to commit Redis writes.
+    ///
+    /// The node gives up its claim whenever it cannot commit writes. It makes a new claim once it can commit
+    /// again, and the region's other nodes have granted it leases to serve reads.
     pub(super) fn update_ownership_claim(&mut self, context: &mut EventContext<'_>) {
         let is_behind = |neighbor: &NeighborLeaseState| {
             let is_long = |since| context.now.saturating_sub(since) > LEASE_ACQUISITION_TIMEOUT;
@@ -583,9 +593,11 @@ impl ReplicationCore {
 }
 
 impl NeighborLeaseState {
-    /// Records that the neighboring node claims the right to commit Redis writes. The claim takes effect
-    /// immediately, even if a queued lease reports that the node had given up its claim. Does nothing if
-    /// `claim` is 0, which means no claim.
+    /// Records that the neighboring node claims ownership, which is the right to commit Redis writes. `claim`
+    /// is the ID of that claim, or 0 for no claim, in which case nothing changes.
+    ///
+    /// The claim applies immediately. It overrides any pending lease grant in which that node gave up
+    /// ownership.
     fn record_ownership_claim(&mut self, claim: u64) {
         if claim != 0 {
             self.ownership_claim_id = Some(claim);

@@ -13,24 +13,24 @@ use crate::vectors::PartitionVectors;
 /// A snapshot of a peer's version vectors, which this node must catch up to.
 pub(super) struct CatchUpTarget {
     pub(super) vectors: PartitionVectors,
-    /// The monotonic time at which this node learned that it lacks the target's entries.
+    /// When this node learned that it lacks log entries that the peer has, on the monotonic clock.
     pub(super) noticed_missing_at: Duration,
-    /// The earliest monotonic time at which the missing entries may have been written.
+    /// A lower bound on when the log entries that this node lacks were written, on the monotonic clock.
     pub(super) oldest_missing_write_time: Duration,
     /// Whether a node that has just started or resumed must receive these entries before it serves requests.
     pub(super) must_be_reached_before_serving: bool,
 }
 
-/// The log entries that one peer has reported and that this node still lacks, as at most two snapshots of the
-/// peer's version vectors.
+/// Tracks the log entries that this node must still receive to catch up with one peer.
 ///
-/// The older snapshot stays fixed, so that this node can reach it even under constant writes. All later
-/// snapshots are merged into the second one.
+/// It stores up to two targets, each a snapshot of the peer's version vectors. The older target stays fixed,
+/// so that this node can reach it even under constant writes. All later snapshots are merged into the newer
+/// target.
 pub(super) struct CatchUpBacklog {
     pub(super) oldest_target: CatchUpTarget,
     next_target: Option<CatchUpTarget>,
-    /// The number of log entries that this node still needed to reach `oldest_target`, as of the last
-    /// progress check.
+    /// The number of log entries that this node still lacked at the last progress check, out of those that it
+    /// is currently catching up on.
     missing_count_at_last_check: u64,
     time_without_progress: Duration,
 }
@@ -62,9 +62,10 @@ impl CatchUpBacklog {
             || self.next_target.as_ref().is_some_and(|newer| newer.must_be_reached_before_serving)
     }
 
-    /// Drops the snapshots of the peer's version vectors that this node has caught up with, and returns
-    /// whether any remains. This runs after every batch, so it saves time by stopping at the first partition
-    /// that still lacks entries.
+    /// Drops the catch-up targets (snapshots of the peer's version vectors) that this node has reached.
+    /// Returns `true` if it is still behind.
+    ///
+    /// This runs after every batch, so it saves time by stopping at the first partition that lacks entries.
     pub(super) fn drop_reached_targets(&mut self, local_state: &dyn LocalState) -> bool {
         loop {
             while let Some(first) = self.oldest_target.vectors.first_entry() {

@@ -51,9 +51,8 @@ pub(super) struct Readiness {
     last_tick_at: Duration,
     /// The log entries that this node is known to lack, grouped by the peer that reported having them.
     missing_entries_by_peer: BTreeMap<ReplicaId, CatchUpBacklog>,
-    /// Tracks the missing log entries that this node has given up waiting for. For each partition and origin
-    /// (writing node), it has the first missing sequence number. If that entry arrives after all, the node
-    /// resumes waiting for the rest.
+    /// The sequence number of the first missing log entry that this node has given up on, by partition and
+    /// writing node. If that entry arrives after all, this node resumes waiting for the later ones.
     first_seqs_no_longer_awaited: BTreeMap<(Partition, Origin), u64>,
     /// The last value that was emitted in [`Effect::SetServingDeadline`], kept so that only changes are
     /// emitted.
@@ -65,7 +64,7 @@ pub(super) struct Readiness {
 struct InitialCatchUpPhase {
     /// The time at which the node stops waiting for peers that have not connected.
     peer_connect_deadline: Duration,
-    /// The peers that have sent their version vectors since the recovery began.
+    /// The peers that have sent their version vectors since this node started or resumed from a pause.
     peers_that_sent_vectors: BTreeSet<ReplicaId>,
 }
 
@@ -157,8 +156,8 @@ impl ReplicationCore {
             Readiness { last_emitted_serving_deadline, ..Readiness::new(&self.config, context.now) };
     }
 
-    /// Records the first version vectors that a peer sent on a link, so that this node can track when it has
-    /// received all of those entries.
+    /// Starts tracking this node's catch-up with a peer that has just connected. The catch-up is complete
+    /// once this node has every write in `peer_vectors`, the first version vectors that the peer sent.
     pub(super) fn add_initial_catch_up_target(
         &mut self,
         from: ReplicaId,
@@ -181,8 +180,11 @@ impl ReplicationCore {
         self.add_catch_up_target(from, target, context.local_state);
     }
 
-    /// Adds a peer's latest writes to the log entries that this node must catch up on. Entries that the peer
-    /// received from other nodes are left out, because gaps in its log may keep it from sending them.
+    /// Schedules this node to catch up on the writes that the peer `from` accepted itself, up to the version
+    /// vectors in `latest`.
+    ///
+    /// Writes that the peer only replicated are not included, because gaps in its log may prevent it from
+    /// sending them.
     pub(super) fn add_peer_writes_as_catch_up_target(
         &mut self,
         from: ReplicaId,
@@ -226,18 +228,21 @@ impl ReplicationCore {
         }
     }
 
-    /// Stops waiting for the entries that a disconnected peer reported, because it can no longer send them. A
-    /// node that is still catching up after a start or pause keeps waiting, because the peer may reconnect
-    /// immediately.
+    /// Stops waiting for missing log entries from a peer that has disconnected.
+    ///
+    /// Does nothing while this node is still catching up after a start or pause, because the peer may
+    /// reconnect immediately.
     pub(super) fn stop_waiting_for_peer_entries(&mut self, peer: ReplicaId) {
         if self.readiness.initial_catch_up.is_none() {
             self.readiness.missing_entries_by_peer.remove(&peer);
         }
     }
 
-    /// Runs the periodic readiness work, which extends the time until which this node may serve. Requests
-    /// missing entries again if they have stopped arriving, and stops waiting for them after
-    /// `CATCH_UP_STALL_TIMEOUT`.
+    /// Checks this node's catch-up progress on each timer tick. If missing log entries have stopped arriving,
+    /// requests them again, and gives up on them after `CATCH_UP_STALL_TIMEOUT`.
+    ///
+    /// The tick also shows that the process is not paused. Without regular ticks, the node stops serving
+    /// requests.
     pub(super) fn tick_readiness(&mut self, context: &mut EventContext<'_>) {
         let elapsed =
             context.now.saturating_sub(std::mem::replace(&mut self.readiness.last_tick_at, context.now));
@@ -276,8 +281,8 @@ impl ReplicationCore {
         }
     }
 
-    /// Recomputes the time until which this node may serve, based on the entries that it still lacks, and
-    /// emits that time if it has changed. Runs after every event.
+    /// Recomputes how long this node may keep serving client requests, given the replicated writes that it is
+    /// still missing. Emits the new deadline if it has changed. Runs after every event.
     pub(super) fn update_serving_deadline(&mut self, context: &mut EventContext<'_>) {
         self.readiness
             .missing_entries_by_peer

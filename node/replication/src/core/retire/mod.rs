@@ -23,20 +23,20 @@ use sojourn_model::session::{Origin, Partition, ReplicaId, RetiredOrigins};
 use super::{Effect, EventContext, LocalState, Message, ReplicationCore};
 use crate::vectors::PartitionVectors;
 
-/// The time between votes on removing past runs of nodes from the version vectors, in multiples of
-/// `gossip_stall_ms`.
+/// The interval between votes on pruning version vectors, as a multiple of the `gossip_stall_ms` setting.
+/// Each node restart adds an entry to the vectors, and pruning removes the obsolete ones.
 const VOTING_INTERVAL_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
 
-/// The retired origins of each partition: the past runs of nodes whose writes have reached every replica, and
-/// which version vectors therefore omit.
+/// The old node incarnations (origins) that each partition's version vector omits, because their writes have
+/// reached every replica.
 pub type RetiredOriginsByPartition = BTreeMap<Partition, RetiredOrigins>;
 
 #[derive(Default)]
 pub(super) struct OriginRetirementVotingRound {
     round_number: u64,
     started_at: Duration,
-    /// The past runs of nodes (origins) that this round proposes to remove from the version vectors. A
-    /// partition is dropped from the proposal as soon as any member rejects it.
+    /// The past node incarnations that this node has proposed to remove from each partition's version vector.
+    /// A partition is dropped from the proposal as soon as any node votes against it.
     origins_to_retire: RetiredOriginsByPartition,
     pending_voters: BTreeSet<ReplicaId>,
 }
@@ -46,16 +46,17 @@ impl OriginRetirementVotingRound {
         Self { started_at: now, ..Self::default() }
     }
 
-    /// Cancels the current voting round. Called when the membership or the assignment of partitions changes,
-    /// which makes the votes outdated.
+    /// Cancels the current vote on removing old node incarnations from version vectors. Call this when the
+    /// membership or the partition assignment changes, because the votes cast so far are then outdated.
     pub(super) fn cancel(&mut self) {
         self.origins_to_retire.clear();
     }
 }
 
 impl ReplicationCore {
-    /// Starts a vote on removing past runs of nodes (origins) from the version vectors, if enough time has
-    /// passed since the last vote.
+    /// Starts a vote among the nodes on pruning the version vectors, if enough time has passed since the last
+    /// vote. The entries to prune belong to node processes that have since been restarted or removed from the
+    /// cluster.
     pub(super) fn propose_origin_retirement(&mut self, context: &mut EventContext<'_>) {
         let interval =
             Duration::from_millis(self.config.gossip_stall_ms) * VOTING_INTERVAL_IN_GOSSIP_STALL_TIMEOUTS;
@@ -108,9 +109,12 @@ impl ReplicationCore {
         self.finish_retirement_round_if_all_voted(context);
     }
 
-    /// Returns whether this node can remove the old node incarnations in `proposal` from the partition's
-    /// version vector. This node must have exactly as many of their log entries as the proposal states, with
-    /// none missing or deferred.
+    /// Returns whether this node agrees to remove the old node incarnations in `proposal` from the
+    /// partition's version vector.
+    ///
+    /// It agrees only if it has applied exactly the writes that the proposal counts for them, with no gaps.
+    /// None of the incarnations may be this node's current one, or have writes that are still waiting to be
+    /// applied (`deferred`).
     fn can_retire_origins(
         &self,
         partition: Partition,
@@ -225,9 +229,9 @@ impl ReplicationCore {
         }
     }
 
-    /// Tells peer `to` which old node incarnations this node has removed from its version vectors, so that
-    /// the peer can do the same. Covers only the partitions in which `peer_vectors` shows that the peer has
-    /// removed less.
+    /// Tells peer `to` which past node incarnations this node has pruned from its version vectors, so that
+    /// the peer can prune them too. Skips the partitions in which `peer_vectors` shows that the peer has
+    /// already done so.
     pub(super) fn send_missed_origin_retirements(
         &self,
         to: ReplicaId,

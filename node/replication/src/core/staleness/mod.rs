@@ -20,22 +20,21 @@ use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 use super::{EventContext, LocalState, Message, ReplicationCore};
 use crate::vectors::PartitionVectors;
 
-/// The maximum number of a peer's log positions that this node remembers per partition until it has caught up
-/// with them. Further positions are merged into the newest one, which can overestimate staleness but never
-/// underestimate it.
+/// The maximum number of not yet reached log positions that this node tracks per peer and partition, to
+/// measure its replication lag. Further positions are merged into the newest one, which can overestimate the
+/// lag but never underestimate it.
 const PEER_POSITIONS_PER_PARTITION_MAX: usize = 4;
 
 /// Computes the last time at which this node had all of a peer's log entries, from the peer's periodic
 /// reports of its latest entries.
 #[derive(Debug, Default)]
 pub(super) struct PeerStalenessTracker {
-    /// The last monotonic time at which this node is sure to know the peer's highest sequence numbers.
-    /// Entries that the peer received later may not have been reported yet. The value is kept across
-    /// reconnects.
+    /// The monotonic time up to which the peer's reports are complete: they cover every log entry that the
+    /// peer had at that time. The value is kept across reconnects.
     peer_seqs_known_as_of: Option<Duration>,
     partitions: BTreeMap<Partition, PartitionStalenessTracker>,
-    /// The highest sequence numbers that the peer has reported since its last heartbeat. Its next heartbeat
-    /// tells this node at what time those numbers were current.
+    /// The highest log sequence numbers that the peer has reported since its last heartbeat. They carry no
+    /// time, so they are kept here until the peer's next heartbeat supplies one.
     peer_seqs_since_last_heartbeat: PartitionVectors,
 }
 
@@ -46,8 +45,8 @@ struct PartitionStalenessTracker {
     /// partition. This saved value is used while this node is behind the peer, or does not yet know the
     /// peer's position after a reconnect.
     last_up_to_date_at: Option<Duration>,
-    /// The log positions that the peer has reported and that this node had not caught up with at the last
-    /// check, oldest first.
+    /// The positions in the peer's log that this node still has to reach, oldest first. A position that has
+    /// been reached stays here until the next check.
     peer_positions_to_reach: VecDeque<PeerLogPosition>,
 }
 
@@ -58,8 +57,8 @@ struct PeerLogPosition {
 }
 
 impl PeerStalenessTracker {
-    /// Discards the log positions that the peer reported on its previous link, because it may have crashed
-    /// and lost those entries. Keeps the last time at which this node was up to date.
+    /// Forgets which writes the peer reported having before it reconnected, because it may have crashed and
+    /// lost them. Still remembers when this node was last caught up with the peer.
     pub(super) fn reset_for_new_link(&mut self, local_state: &dyn LocalState) {
         self.peer_seqs_since_last_heartbeat.clear();
         let until = self.peer_seqs_known_as_of;
@@ -70,16 +69,16 @@ impl PeerStalenessTracker {
         }
     }
 
-    /// Records the highest sequence numbers that the peer has reported. They are not used until the peer's
-    /// next heartbeat, which tells this node at what time they were current.
+    /// Records the highest sequence numbers that the peer has reported. The report has no timestamp, so it is
+    /// used only after the peer's next heartbeat supplies one.
     pub(super) fn record_peer_latest_seqs(&mut self, vectors: PartitionVectors) {
         for (partition, vector) in vectors {
             self.peer_seqs_since_last_heartbeat.entry(partition).or_default().merge(vector);
         }
     }
 
-    /// Records that the sequence numbers received from the peer so far cover every log entry that it had at
-    /// the monotonic time `moment`.
+    /// Records that the version vectors received from the peer were up to date at the monotonic time
+    /// `moment`. Once this node catches up with them, it has every write that the peer had at that time.
     pub(super) fn mark_peer_seqs_current_as_of(&mut self, moment: Duration, local_state: &dyn LocalState) {
         for (partition, version_vector) in std::mem::take(&mut self.peer_seqs_since_last_heartbeat) {
             let freshness = self.partitions.entry(partition).or_default();
@@ -156,9 +155,10 @@ impl PartitionStalenessTracker {
 }
 
 impl ReplicationCore {
-    /// Returns how recent this node's copy of the partition is, by region. Each value is the last monotonic
-    /// time at which this node provably had every entry that the region's replicas had. It is `None` if that
-    /// time is unknown for any of those replicas.
+    /// Returns, for each region, the last monotonic time at which this node was known to have all of that
+    /// region's writes to `partition`.
+    ///
+    /// A region's time is `None` if it is unknown for any of the region's replicas.
     #[must_use]
     pub fn fresh_as_of(
         &self,
@@ -179,9 +179,9 @@ impl ReplicationCore {
         known.map(|(name, ids)| (name.clone(), ids.iter().map(replica_fresh_as_of).min().flatten())).collect()
     }
 
-    /// Sends peer `to` this node's highest sequence numbers, if they have changed, followed by a heartbeat.
-    /// `latest_cache` caches those numbers, so that heartbeats to several peers read them from the engine
-    /// only once.
+    /// Sends a heartbeat to peer `to`, preceded by this node's version vectors if they have changed.
+    /// `latest_cache` caches the vectors, so that heartbeats to several peers read them from the engine only
+    /// once.
     pub(super) fn send_heartbeat(
         &mut self,
         to: ReplicaId,
@@ -215,9 +215,9 @@ impl ReplicationCore {
     }
 }
 
-/// Returns this node's highest sequence numbers in `partitions` that the peer does not know yet. `reported`
-/// has the numbers that were already sent to the peer, and is updated. A partition that is not yet in
-/// `reported` is included even if it is empty.
+/// Returns the entries of this node's version vectors that have advanced since they were last sent to the
+/// peer. `reported` tracks what was sent, and is updated. A partition that was never reported is included
+/// even if its vector is empty.
 fn collect_seqs_not_yet_sent_to_peer(
     partitions: &[Partition],
     reported: &mut PartitionVectors,

@@ -19,17 +19,17 @@ use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 use super::{Effect, EventContext, LocalState, Message, ReplicationCore};
 use crate::vectors::PartitionVectors;
 
-/// How long a new replica waits for missing log entries without progress before it copies the partition's
-/// records instead, in multiples of `gossip_stall_ms`. By then, some of the entries are assumed to be lost on
-/// all nodes.
+/// How long a new replica's log catch-up may stall before the replica copies the partition's records instead,
+/// as a multiple of the `gossip_stall_ms` setting. After that long, some log entries are assumed to be lost
+/// on all nodes.
 const TRANSFER_DELAY_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
 
-/// How long a new replica that has caught up with a majority of the old replicas waits for the remaining
-/// connected ones, in multiples of `gossip_stall_ms`.
+/// How long a new replica waits for the slowest of the connected replicas that it copies from, as a multiple
+/// of the `gossip_stall_ms` setting. The wait starts once it has caught up with a majority of them.
 const STRAGGLER_WAIT_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
 
-/// How often this node repeats the report that its new partitions are synced, until the cluster membership
-/// records it. The unit is `gossip_stall_ms`.
+/// The interval at which this node reports that it has copied its new partitions, as a multiple of the
+/// `gossip_stall_ms` setting. It repeats the report until the cluster membership records it.
 const REPORT_INTERVAL_IN_GOSSIP_STALL_TIMEOUTS: u32 = 2;
 
 /// This node's progress in copying the partitions that rebalancing assigns to it.
@@ -51,16 +51,18 @@ struct PartitionSyncProgress {
     is_synced: bool,
 }
 
-/// The log entries that a source replica had when this node asked to sync from it, and this node's progress
-/// in receiving them.
+/// This node's progress in copying a partition from one replica. The goal is to receive every write that the
+/// replica had when this node asked to sync.
 struct SourceReplicaSyncTarget {
     target_vector: VersionVector,
     is_reached: bool,
-    /// The number of the source replica's entries that this node lacked at the last check.
+    /// The number of log entries that this node still had to copy from the other replica, as of the last
+    /// check.
     missing_entry_count: u64,
     last_progress_at: Duration,
-    /// Whether this node is currently copying the partition's records from the source replica. Copies that
-    /// started before `target_vector` was received are ignored, because they may lack some of its entries.
+    /// Whether this node is copying the partition's records from the peer. Only a transfer that started after
+    /// `target_vector` arrived sets this flag, because an earlier transfer may lack some of that vector's
+    /// writes.
     is_record_transfer_running: bool,
 }
 
@@ -73,8 +75,8 @@ impl PartitionSyncProgress {
         self.sync_targets_by_replica.get(&replica).is_some_and(|point| point.is_reached)
     }
 
-    /// Returns whether this node has caught up with a majority of at least one group in
-    /// `source_replica_groups`. This node itself (`me`) counts toward the majority.
+    /// Returns whether this node has copied enough of the partition. It must have caught up with a majority
+    /// of the replicas in any one set in `source_replica_groups`. This node (`me`) counts as caught up.
     fn has_caught_up_with_majority(&self, me: ReplicaId) -> bool {
         let reached = |replica: &&ReplicaId| **replica == me || self.has_caught_up_with_replica(**replica);
         self.source_replica_groups
@@ -82,8 +84,9 @@ impl PartitionSyncProgress {
             .any(|group| group.iter().filter(reached).count() >= majority(group.len()))
     }
 
-    /// Returns whether the partition is synced. This node must first catch up with a majority of the source
-    /// replicas. It then waits at most `straggler_wait` to catch up with the other connected ones.
+    /// Returns whether this node has finished copying a partition that was newly assigned to it. It must
+    /// catch up with a majority of the partition's existing replicas. After that, it waits up to
+    /// `straggler_wait` to catch up with the remaining connected replicas.
     fn check_if_sync_is_complete(
         &mut self,
         me: ReplicaId,
@@ -113,8 +116,8 @@ impl SourceReplicaSyncTarget {
 }
 
 impl ReplicationCore {
-    /// Determines which partitions rebalancing requires this node to sync. If the target assignment of
-    /// partitions has changed, the sync starts over.
+    /// Determines the partitions that this node must sync for the current rebalancing. The sync starts over
+    /// if the planned assignment of partitions to nodes has changed.
     pub(super) fn plan_rebalancing_sync(&mut self) {
         let layout_version = self.topology.newest_layout_version();
         let partitions = self.topology.partitions_to_sync();
@@ -147,8 +150,8 @@ impl ReplicationCore {
         }
     }
 
-    /// Asks the connected source replicas for their latest sequence numbers in the partitions that this node
-    /// must sync. Skips the replicas that have already responded.
+    /// Requests version vectors from the replicas that this node is copying partitions from, to learn how far
+    /// it must catch up. Skips replicas that are disconnected or have already responded.
     pub(super) fn request_sync_target_vectors(&self, context: &mut EventContext<'_>) {
         let Some(sync) = &self.rebalancing_sync else { return };
         let mut wanted: BTreeMap<ReplicaId, Vec<Partition>> = BTreeMap::new();
@@ -166,8 +169,9 @@ impl ReplicationCore {
         }
     }
 
-    /// Responds to a new replica's sync request with this node's highest sequence numbers. Ignores the
-    /// request if this node does not know `layout_version` yet; the peer retries later.
+    /// Tells a new replica how far it must catch up, by sending this node's version vector for each requested
+    /// partition that it serves. Ignores the request if this node has not received `layout_version` yet; the
+    /// peer retries later.
     pub(super) fn on_sync_request(
         &self,
         from: ReplicaId,
@@ -184,8 +188,8 @@ impl ReplicationCore {
         context.send_message(from, Message::SyncPoint { layout_version, vectors });
     }
 
-    /// Records the sequence numbers that this node must reach to catch up with replica `from`, and checks
-    /// whether the sync is complete.
+    /// Records the sequence numbers that this node must reach to catch up with replica `from` during
+    /// rebalancing. Then checks whether its newly assigned partitions are fully copied.
     pub(super) fn on_sync_target_vectors(
         &mut self,
         from: ReplicaId,
@@ -214,7 +218,8 @@ impl ReplicationCore {
         self.check_sync_progress(context);
     }
 
-    /// Updates the progress of each partition, and emits `Effect::Synced` once all partitions are synced.
+    /// Checks how far this node has copied each partition that rebalancing assigns to it. Emits
+    /// `Effect::Synced` once all of them are copied.
     pub(super) fn check_sync_progress(&mut self, context: &mut EventContext<'_>) {
         let stall_interval = Duration::from_millis(self.config.gossip_stall_ms);
         let Some(mut sync) = self.rebalancing_sync.take() else { return };
@@ -279,9 +284,11 @@ impl ReplicationCore {
         }
     }
 
-    /// Records the end of a partition transfer from replica `from`. A `complete` transfer marks this node as
-    /// caught up with that replica, provided that it started after the replica sent its latest sequence
-    /// numbers.
+    /// Records that replica `from` has stopped copying `partition` to this node. If the copy is `complete`,
+    /// this node now counts as caught up with that replica.
+    ///
+    /// A copy does not count if it began before the replica reported which writes this node needs, because it
+    /// may lack some of those writes.
     pub(super) fn record_sync_transfer_end(&mut self, partition: Partition, from: ReplicaId, complete: bool) {
         if let Some(point) = self.sync_target_mut(partition, from) {
             // A transfer that started before the sync point was received may lack some of its entries, so it

@@ -20,10 +20,11 @@ impl<T> Default for DecodedRecordCache<T> {
 }
 
 impl<T> DecodedRecordCache<T> {
-    /// Returns the cached value for `state`, or calls `decode` and caches its result.
+    /// Returns the decoded form of the encoded record `state`. On a cache miss, calls `decode` and caches its
+    /// result.
     ///
-    /// Records are compared by address and length. This is safe because the cache keeps a reference to the
-    /// bytes, so no other record can reuse their memory.
+    /// A cache hit requires that `state` has the same memory address and length as the cached record. This is
+    /// safe because the cache keeps those bytes alive, so no other record can reuse their memory.
     pub(super) fn get_or_decode<E>(
         &self,
         key: Key,

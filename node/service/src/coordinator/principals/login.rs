@@ -84,8 +84,9 @@ pub(in crate::coordinator) fn check_device_name(device: &str) -> Result<(), Fail
         .with_metadata("actual", device.len()))
 }
 
-/// Chooses how much of a principal's (user's) data to load for a login or logout. The whole session list is
-/// loaded only if there is a session limit to enforce, and that limit keeps the list short.
+/// Chooses how much of a user's session list to load for a login or logout. Enforcing a per-user session
+/// limit needs the whole list, which the limit keeps short. Without a limit, only the session at `key` is
+/// loaded.
 fn choose_load_scope_for_login(key: Key, sessions_max: usize) -> PrincipalLoadScope {
     if sessions_max > 0 { PrincipalLoadScope::Full } else { PrincipalLoadScope::SingleSession(key) }
 }
@@ -130,12 +131,13 @@ impl Coordinator {
         Ok(principal.sessions_newest_first(now_ms).find(|entry| entry.key == key).map(|entry| entry.login_ms))
     }
 
-    /// Adds a session that is logging in to the list of its principal's (user's) sessions. This runs before
-    /// the session itself is written. Returns a version vector of the principal's earlier global logouts,
-    /// which must not revoke this login.
+    /// Adds a session to its user's list of sessions, before the login is written to the session itself.
+    ///
+    /// Returns a version vector of the user's earlier "log out everywhere" requests, which must not revoke
+    /// this login.
     ///
     /// # Errors
-    /// The engine would reject the session write, or the principal has reached the policy's session limit.
+    /// The storage engine would reject the login, or the user has reached the policy's session limit.
     pub(in crate::coordinator) async fn add_login_to_session_list(
         &self,
         login: &PendingLogin,
@@ -159,9 +161,10 @@ impl Coordinator {
         self.add_to_session_list(&listing, &login.device_name, login.absolute_deadline_ms, deadline).await
     }
 
-    /// Adds a session to the list of its principal's (user's) sessions, and enforces the limit on their
-    /// number. Returns a version vector of the principal's earlier global logouts, which must not revoke the
-    /// session.
+    /// Adds a session to its user's session list, and enforces the per-user session limit.
+    ///
+    /// Returns a version vector of the user's global logouts so far. Those logouts precede this login, so
+    /// they must not revoke the session.
     pub(in crate::coordinator) async fn add_to_session_list(
         &self,
         listing: &SessionListEntryId,
@@ -262,9 +265,10 @@ impl Coordinator {
         }
     }
 
-    /// Permanently revokes a principal's (user's) excess sessions by writing `changes` to the principal's
-    /// record. A failure is only logged. The sessions may then become valid again when the principal is back
-    /// within its session limit.
+    /// Revokes the sessions that exceed a user's session limit, by writing `changes` to the user's record.
+    ///
+    /// If the write fails, the error is only logged. The revocation is then not permanent: the sessions may
+    /// become valid again once the user is back within the limit.
     pub(super) async fn persist_eviction(&self, namespace: &str, principal: &str, changes: Changes) {
         let deadline = Deadline::after(None, &self.config, &*self.env.clock);
         let resolved_options = ResolvedWriteOptions::default();
@@ -313,8 +317,10 @@ impl Coordinator {
         }
     }
 
-    /// Writes `changes` to the record that stores a principal's (user's) session list and logouts, creating
-    /// the record if necessary. A new record is started every 100 days, and only the current one is written.
+    /// Writes `changes` to the record that stores a user's (principal's) session list and logouts. Creates
+    /// the record if necessary.
+    ///
+    /// Each user has a separate record for each 100-day period. Only the current period's record is written.
     pub(super) async fn update_principal(
         &self,
         namespace: &str,
@@ -337,7 +343,7 @@ impl Coordinator {
         self.upsert_global_record(key, create, resolved_options, deadline).await
     }
 
-    /// Updates a record in the global partition, or creates it if it does not exist.
+    /// Updates a user record or a namespace policy, or creates it if it does not exist.
     pub(in crate::coordinator) async fn upsert_global_record(
         &self,
         key: Key,

@@ -25,7 +25,8 @@ const LOST_RECORD_FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of namespaces with a cached policy. A full cache is cleared completely.
 const CACHED_NAMESPACES_MAX: usize = 1_024;
 
-/// Reads principals and policies from the global partition, and caches their decoded form.
+/// Reads the principal (user) and namespace policy records, which every node stores, and caches their decoded
+/// form.
 pub(in crate::coordinator) struct GlobalRecordReader {
     engine: Arc<Engine>,
     lookups: Arc<LookupService>,
@@ -59,9 +60,12 @@ pub(in crate::coordinator) enum PrincipalLoadScope {
     /// Loads only the principal's logouts. Most principals have none, which a Bloom filter can show without a
     /// disk read.
     LogoutsOnly,
-    /// Loads the principal's logouts, and only part of its session list: the entry for this session key,
-    /// expired entries, and entries whose login time is now or later. That is enough to log the session in or
-    /// out if there is no session limit.
+    /// Loads only what is needed to log this session in or out, when the user has no session limit. That is
+    /// the user's logouts, and these entries of the user's session list:
+    ///
+    /// - the entry for this session
+    /// - expired entries
+    /// - entries with a login time of now or later, because a new login must sort after them
     SingleSession(Key),
 }
 
@@ -98,9 +102,11 @@ impl GlobalRecordReader {
         Policy::record_key(&self.record_key_secret, namespace)
     }
 
-    /// Returns the logouts and session list of a principal (user), as far as `scope` selects them, or `None`
-    /// if there is no such data. A new record is started for the principal every 100 days, so this merges all
-    /// records that can still affect a live session.
+    /// Returns a user's logouts and session list, or `None` if there are none. `scope` selects how much of
+    /// the session list is loaded.
+    ///
+    /// A user gets a new record every 100 days, so this merges all records that can still affect a live
+    /// session.
     pub(in crate::coordinator) fn try_get_principal(
         &self,
         locator: PrincipalRecordLocator<'_>,

@@ -9,9 +9,9 @@ use sojourn_model::session::{Key, SessionView};
 use crate::coordinator::validity::{AccessKind, check_record_validity};
 use crate::coordinator::{Coordinator, Deadline, DenialReason};
 
-/// How long after a login the session may be in its user's session list although the session's record does
-/// not exist, in milliseconds. After that, the list entry counts as stale. The grace period is needed because
-/// the entry is written before the record, and may also replicate first.
+/// The grace period for an entry in a user's session list whose session record is missing, in milliseconds
+/// since the login. After that, the entry counts as stale. The record can be missing at first because the
+/// entry is written earlier, and may also replicate sooner.
 const ORPHANED_LIST_ENTRY_GRACE_MS: u64 = 60_000;
 
 /// The maximum number of a user's sessions that one login checks, in search of expired or revoked sessions

@@ -39,8 +39,8 @@ pub struct ListedSession {
     pub region: String,
     /// The device name given at login. Empty if unknown.
     pub device: String,
-    /// When the session was created, in milliseconds since the Unix epoch. 0 if the session's record is
-    /// unavailable, in which case `last_seen_ms` and `level` are also 0.
+    /// When the session was created, in milliseconds since the Unix epoch. If the session's record is
+    /// unavailable, this is 0, as are `last_seen_ms` and the authentication assurance `level`.
     pub created_at_ms: u64,
     /// When the session was last marked as in use, as far as this node knows, in milliseconds since the Unix
     /// epoch.
@@ -185,10 +185,11 @@ impl Coordinator {
         self.commit_principal_revocation(name, changes, options, wait, deadline).await
     }
 
-    /// Queries all other replicas for a login that is not yet in this node's copy of the session list.
+    /// Asks all other replicas about a session that is missing from this node's list of the user's sessions.
+    /// The login may not have replicated here yet.
     ///
     /// # Errors
-    /// No replica lists the login, or the lookup could not be completed.
+    /// Fails if no replica lists the session, or if the lookup could not be completed.
     async fn look_up_login_on_replicas(
         &self,
         name: PrincipalName<'_>,

@@ -24,8 +24,9 @@ use crate::access::Role;
 use crate::coordinator::{Attempt, AttemptError, RedisKeyPolicy};
 use crate::service::Permit;
 
-/// The reason why a single-key request cannot complete on the fast path. The attempt has changed nothing,
-/// even if it called the command's handler. [`RedisKeyService::execute_transaction`] continues the request.
+/// The reason why a single-key Redis request cannot complete synchronously, and must be retried with
+/// [`RedisKeyService::execute_transaction`]. The synchronous attempt has changed nothing, even if it called
+/// the command's handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlowPathReason {
     /// This node has no lease (time-limited permission) to read or write the key's partition. The request
@@ -33,30 +34,34 @@ pub enum SlowPathReason {
     NoPartitionLease,
     /// A transaction holds the key's lock.
     KeyLocked,
-    /// A record or principal must be loaded from disk, or the log is full.
+    /// The command must wait for the disk, because data about its key or user is not in memory, or because
+    /// the write-ahead log is full.
     NeedsDiskIo,
     /// Other replicas must be queried, because they may have newer state for the key.
     NeedsReplicaQuery,
     /// The write must also update the list of its user's sessions, for example because it is a login or a
     /// logout.
     NeedsSessionListUpdate,
-    /// The key may be stored in another record, because it was written in the previous data format or before
-    /// the secret that hashes key names was rotated. Every write also gets this reason until the cluster has
-    /// upgraded its data format.
+    /// The key's record must be searched for. The key may have been written in the previous data format, or
+    /// before the secret that hashes key names was rotated.
+    ///
+    /// Until the cluster has upgraded its data format, this applies to every write.
     LegacyFormat,
-    /// A recent flush removes all of the namespace's keys that are created before a cutoff time, which is
-    /// still in the future. The write must wait until then, or its key would be removed too.
+    /// The namespace was just flushed, and the flush's cutoff time has not passed yet. The write must wait,
+    /// because the flush deletes every key that is created before the cutoff.
     FlushInProgress,
 }
 
-/// The values of the metrics' method label under which a batch counts its requests. `Get` must come first,
-/// because index 0 is counted as reads and the other indexes as writes.
+/// The request methods that a batch counts separately for the metrics. `Get` must come first, because the
+/// count at index 0 is reported as reads, and all other counts as writes.
 const METRIC_METHOD_LABELS: [Method; 5] =
     [Method::Get, Method::Create, Method::Update, Method::Touch, Method::Revoke];
 
-/// The state that consecutive fast-path Redis requests in one namespace share: the current time, the
-/// namespace's policy and this node's partition leases. It contains a lock guard, so it must not be held
-/// across an `await`.
+/// State that is loaded once for a series of Redis requests in one namespace that this node can serve without
+/// waiting. It consists of the current time, the namespace's policy, and which partitions this node may read
+/// and write locally.
+///
+/// It contains a lock guard, so it must not be held across an `await`.
 pub struct FastPathBatch<'k> {
     service: &'k RedisKeyService,
     region_view: RwLockReadGuard<'k, RegionOwnershipView>,
@@ -66,15 +71,15 @@ pub struct FastPathBatch<'k> {
     /// The monotonic time at which the batch's most recent write finished, or at which the batch started if
     /// it has not written yet.
     last_write_at: Duration,
-    /// This batch's slot in the node's limit on in-flight requests. It is acquired at the first write, so
-    /// that a graceful shutdown waits for the batch.
+    /// The permit that counts this batch of Redis commands as one in-flight request. It is acquired at the
+    /// first write, so that a graceful shutdown waits for the batch.
     in_flight_slot: Option<SemaphorePermit<'k>>,
     request_counts_by_method: [u32; METRIC_METHOD_LABELS.len()],
 }
 
 impl RedisKeyService {
-    /// Starts a batch of fast-path requests. Returns `None` if this node is not ready, or if the namespace's
-    /// policy is not in memory.
+    /// Starts a batch of single-key Redis requests that run synchronously, without waiting for disk or
+    /// network I/O. Returns `None` if this node is not ready, or if the namespace's policy is not in memory.
     pub fn begin_batch<'k>(&'k self, namespace: &'k str) -> Option<FastPathBatch<'k>> {
         let started_at = self.monotonic_now();
         let now_ms = self.coordinator.wall_ms_if_ready().ok()?;

@@ -25,9 +25,8 @@ impl RedisKeyService {
         self.is_data_format_upgraded.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the cluster has upgraded to data format 6, the current format for Redis keys. A
-    /// replicated flag record signals the upgrade. Each call looks for that record until it is found, and the
-    /// result is then cached.
+    /// Returns whether the cluster stores Redis keys in the current data format (version 6). Looks for the
+    /// replicated record that marks the upgrade, and caches the result once it is `true`.
     pub(super) async fn refresh_data_format_upgraded_flag(&self) -> bool {
         if !self.is_data_format_upgraded()
             && matches!(self.coordinator.engine.read(self.format_upgrade_flag_key).await, Ok(Some(_)))
@@ -52,12 +51,11 @@ impl RedisKeyService {
         Ok(self.refresh_data_format_upgraded_flag().await)
     }
 
-    /// Upgrades the cluster to data format 6, the current format for Redis keys, retrying until every node
+    /// Upgrades the cluster to the current data format for Redis keys (version 6). Retries until every node
     /// supports it.
     ///
-    /// The upgrade runs as early as possible instead of at the first write. Otherwise, a region that was
-    /// unreachable at that write would keep the old format, and its deletes would lose to the other regions'
-    /// writes in the new format.
+    /// The upgrade must not wait for the first write. A region that was unreachable at that moment would keep
+    /// the old format, and new-format writes from other regions would override its deletes.
     pub async fn upgrade_data_format(&self) {
         let enable = |deadline| self.try_upgrade_data_format(deadline);
         while !matches!(self.coordinator.run_with_in_flight_slot(None, enable).await, Ok(true)) {
@@ -65,8 +63,9 @@ impl RedisKeyService {
         }
     }
 
-    /// Prepares to import a Redis key record in data format 6, by switching the cluster to that format if
-    /// necessary. Returns the size limits for the record. Fails if some member does not support the format.
+    /// Prepares to import a Redis key record that uses the current on-disk format (version 6), and returns
+    /// the size limits for the record. Upgrades the cluster to that format if necessary. Fails if any member
+    /// does not support the format.
     pub async fn prepare_key_import(
         &self,
         deadline: Deadline,

@@ -21,15 +21,17 @@ pub(super) struct TransactionKeyState {
 /// written again.
 pub(super) struct LegacyRecordSearchResult {
     pub(super) legacy_record_number: u32,
-    /// The hash of the record that the search found. If the record changes, its hash no longer matches, and
-    /// the status and deadline in this result are out of date.
+    /// The hash of the Redis key's record at the time of the search. Once the record has a different hash,
+    /// this result's status and expiry limit are out of date.
     pub(super) found_record_version: u64,
-    /// The status of the key's newest legacy record, such as deleted or expired. Set only if the search found
-    /// that all of the key's records have ended.
+    /// Why the Redis key no longer exists, such as deleted or expired, according to its newest record. `None`
+    /// if one of the key's records is still live.
     pub(super) status_if_no_record_is_live: Option<KeyStatus>,
-    /// The latest expiry time that is allowed if the key is created again in a new legacy record, in
-    /// milliseconds since the Unix epoch. The new record must not outlive the tombstones of the key's older
-    /// records, because readers follow those tombstones to find it.
+    /// The latest time at which the Redis key may expire if it is created again, in milliseconds since the
+    /// Unix epoch.
+    ///
+    /// In data format 5, a recreated key gets a new record, which readers find by stepping through the
+    /// tombstones of the key's earlier records. The new record must therefore not outlive those tombstones.
     pub(super) new_record_deadline_ms_max: Option<u64>,
 }
 
@@ -40,6 +42,6 @@ pub(super) struct LegacyRecord {
     pub(super) encoded_record: Bytes,
     pub(super) status: KeyStatus,
     /// When the record will be garbage-collected, in milliseconds since the Unix epoch. Set only if the
-    /// record uses the legacy data format, and its key is no longer live in it.
+    /// record is in data format 5, and its Redis key has expired or was deleted.
     pub(super) retained_until_ms: Option<u64>,
 }

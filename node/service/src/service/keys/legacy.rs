@@ -105,9 +105,10 @@ impl RedisKeyService {
         Ok(())
     }
 
-    /// Reads one of the numbered records in which the legacy data format (version 5) stored the Redis key
-    /// `name`. Tries each configured secret for hashing IDs, because any of them may have produced the
-    /// record's key.
+    /// Reads one record of the Redis key `name` in the old data format (version 5). That format started a new
+    /// record each time that the key was recreated, and `record_number` selects one of them.
+    ///
+    /// The record's storage key is a keyed hash, so each configured hashing secret is tried.
     async fn read_legacy_record(
         &self,
         namespace: &Arc<str>,

@@ -85,9 +85,10 @@ impl KeyLimits {
     }
 }
 
-/// Returns the size limits that the storage engine enforces on a Redis key's record. They are higher than the
-/// [`KeyLimits`] that clients see, to leave space for metadata and for the tombstones of removed fields, but
-/// low enough that the record can still be decoded.
+/// Returns the size limits that the storage engine enforces on a Redis key's record.
+///
+/// They exceed the [`KeyLimits`] that clients see, to leave space for metadata and for the tombstones of
+/// removed fields. A record within these limits can still be decoded.
 pub(super) fn engine_record_limits() -> SessionLimits {
     let bytes_max = KEY_CONTENT_BYTES_MAX * 7 / 4;
     SessionLimits {

@@ -20,14 +20,13 @@ use super::record::record_version;
 use super::{KeyStatus, RedisKeyService};
 
 const MAINTENANCE_LOOP_INTERVAL: Duration = Duration::from_secs(60);
-/// The time from startup until the first daily check for revoked long-lived Redis keys, in minutes
-/// (iterations of the maintenance loop). It is short, so that the check runs even on nodes that restart every
-/// day.
+/// The delay from startup to the first daily scan that deletes long-lived Redis keys after a logout or flush.
+/// It is short, so that the scan also runs on nodes that restart every day.
 const FIRST_KEY_CHECK_DELAY_MINUTES: u64 = 10;
 const KEY_CHECK_INTERVAL_MINUTES: u64 = 24 * 60;
 const RECORDS_PER_SCAN_PAGE: usize = 128;
-/// The transaction ID for maintenance writes. A client's random transaction ID collides with it with a
-/// probability of 1 in 2^64.
+/// The transaction ID for this node's own background writes, such as the daily cleanup of revoked Redis keys.
+/// Clients use random 64-bit IDs, so a collision is negligibly unlikely.
 const MAINTENANCE_TRANSACTION_ID: u64 = u64::MAX;
 
 impl RedisKeyService {
@@ -36,8 +35,9 @@ impl RedisKeyService {
         self.coordinator.env.spawn.spawn("keys.upkeep", Box::pin(run_maintenance_loop(service)));
     }
 
-    /// Scans the partitions that this node owns for long-lived Redis keys, and deletes or expires those that
-    /// a logout or a flush has invalidated.
+    /// Deletes or expires the long-lived Redis keys that a logout or a flush has invalidated. A key is
+    /// long-lived if its TTL exceeds `RECORD_RETENTION_MS`, so that it could outlast the record of the
+    /// logout. Scans only the partitions whose Redis writes this node commits.
     pub(crate) async fn recheck_validity_of_long_lived_keys(&self) -> Result<(), Failure> {
         for partition in (0..Partition::global(self.coordinator.partition_count).0).map(Partition) {
             let mut after = None;
@@ -54,9 +54,12 @@ impl RedisKeyService {
         Ok(())
     }
 
-    /// Deletes or expires a long-lived Redis key if a logout or a flush has invalidated it. Otherwise, the
-    /// key would become valid again when the record of that logout expires. If the key is still valid, keeps
-    /// it in its user's session list instead.
+    /// Rechecks a Redis key that can outlive the records of logouts and flushes. Does nothing for a key with
+    /// a shorter TTL.
+    ///
+    /// If a logout or a flush has invalidated the key, deletes or expires the key, so that it cannot become
+    /// valid again when that record expires. If the key is still valid, renews its entry in its user's
+    /// session list.
     async fn recheck_validity_if_long_lived(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
         let coordinator = &self.coordinator;
         let now_ms = coordinator.engine.trusted_wall_ms()?;

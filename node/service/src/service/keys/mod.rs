@@ -65,11 +65,11 @@ pub use sojourn_storage::engine::PREFETCH_BATCH_SIZE;
 #[doc(hidden)]
 pub use self::attempt::Batch;
 
-/// Describes how a Redis request accesses its keys.
+/// What a Redis request needs from its keys: write access, a lookup in other regions, or locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RedisKeyAccessMode {
-    /// Whether the request may write. Writes are committed by the partition's owner, which is one replica in
-    /// each region.
+    /// Whether the request may write. In each region, only one replica of a partition (its owner) commits
+    /// writes.
     pub may_write: bool,
     /// Whether a key that is unknown in this region is looked up in the other regions. Set for read commands.
     pub needs_cross_region_lookup: bool,
@@ -83,7 +83,8 @@ pub(super) struct RedisKeyServiceParts {
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) replication: Arc<Replication>,
     pub(super) access_control: Arc<AccessControl>,
-    /// The secret from which [`Key::global`] derives the keys of records in the global partition.
+    /// The secret from which [`Key::global`] derives the storage keys of cluster-wide records, which every
+    /// node stores.
     pub(super) record_key_secret: [u8; 32],
     pub(super) id_secrets: IdHashSecrets,
     pub(super) id_cipher: SessionIdCipher,
@@ -151,8 +152,8 @@ impl RedisKeyService {
         self.coordinator.check_ready()
     }
 
-    /// Returns the key of the record that stores the Redis key `name`, derived with the current secret for
-    /// hashing session IDs.
+    /// Hashes the Redis key `name` to the internal key under which it is stored. The hash uses the same
+    /// secret as new session IDs.
     pub fn record_key(&self, namespace: &str, name: &[u8]) -> Key {
         let secret = &self.id_secrets.current_secret;
         // Most key names are their own session ID. Avoid `session_id_for_key_name` for these, because its UTF-8
@@ -163,8 +164,8 @@ impl RedisKeyService {
         }
     }
 
-    /// Removes all keys of the permit's namespace in all regions, with one write that revokes all of the
-    /// namespace's sessions.
+    /// Deletes all Redis keys of a namespace in all regions, with a single write that revokes every session
+    /// in it. `permit` names the namespace, and must grant the admin role.
     pub async fn flush_namespace(&self, permit: &Permit<'_>) -> Result<(), Failure> {
         permit.require_role(Role::Admin)?;
         let entry = permit.caller().begin_audit("EndNamespace", permit.namespace())?;

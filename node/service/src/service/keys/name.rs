@@ -33,8 +33,9 @@ pub(super) fn session_id_for_key_name(name: &[u8]) -> Cow<'_, str> {
     }
 }
 
-/// Returns the session ID of one of a Redis key's records in the legacy data format (version 5). That format
-/// created a new record, numbered from 0, each time that a deleted or expired key was written again.
+/// Returns the ID under which data format 5 stores a version of the Redis key `name`. That format creates a
+/// new record each time that a deleted or expired key is written again. `record_number` counts these records
+/// from 0.
 pub(super) fn session_id_for_legacy_record(name: &[u8], record_number: u32) -> Cow<'_, str> {
     let first = session_id_for_key_name(name);
     if record_number == 0 {

@@ -57,8 +57,11 @@ impl RedisKeyService {
         partitions
     }
 
-    /// Waits until this node has a read lease for each of the partitions, or a write lease if `for_write` is
-    /// set. Returns `false` if a lease is missing and this node does not own that partition.
+    /// Waits until this node has a lease (time-limited permission) to read each partition locally, or to
+    /// write it if `for_write` is set.
+    ///
+    /// Only a partition's owner waits. If this node lacks the lease for a partition that it does not own,
+    /// returns `false` immediately.
     async fn wait_for_leases(&self, partitions: &[Partition], for_write: bool) -> bool {
         loop {
             // Subscribe before checking, so that a change between the check and the wait is not missed.
@@ -200,10 +203,11 @@ impl RedisKeyService {
         Ok(PartitionOwnerResponse::Done)
     }
 
-    /// Adds a Redis key to the session list of its logged-in principal (user), or renews its entry there.
-    /// Must run before `write` is applied, so that a crash cannot leave a valid session unlisted. If `write`
-    /// ends the key's current login, returns that login, so that the caller can remove its list entry
-    /// afterward.
+    /// If a Redis key stores a logged-in user's session, adds the key to that user's session list, or renews
+    /// its entry. Call this before applying `write`, so that a crash cannot leave a valid session unlisted.
+    ///
+    /// If `write` ends the previous login, returns that login. The caller removes its list entry after the
+    /// write.
     async fn update_session_list_before_write(
         &self,
         namespace: &str,

@@ -28,10 +28,12 @@ pub struct KeyRequestContext<'a> {
     pub namespace: &'a str,
     /// The time of the request, in milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// The limits that apply to the keys.
+    /// The size and TTL limits for the namespace's Redis keys.
     pub limits: KeyLimits,
-    /// Whether a key that has no record here may still exist on another node. That is possible if there are
-    /// other regions, or if a node in this region currently accepts no Redis writes.
+    /// Whether a Redis key that is missing on this node may still exist on another node. If so, deleting a
+    /// missing key must still write a tombstone.
+    ///
+    /// True if the cluster has other regions, or if a node in this region currently accepts no Redis writes.
     pub keys_may_exist_on_other_nodes: bool,
 }
 
@@ -42,12 +44,14 @@ pub struct RedisKeyView<'r> {
     /// The key's current generation, a version number that increases when the key is deleted and created
     /// again.
     pub generation: Generation,
-    /// Whether this record can be used again if the key is created after a delete or expiry. `false` if the
-    /// record must keep the legacy data format, which needs a new record each time, for example because some
-    /// nodes still run the previous release.
+    /// Whether this record can be reused when its Redis key is created again after a delete or expiry.
+    ///
+    /// It is `false` if the record must stay in the previous release's data format, for example during a
+    /// rolling upgrade. That format needs a new record each time.
     pub can_recreate_key_in_same_record: bool,
-    /// The latest expiry time that is allowed if the key is created in a new record, in milliseconds since
-    /// the Unix epoch. Only the legacy data format has this limit.
+    /// The latest allowed expiry time if the key is created in a new record, in milliseconds since the Unix
+    /// epoch. Set only while the cluster uses the older on-disk format (version 5), in which a recreated key
+    /// gets a new record.
     pub new_record_deadline_ms_max: Option<u64>,
     /// The encoded record. Empty if the key has no record.
     pub(crate) encoded_record: &'r [u8],
@@ -57,7 +61,7 @@ pub struct RedisKeyView<'r> {
 
 /// The record and principal of a Redis key that exists and is valid.
 pub struct LiveRedisKey<'r> {
-    /// A view of the session record that stores the key.
+    /// A read-only view of the Redis key's stored data, which uses the same record format as a session.
     pub record_view: SessionView<'r>,
     /// The key's principal. Empty if no one is logged in.
     pub principal: &'r str,
@@ -95,8 +99,8 @@ impl<'r> RedisKeyView<'r> {
         }
     }
 
-    /// Returns whether the key may have been created again in another record, after it was deleted or expired
-    /// in this one. Only the legacy data format (version 5) did that.
+    /// Returns whether a newer record may exist for this Redis key. This is possible only in the old data
+    /// format (version 5), which started a new record whenever a deleted or expired key was written again.
     pub(super) fn may_be_stored_in_another_record(&self) -> bool {
         self.generation == Generation::NONE
             && !matches!(self.status, KeyStatus::Live { .. } | KeyStatus::NoRecord)

@@ -64,8 +64,10 @@ impl RedisKeyService {
         }
     }
 
-    /// Runs a Redis key operation on the partition owner `node`, which may be this node. `ids` are the keys'
-    /// session IDs. They are needed only to commit on a node that runs the previous release.
+    /// Runs a Redis key operation on the node that owns the partition, which may be this node.
+    ///
+    /// `ids` is needed only to commit on an owner that runs an older Sojourn release, which addresses each
+    /// Redis key by a session ID.
     pub(super) async fn send_to_partition_owner(
         &self,
         node: PartitionOwner,
@@ -129,7 +131,8 @@ impl RedisKeyService {
     /// Waits before retrying an operation that has changed nothing.
     ///
     /// # Errors
-    /// The deadline is too close, or the region has no owner and this node's engine has failed.
+    /// Fails if the deadline leaves no time to retry. Also fails if this node's storage has failed and no
+    /// node in the region accepts Redis writes.
     pub(super) async fn wait_before_retry(&self, deadline: Deadline) -> Result<(), Failure> {
         if !self.replication.region_ownership_view(self.monotonic_now()).has_partition_owners() {
             self.coordinator.engine.check_writable()?;

@@ -21,14 +21,15 @@ const RECORDS_PER_SCAN_PAGE: usize = 128;
 /// The maximum number of partitions whose keys are counted concurrently.
 const CONCURRENT_PARTITION_SCANS_MAX: usize = 16;
 
-/// The names and counts of a namespace's live keys in a range of records.
+/// The result of scanning part of a namespace for live Redis keys: the names found, key counts, and a cursor
+/// for resuming the scan.
 #[derive(Clone, Debug, Default)]
 pub struct ScanResult {
     /// The stored key names, if the scan requested them.
     pub key_names: Vec<Bytes>,
-    /// The number of keys for each logout rule, the setting that decides whether a deleted key may be written
-    /// again. A key counts toward the rule that applied when it was created. The index is the rule's numeric
-    /// tag, and index 0 counts keys with no recorded rule.
+    /// The number of keys under each rule for whether a deleted key may be written again, indexed by the
+    /// rule's numeric tag. Each key counts toward the rule that applied at its creation. Index 0 counts keys
+    /// with no recorded rule.
     pub key_counts_by_logout_rule: [u64; 4],
     /// The number of keys that a scan cannot return, because their records do not store the key's name.
     pub keys_without_stored_name: u64,
@@ -59,8 +60,8 @@ impl ScanResult {
 }
 
 impl RedisKeyService {
-    /// Returns the names of the keys that follow the cursor `after`. Examines about `records` records, or
-    /// fewer at the end of the scan.
+    /// Returns one page of Redis key names, starting after the cursor `after`. The `records` argument is
+    /// roughly how many stored records to examine, like `COUNT` in Redis's `SCAN`.
     pub async fn scan_keys(
         &self,
         permit: &Permit<'_>,
@@ -201,8 +202,8 @@ impl RedisKeyService {
     }
 }
 
-/// Counts a key in `scanned` unless the key has no content, and adds its name if `include_names` is set.
-/// Returns the length of the added name, in bytes.
+/// Adds `key` to the counts in `scanned`, and also to the list of names if `include_names` is set. Ignores a
+/// key that has no content. Returns the length of the added name, in bytes.
 fn add_key_to_scan_result(
     scanned: &mut ScanResult,
     mut key: LiveRedisKey<'_>,

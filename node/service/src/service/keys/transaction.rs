@@ -50,7 +50,8 @@ const SCRIPT_RERUNS_MAX: usize = 32;
 /// not occupy a core.
 const IMMEDIATE_RETRIES_MAX: usize = 8;
 
-/// The result of running a request's handler on its keys.
+/// The result of executing a Redis command or transaction against the keys loaded for it: either writes to
+/// commit, or a request for more keys.
 pub enum CommandHandlerOutcome {
     /// The handler has finished, and these writes must be committed. Each write is paired with the index of
     /// its key in the handler's input.
@@ -60,14 +61,16 @@ pub enum CommandHandlerOutcome {
     NeedsMoreKeys(Vec<Bytes>),
 }
 
-/// The state of one Redis request on the slow path. Dropping the transaction releases its key locks.
+/// The state of one Redis request that cannot complete immediately, for example because it must wait for a
+/// lock, the disk or another node. Dropping the transaction releases its key locks.
 struct Transaction<'a> {
     service: &'a Arc<RedisKeyService>,
     namespace: Arc<str>,
     deadline: Deadline,
     id: u64,
     key_states: Vec<TransactionKeyState>,
-    /// The owners and keys for which this transaction may hold locks. The locks are released on drop.
+    /// The keys that this transaction has asked to lock, grouped by the node that manages their locks. The
+    /// locks are released when the transaction is dropped.
     locked_keys: Vec<(PartitionOwner, Vec<Key>)>,
     /// This transaction's share of `RedisKeyService::record_memory_budget`.
     memory_permits: Vec<SemaphorePermit<'a>>,
@@ -170,8 +173,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Reads the keys, calls the handler and commits its writes, retrying after conflicts and owner changes.
-    /// Returns the `Method` label under which to count the request in the metrics.
+    /// Reads the keys, calls the handler and commits its writes. Retries after a conflict, or if another node
+    /// takes over committing the writes to a key. Returns the `Method` label for the request metrics.
     async fn run_until_committed(
         &mut self,
         permit: &Permit<'_>,
@@ -252,7 +255,9 @@ impl Transaction<'_> {
     }
 
     /// Reads the records of all keys, locking them if necessary. Returns the monotonic time at which locking
-    /// started, from which the locks' TTL is measured. Returns `None` if a key's owner has changed.
+    /// started, which is when the locks' TTL begins.
+    ///
+    /// Returns `None` if another node has taken over committing the writes to one of the keys.
     async fn read_and_lock_keys(
         &mut self,
         access: &mut RedisKeyAccessMode,
@@ -399,9 +404,10 @@ impl Transaction<'_> {
         Ok(statuses)
     }
 
-    /// Searches for the current record of each Redis key that may not be in its usual record. That applies to
-    /// keys in the legacy data format (version 5), and to keys that were hashed with an older secret. Returns
-    /// whether any search ran, in which case the keys must be read again.
+    /// Finds the records of Redis keys that may be stored under a different storage key than expected. This
+    /// affects keys that were written in data format 5, or hashed with an older secret.
+    ///
+    /// Returns `true` if any search was needed. The caller must then read the keys again.
     async fn resolve_legacy_records(
         &mut self,
         statuses: &[KeyStatus],
@@ -451,9 +457,10 @@ impl Transaction<'_> {
         Ok(RedisKeyView::new(&slot.encoded_record, view, status, principal))
     }
 
-    /// Builds the view of a Redis key that is passed to the command's handler. For a key in the legacy data
-    /// format, the view also includes what the search among the key's records found: its status, and the
-    /// latest expiry time for a new record.
+    /// Builds the view of a Redis key that is passed to the command's handler.
+    ///
+    /// A key that was written in data format 5 can have several records. If they were searched, the view
+    /// includes the result: the key's status, and the latest expiry time that a new record may have.
     fn build_key_view_for_handler<'r>(
         &self,
         slot: &'r TransactionKeyState,
@@ -568,9 +575,11 @@ impl Transaction<'_> {
         chunks.into_iter().map(part).collect()
     }
 
-    /// Sends one commit request of a transaction that was split into several. Other requests may already have
-    /// been applied, so the transaction cannot restart if this one is rejected. Instead, each of its writes
-    /// is then sent separately to the key's current owner, which checks that the record has not changed.
+    /// Commits one part of a transaction that was split into several requests.
+    ///
+    /// If the part is rejected, the transaction cannot restart, because other parts may already be applied.
+    /// Each write is instead resent separately to the node that now owns its key. That node checks that the
+    /// key's record has not changed.
     async fn commit_transaction_part(
         &self,
         (owner, request, ids): (PartitionOwner, PartitionOwnerRequest, Vec<String>),
@@ -621,8 +630,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Releases all of the transaction's locks, without waiting for the owners to respond. If a release
-    /// message is lost, the lock expires after its TTL.
+    /// Releases all of the transaction's key locks. For locks on other nodes, it sends a release message
+    /// without waiting for the response. If that message is lost, the lock expires after its TTL.
     fn release_locks(&mut self) {
         for (owner, record_keys) in self.locked_keys.drain(..) {
             match owner {

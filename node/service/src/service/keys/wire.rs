@@ -21,7 +21,7 @@ use super::owner_messages::{
 use super::{RedisKeyService, ScanResult};
 
 impl RedisKeyRequestHandler for RedisKeyService {
-    /// Runs another node's key request. The sending node has already authorized its client.
+    /// Runs a Redis key operation that another node forwarded. That node has already authorized the client.
     fn handle_key_request(self: Arc<Self>, request: pb::KeyRequest) -> BoxFuture<'static, pb::KeyResponse> {
         Box::pin(async move {
             let id = request.id;

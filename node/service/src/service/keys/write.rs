@@ -42,9 +42,9 @@ impl UnacknowledgedWrites {
         self.last_log_block_number = self.last_log_block_number.max(logged.block_number);
     }
 
-    /// Flags these writes as possibly not atomic if this node's write lease expired so long ago that another
-    /// node could have taken over the partition. This can happen if the process is paused between the lease
-    /// check and the write.
+    /// Marks these writes as possibly not atomic if another node may have taken over their partition. That is
+    /// possible once this node's write lease has been expired for long enough, for example because the
+    /// process was paused between the lease check and the write.
     pub(super) fn flag_if_ownership_may_be_lost(&mut self, region: &RegionOwnershipView, now: Duration) {
         self.may_have_lost_partition_ownership |=
             now > region.write_lease_deadline().saturating_add(NEIGHBOR_TIMEOUT - LEASE_DURATION);
@@ -72,7 +72,8 @@ pub(super) fn method_for_write(write: &RedisKeyWrite) -> Method {
 }
 
 impl RedisKeyService {
-    /// Checks the client's role and quota for a write, and starts an audit log entry if the write needs one.
+    /// Checks that the client may write Redis keys, and that a new key fits in its quota. If the write must
+    /// be audited, returns the audit log entry for the caller to complete.
     pub(super) fn authorize_write(
         &self,
         permit: &Permit<'_>,
@@ -137,9 +138,10 @@ impl RedisKeyService {
         Ok(ApplyOutcome::Written)
     }
 
-    /// Makes the response to a command that wrote nothing wait for the key's most recent write, by adding
-    /// that write to `unacknowledged`. For example, a second `DEL` reveals the effect of the first one, which
-    /// may not be durable yet.
+    /// Adds the key's most recent write to `unacknowledged`, the writes that the response must wait for.
+    ///
+    /// A command needs this if it wrote nothing, but reveals an earlier write. For example, a second `DEL`
+    /// reveals the first one, which may not be durable yet.
     pub(super) fn add_last_write_to_unacknowledged(
         &self,
         key: Key,
@@ -151,11 +153,12 @@ impl RedisKeyService {
         }
     }
 
-    /// Waits until these writes are visible on every ready node in the region, and would survive a crash of
-    /// this process.
+    /// Waits until the given writes are visible on every ready node in the region, and would survive a crash
+    /// of this process.
     ///
     /// # Errors
-    /// The writes were applied locally, but may be lost or may not have been atomic.
+    /// Fails if writing or syncing the log fails, or if this node was paused during the writes. They are then
+    /// applied locally, but may be lost or may not have been atomic.
     pub async fn wait_until_acknowledged(&self, unacknowledged: UnacknowledgedWrites) -> Result<(), Failure> {
         if unacknowledged.is_empty() {
             return Ok(());

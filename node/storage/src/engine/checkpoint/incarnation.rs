@@ -6,13 +6,14 @@ use crate::engine::error::EngineError;
 use crate::store::keys::{Incarnation, LatestStartupTime, MetaValue};
 use crate::store::{Batch, Store, StoreError};
 
-/// The maximum amount by which the incarnation (the node's restart counter) increases at startup. The actual
-/// step is random.
+/// The maximum step by which a node's incarnation number increases at each startup. The step is random, so
+/// that a node restored from an old disk snapshot is unlikely to reuse a number.
 const INCARNATION_STEP_MAX: u32 = 1 << 14;
 
-/// Stores the wall clock time of this startup. Returns the latest time of any earlier startup in milliseconds
-/// since the Unix epoch, or 0 if there was none. This function does not sync, because `advance_incarnation`
-/// does so right after it.
+/// Saves the time of this startup, unless a later startup time is already stored. Returns the previously
+/// stored time in milliseconds since the Unix epoch, or 0 if there was none.
+///
+/// Does not sync to disk, because `advance_incarnation` runs next and syncs.
 pub(super) fn record_startup_time(store: &dyn Store, now_ms: u64) -> Result<u64, StoreError> {
     let latest_ms = LatestStartupTime::get(store)?.map_or(0, |latest| latest.0);
     let mut batch = Batch::default();

@@ -23,8 +23,8 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::{CheckpointSnapshot, PartitionState};
 use crate::engine::shared::{EngineShared, PartitionCell};
 
-/// The maximum number of checkpoint intervals that may pass between two checkpoints. Until then, a node under
-/// load may skip a checkpoint if the log has grown little.
+/// A checkpoint is forced after this many checkpoint intervals without one. Without this limit, a busy node
+/// would keep postponing checkpoints until its log had grown enough.
 const INTERVALS_BETWEEN_CHECKPOINTS_MAX: u32 = 12;
 
 /// Under load, a checkpoint runs once the log has grown by this multiple of the size of the changed records.
@@ -50,11 +50,11 @@ pub(super) struct CheckpointPacing {
 }
 
 impl EngineShared {
-    /// Returns whether to run a checkpoint now, or to wait for another interval. Call this once each time the
-    /// checkpoint timer fires.
+    /// Returns whether to run a checkpoint now. Call this once each time the checkpoint timer fires.
     ///
-    /// The checkpoint waits while the changed records are large compared with the log's growth. Otherwise, a
-    /// 20-byte change to each of many large sessions would rewrite all of them in every interval.
+    /// A checkpoint is postponed if it would write much data compared with what was logged since the last
+    /// one. Otherwise, tiny changes to many large sessions would cause all of them to be rewritten in every
+    /// interval.
     pub(super) fn should_checkpoint(&self, pacing: &mut CheckpointPacing) -> bool {
         let written_bytes = self.log.bytes_written_since_startup();
         let is_idle =
@@ -73,8 +73,8 @@ impl EngineShared {
             || self.partition_cells.iter().any(|cell| cell.state.lock().has_unlogged_writes())
     }
 
-    /// Returns a fresh `CheckpointPacing`, which measures log growth and elapsed intervals from now on. Call
-    /// this when a checkpoint starts.
+    /// Returns reset counters for deciding when the next checkpoint is due. They count the log bytes written
+    /// and the timer ticks from now on. Call this when a checkpoint starts.
     pub(super) fn new_checkpoint_pacing(&self) -> CheckpointPacing {
         let written_bytes = self.log.bytes_written_since_startup();
         CheckpointPacing {
@@ -84,8 +84,8 @@ impl EngineShared {
         }
     }
 
-    /// Writes all changed records to the store and syncs it. If the log exceeds its size limit, then deletes
-    /// old log blocks that crash recovery no longer needs.
+    /// Writes all changed records to the store and syncs it. Afterward, if the log is over its size limit,
+    /// deletes the old log blocks that crash recovery no longer needs.
     pub(super) async fn run_checkpoint(self: &Arc<Self>) -> Result<(), EngineError> {
         let _checkpoint_guard = self.checkpoint_lock.lock().await;
         sojourn_base::debug!("starting a checkpoint");

@@ -131,8 +131,8 @@ impl EngineShared {
     }
 }
 
-/// Returns the latest expiry time that an already deleted session can have, in milliseconds since the Unix
-/// epoch. A session that expired after that time cannot have been deleted yet.
+/// Returns the cutoff for deleting expired sessions, in milliseconds since the Unix epoch. Sessions that
+/// expired after the cutoff cannot have been deleted yet.
 fn expired_session_deletion_cutoff_ms(config: &EngineConfig, now_ms: u64) -> u64 {
     now_ms.saturating_sub(config.removal_margin_ms.saturating_add(config.clock_offset_max_ms))
 }

@@ -14,9 +14,8 @@ use crate::store::{Batch, StoreError, Tree};
 pub(super) struct WrittenDeltas {
     /// The key of each record, and the names of the changed fields that were written for it.
     pub(super) changed_fields_by_record_key: Vec<(Key, FieldNames)>,
-    /// Whether every delta, when merged into its record's stored full copy, reproduces the current record.
-    /// This self-check runs only if the `verify_excerpts` test setting is on, and the value is otherwise
-    /// `true`.
+    /// The result of a self-check: whether merging each delta into the full record on disk gives the current
+    /// record. Always `true` if the `verify_excerpts` test setting is off.
     pub(super) all_deltas_reproduce_records: bool,
 }
 

@@ -8,8 +8,8 @@ use crate::engine::error::EngineError;
 use crate::store::keys::{DiskRollbackMarker, Incarnation, MetaKey, MetaValue, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
 
-/// A high-water mark that shows how recent the data on a node's disk is. Its fields survive a power loss, so
-/// they decrease only if the disk is restored from a snapshot.
+/// Counters that show how recent the data on a node's disk is. They never decrease, even after a power loss,
+/// so a lower value reveals that the disk was restored from an old snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskWatermark {
     /// The incarnation (restart counter) of the node's most recent startup on this disk.
@@ -24,8 +24,8 @@ pub struct DiskWatermark {
 pub enum RollbackAction {
     /// Fetch the missing writes from peers, as after any other downtime.
     CatchUpFromPeers,
-    /// Restart with a higher incarnation (restart counter). Peers have already seen this node use its current
-    /// incarnation or a higher one, so they may no longer accept its writes.
+    /// The node must restart with a higher incarnation (restart counter). The restored disk made it reuse an
+    /// old incarnation, so peers may reject its writes.
     RestartWithHigherIncarnation {
         /// The node's incarnation (restart counter) as its peers remember it. The next startup must use a
         /// higher one.
@@ -36,11 +36,12 @@ pub enum RollbackAction {
     StopPermanently,
 }
 
-/// Detects that the node was started from an old disk snapshot. Stores the disk's state at startup, and the
-/// action that a detected rollback requires.
+/// Detects that the node was started from an old disk snapshot, and reports whether the node must then catch
+/// up, restart or stop permanently.
 pub(in crate::engine) struct DiskRollbackDetector {
     startup_watermark: DiskWatermark,
-    /// Whether, at startup, the disk's newest timestamp was older than the tombstone retention period.
+    /// Whether the data on disk was so old at startup that peers may have deleted the tombstones written
+    /// since.
     is_older_than_tombstone_retention: bool,
     required_action_sender: watch::Sender<Option<RollbackAction>>,
 }
@@ -64,11 +65,11 @@ const OUTDATED_SNAPSHOT_MESSAGE: &str = "it was restored from a snapshot that is
     so it could resurrect deleted keys; empty the data directory and run `sojourn node replace` with this \
     node's name";
 
-/// Reads and clears the on-disk flag that says that the disk was restored from a snapshot. Fails if the flag
-/// says that the snapshot is too old to use.
+/// Reads and clears the on-disk flag that marks the disk as restored from a snapshot. Fails if the flag marks
+/// the snapshot as too old to use.
 ///
-/// A node sets the flag when it detects the restore and has to restart. Peers cannot reveal the restore a
-/// second time, because by then they remember the restored disk's state.
+/// A node detects a restore by comparing its disk with what its peers remember. This works only once, because
+/// the peers then remember the restored state. The flag preserves the result if the node has to restart.
 pub(super) fn take_rollback_marker(store: &dyn Store) -> Result<Option<RollbackAction>, StoreError> {
     let Some(DiskRollbackMarker { is_past_tombstone_retention }) = DiskRollbackMarker::get(store)? else {
         return Ok(None);
@@ -97,9 +98,10 @@ impl Engine {
         }
     }
 
-    /// Checks whether this node was started from an old disk snapshot. `remembered` is the disk's high-water
-    /// mark as a peer saw it before this startup. If the disk was behind that mark at startup,
-    /// [`Self::subscribe_disk_rollbacks`] reports a rollback.
+    /// Checks whether this node was started from an old disk snapshot.
+    ///
+    /// `remembered` is this node's log position before the restart, as a peer last saw it. If the disk was
+    /// behind that position at startup, [`Self::subscribe_disk_rollbacks`] reports a rollback.
     pub fn check_for_disk_rollback(&self, remembered: DiskWatermark) {
         let detector = &self.shared.rollback_detector;
         if remembered.incarnation <= detector.startup_watermark.incarnation
@@ -130,12 +132,12 @@ impl Engine {
         self.shared.rollback_detector.required_action_sender.subscribe()
     }
 
-    /// Records on disk that this node was started from an old snapshot, so that the next startup knows it.
-    /// Does nothing if the node only needs to catch up.
+    /// Saves a marker that tells the next startup that this node's disk was restored from an old snapshot.
+    /// Does nothing if catching up from peers is enough to recover.
     ///
     /// # Errors
-    /// Fails if the disk fails. For [`RollbackAction::StopPermanently`], it always returns the error with
-    /// which every later startup will also fail.
+    /// Fails if the disk fails. Always fails for [`RollbackAction::StopPermanently`], with the same error
+    /// that every later startup will report.
     pub async fn persist_rollback_marker(&self, rollback: RollbackAction) -> Result<(), EngineError> {
         let mut batch = Batch::default();
         match rollback {

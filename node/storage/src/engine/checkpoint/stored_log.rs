@@ -14,7 +14,7 @@ const BLOCKS_PER_PAGE: usize = 32;
 pub(super) struct StoredLogSummary {
     /// The size of each readable block in bytes, by block number.
     pub(super) block_sizes: BTreeMap<u64, u64>,
-    /// The number to assign to the next block.
+    /// The number to assign to the next block of the replication log.
     pub(super) next_block_number: u64,
     /// The highest timestamp in any block header.
     pub(super) highest_timestamp: u64,

@@ -32,13 +32,12 @@ impl Engine {
         KeyFeed::new(Arc::clone(&self.shared.idle_session_queue))
     }
 
-    /// Returns a session's encoded metadata, which is its state without the content. Replicas exchange it to
-    /// agree that a session has exceeded its idle timeout. This also works if this node has only some of the
+    /// Returns a session's encoded record without its content. Replicas exchange this metadata to agree that
+    /// the session's idle timeout has expired. It is returned even if this node has only some of the
     /// session's writes.
     ///
-    /// Nodes that run the first Sojourn release do not know that an idle timeout can be extended. While an
-    /// extended timeout is still running, the metadata is therefore marked as incomplete, which stops those
-    /// nodes from ending the session early.
+    /// If the idle timeout was extended and has not expired yet, the metadata is marked as incomplete. Nodes
+    /// on the first Sojourn release do not know about extensions, and would otherwise end the session early.
     ///
     /// # Errors
     /// Returns the same errors as [`Engine::read`].

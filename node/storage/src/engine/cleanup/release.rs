@@ -207,8 +207,8 @@ impl EngineShared {
         self.run_store_operation(remove).await
     }
 
-    /// Rewrites the log block `number` to remove the entries of partitions that have since moved to other
-    /// nodes. `before_block` maps each such partition to the first block that was started after its move.
+    /// Rewrites the log block `number` without the entries of partitions that have moved to other nodes. An
+    /// entry is removed if `number` is lower than its partition's block number in `before_block`.
     async fn delete_obsolete_entries_from_block(
         self: &Arc<Self>,
         number: u64,

@@ -45,13 +45,13 @@ impl Engine {
         }
     }
 
-    /// Rewrites the version vector from a logout receipt so that it can be compared with the replicas'
-    /// current vectors. A replica that has reached the returned vector has applied the logout. Only retired
-    /// origins are rewritten: past node incarnations that version vectors no longer list.
+    /// Returns the version vector that a replica must reach to count as having applied a logout. `vector` is
+    /// the logout's original version vector. It may name past node incarnations that replicas have since
+    /// pruned from their vectors, so those entries are converted to the pruned form.
     ///
     /// A logout that was lost with its node must never count as applied. For a single session, the caller
-    /// detects such a loss by reading the record. A global logout's receipt names no record, so its origin is
-    /// rewritten only if this node is known to have received the logout.
+    /// detects such a loss by reading the session's record. That is not possible for a logout of many
+    /// sessions, so its entry is converted only if this node is known to have received the logout.
     #[must_use]
     pub fn normalize_logout_receipt_vector(
         &self,

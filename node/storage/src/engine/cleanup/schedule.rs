@@ -31,8 +31,8 @@ impl SweepSchedule {
         }
     }
 
-    /// Returns the index of the next partition to sweep, and the wall clock time in milliseconds at which its
-    /// time slot began. If no sweep is due yet, returns `Err` with the time until the next slot.
+    /// Returns the index of the next partition to scan for expired records, and the Unix time in milliseconds
+    /// at which that scan became due. If no scan is due yet, returns `Err` with the time to wait.
     pub(in crate::engine) fn next_due_sweep(&mut self, now_ms: u64) -> Result<(u64, u64), Duration> {
         let current_slot = now_ms / self.time_slot_duration_ms;
         // Catch up on missed slots, but at most one per partition. If the clock was ahead and has been

@@ -19,7 +19,8 @@ enum SweepAction {
     /// The session has exceeded its idle timeout on this node. Ask the other replicas whether it was used
     /// more recently there.
     ReportIdleSession,
-    /// Delete the record, because its retention period has ended on every node.
+    /// Delete the record, because the session is past the time until which it must be kept, on every node's
+    /// clock.
     DeleteRecord,
 }
 
@@ -27,8 +28,9 @@ enum SweepAction {
 const RECORDS_PER_PAGE: usize = 256;
 
 impl EngineShared {
-    /// Scans a partition once, deleting expired records and queuing idle sessions for a check with the other
-    /// replicas. Also recounts the namespace usage, and rebuilds the Bloom filter of stored keys.
+    /// Scans a partition and deletes its expired records. Sessions that appear idle are only queued, because
+    /// another replica may have seen a more recent use. Also recounts the namespace usage, and rebuilds the
+    /// Bloom filter of stored keys.
     ///
     /// Deadlines are compared with `scheduled_start_ms`. That time is the same on all replicas, so they all
     /// delete the same records.

@@ -130,7 +130,7 @@ impl EngineShared {
         StoreReadOutcome::Corrupt
     }
 
-    /// Decodes a cached record.
+    /// Decodes a record's bytes into a session. A decoding failure is reported as a corrupt record.
     pub(in crate::engine) fn decode_record(&self, state: &Bytes) -> Result<Session, EngineError> {
         Session::decode(state, &self.decode_limits).map_err(corrupt_record_error)
     }

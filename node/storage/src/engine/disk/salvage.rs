@@ -68,7 +68,8 @@ fn first_corrupt_key(
     Ok(key)
 }
 
-/// Returns whether the first entry in the key range `from..=key` has a corrupt value.
+/// Reads only the first entry in the key range `from..=key`, and returns whether its value is corrupt.
+/// Returns `false` if the range is empty.
 fn has_corrupt_value_up_to(
     store: &dyn Store,
     tree: Tree,

@@ -30,7 +30,7 @@ struct CommitRingBufferState {
     buffered_bytes: usize,
     /// The position of the oldest buffered entry, counted from the first entry ever pushed.
     oldest_entry_position: u64,
-    /// The position of each reader's next entry, by reader ID.
+    /// The position in the ring buffer at which each reader continues reading, by reader ID.
     reader_positions: BTreeMap<u64, u64>,
 }
 
@@ -59,8 +59,8 @@ impl CommitRingBuffer {
         }
     }
 
-    /// Appends the log entry that `build_entry` returns, and wakes any waiting readers. If no reader is
-    /// subscribed, `build_entry` is not called.
+    /// Adds a newly committed write to the ring buffer, and wakes any waiting subscribers. `build_entry`
+    /// creates the write's log entry, and is not called if there are no subscribers.
     pub(in crate::engine) fn push(&self, build_entry: impl FnOnce() -> LogEntry) {
         // This check needs no lock, because a feed only promises the writes that are committed after its
         // creation.

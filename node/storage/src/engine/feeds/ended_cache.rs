@@ -11,7 +11,7 @@ use sojourn_model::session::{Key, Partition};
 
 use crate::engine::Engine;
 
-/// The estimated memory overhead of one cached state, in bytes.
+/// The estimated memory that the cache uses for each session in addition to its encoded record, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// A size-limited cache of the states that sessions had just before they were revoked or expired.
@@ -24,8 +24,8 @@ pub(in crate::engine) struct EndedSessionCache {
 #[derive(Debug, Default)]
 struct EndedSessionCacheState {
     sessions_by_key: BTreeMap<Key, EndedSession>,
-    /// The inserted keys with their serial numbers, oldest first. A key that was inserted several times
-    /// may appear more than once.
+    /// The eviction queue, oldest insertion first. A key appears again if it is reinserted, so each key is
+    /// paired with a number that identifies the insertion.
     insertion_order: VecDeque<(Key, u64)>,
     last_insertion_serial: u64,
     cached_bytes: usize,
@@ -35,8 +35,8 @@ struct EndedSessionCacheState {
 #[derive(Debug)]
 struct EndedSession {
     final_state: Bytes,
-    /// When the session expired, in milliseconds since the Unix epoch. It is set only if the record was
-    /// deleted because it expired, and the session was not revoked.
+    /// When the session expired, in milliseconds since the Unix epoch. `None` if the session was revoked, or
+    /// if its record was not deleted because of expiry.
     expired_at_ms: Option<u64>,
     insertion_serial: u64,
 }
@@ -56,8 +56,8 @@ impl Engine {
         self.shared.ended_session_cache.expired_sessions(partition, self.shared.config.partition_count)
     }
 
-    /// Returns how far back `recently_expired_sessions` is complete, in milliseconds since the Unix epoch.
-    /// That list may lack sessions that expired at or before the returned time.
+    /// Returns the time after which `recently_expired_sessions` lists every expired session, in milliseconds
+    /// since the Unix epoch. Sessions that expired at or before that time may be missing.
     #[must_use]
     pub fn expiry_history_start_ms(&self) -> u64 {
         self.shared.ended_session_cache.expiry_history_start_ms()
@@ -65,8 +65,10 @@ impl Engine {
 }
 
 impl EndedSessionCache {
-    /// Creates an empty cache that uses at most about `cached_bytes_max` bytes. Sessions that expired at or
-    /// before `expiry_history_start_ms` may have been deleted before the cache existed.
+    /// Creates an empty cache that uses at most about `cached_bytes_max` bytes.
+    ///
+    /// The cache has no complete record of sessions that expired at or before `expiry_history_start_ms`,
+    /// because they may already have been deleted.
     pub(in crate::engine) fn new(cached_bytes_max: usize, expiry_history_start_ms: u64) -> Self {
         Self {
             entries: Mutex::new(EndedSessionCacheState {
@@ -77,8 +79,8 @@ impl EndedSessionCache {
         }
     }
 
-    /// Caches a session's last state. If the record is being deleted because the session expired,
-    /// `expired_at_ms` is the expiry time.
+    /// Caches the state that a session had just before it was revoked or expired. `expired_at_ms` is the
+    /// expiry time if the session is being deleted because it expired, and `None` otherwise.
     pub(in crate::engine) fn insert(&self, key: Key, final_state: Bytes, expired_at_ms: Option<u64>) {
         let mut entries = self.entries.lock();
         entries.last_insertion_serial += 1;
@@ -125,8 +127,9 @@ impl EndedSessionCache {
 }
 
 impl EndedSessionCacheState {
-    /// Drops the queue entries of replaced and removed states once they outnumber the cached states. Eviction
-    /// alone would not drop them, because they do not count toward the size limit.
+    /// Removes obsolete keys from the eviction queue, once they outnumber the cached sessions. A key becomes
+    /// obsolete when its cache entry is replaced or removed. Such keys do not count toward the size limit, so
+    /// eviction alone would not remove them.
     fn compact_insertion_order(&mut self) {
         if self.insertion_order.len() > 2 * self.sessions_by_key.len() {
             self.insertion_order.retain(|(key, serial)| {

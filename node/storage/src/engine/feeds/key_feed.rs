@@ -9,9 +9,11 @@ use tokio::sync::Notify;
 
 use crate::engine::Engine;
 
-/// The maximum number of keys in a `KeyQueue`. Dropping a key from a full queue is safe, because it is
-/// discovered again later. [`Engine::list_partial_record_keys`] finds incomplete records, and the next expiry
-/// scan finds idle sessions.
+/// The maximum number of keys in a queue of records to check with other replicas. The queued records are idle
+/// sessions, or records that lack some writes.
+///
+/// Dropping a key from a full queue is safe. The next expiry scan or [`Engine::list_partial_record_keys`]
+/// finds it again.
 const QUEUED_KEYS_MAX: usize = 16_384;
 
 /// A queue that drops its oldest keys when it is full.
@@ -33,8 +35,8 @@ impl KeyQueue {
     }
 }
 
-/// A subscription to the keys of records that need a check with other replicas. These are either records that
-/// lack some writes, or sessions that appear to have exceeded their idle timeout. Each key is delivered to
+/// A queue of the keys of records that this node must query other replicas about. Either the record is
+/// missing some writes, or its session appears to have exceeded its idle timeout. Each key is delivered to
 /// only one reader.
 #[derive(Debug)]
 pub struct KeyFeed {
@@ -42,8 +44,8 @@ pub struct KeyFeed {
 }
 
 impl Engine {
-    /// Subscribes to the keys of partial records, for which this node has only some writes. The subscriber
-    /// should fetch their full states from peers.
+    /// Subscribes to the keys of records that are incomplete, because this node has received only some of
+    /// their writes. The subscriber should fetch the full records from peers.
     #[must_use]
     pub fn subscribe_partial_record_keys(&self) -> KeyFeed {
         KeyFeed::new(Arc::clone(&self.shared.partial_record_fetch_queue))

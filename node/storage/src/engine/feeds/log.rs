@@ -21,14 +21,14 @@ pub struct UnreadEntries {
     /// The entries in arrival order. Entries from the same origin (node incarnation) have ascending sequence
     /// numbers.
     pub entries: Vec<LogEntry>,
-    /// The writes that the reader can skip because this node never applied them: they were invalid, or no
-    /// replica had them. Each item is an origin (node incarnation) and the last sequence number to skip.
+    /// The gaps in the log that the reader can skip, because the writes were invalid or no replica had them.
+    /// Each item names the node incarnation that made the writes, and the last sequence number to skip.
     pub vacant: Vec<(Origin, u64)>,
-    /// The writes that the reader must skip because they are not in the log, although this node applied them.
-    /// Each item is an origin (node incarnation) and the last sequence number to skip.
+    /// The writes that this node has applied but has no log entries for. The reader must skip them. Each item
+    /// is the ID of the writing node and the last sequence number to skip.
     pub lost: Vec<(Origin, u64)>,
-    /// The past node incarnations that were removed from the partition's version vector. It is `Some` only if
-    /// some of them are new to the reader, and the reader has already read all of their log entries.
+    /// The node incarnations (past processes) that were pruned from the partition's version vector. `None` if
+    /// the reader already knows about all of them, or has not finished reading their log entries.
     pub retired_origins: Option<RetiredOrigins>,
 }
 
@@ -43,13 +43,14 @@ impl UnreadEntries {
     }
 }
 
-/// The location in the log of the entries that a reader has not seen yet.
+/// Where to find a change feed reader's unread entries in the replication log.
 #[derive(Default)]
 struct UnreadEntryLocations {
-    /// For each origin (node incarnation), the next consecutive unread entries that share one log block.
+    /// Where to continue reading the log, for each node incarnation (origin) that accepted writes. Each value
+    /// is a range of unread entries within one log block.
     next_unread_entries_by_origin: BTreeMap<Origin, ConsecutiveEntries>,
-    /// The part of the reader's result that is known without reading a log block, such as the sequence
-    /// numbers to skip. Its `entries` are filled in later.
+    /// The result to return to the log reader, with its `entries` still empty. The other fields, such as the
+    /// sequence numbers to skip, are known without reading the log.
     result_without_entries: UnreadEntries,
 }
 

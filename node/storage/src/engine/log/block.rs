@@ -31,7 +31,8 @@ pub struct LogEntry {
     pub seq: u64,
     /// The key of the record that was written.
     pub key: Key,
-    /// Whether the node that accepted the write is waiting for other replicas to confirm it.
+    /// Whether replicas must confirm this write, because the node that accepted it is waiting for their
+    /// confirmations.
     pub ack: bool,
     /// The encoded change: a session state that contains only what the write changed.
     pub fragment: Bytes,
@@ -131,8 +132,8 @@ fn read_varint<T: TryFrom<u64>>(rest: &mut &[u8]) -> Option<T> {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(in crate::engine) struct LogBlock {
     pub(in crate::engine) number: u64,
-    /// The highest timestamp that this node had assigned or received when it finished this block. Timestamps
-    /// that were already known to come from a wrong clock are left out.
+    /// The highest write timestamp that this node had seen when it finished this block. A timestamp that is
+    /// implausibly far in the future is not carried over to later blocks.
     pub(in crate::engine) highest_timestamp: u64,
     entry_count: u64,
     memory_bytes: usize,

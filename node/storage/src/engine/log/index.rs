@@ -17,19 +17,18 @@ pub(in crate::engine) struct ConsecutiveEntries {
 /// The maximum number of entries in an `IndexSpan`, chosen so that a span occupies 64 bytes.
 const SPAN_ENTRIES_MAX: usize = 23;
 
-/// A piece of the log index. It stores the block numbers of entries that have consecutive sequence numbers
-/// and come from one origin (node incarnation).
+/// Maps a range of consecutive log entries from one writer to the log blocks that contain them.
 ///
-/// The log contains millions of entries, and two entries of a partition rarely share a block. To save memory,
-/// each entry stores only a 16-bit offset from `base_block_number`.
+/// The log has millions of entries, and two entries of a partition rarely share a block. To save memory, each
+/// entry's block number is stored as a 16-bit offset from `base_block_number`.
 #[derive(Debug)]
 struct IndexSpan {
     first_seq: u64,
     base_block_number: u64,
-    /// The number of entries in the span, which is at least 1.
+    /// The number of consecutive log entries that this piece of the index covers. It is at least 1.
     entry_count: u8,
-    /// Whether the span's first entry was logged in sequence order. If its sequence number is `n`, this is
-    /// true when entry `n - 1` was already in the log.
+    /// Whether the entry with sequence number `first_seq - 1` was already in the log when entry `first_seq`
+    /// was appended.
     was_logged_after_previous_seq: bool,
     /// Each entry's block number minus `base_block_number`. The offsets never decrease.
     block_offsets: [u16; SPAN_ENTRIES_MAX],
@@ -46,8 +45,9 @@ impl IndexSpan {
         (self.first_seq..=self.last_seq()).zip(blocks)
     }
 
-    /// Appends an entry to the span. Returns false if the span is full, if `seq` is not the next sequence
-    /// number, or if `block` cannot be stored as the next offset.
+    /// Records that the log entry with sequence number `seq` is in log block `block`. Returns false if this
+    /// part of the index is full, or if `seq` does not directly follow its last entry. Also returns false if
+    /// `block` precedes the last entry's block, or is too far from the first block for a 16-bit offset.
     fn try_push(&mut self, seq: u64, block: u64) -> bool {
         let count = usize::from(self.entry_count);
         let distance =
@@ -61,8 +61,8 @@ impl IndexSpan {
         true
     }
 
-    /// Drops the span's entries whose block number is lower than `block`. Returns false if the span is now
-    /// empty.
+    /// Removes the index entries that point to log blocks numbered below `block`. Returns false if no entries
+    /// remain.
     fn drop_entries_before_block(&mut self, block: u64) -> bool {
         let dropped_count =
             self.seqs_and_block_numbers().take_while(|(_, entry_block)| *entry_block < block).count();
@@ -109,16 +109,16 @@ impl LogIndex {
         }
     }
 
-    /// Prefetches the newest index span of `origin` into the CPU cache, because that origin's next log entry
-    /// will update it.
+    /// Prefetches the part of the log index that the next entry from `origin` (a node incarnation) will
+    /// update into the CPU cache.
     pub(in crate::engine) fn prefetch_newest_span(&self, origin: &Origin) {
         if let Some(newest) = self.spans_by_origin.get(origin).and_then(VecDeque::back) {
             prefetch_index::prefetch_index(std::slice::from_ref(newest), 0);
         }
     }
 
-    /// Returns the entries from `origin` whose sequence numbers are `seq` or higher, grouped into runs of
-    /// consecutive entries that share a log block.
+    /// Returns the log entries written by `origin`, starting at sequence number `seq`. Consecutive entries in
+    /// the same log block are returned as one range.
     fn entry_runs_from_seq(&self, origin: &Origin, seq: u64) -> impl Iterator<Item = ConsecutiveEntries> {
         let spans = self
             .spans_by_origin

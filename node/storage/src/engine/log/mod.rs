@@ -122,9 +122,9 @@ impl ReplicationLog {
 
     /// Appends an entry whose timestamp is `hlc`, and returns the number of the block that contains it.
     ///
-    /// Each block header stores the highest timestamp so far. `hlc_max` is the highest plausible timestamp,
-    /// and anything above it came from a wrong clock. Such a timestamp is not copied into later block
-    /// headers, because every restart would then wait for the wall clock to reach it.
+    /// Each block header stores the highest timestamp so far, and a restart waits for the wall clock to reach
+    /// it. A timestamp above `hlc_max` came from a wrong clock. It is not carried over to later headers, so
+    /// that it cannot delay every restart.
     pub(super) fn append(&self, entry: LogEntryView<'_>, hlc: u64, hlc_max: u64) -> Result<u64, EngineError> {
         let mut log_state = self.state.lock();
         if log_state.has_failed {

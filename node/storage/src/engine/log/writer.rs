@@ -6,7 +6,7 @@ use super::{LogBlock, LogEntryView, LogState, ReplicationLog, read_block};
 use crate::store::keys::{BlockKey, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
 
-/// The maximum number of blocks to delete in one batch.
+/// The maximum number of old log blocks to delete in one write batch when the log exceeds its size limit.
 const BLOCK_DELETES_PER_BATCH_MAX: usize = 64;
 
 /// The blocks for the log writer to write next, and whether to sync afterward.

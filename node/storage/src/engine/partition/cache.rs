@@ -17,8 +17,8 @@ pub(in crate::engine) const SLOTS_EXAMINED_PER_EVICTION_MAX: usize = 16;
 /// The cache entry for one record.
 #[derive(Debug, Default)]
 pub(super) struct CacheSlot {
-    /// The encoded record, or `None` if the record does not exist. The store may still contain a removed
-    /// record until the next checkpoint.
+    /// The encoded record, or `None` if it does not exist. `None` overrides the copy on disk, where a deleted
+    /// record can remain until the next checkpoint.
     pub(super) encoded_record: Option<Bytes>,
     /// Whether the slot has changes that are not yet in the store, and therefore must not be evicted.
     pub(super) is_pinned: bool,
@@ -88,7 +88,7 @@ impl PartitionState {
         ));
     }
 
-    /// Adds a slot to the cache. `key` must not have a slot yet.
+    /// Adds an entry for the record at `key` to the cache. The key must not be cached yet.
     pub(super) fn insert_slot(&mut self, key: Key, slot: CacheSlot) {
         self.cache_bytes += slot.memory_bytes();
         self.cached_record_count += u64::from(slot.encoded_record.is_some());

@@ -11,7 +11,8 @@ use super::PartitionState;
 
 impl PartitionState {
     /// Returns a version vector that covers every write that a reader of the record at `key` may have seen.
-    /// That includes writes that arrived in a peer's full state before their log entries did.
+    /// This includes writes whose log entries have not arrived yet, if the record was copied from a peer that
+    /// had them.
     pub(in crate::engine) fn writes_visible_in_record(
         &mut self,
         key: &Key,
@@ -53,9 +54,10 @@ impl PartitionState {
                 .is_some_and(|unconfirmed| self.received_dots.has_received_all(&unconfirmed, now_ms))
     }
 
-    /// Remembers the writes in a peer's copy of the record at `key`, so that causal tokens include them until
-    /// their log entries arrive. `vectors` is a pair: the writes that the copy definitely contains, and the
-    /// writes that it may contain.
+    /// Remembers which writes this node received by copying the record at `key` from a peer. Causal tokens
+    /// must include those writes, although their log entries have not arrived yet.
+    ///
+    /// `vectors` is a pair: the writes that the copy definitely contains, and the writes that it may contain.
     pub(in crate::engine) fn track_writes_in_merged_peer_state(
         &mut self,
         key: Key,
@@ -70,9 +72,11 @@ impl PartitionState {
         );
     }
 
-    /// Remembers the writes in a batch of records from a peer, so that causal tokens include them until their
-    /// log entries arrive. Call this before merging the batch. `possible_writes` covers every write that the
-    /// batch may contain.
+    /// Records that a batch of records from a peer may contain `possible_writes`. Call this before merging
+    /// the batch.
+    ///
+    /// The log entries of those writes may arrive later. Until then, this lets a read of a merged record
+    /// include the writes in its causal token.
     pub(in crate::engine) fn track_writes_in_incoming_transfer(
         &mut self,
         possible_writes: &VersionVector,

@@ -54,9 +54,9 @@ impl Default for ChangedRecordParts {
 }
 
 impl ChangedRecordParts {
-    /// Returns the parts of `record` that a write changes. `fragment` is a partial session that contains only
-    /// that write's changes. Returns `WholeRecord` for a record smaller than `base_bytes_min`, because small
-    /// records are always written in full.
+    /// Returns which parts of `record` must be saved to disk after a write whose changes are in `fragment`.
+    ///
+    /// A record smaller than `base_bytes_min` is always saved in full, so the result is then `WholeRecord`.
     pub(in crate::engine) fn for_write(
         fragment: &Session,
         record: Option<&Bytes>,
@@ -123,8 +123,8 @@ impl RecordDeltaState {
 }
 
 impl DeltaTracker {
-    /// Starts tracking the changed fields of a large record that was loaded from the store. For a small
-    /// record, `delta_state` is `None` and nothing is tracked.
+    /// Starts tracking which fields of a record change after it was loaded from disk. Only large records are
+    /// tracked. For a small record, `delta_state` is `None` and this method does nothing.
     pub(super) fn track_loaded_record(&mut self, key: Key, delta_state: Option<RecordDeltaState>) {
         if let Some(delta_state) = delta_state {
             self.delta_state_by_key.insert(key, delta_state);
@@ -159,7 +159,7 @@ impl DeltaTracker {
         }
     }
 
-    /// Stops tracking a record that was evicted from the cache.
+    /// Forgets which fields of a record have changed. Call this when the record is evicted from the cache.
     pub(super) fn untrack_record(&mut self, key: &Key) {
         self.delta_state_by_key.remove(key);
     }
@@ -180,8 +180,9 @@ impl DeltaTracker {
         taken
     }
 
-    /// Updates a record's tracking after a checkpoint has written only its changed `fields` (a delta). Those
-    /// fields stay marked as changed, because the next delta replaces this one.
+    /// Records that a checkpoint has written a delta for the record `key`, containing only its changed
+    /// `fields`. Those fields stay marked as changed, because the next delta overwrites this one and must
+    /// contain them too.
     pub(super) fn on_delta_written(&mut self, key: &Key, fields: FieldNames) {
         let Some(delta_state) = self.delta_state_by_key.get_mut(key) else { return };
         delta_state.has_stored_delta = true;

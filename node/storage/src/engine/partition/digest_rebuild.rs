@@ -18,7 +18,8 @@ pub(in crate::engine) struct DigestRebuild {
 }
 
 impl DigestRebuild {
-    /// Returns the last key that the rebuild covers, or `None` if it has not processed a page yet.
+    /// Returns the highest record key that the digest rebuild has scanned so far, or `None` if it has not
+    /// scanned any records yet.
     pub(in crate::engine) fn last_scanned_key(&self) -> Option<Key> {
         self.last_scanned_key
     }

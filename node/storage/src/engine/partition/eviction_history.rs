@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use sojourn_model::session::Key;
 
-/// The number of evicted keys to remember. If more records than this are evicted during a store read, the
-/// read's result is treated as stale.
+/// The number of keys recently evicted from the cache to remember. If more are evicted during a disk read,
+/// the record being read may be among them, so the result is treated as stale.
 const REMEMBERED_EVICTIONS_MAX: usize = 1_024;
 
 /// The keys of the most recently evicted records, oldest first.

@@ -17,12 +17,13 @@ use sojourn_model::session::{DecodeLimits, Key};
 /// startup, the false positive rate is about 5%.
 const BLOOM_FILTER_WORD_COUNT: usize = 1 << 17;
 
-/// The number of counters that track record changes. Records are mapped to counters by hash, so several
-/// records share each counter.
+/// The number of revision counters, which let readers check without locking whether a record may have
+/// changed. Each record is hashed to one counter, so several records share a counter.
 const REVISION_COUNTER_COUNT: usize = 1 << 10;
 
-/// A lock-free summary of the global partition, which stores policies and global logouts. It shows whether a
-/// record may contain a logout, and whether a record may have changed.
+/// A lock-free summary of the records that store policies and global logouts. A Bloom filter shows whether a
+/// record may contain a logout. Counters show whether a record may have changed since the caller last read
+/// it.
 #[derive(Debug)]
 pub struct GlobalPartitionFilter {
     /// A Bloom filter of the keys whose records contain a logout, or lack writes that might include one.
@@ -44,8 +45,8 @@ impl Default for GlobalPartitionFilter {
 }
 
 impl GlobalPartitionFilter {
-    /// Returns whether the record at `key` may contain a logout. If this returns false, the record either
-    /// does not exist or contains no logout.
+    /// Checks the Bloom filter for whether the user whose record is at `key` may have logged out of any
+    /// session. If this returns false, the record lists no logouts or does not exist, so it need not be read.
     pub fn may_contain_logout(&self, key: &Key) -> bool {
         let (word, bits) = self.bloom_word_and_mask(key);
         !self.covers_all_records.load(SeqCst) || word.load(SeqCst) & bits == bits
@@ -66,8 +67,8 @@ impl GlobalPartitionFilter {
         }
     }
 
-    /// Adds the key of a record that lacks some writes to the Bloom filter, because those writes may include
-    /// a logout.
+    /// Marks the record at `key` as possibly containing a logout. Call this for a record that is missing some
+    /// writes, because one of them may be a logout.
     pub(super) fn add_incomplete_record(&self, key: &Key) {
         self.add_key(key);
         self.bump_revision(key);

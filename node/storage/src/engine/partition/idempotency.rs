@@ -82,10 +82,10 @@ struct IdempotencyCacheEntry {
 pub(in crate::engine) struct IdempotencyCache {
     /// The saved outcomes of recent writes, oldest first.
     entries: VecDeque<IdempotencyCacheEntry>,
-    /// The serial number of the oldest cache entry. Entries are numbered consecutively as they are inserted,
-    /// and the numbers wrap around.
+    /// The ID of the oldest cache entry. Entries get consecutive IDs as they are inserted, and the IDs wrap
+    /// around.
     oldest_entry_serial: u32,
-    /// A hash index that maps a request hash to the serial number of its cache entry.
+    /// A hash index that maps a request hash to the ID of its cache entry.
     ///
     /// The table is never iterated, so its order cannot affect determinism. A client that provokes hash
     /// collisions can at worst make a lookup compare every entry once.

@@ -21,7 +21,7 @@ const TARGET_BUCKET_LEN: usize = 8;
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct PartitionKeyRange {
     first_key_prefix: u64,
-    /// The number of leading bits that all keys in the range share.
+    /// The number of leading bits that all keys of the partition have in common.
     shared_prefix_bits: u32,
 }
 
@@ -44,8 +44,8 @@ impl PartitionKeyRange {
     }
 }
 
-/// Multiplies `fraction`, which is between 0 and 1, by `count`. Returns the integer part as an index below
-/// `count`, and the remaining fraction. Fractions are fixed-point numbers in units of 2^-64.
+/// Multiplies `fraction` by `count`, and returns the product's integer part (an index below `count`) and its
+/// fractional part. Both fractions are fixed-point numbers between 0 and 1, in units of 2^-64.
 fn scale_fraction_to_index(fraction: u64, count: usize) -> (usize, u64) {
     let scaled = u128::from(fraction) * count as u128;
     ((scaled >> 64) as usize, scaled as u64)
@@ -79,7 +79,8 @@ impl<V> SortedKeyMap<V> {
         Some(&mut self.buckets[bucket][at.ok()?].1)
     }
 
-    /// Prefetches the entries around the predicted position of `key` into the CPU cache.
+    /// Speeds up a later lookup of `key`: estimates its position from its value, and prefetches the nearby
+    /// entries into the CPU cache.
     pub(super) fn prefetch(&self, key: &Key) {
         let (bucket, fraction) =
             scale_fraction_to_index(self.key_range.fractional_position_of_key(key), self.buckets.len());
@@ -116,7 +117,8 @@ impl<V> SortedKeyMap<V> {
         Some(value)
     }
 
-    /// Returns the entries whose keys are greater than `key`, in key order. `None` starts at the first entry.
+    /// Returns the entries whose keys are greater than `key`, in key order. Returns all entries if `key` is
+    /// `None`.
     pub(super) fn iter_after(&self, key: Option<Key>) -> impl Iterator<Item = &(Key, V)> {
         let (bucket, at) = self.bucket_and_index_after(key);
         self.buckets[bucket..].iter().flatten().skip(at)

@@ -8,7 +8,7 @@ use super::deltas::RecordDeltaState;
 /// The result of looking up a record in the cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::engine) enum CacheLookup {
-    /// The record is cached, with this encoded state.
+    /// The record is in the cache. Contains the record's encoded bytes.
     Found(Bytes),
     /// The record exists neither in the cache nor in the store.
     Absent,
@@ -23,8 +23,8 @@ pub(in crate::engine) enum CacheLookup {
 /// The result of reading a record from the store.
 #[derive(Debug, Clone)]
 pub(in crate::engine) enum StoreReadOutcome {
-    /// The record is valid. The first field is its encoded state. The second is set only for a large record,
-    /// and lists the fields that changed after the record was last written in full.
+    /// A valid record, as its encoded bytes. A large record also has a `RecordDeltaState`, which lists the
+    /// session fields that changed since the record was last written to disk in full.
     Intact(Bytes, Option<RecordDeltaState>),
     Absent,
     /// The stored bytes are not a valid record.

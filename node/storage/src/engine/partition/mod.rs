@@ -57,7 +57,8 @@ const LAZY_HASH_RECORD_BYTES_MIN: usize = 4 << 10;
 /// The in-memory state of one partition.
 #[derive(Debug)]
 pub(super) struct PartitionState {
-    /// The record cache.
+    /// The partition's records that are cached in memory, by key. An entry may also mark a key as having no
+    /// record.
     cache_slots: SortedKeyMap<CacheSlot>,
     cache_bytes: usize,
     /// The number of records in the cache, not counting entries that only mark a key as absent. Any other
@@ -67,7 +68,8 @@ pub(super) struct PartitionState {
     /// of that read may be stale.
     eviction_history: EvictionHistory,
     stored_key_filter: StoredKeyFilter,
-    /// The last key that the CLOCK eviction algorithm examined. The next eviction attempt continues after it.
+    /// The key at which the last cache eviction scan stopped (the "hand" of the CLOCK algorithm). The next
+    /// scan continues after it.
     eviction_cursor: Option<Key>,
     /// The keys of the records that have changed since the last checkpoint began. Their slots have
     /// [`CacheSlot::is_dirty`] set.
@@ -76,8 +78,8 @@ pub(super) struct PartitionState {
     delta_tracker: DeltaTracker,
     /// The keys of the records that the current checkpoint is writing to the store.
     keys_being_checkpointed: Vec<Key>,
-    /// The keys of records into which a peer's full state was merged. Such a merge is not written to the log,
-    /// so only a checkpoint makes it durable.
+    /// The keys of the records that were merged with a whole record received from a peer. Such a merge is not
+    /// written to the log, so only a checkpoint makes it durable.
     keys_with_unlogged_writes: BTreeSet<Key>,
     is_metadata_dirty: bool,
     /// The keys of records whose full state must be fetched from a peer.
@@ -87,18 +89,20 @@ pub(super) struct PartitionState {
     /// the lost one.
     lost_writes_by_key: BTreeMap<Key, VersionVector>,
     digest: PartitionDigest,
-    /// The keys of the records whose hashes are not yet included in `digest`. These records cannot be
-    /// evicted, and the next checkpoint hashes them before it writes the digest.
+    /// The keys of the records that have not yet been added to `digest`, the hash of the whole partition.
+    /// These records cannot be evicted until they are added, which happens by the next checkpoint.
     keys_missing_from_digest: Vec<Key>,
-    /// The summary that lets requests check for global logouts and policy changes without locking this
-    /// partition. It is `None` except in the global partition.
+    /// Lets requests check, without locking this partition, whether a user was logged out everywhere or a
+    /// policy has changed. It is `Some` only in the one partition that stores user records and policies.
     global_partition_filter: Option<Arc<GlobalPartitionFilter>>,
-    /// The progress of a digest rebuild, if one is running. Until the rebuild finishes, only the record count
-    /// in `digest` is correct.
+    /// The progress of recomputing `digest`, the hash of all records in the partition. `None` if no
+    /// recomputation is running. While one runs, only the record count in `digest` is correct.
     digest_rebuild: Option<DigestRebuild>,
-    /// The number of the oldest log block with a write that no checkpoint has picked up yet.
+    /// The number of the oldest log block that contains a write that is not yet part of any checkpoint,
+    /// whether finished or in progress.
     oldest_uncheckpointed_block: Option<u64>,
-    /// The number of the oldest log block with a write that the running checkpoint is storing.
+    /// The oldest log block that contains a write that the current checkpoint is saving, identified by its
+    /// block number.
     oldest_block_being_checkpointed: Option<u64>,
     pub(super) received_dots: ReceivedDots,
     writes_awaiting_log_entries: WritesAwaitingLogEntries,
@@ -154,8 +158,9 @@ impl PartitionState {
         }
     }
 
-    /// Creates and returns the lock-free filter that requests use to check for global logouts and policy
-    /// changes. Call this only on the global partition, and before any record changes.
+    /// Creates and returns the lock-free filter with which requests check for user-wide logouts and policy
+    /// changes. Call this only on the partition that stores users and policies, and before modifying any of
+    /// its records.
     pub(super) fn init_global_partition_filter(&mut self) -> Arc<GlobalPartitionFilter> {
         let filter = self.global_partition_filter.insert(Arc::default());
         self.partial_record_keys.iter().for_each(|key| filter.add_incomplete_record(key));
@@ -242,8 +247,8 @@ impl PartitionState {
         }
     }
 
-    /// Returns the lookup result for a key that has no record. It is `Quarantined` if the record is waiting
-    /// to be fetched from a peer, and `Absent` otherwise.
+    /// Returns why this node has no record for `key`: `Quarantined` if the record must first be fetched from
+    /// a peer, or `Absent` if it simply does not exist here.
     fn classify_missing_record(&self, key: &Key) -> CacheLookup {
         if self.partial_record_keys.contains(key) { CacheLookup::Quarantined } else { CacheLookup::Absent }
     }
@@ -348,8 +353,9 @@ impl PartitionState {
         self.stored_key_filter.begin_rebuild(self.digest.records);
     }
 
-    /// Adds a page of scanned records to the Bloom filter of stored keys that is being rebuilt. In the global
-    /// partition, also adds them to the Bloom filter of logouts.
+    /// Adds a page of scanned records to the Bloom filter of stored keys that is being rebuilt. In the
+    /// partition that stores users' logouts, also adds the records that contain a logout to a second Bloom
+    /// filter.
     pub(super) fn add_records_to_key_filters(&mut self, records: &[(Key, Bytes)]) {
         self.stored_key_filter.add_scanned_keys(records.iter().map(|(key, _)| key));
         if let Some(filter) = &self.global_partition_filter {
@@ -370,7 +376,8 @@ impl PartitionState {
         self.keys_with_unlogged_writes.insert(key);
     }
 
-    /// Returns whether any record contains writes that are neither in the log nor synced by a checkpoint.
+    /// Returns whether a crash would lose writes that were merged from a peer's copy of a record. Such writes
+    /// bypass the log, so they are not durable until the next checkpoint.
     pub(super) fn has_unlogged_writes(&self) -> bool {
         !self.keys_with_unlogged_writes.is_empty()
     }
@@ -379,8 +386,8 @@ impl PartitionState {
         self.keys_with_unlogged_writes.contains(key)
     }
 
-    /// Prevents the log block `block` from being deleted until a checkpoint has stored this partition's
-    /// writes in it.
+    /// Prevents the log block `block` from being deleted until this partition's next checkpoint. Until then,
+    /// the block is needed to recover the partition's writes.
     pub(super) fn retain_block_until_checkpoint(&mut self, block: u64) {
         self.oldest_uncheckpointed_block.get_or_insert(block);
         self.is_metadata_dirty = true;

@@ -27,9 +27,11 @@ impl PartitionState {
         self.update_cache_slot(key, |_| None);
     }
 
-    /// Marks a record as lost and in need of repair. Call this when a peer copies the partition to this node,
-    /// but has no complete copy of that record. A replacement must contain all writes in `vector`, and all
-    /// writes that this partition has received.
+    /// Marks a record as needing repair, because the peer that is copying the partition to this node has no
+    /// complete copy of it.
+    ///
+    /// The record counts as repaired only when a copy arrives that includes every write in `vector`, and
+    /// every write that this partition has received so far.
     pub(in crate::engine) fn mark_record_missing_from_transfer(&mut self, key: Key, vector: &VersionVector) {
         let seen = self.received_dots.highest_received_seqs();
         self.lost_writes_by_key.entry(key).or_insert(seen).merge(vector.clone());
@@ -38,8 +40,10 @@ impl PartitionState {
         self.mark_metadata_changed();
     }
 
-    /// Removes a record from the set of records that must be fetched from a peer. Call this when a peer's
-    /// complete copy turned out to add nothing to the local one. Does nothing if the local copy was lost.
+    /// Marks a record as complete, so that it is no longer fetched from peers. Call this when a peer's
+    /// complete copy contains nothing new.
+    ///
+    /// Does nothing if the record is waiting for repair, for example after disk corruption.
     pub(in crate::engine) fn mark_record_complete(&mut self, key: &Key) {
         if !self.lost_writes_by_key.contains_key(key) && self.partial_record_keys.remove(key) {
             self.mark_metadata_changed();
@@ -49,9 +53,10 @@ impl PartitionState {
     /// Returns whether a peer's copy of the record at `key` may be merged. `covered` is the version vector of
     /// the writes that the copy is guaranteed to contain.
     ///
-    /// The copy is always accepted, unless the local record was lost. In that case, the copy must contain
-    /// every lost write, and the record then stops counting as lost. A write that the copy lacks would never
-    /// be resent, because this node's version vector already includes it.
+    /// Any copy is accepted, unless the local record was lost, for example to disk corruption. A lost record
+    /// is repaired only by a copy with all the writes that it may have had. Peers would never resend a
+    /// missing write, because this node's version vector already includes it. Accepting such a copy marks the
+    /// record as repaired.
     pub(in crate::engine) fn try_accept_peer_state(
         &mut self,
         key: &Key,
@@ -68,11 +73,11 @@ impl PartitionState {
         true
     }
 
-    /// Returns whether `vector` covers every write that the lost local copy of a record may have contained.
-    /// Returns `false` if the record at `key` was not lost.
+    /// Returns whether a copy with the version vector `vector` is recent enough to replace the lost record at
+    /// `key`. Returns `false` if that record was not lost.
     ///
-    /// Writes whose log entries have not arrived yet count too, because one of them may have revoked the
-    /// session.
+    /// The copy must have every write that the lost record may have had, since any of them could be a
+    /// revocation. This includes writes whose log entries have not arrived yet.
     pub(in crate::engine) fn vector_covers_lost_writes(
         &mut self,
         key: &Key,
@@ -90,15 +95,16 @@ impl PartitionState {
         covers(vector, &lost)
     }
 
-    /// Stops waiting for a peer's copy of a lost record. Call this if the session has expired or was deleted,
-    /// because no peer will then send its full state.
+    /// Stops waiting for a peer to send a replacement for a record that was lost on disk. Call this if the
+    /// session has expired or was deleted, because no peer will then send it.
     pub(in crate::engine) fn abandon_repair(&mut self, key: Key) {
         if self.partial_record_keys.contains(&key) && !sojourn_model::injected_bug!(OverIsWaitedFor) {
             self.replace_record(key, None, None, false, ChangedRecordParts::WholeRecord);
         }
     }
 
-    /// Returns the progress of the digest rebuild, or `None` if no rebuild is needed.
+    /// Returns the progress of recomputing the partition's digest (a hash of all its records), or `None` if
+    /// the digest is up to date.
     pub(in crate::engine) fn digest_rebuild(&self) -> Option<&DigestRebuild> {
         self.digest_rebuild.as_ref()
     }

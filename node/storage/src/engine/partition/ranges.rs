@@ -11,8 +11,8 @@ use crate::engine::codec::{ByteReader, MalformedDataError, put_number, put_origi
 /// incarnation). Adjacent ranges are always merged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct DotRanges {
-    /// The sequence number ranges of each origin (node incarnation). The inner map's key is a range's first
-    /// number, and its value is the last.
+    /// The write IDs in this set, grouped by the node incarnation that accepted the write. Each inner map
+    /// holds inclusive ranges of sequence numbers, as `first -> last`.
     ranges_by_origin: BTreeMap<Origin, BTreeMap<u64, u64>>,
     range_count: usize,
 }
@@ -37,7 +37,8 @@ impl DotRanges {
         (dot.seq <= *last).then_some((*first, *last))
     }
 
-    /// Returns the range with the lowest sequence numbers of each origin, as `(origin, first, last)`.
+    /// Returns the lowest range of sequence numbers for each writing node (origin), as `(origin, first,
+    /// last)`.
     pub(super) fn lowest_range_per_origin(&self) -> impl Iterator<Item = (Origin, u64, u64)> {
         self.ranges_by_origin.iter().filter_map(|(origin, ranges)| {
             ranges.first_key_value().map(|(first, last)| (*origin, *first, *last))
@@ -63,7 +64,8 @@ impl DotRanges {
         self.add_range(dot.origin, dot.seq, dot.seq);
     }
 
-    /// Adds the range `first..=last`, which must not overlap any existing range.
+    /// Adds the sequence numbers `first..=last` for `origin`, and joins them with adjacent ranges. None of
+    /// them may be present already.
     pub(super) fn add_range(&mut self, origin: Origin, mut first: u64, mut last: u64) {
         let ranges = self.ranges_by_origin.entry(origin).or_default();
         if let Some((before, end)) = ranges.range(..first).next_back().map(|(first, last)| (*first, *last))
@@ -104,8 +106,8 @@ impl DotRanges {
         }
     }
 
-    /// Extends the gapless sequence `1..=prefix_end` with the ranges of `origin` that overlap or directly
-    /// follow it. Removes those ranges from the set, and returns the new last number of the sequence.
+    /// Given that all of `origin`'s sequence numbers up to `prefix_end` are present, returns how far the
+    /// ranges in this set continue that sequence without a gap. Removes the ranges that it consumes.
     pub(super) fn extend_contiguous_prefix(&mut self, origin: Origin, mut prefix_end: u64) -> u64 {
         while let Some((first, last)) = self.ranges_by_origin.get(&origin).and_then(BTreeMap::first_key_value)
         {

@@ -26,7 +26,7 @@ impl PartitionState {
     /// The vector must be dropped together with the records. Otherwise, if the partition came back, peers
     /// would not resend the records, and would conclude that the missing sessions had been deleted.
     ///
-    /// `origin` is this node's current origin. Its last sequence number is kept, so that no write ID is
+    /// `origin` is this node's current writer ID. Its last sequence number is kept, so that no write ID is
     /// reused.
     pub(in crate::engine) fn reset_after_partition_moved(
         &mut self,
@@ -67,8 +67,8 @@ impl PartitionState {
         }
     }
 
-    /// Returns what remains to be deleted after the partition moved to other nodes, or `None` if the
-    /// partition is ready to store data.
+    /// Returns the data that must still be deleted from disk because the partition moved to other nodes, or
+    /// `None` if no cleanup is pending. The partition cannot store new data until the cleanup has finished.
     pub(in crate::engine) fn pending_disk_cleanup(&self) -> Option<&ReleasedPartitionCleanup> {
         self.pending_disk_cleanup.as_ref()
     }
@@ -83,14 +83,14 @@ impl PartitionState {
         leftovers.map(|leftovers| leftovers.blocks_to_rewrite.insert(block)).is_some()
     }
 
-    /// Marks the partition as ready to store data again. Call this after the partition has moved to other
-    /// nodes, once its old data is deleted from this disk.
+    /// Records that the partition's data has been deleted from this disk, after the partition moved to other
+    /// nodes. From then on, this node can store the partition again if it moves back.
     pub(in crate::engine) fn mark_disk_cleanup_finished(&mut self) {
         self.pending_disk_cleanup = None;
     }
 
-    /// Returns whether the partition has any records or has received any writes. Returns `false` while its
-    /// data is being deleted because it has moved to other nodes.
+    /// Returns whether the partition has any records or has received any writes. A partition that is being
+    /// deleted, after moving to other nodes, counts as empty.
     pub(in crate::engine) fn has_data(&self) -> bool {
         let is_empty = self.digest.records == 0
             && self.received_dots.highest_received_seqs().dots.is_empty()
@@ -99,7 +99,7 @@ impl PartitionState {
     }
 
     /// Returns the highest sequence number that this node has assigned to a write in this partition since
-    /// startup. `local_origin` must be this node's current origin.
+    /// startup. `local_origin` must identify this node's current incarnation.
     pub(in crate::engine) fn last_assigned_seq(&self, local_origin: &Origin) -> u64 {
         self.last_seq_before_partition_moved.max(self.received_dots.contiguous_vector().get(local_origin))
     }

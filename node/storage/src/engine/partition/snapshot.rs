@@ -80,8 +80,9 @@ impl PartitionState {
         Some(CheckpointSnapshot { dirty_records, encoded_metadata })
     }
 
-    /// Finishes a checkpoint that was written to the store. Records that have not changed again can now be
-    /// evicted. `deltas` lists the records for which only the changed fields were written.
+    /// Marks a checkpoint as written to disk. Its records can now be evicted from the cache, unless they have
+    /// changed again. `deltas` lists the records that were not written in full, each with the fields that
+    /// were written.
     pub(in crate::engine) fn finish_checkpoint(&mut self, deltas: Vec<(Key, FieldNames)>) {
         self.oldest_block_being_checkpointed = None;
         for (key, entries) in deltas {
@@ -101,9 +102,9 @@ impl PartitionState {
         }
     }
 
-    /// Clears the marks on records whose changes only a checkpoint could make durable, now that the
-    /// checkpoint is synced. These are records into which a peer's copy was merged without a log entry. A
-    /// record that has changed again keeps its mark.
+    /// Records that the checkpoint has been synced to disk. Changes that were merged from a peer's copy have
+    /// no log entry, so they become durable only now. Removes their records from `keys_with_unlogged_writes`,
+    /// unless a record has changed again.
     pub(in crate::engine) fn on_checkpoint_synced(&mut self) {
         self.keys_with_unlogged_writes
             .retain(|key| self.cache_slots.get_mut(key).is_some_and(|slot| slot.is_dirty));

@@ -8,7 +8,8 @@ use sojourn_model::session::Key;
 /// The size of a Bloom filter block in 64-bit words, which equals one cache line. All bits of a key are in
 /// the same block, so checking a key costs one memory access per filter layer.
 const WORDS_PER_BLOCK: usize = 8;
-/// The average number of keys per block at which a Bloom filter layer counts as full.
+/// The capacity of a Bloom filter, in keys per cache-line-sized block. Once the average reaches this value, a
+/// larger filter is added for further keys.
 const KEYS_PER_BLOCK_MAX: usize = 48;
 const BITS_SET_PER_KEY: u32 = 7;
 /// The factor by which each new Bloom filter layer is larger than the previous one.
@@ -17,8 +18,8 @@ const LAYER_GROWTH_FACTOR: usize = 4;
 /// A Bloom filter of a partition's stored keys. A removed key stays in the filter until the next rebuild.
 #[derive(Debug)]
 pub(super) struct StoredKeyFilter {
-    /// The filter that answers lookups. It is `None` until the records that were on disk at startup have been
-    /// scanned.
+    /// The Bloom filter that tells whether a key may be on disk. It is `None` until the records that were on
+    /// disk at startup have been scanned.
     active_filter: Option<ScalableBloomFilter>,
     /// The filter that is being rebuilt. It also receives the keys that are added during the rebuild.
     filter_being_rebuilt: Option<ScalableBloomFilter>,
@@ -35,8 +36,8 @@ struct BloomLayer {
 }
 
 impl StoredKeyFilter {
-    /// Creates the filter for a partition that has `record_count` records. If the partition is not empty,
-    /// `may_contain` returns true for every key until the first rebuild has finished.
+    /// Creates the Bloom filter of keys for a partition that has `record_count` records on disk. If there are
+    /// any, `may_contain` returns true for every key until a scan of those records has filled the filter.
     pub(super) fn new(record_count: u64) -> Self {
         Self {
             active_filter: (record_count == 0).then(ScalableBloomFilter::default),
@@ -57,7 +58,7 @@ impl StoredKeyFilter {
             .for_each(|filter| filter.add(key));
     }
 
-    /// Starts rebuilding the filter, sized for about `record_count` keys.
+    /// Starts rebuilding the Bloom filter of the keys on disk, sized for about `record_count` keys.
     pub(super) fn begin_rebuild(&mut self, record_count: u64) {
         let blocks = usize::try_from(record_count).unwrap_or_default() / KEYS_PER_BLOCK_MAX + 1;
         self.filter_being_rebuilt =
@@ -71,8 +72,8 @@ impl StoredKeyFilter {
         }
     }
 
-    /// Switches lookups to the rebuilt filter. Call this only after all of the partition's keys have been
-    /// added to it.
+    /// Replaces the active Bloom filter with the rebuilt one. Call this only after all of the partition's
+    /// keys have been added to the rebuilt filter.
     pub(super) fn finish_rebuild(&mut self) {
         self.active_filter = self.filter_being_rebuilt.take().or(self.active_filter.take());
     }

@@ -11,9 +11,11 @@ use crate::engine::shared::{EngineShared, PartitionCell};
 const EVICTION_ATTEMPTS_PER_REQUEST_MAX: usize = 4;
 
 impl EngineShared {
-    /// Evicts a few records if the cache is over its limit, starting with the partition in `cell`. Every
-    /// request that caches a record calls this, which spreads the cost of eviction. If the cache stays well
-    /// over its limit, this requests a checkpoint, after which more records can be evicted.
+    /// Evicts a few records if the cache is over its limit, starting with the given partition. Every request
+    /// that caches a record calls this, which spreads the cost of eviction.
+    ///
+    /// Modified records cannot be evicted until they are on disk. If the cache stays well over its limit,
+    /// this therefore requests a checkpoint.
     pub(in crate::engine) fn evict_a_few_records(&self, cell: &PartitionCell) {
         let mut cell = cell;
         for _ in 0..EVICTION_ATTEMPTS_PER_REQUEST_MAX {

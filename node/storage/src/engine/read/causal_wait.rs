@@ -8,9 +8,8 @@ use crate::engine::Engine;
 use crate::engine::error::CausalTokenPending;
 
 impl Engine {
-    /// Waits until the record for `key` is at least as new as the version vector `wanted`. That happens when
-    /// the partition has received all writes in `wanted`, or when a peer's state with those writes is merged
-    /// into the record.
+    /// Waits until the record for `key` is at least as new as the version vector `wanted`. The missing writes
+    /// can arrive through the replication log, or in a copy of the record from a peer.
     ///
     /// # Errors
     /// Returns [`CausalTokenPending`] if the writes do not arrive within `timeout`.

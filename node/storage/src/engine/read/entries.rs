@@ -35,9 +35,9 @@ pub struct LogPage {
     /// The entries, in ascending sequence order within each requested range. A sequence number is left out
     /// only if its entry was invalid or no replica had it.
     pub entries: Vec<LogEntry>,
-    /// The sequence number up to which each requested range has been read. If this node has received no entry
-    /// of a range, the value is that range's `last_seq`. Other ranges from which nothing was read are left
-    /// out.
+    /// The last sequence number that was read in each requested range. A range from which nothing was read is
+    /// omitted. The exception is a range of which this node has received no entries: it counts as read to its
+    /// end.
     pub last_seq_read: BTreeMap<(Partition, Origin), u64>,
     /// The partitions for which some requested entries cannot be returned, because the log no longer has
     /// them.
@@ -51,13 +51,13 @@ struct LogPageBuilder<'a> {
     engine: &'a EngineShared,
     page: LogPage,
     page_bytes: usize,
-    /// The entries to read next for each unfinished range, grouped by the number of the log block that
-    /// contains them.
+    /// For each log block number, the requested entries to read next from that block.
     next_entries_by_block: BTreeMap<u64, NextEntriesByOrigin>,
 }
 
-/// Maps each requested range, identified by its partition and origin (node incarnation), to a pair: the
-/// entries to read next, and the range's last sequence number.
+/// The read position in each requested range of the log. The key is the partition and the node incarnation
+/// that wrote the entries. The value is the entries to read next, and the sequence number at which the range
+/// ends.
 type NextEntriesByOrigin = BTreeMap<(Partition, Origin), (ConsecutiveEntries, u64)>;
 
 impl Engine {
@@ -88,9 +88,8 @@ impl Engine {
 }
 
 impl LogPageBuilder<'_> {
-    /// Schedules the next entries of a requested range for reading, after finding their log block in the
-    /// index. If the log no longer has those entries, adds the partition to the page's
-    /// `partitions_with_truncated_log`.
+    /// Finds the log block that contains the next entries of a range, and queues those entries for reading.
+    /// If they are no longer in the log, adds the partition to `partitions_with_truncated_log`.
     fn queue_next_entries(&mut self, LogRange { partition, origin, after_seq, last_seq }: LogRange) {
         let Some(cell) = self.engine.partition_cell(partition) else {
             return self.page.partitions_with_truncated_log.push(partition);
@@ -117,8 +116,9 @@ impl LogPageBuilder<'_> {
         }
     }
 
-    /// Copies the log entries that are listed in `runs` from `block` into the result page. If a requested
-    /// range has more entries, schedules them to be read next.
+    /// Copies log entries from `block` into the result, until the result would exceed `bytes_max`. `runs`
+    /// lists the ranges of sequence numbers to copy. Requested entries that follow those ranges are queued to
+    /// be read next.
     fn copy_entries_from_block(
         &mut self,
         block: Option<&LogBlock>,

@@ -14,9 +14,10 @@ use crate::engine::shared::EngineShared;
 pub struct Record {
     /// The encoded session. It may have expired or been revoked, so check it with a `SessionView`.
     pub state: Bytes,
-    /// A version vector that covers every write that this record may contain, from which the reader's causal
-    /// token is built. It includes writes that arrived inside a peer's copy of the record, before their log
-    /// entries did.
+    /// A version vector that covers every write that this record may contain. The reader's causal token is
+    /// built from it.
+    ///
+    /// It also covers writes that were copied from a peer's record and are not in the local log yet.
     pub vector: VersionVector,
 }
 
@@ -65,11 +66,13 @@ impl Engine {
         }
     }
 
-    /// Calls `inspect` with the record's bytes, or with `None` if the record does not exist, without cloning
-    /// them. Returns `None` if the record must first be read from the store or fetched from a peer.
+    /// Calls `inspect` on a record without cloning its bytes. `inspect` receives `None` if the record does
+    /// not exist. If the record must first be read from disk or fetched from a peer, returns `None` without
+    /// calling `inspect`.
     ///
-    /// `inspect` runs under the partition's lock. It may read the global partition without risking a
-    /// deadlock, because no code waits for another partition while it holds the global partition's lock.
+    /// `inspect` runs under the partition's lock. It may still read policies and global logouts. That cannot
+    /// deadlock, because no code waits for another partition while it holds the lock of the partition that
+    /// stores them.
     pub fn try_inspect_record<T>(&self, key: Key, inspect: impl FnOnce(Option<&Bytes>) -> T) -> Option<T> {
         let (_, cell) = self.shared.partition_cell_for_key(&key).ok()?;
         let mut state = cell.state.lock();

@@ -16,17 +16,19 @@ impl Engine {
         })
     }
 
-    /// Returns how many of the log entries that the version vector `wanted` covers are missing from
-    /// `partition` on this node. Entries that follow a gap or a recently rejected entry count as missing too.
+    /// Returns how many log entries this node still needs for `partition` to reach the version vector
+    /// `wanted`. An entry that has arrived still counts as missing if it follows a gap or a recently rejected
+    /// entry.
     #[must_use]
     pub fn count_missing_entries(&self, partition: Partition, wanted: &VersionVector) -> u64 {
         let Some(cell) = self.shared.partition_cell(partition) else { return 0 };
         cell.state.lock().received_dots.count_missing_entries(wanted, || self.shared.env.clock.wall_ms())
     }
 
-    /// Returns the version vector of the entries that a partition has received without gaps. Invalid entries
-    /// and entries that no replica had count as received. Also returns the retired origins, which are past
-    /// node incarnations that the vector no longer lists.
+    /// Returns a partition's version vector, which covers the log entries that it has received without gaps.
+    /// Entries that were skipped, because they were invalid or lost on every replica, count as received.
+    ///
+    /// Also returns the old node incarnations that have been pruned from the vector.
     #[must_use]
     pub fn contiguous_vector(&self, partition: Partition) -> (VersionVector, RetiredOrigins) {
         self.shared.partition_cell(partition).map_or_else(Default::default, |cell| {
@@ -37,8 +39,8 @@ impl Engine {
         })
     }
 
-    /// Returns the highest sequence number that a partition has received from each origin, even if earlier
-    /// entries are missing.
+    /// Returns the highest sequence number that `partition` has received from each node incarnation, even if
+    /// earlier log entries are missing.
     #[must_use]
     pub fn highest_received_seqs(&self, partition: Partition) -> VersionVector {
         self.shared
@@ -46,8 +48,9 @@ impl Engine {
             .map_or_else(VersionVector::new, |cell| cell.state.lock().received_dots.highest_received_seqs())
     }
 
-    /// Returns a version vector that covers every write that any record of a partition may contain. That
-    /// includes writes whose log entries have not arrived yet.
+    /// Returns a version vector that covers every write that the partition's records may contain. It can be
+    /// ahead of the log, because a record that was copied from a peer may contain writes whose log entries
+    /// have not arrived yet.
     #[must_use]
     pub fn writes_visible_in_partition(&self, partition: Partition) -> VersionVector {
         let now = self.shared.env.clock.monotonic();

@@ -234,8 +234,8 @@ impl EngineShared {
         Ok(ApplyEntryOutcome::Applied(Arc::new(entry.clone())))
     }
 
-    /// Decodes and validates the change that a log entry carries (its fragment). Returns the reason as the
-    /// error if it is invalid.
+    /// Decodes and validates the session change in a peer's log entry. If the change is invalid, the error
+    /// message says why.
     fn decode_and_validate_entry(
         &self,
         partition: &PartitionState,

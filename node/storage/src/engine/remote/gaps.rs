@@ -31,9 +31,10 @@ impl Engine {
         gaps
     }
 
-    /// Returns whether this node has any of the log entries that a peer reports as missing in `gap`. Also
-    /// returns `true` if their origin (node incarnation) was removed from this node's version vector, because
-    /// every replica should then have all of its writes.
+    /// Returns whether this node has any log entry in `gap`, a range of entries that a peer is missing.
+    ///
+    /// Also returns `true` if the entries' writer was pruned from this node's version vector, which happens
+    /// only once every replica has all of its writes.
     #[must_use]
     pub fn has_entry_in_gap(&self, gap: Gap) -> bool {
         self.shared.partition_cell(gap.partition).is_some_and(|cell| {
@@ -43,8 +44,8 @@ impl Engine {
         })
     }
 
-    /// Returns whether a partition's version vector counts entries as received that were never applied,
-    /// because they were invalid or no replica had them.
+    /// Returns whether the partition has skipped any log entries, because they were invalid or no replica had
+    /// them. The version vector covers such entries although they were never applied.
     #[must_use]
     pub fn has_rejected_or_skipped_entries(&self, partition: Partition) -> bool {
         self.shared

@@ -188,8 +188,10 @@ impl EngineShared {
         assert!(is_same, "patching differs from merging into the whole session");
     }
 
-    /// Replaces a record with its merged state. If the merge drops the session's content, caches the old
-    /// state for the change feed. If the record still lacks writes, requests its full state from peers.
+    /// Stores the result of merging replicated data into a record.
+    ///
+    /// If the merge ends the session, caches the old content for the change feed. If this node has received
+    /// only part of the record, requests a full copy from peers.
     pub(super) fn apply_record_change(
         &self,
         partition: &mut PartitionState,

@@ -13,30 +13,35 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::PartitionState;
 use crate::engine::shared::{EngineShared, PartitionCell, unknown_partition_error};
 
-/// Describes which writes are included in a batch of full records (states) from a peer.
+/// What a peer guarantees about the writes in a batch of full records that it sent.
 ///
-/// The variants use two version vectors. The records include at least the writes in `whole`, and at most the
-/// writes in `seen`.
+/// The guarantee consists of up to two version vectors: `whole` is a lower bound on the included writes, and
+/// `seen` is an upper bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteCoverage {
-    /// The peer gives no guarantee about which writes its records include.
+    /// The records that the peer sent may be missing any write. Only an upper bound on their writes is known.
     Unknown {
-        /// The upper bound: every write in the peer's records is covered by this version vector.
+        /// An upper bound on the writes in the peer's records: they contain no write beyond this version
+        /// vector.
         seen: VersionVector,
     },
-    /// Each of the peer's records is up to date as of the version vector `whole`.
+    /// The peer guarantees that each record contains all of its writes up to a known version vector. There is
+    /// no such guarantee for the partition's other records.
     EachRecord {
-        /// The lower bound: each record includes all of its writes up to this version vector.
+        /// The writes that the peer's records are guaranteed to include. Each record has all of its own
+        /// writes up to this version vector.
         whole: VersionVector,
-        /// The upper bound: every write in the peer's records is covered by this version vector.
+        /// An upper bound on the writes in the peer's records: they contain no write beyond this version
+        /// vector.
         seen: VersionVector,
     },
     /// The records are the last batch of a transfer, which copies a whole partition from a peer. Together,
     /// the batches include all of the partition's writes up to the version vector `whole`.
     Partition {
-        /// The lower bound: the copied records contain every write that this version vector covers.
+        /// The writes that the copied records are guaranteed to contain. They may also contain later writes.
         whole: VersionVector,
-        /// The upper bound: every write in the copied records is covered by this version vector.
+        /// The writes that the transferred records may contain, as a version vector. The records contain no
+        /// write beyond this vector.
         seen: VersionVector,
     },
 }
@@ -54,24 +59,26 @@ impl WriteCoverage {
 enum StateMergeOutcome {
     Merged,
     Rejected,
-    /// The state was not merged, because its timestamp is too far ahead of this node's clock.
+    /// The received record was not merged, because its timestamp is too far ahead of this node's clock.
     TimestampTooFarAhead,
 }
 
 impl Engine {
-    /// Merges full records (states) from a peer into one partition. This is used to copy a partition, to
-    /// repair a replica, and to fetch records of which this node has only some writes.
+    /// Merges a peer's copies of whole records into one partition. This is used to copy a partition, to
+    /// repair a replica, and to complete records of which this node has only some writes.
     ///
-    /// A record that was lost on disk is restored only from a state that is guaranteed to contain all the
-    /// lost writes. An empty state means that the sender has no complete copy of the record. If `covered` is
-    /// `WriteCoverage::Partition`, that record is then marked as incomplete here too, and is fetched from
-    /// other peers.
+    /// If this node has lost a record on disk, it restores the record only from a copy that is guaranteed to
+    /// contain all the lost writes.
+    ///
+    /// The peer sends empty bytes for a record that it does not have in full. If the peer is sending the
+    /// whole partition (`WriteCoverage::Partition`), this node then marks that record as incomplete, and
+    /// fetches it from other peers.
     ///
     /// # Errors
-    /// Returns [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if a state is
-    /// malformed, invalid or belongs to another partition. Returns [`EngineError::NotReady`] if a state's
+    /// Returns [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if a record is
+    /// malformed, invalid or belongs to another partition. Returns [`EngineError::NotReady`] if a record's
     /// timestamp is more than `clock_offset_max_ms` ahead of the wall clock, in which case a later retry may
-    /// succeed. In both cases, the other states are merged, but the partition's version vector does not
+    /// succeed. In both cases, the other records are merged, but the partition's version vector does not
     /// advance.
     pub async fn merge_states(
         &self,
@@ -141,8 +148,8 @@ impl Engine {
 }
 
 impl EngineShared {
-    /// Queues a record to be fetched from other peers, because the peer that is copying the partition to this
-    /// node has no complete copy of it. Does nothing unless `covered` is `WriteCoverage::Partition`.
+    /// Handles a record that the sender of a partition transfer could not supply in full, by queuing a fetch
+    /// from other peers. Does nothing unless `covered` is `WriteCoverage::Partition`.
     fn mark_record_missing_from_transfer(&self, cell: &PartitionCell, key: Key, covered: &WriteCoverage) {
         let WriteCoverage::Partition { whole, .. } = covered else { return };
         self.with_partition_lock(cell, |partition| partition.mark_record_missing_from_transfer(key, whole));

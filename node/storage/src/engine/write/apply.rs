@@ -143,10 +143,10 @@ impl EngineShared {
         Ok(WriteOutcome { reply: step.reply, dot: Some(command_context.dot), log_block_number: Some(block) })
     }
 
-    /// Appends a write to the log, and returns the number of its block.
+    /// Appends a write to the replication log, and returns the number of the log block that contains it.
     ///
-    /// A failure appends nothing, and no later step of the commit can fail. The record in memory therefore
-    /// changes if and only if the write is logged.
+    /// This is the last step of a commit that can fail, and on failure the log is unchanged. The in-memory
+    /// record is therefore updated if and only if the write is logged.
     fn append_write_to_log(
         &self,
         partition: &mut PartitionState,

@@ -40,24 +40,26 @@ pub enum Durability {
 pub struct ExecuteOptions {
     /// Whether the response waits until the write is synced to disk.
     pub durability: Durability,
-    /// A client-chosen key that makes retries apply only once. It is remembered for up to
-    /// `idempotency_window_ms`, and is forgotten when this node restarts.
+    /// A client-chosen key that identifies the write, so that a retry does not apply it twice. The key is
+    /// remembered for up to `idempotency_window_ms`, and is forgotten when this node restarts.
     pub idempotency_key: Option<Bytes>,
-    /// Whether the other replicas must send this node a confirmation once they have synced the write.
+    /// Whether to request an acknowledgment from the other replicas. Each replica sends it to this node after
+    /// syncing the write to disk.
     pub ack: bool,
-    /// The hash of the secret in the session ID that the client presented. A session ID has one part that
-    /// locates the record, and a secret part that proves access to it.
+    /// Proof that the client may access the session: the hash of the secret part of the session ID that it
+    /// presented (showed).
     pub shown: SecretHash,
     /// Session limits that override the configured ones.
     pub limits: Option<Arc<SessionLimits>>,
     /// The distributed tracing context of the request that makes the write.
     pub trace: Option<TraceParent>,
-    /// Whether the session ID was randomly generated for this command. No record can exist for such an ID, so
-    /// a create skips the disk lookup.
+    /// Whether the record's key comes from a session ID that was randomly generated for this command. No
+    /// record can exist under such a key, so a create skips the disk lookup.
     pub is_new_key: bool,
 }
 
-/// The result of a successfully executed command.
+/// The outcome of a command that the storage engine has applied: the client's reply, the session's new state
+/// and the ID of the write.
 #[derive(Debug, Clone)]
 pub struct Committed {
     /// The reply to the client.
@@ -66,15 +68,16 @@ pub struct Committed {
     pub dot: Option<Dot>,
     /// The session's encoded state after the command.
     pub state: Bytes,
-    /// A version vector that covers every write that the client may have seen in this record. The client's
-    /// causal token is built from it.
+    /// A version vector of all writes to this record that the response may reveal to the client. The
+    /// response's causal token is built from it, so that the client's later requests also see those writes.
     pub vector: VersionVector,
 }
 
 impl Committed {
-    /// Returns a version vector that identifies this command's write: a replica that has reached it has
-    /// applied the write. It is used to report which regions have applied a logout. If the command changed
-    /// nothing, the vector covers the earlier write that had the same effect.
+    /// Returns the version vector that a replica must reach to have applied this command's write. Logout
+    /// receipts use it to report which regions have the logout.
+    ///
+    /// If the command changed nothing, the vector covers the earlier write that had the same effect.
     #[must_use]
     pub fn vector_required_for_confirmation(&self) -> VersionVector {
         let revocation_dot = match &self.reply {

@@ -34,9 +34,9 @@ impl Drop for DiskKeys {
 }
 
 impl DiskKeys {
-    /// Decrypts each data key in `wrapped`, trying the current and then the previous disk key. Stores the
-    /// result at the same index in `secrets`. `wrapped` is empty if the store has never been opened with a
-    /// disk key.
+    /// Decrypts the data keys in `wrapped` into `secrets`, in the same order. Tries the current disk
+    /// encryption key first, and then the previous one. `wrapped` is empty if the store has never had such a
+    /// key.
     pub(super) fn unwrap_data_keys(
         &self,
         wrapped: &WrappedKeys,

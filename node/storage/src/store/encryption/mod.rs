@@ -41,21 +41,23 @@ pub struct EncryptedStore {
 }
 
 impl EncryptedStore {
-    /// Wraps `inner`, and encrypts all later writes with a new encryption key that is derived from `key` and
-    /// a random salt.
+    /// Wraps `inner` in a store that encrypts everything written to it.
     ///
-    /// `key` must be secret, and must be the same each time the store is opened.
+    /// `key` is the master key: it must be secret, and the same each time the store is opened. The encryption
+    /// key is derived from it and a random salt.
     ///
     /// # Errors
-    /// Fails if the disk fails, or if the store needs a disk key (a per-node key that can be rotated). Use
+    /// Fails if the disk fails, or if the store is also protected by a rotatable per-node key. Use
     /// `open_with_disk_keys` for such a store.
     pub fn open(inner: Arc<dyn Store>, key: &[u8; 32], rng: &SharedRng) -> Result<Self, StoreError> {
         Self::open_with_disk_keys(inner, key, None, rng)
     }
 
-    /// Opens the store like [`Self::open`], but can also protect it with a disk key, which is a per-node key
-    /// that can be rotated. If `disk_keys` is set, it protects all new values. `key` is then needed only to
-    /// read values that were written without a disk key.
+    /// Opens the store like [`Self::open`], with an optional disk key: a per-node encryption key that can be
+    /// rotated.
+    ///
+    /// If `disk_keys` is set, all new values are protected by the disk key. The `key` parameter is then used
+    /// only to read values that were written without a disk key.
     ///
     /// # Errors
     /// Fails if the store is encrypted with a different disk key, or if the disk fails.

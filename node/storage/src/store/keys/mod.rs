@@ -98,7 +98,7 @@ pub enum MetaKey {
     /// The entry that stores [`ClusterKeyFingerprint`]: the fingerprint of the secret key that all nodes
     /// share.
     SealFingerprint = 10,
-    /// The key of the saved addresses of other nodes, [`SavedPeerAddresses`].
+    /// The entry that stores [`SavedPeerAddresses`]: the last known network addresses of the other nodes.
     Contacts = 11,
     /// The entry that stores [`WrappedKeys`]: the data encryption keys, each encrypted with the node's disk
     /// key.
@@ -144,7 +144,8 @@ impl BlockKey {
     /// The length of an encoded key, in bytes.
     pub const ENCODED_BYTES: usize = 8;
 
-    /// Returns the key range of the blocks numbered `from..to`.
+    /// Returns the range of database keys that covers the log blocks numbered `from` (inclusive) to `to`
+    /// (exclusive).
     #[must_use]
     pub fn range(from: u64, to: u64) -> KeyRange {
         KeyRange { from: Self(from).encode(), to: Self(to).encode() }
@@ -304,7 +305,7 @@ impl StoreKey for RaftKey {
 
 /// A typed value that is stored under a fixed key in [`Tree::Meta`].
 pub trait MetaValue: Sized {
-    /// The key under which the value is stored.
+    /// The fixed key under which values of this type are stored in the node's metadata tree.
     const KEY: MetaKey;
 
     /// Encodes the value, including its version byte.

@@ -55,7 +55,8 @@ struct LogFilesState {
 #[derive(Default)]
 struct LogFileUsage {
     size_bytes: u64,
-    /// The number of blocks in the file that have not been rewritten or removed.
+    /// The number of replication log blocks in this file that are still in use. A block no longer counts once
+    /// it is removed or replaced by a newer copy.
     live_block_count: usize,
 }
 

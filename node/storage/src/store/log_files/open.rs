@@ -66,9 +66,9 @@ impl LogFiles {
         Ok(log)
     }
 
-    /// Truncates the log files just before `frames[first_torn]`, the first record that a crash left
-    /// incomplete. The discarded records are removed from disk, so that a later startup cannot mistake them
-    /// for valid ones.
+    /// Truncates the log files just before `frames[first_torn]`, the first frame that a crash left
+    /// incomplete. That frame and all later ones are removed from disk, so that a later startup cannot
+    /// mistake them for valid data.
     fn truncate_at_frame(
         &self,
         state: &mut LogFilesState,

@@ -17,9 +17,8 @@ use super::layout::{KEY_UPPER_BOUND, SledWritePlan, entry_bytes};
 use super::usage::ScanCursor;
 use super::{SledStore, StoreConfig, WriterState};
 
-/// Sets how fast the stored data must shrink for a compaction to be delayed. With a value of 50, a compaction
-/// does not start if the data shrank by more than 1/50 since the previous check. This avoids copying data
-/// that is about to be deleted.
+/// Compaction is postponed if the stored data shrank by more than 1/N since the previous check, where N is
+/// this value. This avoids copying data that is about to be deleted.
 const SHRINK_DIVISOR_TO_DELAY_COMPACTION: u64 = 50;
 
 /// The result of one step of background disk maintenance.
@@ -50,12 +49,12 @@ pub fn should_compact(
         && disk_bytes as f64 > compacted_disk_bytes as f64 * 1.5
 }
 
-/// The size of the data before the most recent compaction, and the size on disk after it. Both are 0 until a
-/// compaction has run since startup.
+/// The input and output sizes of the most recent compaction: the live data that it started with, and the
+/// database that it produced. Both are 0 until a compaction has run since startup.
 #[derive(Clone, Copy, Default)]
 pub(super) struct CompactionSizes {
-    /// The total size of the keys and values when the compaction began, in bytes. The size at the end would
-    /// be too low: data that is deleted after it was copied still takes up space in the new database.
+    /// The total size of the keys and values when the compaction began, in bytes. It is measured at the start
+    /// because data that is deleted during the compaction may already have been copied to the new database.
     live_bytes_at_start: u64,
     /// The size of the compacted database on disk, in bytes.
     compacted_disk_bytes: u64,

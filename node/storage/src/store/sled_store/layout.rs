@@ -76,7 +76,8 @@ pub(super) fn plan_sled_writes(
     Ok(plan)
 }
 
-/// Returns the number of the last applied batch, or 0 if there is none. Numbers start at 1.
+/// Returns the sequence number of the last write batch that was applied to `database`, or 0 if there is none.
+/// Numbers start at 1.
 pub(super) fn read_last_batch_number(database: &SledDatabase) -> Result<u64, StoreError> {
     let Some(value) = database.get(&LAST_BATCH_NUMBER_KEY)? else { return Ok(0) };
     value.as_ref().try_into().map(u64::from_be_bytes).map_err(|_| StoreError::Corrupt {
@@ -132,8 +133,12 @@ pub(super) fn scan_keys(
     found.map(|entry| Ok(entry?.0.get(1..).unwrap_or_default().to_vec())).collect()
 }
 
-/// Returns the last entry with `key < to`, or `Some(None)` if there is no such entry. Returns `None` if a
-/// large value's chunks fail their checksum. A concurrent write can cause that, so the caller should retry.
+/// Finds the last entry whose key is less than `to`. Returns:
+///
+/// - `Some(Some(entry))` if there is such an entry.
+/// - `Some(None)` if there is none.
+/// - `None` if the caller should retry. A large value failed its checksum, which a concurrent write can
+///   cause.
 pub(super) fn last_entry_before(
     database: &SledDatabase,
     tree: Tree,
@@ -212,7 +217,7 @@ impl SledWritePlan {
 }
 
 impl SledEntryChange {
-    /// Returns the size in bytes of the entry's key and value after the change, or 0 if the entry is removed.
+    /// Returns the combined size in bytes of `key` and its new value, or 0 if this change deletes the key.
     pub(super) fn entry_bytes_after_change(&self, key: &[u8]) -> u64 {
         self.new_value.as_ref().map_or(0, |value| entry_bytes(key, value.len()))
     }
@@ -232,8 +237,8 @@ impl ChunkedValueHeader {
         head
     }
 
-    /// Decodes the header of a large value that is stored in chunks from `head`, the bytes of the value's
-    /// main sled entry. Returns `None` if the value is small and stored inline, so that it has no header.
+    /// Decodes the header of a large value that is split into chunks. `head` is the content of the value's
+    /// main sled entry. Returns `None` for a small value, which is stored inline and has no header.
     fn decode(tree: Tree, head: &[u8]) -> Result<Option<Self>, StoreError> {
         let unknown = || corruption_error(tree, "unknown entry format");
         match head.split_first() {

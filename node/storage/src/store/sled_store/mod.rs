@@ -39,9 +39,9 @@ use usage::LiveByteCounter;
 use super::log_files::LogFiles;
 use super::{Batch, Entry, Store, StoreConfig, StoreError, Tree};
 
-/// How many syncs after startup each save the last synced batch number to the `SYNCED` file, which is used to
-/// detect lost data. After these, the number is saved only once every `SYNCS_BETWEEN_BATCH_NUMBER_SAVES`
-/// syncs.
+/// The number of syncs after startup that always update the `SYNCED` file. Later, only one in
+/// `SYNCS_BETWEEN_BATCH_NUMBER_SAVES` syncs updates it. The file stores the number of the last synced batch,
+/// which is used to detect lost data.
 const STARTUP_SYNCS_SAVING_BATCH_NUMBER: u64 = 8;
 const SYNCS_BETWEEN_BATCH_NUMBER_SAVES: u64 = 256;
 

@@ -9,7 +9,7 @@ use super::layout::SledWritePlan;
 #[derive(Default)]
 pub(super) struct LiveByteCounter {
     counted_bytes: u64,
-    /// The position of the scan that measures the existing entries after startup.
+    /// The progress of the startup scan that adds up the sizes of all stored keys and values.
     scan_cursor: ScanCursor,
 }
 

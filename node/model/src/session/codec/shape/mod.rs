@@ -16,12 +16,12 @@ use super::write::Writer;
 use super::{CREATION_TIME_EPOCH_MS, DecodeError, RecordSection, header};
 use crate::session::hlc::from_wall_ms;
 
-/// The maximum size of the constant bytes in a `FragmentTemplate` template. A change that needs more is sent
+/// The maximum size of the constant bytes in a compression template. A write that needs more is replicated
 /// without a template.
 const TEMPLATE_LITERAL_BYTES_MAX: usize = 256;
 
-/// The maximum number of placeholders in a `FragmentTemplate` template. A change that needs more is sent without
-/// a template.
+/// The maximum number of placeholders in a `FragmentTemplate`. A change that needs more is sent without a
+/// template.
 const PLACEHOLDERS_MAX: usize = 64;
 
 /// A template for compressing encoded writes during replication. It contains the bytes that similar writes
@@ -39,7 +39,7 @@ enum Placeholder {
     LastSeenTime,
     /// The sequence number of the write.
     WriteSeq,
-    /// The sequence number of an earlier write that this write had seen.
+    /// The sequence number of an earlier write that the encoded write causally depends on.
     CausalContextSeq,
     WriteTimestamp,
     /// An attribute value, with the two-bit code of its type (raw bytes, text or JSON).
@@ -50,10 +50,11 @@ enum Placeholder {
 /// the placeholders of a `FragmentTemplate`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PlaceholderValues {
-    /// The sequence number of the write.
+    /// The write's sequence number, which orders it among the writes that its node has accepted for the
+    /// partition.
     pub write_seq: u64,
-    /// The hybrid logical clock timestamp of the write. If the write sets no attributes, this is the time of
-    /// the session's last use.
+    /// When the write was made, as a hybrid logical clock timestamp. A write that sets no attributes has no
+    /// timestamp of its own, so the session's last-use time is used instead.
     pub timestamp_hlc: u64,
     /// The hybrid logical clock timestamp of the session's creation.
     pub created_hlc: u64,
@@ -67,12 +68,14 @@ pub struct PlaceholderValues {
 }
 
 impl FragmentTemplate {
-    /// Returns whether the template has a placeholder for [`PlaceholderValues::last_seen_ms`].
+    /// Returns whether the writes that are compressed with this template include the session's last-use time,
+    /// [`PlaceholderValues::last_seen_ms`].
     pub fn has_last_seen_placeholder(&self) -> bool {
         self.placeholders.iter().any(|(_, placeholder)| *placeholder == Placeholder::LastSeenTime)
     }
 
-    /// Returns the number of placeholders that `PlaceholderValues::causal_context_seqs` must fill.
+    /// Returns how many sequence numbers of earlier writes this template leaves blank.
+    /// `PlaceholderValues::causal_context_seqs` must supply that many.
     pub fn causal_context_seq_count(&self) -> usize {
         self.placeholders
             .iter()
@@ -80,7 +83,7 @@ impl FragmentTemplate {
             .count()
     }
 
-    /// Returns the number of placeholders for attribute values.
+    /// Returns how many attribute values are needed to fill in this template.
     pub fn attribute_value_count(&self) -> usize {
         self.placeholders
             .iter()
@@ -88,7 +91,8 @@ impl FragmentTemplate {
             .count()
     }
 
-    /// Rebuilds an encoded change by filling the template's placeholders with `fields`.
+    /// Decompresses a replicated write by inserting `fields`, such as its timestamps and values, into this
+    /// template's placeholders.
     ///
     /// Missing fields are written as 0 or empty, and surplus fields are ignored.
     pub fn fill_placeholders(&self, fields: &PlaceholderValues) -> Bytes {
@@ -152,11 +156,12 @@ pub fn split_into_template_and_values(
         .then_some((template, placeholder_values))
 }
 
-/// The state of the parser that splits an encoded change into a template and its variable fields.
+/// A parser that prepares an encoded session change for compression. It separates the values that vary
+/// between similar changes from the bytes that stay constant (the template).
 struct FragmentSplitter<'a> {
     fragment: &'a Bytes,
     reader: Reader<'a>,
-    /// The offset in `fragment` up to which all bytes were added to the template, as constant bytes or
+    /// How many bytes of the encoded write have been added to the template so far, either literally or as
     /// placeholders.
     consumed_offset: usize,
     template: FragmentTemplate,
@@ -206,8 +211,10 @@ impl<'a> FragmentSplitter<'a> {
         self.reader.finish()
     }
 
-    /// Parses one attribute, and adds its constant bytes and placeholders to the template. Fails unless the
-    /// attribute contains exactly one write, whose sequence number is `write_seq`.
+    /// Parses one attribute of an encoded write, and adds it to the compression template. Bytes that vary
+    /// between writes become placeholders.
+    ///
+    /// Fails unless the attribute contains exactly one write, with the sequence number `write_seq`.
     fn split_attribute_register(&mut self) -> Result<(), DecodeError> {
         let head = self.reader.read_varint()?;
         let seq = self.read_placeholder_value(Placeholder::WriteSeq, Reader::read_varint)?;

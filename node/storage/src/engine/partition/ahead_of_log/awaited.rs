@@ -9,22 +9,21 @@ use sojourn_model::session::{Origin, VersionVector};
 
 use super::{LOG_ENTRY_WAIT_TIMEOUT, exclude_received_writes};
 
-/// The log entries that this node is waiting for, because their writes already arrived inside a peer's copy
-/// of a record. One value tracks either a single record, or all records of a partition that a peer is copying
-/// to this node.
+/// The replication log entries that have not arrived yet, although this node already received their writes by
+/// copying a record from a peer. Covers either one record, or a whole partition that is being copied.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct AwaitedLogEntries {
-    /// The writes that the record definitely contains, because they were in a peer's copy that was merged
-    /// into it. Writes whose log entries had already arrived by then are left out.
+    /// The writes that definitely reached the record ahead of their log entries, through a merge with a
+    /// peer's copy of the record.
     pub(super) writes_known_to_be_in_record: VersionVector,
     newest_entry_by_origin: BTreeMap<Origin, AwaitedLogEntry>,
 }
 
-/// A log entry that this node is waiting for, and the deadline for its arrival. It is the newest write from
-/// its origin (node incarnation) that a record may already contain.
+/// A log entry that has not arrived yet, although a record may already contain its write. Only the newest
+/// such entry from each origin (node incarnation) is tracked.
 ///
-/// The deadline is extended only when a newer write is seen. Otherwise, a write that was lost with its node
-/// would be awaited for as long as any peer reports it.
+/// The arrival deadline is extended only when a newer write is seen. Otherwise, a write that was lost with
+/// its node would be awaited for as long as any peer reports it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct AwaitedLogEntry {
     seq: u64,
@@ -32,8 +31,11 @@ struct AwaitedLogEntry {
 }
 
 impl AwaitedLogEntries {
-    /// Recreates the awaited log entries from the version vectors that a checkpoint saved. `seen` has the
-    /// newest awaited entry of each origin. Deadlines are not persisted, so the caller must set them with
+    /// Restores, from a checkpoint, the list of log entries that this node is waiting for. Their writes
+    /// already arrived inside a peer's copy of a record. `seen` has the highest sequence number to wait for
+    /// from each writing node.
+    ///
+    /// The timeouts for these waits are not saved, so the caller must start them with
     /// [`Self::reset_deadlines`].
     pub(super) fn from_checkpoint(writes_known_to_be_in_record: VersionVector, seen: VersionVector) -> Self {
         let awaited = |(origin, seq)| (origin, AwaitedLogEntry { seq, deadline: Duration::ZERO });
@@ -49,9 +51,10 @@ impl AwaitedLogEntries {
             .for_each(|awaited| awaited.deadline = now + LOG_ENTRY_WAIT_TIMEOUT);
     }
 
-    /// Starts waiting for the log entries of `writes_to_await`, and gives each new entry a deadline. Also
-    /// remembers that the record definitely contains `guaranteed_writes`. `received` is the version vector of
-    /// the log entries that have already arrived.
+    /// Starts waiting for the log entries of `writes_to_await`, with a timeout for each newly awaited entry.
+    ///
+    /// Also saves `guaranteed_writes`, the writes that the record is known to contain. It omits those in
+    /// `received`, whose log entries have already arrived.
     pub(super) fn start_awaiting_entries(
         &mut self,
         guaranteed_writes: &VersionVector,
@@ -68,8 +71,8 @@ impl AwaitedLogEntries {
         }
     }
 
-    /// Stops waiting for the log entries that have arrived (`received` covers them) or are past their
-    /// deadlines. Adds the overdue entries to `timed_out`. Returns whether any entry is still awaited.
+    /// Stops waiting for the log entries that have arrived, according to the version vector `received`. Also
+    /// gives up on overdue entries, and adds them to `timed_out`. Returns whether any entry is still awaited.
     pub(super) fn retain_entries_still_awaited(
         &mut self,
         received: &VersionVector,
@@ -86,8 +89,8 @@ impl AwaitedLogEntries {
         !self.newest_entry_by_origin.is_empty()
     }
 
-    /// Returns a version vector of the log entries that are still awaited: `received` does not cover them,
-    /// and their deadlines have not passed.
+    /// Returns a version vector of the log entries that this node is still waiting for. It omits the entries
+    /// that `received` covers, and those for which the wait has timed out.
     pub(super) fn writes_still_awaiting_entries(
         &self,
         received: &VersionVector,
@@ -106,15 +109,15 @@ impl AwaitedLogEntries {
     }
 }
 
-/// The maximum number of origins (node incarnations) for which this node remembers that it gave up waiting
-/// for a log entry. At the limit, the first origin in sort order is forgotten.
+/// Limits the map of log entries that did not arrive in time, which has one item per origin (a node between
+/// two restarts). When the map is full, the origin that sorts first is dropped.
 const ORIGINS_WITH_TIMED_OUT_ENTRIES_MAX: usize = 1_024;
 
-/// The log entries that this node gave up waiting for, because they did not arrive before their deadlines.
-/// Remembering them prevents another wait for the same entry.
+/// The replication log entries that did not arrive in time. This node expected them because it already got
+/// their writes in a peer's copy of a record. They are remembered so that it does not wait for them again.
 ///
-/// If more entries from the same origin (node incarnation) arrive later, delivery was only slow, and the
-/// entry can be awaited again.
+/// If the node incarnation that wrote an entry later delivers more entries, it was only slow, and the wait
+/// may be repeated.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct TimedOutLogEntries {
     newest_entry_by_origin: BTreeMap<Origin, TimedOutLogEntry>,
@@ -124,8 +127,8 @@ pub(super) struct TimedOutLogEntries {
 struct TimedOutLogEntry {
     /// The highest sequence number whose log entry did not arrive in time.
     seq: u64,
-    /// How far the partition had received this origin's log entries when the wait timed out, as a sequence
-    /// number. If that number later grows, the origin is still delivering entries.
+    /// The sequence number up to which this node had received the writing node's log entries when it gave up
+    /// on the missing entry. If more arrive later, replication was only slow.
     last_received_seq_at_timeout: u64,
 }
 
@@ -144,8 +147,8 @@ impl TimedOutLogEntries {
         }
     }
 
-    /// Returns the part of `seen` whose log entries are still worth waiting for. It leaves out the entries
-    /// that have arrived (`received` covers them), and those for which an earlier wait timed out.
+    /// Returns the log entries that are still worth waiting for, as a version vector. These are the entries
+    /// in `seen`, except those that are already in `received` and those for which an earlier wait timed out.
     pub(super) fn exclude_received_and_timed_out(
         &self,
         seen: &VersionVector,

@@ -20,36 +20,39 @@ use sojourn_model::session::{Key, VersionVector};
 use crate::engine::codec::{ByteReader, MalformedDataError, put_number, put_version_vector};
 use awaited::{AwaitedLogEntries, TimedOutLogEntries};
 
-/// The maximum number of records per partition that can be waiting for the log entries of writes that they
-/// already contain. At the limit, this node stops waiting for the record with the earliest deadline.
+/// The maximum number of records per partition that are waiting for log entries. A record waits when it was
+/// copied from a peer before the log entries of its writes arrived. At the limit, the wait that would time
+/// out first is abandoned.
 const RECORDS_AWAITING_LOG_ENTRIES_MAX: usize = 1_024;
 
-/// How long to wait for a write's log entry after the write itself arrived inside a peer's copy of a record.
-/// The wait starts over after a restart.
+/// How long a node waits for the log entry of a write that it has received only as part of a copied record. A
+/// restart resets the timer.
 ///
-/// Causal tokens include the write during the wait. An entry that was lost with its node never arrives, so
-/// without a timeout, requests with those tokens would never succeed.
+/// During the wait, the node's causal tokens require that entry. The entry never arrives if its writer lost
+/// it, so without this timeout, requests with those tokens would fail forever.
 const LOG_ENTRY_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Tracks the writes that arrived inside a peer's copy of a record, until their log entries arrive too. The
-/// partition's version vector does not cover these writes yet. Readers can already see them, so causal tokens
-/// must include them.
+/// Tracks the writes that this node has applied before receiving their log entries. This happens when a peer
+/// sends a full copy of a record.
+///
+/// Readers can already see these writes, but the partition's version vector does not cover them yet. They
+/// must therefore be added to causal tokens.
 ///
 /// In all methods, `received` is the partition's version vector.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::engine) struct WritesAwaitingLogEntries {
     awaited_entries_by_record_key: BTreeMap<Key, AwaitedLogEntries>,
-    /// The log entries that are awaited because a peer is copying the whole partition to this node (a
-    /// transfer). Their writes may already be in any record.
+    /// The log entries that have yet to arrive for writes that a peer may have included in its copy of the
+    /// whole partition. Any record may contain those writes.
     entries_awaited_for_transfer: Option<AwaitedLogEntries>,
     timed_out_entries: TimedOutLogEntries,
 }
 
 impl WritesAwaitingLogEntries {
-    /// Remembers the writes in a peer's copy of the record at `key`, so that causal tokens include them until
-    /// their log entries arrive.
+    /// Tracks writes that reached the record at `key` through a merge with a peer's copy, ahead of their log
+    /// entries. Causal tokens must include these writes until the entries arrive.
     ///
-    /// The copy definitely contains `guaranteed_writes`, and contains nothing beyond `possible_writes`.
+    /// `guaranteed_writes` and `possible_writes` are the lower and upper bounds on the writes in that copy.
     /// `received` is the partition's version vector.
     pub(super) fn track_writes_in_merged_peer_state(
         &mut self,
@@ -77,8 +80,9 @@ impl WritesAwaitingLogEntries {
         );
     }
 
-    /// Remembers the writes in a batch of records from a peer, so that causal tokens include them until their
-    /// log entries arrive. Call this before merging the batch.
+    /// Starts tracking the writes that a batch of records from a peer may contain. Call this before merging
+    /// the batch. Clients can read those writes before their log entries arrive, so causal (read-your-writes)
+    /// tokens must include them.
     ///
     /// `possible_writes` covers every write that the batch may contain. `received` is the partition's version
     /// vector.
@@ -115,7 +119,8 @@ impl WritesAwaitingLogEntries {
         }
     }
 
-    /// Stops waiting for every log entry that has arrived (`received` covers it) or is past its deadline.
+    /// Updates the list of log entries that this node is waiting for. Removes those that have arrived,
+    /// according to `received`, and those whose wait has timed out.
     fn prune_arrived_and_timed_out_entries(&mut self, received: &VersionVector, now: Duration) {
         self.prune_entries_awaited_for_transfer(received, now);
         self.awaited_entries_by_record_key.retain(|_, ahead| {
@@ -128,8 +133,10 @@ impl WritesAwaitingLogEntries {
             .take_if(|ahead| !ahead.retain_entries_still_awaited(received, now, &mut self.timed_out_entries));
     }
 
-    /// Stops waiting for the log entries of the record at `key` that have arrived or are past their
-    /// deadlines. This includes the entries that are awaited for a copy of the whole partition, because their
+    /// Stops waiting for log entries that have arrived or timed out. A node waits for a log entry after it
+    /// has received the entry's write inside a peer's copy of a record.
+    ///
+    /// Checks the waits for the record at `key`, and also those from a transfer of the whole partition, whose
     /// writes may be in any record.
     fn prune_entries_awaited_for_record(&mut self, key: &Key, received: &VersionVector, now: Duration) {
         self.prune_entries_awaited_for_transfer(received, now);
@@ -163,8 +170,8 @@ impl WritesAwaitingLogEntries {
         ahead.for_each(|ahead| vector.merge(ahead.writes_still_awaiting_entries(received, now)));
     }
 
-    /// Adds to `vector` the writes that any of the partition's records may already contain, but whose log
-    /// entries have not arrived yet. `received` is the partition's version vector.
+    /// Adds to `vector` every write whose log entry this partition is still waiting for. Records that were
+    /// copied from peers may already contain these writes. `received` is the partition's version vector.
     pub(super) fn add_all_awaited_writes_to_vector(
         &self,
         vector: &mut VersionVector,
@@ -176,9 +183,11 @@ impl WritesAwaitingLogEntries {
         ahead.for_each(|ahead| vector.merge(ahead.writes_still_awaiting_entries(received, now)));
     }
 
-    /// Returns the version vector `required`, minus the writes that the record at `key` definitely received
-    /// inside a peer's copy. The caller must check the remaining writes against the partition's version
-    /// vector. Returns `None` if the record is not waiting for any log entry.
+    /// Returns the writes in `required` that the record at `key` may still lack. Omits the writes that are
+    /// known to have arrived early, in a peer's copy of the record. The caller must check the rest against
+    /// the partition's version vector.
+    ///
+    /// Returns `None` if the record is not waiting for the log entries of any such early writes.
     pub(super) fn exclude_writes_known_in_record(
         &self,
         key: &Key,
@@ -192,21 +201,23 @@ impl WritesAwaitingLogEntries {
         Some(VersionVector { dots: unconfirmed_writes.map(|(origin, seq)| (*origin, *seq)).collect() })
     }
 
-    /// Stops waiting for the log entries of a record that was deleted.
+    /// Stops tracking the record `key`, because it was deleted. A record is tracked while it contains writes
+    /// whose log entries have not arrived yet.
     pub(super) fn remove_record(&mut self, key: &Key) {
         self.awaited_entries_by_record_key.remove(key);
     }
 
-    /// Handles the loss of a record on disk, by forgetting which writes it definitely contained. Its log
-    /// entries are still awaited, because earlier readers may have seen those writes.
+    /// Notes that a record was lost on disk, so that it is no longer assumed to contain the writes that were
+    /// copied from peers. This node keeps waiting for the log entries of those writes, because earlier
+    /// readers may have seen them.
     pub(super) fn mark_record_lost(&mut self, key: &Key) {
         if let Some(ahead) = self.awaited_entries_by_record_key.get_mut(key) {
             ahead.writes_known_to_be_in_record = VersionVector::new();
         }
     }
 
-    /// Restarts the timeout of every log entry that has not arrived yet. Call this at startup, because the
-    /// deadlines are not persisted.
+    /// Restarts the timers that limit how long this node waits for the log entries of writes that it has
+    /// already merged from a peer's records. Call this at startup, because the deadlines are not persisted.
     pub(in crate::engine) fn reset_deadlines(&mut self, now: Duration) {
         self.entries_awaited_for_transfer
             .iter_mut()
@@ -214,16 +225,16 @@ impl WritesAwaitingLogEntries {
             .for_each(|ahead| ahead.reset_deadlines(now));
     }
 
-    /// Encodes the writes that are still waiting for their log entries, so that a checkpoint can persist
-    /// them.
+    /// Encodes, for a checkpoint, the writes that arrived in a peer's copy of a record and whose log entries
+    /// have not arrived yet.
     ///
     /// The format is:
     ///
-    /// 1. A byte that is 1 while entries are awaited for a transfer (a copy of the partition from a peer),
-    ///    and 0 otherwise. A 1 is followed by the version vector of those entries.
-    /// 2. The number of records.
-    /// 3. For each record: its key, a vector of the writes that it definitely contains, and a vector of those
-    ///    that it may contain.
+    /// 1. A flag byte. If it is 1, a version vector follows, which lists such writes from a copy of the whole
+    ///    partition.
+    /// 2. The number of individually tracked records.
+    /// 3. For each record: its key, a version vector of the writes that it definitely contains, and a version
+    ///    vector of the writes that it may contain.
     pub(super) fn encode(&self, received: &VersionVector, now: Duration, out: &mut Vec<u8>) {
         let awaited = |ahead: &AwaitedLogEntries| {
             Some(ahead.writes_still_awaiting_entries(received, now)).filter(|seen| !seen.dots.is_empty())
@@ -244,7 +255,8 @@ impl WritesAwaitingLogEntries {
         }
     }
 
-    /// Decodes the output of [`Self::encode`].
+    /// Restores the list of log entries that this node is waiting for, from the bytes that [`Self::encode`]
+    /// wrote to a checkpoint.
     ///
     /// # Errors
     /// Returns [`MalformedDataError`] if the input is not a valid encoding.

@@ -48,7 +48,8 @@ pub(in crate::engine) enum AddDotOutcome {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::engine) struct ReceivedDots {
     contiguous_vector: VersionVector,
-    /// The IDs of the writes that arrived while an earlier write from the same origin was still missing.
+    /// The IDs of the writes that arrived out of order, while an earlier write from the same node incarnation
+    /// was still missing.
     out_of_order_dots: DotRanges,
     /// The IDs of the writes that were skipped because no replica has their log entries. `contiguous_vector`
     /// counts them as received.
@@ -60,14 +61,14 @@ pub(in crate::engine) struct ReceivedDots {
     /// The past node incarnations that are no longer tracked individually, because every replica has all of
     /// their writes.
     retired_origins: RetiredOrigins,
-    /// The final sequence number of each past node incarnation (origin) that was recently removed from the
-    /// version vector. A write from that origin with a higher number never arrived here.
+    /// The last sequence number received from each past node incarnation (origin) that was recently pruned
+    /// from the version vector. It shows which of that incarnation's writes this node has.
     last_seqs_of_retired_origins: VersionVector,
 }
 
 impl ReceivedDots {
-    /// Returns, for each origin (node incarnation), the sequence number up to which there is no gap. Invalid
-    /// entries and entries that no replica had count as received.
+    /// Returns the version vector of the log entries that were received without gaps. An entry does not leave
+    /// a gap if it was invalid, or if it was skipped because no replica had it.
     pub(in crate::engine) fn contiguous_vector(&self) -> &VersionVector {
         &self.contiguous_vector
     }
@@ -86,15 +87,15 @@ impl ReceivedDots {
         advertised
     }
 
-    /// Returns whether all writes in `required` were received. A recently rejected entry counts as missing,
-    /// because a peer may still resend it.
+    /// Returns whether this node has received all writes in `required`. A write that recently arrived as an
+    /// invalid log entry counts as missing, because a peer may still send an intact copy.
     pub(super) fn has_received_all(&self, required: &VersionVector, now_ms: u64) -> bool {
         self.count_missing_per_origin(&self.contiguous_vector, required).next().is_none()
             && self.recently_rejected_dots(now_ms).all(|dot| dot.seq > required.get(&dot.origin))
     }
 
-    /// Returns how many of the writes in the version vector `required` this partition is missing. Once an
-    /// origin has a gap or a recently rejected entry, all of its later writes count as missing too.
+    /// Returns how many of the writes in the version vector `required` this partition lacks. If one write is
+    /// missing or was recently rejected, all later writes from the same writer count as missing too.
     pub(in crate::engine) fn count_missing_entries(
         &self,
         required: &VersionVector,
@@ -105,9 +106,9 @@ impl ReceivedDots {
             .fold(0, u64::saturating_add)
     }
 
-    /// Yields the number of missing log entries for each origin (node incarnation) in which `received` is
-    /// behind `required`. Origins that were removed from the version vector (retired) are left out, because
-    /// every replica has all of their writes.
+    /// Yields how many log entries `received` lacks compared with `required`, as one count per node
+    /// incarnation. Skips incarnations that lack none, and past incarnations whose writes every replica
+    /// already has.
     fn count_missing_per_origin(
         &self,
         received: &VersionVector,
@@ -119,8 +120,9 @@ impl ReceivedDots {
             .map(|(origin, seq)| seq - received.get(origin))
     }
 
-    /// Returns the IDs of the invalid log entries that peers should still resend, because they were rejected
-    /// within the last `REJECTED_ENTRY_RESEND_WINDOW_MS`. Entries that follow a gap are left out.
+    /// Returns the IDs of the log entries that were rejected as invalid within the last
+    /// `REJECTED_ENTRY_RESEND_WINDOW_MS`. A peer may still resend a valid copy of these entries. Omits an
+    /// entry if an earlier entry from the same writer is missing.
     fn recently_rejected_dots(&self, now_ms: u64) -> impl Iterator<Item = &Dot> {
         let recent = self
             .rejected_at_ms_by_dot
@@ -129,8 +131,9 @@ impl ReceivedDots {
         recent.map(|(dot, _)| dot).filter(|dot| dot.seq <= self.contiguous_vector.get(&dot.origin))
     }
 
-    /// Returns the highest sequence number received from each origin, ignoring gaps. A reader of this replica
-    /// may have seen any of these writes, so its causal token must include them.
+    /// Returns the highest sequence number received from each writing node (origin), even if lower ones are
+    /// missing. A client that reads from this replica may see any of these writes, so its causal token must
+    /// include them.
     pub(in crate::engine) fn highest_received_seqs(&self) -> VersionVector {
         let mut seen = self.contiguous_vector.clone();
         seen.dots.extend(self.out_of_order_dots.highest_seq_per_origin());
@@ -145,23 +148,25 @@ impl ReceivedDots {
             && !self.dots_skipped_as_lost.contains(dot)
     }
 
-    /// Returns whether the write `dot` has arrived or is no longer expected. This includes invalid entries,
-    /// entries that no replica had, and all writes from past node incarnations that were removed from the
-    /// version vector.
+    /// Returns whether this node no longer waits for the write with the ID `dot`. That is the case if:
+    ///
+    /// - the write has arrived, even if it was invalid;
+    /// - it was skipped because no replica had it; or
+    /// - it comes from an old node incarnation that the version vector no longer tracks.
     fn is_received_or_skipped(&self, dot: Dot) -> bool {
         dot.seq <= self.contiguous_vector.get(&dot.origin)
             || self.out_of_order_dots.contains(dot)
             || self.retired_origins.contains(dot.origin)
     }
 
-    /// Returns whether any write is known to count as received without having been applied, because its entry
-    /// was invalid or no replica had it.
+    /// Returns whether any log entry is marked as received although it was never applied. That happens when
+    /// an entry is invalid, or when no replica has it.
     pub(in crate::engine) fn has_rejected_or_skipped_entries(&self) -> bool {
         !self.rejected_at_ms_by_dot.is_empty() || self.dots_skipped_as_lost.range_count() > 0
     }
 
-    /// Returns the lowest sequence number of `origin`, starting at `seq`, whose entry was received and
-    /// applied.
+    /// Finds the first log entry from the writer `origin`, at or after `seq`, that this node has received and
+    /// applied. Returns the entry's sequence number.
     pub(in crate::engine) fn next_received_seq(&self, origin: Origin, mut seq: u64) -> Option<u64> {
         loop {
             if seq > self.contiguous_vector.get(&origin) {
@@ -176,7 +181,8 @@ impl ReceivedDots {
         }
     }
 
-    /// Returns the first range of missing sequence numbers of each origin, as `(origin, first, last)`.
+    /// Returns the first gap in the writes received from each origin (a node incarnation that accepts
+    /// writes). Each item is `(origin, first missing sequence number, last missing sequence number)`.
     pub(in crate::engine) fn first_gap_per_origin(&self) -> impl Iterator<Item = (Origin, u64, u64)> {
         self.out_of_order_dots
             .lowest_range_per_origin()
@@ -241,8 +247,8 @@ impl ReceivedDots {
         true
     }
 
-    /// Restarts the period in which peers are asked to resend each rejected entry. Call this at startup,
-    /// because the rejection times are not persisted.
+    /// Restarts the timers that limit how long this node asks peers to resend the log entries that it
+    /// rejected as invalid. Call this at startup, because the timers are not persisted.
     pub(in crate::engine) fn restart_rejected_entry_timers(&mut self, now_ms: u64) {
         self.rejected_at_ms_by_dot.values_mut().for_each(|since_ms| *since_ms = now_ms);
     }
@@ -264,8 +270,8 @@ impl ReceivedDots {
         }
     }
 
-    /// Advances the version vector for `origin` past the out-of-order entries that no longer have a gap
-    /// before them.
+    /// Advances the version vector's counter for one writer (`origin`) up to the next missing sequence
+    /// number. This absorbs the entries that had arrived out of order.
     fn extend_contiguous_vector(&mut self, origin: Origin) {
         let old_end = self.contiguous_vector.get(&origin);
         let new_end = self.out_of_order_dots.extend_contiguous_prefix(origin, old_end);

@@ -6,8 +6,8 @@ use sojourn_model::session::{Origin, RetiredOrigins, VersionVector};
 use super::ReceivedDots;
 use crate::engine::codec::{ByteReader, MalformedDataError, put_version_vector};
 
-/// The maximum number of retired origins (past node incarnations that the version vector no longer lists)
-/// whose last sequence numbers are remembered.
+/// The maximum number of entries that a partition remembers after pruning them from its version vector. Each
+/// entry is the last sequence number that a node used before a restart.
 const REMEMBERED_RETIRED_ORIGINS_MAX: usize = 512;
 
 impl ReceivedDots {
@@ -63,12 +63,12 @@ impl ReceivedDots {
         true
     }
 
-    /// Replaces all retired origins in `vector` with one placeholder, [`Origin::RETIRED`], so that it can be
-    /// compared with current version vectors. A retired origin is a past node incarnation that version
-    /// vectors no longer list.
+    /// Prunes `vector` like this partition's own version vector, so that the two can be compared. The entries
+    /// of pruned node incarnations (past runs of a node) are replaced with a single entry,
+    /// [`Origin::RETIRED`].
     ///
-    /// If `only_if_received` is true, an origin is replaced only if this partition is known to have received
-    /// all of its writes that `vector` covers.
+    /// If `only_if_received` is true, an entry is kept unless this partition is known to have received all
+    /// writes that the entry covers.
     pub(in crate::engine) fn merge_retired_origins_into_one_entry(
         &self,
         vector: &mut VersionVector,
