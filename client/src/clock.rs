@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::runtime;
 
-/// The value of `cluster_time_at_start_ms` while no node has reported the cluster's time yet.
+/// The value of `cluster_time_at_client_start_ms` while no node has reported the cluster's time yet.
 const CLUSTER_TIME_UNKNOWN: u64 = 0;
 
 /// The cluster's wall clock, as last reported by a node and advanced with the local monotonic clock.
@@ -15,14 +15,17 @@ const CLUSTER_TIME_UNKNOWN: u64 = 0;
 /// Any node's time is good enough, because a node stops serving requests when its clock skew exceeds the
 /// limit.
 pub(crate) struct ClusterClock {
-    started_at: Instant,
+    monotonic_reference_time: Instant,
     /// The cluster's time at `started_at`, in milliseconds since the Unix epoch.
-    cluster_time_at_start_ms: AtomicU64,
+    cluster_time_at_client_start_ms: AtomicU64,
 }
 
 impl ClusterClock {
     pub(crate) fn new() -> Self {
-        Self { started_at: runtime::now(), cluster_time_at_start_ms: AtomicU64::new(CLUSTER_TIME_UNKNOWN) }
+        Self {
+            monotonic_reference_time: runtime::now(),
+            cluster_time_at_client_start_ms: AtomicU64::new(CLUSTER_TIME_UNKNOWN),
+        }
     }
 
     /// Sets the clock to the time that a node reported in a response. Does nothing if `node_time_ms` is 0,
@@ -34,7 +37,7 @@ impl ClusterClock {
     pub(crate) fn sync_to_node_time(&self, node_time_ms: u64, sent_at: Instant) {
         if node_time_ms > 0 {
             let started_at_ms = node_time_ms.saturating_sub(self.ms_since_start(sent_at));
-            self.cluster_time_at_start_ms.store(started_at_ms, Ordering::Relaxed);
+            self.cluster_time_at_client_start_ms.store(started_at_ms, Ordering::Relaxed);
         }
     }
 
@@ -42,20 +45,20 @@ impl ClusterClock {
     /// clock until a node has reported its time.
     #[cfg(any(feature = "tokens", feature = "web"))]
     pub(crate) fn now_ms(&self) -> u64 {
-        self.time_at_ms(runtime::now())
+        self.instant_to_cluster_time_ms(runtime::now())
     }
 
     /// Returns the cluster's time at `instant`, in milliseconds since the Unix epoch. `instant` must not
     /// precede the creation of this clock.
-    pub(crate) fn time_at_ms(&self, instant: Instant) -> u64 {
-        match self.cluster_time_at_start_ms.load(Ordering::Relaxed) {
+    pub(crate) fn instant_to_cluster_time_ms(&self, instant: Instant) -> u64 {
+        match self.cluster_time_at_client_start_ms.load(Ordering::Relaxed) {
             CLUSTER_TIME_UNKNOWN => runtime::wall_clock_ms(),
             started_at_ms => started_at_ms.saturating_add(self.ms_since_start(instant)),
         }
     }
 
     fn ms_since_start(&self, instant: Instant) -> u64 {
-        let since_start = instant.saturating_duration_since(self.started_at);
+        let since_start = instant.saturating_duration_since(self.monotonic_reference_time);
         u64::try_from(since_start.as_millis()).unwrap_or(u64::MAX)
     }
 }

@@ -48,7 +48,7 @@ impl Client {
         let send = |mut node: ClusterRpcClient| async move {
             self.await_with_request_timeout(node.list_members(ListMembersRequest {}))
                 .await
-                .map_err(AttemptError::classify_repeatable_request_error)
+                .map_err(AttemptError::classify_idempotent_request_error)
         };
         try_each_node(self.inner.cluster_service_clients(), None, send).await
     }
@@ -61,7 +61,7 @@ impl Client {
         let send = |mut node: ClusterRpcClient| async move {
             self.await_with_request_timeout(node.get_layout(GetLayoutRequest {}))
                 .await
-                .map_err(AttemptError::classify_repeatable_request_error)
+                .map_err(AttemptError::classify_idempotent_request_error)
         };
         try_each_node(self.inner.cluster_service_clients(), None, send).await
     }
@@ -111,7 +111,7 @@ impl Client {
                 response
                     .await
                     .map(Response::into_inner)
-                    .map_err(AttemptError::classify_repeatable_request_error)
+                    .map_err(AttemptError::classify_idempotent_request_error)
             }
         };
         try_each_node(self.inner.cluster_service_clients(), Some(deadline), send).await

@@ -14,7 +14,7 @@ use crate::retry::{AttemptError, try_each_node};
 use crate::runtime;
 use crate::unary::await_with_timeout;
 
-pub(crate) type DirectoryRpcClient = DirectoryServiceClient<Channel>;
+pub(crate) type PrincipalAndPolicyRpcClient = DirectoryServiceClient<Channel>;
 
 impl Client {
     /// Lists the sessions of a principal (a user or machine), newest login first.
@@ -27,8 +27,12 @@ impl Client {
         principal: &str,
     ) -> Result<Vec<SessionSummary>, Error> {
         let request = ListSessionsRequest { namespace: namespace.into(), principal: principal.into() };
-        let rpc = |mut node: DirectoryRpcClient, request| async move { node.list_sessions(request).await };
-        Ok(self.send_directory_request(request, self.settings_for_read(None, None), rpc).await?.sessions)
+        let rpc =
+            |mut node: PrincipalAndPolicyRpcClient, request| async move { node.list_sessions(request).await };
+        Ok(self
+            .send_principal_or_policy_request(request, self.settings_for_read(None, None), rpc)
+            .await?
+            .sessions)
     }
 
     /// Revokes one of a principal's sessions. `session_ref` identifies the session, and comes from
@@ -72,9 +76,10 @@ impl Client {
     /// Fails like [`Self::list_sessions`].
     pub async fn policy(&self, namespace: &str) -> Result<Policy, Error> {
         let request = GetPolicyRequest { namespace: namespace.into() };
-        let rpc = |mut node: DirectoryRpcClient, request| async move { node.get_policy(request).await };
+        let rpc =
+            |mut node: PrincipalAndPolicyRpcClient, request| async move { node.get_policy(request).await };
         Ok(self
-            .send_directory_request(request, self.settings_for_read(None, None), rpc)
+            .send_principal_or_policy_request(request, self.settings_for_read(None, None), rpc)
             .await?
             .policy
             .unwrap_or_default())
@@ -102,22 +107,24 @@ impl Client {
     ) -> Result<ListPoliciesResponse, Error> {
         let page_token = bytes::Bytes::copy_from_slice(page_token);
         let request = ListPoliciesRequest { policies_max, page_token };
-        let rpc = |mut node: DirectoryRpcClient, request| async move { node.list_policies(request).await };
-        self.send_directory_request(request, self.settings_for_read(None, None), rpc).await
+        let rpc =
+            |mut node: PrincipalAndPolicyRpcClient, request| async move { node.list_policies(request).await };
+        self.send_principal_or_policy_request(request, self.settings_for_read(None, None), rpc).await
     }
 
     /// Sends a request to the directory service, which manages principals and policies. Tries each node in
     /// turn, until one succeeds or returns an error that is not retryable.
-    pub(crate) async fn send_directory_request<Payload: Clone, T, F>(
+    pub(crate) async fn send_principal_or_policy_request<Payload: Clone, T, F>(
         &self,
         request: Payload,
         settings: RequestSettings,
-        rpc: impl Fn(DirectoryRpcClient, tonic::Request<Payload>) -> F,
+        rpc: impl Fn(PrincipalAndPolicyRpcClient, tonic::Request<Payload>) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
-        self.send_unary_with_failover(self.inner.directory_service_clients(), request, settings, rpc).await
+        self.send_unary_with_failover(self.inner.principal_and_policy_rpc_clients(), request, settings, rpc)
+            .await
     }
 
     /// Sends a unary gRPC request to each of `nodes` in turn, until one succeeds, one returns an error that

@@ -18,13 +18,13 @@ impl Client {
     /// # Errors
     /// Fails if the session is unknown, or if no node responds within `request_timeout_ms`.
     pub async fn explain(&self, namespace: &str, id: &SessionId) -> Result<ExplainResponse, Error> {
-        let nodes = self.inner.explain_service_clients(RouteTarget::for_session(namespace, id.reveal()));
+        let nodes = self.inner.clients_for_explain_service(RouteTarget::for_session(namespace, id.reveal()));
         let explain = |mut node: ExplainServiceClient<Channel>| async move {
             let request =
                 ExplainRequest { namespace: namespace.to_owned(), session_id: id.reveal().to_owned() };
             self.await_with_request_timeout(node.explain(request))
                 .await
-                .map_err(AttemptError::classify_repeatable_request_error)
+                .map_err(AttemptError::classify_idempotent_request_error)
         };
         try_each_node(nodes, None, explain).await
     }

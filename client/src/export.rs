@@ -25,7 +25,7 @@ const ATTEMPTS_PER_REQUEST_MAX: u32 = 8;
 
 /// An export in progress, created by [`Client::export`].
 ///
-/// The export applies backpressure: nodes send more records only as you call [`Export::next`]. If a stream
+/// The export applies backpressure: nodes send more records only as you call [`Export::next_record_keys`]. If a stream
 /// fails, the export resumes from the same position at another node.
 pub struct Export {
     client: Arc<ClientInner>,
@@ -153,11 +153,11 @@ impl Client {
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
         let mut send = |attempt| {
-            let response = self.inner.export_client_for_attempt(partition, attempt).map(&rpc);
+            let response = self.inner.export_service_client_for_attempt(partition, attempt).map(&rpc);
             async {
                 self.await_with_request_timeout(response?)
                     .await
-                    .map_err(AttemptError::classify_repeatable_request_error)
+                    .map_err(AttemptError::classify_idempotent_request_error)
             }
         };
         run_with_retries(self.inner.export_retry_limits(), &mut send).await
@@ -213,7 +213,7 @@ impl Export {
                     .exported_partition_count
                     .checked_sub(1)
                     .unwrap_or_else(|| self.client.session_partition_count());
-                let mut node = self.client.export_client_for_attempt(partition, attempt)?;
+                let mut node = self.client.export_service_client_for_attempt(partition, attempt)?;
                 let request = pb::ExportRequest {
                     namespace: self.namespace.clone(),
                     partition,
@@ -223,7 +223,7 @@ impl Export {
                 empty_slot.insert(
                     await_with_timeout(timeout, node.export(request))
                         .await
-                        .map_err(AttemptError::classify_repeatable_request_error)?
+                        .map_err(AttemptError::classify_idempotent_request_error)?
                         .into_inner(),
                 )
             }
@@ -234,7 +234,7 @@ impl Export {
         let chunk = await_with_timeout(timeout, stream.message()).await;
         chunk
             .and_then(|chunk| chunk.ok_or_else(ended_early))
-            .map_err(AttemptError::classify_repeatable_request_error)
+            .map_err(AttemptError::classify_idempotent_request_error)
     }
 }
 
@@ -267,14 +267,14 @@ impl ClientInner {
     /// Returns an export service client for the replica of `partition` to use in attempt number `attempt`. If
     /// the partition has no replica, returns a retryable error, because the cluster may assign one before the
     /// next attempt.
-    fn export_client_for_attempt(
+    fn export_service_client_for_attempt(
         &self,
         partition: u32,
         attempt: u32,
     ) -> Result<ExportServiceClient<Channel>, AttemptError> {
         let no_replica = || Error::unavailable("the layout has no replica for the partition");
-        self.export_client(partition, attempt)
-            .ok_or_else(|| AttemptError::classify_repeatable_request_error(no_replica()))
+        self.client_for_export_service(partition, attempt)
+            .ok_or_else(|| AttemptError::classify_idempotent_request_error(no_replica()))
     }
 }
 

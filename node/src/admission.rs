@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use sojourn_base::security::PeerIdentity;
 use sojourn_base::status::Failure;
-use sojourn_base::transport::{AdmissionPolicy, BufferAccount, ClientBufferBudget};
+use sojourn_base::transport::{AdmissionPolicy, ClientBufferBudget, ConnectionMemoryAccount};
 use sojourn_membership::MembershipWatch;
 use sojourn_service::access::AccessControl;
 
@@ -40,8 +40,8 @@ impl AdmissionPolicy for GrpcAdmissionControl {
         Box::pin(async move { access.wait_until_grants_revoked(&name).await })
     }
 
-    fn open_buffer_account(&self, caller: &PeerIdentity) -> Option<BufferAccount> {
+    fn start_tracking_connection_memory(&self, caller: &PeerIdentity) -> Option<ConnectionMemoryAccount> {
         matches!(caller, PeerIdentity::Client { .. })
-            .then(|| self.client_buffer_budget.open_account(BASE_BUFFER_BYTES_PER_CONNECTION))
+            .then(|| self.client_buffer_budget.register_connection(BASE_BUFFER_BYTES_PER_CONNECTION))
     }
 }

@@ -47,9 +47,11 @@ pub(crate) async fn check_node_setup(config: &Config, report: impl Fn(String)) -
     if key.is_ok() {
         problems.extend(config.keys.id_keys().err().map(|error| error.to_string()));
     }
-    for files in
-        [config.console_password_files(), config.redis_password_files(), config.token_client_password_files()]
-    {
+    for files in [
+        config.console_password_files(),
+        config.redis_password_files(),
+        config.token_endpoint_password_files(),
+    ] {
         for file in files.values() {
             match file.read_password_hash() {
                 Ok((_, None)) => {}

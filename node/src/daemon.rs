@@ -10,7 +10,7 @@ use clap::{CommandFactory, Parser};
 use sojourn_base::env::Environment;
 use sojourn_base::security::ClusterKey;
 use sojourn_base::telemetry::{
-    Logs, available_cpu_cores, cache_bytes_for_process_budget, default_record_cache_bytes,
+    LoggingHandle, available_cpu_cores, cache_bytes_for_memory_budget, default_record_cache_bytes,
 };
 use sojourn_config::Config;
 use sojourn_model::tokens::TokenIssuer;
@@ -18,7 +18,7 @@ use sojourn_storage::store::{EncryptedStore, SledStore, Store, check_and_upgrade
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 
-use crate::recover::recover_majority;
+use crate::recover::recover_from_lost_raft_majority;
 use crate::run::{ProcessContext, run_in_process};
 use crate::run_error::RunError;
 use crate::{check, console, disk_watch, http_server, open_files, probes, supervisor, token_endpoints};
@@ -102,13 +102,14 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
     // that is available for cached records.
     config.engine.cache_bytes_max = match config.engine.cache_bytes_max {
         0 => default_record_cache_bytes(),
-        process_bytes => cache_bytes_for_process_budget(process_bytes),
+        process_bytes => cache_bytes_for_memory_budget(process_bytes),
     };
     let env = Environment::real();
     let runtime = build_runtime()?;
     let logs = {
         let _on_runtime = runtime.enter();
-        Logs::start(&config.telemetry, &config.node.name, env.clock.clone()).map_err(RunError::Logs)?
+        LoggingHandle::start(&config.telemetry, &config.node.name, env.clock.clone())
+            .map_err(RunError::Logs)?
     };
     let should_restart = AtomicBool::new(false);
     let outcome = runtime.block_on(async {
@@ -130,13 +131,13 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         };
         let store = open_encrypted_store(&config, &env)?;
         if arguments.recover_majority {
-            println!("{}", recover_majority(&config, &env, store, &arguments.lost).await?);
+            println!("{}", recover_from_lost_raft_majority(&config, &env, store, &arguments.lost).await?);
             return Ok(());
         }
         open_files::fit_connections_to_open_file_limit(&mut config);
         let address = config.api.health_listen.clone();
         let connections_max = config.api.http_connections_max;
-        let routes = build_operations_router(&config, &process, &env)?;
+        let routes = build_operations_http_router(&config, &process, &env)?;
         let spawn = env.spawn.clone();
         tokio::select! {
             node_result = run_in_process(&process, config, env, store, shutdown) => node_result,
@@ -161,13 +162,13 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
 
 /// Builds the router for the plain HTTP operations port, which serves health probes, metrics, the token
 /// endpoints and the web console.
-fn build_operations_router(
+fn build_operations_http_router(
     config: &Config,
     process: &ProcessContext,
     env: &Environment,
 ) -> Result<axum::Router, RunError> {
     let metrics_login = config.api.metrics_need_login.then(|| process.token_endpoints.clone());
-    let secrets = config.keys.id_keys()?.token_secrets();
+    let secrets = config.keys.id_keys()?.access_token_signing_secrets();
     let tokens = TokenIssuer::new(secrets, &config.node.cluster_id, config.api.token_algorithm);
     let listen_host = sojourn_net::split_address(&config.api.health_listen).map(|(host, _)| host);
     let local_hosts = listen_host.into_iter().chain([config.node.advertised_host()]).map(str::to_owned);

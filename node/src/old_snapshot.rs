@@ -22,7 +22,7 @@ pub(crate) async fn watch_for_disk_rollback(engine: &Engine, members: &Membershi
             // The Raft log was rolled back too, so this node must stay out of elections until it has the
             // committed entries again.
             members.avoid_elections_until_caught_up();
-            if let Err(error) = engine.persist_rollback_marker(rollback).await {
+            if let Err(error) = engine.record_start_from_old_snapshot(rollback).await {
                 return error.into();
             }
             if rollback != RollbackAction::CatchUpFromPeers {

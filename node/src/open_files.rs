@@ -4,7 +4,7 @@ use sojourn_config::Config;
 
 /// The lowest value to which a port's connection limit is reduced when the process has too few file
 /// descriptors.
-const REDUCED_CONNECTION_LIMIT_MIN: usize = 16;
+const CONNECTION_LIMIT_FLOOR: usize = 16;
 
 /// Raises the process's open file limit as far as the operating system allows. Then lowers the configured
 /// connection limits if they need more file descriptors than that.
@@ -52,7 +52,7 @@ fn scale_down_connection_limits(config: &mut Config, open_files_max: usize) -> b
         return false;
     }
     for limit in limits {
-        *limit = (*limit * available / needed).max(REDUCED_CONNECTION_LIMIT_MIN).min(*limit);
+        *limit = (*limit * available / needed).max(CONNECTION_LIMIT_FLOOR).min(*limit);
     }
     true
 }

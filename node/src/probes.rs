@@ -43,7 +43,7 @@ pub(crate) fn probe_routes(
 ) -> Router {
     let tokens = Arc::new(tokens);
     let keys = move || {
-        let keys = tokens.key_set(clock.wall_ms());
+        let keys = tokens.jwks_json(clock.wall_ms());
         async move { ([(CONTENT_TYPE, JWKS_CONTENT_TYPE)], keys) }
     };
     let lag_source = metrics.clone();

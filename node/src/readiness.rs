@@ -7,7 +7,7 @@ use sojourn_base::telemetry::Readiness;
 use sojourn_membership::MembershipWatch;
 use sojourn_model::session::ReplicaId;
 use sojourn_replication::{RegionConnectivity, Replication};
-use sojourn_storage::engine::{ClockState, ClockVerdict, Engine};
+use sojourn_storage::engine::{ClockSkewCheckResult, ClockState, Engine};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -19,7 +19,10 @@ use tokio_util::sync::CancellationToken;
 pub(crate) fn spawn_readiness_task(
     local_id: ReplicaId,
     mut membership: MembershipWatch,
-    (mut clock, mut connectivity): (watch::Receiver<ClockVerdict>, watch::Receiver<RegionConnectivity>),
+    (mut clock, mut connectivity): (
+        watch::Receiver<ClockSkewCheckResult>,
+        watch::Receiver<RegionConnectivity>,
+    ),
     readiness: &Arc<Readiness>,
     stopping: &CancellationToken,
     env: &Environment,
@@ -31,7 +34,7 @@ pub(crate) fn spawn_readiness_task(
             let current = membership.borrow_and_update().clone();
             let is_waiting_for_region = connectivity.borrow_and_update().is_awaited;
             let may_serve = current.serves_traffic(local_id)
-                && current.key_mismatch(local_id).is_none()
+                && current.find_cluster_key_mismatch(local_id).is_none()
                 && !is_waiting_for_region;
             let clock_state = clock.borrow_and_update().state;
             let is_clock_usable = !matches!(clock_state, ClockState::Off | ClockState::Waiting);

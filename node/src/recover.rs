@@ -11,8 +11,10 @@ use sojourn_base::env::Environment;
 use sojourn_base::security::NodeTls;
 use sojourn_base::transport::{ExpectedPeerIdentity, PeerChannels, TlsChannels};
 use sojourn_config::Config;
-use sojourn_membership::recovery::{RecoveryError, RecoveryLosses, RecoveryPeerStatus, SurvivorRaftState};
-use sojourn_membership::{Disk, MembershipError, Node};
+use sojourn_membership::recovery::{
+    LostNodesAndPartitions, RecoveryError, RecoveryPeerStatus, SurvivorRaftState,
+};
+use sojourn_membership::{MembershipError, MembershipStore, Node};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::cluster::v1::{GetStatusRequest, ListMembersRequest};
@@ -26,7 +28,7 @@ use crate::run_error::RunError;
 ///
 /// # Errors
 /// Fails if recovery from this node is not allowed. The data directory is unchanged in that case.
-pub async fn recover_majority(
+pub async fn recover_from_lost_raft_majority(
     config: &Config,
     env: &Environment,
     store: Arc<dyn Store>,
@@ -36,7 +38,7 @@ pub async fn recover_majority(
     let identity = config.node.identity();
     let tls = NodeTls::load(&config.tls, cluster_id, &identity, env.clock.clone())?;
     let channels = TlsChannels::new(env.clone(), tls, config.transport.clone(), config.node.routes.clone());
-    let disk = Disk::new(store, env.spawn.clone());
+    let disk = MembershipStore::new(store, env.spawn.clone());
     let survivor = SurvivorRaftState::read(&disk).await?;
     let timeout = Duration::from_millis(config.membership.call_timeout_ms);
     let others = survivor.other_nodes();
@@ -51,7 +53,7 @@ pub async fn recover_majority(
         join_all(queries).await.into_iter().flatten().collect();
     if let Err(RecoveryError::Silent(names)) = survivor.check_can_recover(&reports, lost) {
         let all_lost: Vec<String> = lost.iter().chain(&names).cloned().collect();
-        let losses = survivor.predict_losses(&all_lost);
+        let losses = survivor.predict_losses_from_removing_nodes(&all_lost);
         tracing::warn!(
             "result of recovering without the unresponsive nodes: {}",
             describe_data_lost_in_recovery(&losses)
@@ -91,7 +93,7 @@ async fn query_peer_recovery_status(
     Some(RecoveryPeerStatus { log_end, linked })
 }
 
-fn describe_data_lost_in_recovery(losses: &RecoveryLosses) -> String {
+fn describe_data_lost_in_recovery(losses: &LostNodesAndPartitions) -> String {
     let mut text = format!(
         "Nodes removed: {}. Writes that had not reached any other node are lost, as are membership changes \
          known only to these nodes.",
@@ -106,4 +108,15 @@ fn describe_data_lost_in_recovery(losses: &RecoveryLosses) -> String {
         );
     }
     text
+}
+
+#[deprecated(note = "renamed to `recover_from_lost_raft_majority`")]
+#[doc(hidden)]
+pub async fn recover_majority(
+    config: &Config,
+    env: &Environment,
+    store: Arc<dyn Store>,
+    lost: &[String],
+) -> Result<String, RunError> {
+    recover_from_lost_raft_majority(config, env, store, lost).await
 }

@@ -8,16 +8,16 @@ use futures::FutureExt;
 use futures::future::FusedFuture;
 use sojourn_base::env::Environment;
 use sojourn_base::security::{ClusterKey, NodeTls, PasswordStore};
-use sojourn_base::telemetry::{Counters, Logs, Readiness};
+use sojourn_base::telemetry::{LoggingHandle, Readiness, RequestCounters};
 use sojourn_base::transport::{
-    ClientBufferBudget, PeerChannels, SharedListener, TlsChannels, TransportError, serve_until_complete,
-    serve_with_admission, startup_routes,
+    ClientBufferBudget, PeerChannels, SharedListener, TlsChannels, TransportError,
+    serve_until_future_completes, serve_with_admission_policy, startup_routes,
 };
 use sojourn_config::Config;
-use sojourn_grpc::{Api, ApiParts, Metrics, StreamShutdown, TokenEndpoints};
+use sojourn_grpc::{ApiDependencies, GrpcApi, Metrics, StreamShutdown, TokenEndpoints};
 use sojourn_membership::{LocalNode, MembershipHandle, StartupService};
 use sojourn_model::tokens::TokenIssuer;
-use sojourn_redis::{RedisListener, RedisParts, RedisServer};
+use sojourn_redis::{RedisListener, RedisServer, RedisServerDependencies};
 use sojourn_replication::Replication;
 use sojourn_service::access::{AccessControl, Grants};
 use sojourn_service::audit::AuditLog;
@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::admission::GrpcAdmissionControl;
-use crate::console::{Console, ConsoleParts};
+use crate::console::{Console, ConsoleDependencies};
 use crate::old_snapshot;
 use crate::readiness::{spawn_readiness_task, start_sending_health_to_replication};
 use crate::reload::{CredentialReloader, WatchedFileHashes};
@@ -53,7 +53,7 @@ pub struct ProcessContext {
     /// The web console. The cell is empty until the node has started.
     pub console: Arc<OnceLock<Console>>,
     /// The process's logging handle, if it has set up logging.
-    pub logs: Option<Arc<Logs>>,
+    pub logs: Option<Arc<LoggingHandle>>,
     /// The number of CPU cores available to the process, or 0 if unknown.
     pub cores: u32,
     /// A token that is canceled when a disk write fails. The node then rejects writes until it is restarted.
@@ -109,7 +109,7 @@ pub async fn run_in_process(
         );
     }
     let mut redis = BoundRedisListener::bind(&config, &tls, &env).await?;
-    let token_clients = Arc::new(PasswordStore::from_files(config.token_client_password_files()));
+    let token_clients = Arc::new(PasswordStore::from_files(config.token_endpoint_password_files()));
     if let Some(problem) = token_clients.load_error() {
         return Err(RunError::TokenClients(problem));
     }
@@ -138,7 +138,7 @@ pub async fn run_in_process(
     let routes = startup_routes(Routes::new(startup_service.service()), env.spawn.clone());
     tokio::pin!(shutdown);
     let node = tokio::select! {
-        started = serve_until_complete(&listener, tls.clone(), routes, &config.transport, &env, start) => started?,
+        started = serve_until_future_completes(&listener, tls.clone(), routes, &config.transport, &env, start) => started?,
         // Allow a shutdown during startup, which may wait a long time for other nodes.
         () = &mut shutdown => return Ok(()),
     };
@@ -157,13 +157,13 @@ pub async fn run_in_process(
     // Each process runs only one node, so these cells are still empty.
     let _ = process.metrics.set(node.grpc_api.metrics());
     let _ = process.token_endpoints.set(node.grpc_api.token_endpoints(token_clients.clone()));
-    let _ = process.console.set(Console::new(ConsoleParts {
+    let _ = process.console.set(Console::new(ConsoleDependencies {
         here: node.grpc_api.console_routes(),
         own: node.membership_handle.replica_id(),
         membership: node.membership_handle.watch(),
         channels: node.peer_channels.clone(),
         logs: process.logs.clone(),
-        console_password: console_password.clone(),
+        password_store: console_password.clone(),
         requires_login_to_view: config.api.metrics_need_login,
         access_control: access_control.clone(),
         env: env.clone(),
@@ -204,8 +204,15 @@ pub async fn run_in_process(
         access_control,
         client_buffer_budget,
     });
-    let server =
-        serve_with_admission(Box::new(listener), tls, node.grpc_routes(), limits, &env, admission, close);
+    let server = serve_with_admission_policy(
+        Box::new(listener),
+        tls,
+        node.grpc_routes(),
+        limits,
+        &env,
+        admission,
+        close,
+    );
     let result =
         node.serve_until_shutdown(server, shutdown, Duration::from_millis(config.api.drain_timeout_ms)).await;
     node.shut_down_engine_and_membership().await;
@@ -268,14 +275,14 @@ impl BoundRedisListener {
         node: &RunningNode,
         config: &Config,
         env: &Environment,
-        client_buffers: Arc<ClientBufferBudget>,
+        client_buffer_budget: Arc<ClientBufferBudget>,
     ) {
-        let parts = RedisParts {
-            key_service: node.grpc_api.request_service().key_service().clone(),
+        let parts = RedisServerDependencies {
+            redis_key_service: node.grpc_api.request_service().redis_key_service().clone(),
             env: env.clone(),
             config: &config.redis,
             passwords: self.passwords,
-            client_buffers,
+            client_buffer_budget,
         };
         let server = RedisServer::new(parts).serve(self.listener, node.stream_shutdown.stopping.clone());
         env.spawn.spawn("redis.accept", server);
@@ -287,7 +294,7 @@ struct RunningNode {
     engine: Arc<Engine>,
     membership_handle: MembershipHandle,
     replication: Arc<Replication>,
-    grpc_api: Api,
+    grpc_api: GrpcApi,
     readiness: Arc<Readiness>,
     stream_shutdown: StreamShutdown,
 }
@@ -321,7 +328,7 @@ impl RunningNode {
             ..config.engine.clone()
         };
         let engine = Engine::open(store.clone(), engine_config, env.clone())?;
-        engine.set_replica(membership_handle.replica_id());
+        engine.set_replica_id(membership_handle.replica_id());
         engine.start_workers();
         let replication = Replication::start(
             engine.clone(),
@@ -336,7 +343,7 @@ impl RunningNode {
         spawn_readiness_task(
             membership_handle.replica_id(),
             membership.clone(),
-            (engine.clock_verdicts(), replication.watch_region_connectivity()),
+            (engine.subscribe_to_clock_skew_checks(), replication.watch_region_connectivity()),
             &readiness,
             &stream_shutdown.stopping,
             env,
@@ -349,7 +356,7 @@ impl RunningNode {
             env,
         );
         let id_keys = config.keys.id_keys()?;
-        let grpc_api = Api::new(ApiParts {
+        let grpc_api = GrpcApi::new(ApiDependencies {
             engine: engine.clone(),
             replication: replication.clone(),
             membership,
@@ -357,14 +364,14 @@ impl RunningNode {
             replica: membership_handle.replica_id(),
             store: store.clone(),
             env: env.clone(),
-            counters: Arc::new(Counters::default()),
+            counters: Arc::new(RequestCounters::default()),
             readiness: readiness.clone(),
             serving: process.serving.clone(),
             endings: stream_shutdown.clone(),
-            key_secret: key.session_secret(),
+            key_secret: key.session_id_hash_secret(),
             tls: tls.clone(),
             tokens: Arc::new(TokenIssuer::new(
-                id_keys.token_secrets(),
+                id_keys.access_token_signing_secrets(),
                 &config.node.cluster_id,
                 config.api.token_algorithm,
             )),

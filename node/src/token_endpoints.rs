@@ -96,7 +96,7 @@ pub(crate) async fn reject_unauthorized_metrics_request(
 ) -> Option<Response> {
     let Some(endpoints) = endpoints.get() else { return Some(node_starting_response()) };
     let caller = endpoints.authenticate(from, &parse_basic_auth(headers).unwrap_or_default()).await;
-    Some(match caller.and_then(|caller| endpoints.authorize_metrics(&caller)).err()? {
+    Some(match caller.and_then(|caller| endpoints.check_caller_may_read_metrics(&caller)).err()? {
         TokenEndpointError::NotGranted => {
             (StatusCode::FORBIDDEN, "reading metrics requires the operate role\n").into_response()
         }

@@ -64,7 +64,7 @@ mod directory_entry {
 }
 
 mod directory_period {
-    use sojourn_node::directory::period::{PRINCIPAL_RECORD_PERIOD_MS, Place};
+    use sojourn_node::directory::period::{PRINCIPAL_RECORD_TIME_BUCKET_MS, Place};
 }
 
 mod directory_policy {
@@ -94,8 +94,8 @@ mod env {
 mod feed {
     use sojourn_node::feed::{
         Changed, Due, ExplainedWrite, Frontier, Happened, Offer, Progress, SetChange, Told, WriteKind,
-        WriteResolution, additions, due, end_by_principal, explain, explain_ended_session, journal, judge,
-        sort,
+        WriteResolution, additions, due, end_by_principal, explain, explain_writes_of_ended_session, journal,
+        judge, sort,
     };
 }
 
@@ -190,11 +190,11 @@ mod security_tls {
 
 mod session {
     use sojourn_node::session::{
-        AuthBlock, Birth, Body, Counter, DecodeError, DecodeLimits, Dot, GlobalLogoutVector, Hlc, Key,
-        Liveness, MemberPresence, Members, Name, Origin, Partition, Register, Replaced, ReplayAttempt,
-        ReplayAttempts, ReplicaId, Revocation, Root, Rotation, SecretHash, Session, SessionIdStatus,
-        SessionLimits, SessionView, Stamp, Unread, Value, ValueKind, VersionVector, Write, auth, birth, body,
-        codec, counter, dot, epoch, hlc, key, limits, presence, register, rename, replays, revocation,
+        AuthBlock, Birth, Body, Counter, DecodeError, DecodeLimits, Dot, GlobalLogoutVector, Hlc,
+        InvalidatedIdUse, InvalidatedIdUses, Key, Liveness, Members, Name, Origin, Partition, Register,
+        Replaced, ReplicaId, Revocation, Root, Rotation, SecretHash, Session, SessionIdStatus, SessionLimits,
+        SessionView, SetMemberPresence, Stamp, Unread, Value, ValueKind, VersionVector, Write, auth, birth,
+        body, codec, counter, dot, epoch, hlc, key, limits, presence, register, rename, replays, revocation,
         rotation, secret, stamp, state, value, view,
     };
 }
@@ -240,7 +240,7 @@ mod session_limits {
 }
 
 mod session_presence {
-    use sojourn_node::session::presence::{MemberPresence, Members};
+    use sojourn_node::session::presence::{Members, SetMemberPresence};
 }
 
 mod session_register {
@@ -252,7 +252,9 @@ mod session_rename {
 }
 
 mod session_replays {
-    use sojourn_node::session::replays::{REPLAY_INTERVAL_MS, REPLAYS_MAX, ReplayAttempt, ReplayAttempts};
+    use sojourn_node::session::replays::{
+        InvalidatedIdUse, InvalidatedIdUses, REPLAY_INTERVAL_MS, REPLAYS_MAX,
+    };
 }
 
 mod session_revocation {
@@ -321,6 +323,6 @@ mod transport {
     use sojourn_node::transport::{
         Admission, ExpectedPeerIdentity, PeerAddressOverrides, PeerChannels, PeerConnection, PeerIdentity,
         SharedListener, TlsChannels, TransportError, TransportLimits, serve, serve_members,
-        serve_until_complete, while_starting,
+        serve_until_future_completes, while_starting,
     };
 }

@@ -3,7 +3,7 @@
 use crate::plan::Plan;
 use crate::prose::{ClusterNames, substitute_node_names};
 use crate::record::RunOutcome;
-use crate::run_error::RunError;
+use crate::run_error::SimulationAborted;
 
 /// The reason that a run failed: an invariant violation or a panic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub struct RunFailure {
 impl RunFailure {
     /// Returns the panic or invariant violation that failed a run, or `None` if the run passed.
     #[must_use]
-    pub fn from_result(plan: &Plan, outcome: &Result<RunOutcome, RunError>) -> Option<Self> {
+    pub fn from_result(plan: &Plan, outcome: &Result<RunOutcome, SimulationAborted>) -> Option<Self> {
         match outcome {
             Ok(outcome) => Self::from_outcome(plan, outcome),
             Err(error) => Some(error.into()),
@@ -36,8 +36,8 @@ impl RunFailure {
 
 /// Converts the error that aborted a simulation, such as a panic, into a failure report. The message keeps
 /// its raw node numbers: they are not the simulation plan's node IDs, so they cannot be mapped to node names.
-impl From<&RunError> for RunFailure {
-    fn from(error: &RunError) -> Self {
+impl From<&SimulationAborted> for RunFailure {
+    fn from(error: &SimulationAborted) -> Self {
         Self { invariant_id: "panic".to_owned(), description: to_single_line(&error.to_string()) }
     }
 }
@@ -49,23 +49,23 @@ fn to_single_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{SimulationLevel, generate_plan};
+    use crate::plan::{SimulationDetailLevel, generate_simulation_plan};
     use crate::record::{RequestCounts, Violation};
 
     #[test]
     fn substitutes_node_names_in_violations_but_not_in_panics() {
-        let plan = generate_plan(7, SimulationLevel::Core);
+        let plan = generate_simulation_plan(7, SimulationDetailLevel::Core);
         let detail = "node 0 differs\nfrom node 900".to_owned();
         let outcome = RunOutcome {
             violation: Some(Violation { invariant: "I17", at_us: 1_500_000, detail }),
-            ended_early_with_deferred_writes: false,
+            ended_early_on_future_timestamps: false,
             trace_hash: 0,
             event_count: 0,
             simulated_duration_us: 0,
             request_counts: RequestCounts::default(),
-            redis_counts: Default::default(),
+            redis_request_counts: Default::default(),
             started_fault_count: 0,
-            fault_coverage: Default::default(),
+            had_effect_by_fault_class: Default::default(),
             timeline: Vec::new(),
         };
         let failing = RunFailure::from_result(&plan, &Ok(outcome)).unwrap();
@@ -75,7 +75,8 @@ mod tests {
             failing.description,
             format!("I17 violated after 1.500 simulated seconds: {first} differs from node 900")
         );
-        let failing = RunFailure::from_result(&plan, &Err(RunError("node 0\nis gone".into()))).unwrap();
+        let failing =
+            RunFailure::from_result(&plan, &Err(SimulationAborted("node 0\nis gone".into()))).unwrap();
         assert_eq!(failing.invariant_id, "panic");
         assert!(failing.description.ends_with("node 0 is gone"), "{}", failing.description);
     }

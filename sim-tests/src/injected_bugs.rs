@@ -3,7 +3,7 @@
 use sojourn_node::injected_bugs::InjectedBug;
 
 use crate::name_lookup::{UnknownNameError, find_by_name};
-use crate::plan::{Plan, SimulationLevel, generate_plan};
+use crate::plan::{Plan, SimulationDetailLevel, generate_simulation_plan};
 use crate::scenarios::{self, Scenario};
 use crate::{RunFailure, run, run_with_injected_bug};
 
@@ -21,8 +21,8 @@ pub struct BugDetection {
 /// Returns the simulation level that can expose `bug`: `Core` if the bug is in the core logic, and otherwise
 /// `Full`, which simulates whole nodes.
 #[must_use]
-pub fn simulation_level_for_bug(bug: InjectedBug) -> SimulationLevel {
-    if bug.is_in_core() { SimulationLevel::Core } else { SimulationLevel::Full }
+pub fn detail_level_that_exposes_bug(bug: InjectedBug) -> SimulationDetailLevel {
+    if bug.is_in_core() { SimulationDetailLevel::Core } else { SimulationDetailLevel::FullStack }
 }
 
 /// Returns the injected bug that is called `name`.
@@ -56,7 +56,7 @@ pub fn search_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seeds_max: 
 /// one is given. Otherwise, the plan is random, unless random plans rarely expose this bug: then it follows a
 /// scenario chosen for the bug.
 fn generate_plan_to_expose_bug(bug: InjectedBug, scenario: Option<&Scenario>, seed: u64) -> Plan {
-    let level = simulation_level_for_bug(bug);
+    let level = detail_level_that_exposes_bug(bug);
     let default_scenario = match bug {
         InjectedBug::QuorumReadIsNotMerged => Some("reads-of-all-replicas"),
         InjectedBug::NamespaceEndIsNotJudged => Some("end-of-a-namespace"),
@@ -98,7 +98,7 @@ fn generate_plan_to_expose_bug(bug: InjectedBug, scenario: Option<&Scenario>, se
     let selected = scenario.or_else(|| scenarios::find_scenario(default_scenario?).ok());
     selected
         .and_then(|selected| selected.plan_for_seed(seed, level).ok())
-        .unwrap_or_else(|| generate_plan(seed, level))
+        .unwrap_or_else(|| generate_simulation_plan(seed, level))
 }
 
 #[cfg(test)]

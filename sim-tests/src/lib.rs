@@ -38,10 +38,10 @@ mod run_error;
 pub mod scenarios;
 pub mod shrink;
 
-pub use crate::run_error::RunError;
+pub use crate::run_error::SimulationAborted;
 pub use failure::RunFailure;
 pub use name_lookup::UnknownNameError;
-pub use plan::UNSUPPORTED_AT_FULL_LEVEL;
+pub use plan::FAULTS_UNSUPPORTED_IN_FULL_STACK;
 #[cfg(feature = "planted-bugs")]
 pub use run::run_with_injected_bug;
 pub use run::{SIMULATION_THREAD_NAME, current_run_description, panic_message, run};

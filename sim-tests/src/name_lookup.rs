@@ -5,10 +5,10 @@ const SUGGESTION_SIMILARITY_MIN: f64 = 0.75;
 
 /// The error for a failed lookup by name, such as of a mistyped scenario name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("unknown {kind} {name:?}; {}", format_hint(suggestions, valid_names))]
+#[error("unknown {item_kind} {name:?}; {}", format_hint(suggestions, valid_names))]
 pub struct UnknownNameError {
     /// The kind of item that was looked up, such as `scenario`.
-    pub kind: &'static str,
+    pub item_kind: &'static str,
     /// The name that was not found.
     pub name: String,
     /// Up to three valid names that resemble the unknown name, most similar first.
@@ -29,7 +29,7 @@ fn format_hint(suggestions: &[String], valid_names: &[String]) -> String {
 /// # Errors
 /// Returns [`UnknownNameError`] if no candidate has this name.
 pub(crate) fn find_by_name<'a, T>(
-    kind: &'static str,
+    item_kind: &'static str,
     name: &str,
     candidates: impl Iterator<Item = (&'a str, T)>,
 ) -> Result<T, UnknownNameError> {
@@ -41,7 +41,7 @@ pub(crate) fn find_by_name<'a, T>(
         valid_names.push(candidate_name.to_owned());
     }
     Err(UnknownNameError {
-        kind,
+        item_kind,
         name: name.to_owned(),
         suggestions: similar_names(name, &valid_names),
         valid_names,

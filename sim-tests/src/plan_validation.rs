@@ -35,7 +35,7 @@ pub fn validate_plan(plan: &Plan) -> Result<(), PlanError> {
     if shape.regions.is_empty() {
         return Err(PlanError::MissingRegionsOrNodes("regions"));
     }
-    if shape.regions.iter().any(|region| region.nodes == 0) {
+    if shape.regions.iter().any(|region| region.initial_node_count == 0) {
         return Err(PlanError::MissingRegionsOrNodes("nodes in one of its regions"));
     }
     let node_count = node_count_including_added(plan);
@@ -49,11 +49,13 @@ pub fn validate_plan(plan: &Plan) -> Result<(), PlanError> {
         }
     }
     for (operation_index, planned_operation) in plan.operations.iter().enumerate() {
-        if planned_operation.client >= shape.clients || planned_operation.session.0 >= shape.sessions {
+        if planned_operation.client_index >= shape.client_count
+            || planned_operation.session.0 >= shape.session_count
+        {
             return Err(PlanError::UnknownClientOrSession { operation_index });
         }
     }
-    if !plan.faults.is_sorted_by_key(|planned| planned.at_ms) {
+    if !plan.faults.is_sorted_by_key(|planned| planned.start_at_ms) {
         return Err(PlanError::NotSortedByTime("faults"));
     }
     if !plan.operations.is_sorted_by_key(|planned_operation| planned_operation.at_ms) {
@@ -66,9 +68,11 @@ pub fn validate_plan(plan: &Plan) -> Result<(), PlanError> {
 fn node_count_including_added(plan: &Plan) -> u32 {
     let added = plan.faults.iter().map(|planned| match planned.fault {
         Fault::AddNode { .. } | Fault::ClonedDisk { .. } | Fault::WrongKey { .. } => 1,
-        Fault::RegionLost { region } => {
-            plan.shape.regions.get(usize::from(region)).map_or(0, |region| u32::from(region.nodes))
-        }
+        Fault::RegionLost { region } => plan
+            .shape
+            .regions
+            .get(usize::from(region))
+            .map_or(0, |region| u32::from(region.initial_node_count)),
         _ => 0,
     });
     u32::from(plan.shape.initial_node_count()) + added.sum::<u32>()
@@ -128,11 +132,11 @@ fn fault_targets_mut(fault: &mut Fault) -> FaultTargets<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{NetworkPartitionMode, PlannedFault, SimulationLevel};
+    use crate::plan::{NetworkPartitionMode, PlannedFault, SimulationDetailLevel};
     use crate::scenarios;
 
     fn example_plan() -> Plan {
-        scenarios::find_scenario("region-cut").unwrap().plan_for_seed(1, SimulationLevel::Core).unwrap()
+        scenarios::find_scenario("region-cut").unwrap().plan_for_seed(1, SimulationDetailLevel::Core).unwrap()
     }
 
     #[test]
@@ -149,7 +153,7 @@ mod tests {
             Fault::Partition { left: vec![NodeId(0), NodeId(99)], cut: NetworkPartitionMode::Drop };
         assert_eq!(validate_plan(&invalid), Err(PlanError::UnknownNodeOrRegion { fault_index: 0 }));
         let mut invalid = example_plan();
-        invalid.operations[3].client = invalid.shape.clients;
+        invalid.operations[3].client_index = invalid.shape.client_count;
         assert_eq!(validate_plan(&invalid), Err(PlanError::UnknownClientOrSession { operation_index: 3 }));
     }
 
@@ -157,7 +161,7 @@ mod tests {
     fn accepts_reference_to_node_added_by_fault() {
         let mut grown = example_plan();
         let node = NodeId(grown.shape.initial_node_count());
-        let fault_at = |at_ms, fault| PlannedFault { at_ms, lasts_ms: 1, fault };
+        let fault_at = |start_at_ms, fault| PlannedFault { start_at_ms, lasts_ms: 1, fault };
         grown.faults = vec![fault_at(1, Fault::Pause { node })];
         assert!(validate_plan(&grown).is_err());
         grown.faults.insert(0, fault_at(0, Fault::AddNode { region: 0 }));

@@ -4,10 +4,10 @@
 use std::any::Any;
 use std::cell::RefCell;
 
-use crate::plan::{Plan, SimulationLevel};
+use crate::plan::{Plan, SimulationDetailLevel};
 use crate::record::RunOutcome;
 use crate::recorder::Recorder;
-use crate::run_error::RunError;
+use crate::run_error::SimulationAborted;
 use crate::{core_level, full_level};
 
 /// The name of every thread that runs a simulation. The panic hook uses it to recognize those threads.
@@ -30,7 +30,7 @@ pub fn current_run_description() -> Option<String> {
 ///
 /// # Errors
 /// Returns [`RunError`] if the simulator itself failed or the simulated code panicked.
-pub fn run(plan: &Plan, keep_timeline: bool) -> Result<RunOutcome, RunError> {
+pub fn run(plan: &Plan, keep_timeline: bool) -> Result<RunOutcome, SimulationAborted> {
     run_on_new_thread(plan, keep_timeline, || {})
 }
 
@@ -43,7 +43,7 @@ pub fn run(plan: &Plan, keep_timeline: bool) -> Result<RunOutcome, RunError> {
 pub fn run_with_injected_bug(
     plan: &Plan,
     bug: sojourn_node::injected_bugs::InjectedBug,
-) -> Result<RunOutcome, RunError> {
+) -> Result<RunOutcome, SimulationAborted> {
     run_on_new_thread(plan, false, move || sojourn_node::injected_bugs::activate(Some(bug)))
 }
 
@@ -57,21 +57,21 @@ fn run_on_new_thread(
     plan: &Plan,
     keep_timeline: bool,
     prepare: impl FnOnce() + Send + 'static,
-) -> Result<RunOutcome, RunError> {
+) -> Result<RunOutcome, SimulationAborted> {
     let recorder = Recorder::new(plan, keep_timeline);
     let plan = plan.clone();
     let run = move || {
         CURRENT_RUN_DESCRIPTION.replace(Some(describe_run(&plan)));
         prepare();
         match plan.level {
-            SimulationLevel::Core => core_level::run(&plan, recorder),
-            SimulationLevel::Full => full_level::run(&plan, recorder),
+            SimulationDetailLevel::Core => core_level::run(&plan, recorder),
+            SimulationDetailLevel::FullStack => full_level::run(&plan, recorder),
         }
     };
     let thread = std::thread::Builder::new().name(SIMULATION_THREAD_NAME.into()).spawn(run);
-    let thread = thread.map_err(|error| RunError(error.to_string()))?;
+    let thread = thread.map_err(|error| SimulationAborted(error.to_string()))?;
     thread.join().unwrap_or_else(|panic| {
-        Err(RunError(format!("the simulated code panicked: {}", panic_message(&*panic))))
+        Err(SimulationAborted(format!("the simulated code panicked: {}", panic_message(&*panic))))
     })
 }
 

@@ -4,4 +4,4 @@
 /// panicked. Invariant violations are reported in `RunOutcome` instead.
 #[derive(Debug, thiserror::Error)]
 #[error("the simulation could not finish: {0}")]
-pub struct RunError(pub String);
+pub struct SimulationAborted(pub String);

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use sojourn_sim::plan::{PLAN_VERSION, Plan, SimulationLevel, generate_plan};
+use sojourn_sim::plan::{PLAN_VERSION, Plan, SimulationDetailLevel, generate_simulation_plan};
 
 fn run_simulator(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_sojourn-sim")).args(args).output().unwrap()
@@ -60,12 +60,12 @@ fn rejects_invalid_plan_files() {
         expect_usage_error(&["replay", "--plan", path.to_str().unwrap()])
     };
     assert!(error_for("{").contains("is not a valid plan"));
-    let mut plan = generate_plan(1, SimulationLevel::Core);
+    let mut plan = generate_simulation_plan(1, SimulationDetailLevel::Core);
     plan.version += 1;
     let message = error_for(&serde_json::to_string(&plan).unwrap());
     assert!(message.contains(&format!("plan version {}", PLAN_VERSION + 1)), "{message}");
     plan.version = PLAN_VERSION;
-    plan.operations[0].client = plan.shape.clients;
+    plan.operations[0].client_index = plan.shape.client_count;
     let message = error_for(&serde_json::to_string(&plan).unwrap());
     assert!(message.contains("operation 0"), "{message}");
     let message = expect_usage_error(&["replay", "--plan", "no-such-file.json"]);
@@ -82,10 +82,11 @@ fn report_of_failing_run_is_written_and_exits_with_1() {
         let page = page.to_str().unwrap();
         run_simulator(&["report", "--plan", plan, "-o", page]).status.code()
     };
-    assert_eq!(exit_code(&generate_plan(24, SimulationLevel::Core)), Some(0));
+    assert_eq!(exit_code(&generate_simulation_plan(24, SimulationDetailLevel::Core)), Some(0));
     // Most plans cannot converge instantly, so a limit of 0 ms violates I17.
     let fails = |seed| {
-        exit_code(&Plan { converge_ms_max: 0, ..generate_plan(seed, SimulationLevel::Core) }) == Some(1)
+        exit_code(&Plan { converge_ms_max: 0, ..generate_simulation_plan(seed, SimulationDetailLevel::Core) })
+            == Some(1)
     };
     assert!((24..48).any(fails));
     assert!(std::fs::read_to_string(&page).unwrap().contains("I17 violated"));

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use sojourn_sim::plan::{SimulationLevel, generate_plan};
+use sojourn_sim::plan::{SimulationDetailLevel, generate_simulation_plan};
 
 const SEEDS: [u64; 3] = [1, 2, 3];
 
@@ -38,8 +38,11 @@ fn a_seed_gives_the_same_trace_in_fresh_processes_at_the_full_level() {
 
 #[test]
 fn concurrent_and_sequential_runs_have_same_trace() {
-    let hash =
-        |seed| sojourn_sim::run(&generate_plan(seed, SimulationLevel::Full), false).unwrap().trace_hash;
+    let hash = |seed| {
+        sojourn_sim::run(&generate_simulation_plan(seed, SimulationDetailLevel::FullStack), false)
+            .unwrap()
+            .trace_hash
+    };
     let concurrent: Vec<_> =
         SEEDS[..2].iter().map(|seed| (*seed, std::thread::spawn(move || hash(*seed)))).collect();
     for (seed, concurrent) in concurrent {

@@ -7,8 +7,8 @@ use sojourn_toolkit::error::CliError;
 
 /// A subset of the CPU cores that this process is allowed to use.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum CoreSelection {
-    First,
+pub(super) enum CpuCoreSelection {
+    FirstOnly,
     /// All cores except the first, or the only core on a single-core machine.
     AllButFirst,
 }
@@ -19,14 +19,14 @@ pub(super) enum CoreSelection {
 /// another thread, because the benchmark runs directly on the main thread instead of in a spawned task.
 #[cfg(target_os = "linux")]
 pub(super) async fn run_pinned_to_cores<T>(
-    cores: CoreSelection,
+    cores: CpuCoreSelection,
     work: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
     let failed = |error| CliError::from_io_error("cannot set the CPU affinity", std::io::Error::from(error));
     let allowed = sched_getaffinity(None).map_err(failed)?;
     let mut chosen = allowed;
     for (index, core) in (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).enumerate() {
-        if (index == 0) != (cores == CoreSelection::First) && allowed.count() > 1 {
+        if (index == 0) != (cores == CpuCoreSelection::FirstOnly) && allowed.count() > 1 {
             chosen.unset(core);
         }
     }
@@ -38,7 +38,7 @@ pub(super) async fn run_pinned_to_cores<T>(
 
 #[cfg(not(target_os = "linux"))]
 pub(super) async fn run_pinned_to_cores<T>(
-    _: CoreSelection,
+    _: CpuCoreSelection,
     work: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
     work.await
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn pins_only_child_processes_started_inside_the_work() {
+    async fn pins_only_processes_spawned_by_the_given_future() {
         let cores = async || {
             let mut child =
                 std::process::Command::new("cat").stdin(std::process::Stdio::piped()).spawn().unwrap();
@@ -58,8 +58,8 @@ mod tests {
             Ok(cores)
         };
         let all = cores().await.unwrap();
-        let first = run_pinned_to_cores(CoreSelection::First, cores()).await.unwrap();
-        let others = run_pinned_to_cores(CoreSelection::AllButFirst, cores()).await.unwrap();
+        let first = run_pinned_to_cores(CpuCoreSelection::FirstOnly, cores()).await.unwrap();
+        let others = run_pinned_to_cores(CpuCoreSelection::AllButFirst, cores()).await.unwrap();
         assert_eq!((first.count(), others.count()), (1, all.count().max(2) - 1));
         assert_eq!(first == others, all.count() == 1);
         assert_eq!(cores().await.unwrap(), all);

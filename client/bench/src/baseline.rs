@@ -10,7 +10,7 @@ use super::report::{BenchReport, MetricComparison};
 /// The results of an earlier benchmark run, parsed from its JSON output.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct BaselineReport {
+pub(crate) struct BaselineBenchmarkReport {
     /// The throughput and CPU cost of each workload in the earlier run.
     #[serde(rename = "loads")]
     workload_results: Vec<BaselineWorkload>,
@@ -36,7 +36,7 @@ struct BaselineMetric {
     value: f64,
 }
 
-impl BaselineReport {
+impl BaselineBenchmarkReport {
     /// Reads the results of an earlier run from a file created with `sojourn --output json bench`.
     pub(crate) fn read_from_file(file: &Path) -> Result<Self, CliError> {
         let file_name = file.display();
@@ -89,10 +89,10 @@ mod tests {
     use super::*;
     use crate::report::format_comparison_table;
 
-    fn read_baseline(bytes: &[u8]) -> Result<BaselineReport, CliError> {
+    fn read_baseline(bytes: &[u8]) -> Result<BaselineBenchmarkReport, CliError> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), bytes).unwrap();
-        BaselineReport::read_from_file(file.path())
+        BaselineBenchmarkReport::read_from_file(file.path())
     }
 
     #[test]

@@ -77,7 +77,7 @@ impl BenchCluster {
         )?;
         customize(&mut plan);
         let port_after = |count| u16::try_from(count).ok().and_then(|count| base_port.checked_add(count));
-        (plan.operations_base_port, plan.redis_base_port) = (port_after(nodes), port_after(2 * nodes));
+        (plan.http_base_port, plan.redis_base_port) = (port_after(nodes), port_after(2 * nodes));
         Self::start(plan, Some(temp_dir)).await
     }
 
@@ -107,7 +107,7 @@ impl BenchCluster {
 
     async fn start(plan: LocalClusterSpec, temp_dir: Option<TempDir>) -> Result<Self, CliError> {
         let state = plan.cluster_state.clone();
-        let metrics_address = state.nodes.first().and_then(|node| plan.operations_address(node));
+        let metrics_address = state.nodes.first().and_then(|node| plan.http_address(node));
         let redis_port = plan.redis_base_port;
         let cluster = LocalCluster::start(plan).await?;
         cluster.wait_until_ready(|_| ()).await?;
@@ -154,7 +154,7 @@ impl BenchCluster {
         self.state
             .nodes
             .iter()
-            .filter_map(|node| self.owned_node_processes.as_ref()?.spec().operations_address(node))
+            .filter_map(|node| self.owned_node_processes.as_ref()?.spec().http_address(node))
             .collect()
     }
 
@@ -197,10 +197,10 @@ impl BenchCluster {
         user_count: usize,
     ) -> Result<bool, CliError> {
         // A cluster also keeps a few records for itself, such as the marker of the Redis key format.
-        const SYSTEM_RECORD_COUNT_MAX: u64 = 16;
+        const CLUSTER_METADATA_RECORDS_MAX: u64 = 16;
         let records: u64 =
             self.fetch_node_statuses(client, None).await?.iter().map(|status| status.sessions).sum();
-        Ok(records <= user_count as u64 + SYSTEM_RECORD_COUNT_MAX)
+        Ok(records <= user_count as u64 + CLUSTER_METADATA_RECORDS_MAX)
     }
 
     /// Returns the total CPU time that all nodes have used, in microseconds, or `None` if any node does not

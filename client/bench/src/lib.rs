@@ -28,7 +28,7 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 use sojourn_toolkit::progress::ProgressSpinner;
 
-use self::baseline::BaselineReport;
+use self::baseline::BaselineBenchmarkReport;
 use self::bench_cluster::BenchCluster;
 use self::benchmarks::{
     beyond_memory, churn, cross_region, footprint, large_sessions, lifecycle, memory, recovery,
@@ -78,7 +78,7 @@ async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Outp
         );
     }
     // Read the baseline first, so that an invalid file is reported before the benchmarks run.
-    let baseline = args.against.as_deref().map(BaselineReport::read_from_file).transpose()?;
+    let baseline = args.against.as_deref().map(BaselineBenchmarkReport::read_from_file).transpose()?;
     let mut report = BenchReport::default();
     let progress = ProgressSpinner::new(output);
     let mut multi_region_cluster = None;

@@ -48,7 +48,8 @@ pub(crate) struct WorkloadResult {
     #[serde(rename = "calls")]
     pub(crate) successful_request_count: u64,
     /// The number of requests that failed during the measurement.
-    pub(crate) errors: u64,
+    #[serde(rename = "errors")]
+    pub(crate) error_count: u64,
     /// The error message of the first failed request.
     pub(crate) first_error: Option<String>,
     /// The throughput, in successful requests per second.
@@ -96,7 +97,7 @@ impl WorkloadResult {
         Self {
             name: name.to_owned(),
             successful_request_count: measurement.latency_histogram_us.len(),
-            errors: measurement.error_count,
+            error_count: measurement.error_count,
             first_error: measurement.first_error.clone(),
             requests_per_s: measurement.throughput_per_s(),
             server_cpu_us_per_request,
@@ -165,11 +166,13 @@ impl BenchReport {
         for FailedBenchmark { benchmark_title, error } in &self.failed_benchmarks {
             output.print_note(format!("could not measure {benchmark_title}: {error}"));
         }
-        for load in self.workload_results.iter().filter(|load| load.errors > 0) {
+        for load in self.workload_results.iter().filter(|load| load.error_count > 0) {
             let reason = load.first_error.as_deref().unwrap_or_default();
             let workload = display_label(&load.name);
-            output
-                .print_note(format!("{} requests failed in workload \"{workload}\": {reason}", load.errors));
+            output.print_note(format!(
+                "{} requests failed in workload \"{workload}\": {reason}",
+                load.error_count
+            ));
         }
     }
 
@@ -186,7 +189,7 @@ impl BenchReport {
                 load.p99_us.to_string(),
                 load.p999_us.to_string(),
                 load.latency_us_max.to_string(),
-                load.errors.to_string(),
+                load.error_count.to_string(),
             ]);
         }
         table

@@ -45,7 +45,7 @@ impl SessionShape {
 
 /// Whether benchmark sessions have a logged-in user.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum LoginMode {
+pub(crate) enum SessionAuthentication {
     /// The sessions have no login.
     Anonymous,
     /// Each session is logged in as a different user.
@@ -82,12 +82,12 @@ pub(crate) async fn create_sessions(
     shape: SessionShape,
     count: usize,
     concurrency: usize,
-    login_mode: LoginMode,
+    login_mode: SessionAuthentication,
 ) -> Result<Arc<[SessionId]>, CliError> {
     let create = |number| async move {
         let changes = match login_mode {
-            LoginMode::Anonymous => shape.changes_setting_all_attributes(),
-            LoginMode::DistinctUserPerSession => {
+            SessionAuthentication::Anonymous => shape.changes_setting_all_attributes(),
+            SessionAuthentication::DistinctUserPerSession => {
                 shape.changes_setting_all_attributes().auth(Auth::new(format!("user-{number}")))
             }
         };

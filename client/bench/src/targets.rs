@@ -16,7 +16,7 @@ use super::workload::{OperationKind, WorkloadOperation, WorkloadTarget};
 
 /// The session IDs and settings from which a benchmark builds each request.
 #[derive(Clone)]
-pub(crate) struct RequestTemplate {
+pub(crate) struct BenchmarkRequestSettings {
     /// The IDs of the sessions that the requests read and write.
     pub(crate) session_ids: Arc<[SessionId]>,
     /// The number and size of the attributes in each session.
@@ -25,7 +25,7 @@ pub(crate) struct RequestTemplate {
     pub(crate) durability: Durability,
 }
 
-impl RequestTemplate {
+impl BenchmarkRequestSettings {
     fn session_id_for(&self, operation: WorkloadOperation) -> &SessionId {
         &self.session_ids[operation.session_index % self.session_ids.len()]
     }
@@ -69,14 +69,14 @@ impl RequestTemplate {
 }
 
 /// Sends a workload's requests to the cluster through the client library.
-pub(crate) struct ClientLibraryTarget {
+pub(crate) struct ClientLibraryWorkloadTarget {
     /// The client that sends the requests.
     pub(crate) client: Client,
     /// The sessions and settings used to build each request.
-    pub(crate) template: RequestTemplate,
+    pub(crate) template: BenchmarkRequestSettings,
 }
 
-impl WorkloadTarget for ClientLibraryTarget {
+impl WorkloadTarget for ClientLibraryWorkloadTarget {
     async fn execute(&self, operation: WorkloadOperation) -> Result<(), String> {
         let client = &self.client;
         let request_template = &self.template;
@@ -98,14 +98,14 @@ impl WorkloadTarget for ClientLibraryTarget {
 }
 
 /// Sends each of a workload's operations to one node as a unary gRPC request, bypassing the client library.
-pub(crate) struct UnaryGrpcTarget {
+pub(crate) struct UnaryGrpcWorkloadTarget {
     /// The connection to the node that receives all requests.
     pub(crate) channel: Channel,
     /// The sessions and settings used to build each request.
-    pub(crate) template: RequestTemplate,
+    pub(crate) template: BenchmarkRequestSettings,
 }
 
-impl UnaryGrpcTarget {
+impl UnaryGrpcWorkloadTarget {
     /// Sends one read and one write. Returns the encoded request and response sizes of the read, and then
     /// those of the write.
     pub(crate) async fn measure_message_sizes(&self) -> Result<(MessageSizes, MessageSizes), CliError> {
@@ -126,7 +126,7 @@ impl UnaryGrpcTarget {
     }
 }
 
-impl WorkloadTarget for UnaryGrpcTarget {
+impl WorkloadTarget for UnaryGrpcWorkloadTarget {
     async fn execute(&self, operation: WorkloadOperation) -> Result<(), String> {
         let mut client = SessionServiceClient::new(self.channel.clone());
         let outcome = match operation.kind {

@@ -21,18 +21,18 @@ pub(super) struct CacheEntry {
     pub(super) expires_at: Instant,
 }
 
-type SessionHash = [u8; blake3::OUT_LEN];
+type OriginalSessionIdHash = [u8; blake3::OUT_LEN];
 
 pub(super) struct CacheEntries {
     entries_max: usize,
     bytes_max: usize,
     /// The cached sessions. A session has at most one entry, even if a rotation gave it several IDs. Each
     /// value is (insertion sequence number, size in bytes, entry).
-    entries_by_session: HashMap<SessionHash, (u64, usize, CacheEntry)>,
+    entries_by_session: HashMap<OriginalSessionIdHash, (u64, usize, CacheEntry)>,
     /// The cached sessions by insertion sequence number, so that the oldest can be evicted first.
-    sessions_by_insertion_order: BTreeMap<u64, SessionHash>,
+    sessions_by_insertion_order: BTreeMap<u64, OriginalSessionIdHash>,
     /// The cached sessions by the key that identifies them in change feed events.
-    sessions_by_change_feed_key: HashMap<ChangeFeedSessionKey, SessionHash>,
+    sessions_by_change_feed_key: HashMap<ChangeFeedSessionKey, OriginalSessionIdHash>,
     next_insertion_sequence: u64,
     total_bytes: usize,
 }
@@ -54,13 +54,13 @@ impl CacheEntries {
     }
 
     pub(super) fn get(&mut self, key: &CacheKey, token: &[u8], now: Instant) -> Option<Read> {
-        let (_, _, entry) = self.entries_by_session.get(&key.pre_rotation_session_id_hash)?;
+        let (_, _, entry) = self.entries_by_session.get(&key.original_session_id_hash)?;
         // Another ID of the same session may have been rotated away or forged, so only a node can accept it.
         if entry.session_id_hash != key.requested_session_id_hash {
             return None;
         }
         if entry.expires_at <= now {
-            self.remove(&key.pre_rotation_session_id_hash);
+            self.remove(&key.original_session_id_hash);
             return None;
         }
         // Causal tokens are opaque to the client, so the entry is known to cover only the tokens that its
@@ -71,7 +71,7 @@ impl CacheEntries {
         covered.then(|| entry.read_result.clone())
     }
 
-    pub(super) fn put(&mut self, session: SessionHash, entry: CacheEntry) {
+    pub(super) fn put(&mut self, session: OriginalSessionIdHash, entry: CacheEntry) {
         self.remove(&session);
         let bytes = ENTRY_OVERHEAD_BYTES
             + entry.request_causal_token.len()
@@ -113,7 +113,7 @@ impl CacheEntries {
 
     /// Removes a session's cache entry, if there is one. The cache key, `session`, does not change when the
     /// session ID is rotated.
-    pub(super) fn remove(&mut self, session: &SessionHash) {
+    pub(super) fn remove(&mut self, session: &OriginalSessionIdHash) {
         if let Some((sequence, bytes, entry)) = self.entries_by_session.remove(session) {
             self.sessions_by_insertion_order.remove(&sequence);
             self.sessions_by_change_feed_key.remove(&entry.read_result.session.feed_key);
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn serves_entry_until_it_expires() {
         let mut entries = CacheEntries::new(10, 10_000);
-        entries.put(cache_key(1).pre_rotation_session_id_hash, sample_entry(1, 1));
+        entries.put(cache_key(1).original_session_id_hash, sample_entry(1, 1));
         let now = runtime::now();
         assert!(entries.get(&cache_key(1), b"", now).is_some());
         assert!(entries.get(&cache_key(1), b"", now + Duration::from_secs(2)).is_none());
@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn serves_entry_only_for_causal_tokens_it_covers() {
         let mut entries = CacheEntries::new(10, 10_000);
-        entries.put(cache_key(1).pre_rotation_session_id_hash, sample_entry(1, 1));
+        entries.put(cache_key(1).original_session_id_hash, sample_entry(1, 1));
         let served = |entries: &mut CacheEntries, token: &[u8]| {
             entries.get(&cache_key(1), token, runtime::now()).is_some()
         };
@@ -192,10 +192,10 @@ mod tests {
         let mut entries = CacheEntries::new(10, 10_000);
         let rotated_entry =
             CacheEntry { session_id_hash: rotated.requested_session_id_hash, ..sample_entry(1, 1) };
-        entries.put(rotated.pre_rotation_session_id_hash, rotated_entry);
+        entries.put(rotated.original_session_id_hash, rotated_entry);
         assert!(entries.get(&first, b"", runtime::now()).is_none());
         assert!(entries.get(&rotated, b"", runtime::now()).is_some());
-        entries.remove(&first.pre_rotation_session_id_hash);
+        entries.remove(&first.original_session_id_hash);
         assert!(entries.get(&rotated, b"", runtime::now()).is_none());
     }
 
@@ -203,7 +203,7 @@ mod tests {
     fn evicts_oldest_entries_when_full() {
         let mut entries = CacheEntries::new(3, 1 << 20);
         (0..5).for_each(|number| {
-            entries.put(cache_key(number).pre_rotation_session_id_hash, sample_entry(number, 1))
+            entries.put(cache_key(number).original_session_id_hash, sample_entry(number, 1))
         });
         let remaining: Vec<usize> =
             (0..5).filter(|number| entries.get(&cache_key(*number), b"", runtime::now()).is_some()).collect();
@@ -211,19 +211,19 @@ mod tests {
 
         let mut entries = CacheEntries::new(100, 3 * (ENTRY_OVERHEAD_BYTES + 100));
         (0..5).for_each(|number| {
-            entries.put(cache_key(number).pre_rotation_session_id_hash, sample_entry(number, 80))
+            entries.put(cache_key(number).original_session_id_hash, sample_entry(number, 80))
         });
         assert_eq!(entries.entries_by_session.len(), 3);
-        entries.put(cache_key(9).pre_rotation_session_id_hash, sample_entry(9, 5_000));
+        entries.put(cache_key(9).original_session_id_hash, sample_entry(9, 5_000));
         assert_eq!(entries.entries_by_session.len(), 3, "an entry larger than the cache must not be stored");
     }
 
     #[test]
     fn replacing_entry_counts_its_size_once() {
         let mut entries = CacheEntries::new(10, 10_000);
-        (0..50).for_each(|_| entries.put(cache_key(1).pre_rotation_session_id_hash, sample_entry(1, 100)));
+        (0..50).for_each(|_| entries.put(cache_key(1).original_session_id_hash, sample_entry(1, 100)));
         assert_eq!(entries.entries_by_session.len(), 1);
-        entries.remove(&cache_key(1).pre_rotation_session_id_hash);
+        entries.remove(&cache_key(1).original_session_id_hash);
         assert_eq!((entries.total_bytes, entries.sessions_by_insertion_order.len()), (0, 0));
     }
 }

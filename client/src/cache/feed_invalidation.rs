@@ -31,11 +31,15 @@ impl Client {
     /// Returns [`Error::Config`] if [`ClientConfig::read_cache`](crate::ClientConfig::read_cache) is not set.
     /// Otherwise fails like [`Client::watch`].
     pub async fn follow_cache(&self, namespace: &str) -> Result<CacheFollow, Error> {
-        ensure_field_valid("read_cache", self.read_cache().is_some(), "must be set to use follow_cache")?;
+        ensure_field_valid(
+            "read_cache",
+            self.read_cache_if_enabled().is_some(),
+            "must be set to use follow_cache",
+        )?;
         let watch = self.watch(namespace).await?;
         // Clear the cache only after subscribing, so that no change falls between a cached read and the start
         // of the feed.
-        self.read_cache().into_iter().for_each(ReadCache::invalidate_all);
+        self.read_cache_if_enabled().into_iter().for_each(ReadCache::invalidate_all);
         let (shutdown_tx, shutdown_rx) = oneshot::channel();
         runtime::spawn(invalidate_from_feed_until_shutdown(
             shutdown_rx,
@@ -60,7 +64,7 @@ async fn invalidate_from_feed_until_shutdown(
 }
 
 async fn invalidate_from_feed(client: &Client, namespace: &str, mut watch: Watch) {
-    let Some(cache) = client.read_cache() else { return };
+    let Some(cache) = client.read_cache_if_enabled() else { return };
     loop {
         while let Some(Ok(events)) = watch.next().await {
             events.iter().for_each(|event| invalidate_for_event(cache, event));

@@ -10,9 +10,9 @@ const NAMESPACE_SEPARATOR: &[u8] = &[0];
 pub(crate) struct CacheKey {
     /// The hash of the namespace and the ID that the session was created with. Rotating the session's ID does
     /// not change this hash.
-    pub(super) pre_rotation_session_id_hash: [u8; blake3::OUT_LEN],
+    pub(super) original_session_id_hash: [u8; blake3::OUT_LEN],
     /// The hash of the namespace and the exact session ID that the caller passed. Unlike
-    /// `pre_rotation_session_id_hash`, it changes each time the session's ID is rotated.
+    /// `original_session_id_hash`, it changes each time the session's ID is rotated.
     pub(super) requested_session_id_hash: [u8; blake3::OUT_LEN],
 }
 
@@ -24,14 +24,14 @@ impl CacheKey {
             *hasher.finalize().as_bytes()
         };
         Self {
-            pre_rotation_session_id_hash: hash(pre_rotation_session_id(id)),
+            original_session_id_hash: hash(pre_rotation_session_id(id)),
             requested_session_id_hash: hash(id),
         }
     }
 
     /// Returns the index of this session's write counter in the read cache. Several sessions can share a
     /// counter. If the counter changes during a read, a write may have overlapped that read.
-    pub(super) fn write_counter_stripe_index(&self) -> usize {
-        self.pre_rotation_session_id_hash[0].into()
+    pub(super) fn index_into_write_counters(&self) -> usize {
+        self.original_session_id_hash[0].into()
     }
 }

@@ -28,7 +28,7 @@ type ChangeFeedSessionKey = [u8; 16];
 
 /// The number of counters that the read cache uses to detect a write that overlaps a read. Sessions are
 /// spread over the counters by hash, so many sessions share each counter.
-const WRITE_COUNTER_STRIPES: usize = 256;
+const STRIPED_WRITE_COUNTER_COUNT: usize = 256;
 
 /// Caches one client's session reads until they expire or are invalidated.
 pub(crate) struct ReadCache {
@@ -41,9 +41,9 @@ struct CacheState {
     /// Counters that detect whether this client wrote a session while a read of it was in flight, in which
     /// case the read is not cached. Each session hashes to one counter, which is incremented at the start and
     /// at the end of each write.
-    striped_write_counters: [u64; WRITE_COUNTER_STRIPES],
+    striped_write_counters: [u64; STRIPED_WRITE_COUNTER_COUNT],
     /// The sessions that the change feed invalidated most recently.
-    feed_invalidations: InvalidationLog,
+    recently_invalidated_sessions: InvalidationLog,
 }
 
 /// The cache's state at the start of a read, used to decide whether the read's result may be cached.
@@ -65,8 +65,8 @@ impl ReadCache {
             config,
             state: Mutex::new(CacheState {
                 entries,
-                striped_write_counters: [0; WRITE_COUNTER_STRIPES],
-                feed_invalidations: InvalidationLog::default(),
+                striped_write_counters: [0; STRIPED_WRITE_COUNTER_COUNT],
+                recently_invalidated_sessions: InvalidationLog::default(),
             }),
         }
     }
@@ -84,8 +84,8 @@ impl ReadCache {
         let (write_count_at_read_start, invalidation_count_at_read_start) = {
             let state = self.state.lock();
             (
-                state.striped_write_counters[cache_key.write_counter_stripe_index()],
-                state.feed_invalidations.total_invalidations(),
+                state.striped_write_counters[cache_key.index_into_write_counters()],
+                state.recently_invalidated_sessions.total_invalidations(),
             )
         };
         PendingRead {
@@ -106,7 +106,8 @@ impl ReadCache {
         read: &Read,
         clock: &ClusterClock,
     ) {
-        let session_ttl_ms = read.session.expires_at_ms.saturating_sub(clock.time_at_ms(pending.sent_at));
+        let session_ttl_ms =
+            read.session.expires_at_ms.saturating_sub(clock.instant_to_cluster_time_ms(pending.sent_at));
         let ttl = Duration::from_millis(session_ttl_ms.min(self.config.age_max_ms.into()));
         let entry = CacheEntry {
             session_id_hash: pending.cache_key.requested_session_id_hash,
@@ -117,31 +118,31 @@ impl ReadCache {
         let mut state = self.state.lock();
         // A response can arrive after the write or feed event that made it stale. Caching it then would undo
         // the invalidation.
-        let was_invalidated = state.feed_invalidations.may_have_been_invalidated_since(
+        let was_invalidated = state.recently_invalidated_sessions.may_have_been_invalidated_since(
             pending.invalidation_count_at_read_start,
             &read.session.feed_key,
         );
-        if state.striped_write_counters[pending.cache_key.write_counter_stripe_index()]
+        if state.striped_write_counters[pending.cache_key.index_into_write_counters()]
             == pending.write_count_at_read_start
             && !was_invalidated
         {
-            state.entries.put(pending.cache_key.pre_rotation_session_id_hash, entry);
+            state.entries.put(pending.cache_key.original_session_id_hash, entry);
         }
     }
 
     /// Evicts a session, and prevents reads in flight from caching it again.
     pub(crate) fn invalidate_session(&self, key: &CacheKey) {
         let mut state = self.state.lock();
-        let write_counter = &mut state.striped_write_counters[key.write_counter_stripe_index()];
+        let write_counter = &mut state.striped_write_counters[key.index_into_write_counters()];
         *write_counter = write_counter.wrapping_add(1);
-        state.entries.remove(&key.pre_rotation_session_id_hash);
+        state.entries.remove(&key.original_session_id_hash);
     }
 
     /// Evicts a session that the change feed reports as changed, and prevents reads in flight from caching it
     /// again.
     fn invalidate_by_change_feed_key(&self, feed_key: ChangeFeedSessionKey) {
         let mut state = self.state.lock();
-        state.feed_invalidations.push(feed_key);
+        state.recently_invalidated_sessions.push(feed_key);
         state.entries.remove_by_change_feed_key(&feed_key);
     }
 

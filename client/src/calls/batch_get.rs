@@ -53,6 +53,6 @@ fn decode_batch_get_result(result: BatchGetResult, attributes: &[String]) -> Res
     match result.outcome {
         Some(Outcome::Found(response)) => decode_get_response(response, attributes),
         Some(Outcome::Error(error)) => Err(from_wire(error)),
-        None => Err(Error::protocol("a BatchGet result has no outcome")),
+        None => Err(Error::protocol_violation("a BatchGet result has no outcome")),
     }
 }

@@ -80,7 +80,7 @@ impl<'c> CreateCall<'c> {
                 // Nodes of the first release ignore `clamp_timeouts`, but their error states the allowed
                 // range. Clamp here and retry.
                 Err(Error::InvalidArgument(rejection)) if self.request.clamp_timeouts => {
-                    if !clamp_rejected_timeout(&mut self.request, &rejection) {
+                    if !clamp_timeout_to_allowed_range(&mut self.request, &rejection) {
                         return Err(Error::InvalidArgument(rejection));
                     }
                 }
@@ -91,7 +91,8 @@ impl<'c> CreateCall<'c> {
 }
 
 fn decode_create_response(response: CreateResponse) -> Result<Created, Error> {
-    let session = response.session.ok_or_else(|| Error::protocol("the Create response has no session"))?;
+    let session =
+        response.session.ok_or_else(|| Error::protocol_violation("the Create response has no session"))?;
     Ok(Created {
         id: response.session_id.into(),
         session: Session::from_wire(session),
@@ -103,7 +104,7 @@ fn decode_create_response(response: CreateResponse) -> Result<Created, Error> {
 /// Moves a timeout in `request` into the allowed range, after a node rejected it as out of range. `rejection`
 /// names the timeout field and the range. Returns true if the request was changed, and is therefore worth
 /// resending.
-fn clamp_rejected_timeout(request: &mut CreateRequest, rejection: &Details) -> bool {
+fn clamp_timeout_to_allowed_range(request: &mut CreateRequest, rejection: &Details) -> bool {
     let metadata_value = |name: &str| rejection.metadata.get(name).map_or("", String::as_str);
     let timeout_ms = match metadata_value("field") {
         "idle_timeout_ms" => &mut request.idle_timeout_ms,
@@ -133,11 +134,11 @@ mod tests {
     fn clamps_timeouts_to_range_in_error() {
         let mut request =
             CreateRequest { idle_timeout_ms: 5, absolute_timeout_ms: 9_000, ..Default::default() };
-        assert!(clamp_rejected_timeout(
+        assert!(clamp_timeout_to_allowed_range(
             &mut request,
             &out_of_range_details("idle_timeout_ms", "1000 to 3600000")
         ));
-        assert!(clamp_rejected_timeout(
+        assert!(clamp_timeout_to_allowed_range(
             &mut request,
             &out_of_range_details("absolute_timeout_ms", "1000 to 8000")
         ));
@@ -149,7 +150,7 @@ mod tests {
             ("namespace", "1 to 64"),
         ] {
             assert!(
-                !clamp_rejected_timeout(&mut request, &out_of_range_details(field, allowed)),
+                !clamp_timeout_to_allowed_range(&mut request, &out_of_range_details(field, allowed)),
                 "{field} {allowed}"
             );
         }

@@ -8,7 +8,7 @@ use super::builder_macros::{send_by_await, write_settings};
 use super::region_wait::receipt_settings;
 use crate::cache::ReadCache;
 use crate::client::Client;
-use crate::directory::DirectoryRpcClient;
+use crate::directory::PrincipalAndPolicyRpcClient;
 use crate::error::Error;
 use crate::model::{LoggedOut, Receipt};
 
@@ -32,10 +32,11 @@ impl<'c> EndNamespaceCall<'c> {
     }
 
     async fn send(mut self) -> Result<LoggedOut, Error> {
-        let settings = self.prepare().with_wait_for_regions(self.request.wait.is_some());
-        let _cache_guard = self.client.read_cache().map(ReadCache::clear_before_and_after_logout);
-        let rpc = |mut node: DirectoryRpcClient, request| async move { node.end_namespace(request).await };
-        let response = self.client.send_directory_request(self.request, settings, rpc).await?;
+        let settings = self.prepare().with_wait_for_revocation_in_regions(self.request.wait.is_some());
+        let _cache_guard = self.client.read_cache_if_enabled().map(ReadCache::clear_before_and_after_logout);
+        let rpc =
+            |mut node: PrincipalAndPolicyRpcClient, request| async move { node.end_namespace(request).await };
+        let response = self.client.send_principal_or_policy_request(self.request, settings, rpc).await?;
         Ok(LoggedOut { replica_id: response.replica_id, receipt: Receipt::from_wire(response.receipt) })
     }
 }

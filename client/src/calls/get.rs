@@ -42,7 +42,7 @@ impl<'c> GetCall<'c> {
 
     /// Serves the read from the cache if possible, and otherwise from a node.
     async fn send(self) -> Result<Read, Error> {
-        let Some(cache) = self.client.read_cache() else { return self.read_from_node().await };
+        let Some(cache) = self.client.read_cache_if_enabled() else { return self.read_from_node().await };
         let key = CacheKey::new(&self.request.namespace, &self.request.session_id);
         let options = self.request.options.as_ref();
         let request_token = options.map(|options| options.causal_token.clone()).unwrap_or_default();
@@ -95,7 +95,8 @@ impl<'c> GetCall<'c> {
 /// session.
 pub(super) fn decode_get_response(response: GetResponse, attributes: &[String]) -> Result<Read, Error> {
     let lags = response.revocations_staleness.into_iter();
-    let session = response.session.ok_or_else(|| Error::protocol("the Get response has no session"))?;
+    let session =
+        response.session.ok_or_else(|| Error::protocol_violation("the Get response has no session"))?;
     let mut session = Session::from_wire(session);
     session.retain_only_attributes(attributes);
     Ok(Read {

@@ -31,5 +31,5 @@ pub use update::UpdateCall;
 use crate::error::Error;
 
 fn unexpected_response_error<T>(request_name: &str) -> Result<T, Error> {
-    Err(Error::protocol(format!("wrong response type for a {request_name} request")))
+    Err(Error::protocol_violation(format!("wrong response type for a {request_name} request")))
 }

@@ -11,7 +11,7 @@ use super::builder_macros::{send_by_await, timeout_setting};
 use super::region_wait::receipt_settings;
 use super::unexpected_response_error;
 use crate::client::Client;
-use crate::directory::DirectoryRpcClient;
+use crate::directory::PrincipalAndPolicyRpcClient;
 use crate::error::Error;
 use crate::model::{CausalToken, Receipt, SessionId};
 use crate::routing::RouteTarget;
@@ -67,7 +67,9 @@ impl<'c> PrincipalReceiptCall<'c> {
 
     async fn send(self) -> Result<Receipt, Error> {
         let settings = self.client.request_settings(self.timeout_ms, self.request.wait.is_some());
-        let rpc = |mut node: DirectoryRpcClient, request| async move { node.receipt(request).await };
-        Ok(Receipt::from_wire(self.client.send_directory_request(self.request, settings, rpc).await?.receipt))
+        let rpc = |mut node: PrincipalAndPolicyRpcClient, request| async move { node.receipt(request).await };
+        Ok(Receipt::from_wire(
+            self.client.send_principal_or_policy_request(self.request, settings, rpc).await?.receipt,
+        ))
     }
 }

@@ -38,7 +38,7 @@ impl<'c> RevokeCall<'c> {
     }
 
     async fn send(mut self) -> Result<Revoked, Error> {
-        let settings = self.prepare().with_wait_for_regions(self.request.wait.is_some());
+        let settings = self.prepare().with_wait_for_revocation_in_regions(self.request.wait.is_some());
         let _cache_guard =
             self.client.invalidate_cache_during_write(&self.request.namespace, &self.request.session_id);
         let target = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);

@@ -6,7 +6,7 @@ use sojourn_proto::directory::v1::{Policy, SetPolicyRequest};
 
 use super::builder_macros::{send_by_await, write_settings};
 use crate::client::Client;
-use crate::directory::DirectoryRpcClient;
+use crate::directory::PrincipalAndPolicyRpcClient;
 use crate::error::Error;
 
 /// A request that replaces a namespace's policy (its timeouts, limits and default consistency levels).
@@ -37,7 +37,13 @@ impl<'c> SetPolicyCall<'c> {
 
     async fn send(mut self) -> Result<Policy, Error> {
         let settings = self.prepare();
-        let rpc = |mut node: DirectoryRpcClient, request| async move { node.set_policy(request).await };
-        Ok(self.client.send_directory_request(self.request, settings, rpc).await?.policy.unwrap_or_default())
+        let rpc =
+            |mut node: PrincipalAndPolicyRpcClient, request| async move { node.set_policy(request).await };
+        Ok(self
+            .client
+            .send_principal_or_policy_request(self.request, settings, rpc)
+            .await?
+            .policy
+            .unwrap_or_default())
     }
 }

@@ -76,8 +76,8 @@ async fn fetch_layout_from_endpoint(
     let status =
         client.get_status(GetStatusRequest::default()).await.map_err(|status| from_unary_failure(&status))?;
     let preferred_region = status.into_inner().node.map(|node| node.region);
-    let preferred_region =
-        preferred_region.ok_or_else(|| Error::protocol("the GetStatus response has no node field"))?;
+    let preferred_region = preferred_region
+        .ok_or_else(|| Error::protocol_violation("the GetStatus response has no node field"))?;
     Ok(InitialLayout { layout, preferred_region })
 }
 

@@ -51,7 +51,7 @@ pub(crate) struct ClientInner {
     pub(crate) config: ClientConfig,
     read_cache: Option<ReadCache>,
     cluster_clock: ClusterClock,
-    environment: Environment,
+    connector_and_rng: Environment,
     dialer: Dialer,
     pub(crate) preferred_region: String,
     routes: RwLock<Arc<RoutingSnapshot>>,
@@ -80,7 +80,7 @@ impl RequestSettings {
     /// Returns these settings, adjusted for a request that waits until regions have applied a revocation.
     /// Such a request has no per-attempt timeout, and is never sent to two nodes concurrently. Changes
     /// nothing if `waits_for_regions` is false.
-    pub(crate) fn with_wait_for_regions(self, waits_for_regions: bool) -> Self {
+    pub(crate) fn with_wait_for_revocation_in_regions(self, waits_for_regions: bool) -> Self {
         Self {
             waits_for_replicas: self.waits_for_replicas || waits_for_regions,
             needs_only_local_region: self.needs_only_local_region && !waits_for_regions,
@@ -103,10 +103,10 @@ impl Client {
     ///
     /// # Errors
     /// Fails like [`Client::connect`].
-    pub async fn connect_with(config: ClientConfig, environment: Environment) -> Result<Self, Error> {
+    pub async fn connect_with(config: ClientConfig, connector_and_rng: Environment) -> Result<Self, Error> {
         config.validate()?;
-        let dialer = Dialer::new(&config, environment.connector.clone())?;
-        let bootstrap = layout_watch::fetch_initial_layout(&config, &environment, &dialer).await?;
+        let dialer = Dialer::new(&config, connector_and_rng.connector.clone())?;
+        let bootstrap = layout_watch::fetch_initial_layout(&config, &connector_and_rng, &dialer).await?;
         let routes = RoutingSnapshot::new(
             &bootstrap.layout,
             &bootstrap.preferred_region,
@@ -116,11 +116,11 @@ impl Client {
         );
         let (shutdown_tx, shutdown_rx) = oneshot::channel();
         let inner = Arc::new(ClientInner {
-            round_robin_counter: AtomicUsize::new(usize::from(environment.random_16_bytes()[0])),
+            round_robin_counter: AtomicUsize::new(usize::from(connector_and_rng.random_16_bytes()[0])),
             read_cache: config.read_cache.clone().map(ReadCache::new),
             cluster_clock: ClusterClock::new(),
             config,
-            environment,
+            connector_and_rng,
             dialer,
             preferred_region: bootstrap.preferred_region,
             routes: RwLock::new(Arc::new(routes)),
@@ -243,7 +243,7 @@ impl Client {
         options: &mut WriteOptions,
     ) -> RequestSettings {
         if options.idempotency_key.is_empty() {
-            options.idempotency_key = Bytes::copy_from_slice(&self.inner.environment.random_16_bytes());
+            options.idempotency_key = Bytes::copy_from_slice(&self.inner.connector_and_rng.random_16_bytes());
         }
         let level = options.consistency();
         let settings =
@@ -251,7 +251,7 @@ impl Client {
         RequestSettings { needs_only_local_region: is_single_region_consistency(level), ..settings }
     }
 
-    pub(crate) fn read_cache(&self) -> Option<&ReadCache> {
+    pub(crate) fn read_cache_if_enabled(&self) -> Option<&ReadCache> {
         self.inner.read_cache.as_ref()
     }
 
@@ -273,7 +273,7 @@ impl Client {
     /// Generates a random idempotency key, so that a node can recognize a retried request.
     #[cfg(feature = "tokens")]
     pub(crate) fn new_idempotency_key(&self) -> Bytes {
-        Bytes::copy_from_slice(&self.inner.environment.random_16_bytes())
+        Bytes::copy_from_slice(&self.inner.connector_and_rng.random_16_bytes())
     }
 
     /// Returns the client's estimate of the cluster's clock. Compare session timestamps with this clock,
@@ -289,7 +289,8 @@ impl Client {
         namespace: &str,
         id: &str,
     ) -> Option<InvalidateSessionOnDrop<'_>> {
-        self.read_cache().map(|cache| cache.invalidate_before_and_after_write(CacheKey::new(namespace, id)))
+        self.read_cache_if_enabled()
+            .map(|cache| cache.invalidate_before_and_after_write(CacheKey::new(namespace, id)))
     }
 
     pub(crate) fn request_settings(
@@ -342,7 +343,7 @@ impl ClientInner {
 
     /// Returns one gRPC client per node for the directory service, which manages users' session lists and
     /// namespace policies. Nodes in the client's region come first.
-    pub(crate) fn directory_service_clients(&self) -> Vec<DirectoryServiceClient<Channel>> {
+    pub(crate) fn principal_and_policy_rpc_clients(&self) -> Vec<DirectoryServiceClient<Channel>> {
         let bytes_max = self.config.message_bytes_max;
         let client = |channel| DirectoryServiceClient::new(channel).max_decoding_message_size(bytes_max);
         self.channels_by_preference(RouteTarget::AnyNode).into_iter().map(client).collect()
@@ -366,7 +367,7 @@ impl ClientInner {
 
     /// Returns the configured retry backoff, capped at `max_ms` milliseconds.
     pub(crate) fn backoff(&self, max_ms: u32) -> Backoff<'_> {
-        Backoff::new(&self.config, max_ms, &self.environment)
+        Backoff::new(&self.config, max_ms, &self.connector_and_rng)
     }
 
     fn uptime(&self) -> Duration {

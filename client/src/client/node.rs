@@ -81,7 +81,7 @@ impl NodeConnectionPool {
     /// Returns the total number of responses received on the node's current streams.
     pub(super) fn response_count(&self) -> u64 {
         let pipelines = self.connections.iter().filter_map(|connection| connection.pipeline.lock().clone());
-        pipelines.map(|pipeline| pipeline.response_count()).sum()
+        pipelines.map(|pipeline| pipeline.received_response_count()).sum()
     }
 
     /// Returns a channel to the node for unary requests, which are not sent over the multiplexed request
@@ -108,7 +108,7 @@ async fn run_pipeline(channel: Channel, pipeline: Arc<Pipeline>, message_bytes_m
         () = pipeline.wait_until_closed() => return,
     };
     match received {
-        Ok(()) => pipeline.close_cleanly(Error::unavailable("the node closed the stream")),
+        Ok(()) => pipeline.close_and_fail_as_not_executed(Error::unavailable("the node closed the stream")),
         Err(status) => pipeline.abort(from_stream_failure(&status)),
     }
 }

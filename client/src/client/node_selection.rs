@@ -13,12 +13,12 @@ use crate::routing::{RouteTarget, RoutingTable};
 
 /// The key prefix of the records that store namespace policies and principals (users). Every node stores
 /// these records. No session key starts with this prefix.
-const GLOBAL_PARTITION_KEY_PREFIX: [u8; 2] = [0xff; 2];
+const POLICY_AND_PRINCIPAL_KEY_PREFIX: [u8; 2] = [0xff; 2];
 
 impl ClientInner {
     /// Returns the numbers of all partitions that store sessions. This excludes the global partition, which
     /// stores policies and principals.
-    pub(crate) fn session_partitions(&self) -> BTreeSet<u32> {
+    pub(crate) fn partitions_that_store_sessions(&self) -> BTreeSet<u32> {
         (0..self.routes().table.partition_count()).collect()
     }
 
@@ -72,13 +72,18 @@ impl ClientInner {
     /// Returns the partition that stores a record, given the first two bytes of the record's key.
     pub(crate) fn partition_for_key_prefix(&self, prefix: [u8; 2]) -> u32 {
         let target = RouteTarget::SessionKeyPrefix(u16::from_be_bytes(prefix));
-        let partition = self.partition_for_target(target).filter(|_| prefix != GLOBAL_PARTITION_KEY_PREFIX);
+        let partition =
+            self.partition_for_target(target).filter(|_| prefix != POLICY_AND_PRINCIPAL_KEY_PREFIX);
         partition.unwrap_or_else(|| self.session_partition_count())
     }
 
     /// Returns an export service client for a replica of `partition`. `attempt` counts from 1, and each
     /// further attempt selects the next replica.
-    pub(crate) fn export_client(&self, partition: u32, attempt: u32) -> Option<ExportServiceClient<Channel>> {
+    pub(crate) fn client_for_export_service(
+        &self,
+        partition: u32,
+        attempt: u32,
+    ) -> Option<ExportServiceClient<Channel>> {
         let routes = self.routes();
         let replicas = replica_node_indexes(&routes.table, partition);
         let position = usize::try_from(attempt.checked_sub(1)?).ok()?.checked_rem(replicas.len())?;
@@ -89,7 +94,10 @@ impl ClientInner {
 
     /// Returns one gRPC client per node for the explain service, which reports a session's write history. The
     /// clients are in the order in which a request for `target` should try them.
-    pub(crate) fn explain_service_clients(&self, target: RouteTarget) -> Vec<ExplainServiceClient<Channel>> {
+    pub(crate) fn clients_for_explain_service(
+        &self,
+        target: RouteTarget,
+    ) -> Vec<ExplainServiceClient<Channel>> {
         let bytes_max = self.config.message_bytes_max;
         let client = |channel| ExplainServiceClient::new(channel).max_decoding_message_size(bytes_max);
         self.channels_by_preference(target).into_iter().map(client).collect()

@@ -19,7 +19,7 @@ pub(crate) fn from_wire(error: v1::Error) -> Error {
 
 /// Converts a gRPC status that a node returned into an `Error`.
 fn from_status(status: &Status) -> Error {
-    error_from_reason_code(status.code(), details::from_status(status))
+    error_from_reason_code(status.code(), details::error_details_from_status(status))
 }
 
 /// Converts the failure of a connection or a whole stream into an `Error`. The result is retryable, unless

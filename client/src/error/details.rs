@@ -6,7 +6,7 @@ use tonic_types::StatusExt;
 use super::Details;
 
 /// Returns the message and details of `status`. Details that cannot be decoded are omitted.
-pub(super) fn from_status(status: &Status) -> Details {
+pub(super) fn error_details_from_status(status: &Status) -> Details {
     let mut details = Details { message: status.message().to_owned(), ..Details::default() };
     if let Some(info) = status.get_details_error_info() {
         details.reason = info.reason;
@@ -32,14 +32,19 @@ mod tests {
         let metadata = [("field".to_owned(), "value".to_owned())];
         let mut sent = ErrorDetails::with_error_info("LIMIT_EXCEEDED", "sojourn", metadata);
         sent.set_retry_info(Some(Duration::from_millis(1_005)));
-        let details = from_status(&Status::with_error_details(Code::ResourceExhausted, "too large", sent));
+        let details = error_details_from_status(&Status::with_error_details(
+            Code::ResourceExhausted,
+            "too large",
+            sent,
+        ));
         assert_eq!((details.reason.as_str(), details.retry_after_ms), ("LIMIT_EXCEEDED", 1_005));
         assert_eq!(details.metadata["field"], "value");
     }
 
     #[test]
     fn omits_undecodable_details() {
-        let details = from_status(&Status::with_details(Code::Internal, "m", vec![0xff; 9].into()));
+        let details =
+            error_details_from_status(&Status::with_details(Code::Internal, "m", vec![0xff; 9].into()));
         assert_eq!(details, Details { message: "m".into(), ..Details::default() });
     }
 }

@@ -173,7 +173,7 @@ impl Error {
         Self::Unavailable(Details::from_message(message))
     }
 
-    pub(crate) fn protocol(message: impl Into<String>) -> Self {
+    pub(crate) fn protocol_violation(message: impl Into<String>) -> Self {
         Self::Protocol(Details::from_message(message))
     }
 

@@ -99,7 +99,7 @@ impl Changes {
     pub(crate) fn into_wire(self) -> v1::Changes {
         let mut wire = v1::Changes {
             add_counters: self.counter_deltas,
-            change_sets: self.set_member_changes.into_iter().map(set_change_to_wire).collect(),
+            change_sets: self.set_member_changes.into_iter().map(set_member_changes_to_wire).collect(),
             set_auth: self.auth.map(Auth::into_wire),
             device: self.device_name,
             ..v1::Changes::default()
@@ -114,7 +114,7 @@ impl Changes {
     }
 }
 
-fn set_change_to_wire((name, members): (String, BTreeMap<Bytes, bool>)) -> v1::SetChange {
+fn set_member_changes_to_wire((name, members): (String, BTreeMap<Bytes, bool>)) -> v1::SetChange {
     let (add, remove): (BTreeSet<_>, BTreeSet<_>) = members.into_iter().partition(|(_, added)| *added);
     let names = |members: BTreeSet<(Bytes, bool)>| members.into_iter().map(|(member, _)| member).collect();
     v1::SetChange { name, add: names(add), remove: names(remove) }

@@ -33,12 +33,12 @@ pub struct RegionReceipt {
 impl Receipt {
     /// Returns the regions that have applied the revocation.
     pub fn applied(&self) -> impl Iterator<Item = &str> {
-        self.filter_regions_by_applied(true)
+        self.regions_with_applied_status(true)
     }
 
     /// Returns the regions that are not yet known to have applied the revocation.
     pub fn pending(&self) -> impl Iterator<Item = &str> {
-        self.filter_regions_by_applied(false)
+        self.regions_with_applied_status(false)
     }
 
     /// Returns true if every region has applied the revocation.
@@ -47,7 +47,7 @@ impl Receipt {
         !self.regions.is_empty() && self.pending().next().is_none()
     }
 
-    fn filter_regions_by_applied(&self, applied: bool) -> impl Iterator<Item = &str> {
+    fn regions_with_applied_status(&self, applied: bool) -> impl Iterator<Item = &str> {
         let matching = self.regions.iter().filter(move |(_, region)| region.applied == applied);
         matching.map(|(name, _)| name.as_str())
     }

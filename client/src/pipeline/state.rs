@@ -13,7 +13,7 @@ use crate::error::Error;
 /// The mutable state of one multiplexed request stream: its requests in flight and its send queue.
 #[derive(Default)]
 pub(super) struct PipelineState {
-    pub(super) request_slots: Vec<RequestSlot>,
+    pub(super) request_slots: Vec<InFlightRequestSlot>,
     pub(super) free_slot_indexes: Vec<u32>,
     pub(super) send_queue: VecDeque<QueuedRequest>,
     pub(super) send_queue_bytes: usize,
@@ -29,7 +29,7 @@ pub(super) struct PipelineState {
 /// A request ID combines the slot's index and its reuse count. A late response therefore cannot reach another
 /// caller that has reused the slot.
 #[derive(Default)]
-pub(super) struct RequestSlot {
+pub(super) struct InFlightRequestSlot {
     pub(super) reuse_count: u32,
     pub(super) is_sent: bool,
     pub(super) response_tx: Option<oneshot::Sender<PipelineResult>>,
@@ -48,7 +48,7 @@ impl PipelineState {
     /// node's response to that slot.
     pub(super) fn reserve_slot(&mut self, response_tx: oneshot::Sender<PipelineResult>) -> u64 {
         let index = self.free_slot_indexes.pop().unwrap_or_else(|| {
-            self.request_slots.push(RequestSlot::default());
+            self.request_slots.push(InFlightRequestSlot::default());
             // The number of slots is bounded by `in_flight_max`, at most 2^20.
             (self.request_slots.len() - 1) as u32
         });
@@ -57,7 +57,7 @@ impl PipelineState {
         u64::from(slot.reuse_count) << 32 | u64::from(index)
     }
 
-    pub(super) fn find_active_slot(&mut self, id: u64) -> Option<&mut RequestSlot> {
+    pub(super) fn find_in_flight_request(&mut self, id: u64) -> Option<&mut InFlightRequestSlot> {
         let generation = (id >> 32) as u32;
         let index = id as u32;
         self.request_slots
@@ -66,7 +66,7 @@ impl PipelineState {
     }
 
     pub(super) fn release_slot(&mut self, id: u64) -> Option<oneshot::Sender<PipelineResult>> {
-        let slot = self.find_active_slot(id)?;
+        let slot = self.find_in_flight_request(id)?;
         slot.reuse_count = slot.reuse_count.wrapping_add(1);
         let response_tx = slot.response_tx.take();
         self.free_slot_indexes.push(id as u32);
@@ -75,7 +75,7 @@ impl PipelineState {
 
     /// Returns true if `required_incarnation` differs from the node's current incarnation, which means that
     /// the node has restarted. Returns false if either is `None`.
-    pub(super) fn has_node_restarted_since(&self, required_incarnation: Option<u32>) -> bool {
+    pub(super) fn has_node_incarnation_changed(&self, required_incarnation: Option<u32>) -> bool {
         required_incarnation
             .zip(self.node_incarnation)
             .is_some_and(|(required, incarnation)| required != incarnation)
@@ -87,7 +87,7 @@ impl PipelineState {
         let stale = self
             .send_queue
             .iter()
-            .filter(|queued| self.has_node_restarted_since(queued.required_node_incarnation));
+            .filter(|queued| self.has_node_incarnation_changed(queued.required_node_incarnation));
         let stale: Vec<u64> = stale.map(|queued| queued.request.id).collect();
         // The requests stay in the queue, but `take_batch` skips any request whose slot was released.
         stale.into_iter().filter_map(|id| self.release_slot(id)).collect()
@@ -100,7 +100,7 @@ impl PipelineState {
             let queue = std::mem::take(&mut self.send_queue);
             self.send_queue = queue
                 .into_iter()
-                .filter(|queued| self.find_active_slot(queued.request.id).is_some())
+                .filter(|queued| self.find_in_flight_request(queued.request.id).is_some())
                 .collect();
             self.send_queue_bytes = self.send_queue.iter().map(|queued| queued.size_bytes).sum();
         }
@@ -122,7 +122,7 @@ impl PipelineState {
             }
             let Some(queued) = self.send_queue.pop_front() else { break };
             self.send_queue_bytes -= queued.size_bytes;
-            let Some(slot) = self.find_active_slot(queued.request.id) else { continue };
+            let Some(slot) = self.find_in_flight_request(queued.request.id) else { continue };
             slot.is_sent = true;
             bytes += queued.size_bytes;
             calls.push(queued.request);

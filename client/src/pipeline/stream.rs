@@ -17,7 +17,7 @@ use super::error::{
     PipelineError, PipelineResult, node_restarted_error, queue_full_error, request_too_large_error,
 };
 use super::limits::PipelineLimits;
-use super::state::{PipelineState, QueuedRequest, RequestSlot};
+use super::state::{InFlightRequestSlot, PipelineState, QueuedRequest};
 use crate::error::Error;
 use crate::trace;
 
@@ -28,7 +28,7 @@ pub(crate) struct Pipeline {
     in_flight_permits: Semaphore,
     state: Mutex<PipelineState>,
     close_signal: Notify,
-    response_count: AtomicU64,
+    received_response_count: AtomicU64,
 }
 
 /// The next action for the task that writes to the stream.
@@ -45,7 +45,7 @@ impl Pipeline {
             in_flight_permits: Semaphore::new(limits.in_flight_requests_max),
             state: Mutex::default(),
             close_signal: Notify::new(),
-            response_count: AtomicU64::new(0),
+            received_response_count: AtomicU64::new(0),
         })
     }
 
@@ -73,7 +73,9 @@ impl Pipeline {
                 guard.cancel_on_drop = false;
                 response.unwrap_or_else(|_| Err(PipelineError::OutcomeUnknown(self.close_error())))
             }
-            Err(_) if guard.cancel() => Err(PipelineError::OutcomeUnknown(Error::DeadlineExceeded)),
+            Err(_) if guard.cancel_and_check_if_sent() => {
+                Err(PipelineError::OutcomeUnknown(Error::DeadlineExceeded))
+            }
             Err(_) => Err(PipelineError::NotExecuted(Error::DeadlineExceeded)),
         }
     }
@@ -104,8 +106,8 @@ impl Pipeline {
 
     /// Returns the number of responses received so far. If the count rises while a request is waiting, the
     /// node is alive and only that request is slow.
-    pub(crate) fn response_count(&self) -> u64 {
-        self.response_count.load(Ordering::Relaxed)
+    pub(crate) fn received_response_count(&self) -> u64 {
+        self.received_response_count.load(Ordering::Relaxed)
     }
 
     /// Waits until the stream is closed.
@@ -122,7 +124,7 @@ impl Pipeline {
     /// Closes the pipeline after the node ended the stream cleanly, and fails the remaining requests with
     /// `NotExecuted`. They cannot have run, because a node responds to every request that it accepted before
     /// it ends a stream.
-    pub(crate) fn close_cleanly(&self, error: Error) {
+    pub(crate) fn close_and_fail_as_not_executed(&self, error: Error) {
         self.fail_all_requests(error, PipelineError::NotExecuted);
     }
 
@@ -137,7 +139,7 @@ impl Pipeline {
         let slots = std::mem::take(&mut state.request_slots);
         let waker = state.writer_waker.take();
         drop(state);
-        for RequestSlot { is_sent, response_tx, .. } in slots {
+        for InFlightRequestSlot { is_sent, response_tx, .. } in slots {
             let failure = if is_sent { error_if_sent } else { PipelineError::NotExecuted };
             if let Some(response_tx) = response_tx {
                 // Sending fails only if the caller has just canceled the request.
@@ -151,7 +153,7 @@ impl Pipeline {
 
     /// Delivers each response to the caller that waits for it. Responses to canceled requests are dropped.
     pub(crate) fn dispatch_responses(&self, replies: Vec<PipelineReply>) {
-        self.response_count.fetch_add(replies.len() as u64, Ordering::Relaxed);
+        self.received_response_count.fetch_add(replies.len() as u64, Ordering::Relaxed);
         let mut matched = Vec::with_capacity(replies.len());
         let mut state = self.state.lock();
         for PipelineReply { id, reply } in replies {
@@ -202,7 +204,7 @@ impl Pipeline {
         if let Some(error) = &state.close_error {
             return Err(PipelineError::NotExecuted(error.clone()));
         }
-        if state.has_node_restarted_since(required_node_incarnation) {
+        if state.has_node_incarnation_changed(required_node_incarnation) {
             return Err(PipelineError::NotExecuted(node_restarted_error()));
         }
         if !state.try_make_queue_space(size_bytes, self.limits.send_queue_bytes_max) {
@@ -233,12 +235,12 @@ struct RequestCancelGuard<'p> {
 impl RequestCancelGuard<'_> {
     /// Cancels the request, and returns true if it may already have been sent. The check and the cancellation
     /// happen under one lock, so an unsent request cannot be sent afterward.
-    fn cancel(mut self) -> bool {
+    fn cancel_and_check_if_sent(mut self) -> bool {
         self.cancel_on_drop = false;
         let mut state = self.pipeline.state.lock();
         // A released slot means that the request completed or the pipeline closed concurrently. Assume that
         // the request was sent.
-        let sent = state.find_active_slot(self.request_id).is_none_or(|slot| slot.is_sent);
+        let sent = state.find_in_flight_request(self.request_id).is_none_or(|slot| slot.is_sent);
         drop(state.release_slot(self.request_id));
         sent
     }

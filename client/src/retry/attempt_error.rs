@@ -33,7 +33,7 @@ pub(super) enum ErrorReportingPriority {
 
 impl AttemptError {
     /// Classifies an error from a request that is always safe to repeat, such as a read.
-    pub(crate) fn classify_repeatable_request_error(error: Error) -> Self {
+    pub(crate) fn classify_idempotent_request_error(error: Error) -> Self {
         if is_node_failure(&error) { Self::Retryable(error) } else { Self::NonRetryable(error) }
     }
 
@@ -43,14 +43,14 @@ impl AttemptError {
         if may_have_been_applied(&error) {
             Self::classify_possibly_applied_write(error, incarnation)
         } else {
-            Self::classify_repeatable_request_error(error)
+            Self::classify_idempotent_request_error(error)
         }
     }
 
     /// Classifies the error from a write that may have been applied, for example because no response arrived.
     /// A failure of the node or its connection becomes `OutcomeUnknown`.
     pub(crate) fn classify_possibly_applied_write(error: Error, incarnation: Option<u32>) -> Self {
-        match Self::classify_repeatable_request_error(error) {
+        match Self::classify_idempotent_request_error(error) {
             Self::Retryable(error) => Self::OutcomeUnknown(error, incarnation),
             other => other,
         }

@@ -51,7 +51,7 @@ fn node_errors_are_retryable_and_request_errors_are_final() {
     for error in node_errors {
         assert!(
             matches!(
-                AttemptError::classify_repeatable_request_error(error.clone()),
+                AttemptError::classify_idempotent_request_error(error.clone()),
                 AttemptError::Retryable(_)
             ),
             "{error:?}"
@@ -79,7 +79,7 @@ fn node_errors_are_retryable_and_request_errors_are_final() {
     for error in request_errors {
         assert!(
             matches!(
-                AttemptError::classify_repeatable_request_error(error.clone()),
+                AttemptError::classify_idempotent_request_error(error.clone()),
                 AttemptError::NonRetryable(_)
             ),
             "{error:?}"
@@ -126,7 +126,7 @@ async fn tries_nodes_in_order_until_one_succeeds() {
         ready(if node == 3 {
             Ok(node)
         } else {
-            Err(AttemptError::classify_repeatable_request_error(not_ready_error()))
+            Err(AttemptError::classify_idempotent_request_error(not_ready_error()))
         })
     });
     assert_eq!(response.await.unwrap(), 3);
@@ -136,14 +136,14 @@ async fn tries_nodes_in_order_until_one_succeeds() {
 #[tokio::test]
 async fn tries_each_node_once_and_stops_at_final_error() {
     let (error, tried) = run_failing_nodes(vec![
-        AttemptError::classify_repeatable_request_error(not_ready_error()),
-        AttemptError::classify_repeatable_request_error(not_ready_error()),
+        AttemptError::classify_idempotent_request_error(not_ready_error()),
+        AttemptError::classify_idempotent_request_error(not_ready_error()),
     ])
     .await;
     assert_eq!((error.reason(), tried), ("NOT_READY", 2));
     let (error, tried) = run_failing_nodes(vec![
-        AttemptError::classify_repeatable_request_error(Error::NotFound),
-        AttemptError::classify_repeatable_request_error(not_ready_error()),
+        AttemptError::classify_idempotent_request_error(Error::NotFound),
+        AttemptError::classify_idempotent_request_error(not_ready_error()),
     ])
     .await;
     assert!(matches!(error, Error::NotFound) && tried == 1);
@@ -153,26 +153,26 @@ async fn tries_each_node_once_and_stops_at_final_error() {
 
 #[tokio::test]
 async fn returns_most_informative_error() {
-    let timed_out = || AttemptError::classify_repeatable_request_error(Error::DeadlineExceeded);
+    let timed_out = || AttemptError::classify_idempotent_request_error(Error::DeadlineExceeded);
     let overloaded = || {
-        AttemptError::classify_repeatable_request_error(Error::Overloaded(details_with_reason("OVERLOADED")))
+        AttemptError::classify_idempotent_request_error(Error::Overloaded(details_with_reason("OVERLOADED")))
     };
     let (error, _) = run_failing_nodes(vec![
         timed_out(),
-        AttemptError::classify_repeatable_request_error(connection_error()),
+        AttemptError::classify_idempotent_request_error(connection_error()),
         timed_out(),
     ])
     .await;
     assert!(matches!(error, Error::Unavailable(_)), "{error:?}");
     let (error, _) = run_failing_nodes(vec![
         timed_out(),
-        AttemptError::classify_repeatable_request_error(not_ready_error()),
-        AttemptError::classify_repeatable_request_error(connection_error()),
+        AttemptError::classify_idempotent_request_error(not_ready_error()),
+        AttemptError::classify_idempotent_request_error(connection_error()),
     ])
     .await;
     assert_eq!(error.reason(), "NOT_READY");
     let (error, _) = run_failing_nodes(vec![
-        AttemptError::classify_repeatable_request_error(not_ready_error()),
+        AttemptError::classify_idempotent_request_error(not_ready_error()),
         overloaded(),
     ])
     .await;
@@ -180,7 +180,7 @@ async fn returns_most_informative_error() {
     let maybe_applied = AttemptError::classify_write_error(Error::DeadlineExceeded, None);
     let (error, _) = run_failing_nodes(vec![
         maybe_applied,
-        AttemptError::classify_repeatable_request_error(not_ready_error()),
+        AttemptError::classify_idempotent_request_error(not_ready_error()),
     ])
     .await;
     assert!(
@@ -199,7 +199,7 @@ async fn stops_at_attempt_limit_or_before_backoff_passes_deadline() {
         let mut attempts_made = 0;
         let mut send = |attempt| {
             attempts_made = attempt;
-            ready(Err::<(), _>(AttemptError::classify_repeatable_request_error(not_ready_error())))
+            ready(Err::<(), _>(AttemptError::classify_idempotent_request_error(not_ready_error())))
         };
         assert_eq!(run_with_retries(limits, &mut send).await.unwrap_err().reason(), "NOT_READY");
         attempts_made

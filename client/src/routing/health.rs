@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-const COOLDOWN_BASE_MS: u64 = 100;
-const COOLDOWN_MAX_MS: u64 = 10_000;
+const FAILED_NODE_COOLDOWN_BASE_MS: u64 = 100;
+const FAILED_NODE_COOLDOWN_MAX_MS: u64 = 10_000;
 
 /// A node's recent failures, and the cooldown during which the client avoids that node.
 ///
@@ -36,10 +36,10 @@ impl NodeHealth {
     }
 
     /// Returns true if the last request to the node succeeded, or if the backoff after its last failure ended
-    /// at least `COOLDOWN_MAX_MS` ago.
+    /// at least `FAILED_NODE_COOLDOWN_MAX_MS` ago.
     fn has_no_recent_failure(&self, now: impl FnOnce() -> Duration) -> bool {
         self.consecutive_failures.load(Ordering::Relaxed) == 0
-            || self.cooldown_until_ms.load(Ordering::Relaxed).saturating_add(COOLDOWN_MAX_MS)
+            || self.cooldown_until_ms.load(Ordering::Relaxed).saturating_add(FAILED_NODE_COOLDOWN_MAX_MS)
                 <= duration_to_ms(now())
     }
 
@@ -62,7 +62,9 @@ impl NodeHealth {
             false => self.consecutive_failures.load(Ordering::Relaxed).saturating_sub(1),
         };
         let failures = failures.min(16);
-        let cooldown_ms = (COOLDOWN_BASE_MS << failures).min(COOLDOWN_MAX_MS).max(u64::from(retry_after_ms));
+        let cooldown_ms = (FAILED_NODE_COOLDOWN_BASE_MS << failures)
+            .min(FAILED_NODE_COOLDOWN_MAX_MS)
+            .max(u64::from(retry_after_ms));
         self.cooldown_until_ms.fetch_max(duration_to_ms(now).saturating_add(cooldown_ms), Ordering::Relaxed);
     }
 }
@@ -108,7 +110,7 @@ mod tests {
         let health = NodeHealth::default();
         health.record_failure(Duration::ZERO, 0);
         assert!(is_usable_at(&health, 100) && !health.has_no_recent_failure(|| Duration::from_millis(100)));
-        assert!(health.has_no_recent_failure(|| Duration::from_millis(100 + COOLDOWN_MAX_MS)));
+        assert!(health.has_no_recent_failure(|| Duration::from_millis(100 + FAILED_NODE_COOLDOWN_MAX_MS)));
         health.record_success();
         assert!(health.has_no_recent_failure(|| Duration::ZERO));
     }
@@ -125,6 +127,6 @@ mod tests {
     fn cooldown_does_not_exceed_maximum() {
         let health = NodeHealth::default();
         (0..100).for_each(|_| health.record_failure(Duration::ZERO, 0));
-        assert!(is_usable_at(&health, COOLDOWN_MAX_MS));
+        assert!(is_usable_at(&health, FAILED_NODE_COOLDOWN_MAX_MS));
     }
 }

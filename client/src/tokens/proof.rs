@@ -67,7 +67,7 @@ struct ProofClaims {
 
 /// The result of verifying a `DPoP` proof: the thumbprint of the sender's key, and the ID and creation time
 /// that are used to detect a replay.
-pub(super) struct VerifiedProof {
+pub(super) struct VerifiedDpopProof {
     /// The thumbprint of the sender's public key (RFC 7638).
     pub(super) key_thumbprint: String,
     /// A hash of the key thumbprint and the `jti` claim, which identifies the proof for replay detection.
@@ -78,7 +78,7 @@ pub(super) struct VerifiedProof {
 impl KeyProof<'_> {
     /// Verifies a `DPoP` proof of possession (RFC 9449). Checks its signature, and that it matches the HTTP
     /// request, the current time and `access_token`. Returns `None` if any check fails.
-    pub(super) fn verify(&self, access_token: Option<&str>, now_s: u64) -> Option<VerifiedProof> {
+    pub(super) fn verify(&self, access_token: Option<&str>, now_s: u64) -> Option<VerifiedDpopProof> {
         let (signed, signature) = self.header.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         let header: ProofHeader = decode_jwt_part(header)?;
@@ -116,7 +116,7 @@ impl KeyProof<'_> {
             .as_ref()
             .try_into()
             .ok()?;
-        is_valid.then_some(VerifiedProof { key_thumbprint, proof_id, issued_at_s: claims.iat })
+        is_valid.then_some(VerifiedDpopProof { key_thumbprint, proof_id, issued_at_s: claims.iat })
     }
 }
 
@@ -135,7 +135,7 @@ pub(super) struct ReplayCache {
 impl ReplayCache {
     /// Records a proof, and returns true if this is its first use. Returns false for a replay. Also returns
     /// false if the cache is full, because a later replay could then go undetected.
-    pub(super) fn try_mark_proof_used(&mut self, proof: &VerifiedProof, now_s: u64) -> bool {
+    pub(super) fn try_mark_proof_used(&mut self, proof: &VerifiedDpopProof, now_s: u64) -> bool {
         if self.issued_at_s_by_proof_id.len() >= self.entry_count_to_trigger_prune {
             self.issued_at_s_by_proof_id.retain(|_, iat| iat.saturating_add(PROOF_CLOCK_SKEW_S_MAX) >= now_s);
             self.entry_count_to_trigger_prune =
@@ -188,7 +188,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::tokens::sender::ProofSigner;
+    use crate::tokens::sender::DpopProofSigner;
 
     const NOW_S: u64 = 1_800_000_000;
     const URL: &str = "https://orders.example/v1/orders";
@@ -200,14 +200,14 @@ mod tests {
         claims
     }
 
-    fn verify_proof(header: &str) -> Option<VerifiedProof> {
+    fn verify_proof(header: &str) -> Option<VerifiedDpopProof> {
         let url = "https://Orders.example:443/v1/orders?page=2";
         KeyProof { header, method: "POST", url }.verify(Some("token"), NOW_S)
     }
 
     #[test]
     fn proof_must_match_request_token_and_time() {
-        let sender = ProofSigner::new();
+        let sender = DpopProofSigner::new();
         let proof = |change: &dyn Fn(&mut Value)| sender.sign_proof("dpop+jwt", claims_with(change));
         assert!(verify_proof(&proof(&|_| {})).is_some());
         assert!(verify_proof(&sender.sign_proof("JWT", claims_with(&|_| {}))).is_none());
@@ -232,15 +232,15 @@ mod tests {
 
     #[test]
     fn rejects_proof_signed_by_another_key() {
-        let sender = ProofSigner::new();
-        let thief = ProofSigner::new();
-        let forged = ProofSigner { private_key: thief.private_key, jwk: sender.jwk };
+        let sender = DpopProofSigner::new();
+        let thief = DpopProofSigner::new();
+        let forged = DpopProofSigner { private_key: thief.private_key, jwk: sender.jwk };
         assert!(verify_proof(&forged.sign_proof("dpop+jwt", claims_with(&|_| {}))).is_none());
     }
 
     #[test]
     fn rejects_replayed_proof() {
-        let sender = ProofSigner::new();
+        let sender = DpopProofSigner::new();
         let mut cache = ReplayCache::default();
         let first = verify_proof(&sender.sign_proof("dpop+jwt", claims_with(&|_| {}))).unwrap();
         let second =

@@ -19,7 +19,7 @@ pub(super) struct RevocationList {
     /// The time from which this list is known to contain every revocation, in milliseconds since the Unix
     /// epoch. It starts as the time of the change feed subscription, and moves forward whenever the feed
     /// misses events.
-    pub(super) all_revocations_known_since_ms: u64,
+    pub(super) gap_free_since_ms: u64,
     /// The sessions that a node has confirmed as live, identified by their `sid` claim. The set is cleared
     /// whenever the change feed misses events.
     confirmed_live_sids: HashSet<String>,
@@ -27,37 +27,38 @@ pub(super) struct RevocationList {
 
 /// A logout of all sessions of a principal.
 struct GlobalLogout {
-    at_ms: u64,
+    logged_out_at_ms: u64,
     /// The `sid` claim of the session that stays logged in, if any.
-    exempt_sid: Option<String>,
+    exempt_sid_claim: Option<String>,
 }
 
 /// Combines all of one user's "log out everywhere" events. The result does not depend on the order in which
 /// the change feed delivers them.
 struct GlobalLogouts {
-    latest: GlobalLogout,
+    latest_logout: GlobalLogout,
     /// The `latest` logout may exempt one session, but an earlier logout may still have ended that session.
     /// This is the time of the most recent such logout, in milliseconds since the Unix epoch.
-    exempt_session_logout_at_ms: Option<u64>,
+    earlier_logout_of_exempt_session_ms: Option<u64>,
 }
 
 impl GlobalLogouts {
     fn add(&mut self, mut logout: GlobalLogout) {
-        if logout.at_ms > self.latest.at_ms {
-            std::mem::swap(&mut self.latest, &mut logout);
+        if logout.logged_out_at_ms > self.latest_logout.logged_out_at_ms {
+            std::mem::swap(&mut self.latest_logout, &mut logout);
         }
         // `logout` is now the earlier of the two. It matters only if it applies to the exempt session.
-        if logout.exempt_sid != self.latest.exempt_sid {
-            self.exempt_session_logout_at_ms = self.exempt_session_logout_at_ms.max(Some(logout.at_ms));
+        if logout.exempt_sid_claim != self.latest_logout.exempt_sid_claim {
+            self.earlier_logout_of_exempt_session_ms =
+                self.earlier_logout_of_exempt_session_ms.max(Some(logout.logged_out_at_ms));
         }
     }
 
     /// Returns the time of the latest logout that does not exempt the session `sid`.
     fn latest_logout_at_ms(&self, sid: &str) -> Option<u64> {
-        if self.latest.exempt_sid.as_deref() == Some(sid) {
-            self.exempt_session_logout_at_ms
+        if self.latest_logout.exempt_sid_claim.as_deref() == Some(sid) {
+            self.earlier_logout_of_exempt_session_ms
         } else {
-            Some(self.latest.at_ms)
+            Some(self.latest_logout.logged_out_at_ms)
         }
     }
 }
@@ -69,33 +70,36 @@ fn format_sid_claim(key: [u8; 16]) -> String {
 }
 
 impl RevocationList {
-    pub(super) fn new(all_revocations_known_since_ms: u64) -> Self {
-        Self { all_revocations_known_since_ms, ..Self::default() }
+    pub(super) fn new(gap_free_since_ms: u64) -> Self {
+        Self { gap_free_since_ms, ..Self::default() }
     }
 
     pub(super) fn apply_feed_event(&mut self, event: &WatchEvent, now_ms: u64) {
-        let at_ms = event.at_ms.unwrap_or(now_ms);
+        let logged_out_at_ms = event.at_ms.unwrap_or(now_ms);
         match (&event.kind, &event.principal) {
             (WatchKind::Revoked { .. }, _) => {
-                self.revoked_at_ms_by_sid.insert(format_sid_claim(event.key), at_ms);
+                self.revoked_at_ms_by_sid.insert(format_sid_claim(event.key), logged_out_at_ms);
             }
             (WatchKind::LoggedOut { kept }, Some(principal)) => {
-                let logout = GlobalLogout { at_ms, exempt_sid: kept.map(format_sid_claim) };
+                let logout = GlobalLogout { logged_out_at_ms, exempt_sid_claim: kept.map(format_sid_claim) };
                 match self.global_logouts_by_principal.entry(principal.clone()) {
                     Entry::Occupied(logouts) => logouts.into_mut().add(logout),
                     Entry::Vacant(slot) => {
-                        slot.insert(GlobalLogouts { latest: logout, exempt_session_logout_at_ms: None });
+                        slot.insert(GlobalLogouts {
+                            latest_logout: logout,
+                            earlier_logout_of_exempt_session_ms: None,
+                        });
                     }
                 }
             }
             (WatchKind::LoggedOut { .. }, None) => {
                 // After a network partition heals, an older logout can arrive after a newer one.
-                self.namespace_logout_at_ms = self.namespace_logout_at_ms.max(Some(at_ms));
+                self.namespace_logout_at_ms = self.namespace_logout_at_ms.max(Some(logged_out_at_ms));
             }
             (WatchKind::Missed { .. }, _) => {
                 // Always advance the time, so that `mark_session_live` discards any response that was
                 // requested before this gap.
-                self.all_revocations_known_since_ms = now_ms.max(self.all_revocations_known_since_ms + 1);
+                self.gap_free_since_ms = now_ms.max(self.gap_free_since_ms + 1);
                 self.confirmed_live_sids.clear();
             }
             _ => {}
@@ -105,23 +109,23 @@ impl RevocationList {
     /// Records a node's confirmation that the session `sid` is live. Ignores the confirmation if the change
     /// feed has missed events since the node was asked, because one of them may be a revocation.
     ///
-    /// To detect this, pass the value that `all_revocations_known_since_ms` had before the request as
+    /// To detect this, pass the value that `gap_free_since_ms` had before the request as
     /// `complete_since_ms`.
     pub(super) fn mark_session_live(&mut self, sid: String, complete_since_ms: u64) {
-        if complete_since_ms == self.all_revocations_known_since_ms {
+        if complete_since_ms == self.gap_free_since_ms {
             self.confirmed_live_sids.insert(sid);
         }
     }
 
     /// Returns an error if the token's session was revoked, or if that cannot be ruled out.
     ///
-    /// This list may lack revocations from before `all_revocations_known_since_ms`. A token issued before
+    /// This list may lack revocations from before `gap_free_since_ms`. A token issued before
     /// then passes only if a node has confirmed that its session is live.
     pub(super) fn check_not_revoked(&self, claims: &Claims) -> Result<(), TokenRefused> {
         if self.is_revoked(claims) {
             return Err(TokenRefused::Ended);
         }
-        let is_covered = claims.iat.saturating_mul(1_000) > self.all_revocations_known_since_ms
+        let is_covered = claims.iat.saturating_mul(1_000) > self.gap_free_since_ms
             || self.confirmed_live_sids.contains(&claims.sid);
         if is_covered { Ok(()) } else { Err(TokenRefused::Unconfirmed) }
     }
@@ -130,11 +134,12 @@ impl RevocationList {
         let is_recent = |at_ms: u64| at_ms.saturating_add(REVOCATION_RETENTION_MS) > now_ms;
         // All tokens from before `complete_since_ms` have expired by now, so the confirmations are no longer
         // needed.
-        if !is_recent(self.all_revocations_known_since_ms) {
+        if !is_recent(self.gap_free_since_ms) {
             self.confirmed_live_sids = HashSet::new();
         }
         self.revoked_at_ms_by_sid.retain(|_, at_ms| is_recent(*at_ms));
-        self.global_logouts_by_principal.retain(|_, logouts| is_recent(logouts.latest.at_ms));
+        self.global_logouts_by_principal
+            .retain(|_, logouts| is_recent(logouts.latest_logout.logged_out_at_ms));
     }
 
     /// Returns true if the token's session was revoked, either directly or by a logout of its user or its

@@ -8,12 +8,12 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};
 
-pub(crate) struct ProofSigner {
+pub(crate) struct DpopProofSigner {
     pub(crate) private_key: EncodingKey,
     pub(crate) jwk: Jwk,
 }
 
-impl ProofSigner {
+impl DpopProofSigner {
     pub(crate) fn new() -> Self {
         let rng = SystemRandom::new();
         let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;

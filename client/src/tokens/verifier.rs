@@ -153,7 +153,8 @@ impl Client {
 }
 
 fn parse_key_set(set: &str) -> Result<VerificationKeys, Error> {
-    let set: JwkSet = serde_json::from_str(set).map_err(|_| Error::protocol("the key set is malformed"))?;
+    let set: JwkSet =
+        serde_json::from_str(set).map_err(|_| Error::protocol_violation("the key set is malformed"))?;
     let key = |jwk: &Jwk| {
         let algorithm = match jwk.common.key_algorithm? {
             KeyAlgorithm::EdDSA => Algorithm::EdDSA,
@@ -199,7 +200,7 @@ impl TokenVerifier {
         let VerifierState { client, namespace, revocations, .. } = &*self.state;
         // Read this before sending the request, so that a feed gap during the request invalidates the
         // confirmation.
-        let complete_since_before_request_ms = revocations.read().all_revocations_known_since_ms;
+        let complete_since_before_request_ms = revocations.read().gap_free_since_ms;
         let is_unconfirmed =
             |claims: &Claims| revocations.read().check_not_revoked(claims) == Err(TokenRefused::Unconfirmed);
         if let Some(claims) = self.decode_and_validate(token).ok().filter(is_unconfirmed)

@@ -35,15 +35,15 @@ tokio::task_local! {
 /// A cookie without `Max-Age`, which is the default, is left unchanged. It lasts until the browser closes.
 #[derive(Clone, Debug)]
 pub struct CookieAge<L> {
-    session_layer: L,
+    wrapped_session_layer: L,
 }
 
 impl<L> CookieAge<L> {
     /// Wraps a [`SessionManagerLayer`](tower_sessions::SessionManagerLayer) that uses a
     /// [`SojournStore`](crate::SojournStore).
     #[must_use]
-    pub fn new(session_layer: L) -> Self {
-        Self { session_layer }
+    pub fn new(wrapped_session_layer: L) -> Self {
+        Self { wrapped_session_layer }
     }
 }
 
@@ -51,7 +51,7 @@ impl<S, L: Layer<Inside<S>>> Layer<S> for CookieAge<L> {
     type Service = Outside<L::Service>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        Outside(self.session_layer.layer(Inside(inner)))
+        Outside(self.wrapped_session_layer.layer(Inside(inner)))
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use blake3::Hash;
 use serde_json::Value as Json;
 
-use super::record_data::{BASELINE_KEY, RecordData};
+use super::record_data::{LOADED_SESSION_SNAPSHOT_KEY, RecordData};
 use crate::error::Error;
 use crate::model::{Changes, Value};
 
@@ -38,7 +38,7 @@ impl SessionFingerprint {
     /// detected by their hashes.
     ///
     /// # Errors
-    /// Fails if `data` contains the key `sojourn.loaded` (`BASELINE_KEY`), which this library reserves for
+    /// Fails if `data` contains the key `sojourn.loaded` (`LOADED_SESSION_SNAPSHOT_KEY`), which this library reserves for
     /// itself.
     pub(super) fn changes_needed_to_match(&self, data: &RecordData) -> Result<Changes, Error> {
         let mut changes = Changes::new();
@@ -46,8 +46,10 @@ impl SessionFingerprint {
             changes = changes.remove(name.as_str());
         }
         for (name, value) in data {
-            if name == BASELINE_KEY {
-                return Err(Error::protocol(format!("the session key {BASELINE_KEY:?} is reserved")));
+            if name == LOADED_SESSION_SNAPSHOT_KEY {
+                return Err(Error::protocol_violation(format!(
+                    "the session key {LOADED_SESSION_SNAPSHOT_KEY:?} is reserved"
+                )));
             }
             let text = value.to_string();
             if self.value_hashes.get(name) != Some(&blake3::hash(text.as_bytes())) {

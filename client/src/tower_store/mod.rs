@@ -20,8 +20,10 @@ use crate::error::Error;
 use crate::model::SessionId;
 use fingerprint::SessionFingerprint;
 use logout_retries::LogoutRetrier;
-use record::{SessionDiffBaseline, changes_for_new_session, extract_embedded_baseline, record_from_session};
-use save_history::LastSaveCache;
+use record::{
+    LoadedSessionSnapshot, changes_for_new_session, record_from_session, take_loaded_session_snapshot,
+};
+use save_history::SavedSessionFingerprintCache;
 
 pub use cookie_age::CookieAge;
 
@@ -71,7 +73,7 @@ pub struct SojournStore {
     client: Client,
     namespace: String,
     absolute_timeout_ms: Option<u64>,
-    last_save_cache: Arc<LastSaveCache>,
+    last_save_cache: Arc<SavedSessionFingerprintCache>,
     logout_retries: Arc<LogoutRetrier>,
 }
 
@@ -99,7 +101,7 @@ impl SojournStore {
         self
     }
 
-    async fn try_create_session(&self, record: &Record, loaded: &SessionDiffBaseline) -> Result<(), Error> {
+    async fn try_create_session(&self, record: &Record, loaded: &LoadedSessionSnapshot) -> Result<(), Error> {
         let idle_ms = ms_until_expiry(record.expiry_date);
         let created = self
             .client
@@ -124,7 +126,7 @@ impl SojournStore {
 
     async fn save_changes(&self, record: &Record) -> Result<(), Error> {
         let mut data = record.data.clone();
-        let loaded = extract_embedded_baseline(&mut data);
+        let loaded = take_loaded_session_snapshot(&mut data);
         // Compare against this request's previous save if there was one, and otherwise against what it
         // loaded.
         let fingerprint = match (self.last_save_cache.last_saved_fingerprint(record), loaded) {
@@ -164,7 +166,7 @@ impl SojournStore {
 
     async fn read_and_fingerprint_session(&self, id: &Id) -> Result<SessionFingerprint, Error> {
         let read = self.client.get(&self.namespace, &to_session_id(id)).await?;
-        let baseline = SessionDiffBaseline::from_session(&read.session);
+        let baseline = LoadedSessionSnapshot::from_session(&read.session);
         Ok(SessionFingerprint::new(&baseline.attributes, baseline.idle_timeout_ms))
     }
 }
@@ -174,14 +176,14 @@ impl SessionStore for SojournStore {
     async fn create(&self, record: &mut Record) -> session_store::Result<()> {
         // After an ID change, the new session needs all of the data. The old baseline is used only to
         // preserve the original encoding of unchanged values.
-        let loaded = extract_embedded_baseline(&mut record.data).unwrap_or_default();
+        let loaded = take_loaded_session_snapshot(&mut record.data).unwrap_or_default();
         self.last_save_cache.remove(record);
         for _ in 0..CREATE_ATTEMPTS_MAX {
             match self.try_create_session(record, &loaded).await {
                 Err(Error::AlreadyExists) => record.id = Id::default(),
                 Err(error) => return Err(to_store_error(&error)),
                 Ok(()) => {
-                    let baseline = SessionDiffBaseline::for_created_session(
+                    let baseline = LoadedSessionSnapshot::for_created_session(
                         &loaded,
                         &record.data,
                         ms_until_expiry(record.expiry_date),

@@ -8,18 +8,18 @@ use tower_sessions::cookie::time::{Duration, OffsetDateTime};
 use tower_sessions::session::{Id, Record};
 
 use super::fingerprint::SessionFingerprint;
-use super::record_data::{BASELINE_KEY, RecordData};
+use super::record_data::{LOADED_SESSION_SNAPSHOT_KEY, RecordData};
 use crate::error::Error;
 use crate::model::{Changes, Session, Value, json};
 
-const BASELINE_DATA_FIELD: &str = "data";
-const BASELINE_ORIGINAL_JSON_FIELD: &str = "originals";
-const BASELINE_IDLE_TIMEOUT_FIELD: &str = "idle_timeout_ms";
+const LOADED_SESSION_DATA_FIELD: &str = "data";
+const LOADED_SESSION_RAW_JSON_FIELD: &str = "originals";
+const LOADED_SESSION_IDLE_TIMEOUT_FIELD: &str = "idle_timeout_ms";
 
 /// The session's content at the time a request loaded it. A save compares against this content to find what
 /// the request changed.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct SessionDiffBaseline {
+pub(super) struct LoadedSessionSnapshot {
     pub(super) attributes: BTreeMap<String, Json>,
     /// The attributes that would not survive a round trip through `serde_json` unchanged, by name. Each maps
     /// to its original JSON text, or to `None` if it was stored as plain text instead of JSON.
@@ -27,13 +27,15 @@ pub(super) struct SessionDiffBaseline {
     pub(super) idle_timeout_ms: u64,
 }
 
-impl SessionDiffBaseline {
+impl LoadedSessionSnapshot {
     /// Takes a snapshot of a loaded session's attributes, for a later save to compare against. Skips
-    /// attributes that contain raw bytes or use the reserved name `BASELINE_KEY`, because only another
+    /// attributes that contain raw bytes or use the reserved name `LOADED_SESSION_SNAPSHOT_KEY`, because only another
     /// application can have written them.
     pub(super) fn from_session(session: &Session) -> Self {
         let mut baseline = Self { idle_timeout_ms: session.idle_timeout_ms, ..Self::default() };
-        for (name, value) in session.attributes.iter().filter(|(name, _)| *name != BASELINE_KEY) {
+        for (name, value) in
+            session.attributes.iter().filter(|(name, _)| *name != LOADED_SESSION_SNAPSHOT_KEY)
+        {
             let Some(read) = json::parse_attribute(value) else { continue };
             let reserialized = read.to_string();
             let original = match value {
@@ -54,7 +56,7 @@ impl SessionDiffBaseline {
     /// original JSON text from it. Otherwise, `loaded` is empty.
     pub(super) fn for_created_session(loaded: &Self, attributes: &RecordData, idle_timeout_ms: u64) -> Self {
         let original_json_by_attribute = loaded
-            .original_json_for_unchanged_values(attributes)
+            .unchanged_attributes_as_loaded(attributes)
             .map(|(name, _, original)| (name.clone(), original.clone()));
         let original_json_by_attribute = original_json_by_attribute.collect();
         let attributes = attributes.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
@@ -65,7 +67,7 @@ impl SessionDiffBaseline {
     /// differently. An attribute is unchanged if `data` still has the value that was loaded.
     ///
     /// Each item is the name, the parsed value, and the original JSON text (`None` for plain text).
-    fn original_json_for_unchanged_values(
+    fn unchanged_attributes_as_loaded(
         &self,
         data: &RecordData,
     ) -> impl Iterator<Item = (&String, &Json, &Option<String>)> {
@@ -76,20 +78,22 @@ impl SessionDiffBaseline {
     }
 
     /// Stores this snapshot of the loaded session in a `tower-sessions` record's `data`, under the reserved
-    /// key `BASELINE_KEY`. A later save reads it from there to find what the request changed.
+    /// key `LOADED_SESSION_SNAPSHOT_KEY`. A later save reads it from there to find what the request changed.
     ///
     /// # Errors
     /// Fails if the application has stored a value of its own under that key.
     pub(super) fn embed_in_record_data(&self, data: &mut RecordData) -> Result<(), Error> {
-        if data.contains_key(BASELINE_KEY) {
-            return Err(Error::protocol(format!("the session key {BASELINE_KEY:?} is reserved")));
+        if data.contains_key(LOADED_SESSION_SNAPSHOT_KEY) {
+            return Err(Error::protocol_violation(format!(
+                "the session key {LOADED_SESSION_SNAPSHOT_KEY:?} is reserved"
+            )));
         }
         let loaded: serde_json::Map<String, Json> =
             self.attributes.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
         let baseline = serde_json::json!({
-            BASELINE_DATA_FIELD: loaded, BASELINE_ORIGINAL_JSON_FIELD: self.original_json_by_attribute, BASELINE_IDLE_TIMEOUT_FIELD: self.idle_timeout_ms,
+            LOADED_SESSION_DATA_FIELD: loaded, LOADED_SESSION_RAW_JSON_FIELD: self.original_json_by_attribute, LOADED_SESSION_IDLE_TIMEOUT_FIELD: self.idle_timeout_ms,
         });
-        data.insert(BASELINE_KEY.to_owned(), baseline);
+        data.insert(LOADED_SESSION_SNAPSHOT_KEY.to_owned(), baseline);
         Ok(())
     }
 }
@@ -97,14 +101,14 @@ impl SessionDiffBaseline {
 /// Removes and returns the copy of the originally loaded session, which the store keeps inside `data` to
 /// detect changes. Returns `None` if there is no copy, for example because the application cleared the
 /// session.
-pub(super) fn extract_embedded_baseline(data: &mut RecordData) -> Option<SessionDiffBaseline> {
-    let Json::Object(mut baseline) = data.remove(BASELINE_KEY)? else { return None };
+pub(super) fn take_loaded_session_snapshot(data: &mut RecordData) -> Option<LoadedSessionSnapshot> {
+    let Json::Object(mut baseline) = data.remove(LOADED_SESSION_SNAPSHOT_KEY)? else { return None };
     let idle_timeout_ms =
-        baseline.get(BASELINE_IDLE_TIMEOUT_FIELD).and_then(Json::as_u64).unwrap_or_default();
-    let Json::Object(data) = baseline.remove(BASELINE_DATA_FIELD)? else { return None };
+        baseline.get(LOADED_SESSION_IDLE_TIMEOUT_FIELD).and_then(Json::as_u64).unwrap_or_default();
+    let Json::Object(data) = baseline.remove(LOADED_SESSION_DATA_FIELD)? else { return None };
     let original_json_by_attribute =
-        serde_json::from_value(baseline.remove(BASELINE_ORIGINAL_JSON_FIELD)?).ok()?;
-    Some(SessionDiffBaseline {
+        serde_json::from_value(baseline.remove(LOADED_SESSION_RAW_JSON_FIELD)?).ok()?;
+    Some(LoadedSessionSnapshot {
         attributes: data.into_iter().collect(),
         original_json_by_attribute,
         idle_timeout_ms,
@@ -117,13 +121,13 @@ pub(super) fn extract_embedded_baseline(data: &mut RecordData) -> Option<Session
 /// byte for byte, because a round trip through `serde_json` could alter them.
 ///
 /// # Errors
-/// Fails if `data` contains the reserved key `BASELINE_KEY`.
+/// Fails if `data` contains the reserved key `LOADED_SESSION_SNAPSHOT_KEY`.
 pub(super) fn changes_for_new_session(
-    loaded: &SessionDiffBaseline,
+    loaded: &LoadedSessionSnapshot,
     data: &RecordData,
 ) -> Result<Changes, Error> {
     let mut changes = SessionFingerprint::default().changes_needed_to_match(data)?;
-    for (name, parsed, original) in loaded.original_json_for_unchanged_values(data) {
+    for (name, parsed, original) in loaded.unchanged_attributes_as_loaded(data) {
         let text = || Value::Text(parsed.as_str().unwrap_or_default().to_owned());
         changes = changes.set(name.as_str(), original.clone().map_or_else(text, Value::Json));
     }
@@ -134,10 +138,10 @@ pub(super) fn changes_for_new_session(
 /// that a save can detect changes.
 ///
 /// # Errors
-/// Does not fail in practice. The copy is stored under the reserved name `BASELINE_KEY`, and a session
+/// Does not fail in practice. The copy is stored under the reserved name `LOADED_SESSION_SNAPSHOT_KEY`, and a session
 /// attribute with that name is skipped.
 pub(super) fn record_from_session(id: Id, session: &Session) -> Result<Record, Error> {
-    let baseline = SessionDiffBaseline::from_session(session);
+    let baseline = LoadedSessionSnapshot::from_session(session);
     let mut data: RecordData =
         baseline.attributes.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
     baseline.embed_in_record_data(&mut data)?;
@@ -166,7 +170,7 @@ mod tests {
 
     fn changes_on_save(record: &Record) -> Changes {
         let mut data = record.data.clone();
-        let base = extract_embedded_baseline(&mut data).unwrap();
+        let base = take_loaded_session_snapshot(&mut data).unwrap();
         SessionFingerprint::new(&base.attributes, base.idle_timeout_ms)
             .changes_needed_to_match(&data)
             .unwrap()
@@ -211,8 +215,8 @@ mod tests {
 
     #[test]
     fn rejects_reserved_key() {
-        let mut data = RecordData::from([(BASELINE_KEY.to_owned(), json!(1))]);
+        let mut data = RecordData::from([(LOADED_SESSION_SNAPSHOT_KEY.to_owned(), json!(1))]);
         assert!(SessionFingerprint::default().changes_needed_to_match(&data).is_err());
-        assert!(SessionDiffBaseline::default().embed_in_record_data(&mut data).is_err());
+        assert!(LoadedSessionSnapshot::default().embed_in_record_data(&mut data).is_err());
     }
 }

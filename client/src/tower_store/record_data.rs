@@ -7,6 +7,6 @@ use serde_json::Value as Json;
 /// The reserved key under which the store embeds a snapshot of the loaded session (the baseline) in a
 /// `tower-sessions` record. A save compares against the snapshot to find what changed. The snapshot is never
 /// sent to a node.
-pub(super) const BASELINE_KEY: &str = "sojourn.loaded";
+pub(super) const LOADED_SESSION_SNAPSHOT_KEY: &str = "sojourn.loaded";
 
 pub(super) type RecordData = HashMap<String, Json>;

@@ -20,86 +20,86 @@ use super::fingerprint::SessionFingerprint;
 
 /// The capacity of one cache generation, counted in attribute names. When the current generation exceeds it,
 /// the previous generation is dropped and a new one starts. The two generations take about 20 MB in total.
-const ATTRIBUTES_PER_CACHE_GENERATION_MAX: usize = 65_536;
+const ATTRIBUTES_BEFORE_CACHE_ROTATION_MAX: usize = 65_536;
 
 /// A bounded cache of the value hashes that each `tower-sessions` record had at its last save. If a request
 /// saves its record again, the store uses them to write only what has changed since.
 #[derive(Default)]
-pub(super) struct LastSaveCache(Mutex<LastSaveCacheGenerations>);
+pub(super) struct SavedSessionFingerprintCache(Mutex<TwoGenerationCache>);
 
 /// The last saved state of each `tower-sessions` `Record`, keyed by its memory address, which stays the same
 /// during a request. The cache consists of a newer and an older map, so that old entries can be dropped in
 /// bulk.
 #[derive(Default)]
-struct LastSaveCacheGenerations {
-    current_generation: HashMap<usize, LastSaveCacheEntry>,
-    /// The older cache entries, keyed by the memory address of the session record. When `current_generation`
+struct TwoGenerationCache {
+    recent_entries: HashMap<usize, LastSaveCacheEntry>,
+    /// The older cache entries, keyed by the memory address of the session record. When `recent_entries`
     /// is full, it replaces this map, which evicts these entries.
-    previous_generation: HashMap<usize, LastSaveCacheEntry>,
-    /// How full the `current_generation` map is. Each cached session counts as 1 plus its number of
+    older_entries: HashMap<usize, LastSaveCacheEntry>,
+    /// How full the `recent_entries` map is. Each cached session counts as 1 plus its number of
     /// attributes.
-    current_generation_size: usize,
+    current_generation_item_count: usize,
 }
 
 struct LastSaveCacheEntry {
     /// A value derived from the random seed of the session record's `HashMap`. The cache is keyed by memory
     /// address, so this value detects when a different record has reused the address.
-    record_hash_map_seed: u64,
+    record_instance_id: u64,
     fingerprint: Arc<SessionFingerprint>,
 }
 
-impl LastSaveCache {
+impl SavedSessionFingerprintCache {
     /// Returns the hashes of the values that `record` had when it was last saved. Returns `None` if the cache
     /// has no entry for the record.
     pub(super) fn last_saved_fingerprint(&self, record: &Record) -> Option<Arc<SessionFingerprint>> {
         let generations = self.0.lock();
-        let address = record_memory_address(record);
-        let seed = record_hash_map_seed(record);
-        let mut entries = [&generations.current_generation, &generations.previous_generation]
+        let address = memory_address_of(record);
+        let seed = hash_map_seed_of_record(record);
+        let mut entries = [&generations.recent_entries, &generations.older_entries]
             .into_iter()
             .filter_map(|generations| generations.get(&address));
-        entries.find(|entry| entry.record_hash_map_seed == seed).map(|entry| Arc::clone(&entry.fingerprint))
+        entries.find(|entry| entry.record_instance_id == seed).map(|entry| Arc::clone(&entry.fingerprint))
     }
 
     /// Remembers the value hashes of a record that was just saved, for comparison at its next save.
     pub(super) fn store_last_saved_fingerprint(&self, record: &Record, fingerprint: SessionFingerprint) {
         let mut generations = self.0.lock();
-        generations.current_generation_size += 1 + fingerprint.len();
+        generations.current_generation_item_count += 1 + fingerprint.len();
         let entry = LastSaveCacheEntry {
-            record_hash_map_seed: record_hash_map_seed(record),
+            record_instance_id: hash_map_seed_of_record(record),
             fingerprint: Arc::new(fingerprint),
         };
-        generations.remove(record_memory_address(record));
-        generations.current_generation.insert(record_memory_address(record), entry);
-        if generations.current_generation_size > ATTRIBUTES_PER_CACHE_GENERATION_MAX {
-            generations.previous_generation = std::mem::take(&mut generations.current_generation);
-            generations.current_generation_size = 0;
+        generations.remove(memory_address_of(record));
+        generations.recent_entries.insert(memory_address_of(record), entry);
+        if generations.current_generation_item_count > ATTRIBUTES_BEFORE_CACHE_ROTATION_MAX {
+            generations.older_entries = std::mem::take(&mut generations.recent_entries);
+            generations.current_generation_item_count = 0;
         }
     }
 
     /// Forgets the values that `record` had at its last save. Call this after creating a new session from the
     /// record, so that the next save detects changes relative to the new session.
     pub(super) fn remove(&self, record: &Record) {
-        self.0.lock().remove(record_memory_address(record));
+        self.0.lock().remove(memory_address_of(record));
     }
 }
 
-impl LastSaveCacheGenerations {
+impl TwoGenerationCache {
     fn remove(&mut self, address: usize) {
-        if let Some(entry) = self.current_generation.remove(&address) {
-            self.current_generation_size -= 1 + entry.fingerprint.len();
+        if let Some(entry) = self.recent_entries.remove(&address) {
+            self.current_generation_item_count -= 1 + entry.fingerprint.len();
         }
-        self.previous_generation.remove(&address);
+        self.older_entries.remove(&address);
     }
 }
 
-fn record_memory_address(record: &Record) -> usize {
+fn memory_address_of(record: &Record) -> usize {
     std::ptr::from_ref(record).addr()
 }
 
 /// Returns a value derived from the random seed of the record's `HashMap`. It tells apart two records that
 /// occupied the same memory address at different times.
-fn record_hash_map_seed(record: &Record) -> u64 {
+fn hash_map_seed_of_record(record: &Record) -> u64 {
     record.data.hasher().hash_one(0)
 }
 
@@ -117,14 +117,14 @@ mod tests {
         Record { id: Id(1), data, expiry_date: OffsetDateTime::UNIX_EPOCH }
     }
 
-    fn entry_count(history: &LastSaveCache) -> usize {
+    fn entry_count(history: &SavedSessionFingerprintCache) -> usize {
         let generations = history.0.lock();
-        generations.current_generation.len() + generations.previous_generation.len()
+        generations.recent_entries.len() + generations.older_entries.len()
     }
 
     #[test]
     fn entry_does_not_match_new_record_at_same_address() {
-        let history = LastSaveCache::default();
+        let history = SavedSessionFingerprintCache::default();
         let mut slot = Box::new(record_with_keys(1));
         assert_eq!(history.last_saved_fingerprint(&slot), None);
         for _ in 0..3 {
@@ -147,23 +147,23 @@ mod tests {
         }
         assert_eq!(entry_count(&history), 1);
         history.remove(&slot);
-        assert_eq!((entry_count(&history), history.0.lock().current_generation_size), (0, 0));
+        assert_eq!((entry_count(&history), history.0.lock().current_generation_item_count), (0, 0));
     }
 
     #[test]
     fn history_is_bounded_and_keeps_active_requests() {
-        let history = LastSaveCache::default();
+        let history = SavedSessionFingerprintCache::default();
         let slow: Box<Record> = Box::new(record_with_keys(3));
         let others: Vec<Record> =
-            (0..ATTRIBUTES_PER_CACHE_GENERATION_MAX).map(|_| record_with_keys(1)).collect();
-        for other in others.chunks(ATTRIBUTES_PER_CACHE_GENERATION_MAX / 4) {
+            (0..ATTRIBUTES_BEFORE_CACHE_ROTATION_MAX).map(|_| record_with_keys(1)).collect();
+        for other in others.chunks(ATTRIBUTES_BEFORE_CACHE_ROTATION_MAX / 4) {
             history.store_last_saved_fingerprint(&slow, SessionFingerprint::new(&slow.data, 1));
             other.iter().for_each(|other| {
                 history.store_last_saved_fingerprint(other, SessionFingerprint::new(&other.data, 1))
             });
             assert!(history.last_saved_fingerprint(&slow).is_some());
             assert!(
-                entry_count(&history) <= ATTRIBUTES_PER_CACHE_GENERATION_MAX,
+                entry_count(&history) <= ATTRIBUTES_BEFORE_CACHE_ROTATION_MAX,
                 "{}",
                 entry_count(&history)
             );

@@ -77,8 +77,9 @@ impl Dialer {
             let tls = credentials.read().client_config_for(expected.clone());
             async move {
                 let tls = TlsConnector::from(Arc::new(tls.map_err(io::Error::other)?));
-                let secure =
-                    sojourn_net::redial_if_stale(timeout, || connect_tls(&*connector, &tls, &target));
+                let secure = sojourn_net::connect_with_retry_after_stall(timeout, || {
+                    connect_tls(&*connector, &tls, &target)
+                });
                 secure.await.map(TokioIo::new).map_err(|error| {
                     io::Error::new(error.kind(), format!("cannot connect to {target}: {error}"))
                 })

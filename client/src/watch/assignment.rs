@@ -13,10 +13,10 @@ impl Watch {
     pub(super) fn open_missing_streams(&mut self) {
         let mut by_node: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
         for partition in &self.partitions_without_stream {
-            if let Some(node) = self
-                .client
-                .choose_feed_node(self.partition_to_route_by(*partition), &self.stream_failures_by_node)
-            {
+            if let Some(node) = self.client.choose_feed_node(
+                self.partition_for_node_selection(*partition),
+                &self.stream_failures_by_node,
+            ) {
                 by_node.entry(node).or_default().push(*partition);
             }
         }
@@ -39,7 +39,7 @@ impl Watch {
     /// A watch on a single session always uses that session's partition, even for user-wide logouts, which
     /// are stored in another partition. Only the session's replicas know its user, so only they can tell
     /// which logouts affect it.
-    fn partition_to_route_by(&self, partition: u32) -> u32 {
+    fn partition_for_node_selection(&self, partition: u32) -> u32 {
         if self.request_template.session_id.is_empty() {
             return partition;
         }

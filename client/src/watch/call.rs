@@ -21,14 +21,14 @@ pub struct WatchCall<'c> {
     client: &'c Client,
     request: pb::WatchRequest,
     resume_cursor: WatchCursor,
-    timeout_ms: u32,
+    subscribe_timeout_ms: u32,
 }
 
 impl<'c> WatchCall<'c> {
     pub(crate) fn new(client: &'c Client, namespace: &str) -> Self {
         let request = pb::WatchRequest { namespace: namespace.to_owned(), ..pb::WatchRequest::default() };
-        let timeout_ms = client.inner.config.request_timeout_ms;
-        Self { client, request, resume_cursor: WatchCursor::default(), timeout_ms }
+        let subscribe_timeout_ms = client.inner.config.request_timeout_ms;
+        Self { client, request, resume_cursor: WatchCursor::default(), subscribe_timeout_ms }
     }
 
     /// Limits the feed to the sessions of one principal (a user or machine). The feed can still include
@@ -74,14 +74,14 @@ impl<'c> WatchCall<'c> {
     /// Sets the timeout for starting the feed, in milliseconds. Defaults to `request_timeout_ms` from the
     /// client configuration.
     pub fn timeout_ms(mut self, timeout_ms: u32) -> Self {
-        self.timeout_ms = timeout_ms;
+        self.subscribe_timeout_ms = timeout_ms;
         self
     }
 
     async fn send(self) -> Result<Watch, Error> {
         let client = self.client.inner.clone();
         let mut watched_partitions: BTreeSet<u32> = match self.request.session_id.as_str() {
-            "" => client.session_partitions(),
+            "" => client.partitions_that_store_sessions(),
             id => client
                 .partition_for_target(RouteTarget::for_session(&self.request.namespace, id))
                 .into_iter()
@@ -112,7 +112,7 @@ impl<'c> WatchCall<'c> {
             buffered_messages: VecDeque::new(),
             has_ended: false,
         };
-        let timeout = Duration::from_millis(self.timeout_ms.max(1).into());
+        let timeout = Duration::from_millis(self.subscribe_timeout_ms.max(1).into());
         match tokio::time::timeout(timeout, watch.wait_until_subscribed()).await {
             Ok(started) => started.map(|()| watch),
             Err(_) => Err(Error::DeadlineExceeded),

@@ -69,7 +69,7 @@ impl Watch {
     pub async fn next(&mut self) -> Option<Result<Vec<WatchEvent>, Error>> {
         loop {
             if let Some(message) = self.buffered_messages.pop_front() {
-                self.advance_delivered_cursors(message.cursors);
+                self.advance_delivered_feed_position(message.cursors);
                 let events: Vec<WatchEvent> =
                     message.events.into_iter().filter_map(WatchEvent::from_wire).collect();
                 if !events.is_empty() {
@@ -87,7 +87,7 @@ impl Watch {
         }
     }
 
-    /// Returns the feed position after all events that [`Self::next`] has returned. Save the position once
+    /// Returns the feed position after all events that [`Self::next_record_keys`] has returned. Save the position once
     /// you have processed those events, and resume with [`WatchCall::from_cursor`].
     #[must_use]
     pub fn cursor(&self) -> WatchCursor {
@@ -127,14 +127,14 @@ impl Watch {
             }
         };
         match event {
-            NodeStreamEvent::Message { node_label: node, message } => {
+            NodeStreamEvent::EventsReceived { node_label: node, events_and_cursors } => {
                 self.stream_failures_by_node.remove(&node);
                 self.partitions_with_acked_subscription
-                    .extend(message.cursors.iter().map(|cursor| cursor.partition));
-                let cursors = message.cursors.iter();
+                    .extend(events_and_cursors.cursors.iter().map(|cursor| cursor.partition));
+                let cursors = events_and_cursors.cursors.iter();
                 self.received_cursors_by_partition
                     .extend(cursors.map(|cursor| (cursor.partition, cursor.cursor.clone())));
-                self.buffered_messages.push_back(message);
+                self.buffered_messages.push_back(events_and_cursors);
                 Ok(())
             }
             // Only a permanent rejection ends the feed. After any other error, the client resubscribes
@@ -152,7 +152,7 @@ impl Watch {
         }
     }
 
-    fn advance_delivered_cursors(&mut self, cursors: Vec<pb::PartitionCursor>) {
+    fn advance_delivered_feed_position(&mut self, cursors: Vec<pb::PartitionCursor>) {
         self.delivered_cursors_by_partition
             .extend(cursors.into_iter().map(|entry| (entry.partition, entry.cursor)));
     }

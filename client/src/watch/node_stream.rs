@@ -11,11 +11,11 @@ use crate::error::{Error, from_unary_failure};
 /// An item from one node's change feed stream.
 pub(super) enum NodeStreamEvent {
     /// The node sent a batch of events and cursors.
-    Message {
+    EventsReceived {
         /// The node that sent the message, as `region/name`.
         node_label: String,
         /// The events, and the feed position that each partition has reached.
-        message: pb::WatchEvents,
+        events_and_cursors: pb::WatchEvents,
     },
     /// The stream failed or was closed. This is the stream's last item.
     Failed {
@@ -69,8 +69,10 @@ fn into_node_stream_events(
     node: String,
     partitions: Vec<u32>,
 ) -> impl Stream<Item = NodeStreamEvent> + Send {
-    messages.map(move |message| match message {
-        Ok(message) => NodeStreamEvent::Message { node_label: node.clone(), message },
+    messages.map(move |events_and_cursors| match events_and_cursors {
+        Ok(events_and_cursors) => {
+            NodeStreamEvent::EventsReceived { node_label: node.clone(), events_and_cursors }
+        }
         Err(error) => {
             NodeStreamEvent::Failed { node_label: node.clone(), partitions: partitions.clone(), error }
         }

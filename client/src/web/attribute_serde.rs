@@ -23,7 +23,7 @@ pub(super) fn decode_attribute<T: DeserializeOwned>(name: &str, value: &Value) -
     };
     let decoded = exact.or_else(|| serde_json::from_value(json::parse_attribute(value)?).ok());
     // Discard serde's error, because it may quote the value.
-    decoded.ok_or_else(|| WebError::decode_failed(name))
+    decoded.ok_or_else(|| WebError::deserialization_error(name))
 }
 
 /// Deserializes all attributes into one struct, skipping raw bytes. An attribute that is not a field of `T`
@@ -37,7 +37,7 @@ pub(super) fn deserialize_attributes<T: DeserializeOwned>(
     let fields =
         attributes.iter().filter_map(|(name, value)| Some((name.clone(), json::parse_attribute(value)?)));
     let fields = Json::Object(fields.collect());
-    serde_json::from_value(fields).map_err(|_| WebError::decode_failed(short_type_name::<T>()))
+    serde_json::from_value(fields).map_err(|_| WebError::deserialization_error(short_type_name::<T>()))
 }
 
 /// Serializes a struct into a map of its fields, omitting null values.
@@ -50,13 +50,13 @@ pub(super) fn serialize_to_fields<T: Serialize>(data: &T) -> Result<Map<String, 
             fields.retain(|_, value| !value.is_null());
             Ok(fields)
         }
-        _ => Err(WebError::encode_failed(short_type_name::<T>())),
+        _ => Err(WebError::serialization_error(short_type_name::<T>())),
     }
 }
 
 /// Compares the attribute maps `before` and `after`. Adds a write to `changes` for each new or modified
 /// attribute, and a removal for each attribute that is missing from `after`.
-pub(super) fn append_field_changes(
+pub(super) fn append_attribute_diff(
     mut changes: Changes,
     before: &Map<String, Json>,
     after: Map<String, Json>,
@@ -112,10 +112,10 @@ mod tests {
         let mut profile: Profile = deserialize_attributes(&sample_attributes()).unwrap();
         let before = serialize_to_fields(&profile).unwrap();
         assert!(
-            append_field_changes(Changes::new(), &before, serialize_to_fields(&profile).unwrap()).is_empty()
+            append_attribute_diff(Changes::new(), &before, serialize_to_fields(&profile).unwrap()).is_empty()
         );
         (profile.coupon, profile.cart) = (None, vec!["tea".into()]);
-        let changes = append_field_changes(Changes::new(), &before, serialize_to_fields(&profile).unwrap());
+        let changes = append_attribute_diff(Changes::new(), &before, serialize_to_fields(&profile).unwrap());
         assert_eq!(changes, Changes::new().remove("coupon").set("cart", Value::json(r#"["tea"]"#)));
     }
 

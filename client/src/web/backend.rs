@@ -13,7 +13,7 @@ use crate::model::{CausalToken, Changes, Created, Read, Rotated, Updated};
 const REVOCATION_REASON_REPLACED: &str = "replaced";
 /// The revocation reason for a new session that is discarded because its login failed, before its ID was sent
 /// to the browser.
-const REVOCATION_REASON_UNUSED: &str = "unused";
+const UNUSED_SESSION_REVOCATION_REASON: &str = "unused";
 const REVOCATION_REASON_LOGOUT: &str = "logout";
 
 /// The longest time that an HTTP request is assumed to be in flight, in milliseconds. If a session ended more
@@ -234,7 +234,7 @@ impl SessionBackend {
             Err(error) => {
                 let unused = CookiePayload { session_id: new.id, causal_token: new.causal_token };
                 // If this also fails, the session simply expires. Its ID was never sent to the browser.
-                let _ = self.revoke_session(&unused, REVOCATION_REASON_UNUSED).await;
+                let _ = self.revoke_session(&unused, UNUSED_SESSION_REVOCATION_REASON).await;
                 Err(error)
             }
         }

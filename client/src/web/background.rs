@@ -51,7 +51,7 @@ impl BackgroundWriteRunner {
             let result = tokio::select! {
                 biased;
                 result = write => Some(result),
-                () = wait_for_cancel_then_timeout(&mut result_tx) => None,
+                () = timeout_after_request_canceled(&mut result_tx) => None,
             };
             match result {
                 Some(result) => drop(result_tx.send(result)),
@@ -72,7 +72,7 @@ impl BackgroundWriteRunner {
 
 /// Completes `WRITE_TIMEOUT_AFTER_CANCEL` after the HTTP request that waits for a write is canceled. It
 /// detects the cancellation when the receiver of `result_tx` is dropped.
-async fn wait_for_cancel_then_timeout<T>(result_tx: &mut oneshot::Sender<T>) {
+async fn timeout_after_request_canceled<T>(result_tx: &mut oneshot::Sender<T>) {
     result_tx.closed().await;
     tokio::time::sleep(WRITE_TIMEOUT_AFTER_CANCEL).await;
 }

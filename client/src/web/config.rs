@@ -5,7 +5,7 @@ use crate::config::{ConfigError, ensure_field_valid};
 use crate::model::{Consistency, Durability};
 
 const CAUSAL_TOKEN_WAIT_MS_MAX: u32 = 60_000;
-const ROTATION_GRACE_MS_MAX: u32 = 600_000;
+const ID_ROTATION_GRACE_PERIOD_MS_MAX: u32 = 600_000;
 
 /// The consistency level and durability of a write. A field that is `None` follows the namespace's policy. If
 /// the policy does not set it, the defaults are `LocalOne` and `Buffered`.
@@ -120,7 +120,7 @@ impl SessionConfig {
         ensure_field_valid("touch_after_percent", percent_ok, "must be 1 to 90")?;
         let wait_ok = (1..=CAUSAL_TOKEN_WAIT_MS_MAX).contains(&self.token_wait_ms);
         ensure_field_valid("token_wait_ms", wait_ok, "must be 1 to 60000")?;
-        let grace_ok = self.rotation_grace_ms <= ROTATION_GRACE_MS_MAX;
+        let grace_ok = self.rotation_grace_ms <= ID_ROTATION_GRACE_PERIOD_MS_MAX;
         ensure_field_valid("rotation_grace_ms", grace_ok, "must be at most 600000")?;
         let grace_ms = u64::from(self.rotation_grace_ms);
         let rotate_ok = self.rotate_after_ms.is_none_or(|after_ms| after_ms > grace_ms);

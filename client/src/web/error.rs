@@ -44,11 +44,11 @@ pub enum WebError {
 }
 
 impl WebError {
-    pub(super) fn encode_failed(name: &str) -> Self {
+    pub(super) fn serialization_error(name: &str) -> Self {
         Self::Encode { name: name.to_owned() }
     }
 
-    pub(super) fn decode_failed(name: &str) -> Self {
+    pub(super) fn deserialization_error(name: &str) -> Self {
         Self::Decode { name: name.to_owned() }
     }
 

@@ -107,7 +107,7 @@ impl<I> HalfCloseStream<I> {
     /// Clears `has_pending_request` once a socket write completes, because the response has then started. If
     /// the browser disconnected while the request was pending, wakes the reading task to report that now.
     /// Returns `written` unchanged.
-    fn clear_pending_request_on_write(
+    fn mark_response_started_if_written(
         &mut self,
         written: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
@@ -125,7 +125,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for HalfCloseStream<I> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.io).poll_write(cx, buf);
-        this.clear_pending_request_on_write(written)
+        this.mark_response_started_if_written(written)
     }
 
     fn poll_write_vectored(
@@ -135,7 +135,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for HalfCloseStream<I> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.io).poll_write_vectored(cx, bufs);
-        this.clear_pending_request_on_write(written)
+        this.mark_response_started_if_written(written)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -3,7 +3,7 @@
 use super::error::{NotSaved, WebError};
 use super::request_session::RequestSession;
 use super::state::{CookieChange, LiveSession, SessionStatus};
-use super::write_plan::LoginPlan;
+use super::write_plan::LoginWriteStrategy;
 use crate::error::Error;
 use crate::model::{Auth, Rotated};
 
@@ -13,7 +13,7 @@ impl RequestSession {
     pub(super) async fn log_in(&self, auth: Auth, device: &str) -> Result<(), WebError> {
         let _operation_guard = self.load_and_write_lock.lock().await;
         self.begin_login_or_logout()?;
-        self.load_while_locked().await?;
+        self.load_session_with_lock_held().await?;
         let plan = self.state().plan_login(auth, device);
         let outcome = self.execute_login(plan).await;
         let mut state = self.state();
@@ -39,29 +39,32 @@ impl RequestSession {
         if state.has_handler_returned { Err(WebError::Closed) } else { Ok(()) }
     }
 
-    async fn execute_login(&self, plan: LoginPlan) -> Result<LiveSession, Error> {
-        let (current_cookie, login_changes, new_session_content_on_conflict) = match plan {
-            LoginPlan::CreateSession(None, login_changes) => {
+    async fn execute_login(&self, plan: LoginWriteStrategy) -> Result<LiveSession, Error> {
+        let (current_cookie, login_changes, content_if_already_rotated) = match plan {
+            LoginWriteStrategy::CreateSession(None, login_changes) => {
                 let created = self.backend.create_login_session(None, login_changes).await;
-                return self.use_new_id_on_partial_success(created).await;
+                return self.use_new_id_if_write_unconfirmed(created).await;
             }
-            LoginPlan::CreateSession(old, login_changes) => {
+            LoginWriteStrategy::CreateSession(old, login_changes) => {
                 return self.backend.create_login_session(old.as_ref(), login_changes).await;
             }
-            LoginPlan::RotateSession { current_cookie, login_changes, new_session_content_on_conflict } => {
-                (current_cookie, login_changes, new_session_content_on_conflict)
-            }
+            LoginWriteStrategy::RotateSession {
+                current_cookie,
+                login_changes,
+                content_if_already_rotated,
+            } => (current_cookie, login_changes, content_if_already_rotated),
         };
         let rotated = self.backend.rotate_at_login(&current_cookie, login_changes).await;
-        match self.use_new_id_on_partial_success(rotated).await {
+        match self.use_new_id_if_write_unconfirmed(rotated).await {
             Ok(Rotated { id, session, token: causal_token, .. }) => {
-                let session = session.ok_or_else(|| Error::protocol("the Rotate response has no session"))?;
+                let session =
+                    session.ok_or_else(|| Error::protocol_violation("the Rotate response has no session"))?;
                 Ok(LiveSession { id, causal_token, session, was_id_rotated_by_other_request: false })
             }
             // A concurrent request has already rotated the session. This request authenticated too, so it
             // gets its own copy.
             Err(Error::Rotated(_) | Error::AlreadyRotated(_)) => {
-                self.backend.create_login_session(None, *new_session_content_on_conflict).await
+                self.backend.create_login_session(None, *content_if_already_rotated).await
             }
             // Do not copy the session after any other error. If it ended during the request, its content must
             // not survive.
@@ -74,7 +77,7 @@ impl RequestSession {
     pub(super) async fn log_out(&self) -> Result<(), WebError> {
         let _operation_guard = self.load_and_write_lock.lock().await;
         self.begin_login_or_logout()?;
-        let outcome = self.revoke_request_sessions().await;
+        let outcome = self.revoke_sessions_of_all_cookies().await;
         let mut state = self.state();
         match &outcome {
             Ok(()) => {
@@ -93,9 +96,9 @@ impl RequestSession {
         outcome
     }
 
-    async fn revoke_request_sessions(&self) -> Result<(), WebError> {
+    async fn revoke_sessions_of_all_cookies(&self) -> Result<(), WebError> {
         drop(std::mem::take(&mut self.state().pending_changes));
-        self.load_while_locked().await?;
+        self.load_session_with_lock_held().await?;
         let cookie = match &self.state().status {
             SessionStatus::IdReplacedByRecentLogin => return Err(WebError::Superseded),
             SessionStatus::Live(live) => live.cookie_payload(),

@@ -64,13 +64,13 @@ impl RequestSession {
     pub(super) async fn load(&self) -> Result<(), WebError> {
         self.state().is_used_by_handler = true;
         let _operation_guard = self.load_and_write_lock.lock().await;
-        self.load_while_locked().await.map(drop)
+        self.load_session_with_lock_held().await.map(drop)
     }
 
     /// Loads the session if it is not loaded yet. The caller must hold `load_and_write_lock`.
     ///
     /// Returns true only if the session has just ended, possibly after the browser sent this request.
-    pub(super) async fn load_while_locked(&self) -> Result<bool, WebError> {
+    pub(super) async fn load_session_with_lock_held(&self) -> Result<bool, WebError> {
         let Some(cookies) = self.state().cookies_to_look_up() else { return Ok(false) };
         let selection = self.backend.select_cookie_with_live_session(cookies).await?;
         let mut state = self.state();
@@ -102,7 +102,7 @@ impl RequestSession {
     /// Writes the handler's buffered session changes to a node now.
     pub(super) async fn save(&self) -> Result<(), WebError> {
         let _operation_guard = self.load_and_write_lock.lock().await;
-        self.save_while_locked().await
+        self.save_with_lock_held().await
     }
 
     /// Returns the cluster's current time, in milliseconds since the Unix epoch.
@@ -133,13 +133,13 @@ impl RequestSession {
         if failed {
             // Discard the buffered changes, so that a failed request does not modify the session.
             drop(std::mem::take(&mut self.state().pending_changes));
-        } else if let Err(error) = self.save_while_locked().await {
+        } else if let Err(error) = self.save_with_lock_held().await {
             tracing::warn!(%error, "failed to save session changes");
         }
         self.state().has_handler_returned = true;
     }
 
-    async fn save_while_locked(&self) -> Result<(), WebError> {
+    async fn save_with_lock_held(&self) -> Result<(), WebError> {
         if let Some(error) = self.state().earlier_save_error() {
             return Err(error);
         }
@@ -159,7 +159,7 @@ impl RequestSession {
         let changed = !self.state().pending_changes.is_empty();
         // The session may have ended after this request was sent. Saving the changes to a new session could
         // then undo a logout, so reject them.
-        if changed && self.load_while_locked().await? {
+        if changed && self.load_session_with_lock_held().await? {
             return Err(WebError::Ended);
         }
         let now_ms = self.backend.client.cluster_clock().now_ms();
@@ -168,12 +168,12 @@ impl RequestSession {
             SaveAction::NoWrite => Ok(()),
             SaveAction::Create(changes) => {
                 let created = self.backend.create_session(changes, self.backend.config.save).await;
-                let live = self.use_new_id_on_partial_success(created).await?;
+                let live = self.use_new_id_if_write_unconfirmed(created).await?;
                 self.state().switch_to_session(live);
                 Ok(())
             }
             SaveAction::Update(cookie, changes) => self.update_session(cookie, changes).await,
-            SaveAction::Rotate(cookie, changes) => self.rotate_session_id(cookie, changes).await,
+            SaveAction::RotateSessionId(cookie, changes) => self.rotate_session_id(cookie, changes).await,
             SaveAction::Touch(cookie) => {
                 self.touch_session(cookie).await;
                 Ok(())
@@ -203,7 +203,7 @@ impl RequestSession {
 
     async fn rotate_session_id(&self, payload: CookiePayload, changes: Changes) -> Result<(), WebError> {
         let rotated = self.backend.rotate_with_grace_period(&payload, changes.clone()).await;
-        match self.use_new_id_on_partial_success(rotated).await {
+        match self.use_new_id_if_write_unconfirmed(rotated).await {
             Ok(Rotated { id, token, .. }) => {
                 let mut state = self.state();
                 if let SessionStatus::Live(live) = &mut state.status {
@@ -235,7 +235,7 @@ impl RequestSession {
     /// Switches this request to the new session ID if a create or rotation was applied, but too few replicas
     /// confirmed it (`Error::Partial`). The browser needs the new ID despite the error, because the old one
     /// may already be invalid. Always returns `outcome` unchanged.
-    pub(super) async fn use_new_id_on_partial_success<T>(
+    pub(super) async fn use_new_id_if_write_unconfirmed<T>(
         &self,
         outcome: Result<T, Error>,
     ) -> Result<T, Error> {

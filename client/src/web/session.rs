@@ -53,7 +53,7 @@ impl WebSession {
     /// # Errors
     /// Fails if `value` cannot be serialized, or if the handler has already returned.
     pub fn insert<T: Serialize + ?Sized>(&self, name: &str, value: &T) -> Result<(), WebError> {
-        let text = serde_json::to_string(value).map_err(|_| WebError::encode_failed(name))?;
+        let text = serde_json::to_string(value).map_err(|_| WebError::serialization_error(name))?;
         self.0.buffer_change(|changes| changes.set(name, Value::Json(text)))
     }
 
@@ -93,7 +93,7 @@ impl WebSession {
         let before = attribute_serde::serialize_to_fields(&data)?;
         let result = change(&mut data);
         let after = attribute_serde::serialize_to_fields(&data)?;
-        self.0.buffer_change(|changes| attribute_serde::append_field_changes(changes, &before, after))?;
+        self.0.buffer_change(|changes| attribute_serde::append_attribute_diff(changes, &before, after))?;
         Ok(result)
     }
 

@@ -12,12 +12,12 @@ pub(super) enum SaveAction {
     Create(Changes),
     Update(CookiePayload, Changes),
     /// Rotate the session ID, and apply the changes in the same write.
-    Rotate(CookiePayload, Changes),
+    RotateSessionId(CookiePayload, Changes),
     Touch(CookiePayload),
 }
 
 /// How a login is written: to a new session, or to the current session under a new ID.
-pub(super) enum LoginPlan {
+pub(super) enum LoginWriteStrategy {
     /// Create a new session, and revoke the old one if there is one.
     CreateSession(Option<CookiePayload>, Changes),
     /// Keep the current session, and rotate its ID.
@@ -29,7 +29,7 @@ pub(super) enum LoginPlan {
         /// The content of a fallback session, which is created if a concurrent request replaces the session
         /// ID before this login does. It consists of the login and a copy of everything in the current
         /// session.
-        new_session_content_on_conflict: Box<Changes>,
+        content_if_already_rotated: Box<Changes>,
     },
 }
 
@@ -80,7 +80,7 @@ impl RequestSessionState {
                 let changes = pending.without_no_ops(&live.session);
                 Ok(match changes.is_empty() {
                     _ if live.is_id_rotation_due(config.rotate_after_ms, now_ms) => {
-                        SaveAction::Rotate(cookie, changes)
+                        SaveAction::RotateSessionId(cookie, changes)
                     }
                     false => SaveAction::Update(cookie, changes),
                     true if live.is_touch_due(config.touch_after_percent, now_ms) => {
@@ -95,11 +95,11 @@ impl RequestSessionState {
     /// Decides whether a login rotates the current session's ID or creates a new session. A new session is
     /// created if there is none, or if the current one belongs to another user. Moves the handler's unsaved
     /// changes into the returned plan.
-    pub(super) fn plan_login(&mut self, auth: Auth, device: &str) -> LoginPlan {
+    pub(super) fn plan_login(&mut self, auth: Auth, device: &str) -> LoginWriteStrategy {
         let pending = std::mem::take(&mut self.pending_changes);
         let with_login = |changes: Changes| changes.auth(auth.clone()).device(device);
         let SessionStatus::Live(live) = &self.status else {
-            return LoginPlan::CreateSession(None, with_login(pending));
+            return LoginWriteStrategy::CreateSession(None, with_login(pending));
         };
         let current_cookie = live.cookie_payload();
         if live.session.principal().is_some_and(|principal| principal != auth.principal) {
@@ -107,18 +107,18 @@ impl RequestSessionState {
             // one.
             let mut session = Default::default();
             pending.apply_to(&mut session);
-            return LoginPlan::CreateSession(
+            return LoginWriteStrategy::CreateSession(
                 Some(current_cookie),
                 with_login(Changes::from_session_content(&session)),
             );
         }
         let mut session = live.session.clone();
         pending.apply_to(&mut session);
-        let new_session_content_on_conflict = Box::new(with_login(Changes::from_session_content(&session)));
-        LoginPlan::RotateSession {
+        let content_if_already_rotated = Box::new(with_login(Changes::from_session_content(&session)));
+        LoginWriteStrategy::RotateSession {
             current_cookie,
             login_changes: with_login(pending.without_no_ops(&live.session)),
-            new_session_content_on_conflict,
+            content_if_already_rotated,
         }
     }
 }

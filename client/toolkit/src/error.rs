@@ -31,7 +31,7 @@ pub enum CliError {
     TimedOut(String),
     /// The cluster rejected the request.
     #[error("{message}")]
-    Rejected {
+    RejectedByCluster {
         /// The machine-readable error reason, such as `SESSION_NOT_FOUND`.
         reason: String,
         /// The human-readable error message.
@@ -47,10 +47,10 @@ pub enum CliError {
     #[error("{0}")]
     MembershipChangeInProgress(String),
     /// An I/O operation failed.
-    #[error("{context}: {source}")]
+    #[error("{failed_operation}: {source}")]
     Io {
         /// A description of the failed operation, such as "cannot read FILE".
-        context: String,
+        failed_operation: String,
         /// The underlying I/O error.
         source: io::Error,
     },
@@ -65,7 +65,7 @@ pub enum CliError {
 impl CliError {
     /// Wraps an I/O error with a description of the failed operation.
     pub fn from_io_error(description: impl Into<String>, source: io::Error) -> Self {
-        Self::Io { context: description.into(), source }
+        Self::Io { failed_operation: description.into(), source }
     }
 
     /// Wraps an I/O error with a description of the failed operation and the path of the file.
@@ -78,7 +78,7 @@ impl CliError {
         match self {
             Self::Usage(_) => 2,
             Self::ClusterUnreachable(_) | Self::TimedOut(_) => 3,
-            Self::Rejected { .. } => 4,
+            Self::RejectedByCluster { .. } => 4,
             Self::PartialSuccess(_) | Self::RevocationPending(_) | Self::MembershipChangeInProgress(_) => 5,
             Self::Io { .. } | Self::ChecksFailed(_) | Self::Other(_) => 1,
         }
@@ -105,16 +105,16 @@ impl CliError {
     /// Rewrites a "session not found" error to name the namespace and region that were searched, and to
     /// suggest a fix. Returns other errors unchanged.
     pub fn with_not_found_hint(self, namespace: &str, region: &str) -> Self {
-        let Self::Rejected { reason, message } = self else { return self };
+        let Self::RejectedByCluster { reason, message } = self else { return self };
         if reason != SESSION_NOT_FOUND_REASON {
-            return Self::Rejected { reason, message };
+            return Self::RejectedByCluster { reason, message };
         }
         let message = format!(
             "session not found in namespace {namespace}, in region {region} or any other: the ID is unknown \
              or the session has expired. If it is in another namespace, pass --namespace NAME (`sojourn \
              namespace list` shows all namespaces)"
         );
-        Self::Rejected { reason, message }
+        Self::RejectedByCluster { reason, message }
     }
 
     /// Returns the machine-readable reason for the JSON output, such as `TIMED_OUT`.
@@ -123,7 +123,7 @@ impl CliError {
             Self::Usage(_) => "USAGE",
             Self::ClusterUnreachable(_) => "UNREACHABLE",
             Self::TimedOut(_) => "TIMED_OUT",
-            Self::Rejected { reason, .. } => reason,
+            Self::RejectedByCluster { reason, .. } => reason,
             Self::PartialSuccess(partial) => &partial.details.reason,
             Self::RevocationPending(_) => "NOT_APPLIED_YET",
             Self::MembershipChangeInProgress(_) => "UNFINISHED",
@@ -160,9 +160,10 @@ impl From<sojourn_client::Error> for CliError {
             sojourn_client::Error::DeadlineExceeded => Self::TimedOut(error.to_string()),
             sojourn_client::Error::Partial(partial) => Self::PartialSuccess(partial),
             sojourn_client::Error::Config(error) => Self::Usage(error.to_string()),
-            other => {
-                Self::Rejected { reason: other.reason().to_owned(), message: format_client_error(&other) }
-            }
+            other => Self::RejectedByCluster {
+                reason: other.reason().to_owned(),
+                message: format_client_error(&other),
+            },
         }
     }
 }

@@ -25,7 +25,7 @@ impl RateLimiter {
     /// Returns how long to wait until an event would be admitted.
     pub fn try_acquire(&self, now: Duration, per_second: u32, burst_s: u64) -> Result<(), Duration> {
         let full_ns = burst_window_end_ns(now, burst_s);
-        let with_event = |empty_at_ns| bucket_empty_at_ns_after_adding(empty_at_ns, now, per_second, 1);
+        let with_event = |empty_at_ns| next_bucket_empty_time_ns(empty_at_ns, now, per_second, 1);
         let add_if_room = |empty_at_ns| Some(with_event(empty_at_ns)).filter(|later_ns| *later_ns <= full_ns);
         self.bucket_empty_at_ns
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add_if_room)
@@ -36,20 +36,20 @@ impl RateLimiter {
     /// Returns whether [`Self::try_acquire`] would admit an event, without counting one.
     pub fn has_capacity(&self, now: Duration, per_second: u32, burst_s: u64) -> bool {
         let empty_at_ns = self.bucket_empty_at_ns.load(Ordering::Relaxed);
-        bucket_empty_at_ns_after_adding(empty_at_ns, now, per_second, 1) <= burst_window_end_ns(now, burst_s)
+        next_bucket_empty_time_ns(empty_at_ns, now, per_second, 1) <= burst_window_end_ns(now, burst_s)
     }
 
     /// Counts events that have already happened, even if they exceed the rate limit. Any excess delays later
     /// events.
     pub fn record_past_events(&self, now: Duration, per_second: u32, events: u64) {
-        let add = |empty_at_ns| Some(bucket_empty_at_ns_after_adding(empty_at_ns, now, per_second, events));
+        let add = |empty_at_ns| Some(next_bucket_empty_time_ns(empty_at_ns, now, per_second, events));
         let _ = self.bucket_empty_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 }
 
 /// Returns when the leaky bucket would be empty if `events` more events were added at `now`. The result is a
 /// monotonic clock reading in nanoseconds.
-fn bucket_empty_at_ns_after_adding(empty_at_ns: u64, now: Duration, per_second: u32, events: u64) -> u64 {
+fn next_bucket_empty_time_ns(empty_at_ns: u64, now: Duration, per_second: u32, events: u64) -> u64 {
     let interval_ns = NANOSECONDS_PER_SECOND / u64::from(per_second.max(1));
     empty_at_ns.max(to_nanoseconds(now)).saturating_add(interval_ns.saturating_mul(events))
 }

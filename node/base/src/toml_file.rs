@@ -12,7 +12,7 @@ use toml::de::{DeTable, DeValue};
 use crate::config_error::ConfigError;
 
 /// A key in a TOML section, with the byte range of its value in the text.
-struct Setting {
+struct TomlKeyValue {
     section: String,
     key: String,
     value_span: Range<usize>,
@@ -22,11 +22,11 @@ struct Setting {
 /// Parses TOML text into `T`. Durations and sizes may have units, such as `"30m"`, and errors name the
 /// invalid setting.
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
-    let text = replace_quantities_with_numbers(text)?;
+    let text = convert_durations_and_sizes(text)?;
     // Parse the rewritten text again, because the replacements shift the byte offsets that errors refer to.
     let settings = parse_settings(&text)?;
     toml::from_str(&text).map_err(|error: toml::de::Error| {
-        let offset = error_offset(&error);
+        let offset = byte_offset_of_error(&error);
         match settings.iter().find(|setting| setting.value_span.contains(&offset)) {
             Some(setting) => setting.to_config_error(&text, error.message()),
             None => parse_error_at_offset(&text, offset, error.message()),
@@ -36,7 +36,7 @@ pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
 
 /// Replaces strings such as `"30m"` and `"2GiB"` with numbers of milliseconds or bytes. The result has the
 /// same line numbers, so errors still point to the right line.
-fn replace_quantities_with_numbers(text: &str) -> Result<String, ConfigError> {
+fn convert_durations_and_sizes(text: &str) -> Result<String, ConfigError> {
     let mut replaced = String::with_capacity(text.len());
     let mut copied_up_to = 0;
     for setting in parse_settings(text)? {
@@ -53,16 +53,16 @@ fn replace_quantities_with_numbers(text: &str) -> Result<String, ConfigError> {
 }
 
 /// Returns the settings of all sections, ordered by their position in `text`.
-fn parse_settings(text: &str) -> Result<Vec<Setting>, ConfigError> {
+fn parse_settings(text: &str) -> Result<Vec<TomlKeyValue>, ConfigError> {
     let file = DeTable::parse(text)
-        .map_err(|error| parse_error_at_offset(text, error_offset(&error), error.message()))?;
+        .map_err(|error| parse_error_at_offset(text, byte_offset_of_error(&error), error.message()))?;
     let mut settings = Vec::new();
     for (section, value) in file.get_ref() {
         let tables: Vec<&DeTable<'_>> = match value.get_ref() {
             DeValue::Array(items) => items.iter().filter_map(|item| item.get_ref().as_table()).collect(),
             other => other.as_table().into_iter().collect(),
         };
-        settings.extend(tables.into_iter().flatten().map(|(key, value)| Setting {
+        settings.extend(tables.into_iter().flatten().map(|(key, value)| TomlKeyValue {
             section: section.get_ref().to_string(),
             key: key.get_ref().to_string(),
             value_span: value.span(),
@@ -73,7 +73,7 @@ fn parse_settings(text: &str) -> Result<Vec<Setting>, ConfigError> {
     Ok(settings)
 }
 
-impl Setting {
+impl TomlKeyValue {
     /// Parses this setting's string value, such as `"30m"` or `"2GiB"`, into milliseconds or bytes, depending
     /// on whether the key's name contains `ms` or `bytes`. Returns `None` if the value is not a string or the
     /// name contains neither.
@@ -103,7 +103,7 @@ impl Setting {
     }
 }
 
-fn error_offset(error: &toml::de::Error) -> usize {
+fn byte_offset_of_error(error: &toml::de::Error) -> usize {
     error.span().map_or(0, |span| span.start)
 }
 

@@ -28,7 +28,7 @@ pub use access::AccessConfig;
 pub use api::ApiConfig;
 pub use audit::{AUDIT_FILE_COUNT_UPPER_BOUND, AuditConfig, AuditFailureAction};
 pub use node::{KeyFiles, NodeConfig};
-pub use redis::{PrefixConfig, RedisConfig, WriteAfterDeleteRule};
+pub use redis::{RedisConfig, RedisKeyPrefixConfig, WriteAfterDeleteRule};
 pub use sojourn_base::config_error::ConfigError;
 
 // Former names of the items above.
@@ -40,6 +40,11 @@ pub use self::audit::OnFailure;
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use self::redis::AfterDelete;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::redis::PrefixConfig;
 
 /// A node's complete configuration. A file may omit any setting that has a default.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -18,7 +18,7 @@ impl Config {
 
     /// Returns the password file of each client that may introspect and revoke access tokens over HTTP, by
     /// client name.
-    pub fn token_client_password_files(&self) -> BTreeMap<String, PasswordFile> {
+    pub fn token_endpoint_password_files(&self) -> BTreeMap<String, PasswordFile> {
         password_files_by_user("api.token_clients", &self.api.token_clients)
     }
 

@@ -35,14 +35,14 @@ pub struct RedisConfig {
     /// Settings for individual key prefixes. They add to or override the built-in settings for known session
     /// libraries.
     #[serde(rename = "prefix", skip_serializing_if = "Vec::is_empty")]
-    pub prefixes: Vec<PrefixConfig>,
+    pub prefixes: Vec<RedisKeyPrefixConfig>,
 }
 
 /// A `[[redis.prefix]]` entry, which configures the keys with one prefix. If the keys belong to a known
 /// session library, omitted settings fall back to that library's built-in settings.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct PrefixConfig {
+pub struct RedisKeyPrefixConfig {
     /// The key prefix to which this entry applies.
     pub starts_with: String,
     /// Whether a key with this prefix can be written again after it was deleted, for example by a logout.
@@ -150,3 +150,7 @@ fn is_loopback_address(address: &str) -> bool {
 #[deprecated(note = "renamed to `WriteAfterDeleteRule`")]
 #[doc(hidden)]
 pub type AfterDelete = WriteAfterDeleteRule;
+
+#[deprecated(note = "renamed to `RedisKeyPrefixConfig`")]
+#[doc(hidden)]
+pub type PrefixConfig = RedisKeyPrefixConfig;

@@ -12,7 +12,7 @@ use rustls::sign::CertifiedKey;
 use zeroize::Zeroizing;
 
 const BEGIN_MARKER: &str = "-----BEGIN ";
-const DASHES: &str = "-----";
+const PEM_BOUNDARY_DASHES: &str = "-----";
 /// The base64 encoding of `-----BEGIN`. It reveals a PEM file that was base64-encoded as a whole, as `kubectl
 /// get secret` prints it.
 const BASE64_ENCODED_BEGIN_MARKER: &str = "LS0tLS1CRUdJT";
@@ -26,7 +26,7 @@ pub enum PemError {
     MissingBlock(&'static str),
     /// The whole PEM text is base64-encoded.
     #[error("it is base64-encoded PEM; decode it with `base64 -d`")]
-    Base64Encoded,
+    WrappedInBase64,
     /// The text is UTF-16 without a byte order mark.
     #[error("it is UTF-16 without a byte order mark; save it as UTF-8")]
     Utf16WithoutBom,
@@ -124,9 +124,10 @@ fn parse_blocks<T>(
     content.extend(text.split_inclusive(['\n', '\r']).filter(|line| !is_comment(line)));
     let mut items = Vec::new();
     for (number, block) in (1..).zip(content.split(BEGIN_MARKER).skip(1)) {
-        let (label, rest) = block.split_once(DASHES).ok_or(PemError::CorruptBlock(number))?;
-        let (body, _) =
-            rest.split_once(&format!("-----END {label}{DASHES}")).ok_or(PemError::CorruptBlock(number))?;
+        let (label, rest) = block.split_once(PEM_BOUNDARY_DASHES).ok_or(PemError::CorruptBlock(number))?;
+        let (body, _) = rest
+            .split_once(&format!("-----END {label}{PEM_BOUNDARY_DASHES}"))
+            .ok_or(PemError::CorruptBlock(number))?;
         // RFC 1421 headers mark OpenSSL's traditional encrypted keys.
         if body.contains("Proc-Type:") {
             // `parse` rejects this label only if it is looking for a private key. Other callers skip the
@@ -138,7 +139,9 @@ fn parse_blocks<T>(
     }
     match items.is_empty() {
         false => Ok(items),
-        true if content.trim_start().starts_with(BASE64_ENCODED_BEGIN_MARKER) => Err(PemError::Base64Encoded),
+        true if content.trim_start().starts_with(BASE64_ENCODED_BEGIN_MARKER) => {
+            Err(PemError::WrappedInBase64)
+        }
         true if content.contains("B\0E\0G\0I\0N") => Err(PemError::Utf16WithoutBom),
         true => Err(PemError::MissingBlock(kind)),
     }
@@ -200,7 +203,7 @@ mod tests {
             certificate_contents(&FIRST_CERTIFICATE.replace("Zmly", "Zm?y")),
             Err(PemError::CorruptBlock(1))
         );
-        assert_eq!(certificate_contents(&STANDARD.encode(FIRST_CERTIFICATE)), Err(PemError::Base64Encoded));
+        assert_eq!(certificate_contents(&STANDARD.encode(FIRST_CERTIFICATE)), Err(PemError::WrappedInBase64));
         assert_eq!(
             certificate_contents(&FIRST_CERTIFICATE.chars().flat_map(|c| [c, '\0']).collect::<String>()),
             Err(PemError::Utf16WithoutBom)

@@ -3,7 +3,7 @@
 use futures::stream::{self, Stream, StreamExt};
 use sojourn_proto::{directory, export, feed, session, token};
 use sojourn_service::access::Caller;
-use sojourn_service::service::{Permit, required_role};
+use sojourn_service::service::{RequestPermit, required_role};
 use tonic::Status;
 
 use super::status::Failure;
@@ -15,14 +15,14 @@ pub(super) trait RequiresGrant {
     ///
     /// # Errors
     /// Fails if the client lacks the required access right, or exceeds its rate limit.
-    fn authorize(&self, caller: &Caller) -> Result<Permit<'static>, Failure>;
+    fn authorize(&self, caller: &Caller) -> Result<RequestPermit<'static>, Failure>;
 }
 
 /// Wraps the response stream `messages` so that it ends with a `NOT_GRANTED` error as soon as the client
 /// loses the access right that `permit` was issued for.
 pub(super) fn end_stream_when_grant_removed<T>(
     messages: impl Stream<Item = Result<T, Status>>,
-    permit: Permit<'static>,
+    permit: RequestPermit<'static>,
 ) -> impl Stream<Item = Result<T, Status>> {
     stream::try_unfold(
         (Box::pin(messages), Box::pin(permit.wait_until_role_revoked())),
@@ -50,9 +50,9 @@ pub(super) trait FilterNamespacesByGrants: Sized {
 macro_rules! with_role {
     ($($method:literal: $request:ty;)*) => {$(
         impl RequiresGrant for $request {
-            fn authorize(&self, caller: &Caller) -> Result<Permit<'static>, Failure> {
+            fn authorize(&self, caller: &Caller) -> Result<RequestPermit<'static>, Failure> {
                 let role = const { required_role($method) };
-                Permit::acquire(caller, $method, role, &self.namespace).map(Permit::into_owned)
+                RequestPermit::acquire(caller, $method, role, &self.namespace).map(RequestPermit::into_owned)
             }
         }
     )*};
@@ -81,8 +81,8 @@ with_role! {
 macro_rules! without_role {
     ($($method:literal: $request:ty;)*) => {$(
         impl RequiresGrant for $request {
-            fn authorize(&self, caller: &Caller) -> Result<Permit<'static>, Failure> {
-                Permit::without_role(caller, $method).map(Permit::into_owned)
+            fn authorize(&self, caller: &Caller) -> Result<RequestPermit<'static>, Failure> {
+                RequestPermit::with_rate_limit_check_only(caller, $method).map(RequestPermit::into_owned)
             }
         }
     )*};

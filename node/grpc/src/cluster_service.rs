@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::Stream;
 use futures::stream::StreamExt;
 use sojourn_base::security::NodeTls;
-use sojourn_base::telemetry::{LATENCY_BUCKET_BOUNDS_US, Logs};
+use sojourn_base::telemetry::{LATENCY_BUCKET_BOUNDS_US, LoggingHandle};
 use sojourn_membership::{Membership, MembershipHandle, Node, NodeState};
 use sojourn_model::session::{Partition, ReplicaId};
 use sojourn_proto::cluster::v1 as pb;
@@ -28,11 +28,11 @@ use super::{diagnostics, timeout};
 /// Describes the node's disk encryption key and session ID hashing keys, for status responses. It contains no
 /// key material.
 #[derive(Clone)]
-pub(super) struct CryptoKeySummary {
+pub(super) struct DiskAndIdKeyInfo {
     pub(super) disk_key_kind: pb::DiskKey,
     /// The fingerprints of the keys with which the node hashes session IDs. The key for new sessions comes
     /// first.
-    pub(super) id_key_fingerprints: Vec<String>,
+    pub(super) session_id_hash_key_fingerprints: Vec<String>,
 }
 
 /// The implementation of the gRPC `ClusterService`.
@@ -41,9 +41,9 @@ pub(super) struct ClusterServiceImpl {
     pub(super) membership_handle: MembershipHandle,
     disk_store: Arc<dyn Store>,
     tls: NodeTls,
-    log_filter_handle: Option<Arc<Logs>>,
+    log_filter_handle: Option<Arc<LoggingHandle>>,
     shutdown_token: CancellationToken,
-    crypto_key_summary: CryptoKeySummary,
+    disk_and_id_key_info: DiskAndIdKeyInfo,
     /// When the service was created, on the monotonic clock.
     started_at: Duration,
 }
@@ -56,9 +56,9 @@ impl ClusterServiceImpl {
         membership_handle: MembershipHandle,
         disk_store: Arc<dyn Store>,
         tls: NodeTls,
-        log_filter_handle: Option<Arc<Logs>>,
+        log_filter_handle: Option<Arc<LoggingHandle>>,
         shutdown_token: CancellationToken,
-        crypto_key_summary: CryptoKeySummary,
+        disk_and_id_key_info: DiskAndIdKeyInfo,
     ) -> Self {
         let started_at = handler.coordinator.env.clock.monotonic();
         Self {
@@ -68,7 +68,7 @@ impl ClusterServiceImpl {
             tls,
             log_filter_handle,
             shutdown_token,
-            crypto_key_summary,
+            disk_and_id_key_info,
             started_at,
         }
     }
@@ -123,7 +123,7 @@ impl ClusterServiceImpl {
     }
 
     fn partition_sync_progress(&self) -> Option<pb::SyncProgress> {
-        let (partitions, synced) = self.handler.replication.sync_progress()?;
+        let (partitions, synced) = self.handler.replication.total_and_synced_partition_counts()?;
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         Some(pb::SyncProgress { partitions: count(partitions), synced_partitions: count(synced) })
     }
@@ -194,11 +194,11 @@ impl ClusterService for ClusterServiceImpl {
             raft_log_term,
             raft_log_index,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            reads_total: handler.coordinator.counters.reads(),
-            writes_total: handler.coordinator.counters.writes(),
+            reads_total: handler.coordinator.counters.read_count(),
+            writes_total: handler.coordinator.counters.write_count(),
             replays_total: handler.coordinator.counters.session_id_replay_count(),
             cpu_us_total: handler.coordinator.env.clock.cpu_us(),
-            gossip_sent_bytes_total: handler.replication.sent_bytes().gossip_bytes(),
+            gossip_sent_bytes_total: handler.replication.sent_byte_counters().gossip_bytes(),
             wan_sent_bytes_total: handler.replication.wan_sent_bytes_total(),
             exported_records_total: handler.coordinator.counters.exported_record_count(),
             imported_records_total: handler.coordinator.counters.imported_record_count(),
@@ -212,8 +212,8 @@ impl ClusterService for ClusterServiceImpl {
             revocations_ages: handler.encode_revocation_lags(),
             cache_bytes_max: handler.coordinator.engine.config().cache_bytes_max() as u64,
             cores: handler.cpu_cores,
-            disk_key: self.crypto_key_summary.disk_key_kind.into(),
-            id_key_fingerprints: self.crypto_key_summary.id_key_fingerprints.clone(),
+            disk_key: self.disk_and_id_key_info.disk_key_kind.into(),
+            id_key_fingerprints: self.disk_and_id_key_info.session_id_hash_key_fingerprints.clone(),
         }))
     }
 
@@ -232,7 +232,7 @@ impl ClusterService for ClusterServiceImpl {
     async fn get_layout(&self, _: Request<pb::GetLayoutRequest>) -> Result<Response<pb::Layout>, Status> {
         let router = &self.handler.coordinator.router;
         let mut response = Response::new(encode_layout(&router.membership()));
-        if let Ok(region) = router.region().parse() {
+        if let Ok(region) = router.local_region().parse() {
             response.metadata_mut().insert(sojourn_proto::metadata::REGION, region);
         }
         Ok(response)
@@ -337,7 +337,7 @@ fn replica_ids_still_copying_data(membership: &Membership) -> Vec<u32> {
 }
 
 fn encode_layout(membership: &Membership) -> pb::Layout {
-    let regions = membership.layout.session_partitions().flat_map(BTreeMap::values);
+    let regions = membership.layout.replicas_per_session_partition().flat_map(BTreeMap::values);
     let serving: BTreeSet<ReplicaId> = regions.flatten().copied().collect();
     // A draining node stays in the list while the current layout still assigns it a partition.
     let serves_requests = |node: &&Node| node.state == NodeState::Active || serving.contains(&node.replica);
@@ -353,7 +353,7 @@ fn encode_layout(membership: &Membership) -> pb::Layout {
             .filter(serves_requests)
             .map(|node| encode_member(node, membership))
             .collect(),
-        partitions: membership.layout.session_partitions().map(replicas).collect(),
+        partitions: membership.layout.replicas_per_session_partition().map(replicas).collect(),
         next_version: next_layout_version(membership),
         unsynced_replica_ids: replica_ids_still_copying_data(membership),
         epoch: membership.epoch,

@@ -17,7 +17,7 @@ pub(super) fn not_ready_reasons(
     if is_stopping {
         reasons.push("the node is shutting down".to_owned());
     } else if let Some((local_key, majority_key)) =
-        membership.key_mismatch(handler.coordinator.router.local_replica())
+        membership.find_cluster_key_mismatch(handler.coordinator.router.local_replica())
     {
         reasons.push(format!(
             "WRONG_CLUSTER_KEY: this node's cluster key has fingerprint {local_key}, but most nodes use {majority_key}, \
@@ -86,12 +86,14 @@ pub(super) fn status_warnings(
                 .coordinator
                 .counters
                 .redis()
-                .unprotected_session_prefixes()
+                .prefixes_without_logout_protection()
                 .into_iter()
                 .map(logout_rule_warning),
         )
         .chain(
-            membership.nodes_with_different_key(handler.coordinator.router.local_replica()).map(key_warning),
+            membership
+                .nodes_with_different_cluster_key(handler.coordinator.router.local_replica())
+                .map(key_warning),
         )
         .collect()
 }

@@ -4,18 +4,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sojourn_base::status::REVOKE_REASON_KEY;
+use sojourn_base::status::REVOKE_REASON_METADATA_KEY;
 use sojourn_membership::Membership;
 use sojourn_model::feed::{
-    ExplainedWrite, WriteKind, WriteResolution, explain, explain_counter_and_set_writes,
-    explain_ended_session, explain_principal_logout, explain_writes_from_log, sort_by_time,
+    ExplainedWrite, WriteKind, WriteResolution, explain_counter_and_set_writes, explain_principal_logout,
+    explain_session_writes, explain_writes_from_log, explain_writes_of_ended_session, sort_by_time,
 };
-use sojourn_model::session::{Dot, Liveness, ReplicaId, Session};
+use sojourn_model::session::{Dot, ReplicaId, Session, SessionValidity};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::explain_service_server::ExplainService;
 use sojourn_replication::{LookupMiss, ReplicaResponseTracker};
-use sojourn_service::coordinator::SessionTarget;
-use sojourn_service::service::Permit;
+use sojourn_service::coordinator::RequestedSession;
+use sojourn_service::service::RequestPermit;
 use tonic::{Request, Response, Status};
 
 use super::access::RequiresGrant;
@@ -43,7 +43,7 @@ impl ExplainServiceImpl {
 
     async fn explain_session(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         session_id: &str,
     ) -> Result<pb::ExplainResponse, Failure> {
         let handler = &self.handler;
@@ -98,33 +98,33 @@ impl RequestHandler {
     /// history.
     async fn determine_session_liveness(
         &self,
-        target: SessionTarget,
+        target: RequestedSession,
         session: &Session,
-    ) -> Result<(Liveness, Option<ExplainedWrite>), Failure> {
+    ) -> Result<(SessionValidity, Option<ExplainedWrite>), Failure> {
         let now_ms = self.coordinator.engine.trusted_wall_ms()?;
         let liveness = session.liveness(now_ms);
-        if liveness != Liveness::Live {
+        if liveness != SessionValidity::Live {
             return Ok((liveness, None));
         }
         let Some(denial) = self.coordinator.find_denial_reason(target.key, &session.encode(), now_ms).await?
         else {
             return Ok((liveness, None));
         };
-        Ok(match denial.to_failure(now_ms).metadata_value(REVOKE_REASON_KEY) {
-            Some(reason) => (Liveness::Revoked, Some(explain_principal_logout(reason))),
-            None => (Liveness::Expired, None),
+        Ok(match denial.to_failure(now_ms).metadata_value(REVOKE_REASON_METADATA_KEY) {
+            Some(reason) => (SessionValidity::Revoked, Some(explain_principal_logout(reason))),
+            None => (SessionValidity::Expired, None),
         })
     }
 
     /// Finds the session key for the session ID `id`, and fetches the session's record from every replica.
     async fn locate_and_fetch_session(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         id: &str,
-    ) -> Result<(SessionTarget, Vec<(ReplicaId, ReplicaFetchResult)>), Failure> {
+    ) -> Result<(RequestedSession, Vec<(ReplicaId, ReplicaFetchResult)>), Failure> {
         let mut first_candidate = None;
         // The session may have been created under any of the ID keys, so try each candidate.
-        for target in self.request_service.list_possible_targets_for_id(permit, id).await? {
+        for target in self.request_service.list_possible_storage_keys_for_id(permit, id).await? {
             let responses = self.fetch_from_all_replicas(target).await;
             if responses.iter().any(|(_, response)| matches!(response, ReplicaFetchResult::Found(_))) {
                 return Ok((target, responses));
@@ -136,7 +136,10 @@ impl RequestHandler {
 
     /// Fetches a session's record from every replica, including this node. The results are sorted by replica
     /// ID.
-    async fn fetch_from_all_replicas(&self, target: SessionTarget) -> Vec<(ReplicaId, ReplicaFetchResult)> {
+    async fn fetch_from_all_replicas(
+        &self,
+        target: RequestedSession,
+    ) -> Vec<(ReplicaId, ReplicaFetchResult)> {
         let mut responses = Vec::new();
         if self.coordinator.router.serves_partition(target.partition) {
             let record = self.coordinator.engine.read(target.key).await.ok().flatten();
@@ -164,14 +167,14 @@ impl RequestHandler {
     /// - This node's replication log, which also contains writes that were later overwritten.
     async fn reconstruct_write_history(
         &self,
-        target: SessionTarget,
+        target: RequestedSession,
         session: &Session,
     ) -> Vec<ExplainedWrite> {
         let decode = |state: &Bytes| Session::decode(state, &self.coordinator.decode_limits).ok();
-        let before = self.coordinator.engine.final_state(&target.key).as_ref().and_then(decode);
+        let before = self.coordinator.engine.last_live_state(&target.key).as_ref().and_then(decode);
         let mut writes = match &before {
-            Some(before) => explain_ended_session(session, before),
-            None => explain(session),
+            Some(before) => explain_writes_of_ended_session(session, before),
+            None => explain_session_writes(session),
         };
         let entries = self.coordinator.engine.recent_log_entries_for_key(target.key).await;
         let entries: Vec<(Dot, Session)> =
@@ -186,7 +189,7 @@ impl RequestHandler {
     /// only if enough replicas responded to rule out that the session exists.
     fn choose_missing_session_error(
         &self,
-        target: SessionTarget,
+        target: RequestedSession,
         responses: &[(ReplicaId, ReplicaFetchResult)],
     ) -> LookupMiss {
         let membership = self.coordinator.router.membership();
@@ -247,12 +250,12 @@ fn encode_write_history_entry(write: &ExplainedWrite, membership: &Membership) -
     }
 }
 
-fn encode_session_liveness(liveness: Liveness) -> pb::Liveness {
+fn encode_session_liveness(liveness: SessionValidity) -> pb::Liveness {
     match liveness {
-        Liveness::Live => pb::Liveness::Live,
-        Liveness::Partial => pb::Liveness::Partial,
-        Liveness::Expired => pb::Liveness::Expired,
-        Liveness::Revoked => pb::Liveness::Revoked,
+        SessionValidity::Live => pb::Liveness::Live,
+        SessionValidity::Partial => pb::Liveness::Partial,
+        SessionValidity::Expired => pb::Liveness::Expired,
+        SessionValidity::Revoked => pb::Liveness::Revoked,
     }
 }
 

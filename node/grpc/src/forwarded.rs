@@ -47,7 +47,7 @@ impl ForwardHandler for ForwardedRequestHandler {
         let handler = self.handler.clone();
         let encrypted = responses.map_ok(move |mut message| {
             let replies = message.replies.iter_mut().filter_map(|reply| reply.reply.as_mut());
-            replies.for_each(|reply| handler.request_service.id_cipher().encrypt_reply(reply));
+            replies.for_each(|reply| handler.request_service.id_cipher().encrypt_session_id_in_reply(reply));
             message
         });
         encrypted.boxed()

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_base::security::PeerIdentity;
-use sojourn_base::telemetry::{Method, TraceSampler};
+use sojourn_base::telemetry::{RequestMethod, TraceSampler};
 use sojourn_model::session::{DecodeError, Key};
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_replication::Replication;
 use sojourn_service::access::{AccessControl, Caller};
-use sojourn_service::coordinator::{AttemptError, Coordinator, LiveSessionRecord};
+use sojourn_service::coordinator::{AttemptError, LiveSessionRecord, RequestCoordinator};
 use sojourn_service::service::{
-    BatchRead, Permit, RequestSource, RequestWaitReason, Service, SessionRequest,
+    BatchRead, RequestPermit, RequestSource, RequestWaitReason, SessionRequest, SessionRequestService,
 };
 use tonic::Extensions;
 use tracing::Span;
@@ -22,10 +22,10 @@ use super::convert::{self, DecodedRequest};
 
 /// Handles requests on behalf of all gRPC services, using the node components that they share.
 pub(super) struct RequestHandler {
-    pub(super) request_service: Arc<Service>,
+    pub(super) request_service: Arc<SessionRequestService>,
     /// Reads and writes sessions without checking access rights. The gRPC services use it directly only for
     /// status, for metrics, and for requests that `request_service` has already authorized.
-    pub(super) coordinator: Arc<Coordinator>,
+    pub(super) coordinator: Arc<RequestCoordinator>,
     pub(super) replication: Arc<Replication>,
     pub(super) message_bytes_max: usize,
     pub(super) trace_sampler: TraceSampler,
@@ -60,7 +60,7 @@ impl RequestHandler {
 
     /// Returns the limits for a `Pipeline` stream: the target size of a response message in bytes, and the
     /// maximum number of requests in flight.
-    pub(super) fn pipeline_limits(&self) -> (usize, usize) {
+    pub(super) fn pipeline_size_and_request_limits(&self) -> (usize, usize) {
         let config = &self.coordinator.config;
         (config.pipeline_message_bytes, config.pipeline_calls_max)
     }
@@ -72,7 +72,7 @@ impl RequestHandler {
 
     /// Creates the tracing span for a request. The span joins the client's trace if `traceparent` identifies
     /// one.
-    pub(super) fn request_span(&self, method: Method, traceparent: &str) -> Span {
+    pub(super) fn request_span(&self, method: RequestMethod, traceparent: &str) -> Span {
         self.trace_sampler.create_request_span(method.name(), traceparent, &self.coordinator.env.rng)
     }
 
@@ -80,7 +80,7 @@ impl RequestHandler {
     /// `finish_request`. `encode_read` encodes the result of a read that is served from memory.
     pub(super) fn start_request<R>(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         call: Call,
         origin: RequestSource,
         encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8], &Key) -> Result<R, DecodeError>,
@@ -92,7 +92,7 @@ impl RequestHandler {
             }
         };
         match self.request_service.attempt_request(permit, &request, encode_read) {
-            Ok(response) => convert::dispatch_read_or_encoded_reply(
+            Ok(response) => convert::match_read_or_other_response(
                 response,
                 FirstAttemptOutcome::CompletedRead,
                 FirstAttemptOutcome::CompletedWithReply,
@@ -109,7 +109,7 @@ impl RequestHandler {
     /// Completes a request that `start_request` could not complete synchronously.
     pub(super) async fn finish_request(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         pending: PendingRequest,
         timeout: Option<Duration>,
     ) -> Reply {

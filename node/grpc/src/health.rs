@@ -40,7 +40,7 @@ pub(super) fn start_health_service(
             reporter.set_service_status(SERVICE_NAME, status).await;
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
-                () = engine.wait_for_caught_up_state(!is_current) => {}
+                () = engine.wait_until_caught_up_or_behind(!is_current) => {}
                 () = tokio::time::sleep(DISK_HEALTH_CHECK_INTERVAL) => {}
             }
         }

@@ -31,8 +31,8 @@ mod token_endpoints;
 mod token_service;
 
 pub use metrics::Metrics;
-pub use services::{Api, ApiParts};
-pub use sojourn_replication::Broadcast;
+pub use services::{ApiDependencies, GrpcApi};
+pub use sojourn_replication::PubSubBroadcast;
 pub use stream_shutdown::StreamShutdown;
 pub use token_endpoints::{ClientCredentials, TokenEndpointError, TokenEndpoints};
 
@@ -41,4 +41,9 @@ pub use sojourn_base::status;
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {self::stream_shutdown::Endings, self::token_endpoints::Unanswered};
+pub use {
+    self::services::{Api, ApiParts},
+    self::stream_shutdown::Endings,
+    self::token_endpoints::Unanswered,
+    sojourn_replication::Broadcast,
+};

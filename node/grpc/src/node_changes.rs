@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use sojourn_membership::{Change, ChangePlan, Membership, MembershipError, Node, NodeState};
+use sojourn_membership::{
+    Membership, MembershipChange, MembershipChangeImpact, MembershipError, Node, NodeState,
+};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1 as pb;
 
@@ -28,7 +30,7 @@ impl ClusterServiceImpl {
         let changes = to_membership_changes(&nodes, request)?;
         let plan = self.compute_change_plan(&membership, &changes)?;
         let ids = |ids: &BTreeSet<ReplicaId>| ids.iter().map(|replica| replica.0.into()).collect();
-        let encode_move = |partition_move: &sojourn_model::placement::Move| pb::PartitionMove {
+        let encode_move = |partition_move: &sojourn_model::placement::PartitionMove| pb::PartitionMove {
             partition: partition_move.partition.0.into(),
             gaining_replica_ids: ids(&partition_move.gaining),
             leaving_replica_ids: ids(&partition_move.leaving),
@@ -68,14 +70,15 @@ impl ClusterServiceImpl {
             );
             return Err(Failure::new(Reason::LastReplica, message).with_metadata("partitions", count));
         }
-        let timeout = timeout.unwrap_or(self.membership_handle.propose_timeout());
+        let timeout = timeout.unwrap_or(self.membership_handle.raft_proposal_timeout());
         let timeout = timeout
             .saturating_sub(CLIENT_TIMEOUT_SAFETY_MARGIN.min(timeout / 4))
-            .min(self.membership_handle.propose_timeout());
+            .min(self.membership_handle.raft_proposal_timeout());
         let started_at = self.handler.coordinator.env.clock.monotonic();
         for change in &changes {
             let elapsed = self.handler.coordinator.env.clock.monotonic().saturating_sub(started_at);
-            let result = self.membership_handle.propose_within(timeout.saturating_sub(elapsed), change).await;
+            let result =
+                self.membership_handle.propose_with_timeout(timeout.saturating_sub(elapsed), change).await;
             result.map_err(|error| self.proposal_error_to_failure(&membership, error))?;
         }
         // The change is committed, but this node may apply it slightly later. Wait briefly, so that the
@@ -86,7 +89,7 @@ impl ClusterServiceImpl {
         let applied = watch.wait_for(|current| is_applied_locally(current));
         let current = match tokio::time::timeout(CLIENT_TIMEOUT_SAFETY_MARGIN, applied).await {
             Ok(Ok(current)) => current.clone(),
-            Ok(Err(_)) | Err(_) => self.membership_handle.current(),
+            Ok(Err(_)) | Err(_) => self.membership_handle.current_membership(),
         };
         let nodes = nodes.iter().filter_map(|node| current.nodes.get(&node.replica));
         Ok(pb::ChangeNodesResponse {
@@ -98,8 +101,8 @@ impl ClusterServiceImpl {
     fn compute_change_plan(
         &self,
         membership: &Membership,
-        changes: &[Change],
-    ) -> Result<ChangePlan, Failure> {
+        changes: &[MembershipChange],
+    ) -> Result<MembershipChangeImpact, Failure> {
         let reachable = self.reachable_nodes();
         let plan = membership
             .preview_changes(changes, self.membership_handle.voters_max(), |id| reachable.contains(&id));
@@ -119,7 +122,7 @@ impl ClusterServiceImpl {
     /// Counts the writes that `nodes` accepted and that this node has not received, based on the gaps in
     /// their sequence numbers.
     fn count_unreceived_writes_from(&self, nodes: &[Node]) -> u64 {
-        let gaps = self.handler.coordinator.engine.gaps().into_iter();
+        let gaps = self.handler.coordinator.engine.log_gaps().into_iter();
         let matching_gaps = gaps.filter(|gap| nodes.iter().any(|node| node.replica == gap.origin.replica));
         matching_gaps.map(|gap| gap.last - gap.first + 1).sum()
     }
@@ -199,7 +202,7 @@ fn resolve_target_nodes(membership: &Membership, request: &pb::NodeChange) -> Re
     }
 }
 
-fn to_membership_changes(nodes: &[Node], request: &pb::NodeChange) -> Result<Vec<Change>, Failure> {
+fn to_membership_changes(nodes: &[Node], request: &pb::NodeChange) -> Result<Vec<MembershipChange>, Failure> {
     let action = request.action();
     let weight = request.weight;
     if (weight > 0) != (action == pb::NodeAction::Reweight) {
@@ -215,13 +218,13 @@ fn to_membership_changes(nodes: &[Node], request: &pb::NodeChange) -> Result<Vec
             pb::NodeAction::Return => NodeState::Active,
             pb::NodeAction::Remove => NodeState::Removed,
             pb::NodeAction::Reweight => {
-                return Ok(Change::SetAddress { replica, address: node.address.clone(), weight });
+                return Ok(MembershipChange::SetAddress { replica, address: node.address.clone(), weight });
             }
             pb::NodeAction::Unspecified => {
                 return Err(Failure::invalid_field("action", "an action other than NODE_ACTION_UNSPECIFIED"));
             }
         };
-        Ok(Change::SetState { replica, state })
+        Ok(MembershipChange::SetState { replica, state })
     };
     nodes.iter().map(change).collect()
 }

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_model::session::{Key, Partition, SecretHash, SessionView};
-use sojourn_service::coordinator::SessionTarget;
+use sojourn_model::session::{Key, Partition, SessionIdSecretHash, SessionView};
+use sojourn_service::coordinator::RequestedSession;
 use sojourn_storage::store::Store;
 
 use super::handler::RequestHandler;
 use super::status::Failure;
 
 /// The maximum number of records that one call to `count_records` or `estimate_live_sessions` scans.
-const RECORDS_TO_SCAN_MAX: usize = 4_096;
+const RECORDS_SCANNED_PER_COUNT_MAX: usize = 4_096;
 
 /// The number of records to read from the storage engine in one batch while counting.
 const RECORDS_PER_SCAN_BATCH: usize = 256;
@@ -43,7 +43,7 @@ impl RequestHandler {
         self.coordinator.env.spawn.run_blocking(query).await.unwrap_or_default()
     }
 
-    /// Counts up to `RECORDS_TO_SCAN_MAX` records in `partition` by namespace, starting after the
+    /// Counts up to `RECORDS_SCANNED_PER_COUNT_MAX` records in `partition` by namespace, starting after the
     /// key `after`.
     ///
     /// # Errors
@@ -53,12 +53,12 @@ impl RequestHandler {
         partition: Partition,
         after: Option<Key>,
     ) -> Result<RecordCounts, Failure> {
-        self.count_records_with_limit(partition, after, RECORDS_TO_SCAN_MAX).await
+        self.count_records_with_limit(partition, after, RECORDS_SCANNED_PER_COUNT_MAX).await
     }
 
     /// Returns the number of live sessions in the partitions that this node serves.
     ///
-    /// If there are more than [`RECORDS_TO_SCAN_MAX`] records, or the scan takes longer than
+    /// If there are more than [`RECORDS_SCANNED_PER_COUNT_MAX`] records, or the scan takes longer than
     /// [`SESSION_COUNT_TIME_BUDGET`], the result is extrapolated from the scanned records. Those records are
     /// an unbiased sample, because keys are hashes.
     ///
@@ -75,10 +75,12 @@ impl RequestHandler {
             // Keep scanning past the deadline while the sample is empty, because there would be nothing to
             // extrapolate from.
             if scanned == 0
-                || scanned < RECORDS_TO_SCAN_MAX && self.coordinator.env.clock.monotonic() < deadline
+                || scanned < RECORDS_SCANNED_PER_COUNT_MAX
+                    && self.coordinator.env.clock.monotonic() < deadline
             {
-                let counts =
-                    self.count_records_with_limit(partition, None, RECORDS_TO_SCAN_MAX - scanned).await?;
+                let counts = self
+                    .count_records_with_limit(partition, None, RECORDS_SCANNED_PER_COUNT_MAX - scanned)
+                    .await?;
                 live += counts.live_count_by_namespace.values().sum::<u64>();
                 scanned += counts.scanned_record_count;
             }
@@ -103,7 +105,8 @@ impl RequestHandler {
             let page = self.coordinator.engine.scan(partition, totals.resume_after_key, items_max).await?;
             let now_ms = self.coordinator.engine.trusted_wall_ms()?;
             for (key, state) in &page {
-                let target = SessionTarget { key: *key, partition, shown: SecretHash::ORIGINAL_ID };
+                let target =
+                    RequestedSession { key: *key, partition, shown: SessionIdSecretHash::FOR_UNROTATED_ID };
                 let is_live = self.coordinator.is_live(target, state, now_ms).await?;
                 let counts = if is_live {
                     &mut totals.live_count_by_namespace

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sojourn_base::env::Environment;
 use sojourn_base::security::{NodeTls, PasswordStore, SessionIdKeys};
-use sojourn_base::telemetry::{Counters, Logs, Readiness, TraceSampler};
+use sojourn_base::telemetry::{LoggingHandle, Readiness, RequestCounters, TraceSampler};
 use sojourn_config::{Config, KeyFiles};
 use sojourn_membership::{MembershipHandle, MembershipWatch};
 use sojourn_model::session::ReplicaId;
@@ -17,15 +17,15 @@ use sojourn_proto::export::v1::export_service_server::ExportServiceServer;
 use sojourn_proto::feed::v1::explain_service_server::ExplainServiceServer;
 use sojourn_proto::feed::v1::feed_service_server::FeedServiceServer;
 use sojourn_proto::token::v1::token_service_server::TokenServiceServer;
-use sojourn_replication::{ForwardHandler, LookupService, Replication};
+use sojourn_replication::{ForwardHandler, RemoteSessionLookupService, Replication};
 use sojourn_service::access::AccessControl;
-use sojourn_service::coordinator::{Coordinator, CoordinatorParts};
-use sojourn_service::service::Service;
+use sojourn_service::coordinator::{CoordinatorDependencies, RequestCoordinator};
+use sojourn_service::service::SessionRequestService;
 use sojourn_storage::engine::Engine;
 use sojourn_storage::store::Store;
 use tonic::service::Routes;
 
-use super::cluster_service::{ClusterServiceImpl, CryptoKeySummary};
+use super::cluster_service::{ClusterServiceImpl, DiskAndIdKeyInfo};
 use super::directory::DirectoryServiceImpl;
 use super::explain::ExplainServiceImpl;
 use super::export::ExportServiceImpl;
@@ -41,7 +41,7 @@ use super::token_endpoints::TokenEndpoints;
 use super::token_service::TokenServiceImpl;
 
 /// The dependencies for constructing an `Api`.
-pub struct ApiParts<'a> {
+pub struct ApiDependencies<'a> {
     /// The storage engine, which stores this node's sessions.
     pub engine: Arc<Engine>,
     /// The replication layer, for communicating with other replicas.
@@ -57,7 +57,7 @@ pub struct ApiParts<'a> {
     /// The clock, randomness, network and task spawner, all of which the simulator replaces.
     pub env: Environment,
     /// The counters for request metrics.
-    pub counters: Arc<Counters>,
+    pub counters: Arc<RequestCounters>,
     /// The flag that says whether the node accepts requests. The API only reads it.
     pub readiness: Arc<Readiness>,
     /// The node's health check result, which the gRPC health service keeps up to date. It is true while the
@@ -65,7 +65,7 @@ pub struct ApiParts<'a> {
     pub serving: Arc<Readiness>,
     /// The signals that close streams during shutdown.
     pub endings: StreamShutdown,
-    /// The secret with which [`sojourn_model::session::Key::global`] derives the storage keys of records that
+    /// The secret with which [`sojourn_model::session::Key::derive_for_cluster_wide_record`] derives the storage keys of records that
     /// every node stores, such as policies. The secret is derived from the cluster key.
     pub key_secret: [u8; 32],
     /// The keys that are used to hash session IDs.
@@ -76,7 +76,7 @@ pub struct ApiParts<'a> {
     pub config: &'a Config,
     /// The handle for changing the log filter at runtime, or `None` if the process has not set up Sojourn's
     /// logging.
-    pub logs: Option<Arc<Logs>>,
+    pub logs: Option<Arc<LoggingHandle>>,
     /// The number of CPU cores available to the process, or 0 if unknown.
     pub cores: u32,
     /// The access control state, which authorizes clients.
@@ -86,31 +86,31 @@ pub struct ApiParts<'a> {
 }
 
 /// A node's gRPC API, from which its services, metrics and token endpoints are created.
-pub struct Api {
+pub struct GrpcApi {
     handler: Arc<RequestHandler>,
     membership_handle: MembershipHandle,
     disk_store: Arc<dyn Store>,
     stream_shutdown: StreamShutdown,
-    health_check_flag: Arc<Readiness>,
+    readiness_for_health_checks: Arc<Readiness>,
     tls: NodeTls,
-    log_filter_handle: Option<Arc<Logs>>,
+    log_filter_handle: Option<Arc<LoggingHandle>>,
     token_issuer: Arc<TokenIssuer>,
-    crypto_key_summary: CryptoKeySummary,
+    crypto_key_summary: DiskAndIdKeyInfo,
 }
 
-impl Api {
+impl GrpcApi {
     /// Creates the node's gRPC API from `parts`, including the request handler that all of its services
     /// share.
     #[must_use]
-    pub fn new(parts: ApiParts<'_>) -> Self {
-        let lookups = LookupService::new(
+    pub fn new(parts: ApiDependencies<'_>) -> Self {
+        let lookups = RemoteSessionLookupService::new(
             parts.engine.clone(),
             parts.replication.clone(),
             parts.membership.clone(),
             parts.env.clone(),
             parts.config.api.lookups_per_second_max,
         );
-        let coordinator = Coordinator::new(CoordinatorParts {
+        let coordinator = RequestCoordinator::new(CoordinatorDependencies {
             engine: parts.engine,
             replicas: parts.replication.clone(),
             lookups,
@@ -126,7 +126,7 @@ impl Api {
             closing: parts.endings.closing.clone(),
         });
         let coordinator = Arc::new(coordinator);
-        let service = Service::new(
+        let service = SessionRequestService::new(
             coordinator.clone(),
             parts.replication.clone(),
             parts.access.clone(),
@@ -148,13 +148,13 @@ impl Api {
             membership_handle: parts.members,
             disk_store: parts.store,
             stream_shutdown: parts.endings,
-            health_check_flag: parts.serving,
+            readiness_for_health_checks: parts.serving,
             tls: parts.tls,
             log_filter_handle: parts.logs,
             token_issuer: parts.tokens,
-            crypto_key_summary: CryptoKeySummary {
+            crypto_key_summary: DiskAndIdKeyInfo {
                 disk_key_kind: disk_key_kind(&parts.config.keys),
-                id_key_fingerprints: parts.id_keys.fingerprints(),
+                session_id_hash_key_fingerprints: parts.id_keys.fingerprints(),
             },
         }
     }
@@ -182,7 +182,7 @@ impl Api {
 
     /// Returns the request service, which the gRPC and Redis front ends share.
     #[must_use]
-    pub fn request_service(&self) -> &Arc<Service> {
+    pub fn request_service(&self) -> &Arc<SessionRequestService> {
         &self.handler.request_service
     }
 
@@ -246,7 +246,7 @@ impl Api {
             TokenServiceServer::new(TokenServiceImpl::new(self.handler.clone(), self.token_issuer.clone()))
                 .max_decoding_message_size(bytes_max)
                 .max_encoding_message_size(bytes_max);
-        let health = health::start_health_service(&self.handler, &self.health_check_flag);
+        let health = health::start_health_service(&self.handler, &self.readiness_for_health_checks);
         let routes = Routes::new(sessions)
             .add_service(cluster)
             .add_service(directory)
@@ -270,7 +270,7 @@ fn disk_key_kind(keys: &KeyFiles) -> DiskKey {
     }
 }
 
-impl Api {
+impl GrpcApi {
     #[deprecated(note = "renamed to `wait_until_idle`")]
     #[doc(hidden)]
     pub async fn idle(&self) {
@@ -295,3 +295,11 @@ impl Api {
         self.console_routes()
     }
 }
+
+#[deprecated(note = "renamed to `ApiDependencies`")]
+#[doc(hidden)]
+pub type ApiParts<'a> = ApiDependencies<'a>;
+
+#[deprecated(note = "renamed to `GrpcApi`")]
+#[doc(hidden)]
+pub type Api = GrpcApi;

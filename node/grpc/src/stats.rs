@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sojourn_base::telemetry::{HistogramSnapshot, Method};
+use sojourn_base::telemetry::{HistogramSnapshot, RequestMethod};
 use sojourn_model::session::Partition;
 use sojourn_proto::cluster::v1 as pb;
 use sojourn_storage::engine::EngineStats;
@@ -55,7 +55,7 @@ impl RequestHandler {
         pb::SessionEnds {
             idle: stats.lapsed_sessions,
             absolute: stats.expired_sessions,
-            revoked: self.coordinator.counters.latencies().successes(Method::Revoke),
+            revoked: self.coordinator.counters.latencies().successes(RequestMethod::Revoke),
         }
     }
 }

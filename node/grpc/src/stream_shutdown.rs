@@ -15,7 +15,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 /// The delay ensures that no request is in transit when the stream closes. Requests that the client has
 /// already sent arrive within this time. The client sends no new ones, because the node's `NOT_READY` error
 /// makes it back off for longer than this (`retry_after_ms`).
-const SHUTDOWN_IDLE_TIMEOUT: Duration = Duration::from_millis(250);
+const STREAM_IDLE_TIMEOUT_DURING_SHUTDOWN: Duration = Duration::from_millis(250);
 
 /// The shutdown signals that all request streams of a node share.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +34,7 @@ impl StreamShutdown {
     pub(super) fn register_stream(&self) -> ShutdownListener {
         ShutdownListener {
             shutdown_started_signal: Box::pin(self.stopping.clone().cancelled_owned()),
-            close_now_signal: Box::pin(self.closing.clone().cancelled_owned()),
+            close_streams_now_signal: Box::pin(self.closing.clone().cancelled_owned()),
             idle_timer: None,
             _open_stream_guard: self.open_stream_tracker.token(),
         }
@@ -50,7 +50,7 @@ impl StreamShutdown {
 /// Signals to one request stream when it should close during shutdown.
 pub(super) struct ShutdownListener {
     shutdown_started_signal: Pin<Box<WaitForCancellationFutureOwned>>,
-    close_now_signal: Pin<Box<WaitForCancellationFutureOwned>>,
+    close_streams_now_signal: Pin<Box<WaitForCancellationFutureOwned>>,
     idle_timer: Option<Pin<Box<Sleep>>>,
     _open_stream_guard: TaskTrackerToken,
 }
@@ -66,11 +66,11 @@ impl ShutdownListener {
     /// flight.
     pub(super) fn poll_should_close(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         ready!(self.shutdown_started_signal.as_mut().poll(cx));
-        if self.close_now_signal.as_mut().poll(cx).is_ready() {
+        if self.close_streams_now_signal.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
         }
         self.idle_timer
-            .get_or_insert_with(|| Box::pin(tokio::time::sleep(SHUTDOWN_IDLE_TIMEOUT)))
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep(STREAM_IDLE_TIMEOUT_DURING_SHUTDOWN)))
             .as_mut()
             .poll(cx)
     }

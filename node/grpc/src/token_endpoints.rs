@@ -10,9 +10,9 @@ use sojourn_model::tokens::{Claims, TokenIssuer};
 use sojourn_proto::directory::v1::EndSessionRequest;
 use sojourn_proto::session::v1::RevokeRequest;
 use sojourn_proto::token::v1::IntrospectRequest;
-use sojourn_service::access::{Caller, LoginSource, Role};
-use sojourn_service::coordinator::{ReadOptions, RevokeSession, SessionOperation};
-use sojourn_service::service::{Permit, RequestWaitReason, SessionRequest, is_well_formed_id};
+use sojourn_service::access::{Caller, LoginThrottleKey, Role};
+use sojourn_service::coordinator::{ReadOptions, RevokeSessionRequest, SessionOperation};
+use sojourn_service::service::{RequestPermit, RequestWaitReason, SessionRequest, is_well_formed_session_id};
 
 use super::access::RequiresGrant;
 use super::handler::RequestHandler;
@@ -23,7 +23,7 @@ use super::token_service::TokenServiceImpl;
 const TOKEN_REVOCATION_REASON: &str = "token_revoked";
 /// The maximum number of namespaces to search for the session to revoke, when a revocation request gives a
 /// refresh token but no namespace.
-const REVOKE_SEARCH_NAMESPACES_MAX: usize = 64;
+const NAMESPACES_SEARCHED_FOR_TOKEN_MAX: usize = 64;
 
 /// The name and password with which an HTTP client authenticates.
 pub struct ClientCredentials {
@@ -124,7 +124,7 @@ impl TokenEndpoints {
             (None, Some(namespace)) => {
                 self.revoke_session_by_id(&acquire_revoke_permit(caller, namespace)?, token).await
             }
-            (None, None) if is_well_formed_id(token) => {
+            (None, None) if is_well_formed_session_id(token) => {
                 return self.find_and_revoke_session(caller, token).await;
             }
             (None, None) => caller.check_rate_limit(),
@@ -149,16 +149,16 @@ impl TokenEndpoints {
         // namespace, because otherwise the session could still be live.
         let mut outcome = match namespaces.len() {
             0 if is_complete => Err(TokenEndpointError::NotGranted),
-            ..=REVOKE_SEARCH_NAMESPACES_MAX if is_complete => Ok(()),
+            ..=NAMESPACES_SEARCHED_FOR_TOKEN_MAX if is_complete => Ok(()),
             _ => Err(TokenEndpointError::NamespaceRequired),
         };
-        for namespace in namespaces.iter().take(REVOKE_SEARCH_NAMESPACES_MAX) {
+        for namespace in namespaces.iter().take(NAMESPACES_SEARCHED_FOR_TOKEN_MAX) {
             let permit = acquire_revoke_permit(caller, namespace)?;
             let read = SessionRequest::new(id.to_owned(), SessionOperation::Read(ReadOptions::default()));
             let Err(failure) = self
                 .handler
                 .request_service
-                .resume_request(&permit, read, RequestWaitReason::NeedsSlowPath, None)
+                .resume_request(&permit, read, RequestWaitReason::NeedsAsyncHandling, None)
                 .await
             else {
                 return Ok(self.revoke_session_by_id(&permit, id).await?);
@@ -186,21 +186,24 @@ impl TokenEndpoints {
         self.handler.request_service.run_with_admission_and_audit(&permit, None, revoke).await.map(drop)
     }
 
-    async fn revoke_session_by_id(&self, permit: &Permit<'_>, id: &str) -> Result<(), Failure> {
-        if !is_well_formed_id(id) {
+    async fn revoke_session_by_id(&self, permit: &RequestPermit<'_>, id: &str) -> Result<(), Failure> {
+        if !is_well_formed_session_id(id) {
             return Ok(());
         }
-        let revoke = RevokeSession { reason: TOKEN_REVOCATION_REASON.to_owned(), ..RevokeSession::default() };
+        let revoke = RevokeSessionRequest {
+            reason: TOKEN_REVOCATION_REASON.to_owned(),
+            ..RevokeSessionRequest::default()
+        };
         let request = SessionRequest::new(id.to_owned(), SessionOperation::Revoke(revoke));
         self.handler
             .request_service
-            .resume_request(permit, request, RequestWaitReason::NeedsSlowPath, None)
+            .resume_request(permit, request, RequestWaitReason::NeedsAsyncHandling, None)
             .await
             .map(drop)
     }
 
     /// Checks that the client may read the node's metrics.
-    pub fn authorize_metrics(&self, caller: &Caller) -> Result<(), TokenEndpointError> {
+    pub fn check_caller_may_read_metrics(&self, caller: &Caller) -> Result<(), TokenEndpointError> {
         let client = caller.name().unwrap_or_default();
         // `/metrics` is not a gRPC method, so it requires the `operate` role like any unknown path.
         Ok(self
@@ -230,7 +233,7 @@ impl TokenEndpoints {
             .iter()
             .map(|candidate| candidate.client_name.as_str())
             .find(|client| self.client_passwords.has_user(client));
-        let source = LoginSource::new("HTTP login", &from.to_string(), known_client.unwrap_or_default());
+        let source = LoginThrottleKey::new("HTTP login", &from.to_string(), known_client.unwrap_or_default());
         let is_correct = |credentials: &&ClientCredentials| {
             self.client_passwords.verify(&credentials.client_name, credentials.password.as_bytes()).is_some()
         };
@@ -240,7 +243,7 @@ impl TokenEndpoints {
     }
 }
 
-fn acquire_revoke_permit(caller: &Caller, namespace: &str) -> Result<Permit<'static>, Failure> {
+fn acquire_revoke_permit(caller: &Caller, namespace: &str) -> Result<RequestPermit<'static>, Failure> {
     RevokeRequest { namespace: namespace.to_owned(), ..Default::default() }.authorize(caller)
 }
 

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_base::env::Rng;
-use sojourn_model::session::{Key, SecretHash};
+use sojourn_model::session::{Key, SessionIdSecretHash};
 use sojourn_model::tokens::{Claims, TokenIssuer};
 use sojourn_proto::token::v1 as pb;
 use sojourn_proto::token::v1::token_service_server::TokenService;
 use sojourn_service::coordinator::{
-    OperationOutcome, ReadOptions, ReadResult, RotateSession, SessionChanges, SessionOperation, WriteOptions,
-    WriteResult,
+    OperationOutcome, ReadOptions, ReadResult, RotateSessionRequest, SessionChanges, SessionOperation,
+    WriteOptions, WriteResult,
 };
-use sojourn_service::service::{self, Permit, RequestWaitReason};
+use sojourn_service::service::{self, RequestPermit, RequestWaitReason};
 use tonic::{Request, Response, Status};
 
 use super::access::RequiresGrant;
@@ -40,7 +40,7 @@ impl TokenServiceImpl {
 
     async fn issue_access_token(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         request: pb::MintRequest,
         timeout: Option<Duration>,
     ) -> Result<pb::MintResponse, Failure> {
@@ -56,7 +56,7 @@ impl TokenServiceImpl {
 
     async fn refresh_access_token(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         request: pb::RefreshRequest,
         timeout: Option<Duration>,
     ) -> Result<pb::MintResponse, Failure> {
@@ -74,13 +74,13 @@ impl TokenServiceImpl {
         let causal_token = mint.causal_token.clone();
         // The session ID is the refresh token. Rotate it without a grace period, and revoke the session if
         // the old ID is reused.
-        let rotate = RotateSession {
-            new_id: SecretHash::ORIGINAL_ID,
+        let rotate = RotateSessionRequest {
+            new_id: SessionIdSecretHash::FOR_UNROTATED_ID,
             grace_ms: Some(0),
             changes: SessionChanges::default(),
             touch: true,
             return_session: true,
-            revoke_if_id_replaced: true,
+            revoke_if_old_id_presented: true,
             options: WriteOptions { idempotency_key, causal_token, ..WriteOptions::default() },
         };
         self.run_session_op_and_sign_token(permit, &mint, SessionOperation::Rotate(rotate), timeout).await
@@ -90,7 +90,7 @@ impl TokenServiceImpl {
     /// session's logged-in user.
     async fn run_session_op_and_sign_token(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         request: &pb::MintRequest,
         operation: SessionOperation,
         timeout: Option<Duration>,
@@ -99,7 +99,7 @@ impl TokenServiceImpl {
         let response = self
             .handler
             .request_service
-            .resume_request(permit, session_request, RequestWaitReason::NeedsSlowPath, timeout)
+            .resume_request(permit, session_request, RequestWaitReason::NeedsAsyncHandling, timeout)
             .await?;
         let service::SessionResponse { outcome, session_key, new_session_id, .. } = response;
         let (OperationOutcome::Read(ReadResult { session, causal_token, .. })
@@ -107,13 +107,14 @@ impl TokenServiceImpl {
         else {
             return Err(Failure::new(Reason::Internal, "unexpected response type"));
         };
-        let auth =
-            session.auth.map(convert::encode_auth).filter(|auth| !auth.principal.is_empty()).ok_or_else(
-                || {
-                    Failure::new(Reason::LoginNeeded, "the session is not logged in")
-                        .with_metadata("missing", "login")
-                },
-            )?;
+        let auth = session
+            .auth
+            .map(convert::encode_auth_state)
+            .filter(|auth| !auth.principal.is_empty())
+            .ok_or_else(|| {
+                Failure::new(Reason::LoginNeeded, "the session is not logged in")
+                    .with_metadata("missing", "login")
+            })?;
         let now_ms = self.handler.coordinator.env.clock.wall_ms();
         // Released verifiers require the `auth_time` claim. If the login has no time, use its time in the
         // principal's session list. Failing that, use the session's creation time, which is the earliest
@@ -164,7 +165,7 @@ impl TokenServiceImpl {
 
     pub(super) async fn introspect(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         request: pb::IntrospectRequest,
         timeout: Option<Duration>,
     ) -> Result<pb::IntrospectResponse, Failure> {
@@ -241,6 +242,6 @@ unary! {
     introspect: IntrospectRequest -> IntrospectResponse by |this, permit, message, timeout| Self::introspect(this, &permit, message, timeout);
     get_keys: GetKeysRequest -> GetKeysResponse by |this, _permit, _message, _timeout| async {
         let answered_at_ms = this.handler.coordinator.env.clock.wall_ms();
-        Ok::<_, Failure>(pb::GetKeysResponse { jwks: this.token_issuer.key_set(answered_at_ms), answered_at_ms })
+        Ok::<_, Failure>(pb::GetKeysResponse { jwks: this.token_issuer.jwks_json(answered_at_ms), answered_at_ms })
     };
 }

@@ -19,7 +19,7 @@ impl MembershipHandle {
     /// minute. A node that was restored from an old disk snapshot needs this, because its vote could elect a
     /// leader that lacks a committed change.
     pub fn avoid_elections_until_caught_up(&self) {
-        let core = &self.core;
+        let core = &self.membership_core;
         *core.abstain_from_elections_until.lock() =
             core.env.clock.monotonic() + ELECTION_ABSTENTION_DURATION_MAX;
         core.raft.runtime_config().elect(false);

@@ -6,10 +6,10 @@ use std::time::Duration;
 use sojourn_model::session::ReplicaId;
 
 use crate::core::{Backoff, MembershipCore};
-use crate::disk::Disk;
-use crate::identity::DiskIdentity;
+use crate::disk::MembershipStore;
+use crate::identity::DataDirectoryIdentity;
 use crate::peers::is_transient_error;
-use crate::{Change, ChangeOutcome, ChangeRejection, JoinCandidate, MembershipError, join};
+use crate::{ChangeOutcome, ChangeRejection, JoinCandidate, MembershipChange, MembershipError, join};
 
 /// How long a node waits for its availability zone to appear in the committed membership, before it submits
 /// the zone again.
@@ -20,14 +20,16 @@ const ZONE_ANNOUNCEMENT_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) async fn register_node_until_committed(
     core: Arc<MembershipCore>,
     mut candidate: JoinCandidate,
-    disk: Disk,
+    disk: MembershipStore,
 ) {
     let mut backoff = Backoff::new(&core.config);
     loop {
-        let outcome = register_local_node_once(&core, &candidate).await;
+        let outcome = try_register_local_node(&core, &candidate).await;
         match outcome {
             Ok(_) => {
-                if let Err(error) = DiskIdentity::save_announced_weight(&disk, &core.local_node).await {
+                if let Err(error) =
+                    DataDirectoryIdentity::save_reported_node_weight(&disk, &core.local_node).await
+                {
                     sojourn_base::warn!(%error, "cannot save the weight that was announced to the cluster");
                 }
                 // Further attempts only repeat the zone. They must not undo a weight that an operator sets in
@@ -71,13 +73,13 @@ async fn wait_until_local_zone_committed(core: &MembershipCore) -> bool {
 
 /// Submits this node's current address, weight and availability zone to the cluster, by sending its join
 /// request again. Tries the Raft leader first, and then the other known nodes.
-pub(super) async fn register_local_node_once(
+pub(super) async fn try_register_local_node(
     core: &MembershipCore,
     candidate: &JoinCandidate,
 ) -> Result<ReplicaId, MembershipError> {
     // Use a shorter timeout than `propose_timeout_ms`, because a removed node never finds a leader.
     let timeout = Duration::from_millis(core.config.call_timeout_ms);
-    match core.propose_with_retries(timeout, &Change::Join(candidate.clone())).await {
+    match core.propose_with_retries(timeout, &MembershipChange::Join(candidate.clone())).await {
         Ok(ChangeOutcome::Refused(refusal)) => Err(refusal.into()),
         Ok(_) => Ok(core.local_replica_id),
         // This node cannot reach a leader, but other nodes may be able to.

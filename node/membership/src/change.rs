@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use sojourn_base::security::KeyFingerprint;
 use sojourn_model::session::ReplicaId;
-use sojourn_model::session::rename::FOREIGN_REPLICA_MIN;
+use sojourn_model::session::rename::IMPORTED_REPLICA_ID_MIN;
 
 use super::{Node, NodeState};
 
 /// The highest replica ID that the cluster assigns to a node. Higher IDs are reserved for writes that came
 /// from another cluster.
-pub const REPLICA_ID_MAX: u16 = FOREIGN_REPLICA_MIN - 1;
+pub const REPLICA_ID_MAX: u16 = IMPORTED_REPLICA_ID_MIN - 1;
 
 /// A node that requests to join the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub struct JoinCandidate {
     /// Whether to ignore `weight`, so that a rejoining node keeps its current share of the partitions.
     ///
     /// A node sets this flag unless the weight in its configuration has changed. A restart then does not undo
-    /// a weight that an operator has set at runtime. [`Change::with_stored_weight_if_requested`] clears the
+    /// a weight that an operator has set at runtime. [`Change::with_joining_node_weight_resolved`] clears the
     /// flag before the change is written to the Raft log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_weight: bool,
@@ -41,7 +41,7 @@ pub struct JoinCandidate {
 /// A change to the cluster membership, which is committed through Raft. Every change is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Change {
+pub enum MembershipChange {
     /// Founds (bootstraps) a new cluster with its first node, which becomes active immediately.
     Found {
         /// The ID of the new cluster.
@@ -89,14 +89,14 @@ pub enum Change {
     },
 }
 
-impl Change {
+impl MembershipChange {
     /// Returns a copy of this change that is ready to be written to the Raft log.
     ///
     /// If a join asks to keep the node's existing weight (`keeps_weight`), the copy contains that weight from
     /// `nodes`, and the flag is cleared. Older releases do not know the flag, so they would otherwise apply
     /// the change differently.
     #[must_use]
-    pub fn with_stored_weight_if_requested(&self, nodes: &BTreeMap<ReplicaId, Node>) -> Self {
+    pub fn with_joining_node_weight_resolved(&self, nodes: &BTreeMap<ReplicaId, Node>) -> Self {
         let Self::Join(candidate) = self else { return self.clone() };
         let mut candidate = candidate.clone();
         if std::mem::take(&mut candidate.keeps_weight)
@@ -227,14 +227,18 @@ pub enum ChangeRejection {
 #[doc(hidden)]
 pub type Candidate = JoinCandidate;
 
-impl Change {
-    #[deprecated(note = "renamed to `with_stored_weight_if_requested`")]
+impl MembershipChange {
+    #[deprecated(note = "renamed to `with_joining_node_weight_resolved`")]
     #[doc(hidden)]
     pub fn settled(&self, nodes: &BTreeMap<ReplicaId, Node>) -> Self {
-        self.with_stored_weight_if_requested(nodes)
+        self.with_joining_node_weight_resolved(nodes)
     }
 }
 
 #[deprecated(note = "renamed to `ChangeRejection`")]
 #[doc(hidden)]
 pub type Refusal = ChangeRejection;
+
+#[deprecated(note = "renamed to `MembershipChange`")]
+#[doc(hidden)]
+pub type Change = MembershipChange;

@@ -31,7 +31,7 @@ impl Membership {
     /// returns the fingerprints of the node's key and of the majority's key, in that order. Returns `None` if
     /// the keys match or either is unknown.
     #[must_use]
-    pub fn key_mismatch(&self, replica: ReplicaId) -> Option<(KeyFingerprint, KeyFingerprint)> {
+    pub fn find_cluster_key_mismatch(&self, replica: ReplicaId) -> Option<(KeyFingerprint, KeyFingerprint)> {
         let node_key = *self.keys.get(&replica)?;
         let cluster = self.majority_key_fingerprint()?;
         (node_key != cluster).then_some((node_key, cluster))
@@ -39,7 +39,7 @@ impl Membership {
 
     /// Returns the nodes whose cluster key differs from the key of `local_replica`, each with its key
     /// fingerprint.
-    pub fn nodes_with_different_key(
+    pub fn nodes_with_different_cluster_key(
         &self,
         local_replica: ReplicaId,
     ) -> impl Iterator<Item = (&Node, KeyFingerprint)> {
@@ -60,22 +60,22 @@ impl Membership {
         key_file: &str,
     ) -> Option<MembershipError> {
         let is_joining = self.nodes.get(&local_replica).is_some_and(|node| node.state == NodeState::Joining);
-        let (ours, theirs) = self.key_mismatch(local_replica).filter(|_| is_joining)?;
+        let (ours, theirs) = self.find_cluster_key_mismatch(local_replica).filter(|_| is_joining)?;
         Some(MembershipError::WrongClusterKey { ours, theirs, key_file: key_file.to_owned() })
     }
 }
 
 impl Membership {
-    #[deprecated(note = "renamed to `key_mismatch`")]
+    #[deprecated(note = "renamed to `find_cluster_key_mismatch`")]
     #[doc(hidden)]
     pub fn foreign_key(&self, replica: ReplicaId) -> Option<(KeyFingerprint, KeyFingerprint)> {
-        self.key_mismatch(replica)
+        self.find_cluster_key_mismatch(replica)
     }
 
-    #[deprecated(note = "renamed to `nodes_with_different_key`")]
+    #[deprecated(note = "renamed to `nodes_with_different_cluster_key`")]
     #[doc(hidden)]
     pub fn other_keys(&self, local_replica: ReplicaId) -> impl Iterator<Item = (&Node, KeyFingerprint)> {
-        self.nodes_with_different_key(local_replica)
+        self.nodes_with_different_cluster_key(local_replica)
     }
 }
 
@@ -153,10 +153,10 @@ mod tests {
     fn reports_key_mismatches_and_rejects_only_joining_nodes() {
         use NodeState::{Active, Joining};
         let seen = membership(&[(Active, Some(1)), (Active, Some(1)), (Active, Some(2)), (Joining, Some(3))]);
-        assert_eq!(seen.key_mismatch(ReplicaId(3)), Some((fingerprint(2), fingerprint(1))));
-        assert_eq!(seen.key_mismatch(ReplicaId(1)), None);
+        assert_eq!(seen.find_cluster_key_mismatch(ReplicaId(3)), Some((fingerprint(2), fingerprint(1))));
+        assert_eq!(seen.find_cluster_key_mismatch(ReplicaId(1)), None);
         let others: Vec<u16> =
-            seen.nodes_with_different_key(ReplicaId(1)).map(|(node, _)| node.replica.0).collect();
+            seen.nodes_with_different_cluster_key(ReplicaId(1)).map(|(node, _)| node.replica.0).collect();
         assert_eq!(others, [3, 4]);
         assert!(
             seen.joining_node_key_mismatch_error(ReplicaId(3), "f").is_none(),

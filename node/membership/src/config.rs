@@ -38,7 +38,7 @@ pub struct LocalNode {
 }
 
 /// The maximum weight of a node. The weight sets a node's share of the partitions in its region.
-pub const WEIGHT_MAX: u32 = 1000;
+pub const NODE_WEIGHT_MAX: u32 = 1000;
 
 /// The Raft and membership tuning settings, and the partition settings for a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,13 +152,17 @@ impl LocalNode {
         check_setting(!self.name.is_empty(), "name", "must not be empty")?;
         check_setting(!self.region.is_empty(), "region", "must not be empty")?;
         check_setting(self.advertise.contains(':'), "advertise", "must be host:port")?;
-        check_setting((1..=WEIGHT_MAX).contains(&self.weight), "weight", "must be 1 to 1000")
+        check_setting((1..=NODE_WEIGHT_MAX).contains(&self.weight), "weight", "must be 1 to 1000")
     }
 }
 
 fn check_setting(is_valid: bool, setting: &'static str, rule: &'static str) -> Result<(), MembershipError> {
     if is_valid { Ok(()) } else { Err(MembershipError::Configuration { setting, rule }) }
 }
+
+#[deprecated(note = "renamed to `NODE_WEIGHT_MAX`")]
+#[doc(hidden)]
+pub const WEIGHT_MAX: u32 = NODE_WEIGHT_MAX;
 
 #[cfg(test)]
 mod tests {

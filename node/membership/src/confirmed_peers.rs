@@ -19,7 +19,7 @@ pub(super) struct CallerIdentity {
 /// members. This node accepts Raft requests from them.
 #[derive(Debug, Default)]
 pub(super) struct UnknownPeerVerifier {
-    pub(super) confirmed_peers: Mutex<BTreeSet<CallerIdentity>>,
+    pub(super) peers_vouched_for_by_members: Mutex<BTreeSet<CallerIdentity>>,
     /// Whether a background task is asking other members about an unknown peer. At most one such task runs at
     /// a time, no matter how many requests unknown peers send.
     pub(super) is_verifying: AtomicBool,

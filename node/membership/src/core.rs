@@ -11,13 +11,13 @@ use tokio::sync::watch;
 
 use super::addresses::AddressExchange;
 use super::confirmed_peers::UnknownPeerVerifier;
-use super::disk::Disk;
+use super::disk::MembershipStore;
 use super::log_store::RaftLogStore;
 use super::peers::{PeerClients, is_transient_error};
 use super::publish::FatalErrorSender;
 use super::raft_types::{Raft, RaftPeer, to_replica_id};
 use super::{
-    Change, ChangeOutcome, ClusterState, LocalNode, Membership, MembershipConfig, MembershipError,
+    ChangeOutcome, ClusterState, LocalNode, Membership, MembershipChange, MembershipConfig, MembershipError,
     MembershipWatch, NodeState,
 };
 
@@ -34,7 +34,7 @@ pub(super) struct MembershipCore {
     pub(super) committed_state: watch::Receiver<Arc<ClusterState>>,
     pub(super) fatal_error_sender: Arc<FatalErrorSender>,
     pub(super) env: Environment,
-    pub(super) disk: Disk,
+    pub(super) disk: MembershipStore,
     pub(super) log_store: RaftLogStore,
     pub(super) peer_verifier: UnknownPeerVerifier,
     /// The monotonic time at which this node last received a request from a Raft leader.
@@ -56,7 +56,7 @@ impl MembershipCore {
     pub(super) async fn propose_with_retries(
         &self,
         timeout: Duration,
-        change: &Change,
+        change: &MembershipChange,
     ) -> Result<ChangeOutcome, MembershipError> {
         let deadline = self.env.clock.monotonic() + timeout;
         let mut backoff = Backoff::new(&self.config);
@@ -85,12 +85,12 @@ impl MembershipCore {
         let is_joining = view.nodes.get(&replica).is_some_and(|node| node.state == NodeState::Joining);
         !is_joining
             || self.address_exchange.has_exchanged_addresses_with(replica)
-                && view.key_mismatch(replica).is_none()
+                && view.find_cluster_key_mismatch(replica).is_none()
     }
 
     async fn propose_once(
         &self,
-        change: &Change,
+        change: &MembershipChange,
         timeout: Duration,
     ) -> Result<ChangeOutcome, MembershipError> {
         match self.propose_locally(change, timeout).await? {
@@ -105,7 +105,10 @@ impl MembershipCore {
 
     /// Commits a membership change if this node is the Raft leader, and fails otherwise. The change is never
     /// forwarded or retried.
-    pub(super) async fn propose_as_leader(&self, change: &Change) -> Result<ChangeOutcome, MembershipError> {
+    pub(super) async fn propose_as_leader(
+        &self,
+        change: &MembershipChange,
+    ) -> Result<ChangeOutcome, MembershipError> {
         let timeout = Duration::from_millis(self.config.call_timeout_ms);
         match self.propose_locally(change, timeout).await? {
             LocalProposalResult::Committed(outcome) => Ok(outcome),
@@ -117,11 +120,11 @@ impl MembershipCore {
 
     async fn propose_locally(
         &self,
-        change: &Change,
+        change: &MembershipChange,
         timeout: Duration,
     ) -> Result<LocalProposalResult, MembershipError> {
         let view = self.membership_watch.borrow().clone();
-        let mut change = change.with_stored_weight_if_requested(&view.nodes);
+        let mut change = change.with_joining_node_weight_resolved(&view.nodes);
         super::zones::clear_zone_unless_all_support_it(
             &mut change,
             &view.nodes,

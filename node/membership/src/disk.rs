@@ -12,13 +12,13 @@ use tokio::sync::watch;
 /// A handle for asynchronous access to the membership data in the node's key-value store. Clones share the
 /// same store, and all of them see the first disk error.
 #[derive(Clone)]
-pub struct Disk {
+pub struct MembershipStore {
     store: Arc<dyn Store>,
     spawner: Arc<dyn Spawn>,
     first_disk_error: Arc<watch::Sender<Option<StoreError>>>,
 }
 
-impl Disk {
+impl MembershipStore {
     /// Creates a handle that uses `spawner` to run blocking operations on `store`.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, spawner: Arc<dyn Spawn>) -> Self {
@@ -119,3 +119,7 @@ pub(super) fn decode_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoreE
         detail: error.to_string(),
     })
 }
+
+#[deprecated(note = "renamed to `MembershipStore`")]
+#[doc(hidden)]
+pub type Disk = MembershipStore;

@@ -13,17 +13,17 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::core::MembershipCore;
-use super::service::MembershipRpc;
+use super::service::MembershipServiceImpl;
 use super::{
-    Change, ChangeOutcome, LocalNode, Membership, MembershipConfig, MembershipError, MembershipWatch,
-    StartupService, start,
+    ChangeOutcome, LocalNode, Membership, MembershipChange, MembershipConfig, MembershipError,
+    MembershipWatch, StartupService, start,
 };
 
 /// A handle to this node's running membership service. Dropping the handle does not stop the service; call
 /// [`MembershipHandle::shutdown`].
 #[derive(Clone)]
 pub struct MembershipHandle {
-    pub(super) core: Arc<MembershipCore>,
+    pub(super) membership_core: Arc<MembershipCore>,
     pub(super) fatal_error_receiver: watch::Receiver<Option<MembershipError>>,
     pub(super) shutdown_token: CancellationToken,
 }
@@ -57,19 +57,19 @@ impl MembershipHandle {
     /// Returns a receiver that provides the current membership and notifies of changes.
     #[must_use]
     pub fn watch(&self) -> MembershipWatch {
-        self.core.membership_watch.clone()
+        self.membership_core.membership_watch.clone()
     }
 
     /// Returns this node's current view of the membership.
     #[must_use]
-    pub fn current(&self) -> Arc<Membership> {
-        self.core.membership_watch.borrow().clone()
+    pub fn current_membership(&self) -> Arc<Membership> {
+        self.membership_core.membership_watch.borrow().clone()
     }
 
     /// Returns this node's replica ID.
     #[must_use]
     pub fn replica_id(&self) -> ReplicaId {
-        self.core.local_replica_id
+        self.membership_core.local_replica_id
     }
 
     /// Commits a membership change through the Raft leader.
@@ -77,20 +77,20 @@ impl MembershipHandle {
     /// # Errors
     /// Fails if the cluster rejects the change, or if no leader commits it within `propose_timeout_ms`. After
     /// a timeout, the change may still be committed. Changes are idempotent, so it is safe to retry.
-    pub async fn propose(&self, change: &Change) -> Result<ChangeOutcome, MembershipError> {
-        self.propose_within(self.propose_timeout(), change).await
+    pub async fn propose(&self, change: &MembershipChange) -> Result<ChangeOutcome, MembershipError> {
+        self.propose_with_timeout(self.raft_proposal_timeout(), change).await
     }
 
     /// Commits a membership change like [`Self::propose`], but with the given timeout.
     ///
     /// # Errors
     /// Fails if the cluster rejects the change, or if no leader commits it within `timeout`.
-    pub async fn propose_within(
+    pub async fn propose_with_timeout(
         &self,
         timeout: Duration,
-        change: &Change,
+        change: &MembershipChange,
     ) -> Result<ChangeOutcome, MembershipError> {
-        match self.core.propose_with_retries(timeout, change).await? {
+        match self.membership_core.propose_with_retries(timeout, change).await? {
             ChangeOutcome::Refused(refusal) => Err(refusal.into()),
             outcome => Ok(outcome),
         }
@@ -98,14 +98,14 @@ impl MembershipHandle {
 
     /// Returns the configured time limit for committing a membership change through Raft.
     #[must_use]
-    pub fn propose_timeout(&self) -> Duration {
-        Duration::from_millis(self.core.config.propose_timeout_ms)
+    pub fn raft_proposal_timeout(&self) -> Duration {
+        Duration::from_millis(self.membership_core.config.propose_timeout_ms)
     }
 
     /// Returns the maximum number of Raft voters, according to this node's configuration.
     #[must_use]
     pub fn voters_max(&self) -> u32 {
-        self.core.config.voters_max
+        self.membership_core.config.voters_max
     }
 
     /// Returns the term and index of the last entry in this node's Raft log, or `(0, 0)` if there is none.
@@ -113,13 +113,13 @@ impl MembershipHandle {
     /// # Errors
     /// Fails if the disk read fails.
     pub async fn last_log_term_and_index(&self) -> Result<(u64, u64), MembershipError> {
-        self.core.log_store.last_term_and_index().await
+        self.membership_core.log_store.last_term_and_index().await
     }
 
     /// Starts looking for a peer whose connection was lost, in case its address has changed. This node keeps
     /// contacting the peer and the seed nodes until it has exchanged addresses with the peer.
     pub fn rediscover_peer(&self, replica: ReplicaId) {
-        self.core.address_exchange.mark_peer_disconnected(replica);
+        self.membership_core.address_exchange.mark_peer_disconnected(replica);
     }
 
     /// Waits until a read or write of the membership data fails with a disk error, and returns the error.
@@ -127,7 +127,7 @@ impl MembershipHandle {
     /// This includes Raft's own disk operations, whose failure also stops Raft. It also includes the read in
     /// [`Self::last_log_term_and_index`] and the writes that save peer addresses.
     pub async fn wait_for_disk_error(&self) -> StoreError {
-        self.core.disk.wait_for_failure().await
+        self.membership_core.disk.wait_for_failure().await
     }
 
     /// Waits until this node must stop, for example because it was removed or its disk failed, and returns
@@ -142,7 +142,7 @@ impl MembershipHandle {
     /// the leader. The map is empty unless this node is the leader.
     #[must_use]
     pub fn log_entry_lag_by_member(&self) -> BTreeMap<ReplicaId, u64> {
-        let metrics = self.core.raft.metrics().borrow().clone();
+        let metrics = self.membership_core.raft.metrics().borrow().clone();
         let last = metrics.last_log_index.unwrap_or(0);
         let lag = |(id, matched): (u64, Option<super::raft_types::LogId>)| {
             let matched = matched.map_or(0, |matched| matched.index);
@@ -154,9 +154,9 @@ impl MembershipHandle {
     /// Returns the gRPC service for other nodes. Each request must carry a [`sojourn_base::security::PeerIdentity`]
     /// extension.
     #[must_use]
-    pub fn service(&self) -> MembershipServiceServer<MembershipRpc> {
-        let bytes_max = self.core.config.message_bytes_max;
-        MembershipServiceServer::new(MembershipRpc { core: self.core.clone() })
+    pub fn service(&self) -> MembershipServiceServer<MembershipServiceImpl> {
+        let bytes_max = self.membership_core.config.message_bytes_max;
+        MembershipServiceServer::new(MembershipServiceImpl { core: self.membership_core.clone() })
             .max_decoding_message_size(bytes_max)
             .max_encoding_message_size(bytes_max)
     }
@@ -164,7 +164,8 @@ impl MembershipHandle {
     /// Stops Raft and the background tasks. The node remains a member of the cluster and can restart later.
     pub async fn shutdown(&self) {
         self.shutdown_token.cancel();
-        let raft_shutdown = tokio::time::timeout(Duration::from_secs(5), self.core.raft.shutdown());
+        let raft_shutdown =
+            tokio::time::timeout(Duration::from_secs(5), self.membership_core.raft.shutdown());
         if !matches!(raft_shutdown.await, Ok(Ok(()))) {
             sojourn_base::warn!("the membership service did not shut down cleanly");
         }
@@ -206,5 +207,29 @@ impl MembershipHandle {
     #[doc(hidden)]
     pub async fn disk_failed(&self) -> StoreError {
         self.wait_for_disk_error().await
+    }
+}
+
+impl MembershipHandle {
+    #[deprecated(note = "renamed to `current_membership`")]
+    #[doc(hidden)]
+    pub fn current(&self) -> Arc<Membership> {
+        self.current_membership()
+    }
+
+    #[deprecated(note = "renamed to `raft_proposal_timeout`")]
+    #[doc(hidden)]
+    pub fn propose_timeout(&self) -> Duration {
+        self.raft_proposal_timeout()
+    }
+
+    #[deprecated(note = "renamed to `propose_with_timeout`")]
+    #[doc(hidden)]
+    pub async fn propose_within(
+        &self,
+        timeout: Duration,
+        change: &MembershipChange,
+    ) -> Result<ChangeOutcome, MembershipError> {
+        self.propose_with_timeout(timeout, change).await
     }
 }

@@ -6,18 +6,18 @@ use sojourn_base::env::{Rng, SharedRng};
 use sojourn_base::security::KeyFingerprint;
 use sojourn_model::session::ReplicaId;
 use sojourn_storage::store::keys::{
-    ClusterId, ClusterKeyFingerprint, ConfiguredWeight, MetaValue, NodeName, StoreId,
+    ClusterId, ClusterKeyFingerprint, ConfiguredNodeWeight, NodeName, StoreId, StoreMetadataValue,
 };
 use sojourn_storage::store::{Batch, StoreError};
 
-use super::disk::Disk;
+use super::disk::MembershipStore;
 use super::{JoinCandidate, LocalNode, MembershipError};
 
 /// The identity of a data directory: its random ID, and the replica ID that the cluster assigned to it. The
 /// random ID is saved before the node contacts any peer, so that the cluster recognizes a repeated join
 /// request and returns the same replica ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DiskIdentity {
+pub struct DataDirectoryIdentity {
     /// A random ID that is generated once for each data directory.
     data_directory_id: [u8; 16],
     /// The node's replica ID, or `None` until the cluster has assigned one.
@@ -27,36 +27,40 @@ pub struct DiskIdentity {
     last_announced_weight: Option<u32>,
     /// The fingerprint of the configured cluster key. It is saved to disk only after the node has joined, so
     /// that a node that was rejected for a wrong key can still start with the correct key.
-    key_fingerprint: Option<KeyFingerprint>,
+    cluster_key_fingerprint: Option<KeyFingerprint>,
 }
 
-impl DiskIdentity {
+impl DataDirectoryIdentity {
     /// Loads the identity from disk and checks that it matches this node. Generates and saves a new identity
     /// if the disk is empty.
     ///
     /// # Errors
     /// Fails if the disk belongs to another node or cluster, was written with a different cluster key, or
     /// cannot be accessed.
-    pub async fn load(disk: &Disk, local: &LocalNode, rng: &SharedRng) -> Result<Self, MembershipError> {
+    pub async fn load(
+        disk: &MembershipStore,
+        local: &LocalNode,
+        rng: &SharedRng,
+    ) -> Result<Self, MembershipError> {
         let read = disk.run_on_store(|store| {
             let owner = (ClusterId::get(store)?, NodeName::get(store)?, ClusterKeyFingerprint::get(store)?);
-            let last_announced_weight = ConfiguredWeight::get(store)?.map(|weight| weight.0);
+            let last_announced_weight = ConfiguredNodeWeight::get(store)?.map(|weight| weight.0);
             Ok((owner, StoreId::get(store)?, ReplicaId::get(store)?, last_announced_weight))
         });
         let ((cluster_id, name, stored_fingerprint), data_directory_id, replica, last_announced_weight) =
             read.await?;
         check_disk_owner("cluster", cluster_id.map(|id| id.0), &local.cluster_id)?;
         check_disk_owner("node", name.map(|name| name.0), &local.name)?;
-        let key_fingerprint = local.key_fingerprint;
+        let cluster_key_fingerprint = local.key_fingerprint;
         let on_disk =
             stored_fingerprint.and_then(|ClusterKeyFingerprint(bytes)| KeyFingerprint::from_bytes(&bytes));
-        if let (Some(on_disk), Some(ours)) = (on_disk, key_fingerprint)
+        if let (Some(on_disk), Some(ours)) = (on_disk, cluster_key_fingerprint)
             && on_disk != ours
         {
             return Err(MembershipError::OtherKeyOnDisk { on_disk, ours, key_file: local.key_file.clone() });
         }
         if let (Some(StoreId(data_directory_id)), Some(_)) = (data_directory_id, replica) {
-            return Ok(Self { data_directory_id, replica, last_announced_weight, key_fingerprint });
+            return Ok(Self { data_directory_id, replica, last_announced_weight, cluster_key_fingerprint });
         }
         // Reuse the store ID of an earlier start that did not finish joining, because the cluster may already
         // know it.
@@ -66,18 +70,27 @@ impl DiskIdentity {
         ClusterId(local.cluster_id.clone()).put(&mut batch);
         NodeName(local.name.clone()).put(&mut batch);
         disk.write_and_sync(batch).await?;
-        Ok(Self { data_directory_id: data_directory_id.0, replica, last_announced_weight, key_fingerprint })
+        Ok(Self {
+            data_directory_id: data_directory_id.0,
+            replica,
+            last_announced_weight,
+            cluster_key_fingerprint,
+        })
     }
 
     /// Saves the replica ID that the cluster assigned, along with the fingerprint of the cluster key.
     ///
     /// # Errors
     /// Fails if the disk write fails.
-    pub async fn save_replica_id(&mut self, disk: &Disk, replica: ReplicaId) -> Result<(), StoreError> {
+    pub async fn save_replica_id(
+        &mut self,
+        disk: &MembershipStore,
+        replica: ReplicaId,
+    ) -> Result<(), StoreError> {
         self.replica = Some(replica);
         let mut batch = Batch::default();
         replica.put(&mut batch);
-        if let Some(key) = self.key_fingerprint {
+        if let Some(key) = self.cluster_key_fingerprint {
             ClusterKeyFingerprint(key.to_bytes()).put(&mut batch);
         }
         disk.write_and_sync(batch).await
@@ -89,9 +102,12 @@ impl DiskIdentity {
     ///
     /// # Errors
     /// Fails if the disk write fails.
-    pub async fn save_announced_weight(disk: &Disk, local: &LocalNode) -> Result<(), StoreError> {
+    pub async fn save_reported_node_weight(
+        disk: &MembershipStore,
+        local: &LocalNode,
+    ) -> Result<(), StoreError> {
         let mut batch = Batch::default();
-        ConfiguredWeight(local.weight).put(&mut batch);
+        ConfiguredNodeWeight(local.weight).put(&mut batch);
         disk.write_and_sync(batch).await
     }
 
@@ -140,24 +156,28 @@ pub(super) fn decode_hex(text: &str) -> Option<Vec<u8>> {
     digits.chunks(2).map(byte).collect()
 }
 
-impl DiskIdentity {
+impl DataDirectoryIdentity {
     #[deprecated(note = "renamed to `save_replica_id`")]
     #[doc(hidden)]
-    pub async fn allot(&mut self, disk: &Disk, replica: ReplicaId) -> Result<(), StoreError> {
+    pub async fn allot(&mut self, disk: &MembershipStore, replica: ReplicaId) -> Result<(), StoreError> {
         self.save_replica_id(disk, replica).await
     }
 
-    #[deprecated(note = "renamed to `save_announced_weight`")]
+    #[deprecated(note = "renamed to `save_reported_node_weight`")]
     #[doc(hidden)]
-    pub async fn weight_told(disk: &Disk, local: &LocalNode) -> Result<(), StoreError> {
-        Self::save_announced_weight(disk, local).await
+    pub async fn weight_told(disk: &MembershipStore, local: &LocalNode) -> Result<(), StoreError> {
+        Self::save_reported_node_weight(disk, local).await
     }
 }
 
-impl DiskIdentity {
+impl DataDirectoryIdentity {
     #[deprecated(note = "renamed to `build_join_candidate`")]
     #[doc(hidden)]
     pub fn candidate(&self, local: &LocalNode) -> JoinCandidate {
         self.build_join_candidate(local)
     }
 }
+
+#[deprecated(note = "renamed to `DataDirectoryIdentity`")]
+#[doc(hidden)]
+pub type DiskIdentity = DataDirectoryIdentity;

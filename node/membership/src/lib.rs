@@ -51,15 +51,15 @@ mod zones;
 
 pub use addresses::{AddressAnnouncement, AddressBook};
 pub use bootstrap::StartupService;
-pub use change::{Change, ChangeOutcome, ChangeRejection, JoinCandidate, REPLICA_ID_MAX};
-pub use config::{LocalNode, MembershipConfig, WEIGHT_MAX};
-pub use disk::Disk;
+pub use change::{ChangeOutcome, ChangeRejection, JoinCandidate, MembershipChange, REPLICA_ID_MAX};
+pub use config::{LocalNode, MembershipConfig, NODE_WEIGHT_MAX};
+pub use disk::MembershipStore;
 pub use error::MembershipError;
 pub use handle::MembershipHandle;
-pub use identity::DiskIdentity;
+pub use identity::DataDirectoryIdentity;
 pub use peers::fetch_key_fingerprints;
-pub use plan::ChangePlan;
-pub use service::MembershipRpc;
+pub use plan::MembershipChangeImpact;
+pub use service::MembershipServiceImpl;
 pub use state::{ClusterState, PreRebalanceLayout, RecoveryGeneration};
 pub use view::{Membership, MembershipWatch, Node, NodeState};
 pub use voters::desired_voters;
@@ -70,9 +70,14 @@ pub use voters::desired_voters;
 pub use {
     self::addresses::Announcement,
     self::bootstrap::Lobby,
-    self::change::{Candidate, Refusal},
+    self::change::{Candidate, Change, Refusal},
+    self::config::WEIGHT_MAX,
+    self::disk::Disk,
     self::handle::Members,
+    self::identity::DiskIdentity,
     self::peers::keys_at,
+    self::plan::ChangePlan,
+    self::service::MembershipRpc,
     self::state::{Lineage, Serving},
 };
 

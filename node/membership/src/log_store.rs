@@ -12,16 +12,16 @@ use sojourn_storage::store::keys::{KeyRange, RaftKey, StoreKey};
 use sojourn_storage::store::{Batch, Store, StoreError, Tree};
 
 use super::MembershipError;
-use super::disk::{self, Disk};
+use super::disk::{self, MembershipStore};
 use super::raft_types::{Entry, LogId, StorageError, StorageIoError, TypeConfig};
 
 #[derive(Clone)]
 pub(super) struct RaftLogStore {
-    disk: Disk,
+    disk: MembershipStore,
 }
 
 impl RaftLogStore {
-    pub(super) fn new(disk: Disk) -> Self {
+    pub(super) fn new(disk: MembershipStore) -> Self {
         Self { disk }
     }
 
@@ -51,7 +51,7 @@ impl RaftLogStore {
 }
 
 /// Returns the range of storage keys that covers the Raft log from entry `index` to its end.
-fn log_range_from(index: u64) -> KeyRange {
+fn key_range_for_log_from_index(index: u64) -> KeyRange {
     KeyRange { from: RaftKey::Log(index).encode(), to: RaftKey::log_upper_bound() }
 }
 
@@ -68,7 +68,7 @@ impl RaftLogReader<TypeConfig> for RaftLogStore {
         let range = match range.end_bound() {
             Bound::Included(index) => RaftKey::log_range(from, index.saturating_add(1)),
             Bound::Excluded(index) => RaftKey::log_range(from, *index),
-            Bound::Unbounded => log_range_from(from),
+            Bound::Unbounded => key_range_for_log_from_index(from),
         };
         let read = self.disk.run_on_store(move |store| {
             let entries = store.scan(Tree::Raft, &range.from, &range.to, usize::MAX)?;
@@ -140,7 +140,7 @@ impl RaftLogStorage<TypeConfig> for RaftLogStore {
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let removed = self.remove_log_entries(log_range_from(log_id.index), None).await;
+        let removed = self.remove_log_entries(key_range_for_log_from_index(log_id.index), None).await;
         removed.map_err(|error| StorageIoError::write_logs(AnyError::new(&error)).into())
     }
 

@@ -39,7 +39,7 @@ pub(super) struct RaftClient {
     target_raft_id: u64,
     /// The address and identity that the destination node had when it was added to Raft. They are a fallback,
     /// in case this node's current membership does not list the destination.
-    target_at_join_time: RaftPeer,
+    fallback_target_peer: RaftPeer,
 }
 
 #[derive(Clone, Copy)]
@@ -53,7 +53,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
     type Network = RaftClient;
 
     async fn new_client(&mut self, target_raft_id: u64, node: &RaftPeer) -> RaftClient {
-        RaftClient { factory: self.clone(), target_raft_id, target_at_join_time: node.clone() }
+        RaftClient { factory: self.clone(), target_raft_id, fallback_target_peer: node.clone() }
     }
 }
 
@@ -61,10 +61,10 @@ type RaftRpcError<E> = RPCError<u64, RaftPeer, RaftError<u64, E>>;
 
 impl RaftClient {
     /// Returns the current address and identity of the node that this client sends requests to.
-    fn current_target(&self) -> RaftPeer {
+    fn current_destination_peer(&self) -> RaftPeer {
         let view = self.factory.membership_watch.borrow();
         let node = view.nodes.get(&to_replica_id(self.target_raft_id));
-        node.map_or_else(|| self.target_at_join_time.clone(), RaftPeer::from_node)
+        node.map_or_else(|| self.fallback_target_peer.clone(), RaftPeer::from_node)
     }
 
     /// Encodes and sends a Raft request, and decodes the response. An error from the peer's Raft instance is
@@ -98,7 +98,7 @@ impl RaftClient {
         payload: Vec<u8>,
         timeout: Duration,
     ) -> Result<Bytes, Status> {
-        let peer = self.current_target();
+        let peer = self.current_destination_peer();
         let mut client =
             self.factory.peer_clients.client_for_address(&peer.address, peer.expected_identity());
         let request = RaftRequest {

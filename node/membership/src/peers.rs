@@ -17,8 +17,8 @@ use tonic::{Code, Response, Status};
 use super::bootstrap::NODE_STARTING_STATUS_DETAILS;
 use super::identity::decode_hex;
 use super::{
-    Change, ChangeOutcome, ChangeRejection, ClusterState, JoinCandidate, MembershipError, MembershipWatch,
-    disk,
+    ChangeOutcome, ChangeRejection, ClusterState, JoinCandidate, MembershipChange, MembershipError,
+    MembershipWatch, disk,
 };
 
 /// Sends requests to the membership service of other nodes.
@@ -119,7 +119,7 @@ impl PeerClients {
         &self,
         address: &str,
         expect: ExpectedPeerIdentity,
-        change: &Change,
+        change: &MembershipChange,
         timeout: Duration,
     ) -> Result<ChangeOutcome, MembershipError> {
         let request =

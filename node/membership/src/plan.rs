@@ -4,17 +4,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sojourn_model::placement::{Move, lowest_replica_count_by_region};
+use sojourn_model::placement::{PartitionMove, lowest_replica_count_by_region};
 use sojourn_model::session::{Partition, ReplicaId};
 
-use super::{Change, ChangeOutcome, ChangeRejection, ClusterState, Membership, NodeState, desired_voters};
+use super::{
+    ChangeOutcome, ChangeRejection, ClusterState, Membership, MembershipChange, NodeState, desired_voters,
+};
 
 /// The predicted effect of a list of membership changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ChangePlan {
+pub struct MembershipChangeImpact {
     /// The partition moves that the changes would cause, for each partition whose set of replicas would
     /// change.
-    pub moves: Vec<Move>,
+    pub moves: Vec<PartitionMove>,
     /// The partitions whose data would be lost, because the changes would remove their last reachable
     /// replica.
     pub lost: Vec<Partition>,
@@ -35,10 +37,10 @@ impl Membership {
     /// Fails if the cluster would reject one of the changes.
     pub fn preview_changes(
         &self,
-        changes: &[Change],
+        changes: &[MembershipChange],
         voters_max: u32,
         is_reachable: impl Fn(ReplicaId) -> bool,
-    ) -> Result<ChangePlan, ChangeRejection> {
+    ) -> Result<MembershipChangeImpact, ChangeRejection> {
         let mut state = ClusterState::from_view(self);
         for change in changes {
             let (next, outcome) = state.apply(change);
@@ -62,7 +64,7 @@ impl Membership {
         let regions = before.keys().chain(after.keys()).cloned();
         let count_in =
             |fewest: &BTreeMap<String, usize>, region: &str| fewest.get(region).copied().unwrap_or_default();
-        Ok(ChangePlan {
+        Ok(MembershipChangeImpact {
             moves: self.layout.moves_to(&newest),
             lost: lost.map(|(partition, _)| partition).collect(),
             voters: desired_voters(&state.nodes, voters_max),
@@ -102,13 +104,17 @@ impl Membership {
     #[doc(hidden)]
     pub fn plan(
         &self,
-        changes: &[Change],
+        changes: &[MembershipChange],
         voters_max: u32,
         is_reachable: impl Fn(ReplicaId) -> bool,
-    ) -> Result<ChangePlan, ChangeRejection> {
+    ) -> Result<MembershipChangeImpact, ChangeRejection> {
         self.preview_changes(changes, voters_max, is_reachable)
     }
 }
+
+#[deprecated(note = "renamed to `MembershipChangeImpact`")]
+#[doc(hidden)]
+pub type ChangePlan = MembershipChangeImpact;
 
 #[cfg(test)]
 mod tests {
@@ -129,7 +135,7 @@ mod tests {
             store_id: format!("{store:032x}"),
             keeps_weight: false,
         };
-        let bootstrap = Change::Found {
+        let bootstrap = MembershipChange::Found {
             cluster_id: "dev".to_owned(),
             partition_count: 16,
             replicas_per_region: 1,
@@ -137,11 +143,11 @@ mod tests {
         };
         let mut state = ClusterState::default().apply(&bootstrap).0;
         for (name, id) in [("eu-2", 2), ("us-1", 3)] {
-            state = state.apply(&Change::Join(node(name, id.into()))).0;
-            state = state.apply(&Change::Activate { replica: ReplicaId(id) }).0;
+            state = state.apply(&MembershipChange::Join(node(name, id.into()))).0;
+            state = state.apply(&MembershipChange::Activate { replica: ReplicaId(id) }).0;
             while let Some(next) = state.layout().next {
                 let replica = *next.unsynced.first().unwrap();
-                state = state.apply(&Change::Synced { replica, layout_version: next.version }).0;
+                state = state.apply(&MembershipChange::Synced { replica, layout_version: next.version }).0;
             }
         }
         Membership {
@@ -156,8 +162,8 @@ mod tests {
         }
     }
 
-    fn set_state(replica: u16, state: NodeState) -> Change {
-        Change::SetState { replica: ReplicaId(replica), state }
+    fn set_state(replica: u16, state: NodeState) -> MembershipChange {
+        MembershipChange::SetState { replica: ReplicaId(replica), state }
     }
 
     #[test]

@@ -75,7 +75,7 @@ impl MembershipPublisher {
     /// Logs a warning for each peer that has just reported a cluster key that differs from this node's key.
     /// Stops this node if it is still joining and its key differs from the majority's key.
     fn handle_cluster_key_mismatches(&self, before: &Membership, view: &Membership) {
-        let mismatches = view.nodes_with_different_key(self.local_replica_id);
+        let mismatches = view.nodes_with_different_cluster_key(self.local_replica_id);
         for (node, theirs) in
             mismatches.filter(|(node, theirs)| before.keys.get(&node.replica) != Some(theirs))
         {
@@ -98,7 +98,7 @@ impl MembershipPublisher {
 pub(super) fn build_initial_membership(state: &ClusterState, book: &AddressBook) -> Membership {
     let mut membership = Membership::from(state);
     book.copy_addresses_into(&mut membership.nodes);
-    membership.keys = book.key_fingerprints(&membership.nodes);
+    membership.keys = book.cluster_key_fingerprints(&membership.nodes);
     membership
 }
 
@@ -135,7 +135,7 @@ fn build_membership_if_changed(
     // response.
     let mut nodes = if is_state_newer { state.nodes.clone() } else { view.nodes.clone() };
     book.copy_addresses_into(&mut nodes);
-    let keys = book.key_fingerprints(&nodes);
+    let keys = book.cluster_key_fingerprints(&nodes);
     let is_raft_unchanged = (&view.voters, view.leader, view.term) == (&voters, leader, metrics.current_term);
     if is_raft_unchanged && !is_state_newer && (&view.nodes, &view.keys) == (&nodes, &keys) {
         return None;
@@ -170,7 +170,7 @@ pub(super) fn voter_status_by_member(metrics: &RaftMetrics) -> BTreeMap<ReplicaI
 
 /// Returns whether `replica` has acknowledged every entry in the Raft leader's log. `metrics` must come from
 /// the leader.
-pub(super) fn is_caught_up(metrics: &RaftMetrics, replica: ReplicaId) -> bool {
+pub(super) fn is_caught_up_with_leader(metrics: &RaftMetrics, replica: ReplicaId) -> bool {
     if metrics.id == to_raft_id(replica) {
         return true;
     }

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use sojourn_base::transport::ExpectedPeerIdentity;
 use sojourn_model::session::ReplicaId;
 
-use super::{Change, ChangeOutcome, Node};
+use super::{ChangeOutcome, MembershipChange, Node};
 
 openraft::declare_raft_types!(
     /// The openraft type configuration. Log entries contain membership changes, and node IDs are replica IDs.
     pub(super) TypeConfig:
-        D = Change,
+        D = MembershipChange,
         R = ChangeOutcome,
         NodeId = u64,
         Node = RaftPeer,

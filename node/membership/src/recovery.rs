@@ -15,10 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::storage::RaftLogStorage;
 use openraft::{CommittedLeaderId, RaftLogReader, Vote};
 use sojourn_model::session::{Partition, ReplicaId};
-use sojourn_storage::store::keys::{MetaValue, RaftKey, StoreKey};
+use sojourn_storage::store::keys::{RaftKey, StoreKey, StoreMetadataValue};
 use sojourn_storage::store::{Batch, Store, StoreError, Tree};
 
-use super::disk::{self, Disk};
+use super::disk::{self, MembershipStore};
 use super::log_store::RaftLogStore;
 use super::raft_types::{LogId, RaftPeer, SnapshotMeta, StoredMembership, to_raft_id, to_replica_id};
 use super::state_machine::{AppliedState, StoredSnapshot};
@@ -80,7 +80,7 @@ pub enum RecoveryError {
 /// The nodes and partitions that the cluster permanently gives up when it recovers from the loss of its Raft
 /// majority.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RecoveryLosses {
+pub struct LostNodesAndPartitions {
     /// The names of the nodes that the recovery removes.
     pub nodes: Vec<String>,
     /// The partitions whose data is lost, because all of their replicas were on the removed nodes.
@@ -105,7 +105,7 @@ impl SurvivorRaftState {
     ///
     /// # Errors
     /// Fails if the disk cannot be read, or does not belong to a current member.
-    pub async fn read(disk: &Disk) -> Result<Self, MembershipError> {
+    pub async fn read(disk: &MembershipStore) -> Result<Self, MembershipError> {
         let local_replica_id = disk.run_on_store(ReplicaId::get).await?;
         let mut applied: AppliedState =
             disk.read_raft_value(RaftKey::StateMachine).await?.unwrap_or_default();
@@ -156,7 +156,7 @@ impl SurvivorRaftState {
         &self,
         responses: &BTreeMap<ReplicaId, RecoveryPeerStatus>,
         lost: &[String],
-    ) -> Result<RecoveryLosses, RecoveryError> {
+    ) -> Result<LostNodesAndPartitions, RecoveryError> {
         let others = self.other_nodes();
         let is_available =
             |replica: &ReplicaId| *replica == self.local_replica_id || responses.contains_key(replica);
@@ -199,7 +199,7 @@ impl SurvivorRaftState {
         if !undeclared.is_empty() {
             return Err(RecoveryError::Silent(undeclared));
         }
-        Ok(self.predict_losses(lost))
+        Ok(self.predict_losses_from_removing_nodes(lost))
     }
 
     /// Returns the term and index of the last entry in this node's Raft log.
@@ -210,14 +210,14 @@ impl SurvivorRaftState {
 
     /// Returns the nodes and partitions that would be lost by removing the nodes with these names.
     #[must_use]
-    pub fn predict_losses(&self, names: &[String]) -> RecoveryLosses {
+    pub fn predict_losses_from_removing_nodes(&self, names: &[String]) -> LostNodesAndPartitions {
         let lost = self.replica_ids_by_name(names);
         let layout = self.cluster_state.layout();
         let partitions = (0..=u16::MAX).map(Partition).zip(&layout.partitions);
         let lost_partitions = partitions
             .filter(|(_, regions)| regions.values().flatten().all(|replica| lost.contains(replica)));
         let nodes = self.cluster_state.nodes.values().filter(|node| lost.contains(&node.replica));
-        RecoveryLosses {
+        LostNodesAndPartitions {
             nodes: nodes.map(|node| node.name.clone()).collect(),
             partitions: lost_partitions.map(|(partition, _)| partition).collect(),
         }
@@ -235,10 +235,10 @@ impl SurvivorRaftState {
     /// unchanged.
     pub async fn recover(
         self,
-        disk: &Disk,
+        disk: &MembershipStore,
         responses: &BTreeMap<ReplicaId, RecoveryPeerStatus>,
         lost: &[String],
-    ) -> Result<RecoveryLosses, MembershipError> {
+    ) -> Result<LostNodesAndPartitions, MembershipError> {
         let losses = self.check_can_recover(responses, lost)?;
         let state = self
             .cluster_state
@@ -294,9 +294,9 @@ pub type Heard = RecoveryPeerStatus;
 #[doc(hidden)]
 pub type Unfit = RecoveryError;
 
-#[deprecated(note = "renamed to `RecoveryLosses`")]
+#[deprecated(note = "renamed to `LostNodesAndPartitions`")]
 #[doc(hidden)]
-pub type GivenUp = RecoveryLosses;
+pub type GivenUp = LostNodesAndPartitions;
 
 impl SurvivorRaftState {
     #[deprecated(note = "renamed to `other_nodes`")]
@@ -305,10 +305,10 @@ impl SurvivorRaftState {
         self.other_nodes()
     }
 
-    #[deprecated(note = "renamed to `predict_losses`")]
+    #[deprecated(note = "renamed to `predict_losses_from_removing_nodes`")]
     #[doc(hidden)]
-    pub fn given_up(&self, names: &[String]) -> RecoveryLosses {
-        self.predict_losses(names)
+    pub fn given_up(&self, names: &[String]) -> LostNodesAndPartitions {
+        self.predict_losses_from_removing_nodes(names)
     }
 }
 
@@ -319,7 +319,7 @@ impl SurvivorRaftState {
         &self,
         responses: &BTreeMap<ReplicaId, RecoveryPeerStatus>,
         lost: &[String],
-    ) -> Result<RecoveryLosses, RecoveryError> {
+    ) -> Result<LostNodesAndPartitions, RecoveryError> {
         self.check_can_recover(responses, lost)
     }
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::announce::register_local_node_once;
+use super::announce::try_register_local_node;
 use super::core::MembershipCore;
 use super::{ChangeRejection, JoinCandidate, MembershipError, NodeState, RecoveryGeneration, join};
 
@@ -64,7 +64,7 @@ pub(super) async fn watch_for_local_node_removal(core: Arc<MembershipCore>, cand
         } else if core.has_recent_leader_contact(check_interval) {
             continue;
         } else {
-            register_local_node_once(&core, &candidate).await.map(drop)
+            try_register_local_node(&core, &candidate).await.map(drop)
         };
         if let Err(MembershipError::Refused(ChangeRejection::Removed { replica })) = outcome {
             core.fatal_error_sender.send_replace(Some(MembershipError::Removed { replica }));

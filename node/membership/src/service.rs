@@ -16,26 +16,26 @@ use sojourn_proto::membership::v1::{
 };
 use tonic::{Code, Request, Response, Status, async_trait};
 
-use super::addresses::encode_announcements;
+use super::addresses::encode_address_announcements;
 use super::confirmed_peers::CallerIdentity;
 use super::core::MembershipCore;
 use super::identity::encode_hex;
 use super::state::RecoveryGeneration;
 use super::{
-    Change, ChangeOutcome, ChangeRejection, ClusterState, JoinCandidate, Membership, MembershipError, Node,
-    NodeState, REPLICA_ID_MAX, disk, zones,
+    ChangeOutcome, ChangeRejection, ClusterState, JoinCandidate, Membership, MembershipChange,
+    MembershipError, Node, NodeState, REPLICA_ID_MAX, disk, zones,
 };
 
 const DATA_DIRECTORY_ID_BYTES: usize = 16;
 
 /// The server side of the membership gRPC service. It handles other nodes' join requests, membership changes,
 /// address exchanges and Raft messages.
-pub struct MembershipRpc {
+pub struct MembershipServiceImpl {
     pub(super) core: Arc<MembershipCore>,
 }
 
 #[async_trait]
-impl MembershipService for MembershipRpc {
+impl MembershipService for MembershipServiceImpl {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let (name, region) = authenticate_node(&request)?;
         let request = request.into_inner();
@@ -64,14 +64,14 @@ impl MembershipService for MembershipRpc {
         )?;
         self.check_cluster_key(&candidate, KeyFingerprint::from_bytes(&request.key_fingerprint))?;
         zones::check_zone_support(&self.core.membership_watch.borrow().nodes, request.supports_zones)
-            .map_err(|it| refusal_to_status(&it))?;
+            .map_err(|it| change_rejection_to_grpc_status(&it))?;
         // Use half of the request timeout, so that the joining node still receives the response if the
         // cluster has no leader.
         let timeout = Duration::from_millis(self.core.config.call_timeout_ms / 2);
-        let joined = self.core.propose_with_retries(timeout, &Change::Join(candidate)).await;
+        let joined = self.core.propose_with_retries(timeout, &MembershipChange::Join(candidate)).await;
         match joined.map_err(error_to_status)? {
             ChangeOutcome::Joined { replica } => self.build_join_response(replica).await,
-            ChangeOutcome::Refused(refusal) => Err(refusal_to_status(&refusal)),
+            ChangeOutcome::Refused(refusal) => Err(change_rejection_to_grpc_status(&refusal)),
             ChangeOutcome::Done => {
                 Err(Status::internal("the leader returned no result for the join request"))
             }
@@ -82,7 +82,7 @@ impl MembershipService for MembershipRpc {
         let (name, region) = authenticate_node(&request)?;
         self.check_cluster_id(&request.get_ref().cluster_id)?;
         check_caller_is_member(&self.core.membership_watch.borrow(), &name, &region)?;
-        let change: Change = decode_payload(&request.get_ref().change)?;
+        let change: MembershipChange = decode_payload(&request.get_ref().change)?;
         let outcome = self.core.propose_as_leader(&change).await.map_err(error_to_status)?;
         Ok(Response::new(ProposeResponse { outcome: encode_payload(&outcome)? }))
     }
@@ -106,8 +106,8 @@ impl MembershipService for MembershipRpc {
         let is_about_caller = |received: &Announcement| received.replica_id == replica_id;
         let received =
             received.into_iter().filter(|received| is_member || is_about_caller(received)).collect();
-        core.address_exchange.receive_announcements(caller.claimed_replica_id, received);
-        let announcements = encode_announcements(&core.address_exchange.address_book.borrow());
+        core.address_exchange.receive_address_announcements(caller.claimed_replica_id, received);
+        let announcements = encode_address_announcements(&core.address_exchange.address_book.borrow());
         let replica_id = u32::from(core.local_replica_id.0);
         Ok(Response::new(MeetResponse { replica_id, key_fingerprint, announcements }))
     }
@@ -141,7 +141,7 @@ impl MembershipService for MembershipRpc {
     }
 }
 
-impl MembershipRpc {
+impl MembershipServiceImpl {
     /// Authenticates the sender of a Raft request, passes the decoded payload to `handle`, and encodes the
     /// result.
     async fn handle_raft_request<Rpc, ReplyFuture>(
@@ -220,14 +220,14 @@ impl MembershipRpc {
             (Some(known), None, _) => {
                 let book = &self.core.address_exchange.address_book;
                 book.send_if_modified(|book| {
-                    book.record_downgraded_node_address(known.replica, &candidate.address)
+                    book.set_address_after_release_downgrade(known.replica, &candidate.address)
                 });
                 Ok(())
             }
             (None, Some(node), Some(cluster)) if node != cluster => {
                 let refusal = ChangeRejection::WrongClusterKey { node, cluster };
                 sojourn_base::warn!(name = candidate.name, region = candidate.region, %refusal, "rejected a node");
-                Err(refusal_to_status(&refusal))
+                Err(change_rejection_to_grpc_status(&refusal))
             }
             _ => Ok(()),
         }
@@ -286,7 +286,7 @@ fn check_caller_is_member(view: &Membership, name: &str, region: &str) -> Result
     // Check only the newest node with this name, because a removed node's name can be reused.
     match matching.next_back() {
         Some(node) if node.state == NodeState::Removed => {
-            Err(refusal_to_status(&ChangeRejection::Removed { replica: node.replica }))
+            Err(change_rejection_to_grpc_status(&ChangeRejection::Removed { replica: node.replica }))
         }
         Some(_) => Ok(()),
         None => Err(Status::permission_denied("only cluster members may propose changes")),
@@ -315,7 +315,7 @@ fn status_for_removed_caller(view: &Membership, replica: ReplicaId, epoch: u64) 
             "the caller has been through a majority recovery that this node was not part of",
         );
     }
-    refusal_to_status(&ChangeRejection::Removed { replica })
+    change_rejection_to_grpc_status(&ChangeRejection::Removed { replica })
 }
 
 fn parse_replica_id(id: u32) -> Result<ReplicaId, Status> {
@@ -351,7 +351,7 @@ fn encode_payload(value: &impl Serialize) -> Result<Bytes, Status> {
 
 /// Converts the rejection of a membership change to a gRPC status. The status details contain `refusal` as
 /// JSON, so that the calling node can recover the exact reason.
-pub(super) fn refusal_to_status(refusal: &ChangeRejection) -> Status {
+pub(super) fn change_rejection_to_grpc_status(refusal: &ChangeRejection) -> Status {
     let code = match refusal {
         ChangeRejection::NotFounded => Code::Unavailable,
         ChangeRejection::NameTaken { .. } | ChangeRejection::DiskTaken { .. } => Code::AlreadyExists,
@@ -364,8 +364,12 @@ pub(super) fn refusal_to_status(refusal: &ChangeRejection) -> Status {
 
 fn error_to_status(error: MembershipError) -> Status {
     match error {
-        MembershipError::Refused(refusal) => refusal_to_status(&refusal),
+        MembershipError::Refused(refusal) => change_rejection_to_grpc_status(&refusal),
         MembershipError::RefusedByPeer { .. } => Status::permission_denied(error.to_string()),
         _ => Status::unavailable(error.to_string()),
     }
 }
+
+#[deprecated(note = "renamed to `MembershipServiceImpl`")]
+#[doc(hidden)]
+pub type MembershipRpc = MembershipServiceImpl;

@@ -19,9 +19,9 @@ use super::addresses::{AddressExchange, SavedPeerAddresses};
 use super::announce::register_node_until_committed;
 use super::bootstrap::{BootstrapOrJoinContext, obtain_replica_id};
 use super::core::MembershipCore;
-use super::disk::Disk;
+use super::disk::MembershipStore;
 use super::error::ensure_not_removed;
-use super::identity::DiskIdentity;
+use super::identity::DataDirectoryIdentity;
 use super::log_store::RaftLogStore;
 use super::network::RaftClientFactory;
 use super::peers::PeerClients;
@@ -57,12 +57,12 @@ async fn bootstrap_join_or_resume(
     store: Arc<dyn Store>,
     env: Environment,
     grpc_channels: Arc<dyn PeerChannels>,
-    startup_service: &StartupService,
+    pre_join_request_handler: &StartupService,
 ) -> Result<MembershipHandle, MembershipError> {
     local_node.validate()?;
     config.validate()?;
-    let disk = Disk::new(store, env.spawn.clone());
-    let mut identity = DiskIdentity::load(&disk, &local_node, &env.rng).await?;
+    let disk = MembershipStore::new(store, env.spawn.clone());
+    let mut identity = DataDirectoryIdentity::load(&disk, &local_node, &env.rng).await?;
     let mut contacts = SavedPeerAddresses::load(&disk).await?;
     grpc_channels.recall(&contacts.dns_cache);
     let join_candidate = identity.build_join_candidate(&local_node);
@@ -97,11 +97,11 @@ async fn bootstrap_join_or_resume(
                 config,
                 env,
                 disk,
-                startup_service,
+                pre_join_request_handler,
                 has_joined_before,
             };
             let assignment = obtain_replica_id(&enrollment, &mut contacts).await?;
-            DiskIdentity::save_announced_weight(disk, local_node).await?;
+            DataDirectoryIdentity::save_reported_node_weight(disk, local_node).await?;
             assignment
         }
     };
@@ -144,7 +144,7 @@ struct RaftStartupContext {
     local_node: LocalNode,
     config: MembershipConfig,
     env: Environment,
-    disk: Disk,
+    disk: MembershipStore,
     peer_clients: PeerClients,
     address_exchange: AddressExchange,
     local_replica_id: ReplicaId,
@@ -233,7 +233,7 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
     // Count the start as contact with a leader, so that the removal check measures from now.
     core.record_leader_contact();
     let handle = MembershipHandle {
-        core: core.clone(),
+        membership_core: core.clone(),
         fatal_error_receiver: fatal_error_watch,
         shutdown_token: CancellationToken::new(),
     };
@@ -271,7 +271,7 @@ impl MembershipHandle {
         task: impl Future<Output = ()> + Send + 'static,
     ) {
         let stopped = self.shutdown_token.clone().cancelled_owned();
-        self.core.env.spawn.spawn(
+        self.membership_core.env.spawn.spawn(
             name,
             Box::pin(async move {
                 tokio::select! {

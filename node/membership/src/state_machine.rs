@@ -11,7 +11,7 @@ use sojourn_storage::store::keys::RaftKey;
 use sojourn_storage::store::{Batch, Store, StoreError};
 use tokio::sync::watch;
 
-use super::disk::{self, Disk};
+use super::disk::{self, MembershipStore};
 use super::raft_types::{
     Entry, LogId, Snapshot, SnapshotMeta, StorageError, StorageIoError, StoredMembership, TypeConfig,
 };
@@ -42,7 +42,7 @@ pub(super) struct StoredSnapshot {
 type NewestSnapshotLogId = Arc<Mutex<Option<LogId>>>;
 
 pub(super) struct StateMachine {
-    disk: Disk,
+    disk: MembershipStore,
     newest_snapshot_log_id: NewestSnapshotLogId,
     applied_state: AppliedState,
     cluster_state_sender: watch::Sender<Arc<ClusterState>>,
@@ -51,7 +51,7 @@ pub(super) struct StateMachine {
 /// Builds a Raft snapshot from a copy of the state machine's state, which was taken when the builder was
 /// created.
 pub(super) struct SnapshotBuilder {
-    disk: Disk,
+    disk: MembershipStore,
     newest_snapshot_log_id: NewestSnapshotLogId,
     applied_state: AppliedState,
 }
@@ -59,7 +59,9 @@ pub(super) struct SnapshotBuilder {
 impl StateMachine {
     /// Loads the Raft state machine from disk. Also returns a watch receiver that provides the cluster state
     /// after each applied change.
-    pub(super) async fn open(disk: Disk) -> Result<(Self, watch::Receiver<Arc<ClusterState>>), StoreError> {
+    pub(super) async fn open(
+        disk: MembershipStore,
+    ) -> Result<(Self, watch::Receiver<Arc<ClusterState>>), StoreError> {
         let applied_state: AppliedState =
             disk.read_raft_value(RaftKey::StateMachine).await?.unwrap_or_default();
         let stored: Option<StoredSnapshot> = disk.read_raft_value(RaftKey::Snapshot).await?;
@@ -85,7 +87,7 @@ impl StateMachine {
 
 /// Atomically writes `snapshot` together with `batch`. Writes nothing if a newer snapshot is already on disk.
 async fn write_snapshot(
-    disk: &Disk,
+    disk: &MembershipStore,
     newest_snapshot_id: &NewestSnapshotLogId,
     mut batch: Batch,
     snapshot: &StoredSnapshot,
@@ -221,7 +223,7 @@ mod tests {
     #[tokio::test]
     async fn older_snapshot_does_not_overwrite_installed_snapshot() {
         let store: Arc<dyn Store> = Arc::new(SimDisk::default().open());
-        let disk = || Disk::new(store.clone(), Environment::real().spawn);
+        let disk = || MembershipStore::new(store.clone(), Environment::real().spawn);
         let (mut machine, _states) = StateMachine::open(disk()).await.unwrap();
         machine.applied_state.last_applied_log_id = Some(log_id(3));
         let mut stale_builder = machine.get_snapshot_builder().await;

@@ -22,7 +22,7 @@ use super::{Node, NodeState};
 impl MembershipCore {
     /// Returns whether another member has confirmed that `caller` belongs to the cluster.
     pub(super) fn is_confirmed_member(&self, caller: &CallerIdentity) -> bool {
-        self.peer_verifier.confirmed_peers.lock().contains(caller)
+        self.peer_verifier.peers_vouched_for_by_members.lock().contains(caller)
     }
 
     /// Records `nodes`, a member list received from a peer, as confirmed members of the cluster. This node
@@ -35,7 +35,7 @@ impl MembershipCore {
             name: node.name.clone(),
             region: node.region.clone(),
         });
-        self.peer_verifier.confirmed_peers.lock().extend(callers);
+        self.peer_verifier.peers_vouched_for_by_members.lock().extend(callers);
     }
 
     /// Starts a background task that asks other members whether `caller` belongs to the cluster. Does nothing
@@ -52,7 +52,7 @@ impl MembershipCore {
                     name = caller.name,
                     "another member confirmed that an unknown node belongs to the cluster"
                 );
-                core.peer_verifier.confirmed_peers.lock().insert(caller);
+                core.peer_verifier.peers_vouched_for_by_members.lock().insert(caller);
             }
             core.peer_verifier.is_verifying.store(false, Ordering::Release);
         };

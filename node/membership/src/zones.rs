@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use sojourn_model::session::ReplicaId;
 
-use super::{AddressBook, Change, ChangeRejection, Node, NodeState};
+use super::{AddressBook, ChangeRejection, MembershipChange, Node, NodeState};
 
 fn current_members(nodes: &BTreeMap<ReplicaId, Node>) -> impl Iterator<Item = &Node> {
     nodes.values().filter(|node| node.state != NodeState::Removed)
@@ -22,11 +22,11 @@ fn are_zones_in_use(nodes: &BTreeMap<ReplicaId, Node>) -> bool {
 /// Clears the availability zone in a join request if some member runs a release that does not support zones.
 /// The joining node keeps repeating its request, so its zone is committed once all members are upgraded.
 pub(super) fn clear_zone_unless_all_support_it(
-    change: &mut Change,
+    change: &mut MembershipChange,
     nodes: &BTreeMap<ReplicaId, Node>,
     book: &AddressBook,
 ) {
-    if let Change::Join(candidate) = change
+    if let MembershipChange::Join(candidate) = change
         && !are_zones_in_use(nodes)
         && !current_members(nodes).all(|node| book.supports_zones(node.replica))
     {
@@ -63,8 +63,12 @@ mod tests {
     #[test]
     fn zones_are_never_mixed_with_releases_that_lack_support() {
         let node = candidate("a", "");
-        let bootstrap =
-            Change::Found { cluster_id: "c".into(), partition_count: 4, replicas_per_region: 3, node };
+        let bootstrap = MembershipChange::Found {
+            cluster_id: "c".into(),
+            partition_count: 4,
+            replicas_per_region: 3,
+            node,
+        };
         let (state, _) = ClusterState::default().apply(&bootstrap);
         let mut book = AddressBook::default();
         let announced = |supports_zones| AddressAnnouncement {
@@ -74,7 +78,7 @@ mod tests {
             supports_zones,
         };
         let joined = |book: &AddressBook| {
-            let mut join = Change::Join(candidate("b", "z1"));
+            let mut join = MembershipChange::Join(candidate("b", "z1"));
             clear_zone_unless_all_support_it(&mut join, &state.nodes, book);
             state.clone().apply(&join).0.nodes
         };

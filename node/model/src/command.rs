@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::session::codec::excerpt::EntrySelection;
-use crate::session::{AuthBlock, Dot, Generation, Name, SecretHash, Session, Value};
+use crate::session::codec::excerpt::FieldsToDecode;
+use crate::session::{
+    AuthState, Dot, RedisKeyGeneration, Session, SessionFieldName, SessionIdSecretHash, Value,
+};
 
 /// A write operation on one session.
 #[derive(Debug, Clone)]
@@ -18,7 +20,7 @@ pub enum Command {
     /// Extends the idle deadline of a live session.
     Touch,
     /// Replaces a live session's ID and updates its content atomically.
-    Rotate(Rotate),
+    Rotate(RotateSessionId),
     /// Records a replay attempt: a request that used a session ID after a rotation had invalidated that ID.
     /// Attempts in quick succession are recorded only once.
     MarkReplay,
@@ -54,12 +56,12 @@ impl Command {
 
     /// Returns the attributes, counters and sets that this command reads or writes, or `None` if it needs the
     /// whole session.
-    pub fn accessed_entries(&self) -> Option<EntrySelection<'_>> {
+    pub fn accessed_session_fields(&self) -> Option<FieldsToDecode<'_>> {
         match self {
-            Self::Touch => Some(EntrySelection::default()),
-            Self::Update(update) => update.changes.accessed_entries(&update.expected),
+            Self::Touch => Some(FieldsToDecode::default()),
+            Self::Update(update) => update.changes.accessed_session_fields(&update.expected),
             Self::WriteRedisKey(RedisKeyWrite { action: RedisKeyAction::Update, changes, .. }) => {
-                changes.accessed_entries(&[])
+                changes.accessed_session_fields(&[])
             }
             _ => None,
         }
@@ -69,20 +71,23 @@ impl Command {
 impl Changes {
     /// Returns the attributes, counters and sets that these changes and the preconditions in `expected`
     /// access. Returns `None` if the changes replace the login, which requires the whole session.
-    fn accessed_entries<'c>(&'c self, expected: &'c [AttributePrecondition]) -> Option<EntrySelection<'c>> {
+    fn accessed_session_fields<'c>(
+        &'c self,
+        expected: &'c [AttributePrecondition],
+    ) -> Option<FieldsToDecode<'c>> {
         let Changes { set_attributes, remove_attributes, add_counters, change_sets, set_auth } = self;
         let attributes = (set_attributes.iter().map(|(name, _)| name))
             .chain(remove_attributes)
             .chain(expected.iter().map(|expected| &expected.name));
         // Individual members are listed only when the write changes exactly one set.
-        let set_members = <&[SetChange; 1]>::try_from(&change_sets[..]).ok().map(|[only]| {
+        let set_members = <&[SetMemberChanges; 1]>::try_from(&change_sets[..]).ok().map(|[only]| {
             let mut set_members: Vec<&[u8]> =
                 only.add.iter().chain(&only.remove).map(|member| &**member).collect();
             set_members.sort_unstable();
             set_members.dedup();
             set_members
         });
-        set_auth.is_none().then(|| EntrySelection {
+        set_auth.is_none().then(|| FieldsToDecode {
             set_members,
             attributes: sorted_unique_names(attributes),
             counters: sorted_unique_names(add_counters.iter().map(|(name, _)| name)),
@@ -91,7 +96,7 @@ impl Changes {
     }
 }
 
-fn sorted_unique_names<'c>(names: impl Iterator<Item = &'c Name>) -> Vec<&'c str> {
+fn sorted_unique_names<'c>(names: impl Iterator<Item = &'c SessionFieldName>) -> Vec<&'c str> {
     let mut names: Vec<_> = names.map(|name| &**name).filter(|name| !name.is_empty()).collect();
     names.sort_unstable();
     names.dedup();
@@ -105,7 +110,7 @@ pub struct RedisKeyWrite {
     pub action: RedisKeyAction,
     /// The key's generation when the writer read the key. The generation is a version that increases when the
     /// key is deleted or recreated.
-    pub observed_generation: Generation,
+    pub observed_generation: RedisKeyGeneration,
     /// The current time as the Redis command saw it when it read the key, in milliseconds since the Unix
     /// epoch. TTLs in this write count from this time.
     pub now_ms: u64,
@@ -121,7 +126,7 @@ pub enum RedisKeyAction {
     /// Updates the key's content, provided that the key was not deleted or replaced since the writer read it.
     Update,
     /// Creates the key or replaces all of its content, which starts a new generation (version) of the key.
-    StartGeneration(NewGeneration),
+    CreateOrReplace(NewRedisKeyProperties),
     /// Deletes the key. This writes a tombstone even if this replica has no record of the key.
     Delete {
         /// The key's namespace.
@@ -131,36 +136,36 @@ pub enum RedisKeyAction {
         ///
         /// This is `false` while the cluster may contain nodes of the previous release, which cannot decode
         /// that number.
-        should_assign_generation: bool,
+        allows_recreating_key: bool,
     },
 }
 
 /// The properties with which a Redis key is created or replaced, such as its namespace and maximum lifetime.
 /// They apply until the key is replaced again or deleted.
 #[derive(Debug, Clone)]
-pub struct NewGeneration {
+pub struct NewRedisKeyProperties {
     /// The key's namespace.
     pub namespace: Arc<str>,
     /// Why the Redis key is being created or replaced, for example a write to an absent key. The key's next
     /// version number (generation) is computed differently for each cause.
-    pub cause: GenerationCause,
+    pub creation_cause: RedisKeyCreationCause,
     /// The Redis key's initial TTL in milliseconds, which is stored as a session's idle timeout.
     /// [`RedisKeyWrite::ttl_change`] can override it.
     pub idle_timeout_ms: u64,
     /// The maximum lifetime of the created or replaced Redis key, in milliseconds.
     pub absolute_timeout_ms: u64,
     /// The key's `after_delete` setting, encoded in two bits. The setting decides whether a deleted Redis key
-    /// may be written again. It is stored as [`crate::session::CreationMetadata::redis_logout_rule_code`].
-    pub redis_logout_rule_code: u8,
+    /// may be written again. It is stored as [`crate::session::CreationMetadata::redis_after_delete_rule_code`].
+    pub redis_after_delete_rule_code: u8,
 }
 
 /// Why a write creates a Redis key or replaces all of its content. The cause determines the key's next
 /// generation, a version number that keeps old content from merging into the new key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GenerationCause {
+pub enum RedisKeyCreationCause {
     /// The key is created without a generation (version), so that nodes of the previous release can read its
     /// record.
-    CreationWithoutGeneration,
+    UnversionedCreation,
     /// The write creates a key that does not currently exist.
     WriteToAbsentKey,
     /// The key is rewritten with the same content, to drop the tombstones of removed fields.
@@ -178,11 +183,11 @@ pub enum TtlChange {
     /// has no TTL.
     Set(u64),
     /// Removes the TTL, so that the key never expires. This wins over a concurrent write that resets the TTL
-    /// to its value at creation ([`Self::RestoreInitial`]).
+    /// to its value at creation ([`Self::ResetToCreationTtl`]).
     Persist,
     /// Restores the TTL that the key was created with. It is used when a Redis hash or set without a TTL
     /// becomes empty, so that the empty record can expire.
-    RestoreInitial,
+    ResetToCreationTtl,
 }
 
 /// The parameters for creating a session.
@@ -219,18 +224,18 @@ pub struct Update {
 #[derive(Debug, Clone)]
 pub struct AttributePrecondition {
     /// The attribute's name.
-    pub name: Name,
+    pub name: SessionFieldName,
     /// The value that the attribute must have, or `None` if the attribute must be absent.
     pub value: Option<Value>,
 }
 
 /// The parameters for rotating the ID of a live session.
 #[derive(Debug, Clone)]
-pub struct Rotate {
+pub struct RotateSessionId {
     /// The hash of the secret part of the new session ID.
-    pub secret: SecretHash,
+    pub secret: SessionIdSecretHash,
     /// How long the old session ID is still accepted after the rotation, in milliseconds. The maximum is
-    /// [`crate::session::rotation::GRACE_MS_MAX`]. A login uses 0, which immediately invalidates all earlier
+    /// [`crate::session::rotation::OLD_ID_GRACE_PERIOD_MS_MAX`]. A login uses 0, which immediately invalidates all earlier
     /// IDs.
     pub grace_ms: u64,
     /// The update to apply to the session in the same atomic write that changes its ID.
@@ -244,15 +249,15 @@ pub struct Rotate {
 #[derive(Debug, Clone, Default)]
 pub struct Changes {
     /// Attributes to write.
-    pub set_attributes: Vec<(Name, Value)>,
+    pub set_attributes: Vec<(SessionFieldName, Value)>,
     /// Attributes to remove. Attributes that do not exist are ignored.
-    pub remove_attributes: Vec<Name>,
+    pub remove_attributes: Vec<SessionFieldName>,
     /// Amounts to add to counters.
-    pub add_counters: Vec<(Name, i64)>,
+    pub add_counters: Vec<(SessionFieldName, i64)>,
     /// The changes to the session's sets: for each named set, the members to add and remove.
-    pub change_sets: Vec<SetChange>,
+    pub change_sets: Vec<SetMemberChanges>,
     /// A new login, which replaces the entire current login.
-    pub set_auth: Option<AuthBlock>,
+    pub set_auth: Option<AuthState>,
 }
 
 impl Changes {
@@ -269,16 +274,16 @@ impl Changes {
 
 /// The members to add to and remove from one set.
 #[derive(Clone)]
-pub struct SetChange {
+pub struct SetMemberChanges {
     /// The set's name.
-    pub name: Name,
+    pub name: SessionFieldName,
     /// The members to add to the set.
     pub add: Vec<Bytes>,
     /// Members to remove. Members that are not in the set are ignored.
     pub remove: Vec<Bytes>,
 }
 
-impl std::fmt::Debug for SetChange {
+impl std::fmt::Debug for SetMemberChanges {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Members are user data, so only their count may appear in logs.
         write!(f, "SetChange(+{}, -{})", self.add.len(), self.remove.len())
@@ -300,7 +305,7 @@ pub enum Reply {
     /// The session's ID was rotated.
     Rotated {
         /// The hash of the secret part of the session's current ID.
-        secret: SecretHash,
+        secret: SessionIdSecretHash,
     },
     /// A request with an invalidated session ID was reported. The session may be unchanged, because it
     /// records such requests only at a limited rate.
@@ -327,3 +332,11 @@ pub enum Reply {
 #[deprecated(note = "renamed to `AttributePrecondition`")]
 #[doc(hidden)]
 pub type Expectation = AttributePrecondition;
+
+#[deprecated(note = "renamed to `RotateSessionId`")]
+#[doc(hidden)]
+pub type Rotate = RotateSessionId;
+
+#[deprecated(note = "renamed to `SetMemberChanges`")]
+#[doc(hidden)]
+pub type SetChange = SetMemberChanges;

@@ -26,7 +26,7 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let host_and_port = split_address(address).ok_or_else(malformed)?;
     // The resolver sorts the addresses by preference (RFC 6724).
     let addresses = tokio::net::lookup_host(host_and_port).await?.collect();
-    connect_first(addresses).await
+    connect_to_first_responding(addresses).await
 }
 
 /// Connects to whichever of `addresses` responds first.
@@ -36,7 +36,7 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
 ///
 /// # Errors
 /// Returns the first error if all attempts fail.
-pub async fn connect_first(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+pub async fn connect_to_first_responding(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut untried = interleave_address_families(addresses).into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut first_error = None;
@@ -67,6 +67,12 @@ fn interleave_address_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let longest = first.len().max(second.len());
     let pairs = (0..longest).flat_map(|index| [first.get(index), second.get(index)]);
     pairs.flatten().copied().collect()
+}
+
+#[deprecated(note = "renamed to `connect_to_first_responding`")]
+#[doc(hidden)]
+pub async fn connect_first(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    connect_to_first_responding(addresses).await
 }
 
 #[cfg(test)]

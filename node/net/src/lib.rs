@@ -6,6 +6,11 @@ mod credentials;
 mod redial;
 
 pub use address::{check_address, split_address};
-pub use connect::{connect, connect_first};
+pub use connect::{connect, connect_to_first_responding};
 pub use credentials::hide_credentials;
-pub use redial::redial_if_stale;
+pub use redial::connect_with_retry_after_stall;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {self::connect::connect_first, self::redial::redial_if_stale};

@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt};
 
 /// The interval of the timer that detects when a caller has paused polling a connection attempt. A tick that
 /// is more than one interval late indicates such a pause.
-const POLLING_GAP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const TASK_STALL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Opens a connection by calling `attempt`, and tries again if the result is out of date.
 ///
@@ -25,7 +25,7 @@ const POLLING_GAP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 ///
 /// # Errors
 /// Fails if an attempt that was not suspended fails or exceeds `timeout`.
-pub async fn redial_if_stale<Stream, Attempt>(
+pub async fn connect_with_retry_after_stall<Stream, Attempt>(
     timeout: Duration,
     attempt: impl Fn() -> Attempt,
 ) -> io::Result<Stream>
@@ -35,7 +35,7 @@ where
 {
     loop {
         let (outcome, was_suspended) =
-            await_and_detect_polling_gap(tokio::time::timeout(timeout, attempt())).await;
+            await_and_detect_task_stall(tokio::time::timeout(timeout, attempt())).await;
         let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out"));
         let mut outcome = outcome.unwrap_or_else(timed_out);
         if !was_suspended || outcome.as_mut().is_ok_and(is_open) {
@@ -45,18 +45,18 @@ where
 }
 
 /// Awaits `future`, and returns its output with a flag. The flag is true if the caller stopped polling the
-/// future for longer than `POLLING_GAP_CHECK_INTERVAL` at some point.
+/// future for longer than `TASK_STALL_CHECK_INTERVAL` at some point.
 #[expect(
     clippy::disallowed_methods,
     reason = "the delay of a timer, by the timers' clock, which a simulation controls"
 )]
-async fn await_and_detect_polling_gap<T>(future: impl Future<Output = T>) -> (T, bool) {
+async fn await_and_detect_task_stall<T>(future: impl Future<Output = T>) -> (T, bool) {
     let mut future = pin!(future);
     let mut was_suspended = false;
     loop {
-        let wakeup_at = tokio::time::Instant::now() + POLLING_GAP_CHECK_INTERVAL;
+        let wakeup_at = tokio::time::Instant::now() + TASK_STALL_CHECK_INTERVAL;
         let output = tokio::time::timeout_at(wakeup_at, &mut future).await;
-        was_suspended |= wakeup_at.elapsed() > POLLING_GAP_CHECK_INTERVAL;
+        was_suspended |= wakeup_at.elapsed() > TASK_STALL_CHECK_INTERVAL;
         if let Ok(output) = output {
             return (output, was_suspended);
         }
@@ -66,6 +66,19 @@ async fn await_and_detect_polling_gap<T>(future: impl Future<Output = T>) -> (T,
 /// Returns whether the stream is still open, without blocking or consuming any bytes.
 fn is_open(stream: &mut (impl AsyncBufRead + Unpin)) -> bool {
     stream.fill_buf().now_or_never().is_none_or(|read| read.is_ok_and(|bytes| !bytes.is_empty()))
+}
+
+#[deprecated(note = "renamed to `connect_with_retry_after_stall`")]
+#[doc(hidden)]
+pub async fn redial_if_stale<Stream, Attempt>(
+    timeout: Duration,
+    attempt: impl Fn() -> Attempt,
+) -> io::Result<Stream>
+where
+    Stream: AsyncBufRead + Unpin,
+    Attempt: Future<Output = io::Result<Stream>>,
+{
+    connect_with_retry_after_stall(timeout, attempt).await
 }
 
 #[cfg(test)]
@@ -82,7 +95,7 @@ mod tests {
     /// `first`, or is refused if `first` is `None`. Later attempts yield "second".
     async fn dial(round_trips: u32, first: Option<&'static str>, suspended_s: u64) -> Option<&'static str> {
         let is_first = Cell::new(true);
-        let mut dialing = pin!(redial_if_stale(TIMEOUT, || async {
+        let mut dialing = pin!(connect_with_retry_after_stall(TIMEOUT, || async {
             if !is_first.replace(false) {
                 return Ok(&b"second"[..]);
             }

@@ -6,7 +6,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use sojourn_net::{connect, connect_first};
+use sojourn_net::{connect, connect_to_first_responding};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// The time limit for connecting. It is far shorter than the minutes that the operating system waits for an
@@ -38,7 +38,7 @@ impl UnresponsiveListener {
 }
 
 async fn connect_with_timeout(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    tokio::time::timeout(CONNECT_TIMEOUT, connect_first(addresses))
+    tokio::time::timeout(CONNECT_TIMEOUT, connect_to_first_responding(addresses))
         .await
         .expect("the connection attempt must finish within the timeout")
 }

@@ -9,25 +9,25 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_base::env::Environment;
 use sojourn_base::security::PasswordStore;
-use sojourn_base::transport::{BufferAccount, ClientBufferBudget};
+use sojourn_base::transport::{ClientBufferBudget, ConnectionMemoryAccount};
 use sojourn_config::RedisConfig;
 use sojourn_service::access::{Caller, Role};
-use sojourn_service::service::Permit;
+use sojourn_service::service::RequestPermit;
 use sojourn_service::service::keys::{
     CommandHandlerOutcome, KeyRequestContext, RedisKeyAccessMode, RedisKeyService, RedisKeyView,
-    SlowPathReason,
+    RedisSlowPathReason,
 };
 
 use super::channels::PubSubBroker;
 use super::commands::Command;
-use super::discards::DiscardedWriteReporter;
-use super::error::{CommandResult, LOADING_ERROR, error};
+use super::discards::WriteAfterLogoutReporter;
+use super::error::{CommandResult, LOADING_ERROR, fail_with_reply};
 use super::events::KeyEventNotifier;
-use super::keyspace::{CommitEffects, ReadHistory, Transaction, WritePlanner};
+use super::keyspace::{CommitEffects, RecentlyReadKeys, Transaction, WritePlanner};
 use super::protocol::{CommandLimits, Reply};
-use super::rules::{KeyPrefixCounter, KeyRules};
+use super::rules::{KeyPrefixCounter, KeyPrefixRules};
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
-use super::stats::InfoCommandStats;
+use super::stats::ServerInfoStats;
 
 /// The number of logical databases. `SELECT` numbers them from 0.
 pub(super) const DATABASE_COUNT: u32 = 16;
@@ -39,9 +39,9 @@ const BUFFER_BYTES_EXEMPT_FROM_BUDGET: usize = 128 << 10;
 pub(super) struct SharedServerState {
     pub(super) key_service: Arc<RedisKeyService>,
     pub(super) env: Environment,
-    pub(super) key_rules: KeyRules,
-    pub(super) key_prefix_counter: Mutex<KeyPrefixCounter>,
-    pub(super) discarded_write_reporter: DiscardedWriteReporter,
+    pub(super) key_rules: KeyPrefixRules,
+    pub(super) created_key_counts_by_prefix: Mutex<KeyPrefixCounter>,
+    pub(super) write_after_logout_reporter: WriteAfterLogoutReporter,
     /// The namespace of each database, indexed by database number.
     pub(super) namespace_by_database: Vec<String>,
     pub(super) pubsub_broker: Arc<PubSubBroker>,
@@ -54,7 +54,7 @@ pub(super) struct SharedServerState {
     pub(super) client_buffer_budget: Arc<ClientBufferBudget>,
     pub(super) command_limits: CommandLimits,
     pub(super) config: RedisConfig,
-    pub(super) info_command_stats: InfoCommandStats,
+    pub(super) info_command_stats: ServerInfoStats,
     pub(super) rejected_http_request_count: AtomicU64,
 }
 
@@ -62,7 +62,7 @@ impl SharedServerState {
     /// Fails if the node is not ready. The error is always `LOADING`, regardless of the cause, because
     /// clients and health checks recognize that error.
     pub(super) fn check_ready(&self) -> CommandResult<()> {
-        self.key_service.check_ready().or_else(|_| error(LOADING_ERROR))
+        self.key_service.check_ready().or_else(|_| fail_with_reply(LOADING_ERROR))
     }
 
     /// Counts an HTTP request that arrived on the Redis port, and logs a warning each time the total doubles.
@@ -80,7 +80,7 @@ impl SharedServerState {
     /// Counts and logs a connection that was rejected by a connection limit. `user` names the user whose
     /// limit was reached, and is empty if the limit was `redis.connections_max`.
     pub(super) fn report_rejected_connection(&self, user: &str) {
-        let total = self.key_service.counters().redis().record_connection_rejected();
+        let total = self.key_service.counters().redis().increment_rejected_connections();
         // Clients retry in a tight loop, which must not flood the log.
         if total.is_power_of_two() {
             sojourn_base::warn!(
@@ -99,8 +99,8 @@ pub(super) struct ClientContext {
     pub(super) server_state: Arc<SharedServerState>,
     pub(super) caller: Caller,
     pub(super) selected_database: u32,
-    pub(super) read_history: Arc<Mutex<ReadHistory>>,
-    pub(super) buffer_memory_account: BufferAccount,
+    pub(super) recently_read_keys: Arc<Mutex<RecentlyReadKeys>>,
+    pub(super) buffer_memory_account: ConnectionMemoryAccount,
 }
 
 /// The version of each watched key at the time of `WATCH`, by key name.
@@ -109,12 +109,12 @@ pub(super) type WatchedKeyVersions = BTreeMap<Bytes, u64>;
 impl ClientContext {
     pub(super) fn new(server_state: Arc<SharedServerState>, caller: Caller) -> Self {
         let buffer_memory_account =
-            server_state.client_buffer_budget.open_account(BUFFER_BYTES_EXEMPT_FROM_BUDGET);
+            server_state.client_buffer_budget.register_connection(BUFFER_BYTES_EXEMPT_FROM_BUDGET);
         Self {
             server_state,
             caller,
             selected_database: 0,
-            read_history: Arc::default(),
+            recently_read_keys: Arc::default(),
             buffer_memory_account,
         }
     }
@@ -138,16 +138,20 @@ impl ClientContext {
     /// limit. Returns a permit to run one command. `audit_name` is the command's uppercase name, for the
     /// audit log.
     #[inline]
-    pub(super) fn acquire_permit(&self, audit_name: &'static str, role: Role) -> CommandResult<Permit<'_>> {
-        Ok(Permit::acquire(&self.caller, audit_name, role, self.namespace())?)
+    pub(super) fn acquire_permit(
+        &self,
+        audit_name: &'static str,
+        role: Role,
+    ) -> CommandResult<RequestPermit<'_>> {
+        Ok(RequestPermit::acquire(&self.caller, audit_name, role, self.namespace())?)
     }
 
     #[inline]
     pub(super) fn new_write_planner(&self) -> WritePlanner<'_> {
         WritePlanner {
             key_rules: &self.server_state.key_rules,
-            key_prefix_counter: &self.server_state.key_prefix_counter,
-            read_history: &self.read_history,
+            created_key_counts_by_prefix: &self.server_state.created_key_counts_by_prefix,
+            recently_read_keys: &self.recently_read_keys,
             selected_database: self.selected_database,
             collects_keyspace_events: self.server_state.key_event_notifier.has_subscribers(),
             commit_effects: CommitEffects::default(),
@@ -159,7 +163,7 @@ impl ClientContext {
             .key_service
             .counters()
             .redis()
-            .start_command_batch()
+            .start_command_count_batch()
             .record_call(command.table_index, matches!(reply, Reply::Error(_)));
     }
 
@@ -169,8 +173,8 @@ impl ClientContext {
     #[inline]
     pub(super) fn apply_commit_effects(&self, effects: CommitEffects) {
         let shared = &self.server_state;
-        for rule in effects.discarded_write_reasons {
-            shared.discarded_write_reporter.record_discarded_write(
+        for rule in effects.rules_that_discarded_writes {
+            shared.write_after_logout_reporter.record_discarded_write(
                 rule,
                 shared.key_service.counters(),
                 shared.env.clock.monotonic(),
@@ -191,9 +195,9 @@ impl ClientContext {
     /// result is `None`.
     pub(super) async fn run_transaction<T: Send>(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         names: impl IntoIterator<Item = Bytes>,
-        (access, wait): (RedisKeyAccessMode, Option<SlowPathReason>),
+        (access, wait): (RedisKeyAccessMode, Option<RedisSlowPathReason>),
         watched: &WatchedKeyVersions,
         mut run: impl FnMut(&mut Transaction<'_>) -> CommandResult<T> + Send,
     ) -> CommandResult<Option<T>> {
@@ -204,8 +208,8 @@ impl ClientContext {
         // Stop early if the connection was evicted for using too much memory, because nobody will read the
         // reply.
         let check_open = || {
-            if self.buffer_memory_account.eviction_token().is_cancelled() {
-                error("OOM the connection exceeded its buffer limit")
+            if self.buffer_memory_account.close_connection_token().is_cancelled() {
+                fail_with_reply("OOM the connection exceeded its buffer limit")
             } else {
                 Ok(())
             }
@@ -248,7 +252,7 @@ impl ClientContext {
     /// region serves an older version of these keys.
     pub(super) async fn read_key_versions(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         names: BTreeSet<Bytes>,
     ) -> CommandResult<WatchedKeyVersions> {
         let mut versions = WatchedKeyVersions::new();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use sojourn_base::telemetry::{Counters, WriteDiscardReason};
+use sojourn_base::telemetry::{RequestCounters, WriteDiscardReason};
 use sojourn_config::WriteAfterDeleteRule;
 
 const LOG_INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -11,25 +11,25 @@ const LOG_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Counts the stale writes that were discarded because their session had been logged out, and logs them at a
 /// bounded rate.
 #[derive(Default)]
-pub(super) struct DiscardedWriteReporter {
+pub(super) struct WriteAfterLogoutReporter {
     /// The monotonic time of the last log message about a write that was discarded because its key had been
     /// deleted. These messages are rate-limited separately for two values of the `after_delete` setting:
     /// `if_seen_absent` (index 0) and `never` (index 1).
     last_logged_at: Mutex<[Option<Duration>; 2]>,
 }
 
-impl DiscardedWriteReporter {
+impl WriteAfterLogoutReporter {
     pub(super) fn record_discarded_write(
         &self,
         rule: WriteAfterDeleteRule,
-        counters: &Counters,
+        counters: &RequestCounters,
         now: Duration,
     ) {
         let is_never = rule == WriteAfterDeleteRule::Never;
         let rule = if is_never {
             WriteDiscardReason::KeyPermanentlyDeleted
         } else {
-            WriteDiscardReason::DeletedSinceRead
+            WriteDiscardReason::KeyDeletedAfterClientReadIt
         };
         counters.redis().record_discarded_write(rule);
         let logged_at = &mut self.last_logged_at.lock()[usize::from(is_never)];

@@ -14,7 +14,7 @@ pub(super) const NOT_AN_INTEGER_ERROR: &str = "ERR value is not an integer or ou
 pub(super) const WRONG_TYPE_ERROR: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// Returns `Err` with an error reply. `message` must start with a Redis error code, such as `ERR`.
-pub(super) fn error<T>(message: impl Into<String>) -> CommandResult<T> {
+pub(super) fn fail_with_reply<T>(message: impl Into<String>) -> CommandResult<T> {
     Err(Reply::Error(message.into()))
 }
 

@@ -14,10 +14,10 @@ use super::channels::{PubSubBroker, PubSubMessage};
 const TRACKED_EXPIRIES_MAX: usize = 200_000;
 /// The maximum total size of the key names that this node stores in order to send `expired` notifications, in
 /// bytes.
-const TRACKED_KEY_NAME_BYTES_MAX: usize = 32 << 20;
+const TRACKED_KEY_NAMES_TOTAL_BYTES_MAX: usize = 32 << 20;
 
 /// A database number and a key name.
-type QualifiedKeyName = (u32, Bytes);
+type DatabaseAndKeyName = (u32, Bytes);
 
 /// Publishes the `del` and `expired` keyspace notifications.
 pub(super) struct KeyEventNotifier {
@@ -28,8 +28,8 @@ pub(super) struct KeyEventNotifier {
 /// The expiry times of the keys whose TTL was set through this node, in milliseconds since the Unix epoch.
 #[derive(Default)]
 struct ExpiryQueue {
-    expiry_ms_by_key: BTreeMap<QualifiedKeyName, u64>,
-    keys_by_expiry: BTreeSet<(u64, QualifiedKeyName)>,
+    expiry_ms_by_key: BTreeMap<DatabaseAndKeyName, u64>,
+    keys_by_expiry: BTreeSet<(u64, DatabaseAndKeyName)>,
     total_key_name_bytes: usize,
 }
 
@@ -52,7 +52,7 @@ impl KeyEventNotifier {
         self.expiry_queue.lock().insert_key((database, name), at_ms);
     }
 
-    pub(super) fn pop_expired_keys(&self, now_ms: u64) -> Vec<QualifiedKeyName> {
+    pub(super) fn pop_expired_keys(&self, now_ms: u64) -> Vec<DatabaseAndKeyName> {
         self.expiry_queue.lock().pop_expired_keys(now_ms)
     }
 
@@ -76,10 +76,10 @@ impl KeyEventNotifier {
 }
 
 impl ExpiryQueue {
-    fn insert_key(&mut self, name: QualifiedKeyName, at_ms: u64) {
+    fn insert_key(&mut self, name: DatabaseAndKeyName, at_ms: u64) {
         self.remove_key(&name);
         if self.expiry_ms_by_key.len() < TRACKED_EXPIRIES_MAX
-            && self.total_key_name_bytes + name.1.len() <= TRACKED_KEY_NAME_BYTES_MAX
+            && self.total_key_name_bytes + name.1.len() <= TRACKED_KEY_NAMES_TOTAL_BYTES_MAX
         {
             self.total_key_name_bytes += name.1.len();
             self.keys_by_expiry.insert((at_ms, name.clone()));
@@ -87,15 +87,15 @@ impl ExpiryQueue {
         }
     }
 
-    fn remove_key(&mut self, name: &QualifiedKeyName) {
+    fn remove_key(&mut self, name: &DatabaseAndKeyName) {
         if let Some(at_ms) = self.expiry_ms_by_key.remove(name) {
             self.total_key_name_bytes -= name.1.len();
             self.keys_by_expiry.remove(&(at_ms, name.clone()));
         }
     }
 
-    fn pop_expired_keys(&mut self, now_ms: u64) -> Vec<QualifiedKeyName> {
-        let expired: Vec<QualifiedKeyName> = self
+    fn pop_expired_keys(&mut self, now_ms: u64) -> Vec<DatabaseAndKeyName> {
+        let expired: Vec<DatabaseAndKeyName> = self
             .keys_by_expiry
             .iter()
             .take_while(|(at_ms, _)| *at_ms <= now_ms)

@@ -34,4 +34,9 @@ mod server;
 mod stats;
 
 pub use listener::RedisListener;
-pub use server::{RedisParts, RedisServer};
+pub use server::{RedisServer, RedisServerDependencies};
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::server::RedisParts;

@@ -20,7 +20,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of rejected connections that the node keeps open concurrently in order to send them the
 /// "max number of clients reached" error. Further rejected connections are closed without a reply.
-const CONCURRENT_REJECTIONS_MAX: usize = 128;
+const OPEN_REJECTED_CONNECTIONS_MAX: usize = 128;
 const REJECTION_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The listener on the Redis port. It enforces the connection limit and, if configured, TLS.
@@ -30,7 +30,7 @@ pub struct RedisListener {
     /// The TLS configuration, or `None` if the port accepts plaintext connections.
     tls: Option<NodeTls>,
     connection_slots: Arc<Semaphore>,
-    concurrent_rejection_limiter: Arc<Semaphore>,
+    rejection_reply_task_limiter: Arc<Semaphore>,
     /// Limits the number of connections that have not authenticated yet. `None` if no passwords are
     /// configured.
     unauthenticated_connection_slots: Option<Arc<LruConnectionSlots>>,
@@ -67,8 +67,8 @@ impl RedisListener {
             env: env.clone(),
             tls: config.tls.then(|| tls.clone()),
             connection_slots: Arc::new(Semaphore::new(config.connections_max)),
-            concurrent_rejection_limiter: Arc::new(Semaphore::new(
-                (config.connections_max / 8).clamp(8, CONCURRENT_REJECTIONS_MAX),
+            rejection_reply_task_limiter: Arc::new(Semaphore::new(
+                (config.connections_max / 8).clamp(8, OPEN_REJECTED_CONNECTIONS_MAX),
             )),
             unauthenticated_connection_slots: config
                 .has_password()
@@ -98,7 +98,7 @@ impl RedisListener {
             return Some(incoming(connection_slot, self.unauthenticated_connection_slots.clone()));
         }
         // Send the error from a separate task, so that a slow client cannot block the accept loop.
-        let rejection = incoming(self.concurrent_rejection_limiter.clone().try_acquire_owned().ok()?, None)
+        let rejection = incoming(self.rejection_reply_task_limiter.clone().try_acquire_owned().ok()?, None)
             .reject_with_too_many_clients();
         let rejection = async { _ = tokio::time::timeout(REJECTION_REPLY_TIMEOUT, rejection).await };
         self.env.spawn.spawn("redis.rejection", Box::pin(rejection));

@@ -14,12 +14,12 @@ use super::protocol::{CommandLimits, CommandReader, ProtocolVersion, Reply};
 
 /// The command size limits while the node is starting. They are small, because clients cannot authenticate
 /// yet.
-const STARTUP_COMMAND_LIMITS: CommandLimits = CommandLimits {
+const COMMAND_LIMITS_DURING_STARTUP: CommandLimits = CommandLimits {
     arguments_per_command_max: 1 << 10,
     bytes_per_command_max: 64 << 10,
     read_ahead_commands_max: 1,
 };
-const STARTUP_CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
+const CONNECTION_AGE_MAX_DURING_STARTUP: Duration = Duration::from_secs(30);
 
 impl RedisListener {
     /// Replies to clients with a `LOADING` error until the future `start` completes, and returns its output.
@@ -36,7 +36,8 @@ impl RedisListener {
                 incoming = self.accept() => incoming,
             };
             if let Some(incoming) = incoming {
-                let serve = tokio::time::timeout(STARTUP_CONNECTION_LIFETIME, serve_while_loading(incoming));
+                let serve =
+                    tokio::time::timeout(CONNECTION_AGE_MAX_DURING_STARTUP, serve_while_loading(incoming));
                 let serve = started.clone().run_until_cancelled_owned(serve);
                 self.env.spawn.spawn("redis.loading", Box::pin(async { _ = serve.await }));
             }
@@ -49,7 +50,7 @@ async fn serve_while_loading(incoming: IncomingConnection) -> Option<()> {
     let EstablishedConnection { mut stream, _connection_slot, .. } = incoming.establish().await?;
     let mut reader = CommandReader::default();
     loop {
-        while reader.parse_commands(STARTUP_COMMAND_LIMITS).ok()? {
+        while reader.parse_commands(COMMAND_LIMITS_DURING_STARTUP).ok()? {
             let is_info = reader.pop_command().first().is_some_and(|name| name.eq_ignore_ascii_case(b"info"));
             let reply = if is_info { startup_info_reply() } else { Reply::Error(LOADING_ERROR.to_owned()) };
             let mut output = Vec::new();

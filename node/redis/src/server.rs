@@ -17,13 +17,13 @@ use super::channels::PubSubBroker;
 use super::client::{ClientContext, DATABASE_COUNT, SharedServerState};
 use super::commands::COMMANDS;
 use super::connection::Connection;
-use super::discards::DiscardedWriteReporter;
+use super::discards::WriteAfterLogoutReporter;
 use super::events::KeyEventNotifier;
 use super::listener::{IncomingConnection, RedisListener};
 use super::protocol::CommandLimits;
-use super::rules::KeyRules;
+use super::rules::KeyPrefixRules;
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
-use super::stats::InfoCommandStats;
+use super::stats::ServerInfoStats;
 
 /// How often the server checks whether the node has stopped being ready.
 const READINESS_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -39,9 +39,9 @@ const AUTHENTICATED_COMMAND_LIMITS: CommandLimits = CommandLimits {
 };
 
 /// The dependencies and configuration that the Redis server is created from.
-pub struct RedisParts<'a> {
+pub struct RedisServerDependencies<'a> {
     /// The request service that reads and writes Redis keys.
-    pub key_service: Arc<RedisKeyService>,
+    pub redis_key_service: Arc<RedisKeyService>,
     /// The clock and the task spawner.
     pub env: Environment,
     /// The `[redis]` section of the node's configuration.
@@ -50,7 +50,7 @@ pub struct RedisParts<'a> {
     /// empty name. If there are no passwords, clients do not need to authenticate.
     pub passwords: Arc<PasswordStore>,
     /// The memory budget that the input and reply buffers of all client connections share.
-    pub client_buffers: Arc<ClientBufferBudget>,
+    pub client_buffer_budget: Arc<ClientBufferBudget>,
 }
 
 /// The server that handles a node's Redis connections.
@@ -62,20 +62,21 @@ pub struct RedisServer {
 impl RedisServer {
     /// Creates the server and the state that all of its connections share.
     #[must_use]
-    pub fn new(parts: RedisParts<'_>) -> Self {
-        let RedisParts { key_service, env, config, passwords, client_buffers: client_buffer_budget } = parts;
-        key_service.counters().redis().register_commands(COMMANDS.iter().map(|command| command.name));
-        let pubsub_broker = Arc::new(PubSubBroker::new(key_service.replication().clone()));
+    pub fn new(parts: RedisServerDependencies<'_>) -> Self {
+        let RedisServerDependencies { redis_key_service, env, config, passwords, client_buffer_budget } =
+            parts;
+        redis_key_service.counters().redis().register_commands(COMMANDS.iter().map(|command| command.name));
+        let pubsub_broker = Arc::new(PubSubBroker::new(redis_key_service.replication().clone()));
         let namespace = |database| match database {
             0 => config.namespace.clone(),
             _ => format!("{}.{database}", config.namespace),
         };
         let shared = SharedServerState {
-            key_service,
+            key_service: redis_key_service,
             env: env.clone(),
-            key_rules: KeyRules::new(&config.prefixes),
-            key_prefix_counter: parking_lot::Mutex::default(),
-            discarded_write_reporter: DiscardedWriteReporter::default(),
+            key_rules: KeyPrefixRules::new(&config.prefixes),
+            created_key_counts_by_prefix: parking_lot::Mutex::default(),
+            write_after_logout_reporter: WriteAfterLogoutReporter::default(),
             namespace_by_database: (0..DATABASE_COUNT).map(namespace).collect(),
             key_event_notifier: KeyEventNotifier::new(pubsub_broker.clone()),
             pubsub_broker,
@@ -86,7 +87,7 @@ impl RedisServer {
             command_limits: AUTHENTICATED_COMMAND_LIMITS,
             rejected_http_request_count: 0.into(),
             config: config.clone(),
-            info_command_stats: InfoCommandStats::new(env.clock.monotonic()),
+            info_command_stats: ServerInfoStats::new(env.clock.monotonic()),
         };
         Self { server_state: Arc::new(shared), env }
     }
@@ -178,8 +179,12 @@ async fn run_maintenance_loop(shared: Arc<SharedServerState>, stopping: Cancella
     let internal_client = ClientContext::new(shared.clone(), shared.key_service.internal_caller());
     while stopping.run_until_cancelled(tokio::time::sleep(MAINTENANCE_INTERVAL)).await.is_some() {
         shared.pubsub_broker.advance_timers();
-        let families = shared.key_prefix_counter.lock().most_common_prefixes();
-        shared.key_service.counters().redis().set_unprotected_session_prefixes(families);
+        let families = shared.created_key_counts_by_prefix.lock().most_common_prefixes();
+        shared.key_service.counters().redis().set_prefixes_without_logout_protection(families);
         shared.key_event_notifier.emit_expired_events(&internal_client).await;
     }
 }
+
+#[deprecated(note = "renamed to `RedisServerDependencies`")]
+#[doc(hidden)]
+pub type RedisParts<'a> = RedisServerDependencies<'a>;

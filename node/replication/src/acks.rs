@@ -10,7 +10,7 @@ use sojourn_model::session::{Dot, Origin, Partition, ReplicaId};
 use tokio::sync::Notify;
 
 use super::Consistency;
-use super::core::Message;
+use super::core::PeerControlMessage;
 use super::quorum::{QuorumRequirements, QuorumTally};
 
 /// The maximum number of tracked writes that no request is waiting for. Their confirmations from replicas are
@@ -61,12 +61,12 @@ impl ConfirmationTracker {
     /// Records what a peer reports in `message`: which of this node's writes it has synced to disk, or which
     /// version of the partition assignment it has. Ignores other messages, and reports about writes from
     /// before this node's last restart.
-    pub fn record_peer_message(&self, me: Origin, from: ReplicaId, message: &Message) {
+    pub fn record_peer_message(&self, me: Origin, from: ReplicaId, message: &PeerControlMessage) {
         match message {
-            Message::Applied(applied) if applied.incarnation == me.incarnation => {
+            PeerControlMessage::Applied(applied) if applied.incarnation == me.incarnation => {
                 self.record_confirmations(from, me, &applied.dots);
             }
-            Message::LayoutVersion(version) => self.record_layout_version(from, *version),
+            PeerControlMessage::LayoutVersion(version) => self.record_layout_version(from, *version),
             _ => {}
         }
     }
@@ -120,7 +120,7 @@ impl ConfirmationTracker {
         timeout: Duration,
     ) -> Result<(), AckShortfall> {
         let write = (partition, dot.origin, dot.seq);
-        let waiter = WaiterGuard::new(self, write, me);
+        let waiter = ConfirmationWaitGuard::new(self, write, me);
         let tally = |membership: &Membership| {
             quorums(membership).map_or_else(QuorumTally::default, |quorums| {
                 self.count_confirmations(Some(write), &quorums, |_| false)
@@ -136,7 +136,7 @@ impl ConfirmationTracker {
                 changed.as_mut().enable();
                 let current = membership.borrow_and_update().clone();
                 last_tally = tally(&current);
-                if last_tally.missing_count_by_region.is_empty() {
+                if last_tally.replicas_still_needed_by_region.is_empty() {
                     return;
                 }
                 // A new layout can change the quorums, or make a confirmation count that did not count
@@ -150,7 +150,7 @@ impl ConfirmationTracker {
         let outcome = tokio::time::timeout(timeout, quorum_reached).await;
         outcome.map_err(|_| AckShortfall {
             reached: last_tally.responded_count_by_region,
-            missing: last_tally.missing_count_by_region,
+            missing: last_tally.replicas_still_needed_by_region,
         })
     }
 
@@ -192,7 +192,7 @@ impl ConfirmationTracker {
         };
         // Ignore layout versions. A replica with a newer layout will count as soon as this node learns that
         // layout.
-        quorums.count_responses(may_have, |_| 0).missing_count_by_region.is_empty()
+        quorums.count_responses(may_have, |_| 0).replicas_still_needed_by_region.is_empty()
     }
 }
 
@@ -220,13 +220,13 @@ impl ConfirmationTrackerState {
 }
 
 /// A guard that keeps a write's confirmations from being evicted while a request waits for them.
-struct WaiterGuard<'a> {
+struct ConfirmationWaitGuard<'a> {
     tracker: &'a ConfirmationTracker,
     write: WriteId,
     confirmation_notifier: Arc<Notify>,
 }
 
-impl<'a> WaiterGuard<'a> {
+impl<'a> ConfirmationWaitGuard<'a> {
     fn new(tracker: &'a ConfirmationTracker, write: WriteId, me: ReplicaId) -> Self {
         let mut inner = tracker.state.lock();
         let confirmed = inner.confirmations_by_write.entry(write).or_default();
@@ -237,7 +237,7 @@ impl<'a> WaiterGuard<'a> {
     }
 }
 
-impl Drop for WaiterGuard<'_> {
+impl Drop for ConfirmationWaitGuard<'_> {
     fn drop(&mut self) {
         let mut inner = self.tracker.state.lock();
         if let Some(confirmed) = inner.confirmations_by_write.get_mut(&self.write) {
@@ -253,7 +253,7 @@ impl Drop for WaiterGuard<'_> {
 impl ConfirmationTracker {
     #[deprecated(note = "renamed to `record_peer_message`")]
     #[doc(hidden)]
-    pub fn hear(&self, me: Origin, from: ReplicaId, message: &Message) {
+    pub fn hear(&self, me: Origin, from: ReplicaId, message: &PeerControlMessage) {
         self.record_peer_message(me, from, message)
     }
 }

@@ -17,7 +17,7 @@ pub(super) const MESSAGES_PER_REQUEST_MAX: usize = 256;
 
 /// A pub/sub event that one node sends to all other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Broadcast {
+pub enum PubSubBroadcast {
     /// A message published on a pub/sub channel.
     Message {
         /// The namespace that the message was published in, which determines who may receive it. Empty if the
@@ -33,7 +33,7 @@ pub enum Broadcast {
     Listening,
 }
 
-impl Broadcast {
+impl PubSubBroadcast {
     /// The maximum combined size of a message and its channel name, in bytes. It leaves space for framing
     /// within the 4 MiB that every node accepts in one gRPC message.
     pub const MESSAGE_BYTES_MAX: usize = 4_000_000;
@@ -43,19 +43,19 @@ impl Broadcast {
 #[derive(Clone)]
 pub struct QueuedBroadcast {
     /// The pub/sub message, or the announcement that a node has subscribers.
-    pub broadcast: Broadcast,
+    pub broadcast: PubSubBroadcast,
     _byte_permit: Arc<OwnedSemaphorePermit>,
 }
 
 impl QueuedBroadcast {
     /// Wraps `broadcast` for queuing, and reserves its size from `byte_budget`. Returns `None` if too little
     /// of the budget is left.
-    pub(super) fn new(broadcast: Broadcast, byte_budget: &Arc<Semaphore>) -> Option<Self> {
+    pub(super) fn new(broadcast: PubSubBroadcast, byte_budget: &Arc<Semaphore>) -> Option<Self> {
         let bytes = match &broadcast {
-            Broadcast::Message { channel, message, .. } => {
+            PubSubBroadcast::Message { channel, message, .. } => {
                 u32::try_from(channel.len() + message.len()).ok()?
             }
-            Broadcast::Listening => 0,
+            PubSubBroadcast::Listening => 0,
         };
         Some(Self {
             broadcast,
@@ -95,9 +95,9 @@ impl BroadcastQueues {
     pub(super) fn deliver_to_local_subscribers(&self, request: pb::BroadcastRequest) {
         let messages =
             request.messages.into_iter().map(|pb::ChannelMessage { channel, message, namespace }| {
-                Broadcast::Message { namespace, channel, message }
+                PubSubBroadcast::Message { namespace, channel, message }
             });
-        let broadcasts = messages.chain(request.is_listening.then_some(Broadcast::Listening));
+        let broadcasts = messages.chain(request.is_listening.then_some(PubSubBroadcast::Listening));
         for queued in
             broadcasts.filter_map(|broadcast| QueuedBroadcast::new(broadcast, &self.incoming_byte_budget))
         {
@@ -108,17 +108,19 @@ impl BroadcastQueues {
 }
 
 /// Groups broadcasts, in order, into requests that each stay within the gRPC message size limit.
-pub(super) fn group_into_requests(broadcasts: impl Iterator<Item = Broadcast>) -> Vec<pb::BroadcastRequest> {
+pub(super) fn group_into_requests(
+    broadcasts: impl Iterator<Item = PubSubBroadcast>,
+) -> Vec<pb::BroadcastRequest> {
     let mut requests = Vec::new();
     let mut request = pb::BroadcastRequest::default();
     let mut request_bytes = 0;
     for broadcast in broadcasts {
-        let Broadcast::Message { namespace, channel, message } = broadcast else {
+        let PubSubBroadcast::Message { namespace, channel, message } = broadcast else {
             request.is_listening = true;
             continue;
         };
         let bytes = channel.len() + message.len();
-        if request_bytes + bytes > Broadcast::MESSAGE_BYTES_MAX {
+        if request_bytes + bytes > PubSubBroadcast::MESSAGE_BYTES_MAX {
             requests.push(std::mem::take(&mut request));
             request_bytes = 0;
         }
@@ -129,6 +131,10 @@ pub(super) fn group_into_requests(broadcasts: impl Iterator<Item = Broadcast>) -
     requests
 }
 
+#[deprecated(note = "renamed to `PubSubBroadcast`")]
+#[doc(hidden)]
+pub type Broadcast = PubSubBroadcast;
+
 #[cfg(test)]
 mod tests {
     use prost::Message as _;
@@ -137,9 +143,10 @@ mod tests {
 
     #[test]
     fn requests_fit_link_message_limit_and_preserve_order() {
-        let small = vec![Broadcast::MESSAGE_BYTES_MAX / MESSAGES_PER_REQUEST_MAX; MESSAGES_PER_REQUEST_MAX];
-        let sizes = [&[1, Broadcast::MESSAGE_BYTES_MAX], &small[..], &[3 << 20, 2 << 20, 2]].concat();
-        let message = |size: &usize| Broadcast::Message {
+        let small =
+            vec![PubSubBroadcast::MESSAGE_BYTES_MAX / MESSAGES_PER_REQUEST_MAX; MESSAGES_PER_REQUEST_MAX];
+        let sizes = [&[1, PubSubBroadcast::MESSAGE_BYTES_MAX], &small[..], &[3 << 20, 2 << 20, 2]].concat();
+        let message = |size: &usize| PubSubBroadcast::Message {
             namespace: "n".repeat(64),
             channel: Bytes::new(),
             message: vec![0; *size].into(),

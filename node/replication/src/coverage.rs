@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sojourn_membership::Membership;
-use sojourn_model::session::epoch::covers;
+use sojourn_model::session::epoch::includes_all_writes;
 use sojourn_model::session::{Origin, Partition, ReplicaId, VersionVector};
 
 use super::Consistency;
@@ -13,11 +13,11 @@ use super::driver::{Replication, ReplicationContext};
 use super::quorum::QuorumRequirements;
 
 /// How many replicas have a given set of writes, by region name.
-pub type Coverage = BTreeMap<String, RegionCoverage>;
+pub type ReplicationStatusByRegion = BTreeMap<String, RegionWriteReplicationStatus>;
 
 /// How many of one region's replicas have a given set of writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RegionCoverage {
+pub struct RegionWriteReplicationStatus {
     /// The number of the region's replicas that are known to have received every write in the checked version
     /// vector.
     pub holding: usize,
@@ -33,7 +33,11 @@ impl Replication {
     /// if it has confirmed that the writes are on its disk. It also counts if it reported having them over a
     /// connection that is still open.
     #[must_use]
-    pub fn replication_status_by_region(&self, partition: Partition, vector: &VersionVector) -> Coverage {
+    pub fn replication_status_by_region(
+        &self,
+        partition: Partition,
+        vector: &VersionVector,
+    ) -> ReplicationStatusByRegion {
         let membership = self.context.membership();
         self.context.count_replicas_with_writes(&membership, partition, vector)
     }
@@ -44,13 +48,13 @@ impl Replication {
         &self,
         partition: Partition,
         vector: &VersionVector,
-        is_wanted: &(dyn Fn(&Coverage) -> bool + Sync),
+        is_wanted: &(dyn Fn(&ReplicationStatusByRegion) -> bool + Sync),
         timeout: Duration,
-    ) -> Coverage {
+    ) -> ReplicationStatusByRegion {
         let mut membership = self.context.membership.clone();
         let coverage_reached = async {
             loop {
-                let changed = self.context.peer_state_notifier.notified();
+                let changed = self.context.peer_progress_notifier.notified();
                 tokio::pin!(changed);
                 // Register for the notification before checking, so that no update is missed in between.
                 changed.as_mut().enable();
@@ -85,8 +89,8 @@ impl ReplicationContext {
         membership: &Membership,
         partition: Partition,
         vector: &VersionVector,
-    ) -> Coverage {
-        let is_stored_locally = covers(&self.local_replica.vector(partition), vector);
+    ) -> ReplicationStatusByRegion {
+        let is_stored_locally = includes_all_writes(&self.local_replica.vector(partition), vector);
         let state = self.state.lock();
         compute_replication_status_by_region(
             self.local_origin,
@@ -115,25 +119,32 @@ pub fn compute_replication_status_by_region(
     vector: &VersionVector,
     acks: &ConfirmationTracker,
     is_known_to_hold: impl Fn(ReplicaId) -> bool,
-) -> Coverage {
+) -> ReplicationStatusByRegion {
     let Some(quorums) = QuorumRequirements::new(Consistency::All, me.replica, membership, partition) else {
-        return Coverage::new();
+        return ReplicationStatusByRegion::new();
     };
-    let tally =
-        acks.count_confirmations(as_single_local_write_id(me, partition, vector), &quorums, is_known_to_hold);
-    let regions = membership.layout.write_replicas(partition).into_iter().flatten();
+    let tally = acks.count_confirmations(
+        write_id_if_single_local_write(me, partition, vector),
+        &quorums,
+        is_known_to_hold,
+    );
+    let regions = membership.layout.replicas_for_writes(partition).into_iter().flatten();
     let by_region = regions.filter(|(_, replicas)| !replicas.is_empty()).map(|(name, replicas)| {
         let holding = tally.responded_count_by_region.get(name).copied().unwrap_or_default();
-        let complete = !tally.missing_count_by_region.contains_key(name)
+        let complete = !tally.replicas_still_needed_by_region.contains_key(name)
             || sojourn_model::injected_bug!(ReceiptOfAMajority) && 2 * holding > replicas.len();
-        (name.clone(), RegionCoverage { holding, replicas: replicas.len(), complete })
+        (name.clone(), RegionWriteReplicationStatus { holding, replicas: replicas.len(), complete })
     });
     by_region.collect()
 }
 
 /// Returns the ID of the write that `vector` describes, if it describes a single write made by this node
 /// (`me`). Returns `None` otherwise, because this node tracks confirmations only for its own writes.
-fn as_single_local_write_id(me: Origin, partition: Partition, vector: &VersionVector) -> Option<WriteId> {
+fn write_id_if_single_local_write(
+    me: Origin,
+    partition: Partition,
+    vector: &VersionVector,
+) -> Option<WriteId> {
     let mut dots = vector.dots.iter();
     let (origin, seq) = dots.next()?;
     (dots.next().is_none() && *origin == me).then_some((partition, *origin, *seq))
@@ -148,14 +159,14 @@ pub fn coverage(
     vector: &VersionVector,
     acks: &ConfirmationTracker,
     is_known_to_hold: impl Fn(ReplicaId) -> bool,
-) -> Coverage {
+) -> ReplicationStatusByRegion {
     compute_replication_status_by_region(me, membership, partition, vector, acks, is_known_to_hold)
 }
 
 impl Replication {
     #[deprecated(note = "renamed to `replication_status_by_region`")]
     #[doc(hidden)]
-    pub fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
+    pub fn coverage(&self, partition: Partition, vector: &VersionVector) -> ReplicationStatusByRegion {
         self.replication_status_by_region(partition, vector)
     }
 
@@ -165,9 +176,17 @@ impl Replication {
         &self,
         partition: Partition,
         vector: &VersionVector,
-        is_wanted: &(dyn Fn(&Coverage) -> bool + Sync),
+        is_wanted: &(dyn Fn(&ReplicationStatusByRegion) -> bool + Sync),
         timeout: Duration,
-    ) -> Coverage {
+    ) -> ReplicationStatusByRegion {
         self.wait_until_writes_are_replicated(partition, vector, is_wanted, timeout).await
     }
 }
+
+#[deprecated(note = "renamed to `ReplicationStatusByRegion`")]
+#[doc(hidden)]
+pub type Coverage = ReplicationStatusByRegion;
+
+#[deprecated(note = "renamed to `RegionWriteReplicationStatus`")]
+#[doc(hidden)]
+pub type RegionCoverage = RegionWriteReplicationStatus;

@@ -8,22 +8,23 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use sojourn_base::env::Environment;
 use sojourn_base::transport::PeerChannels;
-use sojourn_membership::{Change, MembershipHandle, MembershipWatch};
+use sojourn_membership::{MembershipChange, MembershipHandle, MembershipWatch};
 use sojourn_model::session::{
-    DecodeLimits, Key, Liveness, Origin, Partition, ReplicaId, RetiredOrigins, SessionView, VersionVector,
+    DecodeLimits, Key, Origin, Partition, ReplicaId, RetiredOrigins, SessionValidity, SessionView,
+    VersionVector,
 };
-use sojourn_model::step::StepError;
+use sojourn_model::step::SessionCommandError;
 use sojourn_storage::engine::{
-    ClockVerdict, CommitFeed, DiskWatermark, Engine, EngineError, Gap, KeyFeed, LogEntry, LogPage, LogRange,
-    Record, WriteCoverage,
+    ClockSkewCheckResult, CommitFeed, DiskHighWaterMark, Engine, EngineError, LogEntry, LogGap, LogPage,
+    LogRange, Record, RecordKeyReceiver, WritesInPeerRecords,
 };
 
 use super::config::ReplicationConfig;
-use super::core::{ClockBounds, LocalState};
+use super::core::{LocalStorageView, WallClockSanityLimits};
 use super::driver::Replication;
 use super::replica::{
-    AppliedBatch, CommittedEntries, FullState, LocalWriteSubscription, MembershipReporter,
-    RecordKeySubscription, Replica, ReplicaError,
+    ApplyBatchOutcome, CommittedEntries, KeysToCheckSubscription, LocalWriteSubscription, MembershipReporter,
+    RecordWithVersionVectors, Replica, ReplicaError,
 };
 
 impl Replication {
@@ -58,8 +59,8 @@ struct CommitFeedAdapter {
 impl LocalWriteSubscription for CommitFeedAdapter {
     async fn next(&mut self) -> CommittedEntries {
         let entries = self.feed.next().await;
-        let skipped = self.feed.skipped_entry_count() > self.last_skipped_entry_count;
-        self.last_skipped_entry_count = self.feed.skipped_entry_count();
+        let skipped = self.feed.entries_missed_by_lagging() > self.last_skipped_entry_count;
+        self.last_skipped_entry_count = self.feed.entries_missed_by_lagging();
         CommittedEntries { entries, skipped }
     }
 
@@ -69,15 +70,15 @@ impl LocalWriteSubscription for CommitFeedAdapter {
 }
 
 #[async_trait]
-impl RecordKeySubscription for KeyFeed {
+impl KeysToCheckSubscription for RecordKeyReceiver {
     async fn next(&mut self) -> Vec<Key> {
-        Self::next(self).await
+        Self::next_record_keys(self).await
     }
 }
 
-impl LocalState for Engine {
+impl LocalStorageView for Engine {
     fn vector(&self, partition: Partition) -> VersionVector {
-        Self::advertised_vector(self, partition)
+        Self::version_vector_for_peers(self, partition)
     }
 
     fn count_missing_entries(&self, partition: Partition, wanted: &VersionVector) -> u64 {
@@ -88,7 +89,7 @@ impl LocalState for Engine {
         Self::retired_origins(self, partition)
     }
 
-    fn first_unsynced_log_block(&self) -> u64 {
+    fn first_log_block_not_fsynced(&self) -> u64 {
         self.disk_watermark().first_unsynced_block
     }
 
@@ -100,12 +101,12 @@ impl LocalState for Engine {
         Self::highest_received_seqs(self, partition)
     }
 
-    fn gaps(&self) -> Vec<Gap> {
-        Self::gaps(self)
+    fn gaps(&self) -> Vec<LogGap> {
+        Self::log_gaps(self)
     }
 
-    fn holds_any(&self, gap: Gap) -> bool {
-        Self::has_entry_in_gap(self, gap)
+    fn holds_any(&self, gap: LogGap) -> bool {
+        Self::has_any_log_entry_in_range(self, gap)
     }
 
     fn digest(&self, partition: Partition) -> u128 {
@@ -123,22 +124,22 @@ impl Replica for Engine {
         Self::origin(self)
     }
 
-    fn pass_over(&self, gap: Gap) {
-        Self::skip_gap(self, gap);
+    fn pass_over(&self, gap: LogGap) {
+        Self::skip_lost_log_entries(self, gap);
     }
 
     fn release(&self, partitions: Vec<Partition>) {
-        Self::release_partitions(self, partitions);
+        Self::delete_reassigned_partitions(self, partitions);
     }
 
-    fn clock_bounds(&self) -> ClockBounds {
-        ClockBounds {
+    fn clock_bounds(&self) -> WallClockSanityLimits {
+        WallClockSanityLimits {
             offset_max_ms: self.config().clock_offset_max_ms,
             wall_ms_min: self.latest_wall_ms_before_startup(),
         }
     }
 
-    fn set_clock(&self, verdict: ClockVerdict) {
+    fn set_clock(&self, verdict: ClockSkewCheckResult) {
         Self::set_clock_verdict(self, verdict);
     }
 
@@ -146,11 +147,11 @@ impl Replica for Engine {
         Box::new(CommitFeedAdapter { feed: Self::subscribe_commits(self), last_skipped_entry_count: 0 })
     }
 
-    fn partial_keys(&self) -> Box<dyn RecordKeySubscription> {
-        Box::new(Self::subscribe_partial_record_keys(self))
+    fn partial_keys(&self) -> Box<dyn KeysToCheckSubscription> {
+        Box::new(Self::subscribe_incomplete_record_keys(self))
     }
 
-    fn idle_keys(&self) -> Box<dyn RecordKeySubscription> {
+    fn idle_keys(&self) -> Box<dyn KeysToCheckSubscription> {
         Box::new(Self::subscribe_idle_session_keys(self))
     }
 
@@ -163,14 +164,14 @@ impl Replica for Engine {
     }
 
     fn partials(&self, partition: Partition, items_max: usize) -> Vec<Key> {
-        Self::list_partial_record_keys(self, partition, items_max)
+        Self::list_incomplete_record_keys(self, partition, items_max)
     }
 
     fn seen_in_records(&self, partition: Partition) -> VersionVector {
         Self::writes_visible_in_partition(self, partition)
     }
 
-    async fn apply(&self, entries: Vec<LogEntry>) -> Result<AppliedBatch, ReplicaError> {
+    async fn apply(&self, entries: Vec<LogEntry>) -> Result<ApplyBatchOutcome, ReplicaError> {
         let applied = Self::apply_remote_entries(self, entries).await?;
         for refused in &applied.refused {
             let partition = refused.partition.0;
@@ -178,11 +179,11 @@ impl Replica for Engine {
             let seq = refused.dot.seq;
             sojourn_base::warn!(partition, %origin, seq, reason = %refused.reason, "rejected a replicated entry");
         }
-        Ok(AppliedBatch { present: applied.present, new: applied.new })
+        Ok(ApplyBatchOutcome { present: applied.present, new: applied.new })
     }
 
     async fn forgo(&self, key: Key, vector: &VersionVector) -> Result<bool, ReplicaError> {
-        Ok(Self::abandon_repair_if_deleted(self, key, vector).await?)
+        Ok(Self::abandon_repair_if_deleted_by_peer(self, key, vector).await?)
     }
 
     async fn synced(&self) -> Result<(), ReplicaError> {
@@ -193,15 +194,15 @@ impl Replica for Engine {
         Self::read_log(self, ranges, bytes_max).await
     }
 
-    fn set_serving_deadline(&self, until: Duration) {
-        Self::set_caught_up_until(self, until);
+    fn allow_serving_requests_until(&self, until: Duration) {
+        Self::allow_serving_until(self, until);
     }
 
     fn retire_origins(&self, partition: Partition, floors: RetiredOrigins) {
         Self::retire_origins(self, partition, floors);
     }
 
-    fn check_for_disk_rollback(&self, remembered: DiskWatermark) {
+    fn check_for_disk_rollback(&self, remembered: DiskHighWaterMark) {
         Self::check_for_disk_rollback(self, remembered);
     }
 
@@ -213,9 +214,9 @@ impl Replica for Engine {
         &self,
         partition: Partition,
         states: Vec<(Key, Bytes)>,
-        covered: WriteCoverage,
+        covered: WritesInPeerRecords,
     ) -> Result<(), ReplicaError> {
-        Ok(Self::merge_states(self, partition, states, covered).await?)
+        Ok(Self::merge_peer_records(self, partition, states, covered).await?)
     }
 
     async fn scan(
@@ -233,32 +234,32 @@ impl Replica for Engine {
 
     async fn encoded_record(&self, key: Key) -> Result<Option<Bytes>, ReplicaError> {
         match Self::read(self, key).await {
-            Err(EngineError::Refused(StepError::Partial)) => Ok(None),
+            Err(EngineError::Refused(SessionCommandError::Partial)) => Ok(None),
             read => Ok(read?.map(|record| record.state)),
         }
     }
 
-    async fn read(&self, key: Key) -> Result<FullState, ReplicaError> {
-        let partition = self.partition(&key);
+    async fn read(&self, key: Key) -> Result<RecordWithVersionVectors, ReplicaError> {
+        let partition = self.partition_for_key(&key);
         // Read the vector before the record, so that the record contains every write that the vector
         // includes.
-        let vector = Self::advertised_vector(self, partition);
+        let vector = Self::version_vector_for_peers(self, partition);
         // A rejected or skipped entry may have been the record's only write, so a missing record proves
         // nothing.
         let may_have_missed = self.has_rejected_or_skipped_entries(partition);
         let (record, is_lost) = match Self::read(self, key).await {
-            Err(EngineError::Refused(StepError::Partial)) => (None, true),
+            Err(EngineError::Refused(SessionCommandError::Partial)) => (None, true),
             read => (read?, false),
         };
         let held_in_part = is_lost || record.is_some() || may_have_missed;
         let limits = DecodeLimits::default();
         let is_complete = |state: &Bytes| {
-            SessionView::open(state, &limits).is_ok_and(|view| view.liveness(0) != Liveness::Partial)
+            SessionView::open(state, &limits).is_ok_and(|view| view.liveness(0) != SessionValidity::Partial)
         };
         let Some(Record { state, vector: seen }) = record.filter(|record| is_complete(&record.state)) else {
-            return Ok(FullState { state: None, seen: vector.clone(), vector, held_in_part });
+            return Ok(RecordWithVersionVectors { state: None, seen: vector.clone(), vector, held_in_part });
         };
-        Ok(FullState { state: Some(state), vector, seen, held_in_part: false })
+        Ok(RecordWithVersionVectors { state: Some(state), vector, seen, held_in_part: false })
     }
 
     async fn persist(&self) -> Result<(), ReplicaError> {
@@ -269,7 +270,7 @@ impl Replica for Engine {
 #[async_trait]
 impl MembershipReporter for MembershipHandle {
     async fn report_synced(&self, layout_version: u64) -> Result<(), ReplicaError> {
-        let change = Change::Synced { replica: self.replica_id(), layout_version };
+        let change = MembershipChange::Synced { replica: self.replica_id(), layout_version };
         self.propose(&change).await.map(drop).map_err(|error| ReplicaError(error.to_string()))
     }
 

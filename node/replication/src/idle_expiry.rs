@@ -13,8 +13,8 @@ use super::replica::Replica;
 /// Returns whether this node (`me`) is responsible for expiring the idle sessions of `partition`. The replica
 /// with the lowest ID is responsible, which avoids duplicate work. There is no failover, because expiry needs
 /// a response from every replica anyway.
-fn is_idle_expiry_coordinator(membership: &Membership, me: ReplicaId, partition: Partition) -> bool {
-    let replicas = membership.layout.write_replicas(partition);
+fn is_responsible_for_idle_expiry(membership: &Membership, me: ReplicaId, partition: Partition) -> bool {
+    let replicas = membership.layout.replicas_for_writes(partition);
     replicas.and_then(|replicas| replicas.values().flatten().min()) == Some(&me)
 }
 
@@ -39,7 +39,7 @@ pub async fn expire_idle_sessions<FetchFuture: Future<Output = Option<(u64, Vec<
     for (partition, keys) in &by_partition {
         for keys in keys.chunks(KEYS_PER_FETCH_MAX) {
             // Check before every batch, because the layout may change during the fetches.
-            if !is_idle_expiry_coordinator(&membership.borrow(), me, *partition) {
+            if !is_responsible_for_idle_expiry(&membership.borrow(), me, *partition) {
                 break;
             }
             let fetch_heads = |replica| fetch_heads(replica, keys.to_vec());

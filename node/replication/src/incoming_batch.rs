@@ -8,7 +8,7 @@ use sojourn_model::session::{Dot, Origin, Partition, ReplicaId};
 
 use super::batch::DecodedBatch;
 use super::core::Event;
-use super::replica::AppliedBatch;
+use super::replica::ApplyBatchOutcome;
 
 /// The metadata of a received batch, kept while the engine applies the batch's entries.
 #[derive(Debug)]
@@ -37,11 +37,11 @@ impl IncomingBatch {
     /// Builds the event that tells the replication core that this batch was applied. Also returns the IDs of
     /// the writes that this node must acknowledge as durable once its log is synced to disk.
     #[must_use]
-    pub fn into_event_and_writes_to_confirm(
+    pub fn into_event_and_confirmations(
         self,
         from: ReplicaId,
         link: u64,
-        applied: AppliedBatch,
+        applied: ApplyBatchOutcome,
     ) -> (Event, Vec<(Partition, Dot)>) {
         let needs_confirmation = |(partition, dot): &(Partition, Dot)| {
             self.writes_to_confirm.contains(&(*partition, dot.origin, dot.seq))
@@ -54,9 +54,14 @@ impl IncomingBatch {
 }
 
 impl IncomingBatch {
-    #[deprecated(note = "renamed to `into_event_and_writes_to_confirm`")]
+    #[deprecated(note = "renamed to `into_event_and_confirmations`")]
     #[doc(hidden)]
-    pub fn done(self, from: ReplicaId, link: u64, applied: AppliedBatch) -> (Event, Vec<(Partition, Dot)>) {
-        self.into_event_and_writes_to_confirm(from, link, applied)
+    pub fn done(
+        self,
+        from: ReplicaId,
+        link: u64,
+        applied: ApplyBatchOutcome,
+    ) -> (Event, Vec<(Partition, Dot)>) {
+        self.into_event_and_confirmations(from, link, applied)
     }
 }

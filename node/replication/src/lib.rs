@@ -37,34 +37,37 @@ pub mod vectors;
 pub use crate::driver::key_requests::RedisKeyRequestHandler;
 pub use crate::driver::request_stream::GRPC_MESSAGE_TARGET_BYTES;
 pub use acks::{AckShortfall, ConfirmationTracker};
-pub use broadcast::{Broadcast, QueuedBroadcast};
+pub use broadcast::{PubSubBroadcast, QueuedBroadcast};
 pub use config::{ReplicationConfig, ReplicationConfigError};
 pub use consistency::Consistency;
 pub use core::{HandoverProgress, PeerState, RegionConnectivity};
-pub use coverage::{Coverage, RegionCoverage, compute_replication_status_by_region};
+pub use coverage::{
+    RegionWriteReplicationStatus, ReplicationStatusByRegion, compute_replication_status_by_region,
+};
 pub use driver::{
     LinkIdentity, PROTOCOL_VERSION, PeerRejection, Replication, ReplicationServer, SentBytes,
-    build_caller_identity, build_hello_frame, check_caller, check_hello, repair_partial_records_in_partition,
+    authenticate_calling_node, build_caller_identity, build_hello_frame, check_hello,
+    repair_incomplete_records_in_partition,
 };
 pub use fetch::{
-    FetchError, FetchScope, PARTIAL_RECORDS_PER_FETCH_MAX, PeerRecord, ReadShortfall, decode_fetch_response,
-    group_keys_by_partition, read_from_quorum, repair_partial_records, replicas_nearest_first,
-    serve_fetch_request,
+    FetchError, FetchScope, PeerRecord, RECORDS_REPAIRED_PER_FETCH_MAX, ReadQuorumNotReached,
+    decode_fetch_response, group_keys_by_partition, read_from_quorum, repair_lost_or_incomplete_records,
+    replicas_nearest_first, serve_fetch_request,
 };
 pub use forward::{ForwardError, ForwardHandler};
 pub use idle_expiry::expire_idle_sessions;
 pub use incoming_batch::IncomingBatch;
 pub use lookup::{
-    LookupMiss, LookupPeerClient, LookupService, PossiblyStaleDenial, ReplicaResponseTracker,
-    detect_possibly_stale_denial,
+    LookupMiss, RemoteSessionLookupClient, RemoteSessionLookupService, ReplicaResponseTracker,
+    UnconfirmedSessionRejection, check_if_rejection_may_be_outdated,
 };
 pub use quorum::required_replica_counts;
-pub use reachability::{await_with_timeout_if_disconnected, wait_for_confirmations};
+pub use reachability::{await_replica_response, wait_for_replicas_to_confirm_write};
 pub use record_comparison::compare_records_with_nearest_replica;
-pub use region::{PartitionOwner, RegionOwnershipView};
+pub use region::{PartitionOwner, PartitionOwnershipView};
 pub use replica::{
-    AppliedBatch, CommittedEntries, FullState, LocalWriteSubscription, MembershipReporter,
-    RecordKeySubscription, Replica, ReplicaError,
+    ApplyBatchOutcome, CommittedEntries, KeysToCheckSubscription, LocalWriteSubscription, MembershipReporter,
+    RecordWithVersionVectors, Replica, ReplicaError,
 };
 pub use transfer::{IncomingTransfer, OutgoingTransfer, TransferError};
 
@@ -73,18 +76,19 @@ pub use transfer::{IncomingTransfer, OutgoingTransfer, TransferError};
 #[doc(hidden)]
 pub use {
     self::acks::Acks,
+    self::broadcast::Broadcast,
     self::core::{Company, Handover},
-    self::coverage::coverage,
-    self::driver::{Refusal, caller, complete_all, hello},
+    self::coverage::{Coverage, RegionCoverage, coverage},
+    self::driver::{Refusal, caller, check_caller, complete_all, hello},
     self::fetch::{
-        COMPLETED_KEYS_MAX, Fetched, Wanted, answer, by_partition, complete, gather, nearest_first,
-        read_answer,
+        COMPLETED_KEYS_MAX, Fetched, ReadShortfall, Wanted, answer, by_partition, complete, gather,
+        nearest_first, read_answer,
     },
     self::idle_expiry::lapse_idle,
     self::lookup::{Doubt, Lookups, Peers, Poll, Unknown, doubt},
     self::quorum::needed,
     self::reachability::{unless_silent, wait_acks},
     self::record_comparison::compare_records,
-    self::replica::{Commits, KeysToAsk, NewEntries, SyncReports},
+    self::replica::{AppliedBatch, Commits, FullState, KeysToAsk, NewEntries, SyncReports},
     self::transfer::{TransferIn, TransferOut},
 };

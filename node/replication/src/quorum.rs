@@ -65,7 +65,7 @@ pub(super) struct QuorumTally {
     pub(super) responded_count_by_region: BTreeMap<String, usize>,
     /// The number of additional replicas that must respond in each region to reach the quorum. Regions that
     /// have reached it are omitted.
-    pub(super) missing_count_by_region: BTreeMap<String, usize>,
+    pub(super) replicas_still_needed_by_region: BTreeMap<String, usize>,
 }
 
 impl QuorumRequirements {
@@ -86,7 +86,7 @@ impl QuorumRequirements {
         let replica_sets_with_required_counts = replica_sets_with_required_counts
             .map(|set| (set.clone(), required_replica_counts(level, region, set)))
             .collect();
-        let eligible_replicas = layout.write_replicas(partition)?.clone();
+        let eligible_replicas = layout.replicas_for_writes(partition)?.clone();
         Some(Self {
             layout_version: layout.newest_version(),
             replica_sets_with_required_counts,
@@ -96,7 +96,7 @@ impl QuorumRequirements {
 
     /// Returns the replicas to query, which are all replicas in the regions that must contribute to the
     /// quorum.
-    pub(super) fn candidate_replicas(&self) -> impl Iterator<Item = ReplicaId> {
+    pub(super) fn replicas_to_query(&self) -> impl Iterator<Item = ReplicaId> {
         let is_required = |region: &String| {
             self.replica_sets_with_required_counts
                 .iter()
@@ -132,7 +132,7 @@ impl QuorumRequirements {
                 let region_replicas = set.iter().filter(is_in_region).flat_map(|(_, ids)| ids);
                 let reached = region_replicas.filter(counts).count();
                 if *needed > reached {
-                    let missing = tally.missing_count_by_region.entry(region.clone()).or_default();
+                    let missing = tally.replicas_still_needed_by_region.entry(region.clone()).or_default();
                     // One replica can count in both sets, so report the larger shortfall instead of the sum.
                     *missing = (*missing).max(needed - reached);
                 }
@@ -195,7 +195,7 @@ pub(super) mod tests {
             QuorumRequirements::new(level, ReplicaId(1), &membership_with_layout(layout), Partition(0))
                 .unwrap();
         let tally = quorums.count_responses(|replica| responded.contains(&replica.0), |_| layout_version);
-        tally.missing_count_by_region.get("eu").copied().unwrap_or_default()
+        tally.replicas_still_needed_by_region.get("eu").copied().unwrap_or_default()
     }
 
     #[test]

@@ -18,7 +18,7 @@ pub(super) const UNRESPONSIVE_PEER_WAIT_MAX: Duration = Duration::from_millis(30
 ///
 /// # Errors
 /// Returns `AckShortfall` if too few replicas confirm within `timeout`, or if too few have an open link.
-pub async fn wait_for_confirmations(
+pub async fn wait_for_replicas_to_confirm_write(
     acks: &ConfirmationTracker,
     membership: &MembershipWatch,
     (partition, dot): (Partition, Dot),
@@ -53,7 +53,7 @@ pub async fn wait_for_confirmations(
 
 /// Awaits a replica's `response`. If `is_linked` is `false`, the replica may be down, so the wait has a short
 /// timeout. Returns `None` if that timeout expires.
-pub async fn await_with_timeout_if_disconnected<T>(
+pub async fn await_replica_response<T>(
     is_linked: bool,
     response: impl Future<Output = Option<T>>,
 ) -> Option<T> {
@@ -63,13 +63,13 @@ pub async fn await_with_timeout_if_disconnected<T>(
     tokio::time::timeout(UNRESPONSIVE_PEER_WAIT_MAX, response).await.ok().flatten()
 }
 
-#[deprecated(note = "renamed to `await_with_timeout_if_disconnected`")]
+#[deprecated(note = "renamed to `await_replica_response`")]
 #[doc(hidden)]
 pub async fn unless_silent<T>(is_linked: bool, response: impl Future<Output = Option<T>>) -> Option<T> {
-    await_with_timeout_if_disconnected(is_linked, response).await
+    await_replica_response(is_linked, response).await
 }
 
-#[deprecated(note = "renamed to `wait_for_confirmations`")]
+#[deprecated(note = "renamed to `wait_for_replicas_to_confirm_write`")]
 #[doc(hidden)]
 pub async fn wait_acks(
     acks: &ConfirmationTracker,
@@ -79,5 +79,5 @@ pub async fn wait_acks(
     timeout: Duration,
     linked: impl Fn() -> Vec<ReplicaId>,
 ) -> Result<(), AckShortfall> {
-    wait_for_confirmations(acks, membership, (partition, dot), level, timeout, linked).await
+    wait_for_replicas_to_confirm_write(acks, membership, (partition, dot), level, timeout, linked).await
 }

@@ -9,7 +9,7 @@ use std::future::Future;
 
 use bytes::Bytes;
 use sojourn_membership::MembershipWatch;
-use sojourn_model::session::epoch::covers;
+use sojourn_model::session::epoch::includes_all_writes;
 use sojourn_model::session::{DecodeLimits, Key, Partition, ReplicaId, Session, VersionVector};
 
 use super::core::RecordComparisonOutcome;
@@ -91,7 +91,7 @@ fn is_local_record_contained_in_remote(
     local_writes: &VersionVector,
 ) -> bool {
     let Some(state) = &remote.state else {
-        return !remote.held_in_part && covers(&remote.vector, local_writes);
+        return !remote.held_in_part && includes_all_writes(&remote.vector, local_writes);
     };
     if state == local {
         return true;

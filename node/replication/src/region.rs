@@ -9,7 +9,7 @@ use sojourn_model::placement::Layout;
 use sojourn_model::session::{Partition, ReplicaId};
 use tokio::sync::Notify;
 
-use super::core::{LeaseState, Topology};
+use super::core::{RedisLeaseState, Topology};
 
 /// A node renews its Redis leases only for a while after a Redis request. A new request extends that period
 /// if less than this much of it remains.
@@ -24,7 +24,7 @@ pub enum PartitionOwner {
     Peer(ReplicaId),
     /// The partition's owner runs the previous release, which accepts forwarded session requests but not
     /// Redis key requests.
-    LegacyPeer(ReplicaId),
+    PeerOnOlderRelease(ReplicaId),
     /// No replica in this region currently accepts Redis writes for the partition.
     Unowned,
 }
@@ -38,14 +38,14 @@ struct PartitionRoute {
 /// A snapshot of how Redis requests are routed in this region. It lists the node that commits each
 /// partition's writes (its owner), and says until when this node may serve reads and writes itself.
 #[derive(Debug, Default)]
-pub struct RegionOwnershipView {
-    pub(super) leases: LeaseState,
+pub struct PartitionOwnershipView {
+    pub(super) read_and_write_leases: RedisLeaseState,
     partition_routes: Vec<PartitionRoute>,
     has_other_regions: bool,
     all_region_peers_accept_redis_writes: bool,
 }
 
-impl RegionOwnershipView {
+impl PartitionOwnershipView {
     /// Returns the node that commits the Redis writes of `partition` in this region.
     pub fn owner(&self, partition: Partition) -> PartitionOwner {
         self.partition_routes
@@ -59,33 +59,35 @@ impl RegionOwnershipView {
     pub fn may_read_locally(&self, partition: Partition, now: Duration) -> bool {
         // An owner that runs the previous release acknowledges writes without waiting for this node.
         let is_readable = |route: &PartitionRoute| {
-            route.has_local_replica && !matches!(route.owner, PartitionOwner::LegacyPeer(_))
+            route.has_local_replica && !matches!(route.owner, PartitionOwner::PeerOnOlderRelease(_))
         };
-        (now < self.leases.may_read_until || sojourn_model::injected_bug!(ReadWithoutLease))
+        (now < self.read_and_write_leases.may_serve_local_reads_until
+            || sojourn_model::injected_bug!(ReadWithoutLease))
             && self.partition_routes.get(usize::from(partition.0)).is_some_and(is_readable)
     }
 
     /// Returns whether this node is the only writer of `partition` in its region at `now`.
     pub fn may_write_locally(&self, partition: Partition, now: Duration) -> bool {
-        now < self.leases.may_write_until && self.owner(partition) == PartitionOwner::ThisNode
+        now < self.read_and_write_leases.may_commit_writes_until
+            && self.owner(partition) == PartitionOwner::ThisNode
     }
 
     /// Returns the monotonic time before which no other node can take over this node's partitions.
     pub fn write_lease_deadline(&self) -> Duration {
-        self.leases.may_write_until
+        self.read_and_write_leases.may_commit_writes_until
     }
 
     /// Returns whether `replica` still claims the right to commit Redis writes in this region, as far as this
     /// node knows.
     pub fn claims_partition_ownership(&self, replica: ReplicaId) -> bool {
-        self.leases.nodes_claiming_partition_ownership.contains(&replica)
+        self.read_and_write_leases.nodes_claiming_partition_ownership.contains(&replica)
     }
 
     /// Returns whether any node in this region can act as a partition owner, which is the replica that
     /// commits a partition's Redis writes.
     pub fn has_partition_owners(&self) -> bool {
-        !self.leases.nodes_claiming_partition_ownership.is_empty()
-            || !self.leases.nodes_without_lease_support.is_empty()
+        !self.read_and_write_leases.nodes_claiming_partition_ownership.is_empty()
+            || !self.read_and_write_leases.nodes_without_lease_support.is_empty()
     }
 
     /// Returns whether the cluster has more than one region.
@@ -104,37 +106,42 @@ impl RegionOwnershipView {
 /// The current partition owners and leases of the region, and the notifications that Redis requests wait for.
 /// Replication updates this state, and the request service reads it.
 #[derive(Default)]
-pub(super) struct RegionOwnershipState {
+pub(super) struct PartitionOwnershipState {
     /// Which node commits each partition's Redis writes, and until when this node may serve Redis requests. A
     /// Redis write holds the read lock while it is applied, so a partition changes owners only after
     /// in-flight writes finish.
-    pub(super) view: RwLock<RegionOwnershipView>,
+    pub(super) owners_and_leases: RwLock<PartitionOwnershipView>,
     pub(super) view_change_notifier: Notify,
     /// Wakes the requests that wait for this node's writes to reach the region's other replicas, whenever an
     /// acknowledgment may have arrived.
     pub(super) write_ack_notifier: Notify,
     /// Notified when a request is waiting for its write to reach the region's other replicas. The write is
     /// then sent immediately, instead of waiting to be batched.
-    pub(super) immediate_push_notifier: Notify,
+    pub(super) replicate_now_notifier: Notify,
     /// Notified when the replication core's timer must fire sooner than scheduled.
     pub(super) timer_reschedule_notifier: Notify,
 }
 
-impl RegionOwnershipState {
+impl PartitionOwnershipState {
     /// Publishes which node commits each partition's Redis writes, and how long this node may serve Redis
     /// requests (its leases). Wakes the tasks that wait for a change.
     ///
     /// Must be called with the replication core locked, after each event that can change the leases.
-    pub(super) fn publish_view(&self, leases: LeaseState, topology: &Topology, is_new_topology: bool) {
+    pub(super) fn publish_leases_and_owners(
+        &self,
+        leases: RedisLeaseState,
+        topology: &Topology,
+        is_new_topology: bool,
+    ) {
         // Most events change nothing. Check under the read lock first, because the write lock blocks all
         // requests.
-        if !is_new_topology && self.view.read().leases == leases {
+        if !is_new_topology && self.owners_and_leases.read().read_and_write_leases == leases {
             return;
         }
-        let mut view = self.view.write();
-        let owners_changed = view.leases.nodes_claiming_partition_ownership
+        let mut view = self.owners_and_leases.write();
+        let owners_changed = view.read_and_write_leases.nodes_claiming_partition_ownership
             != leases.nodes_claiming_partition_ownership
-            || view.leases.nodes_without_lease_support != leases.nodes_without_lease_support;
+            || view.read_and_write_leases.nodes_without_lease_support != leases.nodes_without_lease_support;
         if owners_changed || is_new_topology {
             view.partition_routes = compute_partition_routes(&leases, &topology.layout(), topology);
             let peers = topology.peers();
@@ -145,7 +152,7 @@ impl RegionOwnershipState {
                 .filter(is_local)
                 .all(|peer| leases.nodes_claiming_partition_ownership.contains(peer));
         }
-        view.leases = leases;
+        view.read_and_write_leases = leases;
         drop(view);
         self.view_change_notifier.notify_waiters();
     }
@@ -157,7 +164,7 @@ impl RegionOwnershipState {
 /// The owner is the first replica in this region that claims ownership. A replica that runs the previous
 /// release cannot make a claim, and is treated as if it had.
 fn compute_partition_routes(
-    leases: &LeaseState,
+    leases: &RedisLeaseState,
     layout: &Layout,
     topology: &Topology,
 ) -> Vec<PartitionRoute> {
@@ -168,7 +175,7 @@ fn compute_partition_routes(
         false => leases
             .nodes_without_lease_support
             .contains(replica)
-            .then_some(PartitionOwner::LegacyPeer(*replica)),
+            .then_some(PartitionOwner::PeerOnOlderRelease(*replica)),
     };
     let route = |regions: &sojourn_model::placement::RegionReplicas| {
         let replicas = regions.get(topology.region()).map_or(&[][..], Vec::as_slice);

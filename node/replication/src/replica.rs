@@ -6,9 +6,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use sojourn_model::session::{Dot, Key, Origin, Partition, ReplicaId, RetiredOrigins, VersionVector};
-use sojourn_storage::engine::{ClockVerdict, DiskWatermark, Gap, LogEntry, LogPage, LogRange, WriteCoverage};
+use sojourn_storage::engine::{
+    ClockSkewCheckResult, DiskHighWaterMark, LogEntry, LogGap, LogPage, LogRange, WritesInPeerRecords,
+};
 
-use super::core::{ClockBounds, LocalState};
+use super::core::{LocalStorageView, WallClockSanityLimits};
 
 /// The error for a failed storage engine or membership operation, such as after a disk failure.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -17,7 +19,7 @@ pub struct ReplicaError(pub String);
 
 /// The result of applying a batch of replicated entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AppliedBatch {
+pub struct ApplyBatchOutcome {
     /// The IDs of the batch's entries that are now in the storage engine, whether newly applied or already
     /// present. Omits entries that were rejected, or deferred because their timestamps are too far in the
     /// future.
@@ -28,7 +30,7 @@ pub struct AppliedBatch {
 
 /// A replica's copy of one record, with version vectors that describe which writes it contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FullState {
+pub struct RecordWithVersionVectors {
     /// The encoded record. `None` if the replica does not have the record, or has only some of its writes.
     pub state: Option<Bytes>,
     /// The partition's version vector from before the read. `state` contains every write to the record that
@@ -66,7 +68,7 @@ pub trait LocalWriteSubscription: Send {
 /// A stream of keys whose records this node must compare with other replicas. For example, a record may be
 /// missing some writes, or a session that looks idle here may have been used elsewhere.
 #[async_trait]
-pub trait RecordKeySubscription: Send {
+pub trait KeysToCheckSubscription: Send {
     /// Waits until some records need to be checked with other replicas, and returns their keys. Each key is
     /// delivered at least once.
     async fn next(&mut self) -> Vec<Key>;
@@ -75,14 +77,14 @@ pub trait RecordKeySubscription: Send {
 /// The storage operations that replication needs on this node's local data. The storage engine implements
 /// this trait.
 #[async_trait]
-pub trait Replica: LocalState + Send + Sync + 'static {
+pub trait Replica: LocalStorageView + Send + Sync + 'static {
     /// Returns the identity under which this node accepts writes: its replica ID and its current incarnation
     /// (restart number).
     fn origin(&self) -> Origin;
 
     /// Skips `gap`, a range of missing log entries that no node has anymore, so that the version vector can
     /// advance.
-    fn pass_over(&self, gap: Gap);
+    fn pass_over(&self, gap: LogGap);
 
     /// Drops partitions that have moved to other nodes. They leave memory immediately, and are deleted from
     /// disk later.
@@ -90,21 +92,21 @@ pub trait Replica: LocalState + Send + Sync + 'static {
 
     /// Returns the maximum allowed clock skew, and the latest wall-clock time recorded on disk before
     /// startup.
-    fn clock_bounds(&self) -> ClockBounds;
+    fn clock_bounds(&self) -> WallClockSanityLimits;
 
     /// Records whether this node's clock can be trusted, based on a comparison with its peers' clocks. It
     /// does not change the time.
-    fn set_clock(&self, verdict: ClockVerdict);
+    fn set_clock(&self, verdict: ClockSkewCheckResult);
 
     /// Subscribes to the writes that this node commits from now on.
     fn commits(&self) -> Box<dyn LocalWriteSubscription>;
 
     /// Subscribes to the keys of incomplete records. A record is incomplete if this node has only some of its
     /// writes, so the rest must be fetched from other replicas.
-    fn partial_keys(&self) -> Box<dyn RecordKeySubscription>;
+    fn partial_keys(&self) -> Box<dyn KeysToCheckSubscription>;
 
     /// Subscribes to the keys of sessions that appear to have exceeded their idle timeout.
-    fn idle_keys(&self) -> Box<dyn RecordKeySubscription>;
+    fn idle_keys(&self) -> Box<dyn KeysToCheckSubscription>;
 
     /// Returns the encoded metadata of a record, without its content. This works even if this node has only
     /// some of the record's writes.
@@ -115,7 +117,7 @@ pub trait Replica: LocalState + Send + Sync + 'static {
     /// was expired.
     async fn lapse(&self, key: Key, heads: Vec<Bytes>) -> Result<bool, ReplicaError>;
 
-    /// Returns the keys of up to `items_max` partial records in `partition`. A record is partial if this node
+    /// Returns the keys of up to `items_max` incomplete records in `partition`. A record is partial if this node
     /// has only some of its writes.
     fn partials(&self, partition: Partition, items_max: usize) -> Vec<Key>;
 
@@ -134,7 +136,7 @@ pub trait Replica: LocalState + Send + Sync + 'static {
 
     /// Merges entries from other nodes and appends them to the log. An error means that the engine cannot
     /// accept entries now, and that the peer must resend them.
-    async fn apply(&self, entries: Vec<LogEntry>) -> Result<AppliedBatch, ReplicaError>;
+    async fn apply(&self, entries: Vec<LogEntry>) -> Result<ApplyBatchOutcome, ReplicaError>;
 
     /// Waits until all entries applied so far are synced to disk.
     async fn synced(&self) -> Result<(), ReplicaError>;
@@ -149,10 +151,10 @@ pub trait Replica: LocalState + Send + Sync + 'static {
 
     /// Checks whether this node's disk was restored from an old snapshot. `remembered` is the disk's last
     /// write position before the restart, as a peer remembers it.
-    fn check_for_disk_rollback(&self, remembered: DiskWatermark);
+    fn check_for_disk_rollback(&self, remembered: DiskHighWaterMark);
 
     /// Sets the monotonic time until which this node may serve requests from its own state.
-    fn set_serving_deadline(&self, until: Duration);
+    fn allow_serving_requests_until(&self, until: Duration);
 
     /// Delays local writes until the monotonic time `until`. A zero duration ends the delay.
     fn throttle_writes(&self, until: Duration);
@@ -164,7 +166,7 @@ pub trait Replica: LocalState + Send + Sync + 'static {
         &self,
         partition: Partition,
         states: Vec<(Key, Bytes)>,
-        covered: WriteCoverage,
+        covered: WritesInPeerRecords,
     ) -> Result<(), ReplicaError>;
 
     /// Returns up to `items_max` records of `partition` in key order, starting after the key `after`.
@@ -182,7 +184,7 @@ pub trait Replica: LocalState + Send + Sync + 'static {
     async fn encoded_record(&self, key: Key) -> Result<Option<Bytes>, ReplicaError>;
 
     /// Returns one encoded record, with version vectors that describe which writes it contains.
-    async fn read(&self, key: Key) -> Result<FullState, ReplicaError>;
+    async fn read(&self, key: Key) -> Result<RecordWithVersionVectors, ReplicaError>;
 
     /// Makes all data durable, including records that were merged without a log entry.
     async fn persist(&self) -> Result<(), ReplicaError>;
@@ -202,7 +204,7 @@ pub trait MembershipReporter: Send + Sync + 'static {
 
 // Deprecated. A type alias cannot stand in for a trait or a constructor.
 #[doc(hidden)]
-pub use self::RecordKeySubscription as KeysToAsk;
+pub use self::KeysToCheckSubscription as KeysToAsk;
 
 #[deprecated(note = "renamed to `CommittedEntries`")]
 #[doc(hidden)]
@@ -215,3 +217,11 @@ pub use self::LocalWriteSubscription as Commits;
 // Deprecated. A type alias cannot stand in for a trait or a constructor.
 #[doc(hidden)]
 pub use self::MembershipReporter as SyncReports;
+
+#[deprecated(note = "renamed to `RecordWithVersionVectors`")]
+#[doc(hidden)]
+pub type FullState = RecordWithVersionVectors;
+
+#[deprecated(note = "renamed to `ApplyBatchOutcome`")]
+#[doc(hidden)]
+pub type AppliedBatch = ApplyBatchOutcome;

@@ -16,11 +16,11 @@ pub(super) fn zigzag_decode(value: u64) -> i64 {
 }
 
 /// A cursor that consumes a buffer from the front. It returns slices of the buffer without copying.
-pub(super) struct Reader {
+pub(super) struct BufferReader {
     unread_bytes: Bytes,
 }
 
-impl Reader {
+impl BufferReader {
     pub(super) fn new(unread_bytes: Bytes) -> Self {
         Self { unread_bytes }
     }

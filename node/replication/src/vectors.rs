@@ -13,7 +13,7 @@ use bytes::Bytes;
 use sojourn_model::session::{Origin, Partition, ReplicaId, VersionVector};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::varint::{self, ReadError, Reader};
+use super::varint::{self, BufferReader, ReadError};
 
 /// Version vectors by partition.
 pub type PartitionVectors = BTreeMap<Partition, VersionVector>;
@@ -21,9 +21,9 @@ pub type PartitionVectors = BTreeMap<Partition, VersionVector>;
 /// The error for encoded version vectors that are malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the version vectors are malformed")]
-pub struct VectorsError;
+pub struct VersionVectorDecodeError;
 
-impl From<ReadError> for VectorsError {
+impl From<ReadError> for VersionVectorDecodeError {
     fn from(_: ReadError) -> Self {
         Self
     }
@@ -55,13 +55,13 @@ pub fn encode(vectors: &PartitionVectors) -> Vec<u8> {
 }
 
 /// Decodes version vectors. Memory use is proportional to the size of the input.
-pub fn decode(bytes: Bytes) -> Result<PartitionVectors, VectorsError> {
-    let mut reader = Reader::new(bytes);
+pub fn decode(bytes: Bytes) -> Result<PartitionVectors, VersionVectorDecodeError> {
+    let mut reader = BufferReader::new(bytes);
     let origin_count: usize = reader.read_varint_as()?;
     // Each origin takes at least two bytes. Check before allocating, so that a bad count cannot exhaust
     // memory.
     if origin_count > reader.remaining_len() / 2 {
-        return Err(VectorsError);
+        return Err(VersionVectorDecodeError);
     }
     let mut origins = Vec::with_capacity(origin_count);
     for _ in 0..origin_count {
@@ -73,7 +73,7 @@ pub fn decode(bytes: Bytes) -> Result<PartitionVectors, VectorsError> {
         let partition = Partition(reader.read_varint_as()?);
         let vector = vectors.entry(partition).or_default();
         for _ in 0..reader.read_varint()? {
-            let origin = origins.get(reader.read_varint_as::<usize>()?).ok_or(VectorsError)?;
+            let origin = origins.get(reader.read_varint_as::<usize>()?).ok_or(VersionVectorDecodeError)?;
             vector.dots.insert(*origin, reader.read_varint()?);
         }
     }
@@ -87,11 +87,14 @@ pub fn encode_single_partition(partition: Partition, vector: &VersionVector) -> 
 }
 
 /// Decodes the version vector of a single partition. Empty input decodes to an empty vector.
-pub fn decode_single_partition(bytes: Bytes, partition: Partition) -> Result<VersionVector, VectorsError> {
+pub fn decode_single_partition(
+    bytes: Bytes,
+    partition: Partition,
+) -> Result<VersionVector, VersionVectorDecodeError> {
     if bytes.is_empty() {
         return Ok(VersionVector::default());
     }
-    decode(bytes)?.remove(&partition).ok_or(VectorsError)
+    decode(bytes)?.remove(&partition).ok_or(VersionVectorDecodeError)
 }
 
 /// Returns a 128-bit hash of the version vectors. Equal vectors have equal hashes, and collisions are
@@ -109,6 +112,10 @@ pub fn encode_one(partition: Partition, vector: &VersionVector) -> Vec<u8> {
 
 #[deprecated(note = "renamed to `decode_single_partition`")]
 #[doc(hidden)]
-pub fn decode_one(bytes: Bytes, partition: Partition) -> Result<VersionVector, VectorsError> {
+pub fn decode_one(bytes: Bytes, partition: Partition) -> Result<VersionVector, VersionVectorDecodeError> {
     decode_single_partition(bytes, partition)
 }
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::VersionVectorDecodeError as VectorsError;

@@ -50,7 +50,8 @@ struct SessionWriteView {
     #[serde(rename = "name")]
     field_name_or_revocation_reason: String,
     /// The name of the node that accepted the write.
-    node: String,
+    #[serde(rename = "node")]
+    accepting_node_name: String,
     region: String,
     /// Whether the write is still in effect or lost to another write, and why, as display text.
     #[serde(rename = "verdict")]
@@ -108,11 +109,11 @@ pub(super) struct NodeChangePlanView {
     /// computed this preview. It omits writes that the latter does not know about.
     #[serde(rename = "missing_entries")]
     unreplicated_write_count: u64,
-    regions: Vec<RegionReplicaCountsView>,
+    regions: Vec<ReplicaCountChangeView>,
 }
 
 #[derive(Serialize)]
-struct RegionReplicaCountsView {
+struct ReplicaCountChangeView {
     region: String,
     /// The current number of replicas of the region's least replicated partition.
     #[serde(rename = "replicas")]
@@ -169,7 +170,7 @@ pub(super) async fn plan_node_change(
         .await
         .map_err(to_console_error)?
         .into_inner();
-    let region = |it: cluster::RegionReplicas| RegionReplicaCountsView {
+    let region = |it: cluster::RegionReplicas| ReplicaCountChangeView {
         region: it.region,
         replicas_before: it.replicas,
         replicas_after: it.replicas_after,
@@ -265,7 +266,7 @@ impl From<feed::ExplainResponse> for SessionHistoryView {
             at_ms: it.at_ms,
             write_kind: humanize_enum_name(it.kind().as_str_name(), "WRITE_KIND_"),
             field_name_or_revocation_reason: it.name.clone(),
-            node: it.replica_name.clone(),
+            accepting_node_name: it.replica_name.clone(),
             region: it.region.clone(),
             conflict_resolution: humanize_enum_name(it.verdict().as_str_name(), "VERDICT_"),
             value_bytes_or_member_count: it.size,

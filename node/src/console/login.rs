@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sojourn_base::env::{Environment, Rng};
 use sojourn_base::security::PasswordStore;
-use sojourn_service::access::{AccessControl, LoginSource};
+use sojourn_service::access::{AccessControl, LoginThrottleKey};
 use tokio_util::sync::CancellationToken;
 
 use super::SharedConsole;
@@ -125,7 +125,7 @@ impl LoginRegistry {
         if let Some(problem) = missing.or_else(|| self.console_password.load_error()) {
             return Err(ConsoleError::new(StatusCode::SERVICE_UNAVAILABLE, problem));
         }
-        let source = LoginSource::new("console login", &from.to_string(), "");
+        let source = LoginThrottleKey::new("console login", &from.to_string(), "");
         let canceled_on_password_change = self
             .access_control
             .run_password_check(source, || self.console_password.verify("", submitted_password.as_bytes()))

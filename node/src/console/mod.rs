@@ -17,7 +17,7 @@ use axum::Router;
 use axum::routing::{get, post};
 use sojourn_base::env::Environment;
 use sojourn_base::security::PasswordStore;
-use sojourn_base::telemetry::Logs;
+use sojourn_base::telemetry::LoggingHandle;
 use sojourn_base::transport::{LruConnectionSlots, PeerChannels};
 use sojourn_membership::MembershipWatch;
 use sojourn_model::session::ReplicaId;
@@ -32,7 +32,7 @@ use self::status_poller::StatusPoller;
 const CONCURRENT_EVENT_STREAMS_MAX: usize = 32;
 
 /// The dependencies for constructing a `Console`.
-pub struct ConsoleParts {
+pub struct ConsoleDependencies {
     /// This node's gRPC services, which the console calls in-process.
     pub here: Routes,
     /// This node's replica ID.
@@ -42,11 +42,11 @@ pub struct ConsoleParts {
     /// The gRPC channels to the other nodes.
     pub channels: Arc<dyn PeerChannels>,
     /// The process's logging handle, for showing recent log lines.
-    pub logs: Option<Arc<Logs>>,
+    pub logs: Option<Arc<LoggingHandle>>,
     /// The password for logging in to the console. If none is set, nobody can log in.
     ///
     /// The store looks up passwords by user name, and the console uses the empty name.
-    pub console_password: Arc<PasswordStore>,
+    pub password_store: Arc<PasswordStore>,
     /// Whether a visitor must log in to view the cluster state and the node's log messages.
     pub requires_login_to_view: bool,
     /// The node's access control, which the console uses to slow down repeated failed logins.
@@ -60,7 +60,7 @@ pub struct Console {
     local_grpc_services: Routes,
     status_poller: StatusPoller,
     login_registry: LoginRegistry,
-    logs: Option<Arc<Logs>>,
+    logging_handle: Option<Arc<LoggingHandle>>,
     /// Limits the concurrent event streams of viewers who are not logged in. It is `None` if viewing requires
     /// a login.
     anonymous_event_stream_limiter: Option<Arc<LruConnectionSlots>>,
@@ -70,23 +70,23 @@ pub struct Console {
 impl Console {
     /// Creates the console. It does not query any node until a viewer connects.
     #[must_use]
-    pub fn new(parts: ConsoleParts) -> Self {
-        let ConsoleParts {
+    pub fn new(parts: ConsoleDependencies) -> Self {
+        let ConsoleDependencies {
             here: local_grpc_services,
             own,
             membership,
             channels,
-            logs,
-            console_password,
+            logs: logging_handle,
+            password_store,
             requires_login_to_view,
             access_control,
             env,
         } = parts;
         Self {
-            login_registry: LoginRegistry::new(console_password, access_control, env.clone()),
+            login_registry: LoginRegistry::new(password_store, access_control, env.clone()),
             status_poller: StatusPoller::new(local_grpc_services.clone(), own, membership, channels, env),
             local_grpc_services,
-            logs,
+            logging_handle,
             anonymous_event_stream_limiter: (!requires_login_to_view)
                 .then(|| LruConnectionSlots::new(CONCURRENT_EVENT_STREAMS_MAX)),
             operator_event_stream_limiter: LruConnectionSlots::new(CONCURRENT_EVENT_STREAMS_MAX),
@@ -114,3 +114,7 @@ pub(crate) fn console_routes(console: SharedConsole, hosts: Arc<[String]>) -> Ro
         .route_layer(axum::middleware::from_fn_with_state(hosts, hosts::require_allowed_host))
         .with_state(console)
 }
+
+#[deprecated(note = "renamed to `ConsoleDependencies`")]
+#[doc(hidden)]
+pub type ConsoleParts = ConsoleDependencies;

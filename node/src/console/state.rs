@@ -9,7 +9,8 @@ use sojourn_proto::cluster::v1::{GetStatusResponse, PeerStatus};
 #[derive(Debug, Serialize)]
 pub(super) struct ClusterState {
     /// When the snapshot was taken, in milliseconds since the Unix epoch.
-    at_ms: u64,
+    #[serde(rename = "at_ms")]
+    captured_at_ms: u64,
     pub cluster_id: String,
     /// The name of the node that serves the console.
     #[serde(rename = "here")]
@@ -34,7 +35,8 @@ pub(super) struct NodeView {
     weight: u32,
     state: &'static str,
     voter: bool,
-    leader: bool,
+    #[serde(rename = "leader")]
+    is_raft_leader: bool,
     /// The reason why the node's status could not be fetched, if the request failed.
     error: Option<String>,
     pub status: Option<NodeStatusView>,
@@ -64,7 +66,7 @@ pub(super) struct NodeStatusView {
     certificate_expires_at_ms: u64,
     /// The node's rebalancing progress, as `(partitions to copy from other nodes, partitions copied so far)`.
     #[serde(rename = "sync")]
-    partitions_to_copy_and_copied: Option<(u32, u32)>,
+    total_and_copied_partition_counts: Option<(u32, u32)>,
     /// The number of partitions that have moved to other nodes, but that this node still stores.
     #[serde(rename = "handed_over_partitions")]
     moved_partitions_still_stored: u32,
@@ -73,7 +75,7 @@ pub(super) struct NodeStatusView {
     ended_session_counts: EndedSessionCountsView,
     /// The node's replication lag for logouts, with one entry per region.
     #[serde(rename = "revocations_ages")]
-    revocation_lags: Vec<RevocationLagView>,
+    logout_replication_lags: Vec<RevocationLagView>,
     /// The upper bounds of the histogram buckets in `request_latencies`, in microseconds.
     #[serde(rename = "duration_bounds_us")]
     latency_bucket_bounds_us: Vec<u64>,
@@ -127,13 +129,13 @@ impl ClusterState {
     pub(super) fn new(
         membership: &Membership,
         local_id: ReplicaId,
-        at_ms: u64,
+        captured_at_ms: u64,
         statuses: Vec<(&Node, Result<GetStatusResponse, String>)>,
     ) -> Self {
         let node_name = |replica: &ReplicaId| Some(membership.nodes.get(replica)?.name.clone());
         let next = membership.layout.next.as_ref();
         Self {
-            at_ms,
+            captured_at_ms,
             cluster_id: membership.cluster_id.clone(),
             local_node_name: node_name(&local_id).unwrap_or_default(),
             layout_version: membership.layout.version,
@@ -173,7 +175,7 @@ fn build_node_view(
             NodeState::Removed => "removed",
         },
         voter: membership.voters.contains(&node.replica),
-        leader: membership.leader == Some(node.replica),
+        is_raft_leader: membership.leader == Some(node.replica),
         error,
         status,
     }
@@ -215,14 +217,16 @@ impl From<GetStatusResponse> for NodeStatusView {
             wan_sent_bytes_total: status.wan_sent_bytes_total,
             clock_offset_ms: status.clock_offset_ms,
             certificate_expires_at_ms: status.certificate_expires_at_ms,
-            partitions_to_copy_and_copied: status.sync.map(|sync| (sync.partitions, sync.synced_partitions)),
+            total_and_copied_partition_counts: status
+                .sync
+                .map(|sync| (sync.partitions, sync.synced_partitions)),
             moved_partitions_still_stored: status.handover.map_or(0, |handover| handover.partitions),
             ended_session_counts: EndedSessionCountsView {
                 idle_timeouts: ends.idle,
                 absolute_timeouts: ends.absolute,
                 revoked: ends.revoked,
             },
-            revocation_lags: status.revocations_ages.into_iter().map(to_lag_view).collect(),
+            logout_replication_lags: status.revocations_ages.into_iter().map(to_lag_view).collect(),
             latency_bucket_bounds_us: status.duration_bounds_us,
             request_latencies: status.calls.into_iter().map(to_latency_view).collect(),
             peers: status.peers.into_iter().map(peer).collect(),

@@ -36,7 +36,7 @@ struct EventStreamState {
     connection_slot: ConnectionSlot,
     /// The request headers with the viewer's login cookie, or `None` for an anonymous viewer. They are
     /// checked before each event, so that the stream ends when the login is no longer valid.
-    login_headers: Option<HeaderMap>,
+    headers_with_login_cookie: Option<HeaderMap>,
 }
 
 pub(super) async fn stream_events(
@@ -44,8 +44,9 @@ pub(super) async fn stream_events(
     headers: HeaderMap,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ConsoleError> {
     let started_console = console.get().ok_or_else(node_starting_error)?;
-    let login_headers = started_console.login_registry.has_valid_login(&headers).then_some(headers);
-    let slots = if login_headers.is_some() {
+    let headers_with_login_cookie =
+        started_console.login_registry.has_valid_login(&headers).then_some(headers);
+    let slots = if headers_with_login_cookie.is_some() {
         Some(&started_console.operator_event_stream_limiter)
     } else {
         started_console.anonymous_event_stream_limiter.as_ref()
@@ -56,7 +57,7 @@ pub(super) async fn stream_events(
         last_sent_log_line_number: 0,
         is_first_event: true,
         connection_slot,
-        login_headers,
+        headers_with_login_cookie,
     };
     Ok(Sse::new(stream::unfold(stream_state, |mut stream_state| async move {
         if !std::mem::take(&mut stream_state.is_first_event) {
@@ -64,27 +65,28 @@ pub(super) async fn stream_events(
         }
         let console = stream_state.console.get()?;
         if stream_state.connection_slot.eviction_token.is_cancelled()
-            || stream_state
-                .login_headers
-                .as_ref()
-                .is_some_and(|login_headers| !console.login_registry.has_valid_login(login_headers))
+            || stream_state.headers_with_login_cookie.as_ref().is_some_and(|headers_with_login_cookie| {
+                !console.login_registry.has_valid_login(headers_with_login_cookie)
+            })
         {
             return None;
         }
-        let event = console.build_next_event(&mut stream_state.last_sent_log_line_number).await;
+        let event = console.build_next_server_sent_event(&mut stream_state.last_sent_log_line_number).await;
         Some((Ok(event), stream_state))
     })))
 }
 
 impl Console {
-    async fn build_next_event(&self, last_log_number: &mut u64) -> Event {
-        let log =
-            self.logs.as_ref().map_or_else(Vec::new, |logs| logs.events().events_after(*last_log_number));
+    async fn build_next_server_sent_event(&self, last_log_number: &mut u64) -> Event {
+        let log = self
+            .logging_handle
+            .as_ref()
+            .map_or_else(Vec::new, |logs| logs.events().events_after_sequence_number(*last_log_number));
         *last_log_number = log.last().map_or(*last_log_number, |event| event.number);
         let payload = ConsoleUpdatePayload {
             cluster: &*self.status_poller.cluster_state().await,
             log,
-            log_filter: self.logs.as_ref().map(|logs| logs.filter()),
+            log_filter: self.logging_handle.as_ref().map(|logs| logs.current_filter()),
             can_log_in: self.login_registry.is_login_enabled(),
         };
         // Serialization fails only for maps with non-string keys, and the payload has none.

@@ -78,7 +78,7 @@ async fn node_with_full_disk_returns_not_ready_instead_of_not_found() {
         us.get_session(&existing_id).await.is_ok()
     })
     .await;
-    disk.set_capacity_bytes(Some(disk.bytes()));
+    disk.set_capacity_bytes(Some(disk.used_bytes()));
     // The node keeps working normally until it notices that its disk is full.
     let rejection = loop {
         let created = eu.create_session().await.session_id;

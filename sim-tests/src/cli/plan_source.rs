@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use sojourn_sim::plan::{PLAN_VERSION, Plan, SimulationLevel, generate_plan};
+use sojourn_sim::plan::{PLAN_VERSION, Plan, SimulationDetailLevel, generate_simulation_plan};
 use sojourn_sim::{plan_validation, scenarios};
 
 use super::args::{self, PlanArgs};
@@ -15,31 +15,36 @@ pub(crate) fn plan_from_args(args: &PlanArgs) -> Result<Plan, CliError> {
     ensure_plan_version_matches(args.plan_version.unwrap_or(PLAN_VERSION), "the seed is for")?;
     if let Some(path) = &args.plan {
         let plan = load_plan_file(path)?;
-        let level = args.level.map_or(plan.level, SimulationLevel::from);
+        let level = args.level.map_or(plan.level, SimulationDetailLevel::from);
         return Ok(Plan { level, ..plan });
     }
     let scenario = args.scenario.as_deref();
-    plan_from_seed(args.seed.unwrap_or_default(), resolve_simulation_level(args.level, scenario), scenario)
+    plan_from_seed(
+        args.seed.unwrap_or_default(),
+        choose_core_or_full_simulation(args.level, scenario),
+        scenario,
+    )
 }
 
 /// Decides whether to simulate only the core logic or whole nodes. Uses the `--level` flag if it is given,
-/// then the scenario's default, and otherwise `Level::Core`.
-pub(crate) fn resolve_simulation_level(
-    requested: Option<args::Level>,
+/// then the scenario's default, and otherwise `SimulationDetailArg::Core`.
+pub(crate) fn choose_core_or_full_simulation(
+    requested: Option<args::SimulationDetailArg>,
     scenario: Option<&str>,
-) -> SimulationLevel {
-    let default_for_scenario = || scenario.map_or(SimulationLevel::Core, scenarios::default_simulation_level);
-    requested.map_or_else(default_for_scenario, SimulationLevel::from)
+) -> SimulationDetailLevel {
+    let default_for_scenario =
+        || scenario.map_or(SimulationDetailLevel::Core, scenarios::default_simulation_detail_level);
+    requested.map_or_else(default_for_scenario, SimulationDetailLevel::from)
 }
 
 /// Generates the simulation plan for a seed. The plan follows the named scenario, or is random if `scenario`
 /// is `None`.
 pub(crate) fn plan_from_seed(
     seed: u64,
-    level: SimulationLevel,
+    level: SimulationDetailLevel,
     scenario: Option<&str>,
 ) -> Result<Plan, CliError> {
-    let Some(name) = scenario else { return Ok(generate_plan(seed, level)) };
+    let Some(name) = scenario else { return Ok(generate_simulation_plan(seed, level)) };
     scenarios::find_scenario(name)?
         .plan_for_seed(seed, level)
         .map_err(|error| CliError::Usage(error.to_string()))
@@ -69,20 +74,24 @@ fn ensure_plan_version_matches(version: u32, message_prefix: &str) -> Result<(),
 /// Returns the `sojourn-sim replay` command line that repeats the run selected by `args`.
 pub(crate) fn replay_command_for_args(args: &PlanArgs, plan: &Plan) -> String {
     match &args.plan {
-        Some(path) => replay_command_for_file(path, args.level.map(SimulationLevel::from)),
+        Some(path) => format_replay_command_for_file(path, args.level.map(SimulationDetailLevel::from)),
         None => replay_command_for_seed(plan.seed, plan.level, args.scenario.as_deref()),
     }
 }
 
 /// Returns the `sojourn-sim replay` command line for the plan file at `path`. `level` selects whether to
 /// simulate only the core logic or whole nodes. If it is `None`, the file's setting applies.
-pub(crate) fn replay_command_for_file(path: &Path, level: Option<SimulationLevel>) -> String {
+pub(crate) fn format_replay_command_for_file(path: &Path, level: Option<SimulationDetailLevel>) -> String {
     let level = level.map(|level| format!(" --level {}", level.name())).unwrap_or_default();
     format!("sojourn-sim replay --plan {}{level}", path.display())
 }
 
 /// Returns the `sojourn-sim replay` command line that repeats the run with this seed.
-pub(crate) fn replay_command_for_seed(seed: u64, level: SimulationLevel, scenario: Option<&str>) -> String {
+pub(crate) fn replay_command_for_seed(
+    seed: u64,
+    level: SimulationDetailLevel,
+    scenario: Option<&str>,
+) -> String {
     let level = level.name();
     let scenario = scenario.map(|name| format!(" --scenario {name}")).unwrap_or_default();
     format!("sojourn-sim replay {seed} --level {level}{scenario} --plan-version {PLAN_VERSION}")
@@ -94,7 +103,7 @@ mod tests {
 
     #[test]
     fn replay_command_includes_level_scenario_and_plan_version() {
-        let command = replay_command_for_seed(7, SimulationLevel::Full, Some("disk-full"));
+        let command = replay_command_for_seed(7, SimulationDetailLevel::FullStack, Some("disk-full"));
         assert_eq!(
             command,
             format!("sojourn-sim replay 7 --level full --scenario disk-full --plan-version {PLAN_VERSION}")
@@ -116,14 +125,17 @@ mod tests {
         let replay_for = |words: &[&str]| {
             let args = parse_args(words);
             let plan = args.plan.is_none().then(|| plan_from_args(&args).unwrap());
-            replay_command_for_args(&args, &plan.unwrap_or_else(|| generate_plan(1, SimulationLevel::Core)))
+            replay_command_for_args(
+                &args,
+                &plan.unwrap_or_else(|| generate_simulation_plan(1, SimulationDetailLevel::Core)),
+            )
         };
         let command = replay_for(&["3", "--scenario", "disk-full"]);
-        assert_eq!(command, replay_command_for_seed(3, SimulationLevel::Core, Some("disk-full")));
+        assert_eq!(command, replay_command_for_seed(3, SimulationDetailLevel::Core, Some("disk-full")));
         let command = replay_for(&["3", "--scenario", "raft-of-a-lost-disk"]);
         assert_eq!(
             command,
-            replay_command_for_seed(3, SimulationLevel::Full, Some("raft-of-a-lost-disk")),
+            replay_command_for_seed(3, SimulationDetailLevel::FullStack, Some("raft-of-a-lost-disk")),
             "the replay must use the level that the scenario ran at"
         );
         assert_eq!(replay_for(&["--plan", "small.json"]), "sojourn-sim replay --plan small.json");

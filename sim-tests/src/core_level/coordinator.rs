@@ -8,19 +8,19 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use sojourn_node::config::ApiConfig;
-use sojourn_node::coordinator::{Coordinator, CoordinatorParts, ReplicaClient};
+use sojourn_node::coordinator::{CoordinatorDependencies, ReplicaClient, RequestCoordinator};
 use sojourn_node::replication::{
-    AckShortfall, Consistency, Coverage, FetchScope, LookupPeerClient, LookupService, PeerRecord,
-    ReadShortfall, await_with_timeout_if_disconnected, compute_replication_status_by_region,
-    read_from_quorum, wait_for_confirmations,
+    AckShortfall, Consistency, FetchScope, PeerRecord, ReadQuorumNotReached, RemoteSessionLookupClient,
+    RemoteSessionLookupService, ReplicationStatusByRegion, await_replica_response,
+    compute_replication_status_by_region, read_from_quorum, wait_for_replicas_to_confirm_write,
 };
 use sojourn_node::security::PeerIdentity;
-use sojourn_node::session::epoch::covers;
+use sojourn_node::session::epoch::includes_all_writes;
 use sojourn_node::session::{Dot, Key, Partition, ReplicaId, SessionLimits, VersionVector};
 use sojourn_node::telemetry::Readiness;
 use tokio_util::sync::CancellationToken;
 
-use super::World;
+use super::SimulatedWorld;
 use super::node::{NodeContext, RunningNode};
 use super::operations::SESSION_ID_HASH_KEY;
 use super::rpc::fetch_records_from_replica;
@@ -34,7 +34,7 @@ const REPLICATION_PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Lets a node's `Coordinator` reach the other replicas through the simulated network.
 struct SimReplicaAccess {
-    world: Weak<Mutex<World>>,
+    world: Weak<Mutex<SimulatedWorld>>,
     node_context: Arc<NodeContext>,
 }
 
@@ -62,7 +62,7 @@ impl SimReplicaAccess {
 }
 
 #[async_trait]
-impl LookupPeerClient for SimReplicaAccess {
+impl RemoteSessionLookupClient for SimReplicaAccess {
     fn round_trips(&self) -> BTreeMap<ReplicaId, Duration> {
         let now = self.node_context.env.clock.monotonic();
         self.with_local_node(|running| running.replication_core.round_trip_times(now))
@@ -95,9 +95,14 @@ impl ReplicaClient for SimReplicaAccess {
         timeout: Duration,
     ) -> Result<(), AckShortfall> {
         let NodeContext { write_confirmations, membership, .. } = &*self.node_context;
-        wait_for_confirmations(write_confirmations, membership, (partition, dot), level, timeout, || {
-            self.connected_peers()
-        })
+        wait_for_replicas_to_confirm_write(
+            write_confirmations,
+            membership,
+            (partition, dot),
+            level,
+            timeout,
+            || self.connected_peers(),
+        )
         .await
     }
 
@@ -106,19 +111,19 @@ impl ReplicaClient for SimReplicaAccess {
         key: Key,
         level: Consistency,
         timeout: Duration,
-    ) -> Result<Vec<PeerRecord>, ReadShortfall> {
+    ) -> Result<Vec<PeerRecord>, ReadQuorumNotReached> {
         let context = &self.node_context;
         let fetch_from_replica = |replica| {
             let response =
                 fetch_records_from_replica(&self.world, context, replica, vec![key], FetchScope::State);
-            await_with_timeout_if_disconnected(self.connected_peers().contains(&replica), response)
+            await_replica_response(self.connected_peers().contains(&replica), response)
         };
-        let partition = context.engine.partition(&key);
+        let partition = context.engine.partition_for_key(&key);
         let me = context.replica_identity.replica;
         read_from_quorum(context.membership.clone(), me, partition, level, timeout, fetch_from_replica).await
     }
 
-    fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
+    fn coverage(&self, partition: Partition, vector: &VersionVector) -> ReplicationStatusByRegion {
         self.with_local_node(|running| running.replication_status_by_region(partition, vector))
     }
 
@@ -126,9 +131,9 @@ impl ReplicaClient for SimReplicaAccess {
         &self,
         partition: Partition,
         vector: &VersionVector,
-        is_wanted: &(dyn for<'a> Fn(&'a Coverage) -> bool + Sync),
+        is_wanted: &(dyn for<'a> Fn(&'a ReplicationStatusByRegion) -> bool + Sync),
         timeout: Duration,
-    ) -> Coverage {
+    ) -> ReplicationStatusByRegion {
         let poll_until_reached = async {
             while !is_wanted(&self.coverage(partition, vector)) {
                 tokio::time::sleep(REPLICATION_PROGRESS_POLL_INTERVAL).await;
@@ -151,9 +156,10 @@ impl RunningNode {
         &self,
         partition: Partition,
         vector: &VersionVector,
-    ) -> Coverage {
+    ) -> ReplicationStatusByRegion {
         let context = &self.context;
-        let is_covered_locally = covers(&context.engine.advertised_vector(partition), vector);
+        let is_covered_locally =
+            includes_all_writes(&context.engine.version_vector_for_peers(partition), vector);
         compute_replication_status_by_region(
             context.replica_identity,
             &context.membership(),
@@ -171,15 +177,15 @@ impl RunningNode {
     }
 }
 
-impl World {
+impl SimulatedWorld {
     /// Builds the `Coordinator`, which handles client requests, for a node that is starting.
-    pub(super) fn build_coordinator(&self, context: &Arc<NodeContext>) -> Arc<Coordinator> {
+    pub(super) fn build_coordinator(&self, context: &Arc<NodeContext>) -> Arc<RequestCoordinator> {
         let NodeContext { engine, membership, env, .. } = &**context;
         let sim_replicas =
             Arc::new(SimReplicaAccess { world: self.weak_handle(), node_context: context.clone() });
         let config =
             ApiConfig { lookups_per_second_max: UNKNOWN_ID_LOOKUPS_PER_SECOND_MAX, ..ApiConfig::default() };
-        let lookups = LookupService::new(
+        let lookups = RemoteSessionLookupService::new(
             engine.clone(),
             sim_replicas.clone(),
             membership.clone(),
@@ -193,7 +199,7 @@ impl World {
         // This flag is always set, because `handle_request` derives readiness from the membership instead.
         let readiness = Arc::new(Readiness::default());
         readiness.set(true);
-        Arc::new(Coordinator::new(CoordinatorParts {
+        Arc::new(RequestCoordinator::new(CoordinatorDependencies {
             engine: engine.clone(),
             replicas: sim_replicas,
             lookups,

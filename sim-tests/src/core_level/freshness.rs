@@ -3,16 +3,16 @@
 
 use sojourn_node::session::Partition;
 
-use super::World;
+use super::SimulatedWorld;
 use crate::plan::{NodeId, SessionId};
 use crate::record::{RegionReplicationProgress, RunEvent};
 
-impl World {
+impl SimulatedWorld {
     /// Records the replication progress that `node` reports for the partition of `session`, so that the
     /// invariant checks can verify it. The progress is one time per region: when the node was last fully
     /// caught up with that region. Clients get the same times from the API when they read an anonymous
     /// session.
-    pub(super) fn record_reported_catch_up_times(&mut self, node: NodeId, session: SessionId) {
+    pub(super) fn record_claimed_replication_progress(&mut self, node: NodeId, session: SessionId) {
         let partition = self.client_sessions.partition_of_session(session);
         let now = self.true_time.elapsed();
         let Some(running) = self.machine_mut(node).and_then(|machine| machine.running_process.as_ref())
@@ -37,7 +37,7 @@ impl World {
         let running =
             self.machines.get(usize::from(node.0)).and_then(|machine| machine.running_process.as_ref());
         let Some(membership) = running.map(|running| running.context.membership()) else { return Vec::new() };
-        let regions = membership.layout.write_replicas(partition);
+        let regions = membership.layout.replicas_for_writes(partition);
         let replicas = regions.and_then(|regions| regions.get(region)).into_iter().flatten();
         replicas.filter_map(|replica| self.raft.node_of_replica(*replica)).collect()
     }

@@ -5,13 +5,13 @@ use sojourn_node::session::{Partition, ReplicaId};
 
 /// Returns whether `replica` serves client reads of `partition`.
 pub(super) fn serves_partition(membership: &Membership, replica: ReplicaId, partition: Partition) -> bool {
-    let Some(regions) = membership.layout.read_replicas(partition) else { return false };
+    let Some(regions) = membership.layout.replicas_for_reads(partition) else { return false };
     regions.values().any(|replicas| replicas.contains(&replica))
 }
 
 /// Returns the replicas that serve `partition`, ordered by region.
 pub(super) fn serving_replicas(membership: &Membership, partition: Partition) -> Vec<ReplicaId> {
-    let regions = membership.layout.read_replicas(partition);
+    let regions = membership.layout.replicas_for_reads(partition);
     regions.into_iter().flat_map(|regions| regions.values().flatten().copied()).collect()
 }
 

@@ -7,15 +7,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sojourn_node::membership::{
-    Change, ChangeOutcome, ClusterState, JoinCandidate, Membership, NodeState as Member, desired_voters,
+    ChangeOutcome, ClusterState, JoinCandidate, Membership, MembershipChange, NodeState as Member,
+    desired_voters,
 };
 use sojourn_node::replication::core::{Event, Topology};
 use sojourn_node::session::ReplicaId;
 use tokio::sync::oneshot;
 
 use super::node::{CLUSTER_ID, parse_node_address};
-use super::{World, layout};
-use crate::plan::{ClusterShape, NodeId};
+use super::{SimulatedWorld, layout};
+use crate::plan::{NodeId, SimClusterConfig};
 use crate::record::NodeState;
 
 const RAFT_ROUND_INTERVAL_US: u64 = 250_000;
@@ -27,7 +28,7 @@ struct MembershipProposal {
     /// The node that proposed the change, or `None` if the simulated operator did. Network partitions do not
     /// affect the operator.
     proposer: Option<NodeId>,
-    change: Change,
+    change: MembershipChange,
     outcome_sender: oneshot::Sender<ChangeOutcome>,
     deadline_us: u64,
 }
@@ -58,16 +59,21 @@ impl SimRaft {
     }
 
     /// Adds one of the plan's initial nodes as an active member. The first node bootstraps the cluster.
-    pub(super) fn add_initial_node(&mut self, shape: &ClusterShape, node: JoinCandidate) {
+    pub(super) fn add_initial_node(&mut self, shape: &SimClusterConfig, node: JoinCandidate) {
         let change = if self.committed_state.is_bootstrapped() {
-            Change::Join(node)
+            MembershipChange::Join(node)
         } else {
             let partition_count = shape.partition_count;
             let replicas_per_region = shape.replicas_per_region;
-            Change::Found { cluster_id: CLUSTER_ID.into(), partition_count, replicas_per_region, node }
+            MembershipChange::Found {
+                cluster_id: CLUSTER_ID.into(),
+                partition_count,
+                replicas_per_region,
+                node,
+            }
         };
         if let ChangeOutcome::Joined { replica } = self.commit_change(&change) {
-            self.commit_change(&Change::Activate { replica });
+            self.commit_change(&MembershipChange::Activate { replica });
         }
     }
 
@@ -77,14 +83,14 @@ impl SimRaft {
     pub(super) fn finish_initial_rebalancing(&mut self) {
         while let Some(next) = self.committed_state.layout().next {
             let Some(replica) = next.unsynced.first().copied() else { return };
-            self.commit_change(&Change::Synced { replica, layout_version: next.version });
+            self.commit_change(&MembershipChange::Synced { replica, layout_version: next.version });
         }
     }
 
     /// Applies a membership change to the committed cluster state. The state's version number (`epoch`)
     /// increases only if the change had an effect.
-    fn commit_change(&mut self, change: &Change) -> ChangeOutcome {
-        let change = change.with_stored_weight_if_requested(&self.committed_state.nodes);
+    fn commit_change(&mut self, change: &MembershipChange) -> ChangeOutcome {
+        let change = change.with_joining_node_weight_resolved(&self.committed_state.nodes);
         let (mut state, outcome) = (*self.committed_state).clone().apply(&change);
         let is_unchanged =
             ClusterState { epoch: self.committed_state.epoch, ..state.clone() } == *self.committed_state;
@@ -109,13 +115,13 @@ impl SimRaft {
     }
 }
 
-impl World {
+impl SimulatedWorld {
     /// Proposes a membership change. The returned channel closes without an outcome if the change is not
     /// committed within `PROPOSE_TIMEOUT_US`.
     pub(super) fn propose_membership_change(
         &mut self,
         proposer: Option<NodeId>,
-        change: Change,
+        change: MembershipChange,
     ) -> oneshot::Receiver<ChangeOutcome> {
         let (outcome_sender, outcome) = oneshot::channel();
         let deadline_us = self.now_us() + PROPOSE_TIMEOUT_US;
@@ -131,7 +137,7 @@ impl World {
     /// Simulates one round of Raft, and schedules the next round. Commits the proposals whose proposer can
     /// reach the leader, and sends the committed state to the nodes.
     pub(super) fn run_raft_round(&mut self) {
-        self.schedule_after_us(RAFT_ROUND_INTERVAL_US, World::run_raft_round);
+        self.schedule_after_us(RAFT_ROUND_INTERVAL_US, SimulatedWorld::run_raft_round);
         let now_us = self.now_us();
         self.raft.pending_proposals.retain(|proposal| proposal.deadline_us > now_us);
         let Some(leader) = self.find_raft_leader() else { return };
@@ -192,7 +198,7 @@ impl World {
             .then_some(node.replica)
         });
         if let Some(replica) = ready.into_iter().next() {
-            self.raft.commit_change(&Change::Activate { replica });
+            self.raft.commit_change(&MembershipChange::Activate { replica });
         }
     }
 

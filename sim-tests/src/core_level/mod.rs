@@ -46,7 +46,7 @@ use self::links::LinkConnection;
 use self::membership::SimRaft;
 use self::network::NetworkModel;
 use self::node::SimMachine;
-use self::observe::Observer;
+use self::observe::NodeStateObserver;
 use self::operations::ClientSessionTracker;
 pub(crate) use self::simulation::run;
 use self::time::SimTime;
@@ -55,16 +55,16 @@ use crate::record::RunEvent;
 use crate::recorder::Recorder;
 
 /// A handle to the `World` that the simulation's tasks share.
-type SharedWorld = Arc<Mutex<World>>;
+type SharedWorld = Arc<Mutex<SimulatedWorld>>;
 
-type WorldAction = Box<dyn FnOnce(&mut World) + Send>;
+type SimulationCallback = Box<dyn FnOnce(&mut SimulatedWorld) + Send>;
 
 /// An action scheduled for a point in simulated time. Actions with the same time run in the order in which
 /// they were scheduled.
 struct ScheduledAction {
     due_at_us: u64,
     sequence_number: u64,
-    action: WorldAction,
+    action: SimulationCallback,
 }
 
 impl PartialEq for ScheduledAction {
@@ -90,7 +90,7 @@ impl Ord for ScheduledAction {
 
 /// The entire state of a simulation of the nodes' core logic: nodes, network, clients, faults and the event
 /// queue.
-struct World {
+struct SimulatedWorld {
     plan: Arc<Plan>,
     true_time: SimTime,
     /// The source of the simulation's random choices, such as latencies and packet loss.
@@ -104,20 +104,20 @@ struct World {
     raft: SimRaft,
     client_sessions: ClientSessionTracker,
     fault_tracker: FaultTracker,
-    observer: Observer,
+    node_state_observer: NodeStateObserver,
     /// Whether the end-of-run check that replicas are identical has begun. From then on, nodes stop expiring
     /// idle sessions, so that their records do not change.
     has_replica_comparison_started: bool,
     /// Whether the run has ended, which stops the event loop.
     has_run_ended: bool,
-    weak_self: Weak<Mutex<World>>,
+    weak_self: Weak<Mutex<SimulatedWorld>>,
     recorder: Recorder,
     event_queue: BinaryHeap<ScheduledAction>,
-    scheduled_action_count: u64,
+    last_action_sequence_number: u64,
     event_loop_wakeup: Arc<Notify>,
 }
 
-impl World {
+impl SimulatedWorld {
     /// Creates the shared state of a simulation. The simulated cluster has no nodes yet.
     fn new(plan: &Plan, recorder: Recorder) -> SharedWorld {
         let true_time = SimTime::start();
@@ -134,20 +134,20 @@ impl World {
                 raft: SimRaft::default(),
                 client_sessions: ClientSessionTracker::new(&plan),
                 fault_tracker: FaultTracker::new(&plan),
-                observer: Observer::default(),
+                node_state_observer: NodeStateObserver::default(),
                 has_replica_comparison_started: false,
                 has_run_ended: false,
                 weak_self: me.clone(),
                 recorder,
                 event_queue: BinaryHeap::new(),
-                scheduled_action_count: 0,
+                last_action_sequence_number: 0,
                 event_loop_wakeup: Arc::default(),
                 plan,
             })
         })
     }
 
-    fn weak_handle(&self) -> Weak<Mutex<World>> {
+    fn weak_handle(&self) -> Weak<Mutex<SimulatedWorld>> {
         self.weak_self.clone()
     }
 
@@ -175,21 +175,25 @@ impl World {
     }
 
     /// Schedules `action` to run after `delay_us` microseconds.
-    fn schedule_after_us(&mut self, delay_us: u64, action: impl FnOnce(&mut World) + Send + 'static) {
+    fn schedule_after_us(
+        &mut self,
+        delay_us: u64,
+        action: impl FnOnce(&mut SimulatedWorld) + Send + 'static,
+    ) {
         self.schedule_at_us(self.true_time.now_us() + delay_us, action);
     }
 
     /// Schedules an action to run at the simulated time `due_at_us`, in microseconds since the start of the
     /// run.
-    fn schedule_at_us(&mut self, due_at_us: u64, act: impl FnOnce(&mut World) + Send + 'static) {
-        self.scheduled_action_count += 1;
+    fn schedule_at_us(&mut self, due_at_us: u64, act: impl FnOnce(&mut SimulatedWorld) + Send + 'static) {
+        self.last_action_sequence_number += 1;
         // The event loop sleeps until the earliest action, so wake it if this action is earlier.
         if self.event_queue.peek().is_none_or(|first| due_at_us < first.due_at_us) {
             self.event_loop_wakeup.notify_one();
         }
         self.event_queue.push(ScheduledAction {
             due_at_us,
-            sequence_number: self.scheduled_action_count,
+            sequence_number: self.last_action_sequence_number,
             action: Box::new(act),
         });
     }
@@ -200,7 +204,7 @@ impl World {
         &mut self,
         (node, generation): (NodeId, u64),
         delay_us: u64,
-        action: impl FnOnce(&mut World) + Send + 'static,
+        action: impl FnOnce(&mut SimulatedWorld) + Send + 'static,
     ) {
         self.schedule_after_us(delay_us, move |world| {
             let Some(machine) =
@@ -225,7 +229,7 @@ impl World {
         &mut self,
         (node, generation): (NodeId, u64),
         work: impl Future<Output = T> + Send + 'static,
-        on_done: impl FnOnce(&mut World, T) + Send + 'static,
+        on_done: impl FnOnce(&mut SimulatedWorld, T) + Send + 'static,
     ) {
         let mut work = Box::pin(work);
         let first = work.as_mut().poll(&mut Context::from_waker(Waker::noop()));

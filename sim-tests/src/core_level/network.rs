@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sojourn_node::env::{Rng, StdRng};
 use tokio::sync::Notify;
 
-use super::World;
+use super::SimulatedWorld;
 use crate::plan::{LatencyRange, NetworkPartitionMode, NodeId, Plan};
 
 /// Whether messages from one node currently reach another.
@@ -26,9 +26,9 @@ pub(super) enum NetworkPartitionScope {
     /// Separates the listed nodes from all other nodes.
     Nodes(Vec<NodeId>),
     /// Separates `isolated_nodes` from all other nodes, except that both sides can still reach `bridge_node`.
-    SplitWithBridge { bridge_node: NodeId, isolated_nodes: Vec<NodeId> },
+    IsolateExceptFromBridge { bridge_node: NodeId, isolated_nodes: Vec<NodeId> },
     /// Blocks only the messages that `from` sends to `to`.
-    OneWay { from: NodeId, to: NodeId },
+    BlockOneDirection { from: NodeId, to: NodeId },
 }
 
 /// The effect of a fault on the network.
@@ -37,7 +37,7 @@ pub(super) enum NetworkFault {
     Partition(NetworkPartitionScope, NetworkPartitionMode),
     PacketLoss { loss_rate_permille: u16 },
     DuplicateBatches { probability_permille: u16 },
-    ReorderEntries { probability_permille: u16 },
+    ReorderLogEntries { probability_permille: u16 },
     CrossRegionDelay { extra_ms: u64 },
 }
 
@@ -56,8 +56,8 @@ pub(super) struct NetworkModel {
 
 impl NetworkModel {
     pub(super) fn new(plan: &Plan) -> Self {
-        let intra_region_latency = plan.shape.lan;
-        let cross_region_latency = plan.shape.wan;
+        let intra_region_latency = plan.shape.lan_latency;
+        let cross_region_latency = plan.shape.wan_latency;
         Self {
             node_regions: Vec::new(),
             intra_region_latency,
@@ -92,12 +92,12 @@ impl NetworkModel {
             NetworkPartitionScope::Nodes(isolated_nodes) => {
                 isolated_nodes.contains(&from) != isolated_nodes.contains(&to)
             }
-            NetworkPartitionScope::SplitWithBridge { bridge_node, isolated_nodes } => {
+            NetworkPartitionScope::IsolateExceptFromBridge { bridge_node, isolated_nodes } => {
                 from != *bridge_node
                     && to != *bridge_node
                     && isolated_nodes.contains(&from) != isolated_nodes.contains(&to)
             }
-            NetworkPartitionScope::OneWay { from: sender, to: receiver } => {
+            NetworkPartitionScope::BlockOneDirection { from: sender, to: receiver } => {
                 (from, to) == (*sender, *receiver)
             }
         };
@@ -159,10 +159,10 @@ impl NetworkModel {
 }
 
 fn sample_latency_in_range_us(latency: LatencyRange, rng: &mut StdRng) -> u64 {
-    rng.random_range(latency.us_min..=latency.us_max.max(latency.us_min))
+    rng.random_range(latency.latency_us_min..=latency.latency_us_max.max(latency.latency_us_min))
 }
 
-impl World {
+impl SimulatedWorld {
     /// Returns a random latency for one message, in microseconds. If a delay fault increased the latency,
     /// records that the fault had an effect.
     pub(super) fn sample_latency_us(&mut self, from: NodeId, to: NodeId) -> u64 {

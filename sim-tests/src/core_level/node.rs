@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use sojourn_node::coordinator::Coordinator;
+use sojourn_node::coordinator::RequestCoordinator;
 use sojourn_node::engine::Engine;
 use sojourn_node::env::{Environment, Rng, StdRng};
 use sojourn_node::membership::{ClusterState, LocalNode, Membership, MembershipWatch};
@@ -18,14 +18,14 @@ use tokio::sync::watch;
 use super::clock::NodeClock;
 use super::environment::build_environment;
 use super::tasks::{DiskLatencyModel, TaskGroup};
-use super::{World, derive_seed};
+use super::{SimulatedWorld, derive_seed};
 use crate::plan::NodeId;
 use crate::record::{DiskLoss, NodeState, RunEvent};
 
 pub(super) const CLUSTER_ID: &str = "sim";
 
 /// An action that a paused node runs when it resumes.
-pub(super) type DeferredAction = Box<dyn FnOnce(&mut World) + Send>;
+pub(super) type DeferredAction = Box<dyn FnOnce(&mut SimulatedWorld) + Send>;
 
 /// The state of a simulated node that persists across restarts, such as its disk and clock.
 pub(super) struct SimMachine {
@@ -58,7 +58,7 @@ pub(super) struct SimMachine {
 /// The in-memory state of a running node. It is lost when the process stops.
 pub(super) struct RunningNode {
     pub(super) context: Arc<NodeContext>,
-    pub(super) coordinator: Arc<Coordinator>,
+    pub(super) coordinator: Arc<RequestCoordinator>,
     pub(super) replication_core: ReplicationCore,
     pub(super) membership_sender: watch::Sender<Arc<Membership>>,
     /// Whether the node is in the process of reporting to the cluster that it has received the data of its
@@ -86,7 +86,7 @@ pub(super) struct OpenLink {
     pub(super) id: u64,
     pub(super) connection_id: u64,
     /// The index of this node's end of the connection: 0 if it dialed, and 1 if it accepted.
-    pub(super) connection_end_index: usize,
+    pub(super) local_side_index: usize,
     pub(super) identity: LinkIdentity,
 }
 
@@ -162,7 +162,7 @@ pub(super) fn parse_node_address(address: &str) -> Option<NodeId> {
     address.strip_prefix("node-")?.strip_suffix(":7000")?.parse().ok().map(NodeId)
 }
 
-impl World {
+impl SimulatedWorld {
     /// Adds a stopped machine with an empty disk and a clock offset of `offset_ms`.
     pub(super) fn add_machine(&mut self, region_index: usize, offset_ms: i64) -> NodeId {
         let id = NodeId(u16::try_from(self.machines.len()).unwrap_or(u16::MAX));
@@ -238,7 +238,7 @@ impl World {
 
     /// Simulates a power loss on `node`, which discards unsynced data. If `torn` is true, a random part of
     /// the unsynced data may survive.
-    pub(super) fn cut_power(&mut self, node: NodeId, torn: bool) {
+    pub(super) fn simulate_power_loss(&mut self, node: NodeId, torn: bool) {
         let crash = if torn { Crash::Torn { seed: self.rng.random() } } else { Crash::Clean };
         let Some(machine) = self.machine_mut(node) else { return };
         machine.disk.crash(crash);

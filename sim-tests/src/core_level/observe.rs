@@ -5,40 +5,40 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use sojourn_node::coordinator::{RequestProgress, SessionTarget};
+use sojourn_node::coordinator::{RequestedSession, ResumableRequestState};
 use sojourn_node::engine::Engine;
 use sojourn_node::membership::Membership;
-use sojourn_node::session::{Key, Partition, SecretHash};
+use sojourn_node::session::{Key, Partition, SessionIdSecretHash};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::faults::FORGED_ENTRY_MARKER_ATTRIBUTE;
 use super::node::SimMachine;
 use super::operations::{ClientSessionTracker, to_observed_state};
-use super::{World, layout};
+use super::{SimulatedWorld, layout};
 use crate::plan::{NodeId, SessionId};
-use crate::record::{LOST_RECORD_SENTINEL_HASH, NodeSample, ObservedState, RunEvent};
+use crate::record::{LOST_RECORD_SENTINEL_HASH, NodeSample, ObservedSessionState, RunEvent};
 
 const OBSERVATION_INTERVAL_US: u64 = 500_000;
 
 /// The simulator inspects each node periodically, and reads a different subset of its sessions in each round.
 /// This many rounds cover all sessions.
-const ROUNDS_TO_READ_ALL_SESSIONS: u32 = 4;
+const OBSERVATION_ROUNDS_PER_FULL_SCAN: u32 = 4;
 
 /// The state of the observer, which periodically records each node's status and sessions for the invariant
 /// checks.
 #[derive(Default)]
-pub(super) struct Observer {
-    completed_round_count: u32,
+pub(super) struct NodeStateObserver {
+    observation_round_count: u32,
     request_round_robin_counter: usize,
     /// The membership that each node had when it was last observed, with its hash. This avoids hashing an
     /// unchanged membership again.
     membership_hash_cache: BTreeMap<NodeId, (Arc<Membership>, u64)>,
     /// Whether each node's final read of each session has finished. The simulator makes these reads at the
     /// end of the run, to check that the replicas are identical. An entry is added when its read starts.
-    is_final_read_done_by_replica: BTreeMap<(NodeId, SessionId), bool>,
+    is_end_of_run_read_done: BTreeMap<(NodeId, SessionId), bool>,
 }
 
-impl Observer {
+impl NodeStateObserver {
     fn cached_membership_hash(&mut self, node: NodeId, membership: &Arc<Membership>) -> u64 {
         match self.membership_hash_cache.get(&node) {
             Some((cached, hash)) if Arc::ptr_eq(cached, membership) => *hash,
@@ -51,29 +51,29 @@ impl Observer {
     }
 }
 
-impl World {
+impl SimulatedWorld {
     /// Records the status and some of the sessions of every running node, and schedules the next observation
     /// round.
     pub(super) fn observe_all_nodes(&mut self) {
-        self.schedule_after_us(OBSERVATION_INTERVAL_US, World::observe_all_nodes);
-        self.observer.completed_round_count += 1;
-        let round = self.observer.completed_round_count % ROUNDS_TO_READ_ALL_SESSIONS;
+        self.schedule_after_us(OBSERVATION_INTERVAL_US, SimulatedWorld::observe_all_nodes);
+        self.node_state_observer.observation_round_count += 1;
+        let round = self.node_state_observer.observation_round_count % OBSERVATION_ROUNDS_PER_FULL_SCAN;
         self.check_fault_effects();
         for node in self.running_node_ids() {
             self.update_readiness(node);
             self.record_node_status(node);
-            for session in
-                (0..self.plan.shape.sessions).filter(|session| session % ROUNDS_TO_READ_ALL_SESSIONS == round)
+            for session in (0..self.plan.shape.session_count)
+                .filter(|session| session % OBSERVATION_ROUNDS_PER_FULL_SCAN == round)
             {
-                self.probe_session(node, SessionId(session));
+                self.record_session_state_on_node(node, SessionId(session));
             }
         }
     }
 
     /// Returns the next value of the counter that spreads client requests over a region's replicas.
     pub(super) fn next_round_robin_index(&mut self) -> usize {
-        self.observer.request_round_robin_counter += 1;
-        self.observer.request_round_robin_counter
+        self.node_state_observer.request_round_robin_counter += 1;
+        self.node_state_observer.request_round_robin_counter
     }
 
     /// Returns the nodes that are running and not paused.
@@ -107,7 +107,7 @@ impl World {
             clock_offset_ms: machine.clock.offset_ms(),
             membership_epoch_and_hash: (
                 membership.epoch,
-                self.observer.cached_membership_hash(node, &membership),
+                self.node_state_observer.cached_membership_hash(node, &membership),
             ),
             is_rebalancing: membership.layout.next.is_some(),
             ..NodeSample::default()
@@ -115,19 +115,19 @@ impl World {
         if let Some(running) = self.machine_mut(node).and_then(|machine| machine.running_process.as_mut()) {
             running.peak_peer_buffer_bytes = 0;
         }
-        self.record_event(RunEvent::NodeSampled { node, sample });
+        self.record_event(RunEvent::NodeStateSampled { node, sample });
     }
 
     /// Returns a node and a session that the end-of-run check of replicas is still waiting to read. Returns
     /// `None` if all of its reads have finished.
-    pub(super) fn find_unfinished_final_read(&self) -> Option<(NodeId, SessionId)> {
-        let mut compared = self.observer.is_final_read_done_by_replica.iter();
+    pub(super) fn find_pending_end_of_run_read(&self) -> Option<(NodeId, SessionId)> {
+        let mut compared = self.node_state_observer.is_end_of_run_read_done.iter();
         compared.find(|(_, has_result)| !**has_result).map(|(probe, _)| *probe)
     }
 
     /// Records the state of `session` on `node`, if the node serves the session's partition. A session that
     /// is not in memory is read from disk asynchronously.
-    pub(super) fn probe_session(&mut self, node: NodeId, session: SessionId) {
+    pub(super) fn record_session_state_on_node(&mut self, node: NodeId, session: SessionId) {
         let key = ClientSessionTracker::session_key(session);
         let Some((machine, running)) =
             self.machines.get(usize::from(node.0)).and_then(machine_and_process_if_running)
@@ -135,7 +135,7 @@ impl World {
             return;
         };
         let engine = &running.context.engine;
-        let partition = engine.partition(&key);
+        let partition = engine.partition_for_key(&key);
         if !layout::serves_partition(
             &running.context.membership(),
             running.context.replica_identity.replica,
@@ -144,19 +144,19 @@ impl World {
             return;
         }
         if self.has_replica_comparison_started {
-            self.observer.is_final_read_done_by_replica.entry((node, session)).or_default();
+            self.node_state_observer.is_end_of_run_read_done.entry((node, session)).or_default();
         }
-        let Some(record) = engine.try_read(key) else {
-            let is_lost = engine.list_partial_record_keys(partition, usize::MAX).contains(&key);
+        let Some(record) = engine.read_if_in_memory(key) else {
+            let is_lost = engine.list_incomplete_record_keys(partition, usize::MAX).contains(&key);
             return if is_lost {
                 self.record_observed_session_state(
                     node,
                     session,
-                    ObservedState::IncompleteRecord,
+                    ObservedSessionState::MissingSomeWrites,
                     LOST_RECORD_SENTINEL_HASH,
                 )
             } else {
-                self.probe_session_from_disk(node, session, key)
+                self.record_session_state_from_disk(node, session, key)
             };
         };
         let now_ms = machine.clock.peek_wall_ms();
@@ -164,28 +164,28 @@ impl World {
             decode_and_hash_session_state(record.as_ref().map(|record| &record.state), now_ms);
         // A record that looks live can still be invalid, for example after a global logout. The coordinator
         // decides that, and returns an error if it must load something first.
-        if let (ObservedState::Live(_), Some(record)) = (&observed_session, &record) {
-            match running.coordinator.try_find_denial_reason(
+        if let (ObservedSessionState::Live(_), Some(record)) = (&observed_session, &record) {
+            match running.coordinator.try_check_session_validity(
                 key,
                 &record.state,
                 now_ms,
-                &RequestProgress::default(),
+                &ResumableRequestState::default(),
             ) {
-                Ok(Some(_)) => observed_session = ObservedState::Revoked,
+                Ok(Some(_)) => observed_session = ObservedSessionState::Revoked,
                 Ok(None) => {}
-                Err(_) => return self.probe_session_from_disk(node, session, key),
+                Err(_) => return self.record_session_state_from_disk(node, session, key),
             }
         }
-        let is_live = matches!(observed_session, ObservedState::Live(_));
+        let is_live = matches!(observed_session, ObservedSessionState::Live(_));
         self.record_observed_session_state(node, session, observed_session, hash);
         if is_live {
-            self.record_reported_catch_up_times(node, session);
+            self.record_claimed_replication_progress(node, session);
         }
     }
 
     /// Reads the state of `session` from `node`'s disk, and records it for the invariant checks. Used when
     /// the session, or the policy and user records that decide its validity, are not in memory.
-    fn probe_session_from_disk(&mut self, node: NodeId, session: SessionId, key: Key) {
+    fn record_session_state_from_disk(&mut self, node: NodeId, session: SessionId, key: Key) {
         let Some(running) = self.machine_mut(node).and_then(|machine| machine.running_process.as_ref())
         else {
             return;
@@ -194,7 +194,11 @@ impl World {
         let engine = running.context.engine.clone();
         let coordinator = running.coordinator.clone();
         let now_ms = self.machine_mut(node).map_or(0, |machine| machine.clock.peek_wall_ms());
-        let target = SessionTarget { key, partition: engine.partition(&key), shown: SecretHash::ORIGINAL_ID };
+        let target = RequestedSession {
+            key,
+            partition: engine.partition_for_key(&key),
+            shown: SessionIdSecretHash::FOR_UNROTATED_ID,
+        };
         let read = async move {
             let state = engine.read(key).await.ok()?.map(|record| record.state);
             let is_ended = match &state {
@@ -212,8 +216,8 @@ impl World {
             // Read the clock again, because the session may have expired during a slow disk read.
             let now_ms = world.machine_mut(node).map_or(0, |machine| machine.clock.peek_wall_ms());
             let (mut observed_session, hash) = decode_and_hash_session_state(state.as_ref(), now_ms);
-            if is_ended && matches!(observed_session, ObservedState::Live(_)) {
-                observed_session = ObservedState::Revoked;
+            if is_ended && matches!(observed_session, ObservedSessionState::Live(_)) {
+                observed_session = ObservedSessionState::Revoked;
             }
             world.record_observed_session_state(node, session, observed_session, hash);
         });
@@ -227,7 +231,7 @@ impl World {
             .get(usize::from(node.0))
             .and_then(machine_and_process_if_running)
             .map(|(_, running)| running);
-        let current = running.and_then(|running| running.context.engine.try_read(key));
+        let current = running.and_then(|running| running.context.engine.read_if_in_memory(key));
         current.is_some_and(|record| record.map(|record| record.state).as_ref() != probed_state)
     }
 
@@ -235,18 +239,18 @@ impl World {
         &mut self,
         node: NodeId,
         session: SessionId,
-        observed: ObservedState,
+        observed_session_state: ObservedSessionState,
         state_hash: u128,
     ) {
-        if let ObservedState::Live(content) = &observed
+        if let ObservedSessionState::Live(content) = &observed_session_state
             && content.attributes.contains_key(FORGED_ENTRY_MARKER_ATTRIBUTE)
         {
             self.record_event(RunEvent::InvalidEntryPropagated { node });
         }
         if self.has_replica_comparison_started {
-            self.observer.is_final_read_done_by_replica.insert((node, session), true);
+            self.node_state_observer.is_end_of_run_read_done.insert((node, session), true);
         }
-        self.record_event(RunEvent::SessionProbed { node, session, observed, state_hash });
+        self.record_event(RunEvent::SessionProbed { node, session, observed_session_state, state_hash });
     }
 }
 
@@ -256,9 +260,9 @@ fn machine_and_process_if_running(machine: &SimMachine) -> Option<(&SimMachine, 
 
 /// Decodes a stored record into the session state that a client would see at `now_ms`, and returns it with
 /// the record's hash. The hash is 0 only if the record is missing.
-fn decode_and_hash_session_state(state: Option<&bytes::Bytes>, now_ms: u64) -> (ObservedState, u128) {
+fn decode_and_hash_session_state(state: Option<&bytes::Bytes>, now_ms: u64) -> (ObservedSessionState, u128) {
     match state {
-        None => (ObservedState::Absent, 0),
+        None => (ObservedSessionState::Absent, 0),
         Some(state) => (to_observed_state(state, now_ms), xxh3_128(state).max(1)),
     }
 }

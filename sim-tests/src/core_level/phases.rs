@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sojourn_node::coordinator::{ReadOptions, SessionOperation, SessionTarget, WriteOptions};
-use sojourn_node::directory::Policy;
+use sojourn_node::coordinator::{ReadOptions, RequestedSession, SessionOperation, WriteOptions};
+use sojourn_node::directory::NamespacePolicy;
 use sojourn_node::engine::{Changes, Durability};
 use sojourn_node::membership::ClusterState;
 use sojourn_node::replication::Consistency;
-use sojourn_node::session::{Partition, SecretHash, VersionVector};
+use sojourn_node::session::{Partition, SessionIdSecretHash, VersionVector};
 
 use super::node::RunningNode;
 use super::observe::served_partitions;
@@ -16,10 +16,10 @@ use super::operations::{
     ClientRequest, ClientSessionTracker, NAMESPACE, RequestKind, build_create_request, encode_causal_token,
     send_request, spawn_clients,
 };
-use super::{SharedWorld, World, layout};
+use super::{SharedWorld, SimulatedWorld, layout};
 use crate::plan::{NodeId, SessionId};
-use crate::record::{Phase, RunEvent, SessionIdVersion};
-use crate::run_error::RunError;
+use crate::record::{RecordedSimulationPhase, RunEvent, SessionIdVersion};
+use crate::run_error::SimulationAborted;
 
 /// How long the cluster may take to start.
 const STARTUP_TIMEOUT_MS: u64 = 20_000;
@@ -31,7 +31,7 @@ const REQUEST_DRAIN_TIMEOUT_MS: u64 = 4_500;
 /// How long clients may take to finish their queued requests after all faults have ended, in milliseconds.
 const CLIENT_FINISH_TIMEOUT_MS: u64 = 90_000;
 
-const LIVENESS_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const LIVENESS_CHECK_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The TTL of the sessions that are created after the faults have ended, to check that the cluster serves
 /// requests again.
@@ -39,34 +39,32 @@ const LIVENESS_CHECK_SESSION_TTL_MS: u64 = 3_600_000;
 
 /// Runs a whole simulation: injects faults, waits for recovery, checks that new requests succeed, and
 /// compares the replicas. Then ends the run.
-pub(super) async fn run_all_phases(sim: &SharedWorld) -> Result<(), RunError> {
+pub(super) async fn run_all_phases(sim: &SharedWorld) -> Result<(), SimulationAborted> {
     let (chaos_ms, converge_ms_max) = {
         let world = sim.lock();
         (world.plan.chaos_duration_ms, world.plan.converge_ms_max)
     };
-    wait_until(sim, STARTUP_TIMEOUT_MS, World::is_fully_connected).await;
+    wait_until(sim, STARTUP_TIMEOUT_MS, SimulatedWorld::is_fully_connected).await;
     if !sim.lock().is_fully_connected() {
-        return Err(RunError("the cluster did not start".into()));
+        return Err(SimulationAborted("the cluster did not start".into()));
     }
     set_session_limit_policy(sim).await?;
     {
         let mut world = sim.lock();
-        world.record_event(RunEvent::PhaseStarted(Phase::Chaos));
+        world.record_event(RunEvent::PhaseStarted(RecordedSimulationPhase::Chaos));
         world.observe_all_nodes();
         world.schedule_faults();
         spawn_clients(&mut world);
     }
     sleep_ms(chaos_ms).await;
-    wait_until(sim, REQUEST_DRAIN_TIMEOUT_MS, |world| world.client_sessions.unfinished_client_count == 0)
-        .await;
+    wait_until(sim, REQUEST_DRAIN_TIMEOUT_MS, |world| world.client_sessions.running_client_count == 0).await;
     sim.lock().heal_cluster();
     // A client sends its requests sequentially, so some may still be queued.
-    wait_until(sim, CLIENT_FINISH_TIMEOUT_MS, |world| world.client_sessions.unfinished_client_count == 0)
-        .await;
-    let is_healed = |world: &mut World| {
+    wait_until(sim, CLIENT_FINISH_TIMEOUT_MS, |world| world.client_sessions.running_client_count == 0).await;
+    let is_healed = |world: &mut SimulatedWorld| {
         world.is_converged()
             && world.find_nodes_violating_fencing().is_empty()
-            && world.have_all_links_recent_traffic()
+            && world.is_every_link_recently_active()
     };
     wait_until(sim, converge_ms_max, is_healed).await;
     {
@@ -74,9 +72,9 @@ pub(super) async fn run_all_phases(sim: &SharedWorld) -> Result<(), RunError> {
         world.check_convergence("after the heal");
         // Every removed or fenced node must have stopped serving by now.
         for node in world.find_nodes_violating_fencing() {
-            world.record_event(RunEvent::FencingFailed { node });
+            world.record_event(RunEvent::IllegitimateNodeAccepted { node });
         }
-        world.record_event(RunEvent::PhaseStarted(Phase::LivenessCheck));
+        world.record_event(RunEvent::PhaseStarted(RecordedSimulationPhase::LivenessCheck));
     }
     send_liveness_requests(sim).await;
     wait_until(sim, converge_ms_max, |world| {
@@ -87,18 +85,18 @@ pub(super) async fn run_all_phases(sim: &SharedWorld) -> Result<(), RunError> {
         let mut world = sim.lock();
         world.check_convergence("after new requests");
         world.has_replica_comparison_started = true;
-        world.record_event(RunEvent::PhaseStarted(Phase::ReplicaComparison));
+        world.record_event(RunEvent::PhaseStarted(RecordedSimulationPhase::ReplicaComparison));
     }
     // The first pass finds corrupt records on disk, which are repaired before the second pass.
     for _ in 0..2 {
-        sim.lock().probe_all_sessions();
+        sim.lock().read_all_sessions_on_all_nodes();
         // Allow time for the probes that must read from disk.
         sleep_ms(1_000).await;
-        wait_until(sim, converge_ms_max, World::is_converged).await;
+        wait_until(sim, converge_ms_max, SimulatedWorld::is_converged).await;
     }
     let mut world = sim.lock();
     world.check_convergence("after every session was read");
-    if let Some((node, session)) = world.find_unfinished_final_read() {
+    if let Some((node, session)) = world.find_pending_end_of_run_read() {
         let detail = format!("{node} stores {session} but did not report it in the final comparison");
         world.record_event(RunEvent::ViolationDetected { invariant: "I17", detail });
     }
@@ -111,15 +109,15 @@ pub(super) async fn run_all_phases(sim: &SharedWorld) -> Result<(), RunError> {
 
 /// Sets the limit on sessions per principal, if the simulation plan has such a limit. Waits until every node
 /// has applied the limit.
-async fn set_session_limit_policy(sim: &SharedWorld) -> Result<(), RunError> {
+async fn set_session_limit_policy(sim: &SharedWorld) -> Result<(), SimulationAborted> {
     let Some(sessions_max) = sim.lock().plan.shape.sessions_per_principal_max else { return Ok(()) };
     let coordinator = sim
         .lock()
         .machines
         .first()
         .and_then(|machine| Some(machine.running_process.as_ref()?.coordinator.clone()));
-    let coordinator = coordinator.ok_or_else(|| RunError("the first node is not running".into()))?;
-    let policy = Policy { sessions_max: Some(sessions_max), ..Policy::default() };
+    let coordinator = coordinator.ok_or_else(|| SimulationAborted("the first node is not running".into()))?;
+    let policy = NamespacePolicy { sessions_max: Some(sessions_max), ..NamespacePolicy::default() };
     let timeout = Some(Duration::from_millis(STARTUP_TIMEOUT_MS));
     let set = coordinator.run_with_in_flight_slot(timeout, |deadline| {
         let consistency = Some(Consistency::All);
@@ -127,9 +125,9 @@ async fn set_session_limit_policy(sim: &SharedWorld) -> Result<(), RunError> {
             WriteOptions { consistency, durability: Some(Durability::Synced), ..WriteOptions::default() };
         coordinator.set_policy(NAMESPACE, &policy, options, deadline)
     });
-    set.await
-        .map(drop)
-        .map_err(|failure| RunError(format!("cannot set the session policy: {:?}", failure.reason())))
+    set.await.map(drop).map_err(|failure| {
+        SimulationAborted(format!("cannot set the session policy: {:?}", failure.reason()))
+    })
 }
 
 async fn sleep_ms(ms: u64) {
@@ -137,7 +135,7 @@ async fn sleep_ms(ms: u64) {
 }
 
 /// Polls `condition` every 100 ms until it is true or `timeout_ms` has passed.
-async fn wait_until(sim: &SharedWorld, timeout_ms: u64, condition: impl Fn(&mut World) -> bool) {
+async fn wait_until(sim: &SharedWorld, timeout_ms: u64, condition: impl Fn(&mut SimulatedWorld) -> bool) {
     for _ in 0..timeout_ms / 100 {
         if condition(&mut sim.lock()) {
             return;
@@ -157,10 +155,10 @@ async fn send_liveness_requests(sim: &SharedWorld) {
         let session = SessionId(1_000_000 + u32::try_from(region).unwrap_or_default());
         let target_session = {
             let partition = sim.lock().client_sessions.partition_of_session(session);
-            SessionTarget {
+            RequestedSession {
                 key: ClientSessionTracker::session_key(session),
                 partition,
-                shown: SecretHash::ORIGINAL_ID,
+                shown: SessionIdSecretHash::FOR_UNROTATED_ID,
             }
         };
         let build_request = |kind| ClientRequest { target_session, kind, session_to_revoke: None };
@@ -193,25 +191,26 @@ async fn send_liveness_requests(sim: &SharedWorld) {
 
 async fn send_and_record_request(
     sim: &SharedWorld,
-    operation: usize,
+    operation_index: usize,
     region: usize,
     request: ClientRequest,
 ) -> Option<VersionVector> {
     let weak_world = {
         let mut world = sim.lock();
         world.record_event(RunEvent::RequestSent {
-            operation,
+            operation_index,
             is_retry: false,
             presented_id: SessionIdVersion::Original,
         });
         world.weak_handle()
     };
-    let (_, result, token) = send_request(&weak_world, region, None, request, LIVENESS_REQUEST_TIMEOUT).await;
-    sim.lock().record_event(RunEvent::RequestCompleted { operation, is_retry: false, result });
+    let (_, result, token) =
+        send_request(&weak_world, region, None, request, LIVENESS_CHECK_REQUEST_TIMEOUT).await;
+    sim.lock().record_event(RunEvent::RequestCompleted { operation_index, is_retry: false, result });
     token
 }
 
-impl World {
+impl SimulatedWorld {
     /// Returns whether every node is running, has caught up, and has a link to every other node.
     fn is_fully_connected(&mut self) -> bool {
         let others = self.machines.len().saturating_sub(1);
@@ -224,7 +223,7 @@ impl World {
 
     /// Ends all faults, resets the clocks, and starts every node that is allowed to run.
     fn heal_cluster(&mut self) {
-        self.record_event(RunEvent::PhaseStarted(Phase::Heal));
+        self.record_event(RunEvent::PhaseStarted(RecordedSimulationPhase::Heal));
         self.end_all_faults();
         let nodes: Vec<NodeId> = self.machines.iter().map(|machine| machine.id).collect();
         for node in nodes {
@@ -252,11 +251,11 @@ impl World {
 
     /// Reads every session of the workload from every running node, and records the results and each node's
     /// status for the invariant checks.
-    fn probe_all_sessions(&mut self) {
+    fn read_all_sessions_on_all_nodes(&mut self) {
         for node in self.running_node_ids() {
             self.record_node_status(node);
-            for session in 0..self.plan.shape.sessions {
-                self.probe_session(node, SessionId(session));
+            for session in 0..self.plan.shape.session_count {
+                self.record_session_state_on_node(node, SessionId(session));
             }
         }
     }
@@ -269,7 +268,7 @@ impl World {
     ///
     /// This detects broken links, which still look open until their heartbeat timeout. Until then, a write
     /// with consistency `ALL` would fail.
-    fn have_all_links_recent_traffic(&self) -> bool {
+    fn is_every_link_recently_active(&self) -> bool {
         self.machines.iter().filter_map(|machine| machine.running_process.as_ref()).all(|running| {
             let silence_max = 2 * Duration::from_millis(running.context.replication_config.heartbeat_ms);
             running.replication_core.longest_link_silence(running.context.env.clock.monotonic())
@@ -342,7 +341,7 @@ impl World {
             let engine = &running.context.engine;
             for partition in served_partitions(&membership, member.replica, engine) {
                 let digest = engine.digest(partition).digest;
-                let vector = engine.advertised_vector(partition);
+                let vector = engine.version_vector_for_peers(partition);
                 if engine.highest_received_seqs(partition) != vector {
                     return Some(format!("{node} lacks entries below others in partition {}", partition.0));
                 }

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use sojourn_node::session::{Partition, VersionVector};
 
-use super::World;
+use super::SimulatedWorld;
 use super::node::RunningNode;
 use super::operations::{ClientSessionTracker, to_observed_state};
 use crate::plan::{NodeId, SessionId};
-use crate::record::{ObservedState, RunEvent};
+use crate::record::{ObservedSessionState, RunEvent};
 
 /// How often the simulator asks a node which regions have applied a revocation, until all regions have.
 const REVOCATION_POLL_INTERVAL_US: u64 = 50_000;
@@ -23,7 +23,7 @@ struct PropagatingRevocation {
     regions_reported_as_applied: BTreeSet<String>,
 }
 
-impl World {
+impl SimulatedWorld {
     /// Starts polling the node that accepted a revocation, to learn which regions have applied it. Polling
     /// continues until all regions have.
     pub(super) fn start_polling_revocation_progress(
@@ -50,7 +50,7 @@ impl World {
         let wanted = running
             .context
             .engine
-            .normalize_logout_receipt_vector(receipt.partition, receipt.revocation_version_vector.clone());
+            .make_logout_vector_comparable(receipt.partition, receipt.revocation_version_vector.clone());
         let regions = running.replication_status_by_region(receipt.partition, &wanted);
         let is_lost = receipt.is_revocation_lost(running);
         let is_complete = regions.values().all(|region| region.complete);
@@ -85,7 +85,7 @@ impl World {
             replicas: nodes.clone(),
         });
         for node in nodes {
-            self.probe_session(node, session);
+            self.record_session_state_on_node(node, session);
         }
     }
 }
@@ -96,11 +96,12 @@ impl PropagatingRevocation {
     /// replica has.
     fn is_revocation_lost(&self, running: &RunningNode) -> bool {
         let engine = &running.context.engine;
-        let Some(Some(record)) = engine.try_read(ClientSessionTracker::session_key(self.session)) else {
+        let Some(Some(record)) = engine.read_if_in_memory(ClientSessionTracker::session_key(self.session))
+        else {
             return false;
         };
         let now_ms = running.context.env.clock.wall_ms();
         engine.count_missing_entries(self.partition, &self.revocation_version_vector) == 0
-            && matches!(to_observed_state(&record.state, now_ms), ObservedState::Live(_))
+            && matches!(to_observed_state(&record.state, now_ms), ObservedSessionState::Live(_))
     }
 }

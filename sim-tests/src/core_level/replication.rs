@@ -9,13 +9,13 @@ use sojourn_node::replication::CommittedEntries;
 use sojourn_node::replication::core::{Effect, Event};
 use sojourn_node::session::{DecodeLimits, ReplicaId, Session, SessionState};
 
-use super::World;
+use super::SimulatedWorld;
 use super::links::Frame;
 use super::node::OpenLink;
 use crate::plan::NodeId;
 use crate::record::RunEvent;
 
-impl World {
+impl SimulatedWorld {
     /// Passes an event to a node's replication state machine, and executes the effects that it returns.
     pub(super) fn handle_replication_event(&mut self, process: (NodeId, u64), event: Event) {
         let Some(running) = self.running_node(process) else { return };
@@ -30,24 +30,24 @@ impl World {
     fn execute_replication_effect(&mut self, process: (NodeId, u64), effect: Effect) {
         match effect {
             Effect::SendEntries { to, entries, relay } => {
-                if let Some(link) = self.link_to_peer(process, to) {
-                    self.send_entries(link.connection_id, link.connection_end_index, &entries, relay);
+                if let Some(link) = self.find_open_link_to_peer(process, to) {
+                    self.send_entries(link.connection_id, link.local_side_index, &entries, relay);
                 }
             }
             Effect::Send { to, message } => {
-                if let Some(link) = self.link_to_peer(process, to) {
+                if let Some(link) = self.find_open_link_to_peer(process, to) {
                     self.send_frame(
                         link.connection_id,
-                        link.connection_end_index,
+                        link.local_side_index,
                         Frame::ReplicationMessage(message),
                     );
                 }
             }
             Effect::Close { peer, .. } => {
-                if let Some(link) = self.link_to_peer(process, peer) {
+                if let Some(link) = self.find_open_link_to_peer(process, peer) {
                     // Close the link only after the core has finished this event, as the driver's task does.
                     self.schedule_on_node(process, 0, move |world| {
-                        world.close_connection(link.connection_id, link.connection_end_index)
+                        world.close_connection(link.connection_id, link.local_side_index)
                     });
                 }
             }
@@ -61,9 +61,9 @@ impl World {
                     });
                 });
             }
-            Effect::SetServingDeadline { until } => {
+            Effect::AllowServingRequestsUntil { serve_until } => {
                 if let Some(running) = self.running_node(process) {
-                    running.context.engine.set_caught_up_until(until);
+                    running.context.engine.allow_serving_until(serve_until);
                 }
             }
             Effect::RetireOrigins(floors) => {
@@ -76,27 +76,27 @@ impl World {
             }
             // Only the full level starts nodes from old snapshots.
             Effect::CheckDiskRollback(_) => {}
-            Effect::ThrottleWrites { until } => {
+            Effect::ThrottleWrites { until: serve_until } => {
                 if let Some(running) = self.running_node(process) {
-                    running.context.engine.throttle_writes_until(until);
+                    running.context.engine.throttle_writes_until(serve_until);
                 }
             }
             Effect::CompareRecords(partitions) => self.start_comparing_records_with_peer(process, partitions),
             Effect::Release(partitions) => {
                 self.add_to_trace_hash(&("release", process, &partitions));
                 if let Some(running) = self.running_node(process) {
-                    running.context.engine.release_partitions(partitions);
+                    running.context.engine.delete_reassigned_partitions(partitions);
                 }
             }
             Effect::StartTransfer { from, partition } => {
                 self.start_partition_transfer(process, from, partition)
             }
             Effect::Synced { layout_version, partitions } => {
-                self.spawn_partitions_synced_report(process, layout_version, partitions);
+                self.spawn_task_to_report_sync_complete(process, layout_version, partitions);
             }
             Effect::PassOver(gap) => {
                 if let Some(running) = self.running_node(process) {
-                    running.context.engine.skip_gap(gap);
+                    running.context.engine.skip_lost_log_entries(gap);
                 }
             }
             Effect::Clock(verdict) => {
@@ -108,7 +108,7 @@ impl World {
         }
     }
 
-    fn link_to_peer(&mut self, process: (NodeId, u64), peer: ReplicaId) -> Option<OpenLink> {
+    fn find_open_link_to_peer(&mut self, process: (NodeId, u64), peer: ReplicaId) -> Option<OpenLink> {
         self.running_node(process)?.links_by_peer.get(&peer).copied()
     }
 

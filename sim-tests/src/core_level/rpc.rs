@@ -6,18 +6,19 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sojourn_node::env::Rng;
-use sojourn_node::membership::Change;
+use sojourn_node::membership::MembershipChange;
 use sojourn_node::replication::core::Event;
 use sojourn_node::replication::{
-    FetchScope, IncomingTransfer, OutgoingTransfer, PARTIAL_RECORDS_PER_FETCH_MAX, PeerRecord, Replica,
-    build_caller_identity, check_caller, compare_records_with_nearest_replica, decode_fetch_response,
-    expire_idle_sessions, group_keys_by_partition, repair_partial_records,
-    repair_partial_records_in_partition, replicas_nearest_first, serve_fetch_request,
+    FetchScope, IncomingTransfer, OutgoingTransfer, PeerRecord, RECORDS_REPAIRED_PER_FETCH_MAX, Replica,
+    authenticate_calling_node, build_caller_identity, compare_records_with_nearest_replica,
+    decode_fetch_response, expire_idle_sessions, group_keys_by_partition,
+    repair_incomplete_records_in_partition, repair_lost_or_incomplete_records, replicas_nearest_first,
+    serve_fetch_request,
 };
 use sojourn_node::session::{Dot, Key, Partition, ReplicaId};
 use tokio::sync::oneshot;
 
-use super::World;
+use super::SimulatedWorld;
 use super::network::Reachability;
 use super::node::{NodeContext, parse_node_address};
 use crate::plan::NodeId;
@@ -26,7 +27,7 @@ use crate::plan::NodeId;
 /// if the node has only some of its writes. The wait restarts whenever another incomplete record appears.
 const INCOMPLETE_RECORD_REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 
-type WeakWorld = Weak<Mutex<World>>;
+type WeakWorld = Weak<Mutex<SimulatedWorld>>;
 
 /// Waits until a message from one node arrives at another. The message is delayed for as long as a network
 /// partition blocks it or the receiver is paused. Returns `None` if the run has ended.
@@ -74,7 +75,7 @@ async fn call_peer<T: Send + 'static, Serve: Future<Output = Option<T>> + Send +
         let sim = weak_world.upgrade()?;
         let mut world = sim.lock();
         let callee = world.machine_mut(to)?.running_process.as_ref()?.context.clone();
-        check_caller(
+        authenticate_calling_node(
             &callee.membership(),
             callee.replica_identity.replica,
             Some(&request),
@@ -111,7 +112,7 @@ pub(super) async fn fetch_records_from_replica(
     };
     let response =
         tokio::time::timeout(timeout, call_peer(weak_world, context, replica, serve)).await.ok()??;
-    decode_fetch_response(replica, &keys, response, |key| context.engine.partition(&key)).ok()
+    decode_fetch_response(replica, &keys, response, |key| context.engine.partition_for_key(&key)).ok()
 }
 
 /// Copies a partition's records from the replica `from`. Returns the IDs (dots) of the writes that were
@@ -152,14 +153,14 @@ async fn transfer_partition(
         let response = tokio::time::timeout(stall, call_peer(weak_world, context, from, serve)).await;
         let Ok(Some((chunk, rest))) = response else { return None };
         outgoing = Some(rest);
-        request = incoming.build_requested_sketch_part(&chunk);
+        request = incoming.build_requested_sketch_symbols(&chunk);
         if let Some(delivered_writes) = incoming.merge_chunk(chunk).await.ok()? {
             return Some(delivered_writes);
         }
     }
 }
 
-impl World {
+impl SimulatedWorld {
     /// Starts copying the records of `partition` from the replica `from`. When the transfer ends, the node's
     /// replication state machine receives `Event::TransferEnded`.
     pub(super) fn start_partition_transfer(
@@ -218,11 +219,11 @@ impl World {
 
     /// Spawns the task that repairs incomplete records by fetching their full state from peers. A record is
     /// incomplete if the node has only some of its writes.
-    pub(super) fn spawn_incomplete_record_repair(&self, context: &Arc<NodeContext>) {
+    pub(super) fn spawn_record_repair_task(&self, context: &Arc<NodeContext>) {
         let weak_world = self.weak_handle();
         let spawn = context.env.spawn.clone();
         let context = context.clone();
-        spawn.spawn("replication.partials", Box::pin(run_incomplete_record_repair(weak_world, context)));
+        spawn.spawn("replication.partials", Box::pin(repair_partly_replicated_records(weak_world, context)));
     }
 
     /// Spawns the task that expires idle sessions. It drops a session's content once all replicas agree that
@@ -241,7 +242,7 @@ impl World {
     }
 }
 
-async fn run_incomplete_record_repair(weak_world: WeakWorld, context: Arc<NodeContext>) {
+async fn repair_partly_replicated_records(weak_world: WeakWorld, context: Arc<NodeContext>) {
     let mut partials = Replica::partial_keys(&*context.engine);
     loop {
         let keys = tokio::select! {
@@ -249,11 +250,11 @@ async fn run_incomplete_record_repair(weak_world: WeakWorld, context: Arc<NodeCo
             keys = partials.next() => keys,
             () = tokio::time::sleep(INCOMPLETE_RECORD_REPAIR_INTERVAL) => {
                 let partitions = context.engine.config().partitions();
-                partitions.flat_map(|partition| context.engine.list_partial_record_keys(partition, PARTIAL_RECORDS_PER_FETCH_MAX)).collect()
+                partitions.flat_map(|partition| context.engine.list_incomplete_record_keys(partition, RECORDS_REPAIRED_PER_FETCH_MAX)).collect()
             }
         };
         for (partition, keys) in group_keys_by_partition(&context.membership, keys) {
-            for keys in keys.chunks(PARTIAL_RECORDS_PER_FETCH_MAX) {
+            for keys in keys.chunks(RECORDS_REPAIRED_PER_FETCH_MAX) {
                 fetch_full_records(&weak_world, &context, partition, keys.to_vec()).await;
                 if weak_world.strong_count() == 0 {
                     return;
@@ -271,7 +272,7 @@ async fn run_idle_expiry_task(weak_world: WeakWorld, context: Arc<NodeContext>) 
     let timeout = Duration::from_millis(context.replication_config.fetch_timeout_ms);
     while weak_world.strong_count() > 0 {
         let keys = idle.next().await;
-        if !try_set_idle_expiry_in_progress(&weak_world, &context, true) {
+        if !try_set_is_expiring_idle_sessions(&weak_world, &context, true) {
             continue;
         }
         let candidate_count = keys.len();
@@ -280,7 +281,7 @@ async fn run_idle_expiry_task(weak_world: WeakWorld, context: Arc<NodeContext>) 
         let lapsed_count =
             expire_idle_sessions(&*context.engine, &context.membership, replica, keys, timeout, fetch_heads)
                 .await;
-        try_set_idle_expiry_in_progress(&weak_world, &context, false);
+        try_set_is_expiring_idle_sessions(&weak_world, &context, false);
         let Some(sim) = weak_world.upgrade() else { return };
         sim.lock().add_to_trace_hash(&("lapsed", context.process_id(), candidate_count, lapsed_count));
     }
@@ -290,7 +291,11 @@ async fn run_idle_expiry_task(weak_world: WeakWorld, context: Arc<NodeContext>) 
 ///
 /// Returns `false` once the simulation has started its final comparison of the replicas. Expiry must not run
 /// then, because it would change the data being compared.
-fn try_set_idle_expiry_in_progress(weak_world: &WeakWorld, context: &NodeContext, is_expiring: bool) -> bool {
+fn try_set_is_expiring_idle_sessions(
+    weak_world: &WeakWorld,
+    context: &NodeContext,
+    is_expiring: bool,
+) -> bool {
     let Some(sim) = weak_world.upgrade() else { return false };
     let mut world = sim.lock();
     if world.has_replica_comparison_started {
@@ -317,13 +322,13 @@ async fn fetch_full_records(
     replicas.retain(|replica| connected.contains(replica));
     let fetch_states =
         |replica, keys| fetch_records_from_replica(weak_world, context, replica, keys, FetchScope::State);
-    repair_partial_records(&*context.engine, partition, keys, replicas, fetch_states).await
+    repair_lost_or_incomplete_records(&*context.engine, partition, keys, replicas, fetch_states).await
 }
 
-impl World {
+impl SimulatedWorld {
     /// Spawns a task that reports to the cluster (`Change::Synced`) that the node has the data of all
     /// partitions assigned to it in `layout_version`. Does nothing if such a report is already in progress.
-    pub(super) fn spawn_partitions_synced_report(
+    pub(super) fn spawn_task_to_report_sync_complete(
         &mut self,
         process: (NodeId, u64),
         layout_version: u64,
@@ -365,7 +370,7 @@ async fn repair_and_report_partitions_synced(
     let replica = context.replica_identity.replica;
     for partition in partitions {
         let complete = |keys| fetch_full_records(weak_world, context, *partition, keys);
-        repair_partial_records_in_partition(
+        repair_incomplete_records_in_partition(
             &*context.engine,
             &context.membership(),
             replica,
@@ -376,7 +381,7 @@ async fn repair_and_report_partitions_synced(
         .ok()?;
     }
     Replica::persist(&*context.engine).await.ok()?;
-    let change = Change::Synced { replica, layout_version };
+    let change = MembershipChange::Synced { replica, layout_version };
     let outcome = weak_world.upgrade()?.lock().propose_membership_change(Some(context.node_id), change);
     outcome.await.ok().map(drop)
 }

@@ -2,19 +2,19 @@
 
 use tokio::runtime::{Builder, RngSeed};
 
-use super::World;
+use super::SimulatedWorld;
 use crate::plan::Plan;
 use crate::record::RunOutcome;
 use crate::recorder::Recorder;
-use crate::run_error::RunError;
+use crate::run_error::SimulationAborted;
 
 /// Runs the simulation that `plan` describes, using only the nodes' core logic, without gRPC or Raft.
-pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
+pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, SimulationAborted> {
     // With a paused clock, tokio jumps to the next timer as soon as all tasks are idle. The seed makes
     // `select!` deterministic.
     let seed = RngSeed::from_bytes(&plan.seed.to_le_bytes());
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).rng_seed(seed).build();
-    let runtime = runtime.map_err(|error| RunError(error.to_string()))?;
+    let runtime = runtime.map_err(|error| SimulationAborted(error.to_string()))?;
     let outcome = runtime.block_on(run_simulation(plan, recorder));
     // Drop the remaining tasks, so that none outlives the run.
     drop(runtime);
@@ -23,15 +23,15 @@ pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunErro
 
 /// Bootstraps the cluster, and then runs the workload, the faults and the final checks concurrently with the
 /// event loop.
-async fn run_simulation(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
-    let sim = World::new(plan, recorder);
+async fn run_simulation(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, SimulationAborted> {
+    let sim = SimulatedWorld::new(plan, recorder);
     {
         let mut world = sim.lock();
         for (node, region) in plan.shape.nodes_with_regions() {
             let offset_ms = plan.shape.clock_offsets_ms.get(usize::from(node.0)).copied();
             world.add_machine(region, offset_ms.unwrap_or_default());
         }
-        world.bootstrap_cluster().map_err(|error| RunError(error.to_string()))?;
+        world.bootstrap_cluster().map_err(|error| SimulationAborted(error.to_string()))?;
         let nodes: Vec<_> = plan.shape.nodes_with_regions().map(|(node, _)| node).collect();
         for node in nodes {
             world.start_node(node);

@@ -8,20 +8,21 @@ use parking_lot::Mutex;
 use sojourn_node::engine::{Engine, EngineConfig};
 use sojourn_node::env::Environment;
 use sojourn_node::membership::{
-    Change, ChangeOutcome, ChangeRejection, ClusterState, Disk, DiskIdentity, Membership,
+    ChangeOutcome, ChangeRejection, ClusterState, DataDirectoryIdentity, Membership, MembershipChange,
+    MembershipStore,
 };
 use sojourn_node::replication::core::{ReplicationCore, Topology};
 use sojourn_node::replication::{ConfirmationTracker, Replica, ReplicationConfig};
 use sojourn_node::security::PeerIdentity;
 use sojourn_node::session::{Origin, ReplicaId};
-use sojourn_node::store::keys::{ClusterId, MetaValue, NodeName, StoreId, StoreKey};
+use sojourn_node::store::keys::{ClusterId, NodeName, StoreId, StoreKey, StoreMetadataValue};
 use sojourn_node::store::{Batch, EncryptedStore, Store, Tree};
 
 use tokio::sync::watch;
 
 use super::node::{CLUSTER_ID, NodeContext, RunningNode, SimMachine};
-use super::{World, layout};
-use crate::plan::{ClusterShape, NodeId, Plan, SessionId};
+use super::{SimulatedWorld, layout};
+use crate::plan::{NodeId, Plan, SessionId, SimClusterConfig};
 use crate::record::NodeState;
 
 /// The encryption key of all simulated disks.
@@ -33,11 +34,11 @@ const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The reason why a node failed to start.
 enum StartFailure {
     /// The node's own startup checks failed, or the cluster rejected it.
-    JoinRejectedOrSelfCheckFailed,
+    StartupCheckFailedOrJoinRejected,
     RemovedFromCluster,
 }
 
-impl World {
+impl SimulatedWorld {
     /// Starts a node asynchronously, unless it is already running or is permanently gone.
     pub(super) fn start_node(&mut self, node: NodeId) {
         let Some(machine) = self.machine_mut(node) else { return };
@@ -55,7 +56,7 @@ impl World {
                 && let Some(sim) = weak_world.upgrade()
             {
                 let state = match failure {
-                    StartFailure::JoinRejectedOrSelfCheckFailed => NodeState::Exited,
+                    StartFailure::StartupCheckFailedOrJoinRejected => NodeState::Exited,
                     StartFailure::RemovedFromCluster => NodeState::Removed,
                 };
                 let mut world = sim.lock();
@@ -113,13 +114,13 @@ fn store_id_for(node: NodeId) -> [u8; 16] {
     id
 }
 
-fn put_metadata_value<T: MetaValue>(batch: &mut Batch, value: &T) {
+fn put_metadata_value<T: StoreMetadataValue>(batch: &mut Batch, value: &T) {
     batch.put(Tree::Meta, T::KEY.encode(), value.encode());
 }
 
 /// Runs a node's startup sequence. A node without a replica ID joins the cluster first.
 async fn boot_node(
-    weak_world: &Weak<Mutex<World>>,
+    weak_world: &Weak<Mutex<SimulatedWorld>>,
     plan: &Plan,
     process: (NodeId, u64),
     env: Environment,
@@ -130,12 +131,12 @@ async fn boot_node(
     })?;
     let encrypted_store = EncryptedStore::open(Arc::new(disk.open()), &DISK_KEY, &env.rng);
     let store: Arc<dyn Store> =
-        Arc::new(encrypted_store.map_err(|_| StartFailure::JoinRejectedOrSelfCheckFailed)?);
-    let disk = Disk::new(store.clone(), env.spawn.clone());
-    let mut identity = DiskIdentity::load(&disk, &local, &env.rng)
+        Arc::new(encrypted_store.map_err(|_| StartFailure::StartupCheckFailedOrJoinRejected)?);
+    let disk = MembershipStore::new(store.clone(), env.spawn.clone());
+    let mut identity = DataDirectoryIdentity::load(&disk, &local, &env.rng)
         .await
-        .map_err(|_| StartFailure::JoinRejectedOrSelfCheckFailed)?;
-    let join = Change::Join(identity.build_join_candidate(&local));
+        .map_err(|_| StartFailure::StartupCheckFailedOrJoinRejected)?;
+    let join = MembershipChange::Join(identity.build_join_candidate(&local));
     let (replica, state) = match (identity.replica, cluster_state) {
         (Some(replica), Some(cluster_state)) => (replica, cluster_state),
         _ => {
@@ -143,7 +144,7 @@ async fn boot_node(
             identity
                 .save_replica_id(&disk, replica)
                 .await
-                .map_err(|_| StartFailure::JoinRejectedOrSelfCheckFailed)?;
+                .map_err(|_| StartFailure::StartupCheckFailedOrJoinRejected)?;
             (replica, state)
         }
     };
@@ -151,8 +152,8 @@ async fn boot_node(
         return Err(StartFailure::RemovedFromCluster);
     }
     let engine = Engine::open(store, engine_config(&plan.shape), env.clone())
-        .map_err(|_| StartFailure::JoinRejectedOrSelfCheckFailed)?;
-    engine.set_replica(replica);
+        .map_err(|_| StartFailure::StartupCheckFailedOrJoinRejected)?;
+    engine.set_replica_id(replica);
     engine.start_workers();
     let (membership_sender, membership) = watch::channel(Arc::new(Membership::from(&*state)));
     let context = Arc::new(NodeContext {
@@ -176,9 +177,9 @@ async fn boot_node(
 /// Proposes the membership change `join` repeatedly, until the cluster accepts or rejects it. Returns the
 /// node's new replica ID and the cluster state.
 async fn join_cluster(
-    weak_world: &Weak<Mutex<World>>,
+    weak_world: &Weak<Mutex<SimulatedWorld>>,
     process: (NodeId, u64),
-    join: &Change,
+    join: &MembershipChange,
 ) -> Result<(ReplicaId, Arc<ClusterState>), StartFailure> {
     loop {
         let proposed = with_world_if_process_alive(weak_world, process, |world| {
@@ -191,7 +192,7 @@ async fn join_cluster(
                 })?;
                 return Ok((replica, state));
             }
-            Ok(_) => return Err(StartFailure::JoinRejectedOrSelfCheckFailed),
+            Ok(_) => return Err(StartFailure::StartupCheckFailedOrJoinRejected),
             Err(_) => tokio::time::sleep(JOIN_RETRY_INTERVAL).await,
         }
     }
@@ -200,9 +201,9 @@ async fn join_cluster(
 /// Announces the node's address to the cluster, and retries until the proposal is committed. Fails if the
 /// node was removed or is rejected.
 async fn announce_address(
-    weak_world: &Weak<Mutex<World>>,
+    weak_world: &Weak<Mutex<SimulatedWorld>>,
     process: (NodeId, u64),
-    join: &Change,
+    join: &MembershipChange,
 ) -> Result<(), StartFailure> {
     loop {
         let proposed = with_world_if_process_alive(weak_world, process, |world| {
@@ -212,7 +213,7 @@ async fn announce_address(
             Ok(ChangeOutcome::Refused(ChangeRejection::Removed { .. })) => {
                 return Err(StartFailure::RemovedFromCluster);
             }
-            Ok(ChangeOutcome::Refused(_)) => return Err(StartFailure::JoinRejectedOrSelfCheckFailed),
+            Ok(ChangeOutcome::Refused(_)) => return Err(StartFailure::StartupCheckFailedOrJoinRejected),
             Ok(_) => return Ok(()),
             Err(_) => tokio::time::sleep(JOIN_RETRY_INTERVAL).await,
         }
@@ -222,29 +223,29 @@ async fn announce_address(
 /// Locks the simulation's `World` and runs `action` on it, if the node process that `generation` identifies
 /// is still alive. Fails if that process is gone, the run has ended, or `action` returns `None`.
 fn with_world_if_process_alive<T>(
-    weak_world: &Weak<Mutex<World>>,
+    weak_world: &Weak<Mutex<SimulatedWorld>>,
     (node, generation): (NodeId, u64),
-    action: impl FnOnce(&mut World) -> Option<T>,
+    action: impl FnOnce(&mut SimulatedWorld) -> Option<T>,
 ) -> Result<T, StartFailure> {
-    let sim = weak_world.upgrade().ok_or(StartFailure::JoinRejectedOrSelfCheckFailed)?;
+    let sim = weak_world.upgrade().ok_or(StartFailure::StartupCheckFailedOrJoinRejected)?;
     let mut world = sim.lock();
     world
         .machine_mut(node)
         .filter(|machine| machine.process_generation == generation)
-        .ok_or(StartFailure::JoinRejectedOrSelfCheckFailed)?;
-    action(&mut world).ok_or(StartFailure::JoinRejectedOrSelfCheckFailed)
+        .ok_or(StartFailure::StartupCheckFailedOrJoinRejected)?;
+    action(&mut world).ok_or(StartFailure::StartupCheckFailedOrJoinRejected)
 }
 
-fn engine_config(shape: &ClusterShape) -> EngineConfig {
+fn engine_config(shape: &SimClusterConfig) -> EngineConfig {
     EngineConfig {
         partition_count: shape.partition_count,
         cache_bytes_max: shape.cache_bytes_max,
         checkpoint_interval_ms: shape.checkpoint_interval_ms,
         sync_interval_ms: shape.sync_interval_ms,
-        block_bytes_max: shape.block_bytes_max,
+        block_bytes_max: shape.log_block_bytes_max,
         log_disk_bytes_max: shape.log_disk_bytes_max,
         sweep_interval_ms: shape.sweep_interval_ms,
-        removal_margin_ms: shape.removal_margin_ms,
+        removal_margin_ms: shape.expired_session_retention_ms,
         clock_offset_max_ms: shape.clock_offset_ms_max,
         // With the default threshold, no simulated session would be large enough to be stored with deltas.
         base_bytes_min: 128,
@@ -254,9 +255,9 @@ fn engine_config(shape: &ClusterShape) -> EngineConfig {
     }
 }
 
-pub(super) fn replication_config(shape: &ClusterShape) -> ReplicationConfig {
+pub(super) fn replication_config(shape: &SimClusterConfig) -> ReplicationConfig {
     let default = ReplicationConfig::default();
-    let buffer_bytes_max = shape.buffer_bytes_max;
+    let buffer_bytes_max = shape.peer_buffer_bytes_max;
     ReplicationConfig {
         buffer_bytes_max,
         backlog_bytes_max: default.backlog_bytes_max.min(buffer_bytes_max / 2),
@@ -272,7 +273,7 @@ pub(super) fn replication_config(shape: &ClusterShape) -> ReplicationConfig {
     }
 }
 
-impl World {
+impl SimulatedWorld {
     /// Completes a node's startup after its storage engine has opened. Creates the `RunningNode`, starts
     /// replication and the background tasks, and dials the peers.
     fn finish_node_startup(
@@ -291,7 +292,7 @@ impl World {
             context.env.clock.now(),
         );
         Replica::set_clock(&*context.engine, replication_core.clock_verdict());
-        context.engine.set_caught_up_until(replication_core.serving_deadline());
+        context.engine.allow_serving_until(replication_core.may_serve_local_data_until());
         let rng = context.env.rng.fork("replication.core");
         let links_by_peer = BTreeMap::new();
         let dial_backoff_ms_by_peer = BTreeMap::new();
@@ -323,13 +324,13 @@ impl World {
         self.add_to_trace_hash(&("start", process, context.replica_identity));
         self.update_readiness(process.0);
         self.spawn_commit_listener(&context);
-        self.spawn_incomplete_record_repair(&context);
+        self.spawn_record_repair_task(&context);
         self.spawn_idle_expiry_task(&context);
         self.schedule_replication_timer(process);
         self.dial_new_members(process);
         // Probe before any peer has sent data, to observe exactly what the node recovered from its own disk.
-        for session in 0..self.plan.shape.sessions {
-            self.probe_session(process.0, SessionId(session));
+        for session in 0..self.plan.shape.session_count {
+            self.record_session_state_on_node(process.0, SessionId(session));
         }
     }
 

@@ -48,7 +48,8 @@ impl DiskLatencyModel {
     }
 
     fn sample_latency(&self) -> Duration {
-        let us = self.rng.lock().random_range(self.base_latency.us_min..=self.base_latency.us_max);
+        let us =
+            self.rng.lock().random_range(self.base_latency.latency_us_min..=self.base_latency.latency_us_max);
         let extra_ms = self.extra_latency_ms.load(Ordering::Relaxed);
         if extra_ms > 0 {
             self.was_any_operation_delayed.store(true, Ordering::Relaxed);

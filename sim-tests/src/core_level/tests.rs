@@ -2,22 +2,22 @@
 
 use super::*;
 use crate::plan::{
-    Action, CausalTokenChoice, ClusterShape, Consistency, Durability, Fault, LatencyRange,
-    NetworkPartitionMode, NodeId, PLAN_VERSION, PlannedFault, PlannedOperation, RegionShape, SessionId,
-    SessionIdChoice, SimulationLevel,
+    Action, CausalTokenChoice, Consistency, Durability, Fault, LatencyRange, NetworkPartitionMode, NodeId,
+    PLAN_VERSION, PlannedFault, PlannedOperation, SessionId, SessionIdChoice, SimClusterConfig,
+    SimRegionConfig, SimulationDetailLevel,
 };
 use crate::record::RunOutcome;
 
-fn three_region_shape() -> ClusterShape {
-    let region = |name: &str| RegionShape { name: name.into(), nodes: 3 };
-    ClusterShape {
+fn three_region_shape() -> SimClusterConfig {
+    let region = |name: &str| SimRegionConfig { name: name.into(), initial_node_count: 3 };
+    SimClusterConfig {
         regions: ["eu", "us", "ap"].map(region).to_vec(),
         replicas_per_region: 3,
         partition_count: 4,
-        lan: LatencyRange { us_min: 100, us_max: 400 },
-        wan: LatencyRange { us_min: 20_000, us_max: 60_000 },
-        sessions: 6,
-        clients: 6,
+        lan_latency: LatencyRange { latency_us_min: 100, latency_us_max: 400 },
+        wan_latency: LatencyRange { latency_us_min: 20_000, latency_us_max: 60_000 },
+        session_count: 6,
+        client_count: 6,
         idle_timeout_ms: 1_800_000,
         absolute_timeout_ms: 43_200_000,
         clock_offsets_ms: vec![0, 20, -30, 100, 0, 0, -100, 5, 7],
@@ -25,13 +25,13 @@ fn three_region_shape() -> ClusterShape {
         sync_interval_ms: 50,
         checkpoint_interval_ms: 1_000,
         sweep_interval_ms: 2_000,
-        removal_margin_ms: 60_000,
+        expired_session_retention_ms: 60_000,
         log_disk_bytes_max: 1 << 20,
-        block_bytes_max: 4 << 10,
+        log_block_bytes_max: 4 << 10,
         cache_bytes_max: 16 << 20,
-        buffer_bytes_max: 1 << 20,
-        fsync_latency: LatencyRange { us_min: 200, us_max: 2_000 },
-        snapshot_entries: None,
+        peer_buffer_bytes_max: 1 << 20,
+        fsync_latency: LatencyRange { latency_us_min: 200, latency_us_max: 2_000 },
+        raft_entries_between_snapshots: None,
         transfer_chunk_bytes_max: None,
         sessions_per_principal_max: None,
         first_node_bootstraps_alone: false,
@@ -41,19 +41,19 @@ fn three_region_shape() -> ClusterShape {
 
 fn planned_operation(number: u64) -> PlannedOperation {
     let actions = [
-        Action::Set { field: 1 },
+        Action::SetAttribute { attribute_index: 1 },
         Action::Read,
         Action::AddToCounter { amount: 3 },
-        Action::AddMember { member: 1 },
+        Action::AddSetMember { member: 1 },
         Action::Touch,
         Action::Login { principal: 1 },
-        Action::RemoveMember { member: 1 },
-        Action::Set { field: 2 },
+        Action::RemoveSetMember { member: 1 },
+        Action::SetAttribute { attribute_index: 2 },
     ];
     let is_create = number < 6;
     PlannedOperation {
         at_ms: if is_create { 10 * number } else { 200 * number },
-        client: (number % 6) as u16,
+        client_index: (number % 6) as u16,
         session: SessionId((number % 6) as u32),
         action: if is_create { Action::Create } else { actions[(number % 8) as usize] },
         consistency: if number.is_multiple_of(3) { Consistency::LocalQuorum } else { Consistency::LocalOne },
@@ -70,11 +70,11 @@ fn planned_operation(number: u64) -> PlannedOperation {
 }
 
 fn plan_with_faults(seed: u64) -> Plan {
-    let fault = |at_ms, lasts_ms, fault| PlannedFault { at_ms, lasts_ms, fault };
+    let fault = |start_at_ms, lasts_ms, fault| PlannedFault { start_at_ms, lasts_ms, fault };
     Plan {
         version: PLAN_VERSION,
         seed,
-        level: SimulationLevel::Core,
+        level: SimulationDetailLevel::Core,
         scenario: None,
         shape: three_region_shape(),
         chaos_duration_ms: 13_000,
@@ -98,8 +98,12 @@ fn invariants_hold_under_region_partition_power_loss_and_pause() {
     let outcome = run_plan(&plan);
     assert_eq!(outcome.violation, None);
     assert!(outcome.request_counts.succeeded_count > 50, "{:?}", outcome.request_counts);
-    assert!(outcome.fault_coverage.values().all(|observed| *observed), "{:?}", outcome.fault_coverage);
-    assert_eq!(outcome.fault_coverage.len(), 3);
+    assert!(
+        outcome.had_effect_by_fault_class.values().all(|observed| *observed),
+        "{:?}",
+        outcome.had_effect_by_fault_class
+    );
+    assert_eq!(outcome.had_effect_by_fault_class.len(), 3);
 }
 
 #[test]

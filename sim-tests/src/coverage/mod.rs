@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::plan::{FaultClass, SimulationLevel};
+use crate::plan::{FaultClass, SimulationDetailLevel};
 pub use crate::plan::{is_fault_supported, supported_fault_classes};
 use crate::record::RunOutcome;
 
 /// How many runs exercised one kind of fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FaultRunCounts {
+pub struct FaultCoverageCounts {
     /// The number of runs in which the fault was injected.
     pub runs_with_fault_injected: u64,
     /// The number of runs in which the fault had an observable effect on the cluster.
@@ -21,32 +21,37 @@ pub struct FaultRunCounts {
 /// Which kinds of fault, and which pairs of them, a set of runs has exercised.
 #[derive(Clone, Debug, Default)]
 pub struct FaultCoverage {
-    run_counts_by_fault_class: BTreeMap<FaultClass, FaultRunCounts>,
-    fault_pairs_with_effect_in_same_run: BTreeSet<(FaultClass, FaultClass)>,
+    run_counts_by_fault_class: BTreeMap<FaultClass, FaultCoverageCounts>,
+    fault_pairs_exercised_together: BTreeSet<(FaultClass, FaultClass)>,
 }
 
 impl FaultCoverage {
     /// Records which kinds of fault one run injected, and which of them had an effect.
     pub fn record_run(&mut self, outcome: &RunOutcome) {
-        for (class, observed) in &outcome.fault_coverage {
+        for (class, observed) in &outcome.had_effect_by_fault_class {
             let counts = self.run_counts_by_fault_class.entry(*class).or_default();
             counts.runs_with_fault_injected += 1;
             counts.runs_where_fault_had_effect += u64::from(*observed);
             counts.runs_with_redis_write_during_fault +=
-                u64::from(outcome.redis_counts.faults_during_writes.contains(class));
+                u64::from(outcome.redis_request_counts.faults_during_writes.contains(class));
         }
-        let observed =
-            || outcome.fault_coverage.iter().filter(|(_, observed)| **observed).map(|(class, _)| *class);
+        let observed = || {
+            outcome
+                .had_effect_by_fault_class
+                .iter()
+                .filter(|(_, observed)| **observed)
+                .map(|(class, _)| *class)
+        };
         // The faults are sorted by class, so each unordered pair always has the same key.
         for (index, first) in observed().enumerate() {
-            self.fault_pairs_with_effect_in_same_run
+            self.fault_pairs_exercised_together
                 .extend(observed().skip(index + 1).map(|second| (first, second)));
         }
     }
 
     /// Returns how many runs injected the given kind of fault, and in how many it had an effect.
     #[must_use]
-    pub fn run_counts_for(&self, class: FaultClass) -> FaultRunCounts {
+    pub fn fault_run_counts(&self, class: FaultClass) -> FaultCoverageCounts {
         self.run_counts_by_fault_class.get(&class).copied().unwrap_or_default()
     }
 
@@ -60,27 +65,27 @@ impl FaultCoverage {
     /// pair counts as tested if both kinds had an effect in the same run. `level` (core logic only, or whole
     /// nodes) determines which fault kinds are possible.
     #[must_use]
-    pub fn covered_and_possible_fault_pairs(&self, level: SimulationLevel) -> (usize, usize) {
+    pub fn covered_and_possible_fault_pairs(&self, level: SimulationDetailLevel) -> (usize, usize) {
         let classes = supported_fault_classes(level).count();
-        (self.fault_pairs_with_effect_in_same_run.len(), classes * classes.saturating_sub(1) / 2)
+        (self.fault_pairs_exercised_together.len(), classes * classes.saturating_sub(1) / 2)
     }
 
     /// Returns the kinds of fault that have not had an effect in any run. Only includes faults that the
     /// simulator can inject in the mode `level` (core logic only, or whole nodes).
-    pub fn uncovered_fault_classes(&self, level: SimulationLevel) -> impl Iterator<Item = FaultClass> {
+    pub fn uncovered_fault_classes(&self, level: SimulationDetailLevel) -> impl Iterator<Item = FaultClass> {
         supported_fault_classes(level)
-            .filter(|class| self.run_counts_for(*class).runs_where_fault_had_effect == 0)
+            .filter(|class| self.fault_run_counts(*class).runs_where_fault_had_effect == 0)
     }
 
     /// Returns the kinds of fault during which no Redis write was acknowledged in any run. Returns nothing
-    /// for `Level::Core`, which does not simulate Redis clients.
+    /// for `SimulationDetailArg::Core`, which does not simulate Redis clients.
     pub fn faults_without_acked_redis_writes(
         &self,
-        level: SimulationLevel,
+        level: SimulationDetailLevel,
     ) -> impl Iterator<Item = FaultClass> {
         supported_fault_classes(level).filter(move |class| {
-            level == SimulationLevel::Full
-                && self.run_counts_for(*class).runs_with_redis_write_during_fault == 0
+            level == SimulationDetailLevel::FullStack
+                && self.fault_run_counts(*class).runs_with_redis_write_during_fault == 0
         })
     }
 }
@@ -93,14 +98,14 @@ mod tests {
     fn outcome_with_faults(faults: &[(FaultClass, bool)]) -> RunOutcome {
         RunOutcome {
             violation: None,
-            ended_early_with_deferred_writes: false,
+            ended_early_on_future_timestamps: false,
             trace_hash: 0,
             event_count: 0,
             simulated_duration_us: 0,
             request_counts: RequestCounts::default(),
-            redis_counts: Default::default(),
+            redis_request_counts: Default::default(),
             started_fault_count: faults.len() as u64,
-            fault_coverage: faults.iter().copied().collect(),
+            had_effect_by_fault_class: faults.iter().copied().collect(),
             timeline: Vec::new(),
         }
     }
@@ -111,22 +116,22 @@ mod tests {
         coverage.record_run(&outcome_with_faults(&[(FaultClass::Loss, true), (FaultClass::Pause, false)]));
         coverage.record_run(&outcome_with_faults(&[(FaultClass::Loss, true)]));
         assert_eq!(
-            coverage.run_counts_for(FaultClass::Loss),
-            FaultRunCounts {
+            coverage.fault_run_counts(FaultClass::Loss),
+            FaultCoverageCounts {
                 runs_with_fault_injected: 2,
                 runs_where_fault_had_effect: 2,
                 runs_with_redis_write_during_fault: 0
             }
         );
         assert_eq!(
-            coverage.run_counts_for(FaultClass::Pause),
-            FaultRunCounts {
+            coverage.fault_run_counts(FaultClass::Pause),
+            FaultCoverageCounts {
                 runs_with_fault_injected: 1,
                 runs_where_fault_had_effect: 0,
                 runs_with_redis_write_during_fault: 0
             }
         );
-        let missing: Vec<_> = coverage.uncovered_fault_classes(SimulationLevel::Core).collect();
+        let missing: Vec<_> = coverage.uncovered_fault_classes(SimulationDetailLevel::Core).collect();
         assert!(missing.contains(&FaultClass::Pause));
         assert!(!missing.contains(&FaultClass::Loss));
     }
@@ -134,12 +139,13 @@ mod tests {
     #[test]
     fn reports_classes_without_redis_writes_only_at_full_level() {
         let mut run = outcome_with_faults(&[(FaultClass::Loss, true), (FaultClass::Pause, true)]);
-        run.redis_counts.faults_during_writes.insert(FaultClass::Loss);
+        run.redis_request_counts.faults_during_writes.insert(FaultClass::Loss);
         let mut coverage = FaultCoverage::default();
         coverage.record_run(&run);
-        let missing: Vec<_> = coverage.faults_without_acked_redis_writes(SimulationLevel::Full).collect();
+        let missing: Vec<_> =
+            coverage.faults_without_acked_redis_writes(SimulationDetailLevel::FullStack).collect();
         assert!(missing.contains(&FaultClass::Pause) && !missing.contains(&FaultClass::Loss));
-        assert_eq!(coverage.faults_without_acked_redis_writes(SimulationLevel::Core).count(), 0);
+        assert_eq!(coverage.faults_without_acked_redis_writes(SimulationDetailLevel::Core).count(), 0);
     }
 
     #[test]
@@ -147,8 +153,8 @@ mod tests {
         let mut coverage = FaultCoverage::default();
         coverage.record_run(&outcome_with_faults(&[(FaultClass::Loss, true)]));
         coverage.record_run(&outcome_with_faults(&[(FaultClass::Pause, true), (FaultClass::Reorder, false)]));
-        assert_eq!(coverage.covered_and_possible_fault_pairs(SimulationLevel::Core).0, 0);
+        assert_eq!(coverage.covered_and_possible_fault_pairs(SimulationDetailLevel::Core).0, 0);
         coverage.record_run(&outcome_with_faults(&[(FaultClass::Pause, true), (FaultClass::Loss, true)]));
-        assert_eq!(coverage.covered_and_possible_fault_pairs(SimulationLevel::Core).0, 1);
+        assert_eq!(coverage.covered_and_possible_fault_pairs(SimulationDetailLevel::Core).0, 1);
     }
 }

@@ -54,14 +54,14 @@ impl<'de> Deserialize<'de> for LatencySpec {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         let (shortest, longest) = text.split_once("..").unwrap_or((&text, &text));
-        let us_min = parse_duration_us(shortest).map_err(D::Error::custom)?;
-        let us_max = parse_duration_us(longest).map_err(D::Error::custom)?;
-        if us_min > us_max {
+        let latency_us_min = parse_duration_us(shortest).map_err(D::Error::custom)?;
+        let latency_us_max = parse_duration_us(longest).map_err(D::Error::custom)?;
+        if latency_us_min > latency_us_max {
             return Err(D::Error::custom(format!(
                 "invalid range {text:?}: the shortest latency must come first"
             )));
         }
-        Ok(Self(LatencyRange { us_min, us_max }))
+        Ok(Self(LatencyRange { latency_us_min, latency_us_max }))
     }
 }
 

@@ -4,7 +4,7 @@ use toml::Spanned;
 
 use super::error::DrillError;
 use super::fields::{FaultFieldReader, RawFaultTable};
-use super::file::DrillFile;
+use super::file::ChaosDrillFile;
 use crate::plan::{Fault, PlannedFault, supported_fault_classes};
 use crate::prose::{ClusterNames, format_duration_ms};
 
@@ -13,23 +13,24 @@ const FAULT_DURATION_MS_DEFAULT: u64 = 10_000;
 
 /// Parses all `[[fault]]` tables of a drill file. `text` is the file's source, which is needed to report line
 /// numbers in errors.
-pub(super) fn parse_faults(text: &str, file: &DrillFile) -> Result<Vec<PlannedFault>, DrillError> {
+pub(super) fn parse_faults(text: &str, file: &ChaosDrillFile) -> Result<Vec<PlannedFault>, DrillError> {
     let names = ClusterNames::new(&file.cluster_shape());
-    file.fault_tables.iter().map(|table| parse_fault(text, file, table, &names)).collect()
+    file.fault_toml_tables.iter().map(|table| parse_fault(text, file, table, &names)).collect()
 }
 
 fn parse_fault(
     text: &str,
-    file: &DrillFile,
+    file: &ChaosDrillFile,
     table: &Spanned<RawFaultTable>,
     names: &ClusterNames,
 ) -> Result<PlannedFault, DrillError> {
     let mut fields = FaultFieldReader::new(text, table, names);
-    let kinds: Vec<_> = supported_fault_classes(file.level).map(|class| (class.kind(), class)).collect();
+    let kinds: Vec<_> =
+        supported_fault_classes(file.simulation_detail_level).map(|class| (class.kind(), class)).collect();
     let class = fields.read_keyword("kind", kinds.iter().copied())?;
-    let at_ms = fields.read_duration_ms("at", "a start time such as \"10s\"")?;
+    let start_at_ms = fields.read_duration_ms("at", "a start time such as \"10s\"")?;
     let lasts_ms = fields.read_duration_ms_or("for", FAULT_DURATION_MS_DEFAULT)?;
-    if at_ms + lasts_ms >= file.workload_duration.0 {
+    if start_at_ms + lasts_ms >= file.workload_duration.0 {
         let drill_duration = format_duration_ms(file.workload_duration.0);
         return Err(fields.error_at_table_start(format!(
             "`at` plus `for` must be less than `lasts`, which is {drill_duration}"
@@ -37,5 +38,5 @@ fn parse_fault(
     }
     let fault = Fault::from_class_and_parameters(class, &mut fields)?;
     fields.ensure_no_unknown_fields()?;
-    Ok(PlannedFault { at_ms, lasts_ms, fault })
+    Ok(PlannedFault { start_at_ms, lasts_ms, fault })
 }

@@ -145,16 +145,16 @@ impl FaultParameterSource for FaultFieldReader<'_> {
         Ok(cut.unwrap_or(NetworkPartitionMode::Drop))
     }
 
-    fn node(&mut self, field: &'static str) -> Result<NodeId, DrillError> {
+    fn target_node(&mut self, field: &'static str) -> Result<NodeId, DrillError> {
         let names = self.cluster_names;
         self.read_required(field, "a node such as \"eu-1\"", |value| parse_node(value, names))
     }
 
     fn peer_node(&mut self, field: &'static str, _: NodeId) -> Result<NodeId, DrillError> {
-        self.node(field)
+        self.target_node(field)
     }
 
-    fn nodes_on_one_partition_side(
+    fn one_side_of_network_partition(
         &mut self,
         field: &'static str,
         _: Option<NodeId>,
@@ -190,7 +190,7 @@ impl FaultParameterSource for FaultFieldReader<'_> {
     }
 
     /// Reads a Boolean field, which defaults to false.
-    fn flag(&mut self, field: &'static str) -> Result<bool, DrillError> {
+    fn bool_parameter(&mut self, field: &'static str) -> Result<bool, DrillError> {
         let flag = self.read_optional(field, |value| {
             value.as_bool().ok_or_else(|| "must be true or false".to_owned())
         })?;

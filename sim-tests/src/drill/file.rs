@@ -6,16 +6,19 @@ use toml::Spanned;
 use super::durations::{DurationMs, LatencySpec};
 use super::error::DrillError;
 use super::fields::RawFaultTable;
-use crate::plan::{ClusterShape, Consistency, Durability, LatencyRange, RegionShape, SimulationLevel};
+use crate::plan::{
+    Consistency, Durability, LatencyRange, SimClusterConfig, SimRegionConfig, SimulationDetailLevel,
+};
 
 /// The contents of a drill file: the TOML description of a cluster, a workload and the faults to simulate.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct DrillFile {
+pub(super) struct ChaosDrillFile {
     #[serde(default = "default_drill_name")]
     pub(super) name: String,
-    #[serde(default = "default_simulation_level")]
-    pub(super) level: SimulationLevel,
+    #[serde(default = "default_simulation_detail_level")]
+    #[serde(rename = "level")]
+    pub(super) simulation_detail_level: SimulationDetailLevel,
     /// How long the workload runs. All faults must end within this time.
     #[serde(default = "default_drill_duration")]
     #[serde(rename = "lasts")]
@@ -32,13 +35,14 @@ pub(super) struct DrillFile {
     latency: LinkLatency,
     /// The session timeouts, from the `[session]` table.
     #[serde(default)]
-    session: SessionTimeouts,
+    #[serde(rename = "session")]
+    session_timeouts: SessionTimeouts,
     #[serde(default)]
     pub(super) workload: WorkloadConfig,
     /// The file's unparsed `[[fault]]` tables.
     #[serde(default)]
     #[serde(rename = "fault")]
-    pub(super) fault_tables: Vec<Spanned<RawFaultTable>>,
+    pub(super) fault_toml_tables: Vec<Spanned<RawFaultTable>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -46,7 +50,8 @@ pub(super) struct DrillFile {
 struct RegionConfig {
     name: String,
     /// The number of nodes in the region.
-    nodes: u16,
+    #[serde(rename = "nodes")]
+    node_count: u16,
 }
 
 #[derive(Debug, Deserialize)]
@@ -109,8 +114,8 @@ pub(super) struct ActionWeights {
 impl Default for LinkLatency {
     fn default() -> Self {
         Self {
-            within_region: LatencySpec(LatencyRange { us_min: 200, us_max: 500 }),
-            between_regions: LatencySpec(LatencyRange { us_min: 40_000, us_max: 50_000 }),
+            within_region: LatencySpec(LatencyRange { latency_us_min: 200, latency_us_max: 500 }),
+            between_regions: LatencySpec(LatencyRange { latency_us_min: 40_000, latency_us_max: 50_000 }),
         }
     }
 }
@@ -147,8 +152,8 @@ fn default_drill_name() -> String {
     "drill".to_owned()
 }
 
-fn default_simulation_level() -> SimulationLevel {
-    SimulationLevel::Full
+fn default_simulation_detail_level() -> SimulationDetailLevel {
+    SimulationDetailLevel::FullStack
 }
 
 fn default_drill_duration() -> DurationMs {
@@ -159,7 +164,7 @@ fn ensure_valid(condition: bool, detail: &str) -> Result<(), DrillError> {
     if condition { Ok(()) } else { Err(DrillError::without_line_number(detail)) }
 }
 
-impl DrillFile {
+impl ChaosDrillFile {
     /// Checks that the regions, durations, timeouts and workload are within their allowed ranges.
     pub(super) fn validate(&self) -> Result<(), DrillError> {
         let names: Vec<&str> = self.region.iter().map(|region| region.name.as_str()).collect();
@@ -176,7 +181,7 @@ impl DrillFile {
                 &format!("{region_label} is defined twice"),
             )?;
             ensure_valid(
-                (1..=32).contains(&region.nodes),
+                (1..=32).contains(&region.node_count),
                 &format!("{region_label}: `nodes` must be from 1 to 32"),
             )?;
         }
@@ -187,8 +192,8 @@ impl DrillFile {
         ensure_valid(self.convergence_timeout.0 > 0, "`converges_within` must be positive")?;
         let replicas = self.replicas_per_region.unwrap_or(1);
         ensure_valid((1..=16).contains(&replicas), "`replicas_per_region` must be from 1 to 16")?;
-        let idle_ms = self.session.idle_timeout.0;
-        let absolute_ms = self.session.absolute_timeout.0;
+        let idle_ms = self.session_timeouts.idle_timeout.0;
+        let absolute_ms = self.session_timeouts.absolute_timeout.0;
         ensure_valid(idle_ms >= 1_000, "`session.idle_timeout` must be at least 1s")?;
         ensure_valid(idle_ms <= absolute_ms, "`session.idle_timeout` must not exceed `absolute_timeout`")?;
         self.workload.validate(self.workload_duration.0)
@@ -196,33 +201,35 @@ impl DrillFile {
 
     /// Builds the topology and settings of the simulated cluster. The session count starts at zero, and the
     /// workload generator increases it.
-    pub(super) fn cluster_shape(&self) -> ClusterShape {
-        let largest = self.region.iter().map(|region| u32::from(region.nodes)).max().unwrap_or(1);
-        let regions =
-            self.region.iter().map(|region| RegionShape { name: region.name.clone(), nodes: region.nodes });
-        let nodes: u16 = self.region.iter().map(|region| region.nodes).sum();
-        ClusterShape {
+    pub(super) fn cluster_shape(&self) -> SimClusterConfig {
+        let largest = self.region.iter().map(|region| u32::from(region.node_count)).max().unwrap_or(1);
+        let regions = self.region.iter().map(|region| SimRegionConfig {
+            name: region.name.clone(),
+            initial_node_count: region.node_count,
+        });
+        let nodes: u16 = self.region.iter().map(|region| region.node_count).sum();
+        SimClusterConfig {
             regions: regions.collect(),
             replicas_per_region: self.replicas_per_region.unwrap_or(3).min(largest),
             partition_count: 8,
-            lan: self.latency.within_region.0,
-            wan: self.latency.between_regions.0,
-            sessions: 0,
-            clients: self.workload.clients,
-            idle_timeout_ms: self.session.idle_timeout.0,
-            absolute_timeout_ms: self.session.absolute_timeout.0,
+            lan_latency: self.latency.within_region.0,
+            wan_latency: self.latency.between_regions.0,
+            session_count: 0,
+            client_count: self.workload.clients,
+            idle_timeout_ms: self.session_timeouts.idle_timeout.0,
+            absolute_timeout_ms: self.session_timeouts.absolute_timeout.0,
             clock_offsets_ms: vec![0; usize::from(nodes)],
             clock_offset_ms_max: 500,
             sync_interval_ms: 100,
             checkpoint_interval_ms: 5_000,
             sweep_interval_ms: 600_000,
-            removal_margin_ms: 60_000,
+            expired_session_retention_ms: 60_000,
             log_disk_bytes_max: 256 << 20,
-            block_bytes_max: 64 << 10,
+            log_block_bytes_max: 64 << 10,
             cache_bytes_max: 256 << 20,
-            buffer_bytes_max: 16 << 20,
-            fsync_latency: LatencyRange { us_min: 200, us_max: 2_000 },
-            snapshot_entries: None,
+            peer_buffer_bytes_max: 16 << 20,
+            fsync_latency: LatencyRange { latency_us_min: 200, latency_us_max: 2_000 },
+            raft_entries_between_snapshots: None,
             transfer_chunk_bytes_max: None,
             sessions_per_principal_max: None,
             first_node_bootstraps_alone: false,
@@ -251,7 +258,7 @@ impl WorkloadConfig {
         )?;
         ensure_valid(self.call_timeout.0 > 0, "`workload.call_timeout` must be positive")?;
         ensure_valid(
-            self.action_weights.to_array().iter().any(|share| *share > 0),
+            self.action_weights.weights_in_field_order().iter().any(|share| *share > 0),
             "at least one weight in `workload.mix` must be greater than 0",
         )
     }
@@ -259,7 +266,7 @@ impl WorkloadConfig {
 
 impl ActionWeights {
     /// Returns the request weights as an array, in the order in which the struct declares its fields.
-    pub(super) fn to_array(self) -> [u32; 9] {
+    pub(super) fn weights_in_field_order(self) -> [u32; 9] {
         let Self {
             read,
             set_attribute,

@@ -13,28 +13,29 @@ pub use error::DrillError;
 pub(crate) use probes::is_logout_probe_client;
 pub use verdict::{DrillResults, RequestStats};
 
-use self::file::DrillFile;
-use crate::plan::{PLAN_VERSION, Plan, PlannedFault, SimulationLevel};
+use self::file::ChaosDrillFile;
+use crate::plan::{PLAN_VERSION, Plan, PlannedFault, SimulationDetailLevel};
 use crate::plan_validation;
 
 /// A simulated outage that a user described in a TOML file, parsed and validated. It generates one simulation
 /// plan per seed.
 #[derive(Debug)]
-pub struct Drill {
-    config: DrillFile,
+pub struct ChaosDrill {
+    config: ChaosDrillFile,
     planned_faults: Vec<PlannedFault>,
 }
 
-impl Drill {
+impl ChaosDrill {
     /// Parses and validates the TOML text of a drill file.
     ///
     /// # Errors
     /// Returns a [`DrillError`] with the problem, the allowed values, and the line number if there is one.
     pub fn parse(text: &str) -> Result<Self, DrillError> {
-        let config: DrillFile = toml::from_str(text).map_err(|error| DrillError::from_toml(text, &error))?;
+        let config: ChaosDrillFile =
+            toml::from_str(text).map_err(|error| DrillError::from_toml(text, &error))?;
         config.validate()?;
         let mut planned_faults = fault::parse_faults(text, &config)?;
-        planned_faults.sort_by_key(|planned| planned.at_ms);
+        planned_faults.sort_by_key(|planned| planned.start_at_ms);
         let drill = Self { config, planned_faults };
         plan_validation::validate_plan(&drill.plan_for_seed(0))
             .map_err(|error| DrillError::without_line_number(error.to_string()))?;
@@ -49,8 +50,8 @@ impl Drill {
 
     /// Returns whether the drill simulates only the core logic or whole nodes.
     #[must_use]
-    pub fn simulation_level(&self) -> SimulationLevel {
-        self.config.level
+    pub fn simulation_detail_level(&self) -> SimulationDetailLevel {
+        self.config.simulation_detail_level
     }
 
     /// Generates the simulation plan for a seed. The seed determines the workload and the randomness of the
@@ -59,12 +60,16 @@ impl Drill {
     pub fn plan_for_seed(&self, seed: u64) -> Plan {
         let mut shape = self.config.cluster_shape();
         let mut operations = workload::generate_workload(seed, &self.config, &mut shape);
-        operations.extend(probes::generate_logout_probes(&self.config, &self.planned_faults, &mut shape));
+        operations.extend(probes::generate_logout_propagation_checks(
+            &self.config,
+            &self.planned_faults,
+            &mut shape,
+        ));
         operations.sort_by_key(|operation| operation.at_ms);
         Plan {
             version: PLAN_VERSION,
             seed,
-            level: self.config.level,
+            level: self.config.simulation_detail_level,
             scenario: Some(format!("drill: {}", self.config.name)),
             shape,
             chaos_duration_ms: self.config.workload_duration.0,

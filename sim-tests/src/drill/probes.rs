@@ -3,14 +3,14 @@
 //!
 //! The regular workload rarely uses a session after its logout, so it cannot provide this measurement.
 
-use super::file::DrillFile;
+use super::file::ChaosDrillFile;
 use crate::plan::{
-    Action, CausalTokenChoice, ClusterShape, PlannedFault, PlannedOperation, SessionId, SessionIdChoice,
+    Action, CausalTokenChoice, PlannedFault, PlannedOperation, SessionId, SessionIdChoice, SimClusterConfig,
 };
 
 /// The maximum number of faults during which a drill tests how long a logout takes to reach all regions. Each
 /// test adds many requests, so this limit bounds the size of the simulation plan.
-const FAULTS_WITH_LOGOUT_TEST_MAX: usize = 16;
+const FAULTS_TO_TEST_LOGOUT_DURING_MAX: usize = 16;
 /// How long a test session exists before it is logged out. This gives the session time to replicate to every
 /// region.
 const SESSION_AGE_AT_LOGOUT_MS: u64 = 2_000;
@@ -18,50 +18,50 @@ const SESSION_AGE_AT_LOGOUT_MS: u64 = 2_000;
 const LOGOUT_DELAY_AFTER_FAULT_START_MS: u64 = 100;
 /// How long clients keep checking whether a logged-out test session is still accepted, in milliseconds. The
 /// time counts from the end of the fault, or from the logout if there is no fault.
-const PROBE_DURATION_AFTER_FAULT_END_MS: u64 = 10_000;
+const KEEP_CHECKING_LOGOUT_AFTER_FAULT_MS: u64 = 10_000;
 /// The delay between a logout and the first probe, which is a request that checks whether the session is
 /// still accepted. The interval between probes then doubles until it reaches
-/// `STEADY_LOGOUT_PROBE_INTERVAL_MS`.
+/// `PROBE_BACKOFF_CAP_MS`.
 const FIRST_PROBE_DELAY_AFTER_LOGOUT_MS: u64 = 20;
-const STEADY_LOGOUT_PROBE_INTERVAL_MS: u64 = 250;
+const PROBE_BACKOFF_CAP_MS: u64 = 250;
 /// Roughly how many requests each region may send to test whether a logged-out session is still accepted.
 /// During a long fault, the requests are sent less often to stay within this limit.
 const PROBES_PER_SESSION_AND_REGION_MAX: u64 = 200;
 
 /// Returns whether `client` is dedicated to testing if logged-out sessions are still accepted. There is one
 /// such client per region, numbered after the workload's clients.
-pub(crate) fn is_logout_probe_client(shape: &ClusterShape, client: u16) -> bool {
-    usize::from(client) + shape.regions.len() >= usize::from(shape.clients)
+pub(crate) fn is_logout_probe_client(shape: &SimClusterConfig, client: u16) -> bool {
+    usize::from(client) + shape.regions.len() >= usize::from(shape.client_count)
 }
 
 /// Generates the requests that measure how long a logout takes to reach all regions. At the start of the run
 /// and of each fault, each region logs out a test session. Clients in all regions then repeatedly check
 /// whether that session is still accepted. Adds these clients and sessions to `shape`.
-pub(super) fn generate_logout_probes(
-    file: &DrillFile,
+pub(super) fn generate_logout_propagation_checks(
+    file: &ChaosDrillFile,
     faults: &[PlannedFault],
-    shape: &mut ClusterShape,
+    shape: &mut SimClusterConfig,
 ) -> Vec<PlannedOperation> {
     // Probes have their own clients, because a client sends one request at a time and users must not wait for them.
-    let clients = shape.clients..shape.clients + shape.regions.len() as u16;
-    shape.clients = clients.end;
+    let clients = shape.client_count..shape.client_count + shape.regions.len() as u16;
+    shape.client_count = clients.end;
     let lead_ms = SESSION_AGE_AT_LOGOUT_MS.min(shape.idle_timeout_ms / 2);
-    let faults = faults.iter().take(FAULTS_WITH_LOGOUT_TEST_MAX);
-    let windows = faults.map(|fault| (fault.at_ms + LOGOUT_DELAY_AFTER_FAULT_START_MS, fault.lasts_ms));
+    let faults = faults.iter().take(FAULTS_TO_TEST_LOGOUT_DURING_MAX);
+    let windows = faults.map(|fault| (fault.start_at_ms + LOGOUT_DELAY_AFTER_FAULT_START_MS, fault.lasts_ms));
 
     let mut operations = Vec::new();
     for (logout_ms, fault_ms) in [(lead_ms, 0)].into_iter().chain(windows) {
         let probes = schedule_requests_after_logout(
             logout_ms,
-            fault_ms + PROBE_DURATION_AFTER_FAULT_END_MS,
+            fault_ms + KEEP_CHECKING_LOGOUT_AFTER_FAULT_MS,
             shape.idle_timeout_ms,
         );
         for logout_client in clients.clone() {
-            let session = SessionId(shape.sessions);
-            shape.sessions += 1;
-            let operation = |at_ms, client, action| PlannedOperation {
+            let session = SessionId(shape.session_count);
+            shape.session_count += 1;
+            let operation = |at_ms, client_index, action| PlannedOperation {
                 at_ms,
-                client,
+                client_index,
                 session,
                 action,
                 consistency: file.workload.consistency,
@@ -79,7 +79,7 @@ pub(super) fn generate_logout_probes(
                 ..operation(logout_ms, logout_client, Action::Revoke)
             });
             for &(at_ms, action) in &probes {
-                operations.extend(clients.clone().map(|client| operation(at_ms, client, action)));
+                operations.extend(clients.clone().map(|client_index| operation(at_ms, client_index, action)));
             }
         }
     }
@@ -95,8 +95,7 @@ fn schedule_requests_after_logout(
     duration_ms: u64,
     idle_timeout_ms: u64,
 ) -> Vec<(u64, Action)> {
-    let interval_ms_max =
-        STEADY_LOGOUT_PROBE_INTERVAL_MS.max(duration_ms / PROBES_PER_SESSION_AND_REGION_MAX);
+    let interval_ms_max = PROBE_BACKOFF_CAP_MS.max(duration_ms / PROBES_PER_SESSION_AND_REGION_MAX);
     let mut probes = Vec::new();
     let mut last_touch_ms = 0;
     let mut since_logout_ms = FIRST_PROBE_DELAY_AFTER_LOGOUT_MS;

@@ -1,24 +1,26 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::RunError;
+use crate::SimulationAborted;
 use crate::plan::{Fault, FaultClass, is_fault_supported};
 use crate::prose::ClusterNames;
-use crate::record::{Phase, RequestCounts, RequestResult, RunEvent, RunOutcome, SessionIdVersion, Violation};
+use crate::record::{
+    RecordedSimulationPhase, RequestCounts, RequestResult, RunEvent, RunOutcome, SessionIdVersion, Violation,
+};
 
 const EXAMPLE_DRILL: &str = include_str!("../../drills/region-outage.toml");
 
 const REGIONS_TOML: &str = "[[region]]\nname = \"eu\"\nnodes = 2\n[[region]]\nname = \"us\"\nnodes = 1\n";
 
 fn parse_error(extra_toml: &str) -> String {
-    Drill::parse(&format!("{REGIONS_TOML}{extra_toml}")).unwrap_err().to_string()
+    ChaosDrill::parse(&format!("{REGIONS_TOML}{extra_toml}")).unwrap_err().to_string()
 }
 
 #[test]
 fn example_drill_generates_deterministic_plans() {
-    let drill = Drill::parse(EXAMPLE_DRILL).unwrap();
+    let drill = ChaosDrill::parse(EXAMPLE_DRILL).unwrap();
     let plan = drill.plan_for_seed(1);
-    assert_eq!(drill.simulation_level(), SimulationLevel::Full);
+    assert_eq!(drill.simulation_detail_level(), SimulationDetailLevel::FullStack);
     assert!(plan.fault_classes().any(|class| class == FaultClass::RegionCut));
     assert!(plan.operations.len() > 50);
     assert_eq!(plan, drill.plan_for_seed(1));
@@ -27,7 +29,7 @@ fn example_drill_generates_deterministic_plans() {
 
 #[test]
 fn omitted_settings_use_defaults() {
-    let drill = Drill::parse(REGIONS_TOML).unwrap();
+    let drill = ChaosDrill::parse(REGIONS_TOML).unwrap();
     let plan = drill.plan_for_seed(0);
     assert_eq!((plan.chaos_duration_ms, plan.shape.initial_node_count(), plan.faults.len()), (60_000, 3, 0));
 }
@@ -56,11 +58,11 @@ fn parses_every_fault_kind() {
             FaultClass::BootClockBack | FaultClass::SlowDisk => "node = \"us-1\"\nby = \"20ms\"",
             _ => "node = \"eu-2\"",
         };
-        let level = if is_fault_supported(SimulationLevel::Core, *class) { "core" } else { "full" };
+        let level = if is_fault_supported(SimulationDetailLevel::Core, *class) { "core" } else { "full" };
         let text = format!(
             "level = \"{level}\"\n{REGIONS_TOML}[[fault]]\nat = \"5s\"\nfor = \"3s\"\nkind = \"{kind}\"\n{fields}\n"
         );
-        let drill = Drill::parse(&text).unwrap_or_else(|error| panic!("{kind}: {error}"));
+        let drill = ChaosDrill::parse(&text).unwrap_or_else(|error| panic!("{kind}: {error}"));
         let plan = drill.plan_for_seed(0);
         assert_eq!(plan.fault_classes().collect::<Vec<_>>(), [*class]);
         assert_eq!(
@@ -118,9 +120,9 @@ fn setting_errors_identify_the_problem() {
     assert!(message.contains("idle_timeout"), "{message}");
     let message = parse_error("[latency]\nbetween_regions = \"50ms..40ms\"");
     assert!(message.contains("shortest"), "{message}");
-    let message = Drill::parse("name = \"x\"").unwrap_err().to_string();
+    let message = ChaosDrill::parse("name = \"x\"").unwrap_err().to_string();
     assert!(message.contains("[[region]]"), "{message}");
-    let message = Drill::parse("[[region]\nname = 3").unwrap_err().to_string();
+    let message = ChaosDrill::parse("[[region]\nname = 3").unwrap_err().to_string();
     assert!(message.starts_with("line 1"), "{message}");
     let message = parse_error("[[region]]\nname = \"eu\"\nnodes = 1");
     assert!(message.contains("twice"), "{message}");
@@ -131,36 +133,40 @@ fn setting_errors_identify_the_problem() {
 fn outcome_with(violation: Option<Violation>, timeline: Vec<(u64, RunEvent)>) -> RunOutcome {
     RunOutcome {
         violation,
-        ended_early_with_deferred_writes: false,
+        ended_early_on_future_timestamps: false,
         trace_hash: 0,
         event_count: 0,
         simulated_duration_us: 60_000_000,
         request_counts: RequestCounts::default(),
-        redis_counts: Default::default(),
+        redis_request_counts: Default::default(),
         started_fault_count: 1,
-        fault_coverage: [(FaultClass::RegionCut, true)].into(),
+        had_effect_by_fault_class: [(FaultClass::RegionCut, true)].into(),
         timeline,
     }
 }
 
 #[test]
 fn verdict_counts_requests_by_region_and_fault_state() {
-    let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(1);
+    let plan = ChaosDrill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(1);
     let node = crate::plan::NodeId(0);
     let class = FaultClass::RegionCut;
-    let operation = plan.operations.iter().position(|it| it.client == 0).unwrap();
+    let operation_index = plan.operations.iter().position(|it| it.client_index == 0).unwrap();
     let region = ClusterNames::new(&plan.shape).region_name(0_usize);
     let timeline = vec![
-        (0, RunEvent::PhaseStarted(Phase::Chaos)),
+        (0, RunEvent::PhaseStarted(RecordedSimulationPhase::Chaos)),
         (1_000, RunEvent::FaultStarted { fault_index: 0, class }),
         (
             2_000,
-            RunEvent::RequestSent { operation, is_retry: false, presented_id: SessionIdVersion::Original },
+            RunEvent::RequestSent {
+                operation_index,
+                is_retry: false,
+                presented_id: SessionIdVersion::Original,
+            },
         ),
         (
             9_000,
             RunEvent::RequestCompleted {
-                operation,
+                operation_index,
                 is_retry: false,
                 result: RequestResult::Acknowledged { node },
             },
@@ -168,11 +174,19 @@ fn verdict_counts_requests_by_region_and_fault_state() {
         (9_000, RunEvent::FaultEnded { fault_index: 0, class }),
         (
             9_500,
-            RunEvent::RequestSent { operation, is_retry: true, presented_id: SessionIdVersion::Original },
+            RunEvent::RequestSent {
+                operation_index,
+                is_retry: true,
+                presented_id: SessionIdVersion::Original,
+            },
         ),
         (
             9_900,
-            RunEvent::RequestCompleted { operation, is_retry: true, result: RequestResult::OutcomeUnknown },
+            RunEvent::RequestCompleted {
+                operation_index,
+                is_retry: true,
+                result: RequestResult::OutcomeUnknown,
+            },
         ),
     ];
     let mut verdict = DrillResults::default();
@@ -194,7 +208,7 @@ fn verdict_counts_requests_by_region_and_fault_state() {
 
 #[test]
 fn verdict_reports_violation_with_its_seed() {
-    let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(7);
+    let plan = ChaosDrill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(7);
     let violation =
         Violation { invariant: "I6", at_us: 1_500_000, detail: "session 3 is live again".to_owned() };
     let mut verdict = DrillResults::default();
@@ -206,13 +220,13 @@ fn verdict_reports_violation_with_its_seed() {
 
 #[test]
 fn verdict_reports_runs_that_ended_early() {
-    let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(7);
+    let plan = ChaosDrill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(7);
     let mut verdict = DrillResults::default();
     verdict.record_run(&plan, &outcome_with(None, Vec::new()));
     assert!(!verdict.summary_lines(&plan).join("\n").contains("ended early"));
     verdict.record_run(
         &plan,
-        &RunOutcome { ended_early_with_deferred_writes: true, ..outcome_with(None, Vec::new()) },
+        &RunOutcome { ended_early_on_future_timestamps: true, ..outcome_with(None, Vec::new()) },
     );
     let text = verdict.summary_lines(&plan).join("\n");
     assert!(
@@ -223,11 +237,11 @@ fn verdict_reports_runs_that_ended_early() {
 
 #[test]
 fn verdict_is_inconclusive_without_writes_and_fails_on_panic() {
-    let plan = Drill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(7);
+    let plan = ChaosDrill::parse(EXAMPLE_DRILL).unwrap().plan_for_seed(7);
     let mut verdict = DrillResults::default();
     verdict.record_run(&plan, &outcome_with(None, Vec::new()));
     assert!(verdict.summary_lines(&plan).join("\n").contains("INCONCLUSIVE"));
-    verdict.record_unfinished_run(9, &RunError("the product panicked".to_owned()));
+    verdict.record_unfinished_run(9, &SimulationAborted("the product panicked".to_owned()));
     let text = verdict.summary_lines(&plan).join("\n");
     assert!(text.contains("FAILED") && text.contains("1 run of 2") && text.contains("seed 9"), "{text}");
 }
@@ -242,7 +256,7 @@ fn the_manual_lists_every_fault_kind() {
 #[test]
 fn the_exposure_window_is_as_long_as_the_partition() {
     let exposure = |fault: &str| {
-        let plan = Drill::parse(&format!("level = \"core\"\nlasts = \"40s\"\n{REGIONS_TOML}{fault}"))
+        let plan = ChaosDrill::parse(&format!("level = \"core\"\nlasts = \"40s\"\n{REGIONS_TOML}{fault}"))
             .unwrap()
             .plan_for_seed(1);
         let mut verdict = DrillResults::default();

@@ -2,14 +2,16 @@
 
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 
-use super::file::{DrillFile, WorkloadConfig};
-use crate::plan::{Action, CausalTokenChoice, ClusterShape, PlannedOperation, SessionId, SessionIdChoice};
+use super::file::{ChaosDrillFile, WorkloadConfig};
+use crate::plan::{
+    Action, CausalTokenChoice, PlannedOperation, SessionId, SessionIdChoice, SimClusterConfig,
+};
 
 /// Every user's first session is created within this many milliseconds of the start of the workload.
 const SESSION_CREATION_WINDOW_MS: u64 = 2_000;
 /// How long a simulated user waits before using a new session. A user also waits this long after a logout
 /// before creating the next session.
-const NEW_SESSION_DELAY_MS: u64 = 500;
+const PAUSE_AFTER_CREATE_OR_LOGOUT_MS: u64 = 500;
 
 /// A simulated user and that user's current session.
 struct SimulatedUser {
@@ -23,8 +25,8 @@ struct SimulatedUser {
 /// `shape.sessions` for every session created.
 pub(super) fn generate_workload(
     seed: u64,
-    file: &DrillFile,
-    shape: &mut ClusterShape,
+    file: &ChaosDrillFile,
+    shape: &mut SimClusterConfig,
 ) -> Vec<PlannedOperation> {
     let mut generator = WorkloadGenerator {
         rng: StdRng::seed_from_u64(seed),
@@ -49,7 +51,7 @@ pub(super) fn generate_workload(
 struct WorkloadGenerator<'a> {
     rng: StdRng,
     config: &'a WorkloadConfig,
-    shape: &'a mut ClusterShape,
+    shape: &'a mut SimClusterConfig,
     operations: Vec<PlannedOperation>,
 }
 
@@ -61,13 +63,13 @@ impl WorkloadGenerator<'_> {
     }
 
     fn create_session(&mut self, default_client_index: u16, at_ms: u64) -> SimulatedUser {
-        let current_session = SessionId(self.shape.sessions);
-        self.shape.sessions += 1;
+        let current_session = SessionId(self.shape.session_count);
+        self.shape.session_count += 1;
         self.add_operation(at_ms, default_client_index, current_session, Action::Create);
         SimulatedUser {
             default_client_index,
             current_session,
-            session_usable_from_ms: at_ms + NEW_SESSION_DELAY_MS,
+            session_usable_from_ms: at_ms + PAUSE_AFTER_CREATE_OR_LOGOUT_MS,
         }
     }
 
@@ -80,12 +82,12 @@ impl WorkloadGenerator<'_> {
         let client =
             if roams { self.rng.random_range(0..self.config.clients) } else { user.default_client_index };
         self.add_operation(at_ms, client, user.current_session, action);
-        if action == Action::Revoke && at_ms + NEW_SESSION_DELAY_MS < lasts_ms {
-            *user = self.create_session(user.default_client_index, at_ms + NEW_SESSION_DELAY_MS);
+        if action == Action::Revoke && at_ms + PAUSE_AFTER_CREATE_OR_LOGOUT_MS < lasts_ms {
+            *user = self.create_session(user.default_client_index, at_ms + PAUSE_AFTER_CREATE_OR_LOGOUT_MS);
         }
     }
 
-    fn add_operation(&mut self, at_ms: u64, client: u16, session: SessionId, action: Action) {
+    fn add_operation(&mut self, at_ms: u64, client_index: u16, session: SessionId, action: Action) {
         let causal_token = if action == Action::Create {
             CausalTokenChoice::None
         } else {
@@ -93,7 +95,7 @@ impl WorkloadGenerator<'_> {
         };
         self.operations.push(PlannedOperation {
             at_ms,
-            client,
+            client_index,
             session,
             action,
             consistency: self.config.consistency,
@@ -106,17 +108,17 @@ impl WorkloadGenerator<'_> {
     }
 
     fn pick_weighted_action(&mut self) -> Action {
-        let weights = self.config.action_weights.to_array();
+        let weights = self.config.action_weights.weights_in_field_order();
         let mut remaining =
             self.rng.random_range(0..weights.iter().map(|weight| u64::from(*weight)).sum::<u64>());
         let operand = self.rng.random_range(0..4_u8);
         let actions = [
             Action::Read,
-            Action::Set { field: operand },
-            Action::Remove { field: operand },
+            Action::SetAttribute { attribute_index: operand },
+            Action::RemoveAttribute { attribute_index: operand },
             Action::AddToCounter { amount: i32::from(operand) + 1 },
-            Action::AddMember { member: operand },
-            Action::RemoveMember { member: operand },
+            Action::AddSetMember { member: operand },
+            Action::RemoveSetMember { member: operand },
             Action::Login { principal: operand },
             Action::Touch,
             Action::Revoke,

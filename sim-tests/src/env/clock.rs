@@ -42,7 +42,7 @@ impl HostClock {
     pub(crate) fn set_drift_ppm(&self, ppm: i32) {
         let now_ms = self.elapsed_ms();
         let mut skew = self.skew.lock();
-        skew.offset_ms = skew.offset_at_ms(now_ms);
+        skew.offset_ms = skew.offset_including_drift_ms(now_ms);
         (skew.drift_ppm, skew.drift_started_at_ms, skew.was_clock_read_since_skew_changed) =
             (ppm, now_ms, false);
     }
@@ -54,7 +54,7 @@ impl HostClock {
 
     /// Returns wall time minus true time, in milliseconds.
     pub(crate) fn offset_ms(&self) -> i64 {
-        self.skew.lock().offset_at_ms(self.elapsed_ms())
+        self.skew.lock().offset_including_drift_ms(self.elapsed_ms())
     }
 
     /// Returns whether the wall clock has been read since its offset or drift was last changed.
@@ -68,7 +68,7 @@ impl HostClock {
 }
 
 impl ClockSkew {
-    fn offset_at_ms(&self, now_ms: u64) -> i64 {
+    fn offset_including_drift_ms(&self, now_ms: u64) -> i64 {
         let drifted_ms = i64::try_from(now_ms.saturating_sub(self.drift_started_at_ms)).unwrap_or(i64::MAX);
         self.offset_ms + drifted_ms.saturating_mul(self.drift_ppm.into()) / 1_000_000
     }
@@ -79,7 +79,7 @@ impl Clock for HostClock {
         let now_ms = self.elapsed_ms();
         let mut skew = self.skew.lock();
         skew.was_clock_read_since_skew_changed = true;
-        (START_UNIX_MS + now_ms).saturating_add_signed(skew.offset_at_ms(now_ms))
+        (START_UNIX_MS + now_ms).saturating_add_signed(skew.offset_including_drift_ms(now_ms))
     }
 
     /// Returns the simulated time since the start of the run. While a host is being dropped, the `turmoil`

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
-use sojourn_node::store::{Batch, Entry, Store, StoreError, Tree};
+use sojourn_node::store::{Batch, KeyValuePair, Store, StoreError, Tree};
 
 use crate::plan::LatencyRange;
 
@@ -45,8 +45,8 @@ impl DiskLatencyModel {
         if extra_ms > 0 {
             self.delayed_operation_count.fetch_add(1, Ordering::Relaxed);
         }
-        let LatencyRange { us_min, us_max } = self.base_latency;
-        let base_us = self.rng.lock().random_range(us_min..=us_max.max(us_min));
+        let LatencyRange { latency_us_min, latency_us_max } = self.base_latency;
+        let base_us = self.rng.lock().random_range(latency_us_min..=latency_us_max.max(latency_us_min));
         Duration::from_micros(base_us) + Duration::from_millis(extra_ms)
     }
 }
@@ -75,11 +75,17 @@ impl<S: Store> Store for ErrorCountingStore<S> {
         self.count_if_error(self.inner.apply(batch))
     }
 
-    fn scan(&self, tree: Tree, from: &[u8], to: &[u8], items_max: usize) -> Result<Vec<Entry>, StoreError> {
+    fn scan(
+        &self,
+        tree: Tree,
+        from: &[u8],
+        to: &[u8],
+        items_max: usize,
+    ) -> Result<Vec<KeyValuePair>, StoreError> {
         self.count_if_error(self.inner.scan(tree, from, to, items_max))
     }
 
-    fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<Entry>, StoreError> {
+    fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<KeyValuePair>, StoreError> {
         self.count_if_error(self.inner.last_before(tree, to))
     }
 

@@ -17,7 +17,7 @@ pub(crate) struct SimNetwork {
     pub(crate) local_host_name: String,
     /// Whether to dial a host's new port after a fault has changed it. This simulates a client that uses
     /// service discovery.
-    pub(crate) follows_address_changes: bool,
+    pub(crate) simulates_service_discovery: bool,
 }
 
 struct SimListener {
@@ -31,7 +31,7 @@ impl SimNetwork {
         self.fault_layer
             .wait_until_unblocked(turmoil::lookup(self.local_host_name.as_str()), turmoil::lookup(peer))
             .await;
-        let authority = if self.follows_address_changes {
+        let authority = if self.simulates_service_discovery {
             self.fault_layer.current_address(authority)
         } else {
             authority.to_owned()

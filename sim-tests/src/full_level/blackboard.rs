@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use parking_lot::Mutex;
 use sojourn_client::{CausalToken, SessionId as Secret};
-use sojourn_node::membership::Change;
+use sojourn_node::membership::MembershipChange;
 use tokio::sync::watch;
 
 use crate::known_ids::KnownSessionIds;
@@ -14,11 +14,11 @@ use crate::record::SessionIdVersion;
 
 /// The current phase of a simulation run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum RunPhase {
+pub(super) enum SimulationPhase {
     /// Nodes join the cluster, and clients connect.
     Startup,
     /// Clients send the planned requests while faults are injected.
-    Chaos {
+    FaultInjection {
         /// The simulated time at which fault injection and the planned requests began, in microseconds.
         started_at_us: u64,
     },
@@ -33,15 +33,15 @@ pub(super) enum RunPhase {
 /// The step that the simulated backup client should perform next: create a backup, restore it, or do nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BackupStep {
-    Create {
+    CreateBackup {
         region: usize,
     },
-    Restore {
+    RestoreBackup {
         region: usize,
     },
     /// No backup is in progress. The last restore imported `imported_record_count` records.
     Idle {
-        imported_record_count: usize,
+        last_restore_record_count: usize,
     },
 }
 
@@ -55,10 +55,10 @@ pub(super) struct NodeStatusReport {
     pub(super) record_count: u64,
     /// The total size of the replicated writes that the node has not applied yet, because their timestamps
     /// are too far in the future.
-    pub(super) deferred_write_bytes: u64,
+    pub(super) future_dated_write_bytes: u64,
     /// The number of partitions that are moving off this node, and whose new replicas have not all confirmed
     /// that they have the data.
-    pub(super) unconfirmed_handover_partition_count: u32,
+    pub(super) partitions_awaiting_handover_ack: u32,
 }
 
 /// What the clients know about a session that they created: its IDs and causal tokens.
@@ -81,7 +81,7 @@ impl TrackedSession {
         Self {
             id_versions,
             session_ids_by_version,
-            partition: token_partition(&token),
+            partition: partition_of_causal_token(&token),
             newest_causal_token: token,
             causal_tokens_by_client: BTreeMap::new(),
         }
@@ -99,7 +99,7 @@ pub(super) struct SharedRunState {
     /// The number of sessions in the planned workload. The check after recovery creates extra sessions, which
     /// are numbered from this value upward.
     pub(super) planned_session_count: u32,
-    pub(super) phase: watch::Sender<RunPhase>,
+    pub(super) phase: watch::Sender<SimulationPhase>,
     /// The region that an overload fault currently targets, if any.
     pub(super) overloaded_region: watch::Sender<Option<usize>>,
     pub(super) backup_step: watch::Sender<BackupStep>,
@@ -140,10 +140,10 @@ pub(super) struct RunProgress {
     pub(super) non_member_nodes: BTreeSet<NodeId>,
     /// The sessions that the final replica comparison still has to read from each node. A node is absent from
     /// the map until the first attempt to read from it.
-    pub(super) uncompared_sessions_by_node: BTreeMap<NodeId, Vec<SessionId>>,
+    pub(super) sessions_left_to_verify_by_node: BTreeMap<NodeId, Vec<SessionId>>,
     pub(super) successful_overload_request_count: u64,
     /// The membership changes that the simulated operator has yet to commit, oldest first.
-    pub(super) pending_membership_changes: VecDeque<Change>,
+    pub(super) pending_membership_changes: VecDeque<MembershipChange>,
     /// The number of membership changes that the cluster has applied or rejected.
     pub(super) completed_membership_change_count: u64,
     pub(super) requested_membership_change_count: u64,
@@ -153,44 +153,47 @@ pub(super) struct RunProgress {
 impl RunProgress {
     /// Returns whether the final comparison of replicas has read every session that `node` stores.
     pub(super) fn has_read_all_sessions_on_node(&self, node: NodeId) -> bool {
-        self.uncompared_sessions_by_node.get(&node).is_some_and(Vec::is_empty)
+        self.sessions_left_to_verify_by_node.get(&node).is_some_and(Vec::is_empty)
     }
 }
 
 impl SharedRunState {
     pub(super) fn new(planned_session_count: u32) -> Self {
-        let phase = watch::Sender::new(RunPhase::Startup);
+        let phase = watch::Sender::new(SimulationPhase::Startup);
         let overloaded_region = watch::Sender::new(None);
         Self {
             planned_session_count,
             phase,
             overloaded_region,
-            backup_step: watch::Sender::new(BackupStep::Idle { imported_record_count: 0 }),
+            backup_step: watch::Sender::new(BackupStep::Idle { last_restore_record_count: 0 }),
             progress: Mutex::default(),
         }
     }
 
     /// Returns the sessions of the planned workload that clients have created so far.
-    pub(super) fn planned_sessions_created_so_far(&self) -> Vec<(SessionId, TrackedSession)> {
+    pub(super) fn sessions_created_by_workload(&self) -> Vec<(SessionId, TrackedSession)> {
         let state = self.progress.lock();
         let planned = state.known_sessions.range(..SessionId(self.planned_session_count));
         planned.map(|(id, known)| (*id, known.clone())).collect()
     }
 
-    pub(super) fn phase(&self) -> RunPhase {
+    pub(super) fn phase(&self) -> SimulationPhase {
         *self.phase.borrow()
     }
 
     /// Waits until the run's current phase satisfies `reached`, and returns that phase.
-    pub(super) async fn wait_for_phase(&self, reached: impl FnMut(&RunPhase) -> bool) -> RunPhase {
+    pub(super) async fn wait_for_phase(
+        &self,
+        reached: impl FnMut(&SimulationPhase) -> bool,
+    ) -> SimulationPhase {
         let mut stage = self.phase.subscribe();
         // The wait cannot fail, because `self` owns the sender.
-        stage.wait_for(reached).await.map_or(RunPhase::ReplicaComparison, |stage| *stage)
+        stage.wait_for(reached).await.map_or(SimulationPhase::ReplicaComparison, |stage| *stage)
     }
 
     /// Queues a membership change for the simulated operator, and returns its sequence number. The change is
     /// complete once `completed_membership_change_count` reaches that number.
-    pub(super) fn request_membership_change(&self, change: Change) -> u64 {
+    pub(super) fn request_membership_change(&self, change: MembershipChange) -> u64 {
         let mut state = self.progress.lock();
         state.pending_membership_changes.push_back(change);
         state.requested_membership_change_count += 1;
@@ -200,7 +203,7 @@ impl SharedRunState {
 
 /// Returns the number of the partition that a causal token refers to. The token stores this number as a
 /// varint after its version byte.
-fn token_partition(token: &CausalToken) -> u16 {
+fn partition_of_causal_token(token: &CausalToken) -> u16 {
     let mut partition = 0;
     for (byte, shift) in token.as_bytes().iter().skip(1).zip((0_u32..).step_by(7)) {
         partition |= u32::from(byte & 0x7f).checked_shl(shift).unwrap_or(0);

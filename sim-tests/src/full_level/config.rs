@@ -4,7 +4,7 @@ use sojourn_node::config::Config;
 
 use super::certificates::{CLUSTER_ID, ClusterCa};
 use crate::plan::{Plan, has_redis_workload};
-use crate::run_error::RunError;
+use crate::run_error::SimulationAborted;
 
 /// The initial gRPC port of every node. A `NodesMoved` fault assigns other ports.
 pub(super) const INITIAL_GRPC_PORT: u16 = 7000;
@@ -25,9 +25,10 @@ pub(super) fn node_config(
     (name, region): (&str, &str),
     bootstrap_node: &str,
     seeds: &[String],
-) -> Result<Config, RunError> {
+) -> Result<Config, SimulationAborted> {
     let shape = &plan.shape;
-    let to_run_error = |error: &dyn std::fmt::Display| RunError(format!("cannot configure {name}: {error}"));
+    let to_run_error =
+        |error: &dyn std::fmt::Display| SimulationAborted(format!("cannot configure {name}: {error}"));
     let tls = cluster_ca.issue_node_certificate(name, region).map_err(|error| to_run_error(&error))?;
     let bootstraps_alone = shape.first_node_bootstraps_alone && name == bootstrap_node;
     let seeds: Vec<String> =
@@ -64,9 +65,9 @@ pub(super) fn node_config(
     config.engine.sync_interval_ms = shape.sync_interval_ms;
     config.engine.checkpoint_interval_ms = shape.checkpoint_interval_ms;
     config.engine.sweep_interval_ms = shape.sweep_interval_ms;
-    config.engine.removal_margin_ms = shape.removal_margin_ms;
+    config.engine.removal_margin_ms = shape.expired_session_retention_ms;
     config.engine.log_disk_bytes_max = shape.log_disk_bytes_max;
-    config.engine.block_bytes_max = shape.block_bytes_max;
+    config.engine.block_bytes_max = shape.log_block_bytes_max;
     config.engine.cache_bytes_max = shape.cache_bytes_max;
     config.engine.clock_offset_max_ms = shape.clock_offset_ms_max;
     // With the default threshold, no simulated session would be large enough to be stored with deltas.
@@ -75,14 +76,14 @@ pub(super) fn node_config(
     config.engine.verify_excerpts = true;
     config.membership.partition_count = shape.partition_count;
     config.membership.replicas_per_region = shape.replicas_per_region;
-    if let Some(entries) = shape.snapshot_entries {
+    if let Some(entries) = shape.raft_entries_between_snapshots {
         config.membership.snapshot_entries = entries;
     }
     if let Some(bytes_max) = shape.transfer_chunk_bytes_max {
         config.replication.transfer_chunk_bytes_max = bytes_max;
     }
     config.replication.release_after_ms = shape.moved_partition_retention_ms();
-    let buffer_bytes_max = shape.buffer_bytes_max;
+    let buffer_bytes_max = shape.peer_buffer_bytes_max;
     config.replication.buffer_bytes_max = buffer_bytes_max;
     config.replication.in_flight_bytes_max = config.replication.in_flight_bytes_max.min(buffer_bytes_max);
     config.replication.batch_bytes_max =

@@ -7,7 +7,7 @@ use sojourn_proto::session::v1 as pb;
 use tonic::{Code, Status};
 
 use crate::plan::{Action, INITIAL_ATTRIBUTE, value_written_by_operation};
-use crate::record::{ObservedContent, ObservedState, SessionIdVersion};
+use crate::record::{ObservedSessionContent, ObservedSessionState, SessionIdVersion};
 
 /// The namespace of all sessions in the simulated workload.
 pub(super) const NAMESPACE: &str = "sim";
@@ -19,13 +19,15 @@ const SET_NAME: &str = "s";
 pub(super) fn changes_for_action(action: Action, operation_index: usize) -> Option<Changes> {
     let changes = Changes::new();
     Some(match action {
-        Action::Set { field } => {
-            changes.set(format!("a{field}"), value_written_by_operation(operation_index))
+        Action::SetAttribute { attribute_index } => {
+            changes.set(format!("a{attribute_index}"), value_written_by_operation(operation_index))
         }
-        Action::Remove { field } => changes.remove(format!("a{field}")),
+        Action::RemoveAttribute { attribute_index } => changes.remove(format!("a{attribute_index}")),
         Action::AddToCounter { amount } => changes.add(COUNTER_NAME, amount.into()),
-        Action::AddMember { member } => changes.add_member(SET_NAME, format!("m{member}").into_bytes()),
-        Action::RemoveMember { member } => changes.remove_member(SET_NAME, format!("m{member}").into_bytes()),
+        Action::AddSetMember { member } => changes.add_member(SET_NAME, format!("m{member}").into_bytes()),
+        Action::RemoveSetMember { member } => {
+            changes.remove_member(SET_NAME, format!("m{member}").into_bytes())
+        }
         Action::Login { principal } => changes.auth(Auth::new(format!("p{principal}"))),
         Action::Create => changes.set(INITIAL_ATTRIBUTE, value_written_by_operation(operation_index)),
         Action::LogOutEverywhere { .. }
@@ -44,16 +46,20 @@ pub(super) fn proto_changes_for_action(action: Action, operation_index: usize) -
     let change = |add: Vec<bytes::Bytes>, remove| pb::SetChange { name: SET_NAME.to_owned(), add, remove };
     let name = |member: u8| bytes::Bytes::from(format!("m{member}"));
     match action {
-        Action::Set { field } => {
+        Action::SetAttribute { attribute_index } => {
             let kind = Some(pb::value::Kind::Text(value_written_by_operation(operation_index)));
-            changes.set_attributes = BTreeMap::from([(format!("a{field}"), pb::Value { kind })]);
+            changes.set_attributes = BTreeMap::from([(format!("a{attribute_index}"), pb::Value { kind })]);
         }
-        Action::Remove { field } => changes.remove_attributes = vec![format!("a{field}")],
+        Action::RemoveAttribute { attribute_index } => {
+            changes.remove_attributes = vec![format!("a{attribute_index}")]
+        }
         Action::AddToCounter { amount } => {
             changes.add_counters = BTreeMap::from([(COUNTER_NAME.to_owned(), amount.into())]);
         }
-        Action::AddMember { member } => changes.change_sets = vec![change(vec![name(member)], Vec::new())],
-        Action::RemoveMember { member } => changes.change_sets = vec![change(Vec::new(), vec![name(member)])],
+        Action::AddSetMember { member } => changes.change_sets = vec![change(vec![name(member)], Vec::new())],
+        Action::RemoveSetMember { member } => {
+            changes.change_sets = vec![change(Vec::new(), vec![name(member)])]
+        }
         _ => return None,
     }
     Some(changes)
@@ -64,10 +70,10 @@ pub(super) fn proto_changes_for_action(action: Action, operation_index: usize) -
 pub(super) fn to_observed_content(
     session: &Session,
     current_id: Option<SessionIdVersion>,
-) -> ObservedContent {
+) -> ObservedSessionContent {
     let text = |(name, value): (&String, &Value)| (name.clone(), to_lossy_string(value.as_bytes()));
     let members = session.sets.get(SET_NAME).into_iter().flatten();
-    ObservedContent {
+    ObservedSessionContent {
         attributes: session.attributes.iter().map(text).collect(),
         counter: session.counter(COUNTER_NAME),
         set_members: members.map(|member| to_lossy_string(member)).collect(),
@@ -84,20 +90,22 @@ pub(super) fn to_observed_content(
 pub(super) fn to_observed_state(
     response: Result<pb::GetResponse, Status>,
     id: SessionIdVersion,
-) -> Option<ObservedState> {
+) -> Option<ObservedSessionState> {
     match response {
         Ok(response) => {
             let id = Some(id).filter(|_| !response.id_replaced);
-            response.session.map(|session| ObservedState::Live(observed_content_from_proto(session, id)))
+            response
+                .session
+                .map(|session| ObservedSessionState::Live(observed_content_from_proto(session, id)))
         }
         Err(status) => match status.code() {
-            Code::NotFound => Some(ObservedState::Absent),
+            Code::NotFound => Some(ObservedSessionState::Absent),
             Code::FailedPrecondition if status.message().contains("replaced by a rotation") => {
-                Some(ObservedState::IdRotated)
+                Some(ObservedSessionState::IdRotated)
             }
-            Code::FailedPrecondition => Some(ObservedState::Revoked),
+            Code::FailedPrecondition => Some(ObservedSessionState::Revoked),
             Code::Unavailable if status.message().contains("only a part") => {
-                Some(ObservedState::IncompleteRecord)
+                Some(ObservedSessionState::MissingSomeWrites)
             }
             _ => None,
         },
@@ -107,7 +115,7 @@ pub(super) fn to_observed_state(
 fn observed_content_from_proto(
     session: pb::Session,
     current_id: Option<SessionIdVersion>,
-) -> ObservedContent {
+) -> ObservedSessionContent {
     let text = |(name, value): (String, pb::Value)| {
         let value = match value.kind {
             Some(pb::value::Kind::Text(text) | pb::value::Kind::Json(text)) => text,
@@ -118,7 +126,7 @@ fn observed_content_from_proto(
     };
     let members = session.sets.get(SET_NAME).map(|set| set.members.clone()).unwrap_or_default();
     let principal = session.auth.map(|auth| auth.principal).filter(|principal| !principal.is_empty());
-    ObservedContent {
+    ObservedSessionContent {
         counter: session.counters.get(COUNTER_NAME).copied().unwrap_or_default(),
         set_members: members.iter().map(|member| to_lossy_string(member)).collect(),
         principal,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_node::env::{Environment, SharedRng};
-use sojourn_node::membership::{Change, ChangeOutcome};
+use sojourn_node::membership::{ChangeOutcome, MembershipChange};
 use sojourn_node::security::NodeTls;
 use sojourn_node::transport::{ExpectedPeerIdentity, PeerAddressOverrides, PeerChannels, TlsChannels};
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
@@ -45,11 +45,11 @@ impl SingleNodeClient {
             network: Arc::new(SimNetwork {
                 fault_layer: node.fault_layer.clone(),
                 local_host_name: host.to_owned(),
-                follows_address_changes: true,
+                simulates_service_discovery: true,
             }),
             spawn: Arc::new(SimTaskSpawner {
                 freezer: Arc::new(HostFreezer::default()),
-                disk_latency: DiskLatencyModel::new(LatencyRange { us_min: 0, us_max: 0 }, 0),
+                disk_latency: DiskLatencyModel::new(LatencyRange { latency_us_min: 0, latency_us_max: 0 }, 0),
             }),
         };
         let config = &node.config;
@@ -89,7 +89,10 @@ impl SingleNodeClient {
     }
 
     /// Proposes a membership change. Only the Raft leader accepts the proposal.
-    pub(super) async fn propose_membership_change(&self, change: &Change) -> Result<ChangeOutcome, Status> {
+    pub(super) async fn propose_membership_change(
+        &self,
+        change: &MembershipChange,
+    ) -> Result<ChangeOutcome, Status> {
         let malformed = |error: serde_json::Error| Status::internal(error.to_string());
         let change = serde_json::to_vec(change).map_err(malformed)?.into();
         let request = ProposeRequest { cluster_id: CLUSTER_ID.to_owned(), change };

@@ -23,14 +23,14 @@ use crate::interpose;
 use crate::plan::Plan;
 use crate::record::RunOutcome;
 use crate::recorder::{Recorder, SharedRecorder};
-use crate::run_error::RunError;
+use crate::run_error::SimulationAborted;
 
 /// Runs the simulation that `plan` describes, using complete nodes and the real client library. Call this on
 /// a thread that has not used any randomness yet. Otherwise, the run is not reproducible.
-pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
-    interpose::intercept_time_and_randomness(plan.seed).map_err(RunError)?;
+pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, SimulationAborted> {
+    interpose::intercept_time_and_randomness(plan.seed).map_err(SimulationAborted)?;
     let shared_recorder = SharedRecorder::new(recorder);
-    let mut world = world::World::new(Arc::new(plan.clone()), shared_recorder.clone())?;
+    let mut world = world::SimulatedWorld::new(Arc::new(plan.clone()), shared_recorder.clone())?;
     phases::run_all_phases(&mut world)?;
-    shared_recorder.finish().ok_or_else(|| RunError("the event recorder was already closed".into()))
+    shared_recorder.finish().ok_or_else(|| SimulationAborted("the event recorder was already closed".into()))
 }

@@ -48,7 +48,7 @@ pub(super) struct SimNode {
     pub(super) disk_error_count: Arc<AtomicU64>,
     pub(super) config: Config,
     pub(super) rng_seed: u64,
-    pub(super) start_count: AtomicU32,
+    pub(super) process_start_count: AtomicU32,
     pub(super) process_state: Mutex<ProcessState>,
     pub(super) last_recorded_node_state: Mutex<NodeState>,
     /// When the simulator last noticed that the process had exited, in microseconds.
@@ -83,19 +83,19 @@ impl SimNode {
     }
 
     /// Returns how many times the node has been started.
-    pub(super) fn start_count(&self) -> u32 {
-        self.start_count.load(Ordering::Relaxed)
+    pub(super) fn process_start_count(&self) -> u32 {
+        self.process_start_count.load(Ordering::Relaxed)
     }
 
     /// Asks the current process to shut down gracefully.
     pub(super) fn request_shutdown(&self) {
-        self.shutdown_sender.send_replace(self.start_count());
+        self.shutdown_sender.send_replace(self.process_start_count());
     }
 
     /// Runs the node's process until it exits, and stores the exit status. This is the main future of the
     /// node's simulated host.
     pub(super) async fn run(self: Arc<Self>) {
-        let start_number = self.start_count.fetch_add(1, Ordering::Relaxed) + 1;
+        let start_number = self.process_start_count.fetch_add(1, Ordering::Relaxed) + 1;
         *self.process_state.lock() = ProcessState::Running;
         let node = Box::pin(self.clone().run_process(start_number));
         let exit_result = FreezableFuture { freezer: self.freezer.clone(), task: node }.await;
@@ -103,7 +103,7 @@ impl SimNode {
             Ok(()) => ProcessState::StoppedGracefully,
             Err(error) => ProcessState::Failed(error.to_string()),
         };
-        // Never return. `World::step` notices the new process state, and stops the host's other tasks.
+        // Never return. `SimulatedWorld::step` notices the new process state, and stops the host's other tasks.
         std::future::pending::<()>().await;
     }
 
@@ -142,7 +142,7 @@ impl SimNode {
             network: Arc::new(SimNetwork {
                 fault_layer: self.fault_layer.clone(),
                 local_host_name: self.name.clone(),
-                follows_address_changes: false,
+                simulates_service_discovery: false,
             }),
             spawn: Arc::new(SimTaskSpawner {
                 freezer: self.freezer.clone(),

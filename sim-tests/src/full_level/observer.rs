@@ -10,20 +10,20 @@ use sojourn_proto::cluster::v1::{GetStatusResponse, ListMembersResponse};
 use tokio::sync::mpsc;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::blackboard::{NodeStatusReport, RunPhase, SharedRunState, TrackedSession};
+use super::blackboard::{NodeStatusReport, SharedRunState, SimulationPhase, TrackedSession};
 use super::content::{NAMESPACE, to_observed_state};
 use super::direct_client::SingleNodeClient;
 use super::node::SimNode;
 use crate::plan::SessionId;
-use crate::record::{NodeSample, NodeState, ObservedState, RunEvent};
+use crate::record::{NodeSample, NodeState, ObservedSessionState, RunEvent};
 
 /// The name of the simulated host that monitors all nodes.
 pub(super) const OBSERVER_HOST: &str = "observer";
 /// The interval between status polls of a ready node while faults are being injected.
-const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(2_000);
+const SLOW_STATUS_POLL_INTERVAL: Duration = Duration::from_millis(2_000);
 /// The interval between polls of a node's status when the node is not ready, or when the run is not in its
 /// fault injection phase. Queued membership changes are also polled at this interval.
-const FAST_POLL_INTERVAL: Duration = Duration::from_millis(300);
+const FAST_STATUS_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The time limit for reading one session's state from a node, in microseconds. The read may have to try
 /// several IDs, because rotations replace a session's ID.
@@ -37,7 +37,7 @@ pub(super) async fn run_observer(
     mut nodes: mpsc::UnboundedReceiver<Arc<SimNode>>,
 ) {
     let (operator_sender, operator_receiver) = mpsc::unbounded_channel();
-    tokio::spawn(run_membership_operator(blackboard.clone(), operator_receiver));
+    tokio::spawn(commit_queued_membership_changes(blackboard.clone(), operator_receiver));
     while let Some(node) = nodes.recv().await {
         let Ok(direct_client) = SingleNodeClient::new(OBSERVER_HOST, &node) else { continue };
         let direct_client = Arc::new(direct_client);
@@ -55,20 +55,24 @@ async fn monitor_node(
     let mut round = 0_usize;
     loop {
         let stage = blackboard.phase();
-        let is_steady = matches!(stage, RunPhase::Chaos { .. }) && node.state() == NodeState::Up;
-        tokio::time::sleep(if is_steady { SLOW_POLL_INTERVAL } else { FAST_POLL_INTERVAL }).await;
+        let is_steady =
+            matches!(stage, SimulationPhase::FaultInjection { .. }) && node.state() == NodeState::Up;
+        tokio::time::sleep(if is_steady { SLOW_STATUS_POLL_INTERVAL } else { FAST_STATUS_POLL_INTERVAL })
+            .await;
         if !node.is_running() || node.state() == NodeState::Paused {
             continue;
         }
         poll_node_status(&blackboard, &node, &direct_client).await;
         round += 1;
         match stage {
-            RunPhase::Chaos { .. } => probe_next_session(&blackboard, &node, &direct_client, round).await,
-            RunPhase::ReplicaComparison
+            SimulationPhase::FaultInjection { .. } => {
+                probe_next_session(&blackboard, &node, &direct_client, round).await
+            }
+            SimulationPhase::ReplicaComparison
                 if !blackboard.progress.lock().has_read_all_sessions_on_node(node.id) =>
             {
-                let unread = probe_uncompared_sessions(&blackboard, &node, &direct_client).await;
-                blackboard.progress.lock().uncompared_sessions_by_node.insert(node.id, unread);
+                let unread = read_sessions_for_final_check(&blackboard, &node, &direct_client).await;
+                blackboard.progress.lock().sessions_left_to_verify_by_node.insert(node.id, unread);
             }
             _ => {}
         }
@@ -78,13 +82,13 @@ async fn monitor_node(
 /// Fetches a node's status and member list, updates whether the node is ready, and records the status in the
 /// run's history.
 async fn poll_node_status(blackboard: &SharedRunState, node: &SimNode, direct_client: &SingleNodeClient) {
-    let start_number = node.start_count();
+    let start_number = node.process_start_count();
     let status = direct_client.get_status().await;
     let members = direct_client.list_members().await;
     let (Ok(status), Ok(members)) = (status, members) else { return };
     // Discard the responses if the node restarted, stopped or was paused in the meantime, because they no
     // longer describe it.
-    if node.start_count() != start_number || !node.is_running() || node.state() == NodeState::Paused {
+    if node.process_start_count() != start_number || !node.is_running() || node.state() == NodeState::Paused {
         return;
     }
     let report = build_status_report(node, &status);
@@ -99,7 +103,7 @@ async fn poll_node_status(blackboard: &SharedRunState, node: &SimNode, direct_cl
         state.status_reports_by_node.insert(node.id, report);
     }
     node.set_state(if status.ready { NodeState::Up } else { NodeState::Unready });
-    node.recorder.record(RunEvent::NodeSampled { node: node.id, sample });
+    node.recorder.record(RunEvent::NodeStateSampled { node: node.id, sample });
 }
 
 const MEMBER_STATE_ACTIVE: i32 = sojourn_proto::cluster::v1::NodeState::Active as i32;
@@ -115,8 +119,8 @@ fn build_status_report(node: &SimNode, status: &GetStatusResponse) -> NodeStatus
         replica_id: status.node.as_ref().map_or(0, |member| member.replica_id),
         digests_by_partition: status.digests.iter().map(digest).collect(),
         record_count: status.sessions,
-        deferred_write_bytes: status.held_bytes,
-        unconfirmed_handover_partition_count: status
+        future_dated_write_bytes: status.held_bytes,
+        partitions_awaiting_handover_ack: status
             .handover
             .map_or(0, |handover| handover.unconfirmed_partitions),
     }
@@ -137,7 +141,7 @@ fn build_node_sample(
         digests_by_partition: report.digests_by_partition.clone(),
         record_count: report.record_count,
         largest_peer_buffer_bytes: status.peers.iter().map(|peer| peer.buffered_bytes).max().unwrap_or(0),
-        deferred_write_bytes: report.deferred_write_bytes,
+        deferred_write_bytes: report.future_dated_write_bytes,
         clock_offset_ms: node.clock.offset_ms(),
         membership_epoch_and_hash: (members.epoch, hasher.finish()),
         is_rebalancing: status.next_layout_version != 0,
@@ -153,7 +157,7 @@ async fn probe_next_session(
     direct_client: &SingleNodeClient,
     round: usize,
 ) {
-    let sessions = blackboard.planned_sessions_created_so_far();
+    let sessions = blackboard.sessions_created_by_workload();
     let index = (round + usize::from(node.id.0) * 7).checked_rem(sessions.len());
     if let Some((session, known)) = index.and_then(|index| sessions.get(index)) {
         probe_session(blackboard, node, direct_client, *session, known).await;
@@ -162,14 +166,14 @@ async fn probe_next_session(
 
 /// Reads sessions from `node` for the end-of-run check that replicas are identical. Returns the sessions that
 /// could not be read. The first call reads all sessions, and later calls retry only the failed reads.
-async fn probe_uncompared_sessions(
+async fn read_sessions_for_final_check(
     blackboard: &SharedRunState,
     node: &SimNode,
     direct_client: &SingleNodeClient,
 ) -> Vec<SessionId> {
-    let previously_unread = blackboard.progress.lock().uncompared_sessions_by_node.get(&node.id).cloned();
+    let previously_unread = blackboard.progress.lock().sessions_left_to_verify_by_node.get(&node.id).cloned();
     let mut unread = Vec::new();
-    for (session, known) in blackboard.planned_sessions_created_so_far() {
+    for (session, known) in blackboard.sessions_created_by_workload() {
         let needs_probe =
             previously_unread.as_ref().is_none_or(|previously_unread| previously_unread.contains(&session));
         if needs_probe && !probe_session(blackboard, node, direct_client, session, &known).await {
@@ -196,17 +200,23 @@ async fn probe_session(
     if !blackboard.progress.lock().status_reports_by_node.get(&node.id).is_some_and(has_partition) {
         return true;
     }
-    let start_number = node.start_count();
-    let Some(observed) = read_session_state(blackboard, node, direct_client, known)
+    let start_number = node.process_start_count();
+    let Some(observed_session_state) = read_session_state(blackboard, node, direct_client, known)
         .await
-        .filter(|_| node.start_count() == start_number)
+        .filter(|_| node.process_start_count() == start_number)
     else {
         return false;
     };
     let mut hasher = Xxh3::new();
-    observed.hash(&mut hasher);
-    let state_hash = if could_differ_with_other_session_id(&observed) { 0 } else { hasher.digest128() };
-    node.recorder.record(RunEvent::SessionProbed { node: node.id, session, observed, state_hash });
+    observed_session_state.hash(&mut hasher);
+    let state_hash =
+        if may_be_due_to_outdated_session_id(&observed_session_state) { 0 } else { hasher.digest128() };
+    node.recorder.record(RunEvent::SessionProbed {
+        node: node.id,
+        session,
+        observed_session_state,
+        state_hash,
+    });
     true
 }
 
@@ -217,9 +227,9 @@ async fn read_session_state(
     node: &SimNode,
     direct_client: &SingleNodeClient,
     known: &TrackedSession,
-) -> Option<ObservedState> {
+) -> Option<ObservedSessionState> {
     let started_us = node.recorder.now_us();
-    let mut fallback = ObservedState::Absent;
+    let mut fallback = ObservedSessionState::Absent;
     for id in known.id_versions.iter_most_likely_valid_first() {
         let response =
             direct_client.get_session(NAMESPACE, known.session_ids_by_version.get(&id)?.reveal()).await;
@@ -231,13 +241,13 @@ async fn read_session_state(
         }
         match to_observed_state(response, id)? {
             // This ID was replaced, but is still in its grace period. Keep looking for the current ID.
-            ObservedState::Live(content) if content.current_id.is_none() => {
-                fallback = ObservedState::Live(content)
+            ObservedSessionState::Live(content) if content.current_id.is_none() => {
+                fallback = ObservedSessionState::Live(content)
             }
-            ObservedState::IdRotated if fallback == ObservedState::Absent => {
-                fallback = ObservedState::IdRotated
+            ObservedSessionState::IdRotated if fallback == ObservedSessionState::Absent => {
+                fallback = ObservedSessionState::IdRotated
             }
-            observed if could_differ_with_other_session_id(&observed) => {}
+            observed if may_be_due_to_outdated_session_id(&observed) => {}
             observed => return Some(observed),
         }
         if node.recorder.now_us() > started_us + SESSION_PROBE_TIMEOUT_US {
@@ -249,21 +259,21 @@ async fn read_session_state(
 
 /// Returns whether the read result `observed` may only mean that the read used an outdated session ID. This
 /// is the case if the session was not found, or if the ID was rejected as rotated.
-fn could_differ_with_other_session_id(observed: &ObservedState) -> bool {
-    matches!(observed, ObservedState::Absent | ObservedState::IdRotated)
+fn may_be_due_to_outdated_session_id(observed: &ObservedSessionState) -> bool {
+    matches!(observed, ObservedSessionState::Absent | ObservedSessionState::IdRotated)
 }
 
 type NodeWithClient = (Arc<SimNode>, Arc<SingleNodeClient>);
 
 /// Commits the queued membership changes one at a time. Proposes each change to one running node after
 /// another, until a node accepts the proposal.
-async fn run_membership_operator(
+async fn commit_queued_membership_changes(
     blackboard: Arc<SharedRunState>,
     mut nodes: mpsc::UnboundedReceiver<NodeWithClient>,
 ) {
     let mut known_nodes: Vec<NodeWithClient> = Vec::new();
     loop {
-        tokio::time::sleep(FAST_POLL_INTERVAL).await;
+        tokio::time::sleep(FAST_STATUS_POLL_INTERVAL).await;
         while let Ok(node) = nodes.try_recv() {
             known_nodes.push(node);
         }

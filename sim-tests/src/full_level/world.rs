@@ -22,7 +22,7 @@ use crate::interpose;
 use crate::plan::{LatencyRange, NodeId, Plan};
 use crate::record::{DiskLoss, NodeState, RunEvent};
 use crate::recorder::SharedRecorder;
-use crate::run_error::RunError;
+use crate::run_error::SimulationAborted;
 
 /// The simulated time that passes in one simulation step. A message arrives in the first step after its
 /// latency has elapsed.
@@ -36,14 +36,14 @@ const IN_FLIGHT_TCP_SEGMENTS_MAX: usize = 4_096;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClusterKeyChoice {
     /// The node uses this cluster's secret key.
-    ThisCluster,
+    Correct,
     /// The node uses the secret key of a different cluster, so this cluster must reject it.
-    OtherCluster,
+    FromOtherCluster,
 }
 
 /// A simulation of whole nodes and clients: the `turmoil` network simulator, its hosts and their shared
 /// state.
-pub(super) struct World {
+pub(super) struct SimulatedWorld {
     pub(super) plan: Arc<Plan>,
     pub(super) recorder: SharedRecorder,
     pub(super) fault_layer: NetworkFaultLayer,
@@ -61,11 +61,11 @@ pub(super) struct World {
     turmoil_sim: Sim<'static>,
 }
 
-impl World {
+impl SimulatedWorld {
     /// Creates the simulated hosts for `plan`: one per node, one per region for its clients, and one that
     /// monitors all nodes.
-    pub(super) fn new(plan: Arc<Plan>, recorder: SharedRecorder) -> Result<Self, RunError> {
-        let ca = ClusterCa::new().map_err(|error| RunError(error.to_string()))?;
+    pub(super) fn new(plan: Arc<Plan>, recorder: SharedRecorder) -> Result<Self, SimulationAborted> {
+        let ca = ClusterCa::new().map_err(|error| SimulationAborted(error.to_string()))?;
         let turmoil_sim = turmoil::Builder::new()
             .rng_seed(plan.seed)
             .epoch(std::time::UNIX_EPOCH + Duration::from_millis(crate::record::START_UNIX_MS))
@@ -76,11 +76,11 @@ impl World {
         let (new_node_sender, observer_receiver) = mpsc::unbounded_channel();
         let tls = [CLIENT_NAME, unauthorized::UNAUTHORIZED_CLIENT_NAME]
             .map(|name| ca.issue_client_certificate(name));
-        let [client, unauthorized] = tls.map(|tls| tls.map_err(|error| RunError(error.to_string())));
+        let [client, unauthorized] = tls.map(|tls| tls.map_err(|error| SimulationAborted(error.to_string())));
         let tls = (client?, unauthorized?);
         let mut world = Self {
             fault_layer: NetworkFaultLayer::new(recorder.clone(), plan.seed ^ 0x3172_6500),
-            shared_state: Arc::new(SharedRunState::new(plan.shape.sessions)),
+            shared_state: Arc::new(SharedRunState::new(plan.shape.session_count)),
             nodes: Arc::default(),
             host_names_and_regions: Vec::new(),
             nodes_in_use_by_active_faults: BTreeSet::new(),
@@ -96,7 +96,7 @@ impl World {
         for (_, region) in placed {
             let number = world.nodes_in_region(region).len() + 1;
             let name = format!("{}-{number}", world.region_name(region));
-            world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::ThisCluster)?;
+            world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::Correct)?;
         }
         for region in 0..world.plan.shape.regions.len() {
             world.add_client_host(region, &tls);
@@ -105,9 +105,11 @@ impl World {
     }
 
     /// Advances simulated time by `STEP_DURATION`, and cleans up after nodes whose process has exited.
-    pub(super) fn step(&mut self) -> Result<(), RunError> {
+    pub(super) fn step(&mut self) -> Result<(), SimulationAborted> {
         self.apply_network_partitions();
-        self.turmoil_sim.step().map_err(|error| RunError(format!("a simulated host failed: {error}")))?;
+        self.turmoil_sim
+            .step()
+            .map_err(|error| SimulationAborted(format!("a simulated host failed: {error}")))?;
         let now_us = u64::try_from(self.turmoil_sim.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.recorder.set_now_us(now_us);
         interpose::set_simulated_time_us(now_us);
@@ -170,7 +172,7 @@ impl World {
         region_index: usize,
         disk: SimDisk,
         key: ClusterKeyChoice,
-    ) -> Result<NodeId, RunError> {
+    ) -> Result<NodeId, SimulationAborted> {
         let id = NodeId(u16::try_from(self.nodes.lock().len()).unwrap_or(u16::MAX));
         let seeds: Vec<String> = self
             .nodes()
@@ -190,7 +192,7 @@ impl World {
         let region_name = self.region_name(region_index);
         let mut config = node_config(&self.plan, &self.ca, (&name, &region_name), &bootstrap_node, &seeds)?;
         config.node.zone = self.plan.zone_name(id);
-        if key == ClusterKeyChoice::OtherCluster {
+        if key == ClusterKeyChoice::FromOtherCluster {
             config.keys.cluster_key_file = self.ca.foreign_cluster_key_file();
         }
         let rng_seed = self.plan.seed ^ (u64::from(id.0) + 1).wrapping_mul(0xd6e8_feb8_6659_fd93);
@@ -208,7 +210,7 @@ impl World {
             disk_error_count: Arc::default(),
             config,
             rng_seed,
-            start_count: Default::default(),
+            process_start_count: Default::default(),
             process_state: Mutex::new(ProcessState::Running),
             last_recorded_node_state: Mutex::new(NodeState::Down),
             shutdown_sender: watch::Sender::new(0),
@@ -304,7 +306,7 @@ impl World {
         for (a, from) in &hosts {
             for (b, to) in hosts.iter().filter(|(b, _)| b > a) {
                 if from != to {
-                    self.set_latency(*a, *b, self.plan.shape.wan, extra_ms);
+                    self.set_latency(*a, *b, self.plan.shape.wan_latency, extra_ms);
                 }
             }
         }
@@ -313,7 +315,9 @@ impl World {
     fn initial_node_names(&self) -> Vec<String> {
         let regions = self.plan.shape.regions.iter();
         regions
-            .flat_map(|region| (1..=region.nodes).map(|number| format!("{}-{number}", region.name)))
+            .flat_map(|region| {
+                (1..=region.initial_node_count).map(|number| format!("{}-{number}", region.name))
+            })
             .collect()
     }
 
@@ -362,7 +366,7 @@ impl World {
         self.host_names_and_regions.push((name, region));
         for (other, (_, other_region)) in (0..id.0).map(HostId).zip(self.host_names_and_regions.clone()) {
             let is_local = region.is_none() || other_region.is_none() || region == other_region;
-            let latency = if is_local { self.plan.shape.lan } else { self.plan.shape.wan };
+            let latency = if is_local { self.plan.shape.lan_latency } else { self.plan.shape.wan_latency };
             self.set_latency(other, id, latency, 0);
         }
     }
@@ -370,8 +374,12 @@ impl World {
     fn set_latency(&self, a: HostId, b: HostId, latency: LatencyRange, extra_ms: u64) {
         let (Some(a), Some(b)) = (self.host_name(a), self.host_name(b)) else { return };
         let us = |us| Duration::from_micros(us) + Duration::from_millis(extra_ms);
-        self.turmoil_sim.set_link_latency(a, b, us(latency.us_min));
-        self.turmoil_sim.set_link_max_message_latency(a, b, us(latency.us_max.max(latency.us_min)));
+        self.turmoil_sim.set_link_latency(a, b, us(latency.latency_us_min));
+        self.turmoil_sim.set_link_max_message_latency(
+            a,
+            b,
+            us(latency.latency_us_max.max(latency.latency_us_min)),
+        );
     }
 
     fn host_name(&self, host: HostId) -> Option<&str> {

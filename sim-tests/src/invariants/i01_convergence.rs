@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
 use crate::oracle::Oracle;
-use crate::plan::{NodeId, SessionId, SimulationLevel};
-use crate::record::{LOST_RECORD_SENTINEL_HASH, NodeSample, NodeState, ObservedState, Phase, RunEvent};
+use crate::plan::{NodeId, SessionId, SimulationDetailLevel};
+use crate::record::{
+    LOST_RECORD_SENTINEL_HASH, NodeSample, NodeState, ObservedSessionState, RecordedSimulationPhase, RunEvent,
+};
 
 /// Checks that all replicas of a partition have equal digests and session states at the end of the run, and
 /// that they are not all empty.
@@ -25,7 +27,9 @@ impl Invariant for ConvergenceInvariant {
 
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::NodeSampled { node, sample } if oracle.phase() == Phase::ReplicaComparison => {
+            RunEvent::NodeStateSampled { node, sample }
+                if oracle.phase() == RecordedSimulationPhase::ReplicaComparison =>
+            {
                 self.final_node_samples.insert(*node, (at_us, sample.clone()));
             }
             RunEvent::NodeStateChanged { node, state: NodeState::Removed } => {
@@ -61,8 +65,9 @@ impl Invariant for ConvergenceInvariant {
 impl ConvergenceInvariant {
     fn check_session_states_match(&self, oracle: &Oracle) -> Result<(), String> {
         let mut states: BTreeMap<SessionId, (NodeId, u128)> = BTreeMap::new();
-        let is_complete =
-            |observed: &ObservedState, hash| hash != 0 && *observed != ObservedState::IncompleteRecord;
+        let is_complete = |observed: &ObservedSessionState, hash| {
+            hash != 0 && *observed != ObservedSessionState::MissingSomeWrites
+        };
         // An incomplete record can be repaired only if some replica still has the complete record.
         let complete_sessions: BTreeSet<SessionId> = oracle
             .final_session_states()
@@ -73,7 +78,7 @@ impl ConvergenceInvariant {
         for (session, node, _, observed, hash) in oracle.final_session_states() {
             // Missing records are checked by the digest comparison, I3 and I6.
             if hash == 0 {
-                let is_absent = *observed == ObservedState::Absent;
+                let is_absent = *observed == ObservedSessionState::Absent;
                 dropped.extend(is_absent.then_some((session, node)));
                 continue;
             }
@@ -81,12 +86,12 @@ impl ConvergenceInvariant {
             if first_hash != hash {
                 return Err(format!("{first} and {node} store different states of {session}"));
             }
-            if *observed == ObservedState::IncompleteRecord && complete_sessions.contains(&session) {
+            if *observed == ObservedSessionState::MissingSomeWrites && complete_sessions.contains(&session) {
                 return Err(format!("{node} still has an incomplete record of {session}"));
             }
         }
-        let is_loss_marker = |observed: &ObservedState, hash| {
-            *observed == ObservedState::IncompleteRecord && hash == LOST_RECORD_SENTINEL_HASH
+        let is_loss_marker = |observed: &ObservedSessionState, hash| {
+            *observed == ObservedSessionState::MissingSomeWrites && hash == LOST_RECORD_SENTINEL_HASH
         };
         for (session, node, _, _, _) in
             oracle.final_session_states().filter(|(.., observed, hash)| is_loss_marker(observed, *hash))
@@ -123,7 +128,9 @@ impl ConvergenceInvariant {
         }
         let must_exist = |session: &SessionId| {
             is_session_creation_durable(oracle, *session)
-                && oracle.absolute_deadline_us_min(*session).is_some_and(|deadline_us| at_us < deadline_us)
+                && oracle
+                    .earliest_absolute_deadline_us(*session)
+                    .is_some_and(|deadline_us| at_us < deadline_us)
         };
         match oracle.sessions_with_requests().find(must_exist) {
             Some(session) => Err(format!("no node stores any record, but {session} must exist")),
@@ -133,19 +140,22 @@ impl ConvergenceInvariant {
 }
 
 fn is_session_creation_durable(oracle: &Oracle, session: SessionId) -> bool {
-    oracle.create_requests(session).into_iter().any(|create| oracle.must_write_survive(create))
+    oracle
+        .requests_that_may_have_created(session)
+        .into_iter()
+        .any(|create| oracle.is_write_guaranteed_durable(create))
 }
 
 /// Returns whether a session may ever have existed, which requires a create request that was not rejected.
 fn may_session_exist(oracle: &Oracle, session: SessionId) -> bool {
-    !oracle.create_requests(session).is_empty()
+    !oracle.requests_that_may_have_created(session).is_empty()
 }
 
 /// Returns whether a node with a healthy clock may have deleted the session's record by `at_us`.
 fn may_record_be_deleted(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
     let shape = &oracle.plan().shape;
-    let margin_us = 1_000 * shape.removal_margin_ms;
-    oracle.absolute_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us + margin_us)
+    let margin_us = 1_000 * shape.expired_session_retention_ms;
+    oracle.earliest_absolute_deadline_us(session).is_none_or(|deadline_us| at_us >= deadline_us + margin_us)
 }
 
 /// Returns whether the session may reach its idle timeout while the replicas are compared at the end of the
@@ -154,8 +164,8 @@ fn may_record_be_deleted(oracle: &Oracle, session: SessionId, at_us: u64) -> boo
 /// Only a full-stack simulation is affected, because it inspects the nodes one at a time. The liveness
 /// invariant (I17) then checks that all replicas were equal at some point.
 fn may_expire_during_replica_comparison(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
-    oracle.plan().level == SimulationLevel::Full
-        && oracle.idle_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us)
+    oracle.plan().level == SimulationDetailLevel::FullStack
+        && oracle.earliest_idle_deadline_us(session).is_none_or(|deadline_us| at_us >= deadline_us)
 }
 
 #[cfg(test)]
@@ -163,12 +173,12 @@ mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
     use crate::plan::{Action, PlannedOperation};
-    use crate::record::{Rejection, RequestResult};
+    use crate::record::{RequestRejectionReason, RequestResult};
 
     fn run_in_comparison_phase() -> TestRun<ConvergenceInvariant> {
         let mut run =
             TestRun::new(ConvergenceInvariant::default()).with_operations(&[default_op(Action::Create)]);
-        run.ack_write(0, NODES[0]).advance_ms(1_000).enter_phase(Phase::ReplicaComparison);
+        run.ack_write(0, NODES[0]).advance_ms(1_000).enter_phase(RecordedSimulationPhase::ReplicaComparison);
         run
     }
 
@@ -185,7 +195,7 @@ mod tests {
         digests: [u128; 2],
     ) -> Result<(), String> {
         for (node, digest) in NODES.into_iter().zip(digests) {
-            run.record(RunEvent::NodeSampled { node, sample: sample_with_digest(digest) })?;
+            run.record(RunEvent::NodeStateSampled { node, sample: sample_with_digest(digest) })?;
         }
         run.finish()
     }
@@ -227,33 +237,36 @@ mod tests {
     #[test]
     fn rejects_pending_repair_of_record_deleted_elsewhere() {
         let mut run = run_in_comparison_phase();
-        run.probe(NODES[0], ObservedState::IncompleteRecord, LOST_RECORD_SENTINEL_HASH).unwrap();
+        run.probe(NODES[0], ObservedSessionState::MissingSomeWrites, LOST_RECORD_SENTINEL_HASH).unwrap();
         assert_eq!(run.finish(), Ok(()));
-        run.probe(NODES[1], ObservedState::Absent, 0).unwrap();
+        run.probe(NODES[1], ObservedSessionState::Absent, 0).unwrap();
         assert!(run.finish().unwrap_err().contains("still waiting"));
-        run.probe(NODES[0], ObservedState::IncompleteRecord, 7).unwrap();
-        assert_eq!(run.finish(), Ok(()), "a partial record must be treated like a complete one");
+        run.probe(NODES[0], ObservedSessionState::MissingSomeWrites, 7).unwrap();
+        assert_eq!(run.finish(), Ok(()), "an incomplete record must be treated like a complete one");
     }
 
     #[test]
     fn allows_expired_record_to_remain_on_some_replicas() {
         let mut run = run_in_comparison_phase();
         run.advance_ms(3_600_000 + 1_000);
-        run.probe(NODES[0], ObservedState::Absent, 5).unwrap();
-        run.probe(NODES[1], ObservedState::Absent, 0).unwrap();
+        run.probe(NODES[0], ObservedSessionState::Absent, 5).unwrap();
+        run.probe(NODES[1], ObservedSessionState::Absent, 0).unwrap();
         assert_eq!(finish_with_digests(&mut run, [7, 0]), Ok(()));
     }
 
     #[test]
     fn rejected_create_does_not_excuse_digest_mismatch() {
         let other = PlannedOperation { session: SessionId(1), ..default_op(Action::Create) };
-        for (result, is_violation) in
-            [(RequestResult::Rejected(Rejection::Unavailable), true), (RequestResult::OutcomeUnknown, false)]
-        {
+        for (result, is_violation) in [
+            (RequestResult::Rejected(RequestRejectionReason::Unavailable), true),
+            (RequestResult::OutcomeUnknown, false),
+        ] {
             let mut run = TestRun::new(ConvergenceInvariant::default())
                 .with_operations(&[default_op(Action::Create), other]);
             run.execute(1, result.clone()).unwrap();
-            run.advance_ms(3_600_000 + 1_000).ack_write(0, NODES[0]).enter_phase(Phase::ReplicaComparison);
+            run.advance_ms(3_600_000 + 1_000)
+                .ack_write(0, NODES[0])
+                .enter_phase(RecordedSimulationPhase::ReplicaComparison);
             assert_eq!(finish_with_digests(&mut run, [7, 8]).is_err(), is_violation, "{result:?}");
         }
     }
@@ -261,9 +274,9 @@ mod tests {
     #[test]
     fn allows_digest_mismatch_from_lapse_only_at_full_level() {
         for (level, after_ms, is_violation) in [
-            (SimulationLevel::Full, 2_000, true),
-            (SimulationLevel::Full, 7_000, false),
-            (SimulationLevel::Core, 7_000, true),
+            (SimulationDetailLevel::FullStack, 2_000, true),
+            (SimulationDetailLevel::FullStack, 7_000, false),
+            (SimulationDetailLevel::Core, 7_000, true),
         ] {
             let mut run = TestRun::new(ConvergenceInvariant::default())
                 .with_operations(&[default_op(Action::Create)])
@@ -271,7 +284,9 @@ mod tests {
                     plan.level = level;
                     plan.shape.idle_timeout_ms = 6_000;
                 });
-            run.ack_write(0, NODES[0]).advance_ms(after_ms).enter_phase(Phase::ReplicaComparison);
+            run.ack_write(0, NODES[0])
+                .advance_ms(after_ms)
+                .enter_phase(RecordedSimulationPhase::ReplicaComparison);
             assert_eq!(finish_with_digests(&mut run, [7, 8]).is_err(), is_violation, "{level:?} {after_ms}");
         }
     }

@@ -3,7 +3,7 @@
 use super::Invariant;
 use crate::oracle::{Oracle, RequestId, RequestStatus, SessionObservation, TrackedRequest};
 use crate::plan::{Action, CausalTokenChoice, NodeId};
-use crate::record::{ObservedState, Phase, RunEvent, SessionIdVersion};
+use crate::record::{ObservedSessionState, RecordedSimulationPhase, RunEvent, SessionIdVersion};
 
 /// Checks that a node's reads reflect the writes that it acknowledged, unless a fault may have destroyed
 /// those writes.
@@ -20,23 +20,25 @@ impl Invariant for DurabilityInvariant {
 
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::RequestCompleted { operation, is_retry, .. } => {
+            RunEvent::RequestCompleted { operation_index, is_retry, .. } => {
                 let request = oracle
-                    .request((*operation, *is_retry))
+                    .request((*operation_index, *is_retry))
                     .filter(|request| request.planned_operation.causal_token != CausalTokenChoice::Forged);
                 let Some(request) = request else { return Ok(()) };
-                let RequestStatus::Read(node, observed_state) = &request.status else { return Ok(()) };
+                let RequestStatus::Read(node, observed_session_state) = &request.status else {
+                    return Ok(());
+                };
                 let observation = SessionObservation {
                     session: request.planned_operation.session,
-                    observed_state,
-                    presented_id: request.presented_id,
+                    observed_session_state,
+                    presented_id: request.presented_session_id,
                     node: Some(*node),
                     latest_read_time_us: at_us,
                 };
                 check_local_writes_visible(observation, *node, request.sent_at_us, oracle)
             }
-            RunEvent::SessionProbed { node, session, observed: observed_state, state_hash }
-                if oracle.phase() != Phase::ReplicaComparison =>
+            RunEvent::SessionProbed { node, session, observed_session_state, state_hash }
+                if oracle.phase() != RecordedSimulationPhase::ReplicaComparison =>
             {
                 // After rebalancing, a node may have deleted the partitions that moved to other nodes.
                 if *state_hash == 0 && oracle.cluster_history().may_have_rebalanced() {
@@ -44,24 +46,29 @@ impl Invariant for DurabilityInvariant {
                 }
                 let observation = SessionObservation {
                     session: *session,
-                    observed_state,
+                    observed_session_state,
                     presented_id: SessionIdVersion::Original,
                     node: Some(*node),
                     latest_read_time_us: at_us,
                 };
-                check_local_writes_visible(observation, *node, oracle.earliest_probe_start_us(at_us), oracle)
+                check_local_writes_visible(
+                    observation,
+                    *node,
+                    oracle.earliest_probe_read_start_us(at_us),
+                    oracle,
+                )
             }
             _ => Ok(()),
         }
     }
 
     fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
-        for (session, node, latest_read_time_us, observed_state, _) in oracle.final_session_states() {
+        for (session, node, latest_read_time_us, observed_session_state, _) in oracle.final_session_states() {
             let required =
                 oracle.durable_writes(session).into_iter().filter(|id| !is_revoke_request(oracle, *id));
             let observation = SessionObservation {
                 session,
-                observed_state,
+                observed_session_state,
                 presented_id: SessionIdVersion::Original,
                 node: Some(node),
                 latest_read_time_us,
@@ -80,7 +87,7 @@ fn check_local_writes_visible(
     from_us: u64,
     oracle: &Oracle,
 ) -> Result<(), String> {
-    if *observation.observed_state == ObservedState::IncompleteRecord {
+    if *observation.observed_session_state == ObservedSessionState::MissingSomeWrites {
         return Ok(());
     }
     let local_writes = oracle.local_writes_node_must_retain(
@@ -107,7 +114,7 @@ mod tests {
     use crate::plan::{Consistency, Fault, PlannedOperation};
     use crate::record::{DiskLoss, NodeState, RequestResult};
 
-    const SET: Action = Action::Set { field: 1 };
+    const SET: Action = Action::SetAttribute { attribute_index: 1 };
 
     fn run_with_plan(write: PlannedOperation) -> TestRun<DurabilityInvariant> {
         TestRun::new(DurabilityInvariant).with_operations(&[
@@ -123,15 +130,15 @@ mod tests {
         run
     }
 
-    fn live_with_value(value: &str) -> ObservedState {
+    fn live_with_value(value: &str) -> ObservedSessionState {
         live_with(|content| drop(content.attributes.insert("a1".into(), value.into())))
     }
 
     fn finish_with_state(
         run: &mut TestRun<DurabilityInvariant>,
-        observed: ObservedState,
+        observed: ObservedSessionState,
     ) -> Result<(), String> {
-        run.enter_phase(Phase::ReplicaComparison).probe(NODES[1], observed, 1).unwrap();
+        run.enter_phase(RecordedSimulationPhase::ReplicaComparison).probe(NODES[1], observed, 1).unwrap();
         run.finish()
     }
 
@@ -197,7 +204,7 @@ mod tests {
         assert_eq!(finish_with_state(&mut unknown, live_with_value("v1")), Ok(()));
         assert_eq!(finish_with_state(&mut unknown, live_with(|_| {})), Ok(()));
         let mut rejected = run_with_session(default_op(SET));
-        rejected.reject(1, crate::record::Rejection::Unavailable).unwrap();
+        rejected.reject(1, crate::record::RequestRejectionReason::Unavailable).unwrap();
         assert!(
             finish_with_state(&mut rejected, live_with_value("v1")).unwrap_err().contains("no request wrote")
         );
@@ -216,7 +223,11 @@ mod tests {
 
     #[test]
     fn removal_affects_only_writes_it_may_have_seen() {
-        let plan = [synced_op(Action::Create), synced_op(Action::Remove { field: 1 }), synced_op(SET)];
+        let plan = [
+            synced_op(Action::Create),
+            synced_op(Action::RemoveAttribute { attribute_index: 1 }),
+            synced_op(SET),
+        ];
         let mut run = TestRun::new(DurabilityInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[1]).ack_write(2, NODES[0]);
         assert!(
@@ -235,8 +246,8 @@ mod tests {
 
     #[test]
     fn checks_set_members_and_counter_range() {
-        let add = Action::AddMember { member: 2 };
-        let remove = Action::RemoveMember { member: 2 };
+        let add = Action::AddSetMember { member: 2 };
+        let remove = Action::RemoveSetMember { member: 2 };
         let plan = [
             synced_op(Action::Create),
             synced_op(add),
@@ -269,10 +280,10 @@ mod tests {
     fn session_must_exist_until_it_may_have_expired() {
         let mut run = run_with_plan(default_op(SET)).modify_plan(|plan| plan.shape.idle_timeout_ms = 5_000);
         run.ack_write(0, NODES[0]).advance_ms(3_000);
-        assert!(run.read(2, NODES[0], ObservedState::Absent).is_err());
-        assert!(finish_with_state(&mut run, ObservedState::Absent).is_err());
+        assert!(run.read(2, NODES[0], ObservedSessionState::Absent).is_err());
+        assert!(finish_with_state(&mut run, ObservedSessionState::Absent).is_err());
         run.advance_ms(3_000);
-        assert_eq!(finish_with_state(&mut run, ObservedState::Absent), Ok(()));
+        assert_eq!(finish_with_state(&mut run, ObservedSessionState::Absent), Ok(()));
     }
 
     #[test]
@@ -281,14 +292,14 @@ mod tests {
         let new = SessionIdVersion::FromRotation(1);
         let mut same_node = run_with_plan(rotation);
         same_node.ack_write(0, NODES[0]).ack_write(1, NODES[0]).present_id(new);
-        assert!(same_node.read(2, NODES[0], ObservedState::Absent).is_err());
+        assert!(same_node.read(2, NODES[0], ObservedSessionState::Absent).is_err());
         let mut other_node = run_with_plan(rotation);
         other_node.ack_write(0, NODES[0]).ack_write(1, NODES[1]).present_id(new);
-        assert_eq!(other_node.read(2, NODES[0], ObservedState::Absent), Ok(()));
+        assert_eq!(other_node.read(2, NODES[0], ObservedSessionState::Absent), Ok(()));
         assert!(
             other_node
                 .present_id(SessionIdVersion::Original)
-                .read(2, NODES[0], ObservedState::Absent)
+                .read(2, NODES[0], ObservedSessionState::Absent)
                 .is_err()
         );
     }
@@ -297,7 +308,7 @@ mod tests {
     fn allows_other_nodes_to_lag() {
         let mut run = run_with_session(synced_op(SET));
         run.ack_write(1, NODES[0]);
-        assert_eq!(run.read(2, NODES[1], ObservedState::Absent), Ok(()));
+        assert_eq!(run.read(2, NODES[1], ObservedSessionState::Absent), Ok(()));
         let result = RequestResult::Read { node: NODES[1], observed: live_with(|_| {}) };
         assert_eq!(run.retry(2, result), Ok(()));
     }

@@ -3,7 +3,7 @@
 use super::Invariant;
 use crate::oracle::{Oracle, RequestStatus, SessionObservation};
 use crate::plan::CausalTokenChoice;
-use crate::record::{ObservedState, RunEvent};
+use crate::record::{ObservedSessionState, RunEvent};
 
 /// Checks that a quorum read sees all earlier quorum writes, even if partitions moved between nodes in the
 /// meantime.
@@ -19,20 +19,20 @@ impl Invariant for QuorumReadInvariant {
     }
 
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
-        let RunEvent::RequestCompleted { operation, is_retry, .. } = event else { return Ok(()) };
+        let RunEvent::RequestCompleted { operation_index, is_retry, .. } = event else { return Ok(()) };
         let request = oracle
-            .request((*operation, *is_retry))
+            .request((*operation_index, *is_retry))
             .filter(|request| request.planned_operation.causal_token != CausalTokenChoice::Forged);
         let Some(request) = request else { return Ok(()) };
-        let RequestStatus::Read(node, observed_state) = &request.status else { return Ok(()) };
-        if *observed_state == ObservedState::IncompleteRecord {
+        let RequestStatus::Read(node, observed_session_state) = &request.status else { return Ok(()) };
+        if *observed_session_state == ObservedSessionState::MissingSomeWrites {
             return Ok(());
         }
         let required = oracle.writes_visible_to_quorum(request, *node);
         let observation = SessionObservation {
             session: request.planned_operation.session,
-            observed_state,
-            presented_id: request.presented_id,
+            observed_session_state,
+            presented_id: request.presented_session_id,
             node: Some(*node),
             latest_read_time_us: at_us,
         };
@@ -56,7 +56,7 @@ mod tests {
     fn run_with_consistency(write: Consistency, read: Consistency) -> TestRun<QuorumReadInvariant> {
         let plan = [
             op_with_consistency(write, Action::Create),
-            op_with_consistency(write, Action::Set { field: 1 }),
+            op_with_consistency(write, Action::SetAttribute { attribute_index: 1 }),
             op_with_consistency(read, Action::Read),
         ];
         let mut run = TestRun::new(QuorumReadInvariant).with_operations(&plan);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Invariant;
 use crate::oracle::{Oracle, WritePersistence};
 use crate::plan::{Action, NodeId, SessionId};
-use crate::record::{ObservedState, RequestResult, RunEvent};
+use crate::record::{ObservedSessionState, RequestResult, RunEvent};
 
 /// Checks that a node neither serves nor modifies a session after it has acknowledged or reported the
 /// session's revocation. Neither a delayed write nor a restart may bring the session back.
@@ -32,11 +32,11 @@ impl Invariant for RevocationPermanenceInvariant {
 
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::RequestCompleted { operation, is_retry, result } => {
-                let Some(tracked) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+            RunEvent::RequestCompleted { operation_index, is_retry, result } => {
+                let Some(tracked) = oracle.request((*operation_index, *is_retry)) else { return Ok(()) };
                 let session = tracked.planned_operation.session;
                 match result {
-                    RequestResult::Acknowledged { node } | RequestResult::PartialSuccess { node }
+                    RequestResult::Acknowledged { node } | RequestResult::AppliedButUnconfirmed { node }
                         if tracked.planned_operation.action == Action::Revoke =>
                     {
                         let observed_time_span_us = (tracked.sent_at_us, at_us);
@@ -49,35 +49,37 @@ impl Invariant for RevocationPermanenceInvariant {
                         Ok(())
                     }
                     // Skip retries, because a node responds to a retry with the result of the first request.
-                    RequestResult::Acknowledged { node } | RequestResult::PartialSuccess { node }
+                    RequestResult::Acknowledged { node } | RequestResult::AppliedButUnconfirmed { node }
                         if tracked.planned_operation.action.sends_existing_session_id() && !is_retry =>
                     {
                         let observed_time_span_us = (tracked.sent_at_us, at_us);
                         match self.must_node_have_revocation(*node, session, observed_time_span_us, oracle) {
                             true => Err(format!(
-                                "{node} applied request {operation} to {session} after it had applied the \
+                                "{node} applied request {operation_index} to {session} after it had applied the \
                                  revocation"
                             )),
                             false => Ok(()),
                         }
                     }
-                    RequestResult::Read { node, observed } => self.check_observed_state(
-                        *node,
-                        session,
-                        observed,
-                        (tracked.sent_at_us, at_us),
-                        oracle,
-                    ),
+                    RequestResult::Read { node, observed: observed_session_state } => self
+                        .check_observed_state(
+                            *node,
+                            session,
+                            observed_session_state,
+                            (tracked.sent_at_us, at_us),
+                            oracle,
+                        ),
                     _ => Ok(()),
                 }
             }
-            RunEvent::SessionProbed { node, session, observed, .. } => self.check_observed_state(
-                *node,
-                *session,
-                observed,
-                (oracle.earliest_probe_start_us(at_us), at_us),
-                oracle,
-            ),
+            RunEvent::SessionProbed { node, session, observed_session_state, .. } => self
+                .check_observed_state(
+                    *node,
+                    *session,
+                    observed_session_state,
+                    (oracle.earliest_probe_read_start_us(at_us), at_us),
+                    oracle,
+                ),
             _ => Ok(()),
         }
     }
@@ -134,15 +136,15 @@ impl RevocationPermanenceInvariant {
         &mut self,
         node: NodeId,
         session: SessionId,
-        observed: &ObservedState,
+        observed: &ObservedSessionState,
         (from_us, at_us): (u64, u64),
         oracle: &Oracle,
     ) -> Result<(), String> {
         match observed {
             // Do not treat this as a revocation. A global logout may have caused it, and such a logout
             // applies only as long as the session keeps the same principal.
-            ObservedState::Revoked if oracle.may_be_ended_by_bulk_logout_or_limit(session) => {}
-            ObservedState::Revoked => {
+            ObservedSessionState::Revoked if oracle.may_be_bulk_revoked_or_evicted(session) => {}
+            ObservedSessionState::Revoked => {
                 // The node may have received the revocation in a transferred record, so assume the weakest
                 // persistence.
                 let revocation = AppliedRevocation {
@@ -151,14 +153,14 @@ impl RevocationPermanenceInvariant {
                 };
                 self.record_revocation(node, session, revocation, oracle);
             }
-            ObservedState::Live(_) | ObservedState::IdRotated => {
+            ObservedSessionState::Live(_) | ObservedSessionState::IdRotated => {
                 if self.must_node_have_revocation(node, session, (from_us, at_us), oracle) {
                     return Err(format!(
                         "{node} reports {session} as live after it had applied the revocation"
                     ));
                 }
             }
-            ObservedState::Absent | ObservedState::IncompleteRecord => {}
+            ObservedSessionState::Absent | ObservedSessionState::MissingSomeWrites => {}
         }
         Ok(())
     }
@@ -196,7 +198,7 @@ mod tests {
             "another node may still serve the session"
         );
         let mut seen = run_with_session();
-        seen.ack_write(1, NODES[0]).read(2, NODES[1], ObservedState::Revoked).unwrap();
+        seen.ack_write(1, NODES[0]).read(2, NODES[1], ObservedSessionState::Revoked).unwrap();
         assert!(seen.probe(NODES[1], live_with(|_| {}), 1).is_err());
     }
 
@@ -224,7 +226,7 @@ mod tests {
 
     #[test]
     fn only_backup_older_than_revocation_may_resurrect_session() {
-        let restored = |fault_index| {
+        let restored = |restore_fault_index| {
             let copies = [Fault::BackupRestored { node: NODES[0] }, Fault::BackupRestored { node: NODES[0] }];
             let mut run = run_with_plan().with_faults(&copies);
             run.start_fault(0)
@@ -234,7 +236,7 @@ mod tests {
                 .advance_ms(10_000)
                 .start_fault(1)
                 .advance_ms(10_000);
-            run.crash_and_restart(NODES[0], DiskLoss::WritesSinceBackup { fault_index });
+            run.crash_and_restart(NODES[0], DiskLoss::WritesSinceBackup { restore_fault_index });
             run.read(2, NODES[0], live_with(|_| {}))
         };
         assert_eq!(restored(0), Ok(()));
@@ -245,18 +247,18 @@ mod tests {
     fn rejects_live_session_after_node_relearns_lost_revocation() {
         let lost = || {
             let mut run = run_with_session();
-            run.ack_write(1, NODES[0]).probe(NODES[1], ObservedState::Revoked, 1).unwrap();
+            run.ack_write(1, NODES[0]).probe(NODES[1], ObservedSessionState::Revoked, 1).unwrap();
             run.advance_ms(20_000).crash_and_restart(NODES[1], DiskLoss::WholeDisk);
             run
         };
         assert_eq!(lost().read(2, NODES[1], live_with(|_| {})), Ok(()));
         let mut relearned = lost();
-        relearned.probe(NODES[1], ObservedState::Revoked, 1).unwrap();
+        relearned.probe(NODES[1], ObservedSessionState::Revoked, 1).unwrap();
         assert!(relearned.read(2, NODES[1], live_with(|_| {})).is_err());
         let mut between = lost();
         between.send(2).crash_and_restart(NODES[1], DiskLoss::WholeDisk);
         between
-            .complete(2, RequestResult::Read { node: NODES[1], observed: ObservedState::Revoked })
+            .complete(2, RequestResult::Read { node: NODES[1], observed: ObservedSessionState::Revoked })
             .unwrap();
         assert_eq!(
             between.read(3, NODES[1], live_with(|_| {})),

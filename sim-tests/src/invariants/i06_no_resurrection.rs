@@ -3,7 +3,7 @@
 use super::Invariant;
 use crate::oracle::{Oracle, TrackedRequest};
 use crate::plan::{Action, SessionId};
-use crate::record::{ObservedState, RunEvent};
+use crate::record::{ObservedSessionState, RunEvent};
 
 /// Checks that a session is not live on any replica at the end of the run, if its revocation was acknowledged
 /// and durable. This includes replicas that had a long outage.
@@ -25,14 +25,14 @@ impl Invariant for NoResurrectionInvariant {
             let Some(revoke) = find_durable_revocation(oracle, session) else { continue };
             let operation = revoke.id.0;
             match observed {
-                ObservedState::Live(_) | ObservedState::IdRotated => {
+                ObservedSessionState::Live(_) | ObservedSessionState::IdRotated => {
                     return Err(format!(
                         "{node} reports {session} as live at the end of the run, but request {operation} \
                          revoked it"
                     ));
                 }
-                ObservedState::Absent
-                    if oracle.absolute_deadline_us_min(session).is_some_and(|us| at_us < us) =>
+                ObservedSessionState::Absent
+                    if oracle.earliest_absolute_deadline_us(session).is_some_and(|us| at_us < us) =>
                 {
                     return Err(format!(
                         "{node} has lost the revocation of {session} by request {operation}"
@@ -48,7 +48,7 @@ impl Invariant for NoResurrectionInvariant {
 fn find_durable_revocation(oracle: &Oracle, session: SessionId) -> Option<&TrackedRequest> {
     let mut effects = oracle.possibly_applied_writes(session);
     effects.find(|request| {
-        request.planned_operation.action == Action::Revoke && oracle.must_write_survive(request)
+        request.planned_operation.action == Action::Revoke && oracle.is_write_guaranteed_durable(request)
     })
 }
 
@@ -57,7 +57,7 @@ mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with, synced_op};
     use super::*;
     use crate::plan::PlannedOperation;
-    use crate::record::{DiskLoss, Phase};
+    use crate::record::{DiskLoss, RecordedSimulationPhase};
 
     fn run_with_crash_after_revoke(revoke: PlannedOperation) -> TestRun<NoResurrectionInvariant> {
         let mut run =
@@ -65,13 +65,13 @@ mod tests {
         run.ack_write(0, NODES[1])
             .ack_write(1, NODES[0])
             .crash_and_restart(NODES[0], DiskLoss::UnsyncedWrites)
-            .enter_phase(Phase::ReplicaComparison);
+            .enter_phase(RecordedSimulationPhase::ReplicaComparison);
         run
     }
 
     fn finish_with_state(
         mut run: TestRun<NoResurrectionInvariant>,
-        observed: ObservedState,
+        observed: ObservedSessionState,
     ) -> Result<(), String> {
         run.probe(NODES[2], observed, 1).unwrap();
         run.finish()
@@ -81,11 +81,11 @@ mod tests {
     fn durable_revocation_must_reach_every_replica() {
         let run = || run_with_crash_after_revoke(synced_op(Action::Revoke));
         assert!(finish_with_state(run(), live_with(|_| {})).is_err());
-        assert!(finish_with_state(run(), ObservedState::Absent).is_err());
-        assert_eq!(finish_with_state(run(), ObservedState::Revoked), Ok(()));
+        assert!(finish_with_state(run(), ObservedSessionState::Absent).is_err());
+        assert_eq!(finish_with_state(run(), ObservedSessionState::Revoked), Ok(()));
         let mut late = run();
         late.advance_ms(3_600_000);
-        assert_eq!(finish_with_state(late, ObservedState::Absent), Ok(()));
+        assert_eq!(finish_with_state(late, ObservedSessionState::Absent), Ok(()));
     }
 
     #[test]
@@ -96,7 +96,7 @@ mod tests {
         );
         let mut run = TestRun::new(NoResurrectionInvariant)
             .with_operations(&[synced_op(Action::Create), synced_op(Action::Revoke)]);
-        run.ack_write(0, NODES[1]).time_out(1).enter_phase(Phase::ReplicaComparison);
+        run.ack_write(0, NODES[1]).time_out(1).enter_phase(RecordedSimulationPhase::ReplicaComparison);
         assert_eq!(finish_with_state(run, live_with(|_| {})), Ok(()));
     }
 }

@@ -4,7 +4,7 @@
 use super::Invariant;
 use crate::oracle::{Oracle, TrackedRequest};
 use crate::plan::{NodeId, SessionId};
-use crate::record::{ObservedState, RequestResult, RunEvent};
+use crate::record::{ObservedSessionState, RequestResult, RunEvent};
 
 /// Checks that logging out all sessions of a user or a namespace ends every such session that already
 /// existed.
@@ -20,35 +20,35 @@ impl Invariant for GlobalLogoutInvariant {
     }
 
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
-        let (node, session, observed, from_us) = match event {
+        let (node, session, observed_session_state, from_us) = match event {
             RunEvent::RequestCompleted {
-                operation,
+                operation_index,
                 is_retry,
-                result: RequestResult::Read { node, observed },
+                result: RequestResult::Read { node, observed: observed_session_state },
             } => {
-                let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
-                (*node, request.planned_operation.session, observed, request.sent_at_us)
+                let Some(request) = oracle.request((*operation_index, *is_retry)) else { return Ok(()) };
+                (*node, request.planned_operation.session, observed_session_state, request.sent_at_us)
             }
-            RunEvent::SessionProbed { node, session, observed, .. } => {
-                (*node, *session, observed, oracle.earliest_probe_start_us(at_us))
+            RunEvent::SessionProbed { node, session, observed_session_state, .. } => {
+                (*node, *session, observed_session_state, oracle.earliest_probe_read_start_us(at_us))
             }
             _ => return Ok(()),
         };
         let must_know_logout = |logout: &TrackedRequest| {
-            logout.applying_node_and_time().is_some_and(|(applying_node, applied_us)| {
+            logout.write_node_and_response_time_us().is_some_and(|(applying_node, applied_us)| {
                 let span_us = (logout.sent_at_us, applied_us);
                 applying_node == node
                     && applied_us < from_us
                     && oracle.cluster_history().must_retain_write(node, logout.persistence(), span_us, at_us)
             })
         };
-        check_not_live_after_logout(session, node, observed, oracle, must_know_logout)
+        check_not_live_after_logout(session, node, observed_session_state, oracle, must_know_logout)
     }
 
     fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
         for (session, node, _, observed, _) in oracle.final_session_states() {
             check_not_live_after_logout(session, node, observed, oracle, |logout| {
-                oracle.must_write_survive(logout)
+                oracle.is_write_guaranteed_durable(logout)
             })?;
         }
         Ok(())
@@ -60,11 +60,11 @@ impl Invariant for GlobalLogoutInvariant {
 fn check_not_live_after_logout(
     session: SessionId,
     node: NodeId,
-    observed: &ObservedState,
+    observed: &ObservedSessionState,
     oracle: &Oracle,
     must_apply: impl Fn(&TrackedRequest) -> bool,
 ) -> Result<(), String> {
-    let ObservedState::Live(content) = observed else { return Ok(()) };
+    let ObservedSessionState::Live(content) = observed else { return Ok(()) };
     for (logout, principal) in oracle.global_logouts() {
         let is_same_principal = content.principal.as_deref() == Some(&format!("p{principal}"));
         if is_same_principal
@@ -93,12 +93,12 @@ mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with, synced_op};
     use super::*;
     use crate::plan::{Action, PlannedOperation};
-    use crate::record::{DiskLoss, Phase};
+    use crate::record::{DiskLoss, RecordedSimulationPhase};
 
     const LOGIN: Action = Action::Login { principal: 1 };
     const GLOBAL_LOGOUT: Action = Action::LogOutEverywhere { principal: 1 };
 
-    fn logged_in_state() -> ObservedState {
+    fn logged_in_state() -> ObservedSessionState {
         live_with(|content| content.principal = Some("p1".into()))
     }
 
@@ -187,12 +187,12 @@ mod tests {
     #[test]
     fn durable_global_logout_must_reach_every_replica() {
         let finish_with_state = |run: &mut TestRun<GlobalLogoutInvariant>, shown| {
-            run.enter_phase(Phase::ReplicaComparison).probe(NODES[2], shown, 1).unwrap();
+            run.enter_phase(RecordedSimulationPhase::ReplicaComparison).probe(NODES[2], shown, 1).unwrap();
             run.finish()
         };
         assert!(finish_with_state(run_with_login().ack_write(2, NODES[1]), logged_in_state()).is_err());
         assert_eq!(
-            finish_with_state(run_with_login().ack_write(2, NODES[1]), ObservedState::Revoked),
+            finish_with_state(run_with_login().ack_write(2, NODES[1]), ObservedSessionState::Revoked),
             Ok(())
         );
         assert_eq!(

@@ -3,7 +3,7 @@
 use super::Invariant;
 use crate::oracle::{Oracle, TrackedRequest};
 use crate::plan::{Action, NodeId};
-use crate::record::{ObservedState, RequestResult, RunEvent, START_UNIX_MS};
+use crate::record::{ObservedSessionState, RequestResult, RunEvent, START_UNIX_MS};
 
 /// How long a node on a healthy network may take to detect that its clock is wrong. This allows for a few
 /// heartbeats from its peers. The period starts over when the node restarts.
@@ -11,7 +11,7 @@ const CLOCK_ERROR_DETECTION_US_MAX: u64 = 5_000_000;
 
 /// A node must detect that its clock is wrong once the error exceeds `clock_offset_ms_max` times this factor.
 /// Smaller errors can go unnoticed, because a node has only an estimate of the cluster's median time.
-const DETECTABLE_MULTIPLE_OF_OFFSET_LIMIT: u64 = 3;
+const CLOCK_SKEW_DETECTION_FACTOR: u64 = 3;
 
 /// Checks that nodes do not serve expired sessions, and that they stop serving when their clock is wrong.
 ///
@@ -27,27 +27,33 @@ impl Invariant for SessionExpiryInvariant {
 
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::RequestCompleted { operation, is_retry, result } => {
-                let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+            RunEvent::RequestCompleted { operation_index, is_retry, result } => {
+                let Some(request) = oracle.request((*operation_index, *is_retry)) else { return Ok(()) };
                 match result {
-                    RequestResult::Read { node, observed } => {
-                        check_not_live_after_deadline(*node, observed, request.sent_at_us, at_us, oracle)?;
-                        if matches!(observed, ObservedState::Live(_)) {
+                    RequestResult::Read { node, observed: observed_session_state } => {
+                        check_not_live_after_deadline(
+                            *node,
+                            observed_session_state,
+                            request.sent_at_us,
+                            at_us,
+                            oracle,
+                        )?;
+                        if matches!(observed_session_state, ObservedSessionState::Live(_)) {
                             check_node_may_serve_request(*node, request, at_us, oracle)
                         } else {
                             Ok(())
                         }
                     }
-                    RequestResult::Acknowledged { node } | RequestResult::PartialSuccess { node } => {
+                    RequestResult::Acknowledged { node } | RequestResult::AppliedButUnconfirmed { node } => {
                         check_node_may_serve_request(*node, request, at_us, oracle)
                     }
                     _ => Ok(()),
                 }
             }
-            RunEvent::SessionProbed { node, observed, .. } => check_not_live_after_deadline(
+            RunEvent::SessionProbed { node, observed_session_state, .. } => check_not_live_after_deadline(
                 *node,
-                observed,
-                oracle.earliest_probe_start_us(at_us),
+                observed_session_state,
+                oracle.earliest_probe_read_start_us(at_us),
                 at_us,
                 oracle,
             ),
@@ -60,12 +66,12 @@ impl Invariant for SessionExpiryInvariant {
 /// response has passed.
 fn check_not_live_after_deadline(
     node: NodeId,
-    observed: &ObservedState,
+    observed: &ObservedSessionState,
     from_us: u64,
     until_us: u64,
     oracle: &Oracle,
 ) -> Result<(), String> {
-    let ObservedState::Live(content) = observed else { return Ok(()) };
+    let ObservedSessionState::Live(content) = observed else { return Ok(()) };
     if oracle.cluster_history().had_clock_fault(node, from_us, until_us) {
         return Ok(());
     }
@@ -121,7 +127,7 @@ fn check_clock_step_detected(
     let had_time = [since_us, nodes.up_since_us(node), at_us - nodes.network_healthy_duration_us(at_us)]
         .iter()
         .all(|from_us| request.sent_at_us >= from_us + CLOCK_ERROR_DETECTION_US_MAX);
-    let detectable_ms = DETECTABLE_MULTIPLE_OF_OFFSET_LIMIT * oracle.plan().shape.clock_offset_ms_max;
+    let detectable_ms = CLOCK_SKEW_DETECTION_FACTOR * oracle.plan().shape.clock_offset_ms_max;
     // A node detects its error by comparing clocks with its peers, so require that three quarters of all
     // clocks are healthy.
     if had_time && by_ms.unsigned_abs() > detectable_ms && 4 * healthy_clocks >= 3 * total_clocks {
@@ -134,8 +140,8 @@ fn check_clock_step_detected(
 mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
-    use crate::plan::{Fault, SimulationLevel};
-    use crate::record::Phase;
+    use crate::plan::{Fault, SimulationDetailLevel};
+    use crate::record::RecordedSimulationPhase;
 
     fn run_with_faults(faults: &[Fault]) -> TestRun<SessionExpiryInvariant> {
         let plan = [default_op(Action::Create), default_op(Action::Read), default_op(Action::Touch)];
@@ -148,7 +154,7 @@ mod tests {
         run_with_faults(&[Fault::ClockStep { node: NODES[0], by_ms }])
     }
 
-    fn live_until_ms(ms: u64) -> ObservedState {
+    fn live_until_ms(ms: u64) -> ObservedSessionState {
         live_with(|content| content.expires_at_ms = START_UNIX_MS + ms)
     }
 
@@ -158,7 +164,7 @@ mod tests {
         assert!(run_with_clock_step(0).advance_ms(10_000).read(1, NODES[1], live_until_ms(9_400)).is_err());
         assert!(run_with_clock_step(0).advance_ms(10_000).probe(NODES[1], live_until_ms(9_400), 1).is_err());
         assert_eq!(
-            run_with_clock_step(0).advance_ms(10_000).read(1, NODES[1], ObservedState::Absent),
+            run_with_clock_step(0).advance_ms(10_000).read(1, NODES[1], ObservedSessionState::Absent),
             Ok(())
         );
     }
@@ -185,7 +191,7 @@ mod tests {
                 .advance_ms(4_000)
                 .ack_write(1, NODES[0])
                 .advance_ms(4_000)
-                .execute(2, RequestResult::PartialSuccess { node: NODES[1] }),
+                .execute(2, RequestResult::AppliedButUnconfirmed { node: NODES[1] }),
             Ok(())
         );
         let mut pending = planned();
@@ -212,7 +218,7 @@ mod tests {
     fn checks_deadlines_again_after_clock_drift_is_corrected() {
         let drift = Fault::ClockDrift { node: NODES[1], ppm: 500 };
         for (level, ended, healed) in
-            [(SimulationLevel::Full, true, true), (SimulationLevel::Core, false, true)]
+            [(SimulationDetailLevel::FullStack, true, true), (SimulationDetailLevel::Core, false, true)]
         {
             let plan = [default_op(Action::Create), default_op(Action::Read)];
             let run = TestRun::new(SessionExpiryInvariant)
@@ -222,7 +228,7 @@ mod tests {
             run.ack_write(0, NODES[0]);
             run.start_fault(0).advance_ms(20_000).end_fault(0).advance_ms(20_000);
             assert_eq!(run.read(1, NODES[1], live_until_ms(9_400)).is_err(), ended, "{level:?}");
-            run.enter_phase(Phase::Heal).advance_ms(20_000);
+            run.enter_phase(RecordedSimulationPhase::Heal).advance_ms(20_000);
             assert_eq!(run.read(1, NODES[1], live_until_ms(9_400)).is_err(), healed, "{level:?}");
         }
     }

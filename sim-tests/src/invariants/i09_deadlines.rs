@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::{NodeId, SessionId};
-use crate::record::{DiskLoss, ObservedContent, ObservedState, RequestResult, RunEvent, START_UNIX_MS};
+use crate::record::{
+    DiskLoss, ObservedSessionContent, ObservedSessionState, RequestResult, RunEvent, START_UNIX_MS,
+};
 
 /// Checks that a session's absolute deadline never increases on any one node, and that the session's expiry
 /// time never exceeds that deadline.
@@ -15,11 +17,11 @@ use crate::record::{DiskLoss, ObservedContent, ObservedState, RequestResult, Run
 /// must be no later than the time of a create request plus the absolute timeout.
 #[derive(Default)]
 pub(crate) struct AbsoluteDeadlineInvariant {
-    last_reported_deadlines: BTreeMap<(NodeId, SessionId), ReportedDeadline>,
+    last_deadline_by_node_and_session: BTreeMap<(NodeId, SessionId), ReportedAbsoluteDeadline>,
 }
 
 /// The absolute deadline that a node last reported for a session.
-struct ReportedDeadline {
+struct ReportedAbsoluteDeadline {
     deadline_ms: u64,
     /// Whether the node may have lost this deadline since reporting it. This is set when the node loses
     /// unsynced writes, which may include the session's creation.
@@ -34,23 +36,28 @@ impl Invariant for AbsoluteDeadlineInvariant {
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::RequestCompleted {
-                operation,
+                operation_index,
                 is_retry,
-                result: RequestResult::Read { node, observed: ObservedState::Live(content) },
+                result: RequestResult::Read { node, observed: ObservedSessionState::Live(content) },
             } => {
-                let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+                let Some(request) = oracle.request((*operation_index, *is_retry)) else { return Ok(()) };
                 self.check_deadlines(at_us, (*node, request.planned_operation.session), content, oracle)
             }
-            RunEvent::SessionProbed { node, session, observed: ObservedState::Live(content), .. } => {
-                self.check_deadlines(at_us, (*node, *session), content, oracle)
-            }
+            RunEvent::SessionProbed {
+                node,
+                session,
+                observed_session_state: ObservedSessionState::Live(content),
+                ..
+            } => self.check_deadlines(at_us, (*node, *session), content, oracle),
             RunEvent::DiskDataLost { node, loss } if *loss != DiskLoss::UnsyncedWrites => {
-                self.last_reported_deadlines.retain(|(reporter, _), _| reporter != node);
+                self.last_deadline_by_node_and_session.retain(|(reporter, _), _| reporter != node);
                 Ok(())
             }
             RunEvent::DiskDataLost { node, .. } => {
-                for (_, reported) in
-                    self.last_reported_deadlines.iter_mut().filter(|((reporter, _), _)| reporter == node)
+                for (_, reported) in self
+                    .last_deadline_by_node_and_session
+                    .iter_mut()
+                    .filter(|((reporter, _), _)| reporter == node)
                 {
                     reported.may_be_lost_in_crash = true;
                 }
@@ -66,26 +73,27 @@ impl AbsoluteDeadlineInvariant {
         &mut self,
         at_us: u64,
         (node, session): (NodeId, SessionId),
-        content: &ObservedContent,
+        content: &ObservedSessionContent,
         oracle: &Oracle,
     ) -> Result<(), String> {
-        let ObservedContent { absolute_deadline_ms, expires_at_ms, .. } = *content;
+        let ObservedSessionContent { absolute_deadline_ms, expires_at_ms, .. } = *content;
         if expires_at_ms > absolute_deadline_ms {
             return Err(format!("{node}: {session} expires after its absolute deadline"));
         }
-        let current = ReportedDeadline { deadline_ms: absolute_deadline_ms, may_be_lost_in_crash: false };
-        if let Some(previous) = self.last_reported_deadlines.insert((node, session), current) {
+        let current =
+            ReportedAbsoluteDeadline { deadline_ms: absolute_deadline_ms, may_be_lost_in_crash: false };
+        if let Some(previous) = self.last_deadline_by_node_and_session.insert((node, session), current) {
             // A second create may reuse the ID and set a later deadline. That is allowed if the first create
             // was lost in a crash or has expired, which is immediate if its node's clock was far behind.
             let has_expired = previous.deadline_ms < START_UNIX_MS + at_us / 1_000;
-            let may_be_recreated =
-                oracle.create_requests(session).len() > 1 && (previous.may_be_lost_in_crash || has_expired);
+            let may_be_recreated = oracle.requests_that_may_have_created(session).len() > 1
+                && (previous.may_be_lost_in_crash || has_expired);
             if absolute_deadline_ms > previous.deadline_ms && !may_be_recreated {
                 let by_ms = absolute_deadline_ms - previous.deadline_ms;
                 return Err(format!("{node}: the absolute deadline of {session} moved later by {by_ms} ms"));
             }
         }
-        let latest_ms = oracle.absolute_deadline_us_max(session).map(|us| START_UNIX_MS + us / 1_000);
+        let latest_ms = oracle.latest_absolute_deadline_us(session).map(|us| START_UNIX_MS + us / 1_000);
         if latest_ms.is_some_and(|latest_ms| absolute_deadline_ms > latest_ms) {
             return Err(format!(
                 "{node}: the absolute deadline of {session} is later than any create request could have set"
@@ -108,7 +116,7 @@ mod tests {
         run
     }
 
-    fn live_with_shifted_deadline(by_ms: i64) -> ObservedState {
+    fn live_with_shifted_deadline(by_ms: i64) -> ObservedSessionState {
         let moved = |ms: &mut u64| *ms = ms.saturating_add_signed(by_ms);
         live_with(|content| {
             moved(&mut content.absolute_deadline_ms);

@@ -3,7 +3,7 @@
 use super::Invariant;
 use crate::oracle::{Oracle, SessionObservation};
 use crate::plan::CausalTokenChoice;
-use crate::record::{ObservedState, RunEvent};
+use crate::record::{ObservedSessionState, RunEvent};
 
 /// Checks read-your-writes with causal tokens: a request that sends a token must see all writes that the
 /// token includes, on any node and even after crashes.
@@ -18,8 +18,8 @@ impl Invariant for CausalTokenInvariant {
     }
 
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
-        let RunEvent::RequestCompleted { operation, is_retry, .. } = event else { return Ok(()) };
-        let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+        let RunEvent::RequestCompleted { operation_index, is_retry, .. } = event else { return Ok(()) };
+        let Some(request) = oracle.request((*operation_index, *is_retry)) else { return Ok(()) };
         if matches!(
             request.planned_operation.causal_token,
             CausalTokenChoice::None | CausalTokenChoice::Forged
@@ -27,12 +27,12 @@ impl Invariant for CausalTokenInvariant {
             return Ok(());
         }
         match oracle.state_observed_by(request) {
-            None | Some((_, ObservedState::IncompleteRecord)) => Ok(()),
-            Some((node, observed_state)) => {
+            None | Some((_, ObservedSessionState::MissingSomeWrites)) => Ok(()),
+            Some((node, observed_session_state)) => {
                 let observation = SessionObservation {
                     session: request.planned_operation.session,
-                    observed_state,
-                    presented_id: request.presented_id,
+                    observed_session_state,
+                    presented_id: request.presented_session_id,
                     node,
                     latest_read_time_us: at_us,
                 };
@@ -47,9 +47,9 @@ mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
     use crate::plan::{Action, PlannedOperation};
-    use crate::record::{DiskLoss, Rejection, RequestResult};
+    use crate::record::{DiskLoss, RequestRejectionReason, RequestResult};
 
-    const SET: Action = Action::Set { field: 1 };
+    const SET: Action = Action::SetAttribute { attribute_index: 1 };
 
     fn op_with_token(causal_token: CausalTokenChoice, action: Action) -> PlannedOperation {
         PlannedOperation { causal_token, ..default_op(action) }
@@ -68,7 +68,7 @@ mod tests {
         run
     }
 
-    fn up_to_date_state() -> ObservedState {
+    fn up_to_date_state() -> ObservedSessionState {
         live_with(|content| drop(content.attributes.insert("a1".into(), "v1".into())))
     }
 
@@ -76,8 +76,8 @@ mod tests {
     fn token_read_must_see_own_writes_or_fail_with_not_yet() {
         for token in [CausalTokenChoice::NewestFromThisClient, CausalTokenChoice::NewestFromAnyClient] {
             assert!(run_with_token(token).read(2, NODES[1], live_with(|_| {})).is_err());
-            assert!(run_with_token(token).read(2, NODES[1], ObservedState::Absent).is_err());
-            assert!(run_with_token(token).reject(2, Rejection::NotFound).is_err());
+            assert!(run_with_token(token).read(2, NODES[1], ObservedSessionState::Absent).is_err());
+            assert!(run_with_token(token).reject(2, RequestRejectionReason::NotFound).is_err());
             assert!(
                 run_with_token(token)
                     .crash_and_restart(NODES[0], DiskLoss::WholeDisk)
@@ -85,7 +85,10 @@ mod tests {
                     .is_err()
             );
             assert_eq!(run_with_token(token).read(2, NODES[1], up_to_date_state()), Ok(()));
-            assert_eq!(run_with_token(token).reject(2, Rejection::ReplicaBehindCausalToken), Ok(()));
+            assert_eq!(
+                run_with_token(token).reject(2, RequestRejectionReason::ReplicaBehindCausalToken),
+                Ok(())
+            );
         }
         assert_eq!(run_with_token(CausalTokenChoice::None).read(2, NODES[1], live_with(|_| {})), Ok(()));
     }

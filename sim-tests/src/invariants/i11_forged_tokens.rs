@@ -3,7 +3,7 @@
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::CausalTokenChoice;
-use crate::record::{Rejection, RequestResult, RunEvent};
+use crate::record::{RequestRejectionReason, RequestResult, RunEvent};
 
 /// Checks that no request with a forged causal token is served. The other invariants check that such a token
 /// does not affect other requests.
@@ -15,17 +15,17 @@ impl Invariant for ForgedTokenInvariant {
     }
 
     fn check_event(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
-        let RunEvent::RequestCompleted { operation, is_retry, result } = event else { return Ok(()) };
-        let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+        let RunEvent::RequestCompleted { operation_index, is_retry, result } = event else { return Ok(()) };
+        let Some(request) = oracle.request((*operation_index, *is_retry)) else { return Ok(()) };
         let was_served = match result {
             RequestResult::Acknowledged { .. }
-            | RequestResult::PartialSuccess { .. }
+            | RequestResult::AppliedButUnconfirmed { .. }
             | RequestResult::Read { .. } => true,
-            RequestResult::Rejected(rejection) => matches!(rejection, Rejection::AlreadyExists),
+            RequestResult::Rejected(rejection) => matches!(rejection, RequestRejectionReason::AlreadyExists),
             RequestResult::OutcomeUnknown => false,
         };
         if request.planned_operation.causal_token == CausalTokenChoice::Forged && was_served {
-            return Err(format!("request {operation} was served although its causal token was forged"));
+            return Err(format!("request {operation_index} was served although its causal token was forged"));
         }
         Ok(())
     }
@@ -44,7 +44,7 @@ mod tests {
         let plan = [default_op(Action::Create), forged(Action::Read), forged(Action::Touch)];
         let mut run = TestRun::new(ForgedTokenInvariant).with_operations(&plan);
         run.ack_write(0, NODES[0]);
-        assert_eq!(run.reject(1, Rejection::ReplicaBehindCausalToken), Ok(()));
+        assert_eq!(run.reject(1, RequestRejectionReason::ReplicaBehindCausalToken), Ok(()));
         assert_eq!(run.execute(2, RequestResult::OutcomeUnknown), Ok(()));
         assert!(run.read(1, NODES[0], live_with(|_| {})).is_err());
         assert!(run.execute(2, RequestResult::Acknowledged { node: NODES[0] }).is_err());

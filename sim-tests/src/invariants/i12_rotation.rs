@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use super::Invariant;
 use crate::oracle::{Oracle, RequestId, RequestStatus, SessionIdObservation, TrackedRequest};
 use crate::plan::{Action, NodeId, SessionId};
-use crate::record::{ObservedContent, ObservedState, Rejection, RunEvent, SessionIdVersion};
+use crate::record::{
+    ObservedSessionContent, ObservedSessionState, RequestRejectionReason, RunEvent, SessionIdVersion,
+};
 
 /// Checks that nodes accept and reject the right session IDs after a rotation, which replaces a session's ID
 /// with a new one. A rotation may have a grace period, in which the old ID stays valid.
@@ -25,17 +27,22 @@ impl Invariant for IdRotationInvariant {
 
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::RequestCompleted { operation, is_retry, .. } => {
-                let request = oracle.request((*operation, *is_retry));
+            RunEvent::RequestCompleted { operation_index, is_retry, .. } => {
+                let request = oracle.request((*operation_index, *is_retry));
                 request
                     .filter(|request| request.planned_operation.action.sends_existing_session_id())
-                    .map_or(Ok(()), |request| check_session_id_accept_or_reject(request, at_us, oracle))
+                    .map_or(Ok(()), |request| check_response_matches_id_validity(request, at_us, oracle))
             }
-            RunEvent::SessionProbed { node, session, observed: ObservedState::Live(content), .. } => {
+            RunEvent::SessionProbed {
+                node,
+                session,
+                observed_session_state: ObservedSessionState::Live(content),
+                ..
+            } => {
                 let required = oracle.local_writes_node_must_retain(
                     *session,
                     *node,
-                    oracle.earliest_probe_start_us(at_us),
+                    oracle.earliest_probe_read_start_us(at_us),
                     at_us,
                 );
                 check_reported_session_id(*node, *session, content, &required, oracle)
@@ -46,7 +53,7 @@ impl Invariant for IdRotationInvariant {
 
     fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
         for (session, node, _, observed, _) in oracle.final_session_states() {
-            if let ObservedState::Live(content) = observed {
+            if let ObservedSessionState::Live(content) = observed {
                 check_reported_session_id(node, session, content, &oracle.durable_writes(session), oracle)?;
             }
         }
@@ -55,7 +62,7 @@ impl Invariant for IdRotationInvariant {
 }
 
 /// Checks that a node was right to accept or reject the session ID that `request` sent.
-fn check_session_id_accept_or_reject(
+fn check_response_matches_id_validity(
     request: &TrackedRequest,
     at_us: u64,
     oracle: &Oracle,
@@ -63,11 +70,11 @@ fn check_session_id_accept_or_reject(
     let session = request.planned_operation.session;
     let observation = SessionIdObservation {
         session,
-        presented_id: request.presented_id,
+        presented_id: request.presented_session_id,
         request_time_span_us: (request.sent_at_us, at_us),
     };
     match &request.status {
-        RequestStatus::Read(node, ObservedState::Live(content)) => {
+        RequestStatus::Read(node, ObservedSessionState::Live(content)) => {
             let mut node_writes = writes_required_on_node(request, *node, at_us, oracle);
             node_writes.extend(oracle.writes_visible_to_quorum(request, *node));
             let accepted = oracle.check_id_may_be_accepted(observation, &node_writes);
@@ -75,8 +82,8 @@ fn check_session_id_accept_or_reject(
             check_reported_session_id(*node, session, content, &node_writes, oracle)
         }
         // Skip retries, because a node responds to a retry with the result of the first request.
-        RequestStatus::Acknowledged(node) | RequestStatus::PartialSuccess(node)
-            if !request.id.1 && !may_be_redundant_revocation(request, oracle) =>
+        RequestStatus::Acknowledged(node) | RequestStatus::AppliedWithoutQuorumOn(node)
+            if !request.id.1 && !may_target_already_revoked_session(request, oracle) =>
         {
             let accepted = oracle.check_id_may_be_accepted(
                 observation,
@@ -84,11 +91,12 @@ fn check_session_id_accept_or_reject(
             );
             accepted.map_err(|detail| format!("{node} applied request {}: {detail}", request.id.0))
         }
-        RequestStatus::Read(_, ObservedState::IdRotated) | RequestStatus::Rejected(Rejection::IdRotated) => {
+        RequestStatus::Read(_, ObservedSessionState::IdRotated)
+        | RequestStatus::Rejected(RequestRejectionReason::IdRotated) => {
             oracle.check_id_may_be_rejected(observation)
         }
-        RequestStatus::Rejected(Rejection::RepeatedIdRotation) => {
-            oracle.check_id_may_be_replaced(session, request.presented_id)
+        RequestStatus::Rejected(RequestRejectionReason::SessionIdAlreadyRotatedOnce) => {
+            oracle.check_id_may_have_been_rotated(session, request.presented_session_id)
         }
         _ => Ok(()),
     }
@@ -114,7 +122,7 @@ fn writes_required_on_node(
 
 /// Returns whether `request` revokes a session that another request may already have revoked. A repeated
 /// revocation succeeds even with an outdated session ID, because a revoked session no longer stores its IDs.
-fn may_be_redundant_revocation(request: &TrackedRequest, oracle: &Oracle) -> bool {
+fn may_target_already_revoked_session(request: &TrackedRequest, oracle: &Oracle) -> bool {
     let is_revoke = |request: &TrackedRequest| request.planned_operation.action == Action::Revoke;
     is_revoke(request)
         && oracle
@@ -127,12 +135,12 @@ fn may_be_redundant_revocation(request: &TrackedRequest, oracle: &Oracle) -> boo
 fn check_reported_session_id(
     node: NodeId,
     session: SessionId,
-    content: &ObservedContent,
+    content: &ObservedSessionContent,
     required: &BTreeSet<RequestId>,
     oracle: &Oracle,
 ) -> Result<(), String> {
     let current = content.current_id.filter(|_| oracle.is_planned_session(session));
-    let check = |id: SessionIdVersion| oracle.check_current_id(session, id, required);
+    let check = |id: SessionIdVersion| oracle.check_session_id_may_be_current(session, id, required);
     current.map_or(Ok(()), check).map_err(|detail| format!("{node}: {detail}"))
 }
 
@@ -141,7 +149,7 @@ mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with, synced_op};
     use super::*;
     use crate::plan::{CausalTokenChoice, PlannedOperation};
-    use crate::record::{DiskLoss, Phase, RequestResult};
+    use crate::record::{DiskLoss, RecordedSimulationPhase, RequestResult};
 
     const ORIGINAL_ID: SessionIdVersion = SessionIdVersion::Original;
     const ROTATE_WITHOUT_GRACE: Action = Action::RotateId { grace_ms: 0 };
@@ -159,11 +167,11 @@ mod tests {
         run
     }
 
-    fn live_with_id(id: SessionIdVersion) -> ObservedState {
+    fn live_with_id(id: SessionIdVersion) -> ObservedSessionState {
         live_with(|content| content.current_id = Some(id))
     }
 
-    fn live_with_unknown_id() -> ObservedState {
+    fn live_with_unknown_id() -> ObservedSessionState {
         live_with(|_| {})
     }
 
@@ -188,8 +196,8 @@ mod tests {
             Ok(()),
             "another node may not have the rotation yet"
         );
-        assert_eq!(rotated_once().read(3, NODES[0], ObservedState::IdRotated), Ok(()));
-        assert_eq!(rotated_once().reject(3, Rejection::IdRotated), Ok(()));
+        assert_eq!(rotated_once().read(3, NODES[0], ObservedSessionState::IdRotated), Ok(()));
+        assert_eq!(rotated_once().reject(3, RequestRejectionReason::IdRotated), Ok(()));
         assert_eq!(
             rotated_once().present_id(SessionIdVersion::FromRotation(1)).read(
                 3,
@@ -250,13 +258,16 @@ mod tests {
         assert_eq!(rotated_once().execute(4, RequestResult::Acknowledged { node: NODES[0] }), Ok(()));
         assert!(
             rotated_once()
-                .read(3, NODES[0], ObservedState::IdRotated)
+                .read(3, NODES[0], ObservedSessionState::IdRotated)
                 .unwrap_err()
                 .contains("before that ID's grace")
         );
         assert!(rotated_once().advance_ms(2_000).read(3, NODES[0], live_with_unknown_id()).is_err());
-        assert_eq!(rotated_once().advance_ms(2_000).read(3, NODES[0], ObservedState::IdRotated), Ok(()));
-        assert_eq!(rotated_once().reject(2, Rejection::RepeatedIdRotation), Ok(()));
+        assert_eq!(
+            rotated_once().advance_ms(2_000).read(3, NODES[0], ObservedSessionState::IdRotated),
+            Ok(())
+        );
+        assert_eq!(rotated_once().reject(2, RequestRejectionReason::SessionIdAlreadyRotatedOnce), Ok(()));
         assert!(
             rotated_once().probe(NODES[0], live_with_id(ORIGINAL_ID), 1).is_err(),
             "an ID in its grace period must not be the current ID"
@@ -267,7 +278,9 @@ mod tests {
     fn concurrent_rotation_without_grace_wins() {
         let raced = |first, second, winner| {
             let mut run = run_with_rotations(first, second);
-            run.ack_write(1, NODES[0]).ack_write(2, NODES[3]).enter_phase(Phase::ReplicaComparison);
+            run.ack_write(1, NODES[0])
+                .ack_write(2, NODES[3])
+                .enter_phase(RecordedSimulationPhase::ReplicaComparison);
             run.probe(NODES[1], live_with_id(winner), 1)?;
             run.finish()
         };
@@ -299,44 +312,44 @@ mod tests {
         run.ack_write(1, NODES[0]).retry(1, RequestResult::Acknowledged { node: NODES[3] }).unwrap();
         run.present_id(SessionIdVersion::FromRotation(1))
             .ack_write(2, NODES[0])
-            .enter_phase(Phase::ReplicaComparison);
+            .enter_phase(RecordedSimulationPhase::ReplicaComparison);
         run.probe(NODES[1], live_with_id(SessionIdVersion::FromRotation(1)), 1).unwrap();
         assert_eq!(run.finish(), Ok(()));
     }
 
     #[test]
     fn unreplaced_id_must_not_be_reported_as_rotated() {
-        for reported in [ObservedState::IdRotated, ObservedState::Absent] {
+        for reported in [ObservedSessionState::IdRotated, ObservedSessionState::Absent] {
             assert_eq!(
                 run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE)
                     .read(3, NODES[0], reported.clone())
                     .is_err(),
-                reported == ObservedState::IdRotated
+                reported == ObservedSessionState::IdRotated
             );
         }
         assert!(
             run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE)
-                .reject(4, Rejection::IdRotated)
+                .reject(4, RequestRejectionReason::IdRotated)
                 .is_err()
         );
         assert!(
             run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE)
-                .reject(1, Rejection::RepeatedIdRotation)
+                .reject(1, RequestRejectionReason::SessionIdAlreadyRotatedOnce)
                 .is_err()
         );
         let mut rejected = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
-        rejected.reject(1, Rejection::Unavailable).unwrap();
+        rejected.reject(1, RequestRejectionReason::Unavailable).unwrap();
         assert!(
-            rejected.reject(4, Rejection::IdRotated).is_err(),
+            rejected.reject(4, RequestRejectionReason::IdRotated).is_err(),
             "a rejected rotation must not replace the ID"
         );
         let mut unknown = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
         unknown.time_out(1);
-        assert_eq!(unknown.reject(4, Rejection::IdRotated), Ok(()));
+        assert_eq!(unknown.reject(4, RequestRejectionReason::IdRotated), Ok(()));
         let mut after = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
         after.ack_write(1, NODES[0]).present_id(SessionIdVersion::FromRotation(1));
         assert!(
-            after.read(3, NODES[0], ObservedState::IdRotated).is_err(),
+            after.read(3, NODES[0], ObservedSessionState::IdRotated).is_err(),
             "an earlier rotation must not replace a later ID"
         );
     }

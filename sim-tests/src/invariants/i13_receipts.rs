@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Invariant;
 use crate::oracle::{Oracle, WritePersistence};
 use crate::plan::{NodeId, SessionId};
-use crate::record::{ObservedState, RequestResult, RunEvent};
+use crate::record::{ObservedSessionState, RequestResult, RunEvent};
 
 /// The maximum time that a node takes to detect that a peer has failed: three seconds without a message, plus
 /// a margin for a slow link.
@@ -43,23 +43,24 @@ impl Invariant for RevocationReceiptInvariant {
                 }
                 Ok(())
             }
-            RunEvent::SessionProbed { node, session, observed, .. } => self.check_observed_state(
-                *node,
-                *session,
-                observed,
-                (oracle.earliest_probe_start_us(at_us), at_us),
-                oracle,
-            ),
+            RunEvent::SessionProbed { node, session, observed_session_state, .. } => self
+                .check_observed_state(
+                    *node,
+                    *session,
+                    observed_session_state,
+                    (oracle.earliest_probe_read_start_us(at_us), at_us),
+                    oracle,
+                ),
             RunEvent::RequestCompleted {
-                operation,
+                operation_index,
                 is_retry,
-                result: RequestResult::Read { node, observed },
+                result: RequestResult::Read { node, observed: observed_session_state },
             } => {
-                let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+                let Some(request) = oracle.request((*operation_index, *is_retry)) else { return Ok(()) };
                 self.check_observed_state(
                     *node,
                     request.planned_operation.session,
-                    observed,
+                    observed_session_state,
                     (request.sent_at_us, at_us),
                     oracle,
                 )
@@ -74,14 +75,14 @@ impl RevocationReceiptInvariant {
         &self,
         node: NodeId,
         session: SessionId,
-        observed: &ObservedState,
+        observed: &ObservedSessionState,
         (from_us, until_us): (u64, u64),
         oracle: &Oracle,
     ) -> Result<(), String> {
         let Some((counted_us, issuer)) = self.first_revocation_confirmations.get(&(node, session)) else {
             return Ok(());
         };
-        let is_live = matches!(observed, ObservedState::Live(_) | ObservedState::IdRotated);
+        let is_live = matches!(observed, ObservedSessionState::Live(_) | ObservedSessionState::IdRotated);
         if is_live && *counted_us <= from_us && must_retain_revocation(node, *counted_us, until_us, oracle) {
             return Err(format!(
                 "{node} reports {session} as live, but a receipt from {issuer} counted it as having applied the \
@@ -142,10 +143,10 @@ mod tests {
         );
         assert!(run_with_receipt().probe(NODES[1], live_with(|_| {}), 1).is_err());
         assert!(
-            run_with_receipt().read(2, NODES[1], ObservedState::IdRotated).is_err(),
+            run_with_receipt().read(2, NODES[1], ObservedSessionState::IdRotated).is_err(),
             "a session live under another ID must be a violation"
         );
-        assert_eq!(run_with_receipt().read(2, NODES[1], ObservedState::Revoked), Ok(()));
+        assert_eq!(run_with_receipt().read(2, NODES[1], ObservedSessionState::Revoked), Ok(()));
         assert_eq!(
             run_with_receipt().probe(NODES[2], live_with(|_| {}), 1),
             Ok(()),

@@ -16,7 +16,7 @@ use crate::record::{RegionReplicationProgress, RunEvent};
 #[derive(Default)]
 pub(crate) struct RevocationLagInvariant {
     /// For each session: the node that revoked it first, and the time of the response in microseconds.
-    first_revocations: BTreeMap<SessionId, (NodeId, u64)>,
+    first_revoker_and_time_by_session: BTreeMap<SessionId, (NodeId, u64)>,
 }
 
 impl Invariant for RevocationLagInvariant {
@@ -26,18 +26,20 @@ impl Invariant for RevocationLagInvariant {
 
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::RequestCompleted { operation, is_retry, .. } => {
+            RunEvent::RequestCompleted { operation_index, is_retry, .. } => {
                 if let Some(request) = oracle
-                    .request((*operation, *is_retry))
+                    .request((*operation_index, *is_retry))
                     .filter(|request| is_first_revocation(request, oracle))
-                    && let Some(applied) = request.applying_node_and_time()
+                    && let Some(applied) = request.write_node_and_response_time_us()
                 {
-                    self.first_revocations.insert(request.planned_operation.session, applied);
+                    self.first_revoker_and_time_by_session.insert(request.planned_operation.session, applied);
                 }
                 Ok(())
             }
             RunEvent::ReplicationProgressReported { node, session, regions } => {
-                let Some((revoking_node, revoked_us)) = self.first_revocations.get(session).copied() else {
+                let Some((revoking_node, revoked_us)) =
+                    self.first_revoker_and_time_by_session.get(session).copied()
+                else {
                     return Ok(());
                 };
                 let covers_revocation = |freshness: &&RegionReplicationProgress| {

@@ -24,7 +24,7 @@ impl Invariant for MembershipAgreementInvariant {
 
     fn check_event(&mut self, _: u64, event: &RunEvent, _: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::NodeSampled { node, sample } => {
+            RunEvent::NodeStateSampled { node, sample } => {
                 self.check_reported_membership(*node, sample.membership_epoch_and_hash)
             }
             RunEvent::NodeStateChanged { node, state: NodeState::Down | NodeState::Exited } => {
@@ -61,7 +61,7 @@ mod tests {
         node: NodeId,
         membership_epoch_and_hash: (u64, u64),
     ) -> Result<(), String> {
-        run.record(RunEvent::NodeSampled {
+        run.record(RunEvent::NodeStateSampled {
             node,
             sample: NodeSample { membership_epoch_and_hash, ..NodeSample::default() },
         })

@@ -9,7 +9,7 @@ use crate::record::{RequestResult, RunEvent};
 const REMOVAL_DETECTION_US_MAX: u64 = 5_000_000;
 
 /// Checks that a node stops serving requests after its removal from the cluster. Also checks that the cluster
-/// never admits a node whose disk was cloned or wiped, which the simulator reports as a `FencingFailed`
+/// never admits a node whose disk was cloned or wiped, which the simulator reports as a `IllegitimateNodeAccepted`
 /// event.
 pub(crate) struct FencingInvariant;
 
@@ -20,18 +20,18 @@ impl Invariant for FencingInvariant {
 
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
-            RunEvent::FencingFailed { node } => {
+            RunEvent::IllegitimateNodeAccepted { node } => {
                 Err(format!("{node} should have been fenced, but was admitted or served a request"))
             }
-            RunEvent::RequestCompleted { operation, is_retry, result } => {
+            RunEvent::RequestCompleted { operation_index, is_retry, result } => {
                 let (RequestResult::Acknowledged { node }
-                | RequestResult::PartialSuccess { node }
+                | RequestResult::AppliedButUnconfirmed { node }
                 | RequestResult::Read { node, .. }) = result
                 else {
                     return Ok(());
                 };
                 let sent_us =
-                    oracle.request((*operation, *is_retry)).map_or(at_us, |request| request.sent_at_us);
+                    oracle.request((*operation_index, *is_retry)).map_or(at_us, |request| request.sent_at_us);
                 check_not_serving_after_removal(*node, sent_us, at_us, oracle)
             }
             _ => Ok(()),
@@ -86,6 +86,8 @@ mod tests {
 
     #[test]
     fn fencing_failed_event_is_a_violation() {
-        assert!(run_with_removed_node().record(RunEvent::FencingFailed { node: NODES[1] }).is_err());
+        assert!(
+            run_with_removed_node().record(RunEvent::IllegitimateNodeAccepted { node: NODES[1] }).is_err()
+        );
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::oracle::Oracle;
-use crate::plan::{NodeId, SessionId, SimulationLevel};
-use crate::record::{NodeState, ObservedState, RunEvent};
+use crate::plan::{NodeId, SessionId, SimulationDetailLevel};
+use crate::record::{NodeState, ObservedSessionState, RunEvent};
 
 /// Checks that a node keeps each session's record until at least `removal_margin_ms` after the session's
 /// absolute deadline.
@@ -38,12 +38,13 @@ impl Invariant for RecordRetentionInvariant {
             }
             // A full-level probe cannot distinguish an expired record from a deleted one, so track only
             // revoked sessions.
-            RunEvent::SessionProbed { observed, .. }
-                if oracle.plan().level == SimulationLevel::Full && *observed != ObservedState::Revoked => {}
+            RunEvent::SessionProbed { observed_session_state, .. }
+                if oracle.plan().level == SimulationDetailLevel::FullStack
+                    && *observed_session_state != ObservedSessionState::Revoked => {}
             // A session that a global logout ended may expire like a live one, so do not track it either.
             RunEvent::SessionProbed { session, .. }
-                if oracle.plan().level == SimulationLevel::Full
-                    && oracle.may_be_ended_by_bulk_logout_or_limit(*session) => {}
+                if oracle.plan().level == SimulationDetailLevel::FullStack
+                    && oracle.may_be_bulk_revoked_or_evicted(*session) => {}
             RunEvent::SessionProbed { node, session, .. } => {
                 self.record_stored_since_us.entry((*node, *session)).or_insert(at_us);
             }
@@ -65,10 +66,10 @@ fn check_deletion_allowed(
     if nodes.may_have_rebalanced() || nodes.had_clock_fault(node, since_us, at_us) {
         return Ok(());
     }
-    let Some(deadline_us) = oracle.absolute_deadline_us_min(session) else { return Ok(()) };
+    let Some(deadline_us) = oracle.earliest_absolute_deadline_us(session) else { return Ok(()) };
     // The node also waits for the permitted clock offset, which covers the difference between its clock and
     // the one that set the deadline.
-    let until_us = deadline_us + 1_000 * shape.removal_margin_ms;
+    let until_us = deadline_us + 1_000 * shape.expired_session_retention_ms;
     if at_us + 1_000 < until_us {
         let early_ms = (until_us - at_us) / 1_000;
         return Err(format!("{node} deleted its record of {session} {early_ms} ms too early"));
@@ -88,12 +89,12 @@ mod tests {
             .with_operations(&[default_op(Action::Create)])
             .modify_plan(|plan| plan.shape.absolute_timeout_ms = 10_000)
             .with_faults(&[Fault::AddNode { region: 0 }]);
-        run.ack_write(0, NODES[0]).probe(NODES[0], ObservedState::Revoked, 7).unwrap();
+        run.ack_write(0, NODES[0]).probe(NODES[0], ObservedSessionState::Revoked, 7).unwrap();
         run
     }
 
     fn probe_deleted_record(run: &mut TestRun<RecordRetentionInvariant>) -> Result<(), String> {
-        run.probe(NODES[0], ObservedState::Absent, 0)
+        run.probe(NODES[0], ObservedSessionState::Absent, 0)
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
 use crate::oracle::{Oracle, RequestId};
-use crate::record::{ObservedState, Phase, RequestResult, RunEvent};
+use crate::record::{ObservedSessionState, RecordedSimulationPhase, RequestResult, RunEvent};
 
 /// Checks that the cluster recovers after all faults have ended: every pending request completes, and every
 /// new request succeeds.
@@ -25,29 +25,31 @@ impl Invariant for LivenessInvariant {
     }
 
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
-        let is_liveness_check = |operation: &usize| *operation >= oracle.plan().operations.len();
+        let is_liveness_check = |operation_index: &usize| *operation_index >= oracle.plan().operations.len();
         match event {
-            RunEvent::RequestSent { operation, .. } if is_liveness_check(operation) => {
-                self.pending_liveness_check_indexes.insert(*operation);
+            RunEvent::RequestSent { operation_index, .. } if is_liveness_check(operation_index) => {
+                self.pending_liveness_check_indexes.insert(*operation_index);
             }
-            RunEvent::RequestCompleted { operation, result, .. } if is_liveness_check(operation) => {
-                self.pending_liveness_check_indexes.remove(operation);
+            RunEvent::RequestCompleted { operation_index, result, .. }
+                if is_liveness_check(operation_index) =>
+            {
+                self.pending_liveness_check_indexes.remove(operation_index);
                 let succeeded = match result {
                     RequestResult::Acknowledged { .. } => true,
-                    RequestResult::Read { observed, .. } => matches!(observed, ObservedState::Live(_)),
+                    RequestResult::Read { observed, .. } => matches!(observed, ObservedSessionState::Live(_)),
                     _ => false,
                 };
                 if !succeeded {
-                    return Err(format!("request {operation} (liveness check) failed with {result:?}"));
+                    return Err(format!("request {operation_index} (liveness check) failed with {result:?}"));
                 }
             }
-            RunEvent::RequestSent { operation, is_retry, .. } => {
-                self.pending_requests.insert((*operation, *is_retry), at_us);
+            RunEvent::RequestSent { operation_index, is_retry, .. } => {
+                self.pending_requests.insert((*operation_index, *is_retry), at_us);
             }
-            RunEvent::RequestCompleted { operation, is_retry, result } => {
-                let sent_us = self.pending_requests.remove(&(*operation, *is_retry));
-                if matches!(result, RequestResult::PartialSuccess { .. }) {
-                    return self.check_write_confirmed_in_time(*operation, sent_us, at_us, oracle);
+            RunEvent::RequestCompleted { operation_index, is_retry, result } => {
+                let sent_us = self.pending_requests.remove(&(*operation_index, *is_retry));
+                if matches!(result, RequestResult::AppliedButUnconfirmed { .. }) {
+                    return self.check_write_confirmed_in_time(*operation_index, sent_us, at_us, oracle);
                 }
             }
             RunEvent::EndedEarlyWithDeferredWrites
@@ -55,8 +57,10 @@ impl Invariant for LivenessInvariant {
             {
                 return Err("writes were deferred although every clock was correct".into());
             }
-            RunEvent::PhaseStarted(Phase::Heal) => self.faults_ended_at_us = Some(at_us),
-            RunEvent::PhaseStarted(Phase::LivenessCheck | Phase::ReplicaComparison) => {
+            RunEvent::PhaseStarted(RecordedSimulationPhase::Heal) => self.faults_ended_at_us = Some(at_us),
+            RunEvent::PhaseStarted(
+                RecordedSimulationPhase::LivenessCheck | RecordedSimulationPhase::ReplicaComparison,
+            ) => {
                 return self.check_no_pending_requests();
             }
             _ => {}
@@ -107,18 +111,18 @@ mod tests {
     use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
     use crate::plan::{Action, Fault};
-    use crate::record::Rejection;
+    use crate::record::RequestRejectionReason;
 
     fn run_in_liveness_phase() -> TestRun<LivenessInvariant> {
         let mut run =
             TestRun::new(LivenessInvariant::default()).with_operations(&[default_op(Action::Create)]);
-        run.time_out(0).enter_phase(Phase::LivenessCheck);
+        run.time_out(0).enter_phase(RecordedSimulationPhase::LivenessCheck);
         run
     }
 
     #[test]
     fn pending_write_must_be_confirmed_in_time_after_heal() {
-        let partial_success = RequestResult::PartialSuccess { node: NODES[0] };
+        let partial_success = RequestResult::AppliedButUnconfirmed { node: NODES[0] };
         let complete_after = |before_ms, after_ms, result: &RequestResult| {
             let planned = default_op(Action::Create);
             let mut run = TestRun::new(LivenessInvariant::default())
@@ -126,7 +130,7 @@ mod tests {
                 .modify_plan(|plan| plan.converge_ms_max = 9_000);
             run.send(0)
                 .advance_ms(before_ms)
-                .enter_phase(Phase::Heal)
+                .enter_phase(RecordedSimulationPhase::Heal)
                 .advance_ms(after_ms)
                 .complete(0, result.clone())
         };
@@ -150,8 +154,8 @@ mod tests {
             Ok(())
         );
         assert_eq!(run_in_liveness_phase().read(1, NODES[0], live_with(|_| {})), Ok(()));
-        assert!(run_in_liveness_phase().read(1, NODES[0], ObservedState::Absent).is_err());
-        assert!(run_in_liveness_phase().reject(1, Rejection::Unavailable).is_err());
+        assert!(run_in_liveness_phase().read(1, NODES[0], ObservedSessionState::Absent).is_err());
+        assert!(run_in_liveness_phase().reject(1, RequestRejectionReason::Unavailable).is_err());
         assert!(run_in_liveness_phase().execute(1, RequestResult::OutcomeUnknown).is_err());
         assert_eq!(run_in_liveness_phase().finish(), Ok(()));
         assert!(run_in_liveness_phase().send(1).finish().is_err());
@@ -161,12 +165,12 @@ mod tests {
     fn planned_requests_must_complete_before_liveness_phase() {
         let mut run =
             TestRun::new(LivenessInvariant::default()).with_operations(&[default_op(Action::Create)]);
-        run.send(0).enter_phase(Phase::Heal);
+        run.send(0).enter_phase(RecordedSimulationPhase::Heal);
         assert!(run.finish().is_err());
-        assert!(run.record(RunEvent::PhaseStarted(Phase::LivenessCheck)).is_err());
+        assert!(run.record(RunEvent::PhaseStarted(RecordedSimulationPhase::LivenessCheck)).is_err());
         run.retry(0, RequestResult::OutcomeUnknown).unwrap();
         assert!(run.finish().is_err(), "a completed retry must not complete the original request");
         run.complete(0, RequestResult::OutcomeUnknown).unwrap();
-        assert_eq!(run.record(RunEvent::PhaseStarted(Phase::LivenessCheck)), Ok(()));
+        assert_eq!(run.record(RunEvent::PhaseStarted(RecordedSimulationPhase::LivenessCheck)), Ok(()));
     }
 }

@@ -10,7 +10,7 @@ const LOG_ENTRY_BYTES_MAX: u64 = 512;
 
 /// The limit on the replicated writes that a node holds back because their timestamps are in the future. It
 /// equals the default of `engine.held_bytes_max`.
-const DEFERRED_WRITE_BYTES_MAX: u64 = 4 << 20;
+const FUTURE_DATED_WRITE_BYTES_MAX: u64 = 4 << 20;
 
 /// Checks a node's memory limits. Each peer's replication buffer must stay within
 /// `replication.buffer_bytes_max`, and the writes held back because of future timestamps must stay within
@@ -23,18 +23,18 @@ impl Invariant for BufferLimitInvariant {
     }
 
     fn check_event(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
-        let RunEvent::NodeSampled { node, sample } = event else { return Ok(()) };
-        let buffer_bytes_max = oracle.plan().shape.buffer_bytes_max as u64 + LOG_ENTRY_BYTES_MAX;
+        let RunEvent::NodeStateSampled { node, sample } = event else { return Ok(()) };
+        let buffer_bytes_max = oracle.plan().shape.peer_buffer_bytes_max as u64 + LOG_ENTRY_BYTES_MAX;
         if sample.largest_peer_buffer_bytes > buffer_bytes_max {
             let buffered = sample.largest_peer_buffer_bytes;
             return Err(format!(
                 "{node} buffers {buffered} bytes for one peer; the limit is {buffer_bytes_max}"
             ));
         }
-        if sample.deferred_write_bytes > DEFERRED_WRITE_BYTES_MAX {
+        if sample.deferred_write_bytes > FUTURE_DATED_WRITE_BYTES_MAX {
             let deferred = sample.deferred_write_bytes;
             return Err(format!(
-                "{node} has {deferred} bytes of deferred writes; the limit is {DEFERRED_WRITE_BYTES_MAX}"
+                "{node} has {deferred} bytes of deferred writes; the limit is {FUTURE_DATED_WRITE_BYTES_MAX}"
             ));
         }
         Ok(())
@@ -49,7 +49,7 @@ mod tests {
 
     fn check_buffer_sizes(largest_peer_buffer_bytes: u64, deferred_write_bytes: u64) -> Result<(), String> {
         let sample = NodeSample { largest_peer_buffer_bytes, deferred_write_bytes, ..NodeSample::default() };
-        TestRun::new(BufferLimitInvariant).record(RunEvent::NodeSampled { node: NODES[0], sample })
+        TestRun::new(BufferLimitInvariant).record(RunEvent::NodeStateSampled { node: NODES[0], sample })
     }
 
     #[test]

@@ -10,11 +10,11 @@ use crate::record::{DiskLoss, RunEvent, START_UNIX_MS};
 
 /// The extra tolerance when checking how far a timestamp is ahead of a clock, in milliseconds. It allows for
 /// rounding and for delays within a node.
-const TIMESTAMP_TOLERANCE_MS: u64 = 50;
+const TIMESTAMP_AHEAD_TOLERANCE_MS: u64 = 50;
 
 /// The maximum time that a node takes to sync a write's timestamp to disk, after which a power loss cannot
 /// erase the timestamp. It is several times the longest sync interval of any plan.
-const TIMESTAMP_SYNC_DELAY_US_MAX: u64 = 5_000_000;
+const TIMESTAMP_FSYNC_DELAY_US_MAX: u64 = 5_000_000;
 
 /// The time that nodes get, after the last fault ends, to recover from clock faults and issue correct
 /// timestamps again, in microseconds.
@@ -22,7 +22,7 @@ const CLOCK_RECOVERY_AFTER_FAULTS_US: u64 = 15_000_000;
 
 /// Identifies a counter that numbers writes, as `(replica ID, incarnation, partition)`. A node has one such
 /// counter per partition, and each restart increases its incarnation.
-type WriteSequenceKey = (u16, u32, u16);
+type ReplicaIncarnationAndPartition = (u16, u32, u16);
 
 /// Checks the timestamps and sequence numbers that nodes assign to writes.
 ///
@@ -37,7 +37,7 @@ pub(crate) struct TimestampAndWriteIdInvariant {
     /// The timestamps that each node has issued, in increasing order, except those that it may have lost in a
     /// fault. Each pair is the simulated time in microseconds and the hybrid logical clock value.
     issued_timestamps_by_node: BTreeMap<NodeId, Vec<(u64, u64)>>,
-    last_sequence_numbers: BTreeMap<WriteSequenceKey, u64>,
+    last_sequence_numbers: BTreeMap<ReplicaIncarnationAndPartition, u64>,
     active_fault_indexes: BTreeSet<usize>,
     /// The time at which a fault last ended, in microseconds.
     last_fault_end_us: u64,
@@ -83,7 +83,7 @@ impl Invariant for TimestampAndWriteIdInvariant {
 }
 
 impl TimestampAndWriteIdInvariant {
-    fn check_sequence_number(&mut self, key: WriteSequenceKey, seq: u64) -> Result<(), String> {
+    fn check_sequence_number(&mut self, key: ReplicaIncarnationAndPartition, seq: u64) -> Result<(), String> {
         let last = self.last_sequence_numbers.insert(key, seq).unwrap_or_default();
         if seq == last + 1 {
             return Ok(());
@@ -122,7 +122,7 @@ impl TimestampAndWriteIdInvariant {
         match loss {
             DiskLoss::WholeDisk | DiskLoss::WritesSinceBackup { .. } => stamps.clear(),
             DiskLoss::UnsyncedWrites | DiskLoss::OneRecord => stamps.retain(|(stamped_us, _)| {
-                let is_old = stamped_us + TIMESTAMP_SYNC_DELAY_US_MAX < at_us;
+                let is_old = stamped_us + TIMESTAMP_FSYNC_DELAY_US_MAX < at_us;
                 is_old
                     && oracle.cluster_history().must_retain_write(
                         node,
@@ -155,7 +155,7 @@ fn check_timestamp_not_far_in_future(
     let offset_ms = shape.clock_offsets_ms.get(usize::from(node.0)).copied().unwrap_or_default();
     let wall_ms = (START_UNIX_MS + at_us / 1_000).saturating_add_signed(offset_ms);
     let ahead_ms = (hlc >> 16).saturating_sub(wall_ms);
-    if ahead_ms > ahead_ms_max + TIMESTAMP_TOLERANCE_MS {
+    if ahead_ms > ahead_ms_max + TIMESTAMP_AHEAD_TOLERANCE_MS {
         return Err(format!("{node} issued a timestamp {ahead_ms} ms ahead of its own clock"));
     }
     Ok(())

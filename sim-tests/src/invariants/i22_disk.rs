@@ -49,12 +49,13 @@ impl Invariant for DiskFailureInvariant {
                 Ok(())
             }
             RunEvent::RequestCompleted {
-                operation,
+                operation_index,
                 is_retry: false,
                 result: RequestResult::Acknowledged { node },
             } => {
-                let request =
-                    oracle.request((*operation, false)).filter(|request| always_writes_to_disk(request));
+                let request = oracle
+                    .request((*operation_index, false))
+                    .filter(|request| always_writes_to_disk(request));
                 request.map_or(Ok(()), |request| self.check_no_ack_after_disk_failure(*node, request, oracle))
             }
             _ => Ok(()),
@@ -70,7 +71,7 @@ impl DiskFailureInvariant {
         oracle: &Oracle,
     ) -> Result<(), String> {
         let Some(failed_us) = self.disk_failure_us_by_node.get(&node).copied() else { return Ok(()) };
-        let detected_us = failed_us + oracle.cluster_history().sync_delay_us_max();
+        let detected_us = failed_us + oracle.cluster_history().disk_sync_delay_us_max();
         if request.sent_at_us > detected_us
             || (request.persistence() == WritePersistence::Synced && request.sent_at_us > failed_us)
         {
@@ -82,10 +83,10 @@ impl DiskFailureInvariant {
 
 /// Returns whether a request needs a disk write regardless of the session's current content.
 fn always_writes_to_disk(request: &TrackedRequest) -> bool {
-    use Action::{AddMember, AddToCounter, Create, Login, Set};
+    use Action::{AddSetMember, AddToCounter, Create, Login, SetAttribute};
     matches!(
         request.planned_operation.action,
-        Create | Set { .. } | AddToCounter { .. } | AddMember { .. } | Login { .. }
+        Create | SetAttribute { .. } | AddToCounter { .. } | AddSetMember { .. } | Login { .. }
     )
 }
 
@@ -96,7 +97,7 @@ mod tests {
     use crate::plan::PlannedOperation;
     use crate::record::DiskLoss;
 
-    const SET: Action = Action::Set { field: 1 };
+    const SET: Action = Action::SetAttribute { attribute_index: 1 };
 
     fn run_with_failed_disk(write: PlannedOperation) -> TestRun<DiskFailureInvariant> {
         let fault = Fault::FailedSync { node: NODES[0] };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::SessionId;
-use crate::record::{ObservedContent, ObservedState, RequestResult, RunEvent};
+use crate::record::{ObservedSessionContent, ObservedSessionState, RequestResult, RunEvent};
 
 /// Checks that a retried increment is applied only once: a session's counter must stay within the range that
 /// its requests can add up to.
@@ -22,16 +22,18 @@ impl Invariant for IdempotentRetryInvariant {
     fn check_event(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::RequestCompleted {
-                operation,
+                operation_index,
                 is_retry,
-                result: RequestResult::Read { observed: ObservedState::Live(content), .. },
+                result: RequestResult::Read { observed: ObservedSessionState::Live(content), .. },
             } => {
-                let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+                let Some(request) = oracle.request((*operation_index, *is_retry)) else { return Ok(()) };
                 check_counter_in_range(request.planned_operation.session, content, oracle)
             }
-            RunEvent::SessionProbed { session, observed: ObservedState::Live(content), .. } => {
-                check_counter_in_range(*session, content, oracle)
-            }
+            RunEvent::SessionProbed {
+                session,
+                observed_session_state: ObservedSessionState::Live(content),
+                ..
+            } => check_counter_in_range(*session, content, oracle),
             _ => Ok(()),
         }
     }
@@ -39,7 +41,7 @@ impl Invariant for IdempotentRetryInvariant {
 
 fn check_counter_in_range(
     session: SessionId,
-    content: &ObservedContent,
+    content: &ObservedSessionContent,
     oracle: &Oracle,
 ) -> Result<(), String> {
     let (counter_min, counter_max) = oracle.possible_counter_range(session, &BTreeSet::new());

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
 use crate::oracle::{Oracle, TrackedRequest};
-use crate::plan::{Action, SessionId, SimulationLevel};
-use crate::record::{FeedEvent, Phase, RunEvent};
+use crate::plan::{Action, SessionId, SimulationDetailLevel};
+use crate::record::{FeedEvent, RecordedSimulationPhase, RunEvent};
 
 /// Checks that each region's change feed is complete and has no duplicates, even when its client disconnects
 /// and resumes.
@@ -20,18 +20,18 @@ pub(crate) struct ChangeFeedInvariant {
     feeds_by_region: BTreeMap<usize, FeedHistory>,
     /// The partition of each session, as learned from any region's feed.
     partitions_by_session: BTreeMap<SessionId, u32>,
-    has_reached_comparison_phase: bool,
+    has_replica_comparison_started: bool,
 }
 
 /// The events that one region's change feed has reported so far.
 #[derive(Default)]
 struct FeedHistory {
     reported_writes: BTreeSet<FeedWriteId>,
-    reported_operation_indexes: BTreeSet<usize>,
+    operation_indexes_seen_in_feed: BTreeSet<usize>,
     revoked_sessions: BTreeSet<SessionId>,
     /// When the change feed last warned its client that some writes were missing from the feed, in
     /// microseconds, for each partition.
-    missed_writes_at_us_by_partition: BTreeMap<u32, u64>,
+    last_gap_report_us_by_partition: BTreeMap<u32, u64>,
 }
 
 /// Identifies a write in the change feed by its operation index, replica ID and time in milliseconds. The
@@ -49,7 +49,7 @@ impl Invariant for ChangeFeedInvariant {
                 self.record_feed_event(at_us, *region, *partition, *event, oracle)
             }
             RunEvent::PhaseStarted(phase) => {
-                self.has_reached_comparison_phase |= *phase == Phase::ReplicaComparison;
+                self.has_replica_comparison_started |= *phase == RecordedSimulationPhase::ReplicaComparison;
                 Ok(())
             }
             _ => Ok(()),
@@ -57,7 +57,7 @@ impl Invariant for ChangeFeedInvariant {
     }
 
     fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
-        if !self.has_reached_comparison_phase || oracle.plan().level == SimulationLevel::Core {
+        if !self.has_replica_comparison_started || oracle.plan().level == SimulationDetailLevel::Core {
             return Ok(());
         }
         for region in 0..oracle.plan().shape.regions.len() {
@@ -66,7 +66,7 @@ impl Invariant for ChangeFeedInvariant {
                 let gap_us = feed.last_missed_writes_at_us(self.partitions_by_session.get(&session));
                 let mut required = oracle
                     .possibly_applied_writes(session)
-                    .filter(|request| oracle.must_write_survive(request));
+                    .filter(|request| oracle.is_write_guaranteed_durable(request));
                 if let Some(request) = required.find(|request| {
                     !may_be_missing_from_feed(request, gap_us, oracle)
                         && !feed.contains_required_event_for(request, oracle)
@@ -93,13 +93,13 @@ impl ChangeFeedInvariant {
     ) -> Result<(), String> {
         let feed = self.feeds_by_region.entry(region).or_default();
         match event {
-            FeedEvent::WritesMissed => drop(feed.missed_writes_at_us_by_partition.insert(partition, at_us)),
+            FeedEvent::WritesMissed => drop(feed.last_gap_report_us_by_partition.insert(partition, at_us)),
             FeedEvent::Revoked { session } => drop(feed.revoked_sessions.insert(session)),
             FeedEvent::AttributeWritten { operation_index, replica_id, at_ms } => {
                 if let Some(planned) = oracle.plan().operations.get(operation_index) {
                     self.partitions_by_session.insert(planned.session, partition);
                 }
-                feed.reported_operation_indexes.insert(operation_index);
+                feed.operation_indexes_seen_in_feed.insert(operation_index);
                 if !feed.reported_writes.insert((operation_index, replica_id, at_ms)) {
                     return Err(format!(
                         "the change feed of region {region} reported the write of request {operation_index} at \
@@ -117,8 +117,8 @@ impl FeedHistory {
     /// `partition` is `None`, all partitions are considered.
     fn last_missed_writes_at_us(&self, partition: Option<&u32>) -> Option<u64> {
         match partition {
-            Some(partition) => self.missed_writes_at_us_by_partition.get(partition).copied(),
-            None => self.missed_writes_at_us_by_partition.values().max().copied(),
+            Some(partition) => self.last_gap_report_us_by_partition.get(partition).copied(),
+            None => self.last_gap_report_us_by_partition.values().max().copied(),
         }
     }
 
@@ -127,14 +127,16 @@ impl FeedHistory {
     fn contains_required_event_for(&self, request: &TrackedRequest, oracle: &Oracle) -> bool {
         let session = request.planned_operation.session;
         match request.planned_operation.action {
-            Action::Create | Action::Set { .. } => self.reported_operation_indexes.contains(&request.id.0),
+            Action::Create | Action::SetAttribute { .. } => {
+                self.operation_indexes_seen_in_feed.contains(&request.id.0)
+            }
             // Events identify a session by its key, which the watcher learns only from the create event.
             // Also, revoking a session that a global logout has already ended produces no event.
             Action::Revoke => {
-                let mut creates = oracle.create_requests(session).into_iter();
+                let mut creates = oracle.requests_that_may_have_created(session).into_iter();
                 self.revoked_sessions.contains(&session)
-                    || !creates.any(|create| self.reported_operation_indexes.contains(&create.id.0))
-                    || oracle.may_be_ended_by_bulk_logout_or_limit(session)
+                    || !creates.any(|create| self.operation_indexes_seen_in_feed.contains(&create.id.0))
+                    || oracle.may_be_bulk_revoked_or_evicted(session)
             }
             _ => true,
         }
@@ -165,11 +167,14 @@ mod tests {
 
     /// Returns a full-level run with one region, in which a session has been created and written.
     fn run_with_writes() -> TestRun<ChangeFeedInvariant> {
-        let plan =
-            [synced_op(Action::Create), synced_op(Action::Set { field: 0 }), synced_op(Action::Revoke)];
+        let plan = [
+            synced_op(Action::Create),
+            synced_op(Action::SetAttribute { attribute_index: 0 }),
+            synced_op(Action::Revoke),
+        ];
         let mut run =
             TestRun::new(ChangeFeedInvariant::default()).with_operations(&plan).modify_plan(|plan| {
-                plan.level = SimulationLevel::Full;
+                plan.level = SimulationDetailLevel::FullStack;
                 plan.shape.regions.truncate(1);
             });
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
@@ -188,7 +193,7 @@ mod tests {
     fn feed_must_report_every_acknowledged_write() {
         let mut run = run_with_writes();
         run.record(write_event(0)).unwrap();
-        run.enter_phase(Phase::ReplicaComparison);
+        run.enter_phase(RecordedSimulationPhase::ReplicaComparison);
         assert!(run.finish().is_err(), "a missing change event must be a violation");
         run.record(write_event(1)).unwrap();
         assert_eq!(run.finish(), Ok(()));
@@ -204,7 +209,7 @@ mod tests {
         run.record(write_event(0)).unwrap();
         run.record(RunEvent::FeedEventReceived { region: 0, partition: 2, event: FeedEvent::WritesMissed })
             .unwrap();
-        run.enter_phase(Phase::ReplicaComparison);
+        run.enter_phase(RecordedSimulationPhase::ReplicaComparison);
         assert!(run.finish().is_err(), "a gap in another partition must not excuse the write");
         run.record(feed_event(FeedEvent::WritesMissed)).unwrap();
         assert_eq!(run.finish(), Ok(()));
@@ -219,14 +224,14 @@ mod tests {
         run.record(write_event(1)).unwrap();
         run.ack_write(2, NODES[0]).record(feed_event(FeedEvent::WritesMissed)).unwrap();
         run.retry(2, RequestResult::Acknowledged { node: NODES[0] }).unwrap();
-        run.enter_phase(Phase::ReplicaComparison);
+        run.enter_phase(RecordedSimulationPhase::ReplicaComparison);
         assert_eq!(run.finish(), Ok(()));
     }
 
     #[test]
     fn rejects_feed_that_reports_nothing() {
         let mut run = run_with_writes();
-        run.enter_phase(Phase::ReplicaComparison);
+        run.enter_phase(RecordedSimulationPhase::ReplicaComparison);
         assert!(run.finish().unwrap_err().contains("region 0"));
         run.record(feed_event(FeedEvent::WritesMissed)).unwrap();
         assert_eq!(run.finish(), Ok(()), "any gap must excuse a session whose partition is unknown");
@@ -236,7 +241,7 @@ mod tests {
     fn skips_check_at_core_level() {
         let mut run =
             TestRun::new(ChangeFeedInvariant::default()).with_operations(&[synced_op(Action::Create)]);
-        run.ack_write(0, NODES[0]).enter_phase(Phase::ReplicaComparison);
+        run.ack_write(0, NODES[0]).enter_phase(RecordedSimulationPhase::ReplicaComparison);
         assert_eq!(run.finish(), Ok(()));
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::Invariant;
 use crate::oracle::{Oracle, RequestId, SessionObservation, TrackedRequest};
 use crate::plan::{Action, CausalTokenChoice};
-use crate::record::{ObservedState, RunEvent};
+use crate::record::{ObservedSessionState, RunEvent};
 
 /// Checks that no node responds with "not found" for a session that is live on another responsive node.
 ///
@@ -24,14 +24,16 @@ impl Invariant for NoFalseNotFoundInvariant {
     }
 
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
-        let RunEvent::RequestCompleted { operation, is_retry, .. } = event else { return Ok(()) };
+        let RunEvent::RequestCompleted { operation_index, is_retry, .. } = event else { return Ok(()) };
         let request = oracle
-            .request((*operation, *is_retry))
+            .request((*operation_index, *is_retry))
             .filter(|request| request.planned_operation.action.sends_existing_session_id());
         let Some(request) = request.filter(|request| is_not_found_response_checkable(request, oracle)) else {
             return Ok(());
         };
-        let Some((node, ObservedState::Absent)) = oracle.state_observed_by(request) else { return Ok(()) };
+        let Some((node, ObservedSessionState::Absent)) = oracle.state_observed_by(request) else {
+            return Ok(());
+        };
         let session = request.planned_operation.session;
         let holders = oracle.cluster_history().responsive_nodes(request.sent_at_us, at_us);
         let required: BTreeSet<RequestId> = holders
@@ -41,8 +43,8 @@ impl Invariant for NoFalseNotFoundInvariant {
             .collect();
         let observation = SessionObservation {
             session,
-            observed_state: &ObservedState::Absent,
-            presented_id: request.presented_id,
+            observed_session_state: &ObservedSessionState::Absent,
+            presented_id: request.presented_session_id,
             node,
             latest_read_time_us: at_us,
         };
@@ -61,7 +63,7 @@ fn is_not_found_response_checkable(request: &TrackedRequest, oracle: &Oracle) ->
         && (nodes.is_network_healthy() || request.planned_operation.causal_token == CausalTokenChoice::None)
         && !nodes.may_have_rebalanced()
         && !oracle.possibly_applied_writes(request.planned_operation.session).any(is_revoke)
-        && !oracle.may_be_ended_by_bulk_logout_or_limit(request.planned_operation.session)
+        && !oracle.may_be_bulk_revoked_or_evicted(request.planned_operation.session)
 }
 
 #[cfg(test)]
@@ -69,7 +71,7 @@ mod tests {
     use super::super::testing::{NODES, TestRun, default_op};
     use super::*;
     use crate::plan::{Fault, NetworkPartitionMode, PlannedOperation};
-    use crate::record::{Rejection, SessionIdVersion};
+    use crate::record::{RequestRejectionReason, SessionIdVersion};
 
     const READ: usize = 1;
     const READ_WITH_TOKEN: usize = 2;
@@ -98,21 +100,24 @@ mod tests {
     #[test]
     fn rejects_not_found_for_session_live_on_another_node() {
         assert!(
-            run_with_faults(&[]).read(READ, NODES[3], ObservedState::Absent).unwrap_err().contains("node 3")
+            run_with_faults(&[])
+                .read(READ, NODES[3], ObservedSessionState::Absent)
+                .unwrap_err()
+                .contains("node 3")
         );
         assert!(
-            run_with_faults(&[]).reject(TOUCH, Rejection::NotFound).is_err(),
+            run_with_faults(&[]).reject(TOUCH, RequestRejectionReason::NotFound).is_err(),
             "a false not-found on a write must be a violation"
         );
         assert_eq!(
-            run_with_faults(&[]).reject(READ, Rejection::ReplicaBehindCausalToken),
+            run_with_faults(&[]).reject(READ, RequestRejectionReason::ReplicaBehindCausalToken),
             Ok(()),
             "a pending causal token must not count as a denial"
         );
         let mut revoked = run_with_faults(&[]);
         revoked.ack_write(REVOKE, NODES[0]);
         assert_eq!(
-            revoked.read(READ, NODES[3], ObservedState::Absent),
+            revoked.read(READ, NODES[3], ObservedSessionState::Absent),
             Ok(()),
             "a revoked session may be reported as not found"
         );
@@ -122,7 +127,7 @@ mod tests {
     fn rejects_not_found_for_newly_rotated_id() {
         let mut rotated = run_with_faults(&[]);
         rotated.ack_write(ROTATE, NODES[0]).present_id(SessionIdVersion::FromRotation(ROTATE));
-        assert!(rotated.read(READ, NODES[3], ObservedState::Absent).is_err());
+        assert!(rotated.read(READ, NODES[3], ObservedSessionState::Absent).is_err());
     }
 
     #[test]
@@ -130,22 +135,22 @@ mod tests {
         let mut isolated =
             run_with_faults(&[Fault::RegionCut { region: 0, cut: NetworkPartitionMode::Drop }]);
         isolated.start_fault(0);
-        assert!(isolated.read(READ, NODES[3], ObservedState::Absent).is_err());
+        assert!(isolated.read(READ, NODES[3], ObservedSessionState::Absent).is_err());
         assert_eq!(
-            isolated.read(READ_WITH_TOKEN, NODES[3], ObservedState::Absent),
+            isolated.read(READ_WITH_TOKEN, NODES[3], ObservedSessionState::Absent),
             Ok(()),
             "a read with a causal token may report not found"
         );
         let mut clogged = run_with_faults(&[Fault::Clog { from: NODES[0], to: NODES[3] }]);
         clogged.start_fault(0);
-        assert_eq!(clogged.read(READ, NODES[3], ObservedState::Absent), Ok(()));
+        assert_eq!(clogged.read(READ, NODES[3], ObservedSessionState::Absent), Ok(()));
         clogged.end_fault(0).advance_ms(1_000);
         assert_eq!(
-            clogged.read(READ, NODES[3], ObservedState::Absent),
+            clogged.read(READ, NODES[3], ObservedSessionState::Absent),
             Ok(()),
             "the check must be skipped while links recover"
         );
-        assert!(clogged.advance_ms(20_000).read(READ, NODES[3], ObservedState::Absent).is_err());
+        assert!(clogged.advance_ms(20_000).read(READ, NODES[3], ObservedSessionState::Absent).is_err());
     }
 
     #[test]
@@ -154,9 +159,13 @@ mod tests {
         for state in [Down, Paused] {
             let mut run = run_with_faults(&[]);
             run.set_node_state(NODES[0], state);
-            assert_eq!(run.read(READ, NODES[3], ObservedState::Absent), Ok(()), "{state:?}");
+            assert_eq!(run.read(READ, NODES[3], ObservedSessionState::Absent), Ok(()), "{state:?}");
             run.set_node_state(NODES[0], Up).advance_ms(1_000);
-            assert_eq!(run.read(READ, NODES[3], ObservedState::Absent), Ok(()), "{state:?}, a moment ago");
+            assert_eq!(
+                run.read(READ, NODES[3], ObservedSessionState::Absent),
+                Ok(()),
+                "{state:?}, a moment ago"
+            );
         }
     }
 }

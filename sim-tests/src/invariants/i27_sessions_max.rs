@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::{Action, NodeId, SessionId};
-use crate::record::{ObservedState, RunEvent};
+use crate::record::{ObservedSessionState, RunEvent};
 
 /// Checks that, at the end of the run, no user (principal) has more live sessions on any node than the policy
 /// allows.
@@ -30,7 +30,7 @@ impl Invariant for SessionsPerPrincipalInvariant {
         let Some(allowed) = oracle.plan().shape.sessions_per_principal_max else { return Ok(()) };
         let mut live: BTreeMap<(NodeId, String), Vec<SessionId>> = BTreeMap::new();
         for (session, node, _, observed, _) in oracle.final_session_states() {
-            let ObservedState::Live(content) = observed else { continue };
+            let ObservedSessionState::Live(content) = observed else { continue };
             let Some(principal) = &content.principal else { continue };
             if has_durable_login(session, principal, oracle) {
                 live.entry((node, principal.clone())).or_default().push(session);
@@ -52,9 +52,9 @@ impl Invariant for SessionsPerPrincipalInvariant {
 fn has_durable_login(session: SessionId, principal: &str, oracle: &Oracle) -> bool {
     let is_login =
         |action| matches!(action, Action::Login { principal: number } if format!("p{number}") == principal);
-    oracle
-        .session_requests(session)
-        .any(|request| is_login(request.planned_operation.action) && oracle.must_write_survive(request))
+    oracle.session_requests(session).any(|request| {
+        is_login(request.planned_operation.action) && oracle.is_write_guaranteed_durable(request)
+    })
 }
 
 #[cfg(test)]
@@ -62,26 +62,29 @@ mod tests {
     use super::super::testing::{NODES, TestRun, live_with, synced_op};
     use super::*;
     use crate::plan::PlannedOperation;
-    use crate::record::Phase;
+    use crate::record::RecordedSimulationPhase;
 
     const LOGIN: Action = Action::Login { principal: 1 };
 
-    fn logged_in_state() -> ObservedState {
+    fn logged_in_state() -> ObservedSessionState {
         live_with(|content| content.principal = Some("p1".into()))
     }
 
     /// Finishes a run in which a principal logged in to two sessions. Node 1 reports the first as live, and
     /// the other as `second`.
-    fn finish_with_two_sessions(allowed: Option<u64>, second: ObservedState) -> Result<(), String> {
+    fn finish_with_two_sessions(allowed: Option<u64>, second: ObservedSessionState) -> Result<(), String> {
         let other = |action| PlannedOperation { session: SessionId(1), ..synced_op(action) };
         let plan = [synced_op(Action::Create), synced_op(LOGIN), other(Action::Create), other(LOGIN)];
         let run = TestRun::new(SessionsPerPrincipalInvariant).with_operations(&plan);
         let mut run = run.modify_plan(|plan| plan.shape.sessions_per_principal_max = allowed);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]).ack_write(2, NODES[0]).ack_write(3, NODES[0]);
-        run.enter_phase(Phase::ReplicaComparison).probe(NODES[1], logged_in_state(), 1).unwrap();
+        run.enter_phase(RecordedSimulationPhase::ReplicaComparison)
+            .probe(NODES[1], logged_in_state(), 1)
+            .unwrap();
         let node = NODES[1];
         let session = SessionId(1);
-        run.record(RunEvent::SessionProbed { node, session, observed: second, state_hash: 2 }).unwrap();
+        run.record(RunEvent::SessionProbed { node, session, observed_session_state: second, state_hash: 2 })
+            .unwrap();
         run.finish()
     }
 
@@ -92,7 +95,7 @@ mod tests {
                 .unwrap_err()
                 .contains("2 live sessions of p1")
         );
-        assert_eq!(finish_with_two_sessions(Some(1), ObservedState::Revoked), Ok(()));
+        assert_eq!(finish_with_two_sessions(Some(1), ObservedSessionState::Revoked), Ok(()));
         assert_eq!(finish_with_two_sessions(Some(2), logged_in_state()), Ok(()));
         assert_eq!(finish_with_two_sessions(None, logged_in_state()), Ok(()));
     }

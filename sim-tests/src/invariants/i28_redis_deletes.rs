@@ -32,8 +32,10 @@ fn check_deletes_not_undone(history: &KeyHistory<'_>) -> Result<(), String> {
         // A delete that found nothing need not leave a tombstone.
         let found_key =
             |delete: &&RedisOperation| !matches!(delete.reply, RedisReply::Nil | RedisReply::Integer(0));
-        for delete in
-            history.deletes().filter(found_key).filter(|delete| history.must_write_be_visible(delete, reader))
+        for delete in history
+            .delete_operations()
+            .filter(found_key)
+            .filter(|delete| history.must_write_be_visible(delete, reader))
         {
             // Express sessions use the `never` rule, so no write may bring a deleted key back.
             let is_undone = history.key.kind == KeyKind::ExpressSession
@@ -55,7 +57,7 @@ fn is_stale_write(history: &KeyHistory<'_>, write: &RedisOperation, delete: &Red
             && read.precedes(delete)
             && delete.precedes(write)
             && delete.request.region_index == write.request.region_index
-            && history.cluster_health.must_act_as_single_server_for_both(read, write)
+            && history.cluster_health.must_both_ops_match_standalone_redis(read, write)
     };
     history.key.kind == KeyKind::PhpSession && history.preceding_read(write).is_some_and(is_stale)
 }
@@ -76,7 +78,7 @@ fn must_write_lose_to_delete(
         other.acknowledged_at.at_us + history.clock_skew_us_max() < delete.sent_at.at_us
     };
     is_unseen(delete)
-        && history.deletes().all(|other| is_unseen(other) || is_older(other))
+        && history.delete_operations().all(|other| is_unseen(other) || is_older(other))
         && history
             .cluster_health
             .were_clocks_healthy(0, delete.acknowledged_at.at_us.max(write.acknowledged_at.at_us))

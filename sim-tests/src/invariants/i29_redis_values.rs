@@ -37,7 +37,7 @@ fn check_replies_match_writes(history: &KeyHistory<'_>) -> Result<(), String> {
     let Some(unexplained) = history
         .observations
         .iter()
-        .find(|observation| history.possible_source_writes(observation).is_empty())
+        .find(|observation| history.writes_that_could_explain_read(observation).is_empty())
     else {
         return Ok(());
     };
@@ -55,7 +55,7 @@ fn check_replies_match_writes(history: &KeyHistory<'_>) -> Result<(), String> {
 }
 
 fn check_final_reads_agree(history: &KeyHistory<'_>) -> Result<(), String> {
-    if !history.is_key_stable_at_end_of_run() {
+    if !history.is_value_constant_during_final_reads() {
         return Ok(());
     }
     let mut first_by_slot = BTreeMap::new();

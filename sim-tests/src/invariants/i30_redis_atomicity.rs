@@ -41,7 +41,7 @@ fn check_no_lost_updates(history: &KeyHistory<'_>) -> Result<(), String> {
     for observation in &history.observations {
         let operation = observation.operation;
         // The version that an operation replaced is known only if exactly one write can explain its reply.
-        let [source] = history.possible_source_writes(observation)[..] else { continue };
+        let [source] = history.writes_that_could_explain_read(observation)[..] else { continue };
         if !history.certainly_overwrites_element(operation, observation.element_index) {
             continue;
         }
@@ -49,7 +49,7 @@ fn check_no_lost_updates(history: &KeyHistory<'_>) -> Result<(), String> {
             successors.entry((observation.element_index, source.map(|write| write.request.id))).or_default();
         if let Some(rival) = rivals
             .iter()
-            .find(|rival| history.cluster_health.must_act_as_single_server_for_both(rival, operation))
+            .find(|rival| history.cluster_health.must_both_ops_match_standalone_redis(rival, operation))
         {
             return Err(format!("{rival} and {operation} both replaced the same version"));
         }
@@ -68,7 +68,7 @@ fn check_key_pair_writes_are_atomic(history: &KeyHistory<'_>) -> Result<(), Stri
         let must_be_atomic = |seen: ObservedValue| match seen {
             ObservedValue::Exactly(Some(id)) => history.operation_by_request_id(id).is_some_and(|write| {
                 write.is_acknowledged()
-                    && history.cluster_health.must_act_as_single_server_for_both(write, reader)
+                    && history.cluster_health.must_both_ops_match_standalone_redis(write, reader)
             }),
             _ => true,
         };
@@ -95,7 +95,7 @@ fn check_counter_is_exact(history: &KeyHistory<'_>) -> Result<(), String> {
             return Err(format!("{operation} counts more increments than were sent"));
         }
         if operation.is_end_of_run_read
-            && history.is_key_stable_at_end_of_run()
+            && history.is_value_constant_during_final_reads()
             && *final_count.get_or_insert(count) != count
         {
             return Err(format!("{operation} disagrees with another region at the end of the run"));
@@ -107,7 +107,7 @@ fn check_counter_is_exact(history: &KeyHistory<'_>) -> Result<(), String> {
             let is_lost = increment.precedes(operation) && count < earlier_count;
             let is_repeated = !operation.is_read() && count == earlier_count;
             if (is_lost || is_repeated)
-                && history.cluster_health.must_act_as_single_server_during(
+                && history.cluster_health.must_match_standalone_redis_during(
                     increment.request.region_index,
                     from_us,
                     until_us,
@@ -125,6 +125,6 @@ fn parse_counter_reply(operation: &RedisOperation) -> Option<usize> {
         RedisReply::Nil => Some(0),
         RedisReply::Integer(count) => usize::try_from(*count).ok(),
         RedisReply::Text(count) => count.parse().ok(),
-        RedisReply::Array(_) | RedisReply::Failed(_) => None,
+        RedisReply::Array(_) | RedisReply::ErrorOrNoReply(_) => None,
     }
 }

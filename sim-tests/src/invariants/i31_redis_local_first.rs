@@ -29,10 +29,9 @@ impl Invariant for RedisRegionIndependenceInvariant {
         // Replies are sent in order, so one read that queries other regions may delay its whole pipeline.
         let mut may_wait = BTreeSet::new();
         oracle.check_redis_keys(|history| {
-            let remote = history
-                .operations
-                .iter()
-                .filter(|read| may_query_other_regions(read) && !is_key_known_in_region(history, read));
+            let remote = history.operations.iter().filter(|read| {
+                may_query_other_regions(read) && !must_region_have_key_or_tombstone(history, read)
+            });
             may_wait.extend(remote.map(|read| read.request.pipeline_first_request_id));
             Ok(())
         })?;
@@ -66,7 +65,7 @@ fn may_query_other_regions(operation: &RedisOperation) -> bool {
 
 /// Returns whether the region that served `read` must already have the key or its tombstone, and so has no
 /// need to query other regions. Only deleted Express and PHP sessions are guaranteed to leave a tombstone.
-fn is_key_known_in_region(history: &KeyHistory<'_>, read: &RedisOperation) -> bool {
+fn must_region_have_key_or_tombstone(history: &KeyHistory<'_>, read: &RedisOperation) -> bool {
     let is_session = matches!(history.key.kind, KeyKind::ExpressSession | KeyKind::PhpSession);
     let may_be_gone = history.key.kind == KeyKind::Set
         || history.key.kind == KeyKind::Hash

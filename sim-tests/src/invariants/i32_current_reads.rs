@@ -3,8 +3,8 @@
 
 use super::Invariant;
 use crate::oracle::{Oracle, TrackedRequest};
-use crate::plan::{Action, NodeId, SessionId, SimulationLevel};
-use crate::record::{ObservedState, RequestResult, RunEvent};
+use crate::plan::{Action, NodeId, SessionId, SimulationDetailLevel};
+use crate::record::{ObservedSessionState, RequestResult, RunEvent};
 
 /// The time within which a revocation must take effect in its region, in microseconds, as stated in
 /// `docs/operate/recovery.md`.
@@ -26,11 +26,11 @@ impl Invariant for RegionalRevocationDelayInvariant {
     fn check_event(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         match event {
             RunEvent::RequestCompleted {
-                operation,
+                operation_index,
                 is_retry,
-                result: RequestResult::Read { node, observed: ObservedState::Live(_) },
+                result: RequestResult::Read { node, observed: ObservedSessionState::Live(_) },
             } => {
-                let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+                let Some(request) = oracle.request((*operation_index, *is_retry)) else { return Ok(()) };
                 check_revoked_session_not_served(
                     *node,
                     request.planned_operation.session,
@@ -39,16 +39,17 @@ impl Invariant for RegionalRevocationDelayInvariant {
                 )
             }
             // A core-level probe reads the engine directly, so it does not count as a served request.
-            RunEvent::SessionProbed { node, session, observed: ObservedState::Live(_), .. }
-                if oracle.plan().level == SimulationLevel::Full =>
-            {
-                check_revoked_session_not_served(
-                    *node,
-                    *session,
-                    (oracle.earliest_probe_start_us(at_us), at_us),
-                    oracle,
-                )
-            }
+            RunEvent::SessionProbed {
+                node,
+                session,
+                observed_session_state: ObservedSessionState::Live(_),
+                ..
+            } if oracle.plan().level == SimulationDetailLevel::FullStack => check_revoked_session_not_served(
+                *node,
+                *session,
+                (oracle.earliest_probe_read_start_us(at_us), at_us),
+                oracle,
+            ),
             _ => Ok(()),
         }
     }

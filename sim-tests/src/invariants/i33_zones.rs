@@ -18,25 +18,26 @@ impl Invariant for ZoneFailureQuorumInvariant {
 
     fn check_event(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
         let RunEvent::RequestCompleted {
-            operation,
+            operation_index,
             is_retry,
-            result: RequestResult::PartialSuccess { node },
+            result: RequestResult::AppliedButUnconfirmed { node },
         } = event
         else {
             return Ok(());
         };
         let plan = oracle.plan();
-        let has_three_zones =
-            |region: usize| plan.shape.regions.get(region).is_some_and(|region| region.nodes >= 3);
+        let has_three_zones = |region: usize| {
+            plan.shape.regions.get(region).is_some_and(|region| region.initial_node_count >= 3)
+        };
         let is_checkable = matches!(&plan.faults[..], [only] if matches!(only.fault, Fault::ZoneLoss { .. }))
             && plan.shape.replicas_per_region >= 3
             && oracle.cluster_history().region_of_node(*node).is_some_and(has_three_zones);
-        match oracle.request((*operation, *is_retry)) {
+        match oracle.request((*operation_index, *is_retry)) {
             Some(request)
                 if is_checkable && request.planned_operation.consistency == Consistency::LocalQuorum =>
             {
                 Err(format!(
-                    "{node} could not reach a quorum for request {operation}, although only one zone was down"
+                    "{node} could not reach a quorum for request {operation_index}, although only one zone was down"
                 ))
             }
             _ => Ok(()),

@@ -145,11 +145,11 @@ impl InvariantChecker {
         self.oracle.request_counts()
     }
 
-    pub(crate) fn redis_counts(&self) -> RedisRequestCounts {
-        self.oracle.redis_counts()
+    pub(crate) fn redis_request_counts(&self) -> RedisRequestCounts {
+        self.oracle.redis_request_counts()
     }
 
     pub(crate) fn fault_coverage(&self) -> BTreeMap<FaultClass, bool> {
-        self.oracle.fault_coverage()
+        self.oracle.had_effect_by_fault_class()
     }
 }

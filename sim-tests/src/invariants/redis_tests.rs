@@ -10,7 +10,7 @@ use crate::plan::redis::WorkloadCommand::{self, *};
 use crate::plan::redis::{KeyKind, WorkloadKey};
 use crate::plan::{Fault, NetworkPartitionMode, NodeId};
 use crate::record::RedisReply::{self, Array, Integer, Nil};
-use crate::record::{DiskLoss, NodeSample, NodeState, Phase, RedisRequest};
+use crate::record::{DiskLoss, NodeSample, NodeState, RecordedSimulationPhase, RedisRequest};
 
 /// Runs all four Redis invariants, and reports the ID of the first one that fails.
 struct AllRedisInvariants;
@@ -56,7 +56,7 @@ impl HistoryBuilder {
             Fault::RegionCut { region: 0, cut: NetworkPartitionMode::Drop },
             Fault::Partition { left: vec![NodeId(0)], cut: NetworkPartitionMode::Drop },
         ];
-        let key = WorkloadKey { kind, sole_writer_region: Some(0), number: 0 };
+        let key = WorkloadKey { kind, sole_writer_region: Some(0), number_within_kind: 0 };
         Self {
             run: TestRun::new(AllRedisInvariants).with_faults(&faults),
             key,
@@ -127,7 +127,7 @@ impl HistoryBuilder {
     }
 
     fn final_read(&mut self, reply: RedisReply) -> &mut Self {
-        self.apply(|run| run.enter_phase(Phase::ReplicaComparison)).execute(Read, reply)
+        self.apply(|run| run.enter_phase(RecordedSimulationPhase::ReplicaComparison)).execute(Read, reply)
     }
 
     #[track_caller]
@@ -150,7 +150,7 @@ fn text_array_reply(items: &[&str]) -> RedisReply {
 }
 
 fn error_reply() -> RedisReply {
-    RedisReply::Failed("TRYAGAIN".to_owned())
+    RedisReply::ErrorOrNoReply("TRYAGAIN".to_owned())
 }
 
 fn string_key_history() -> HistoryBuilder {
@@ -401,22 +401,22 @@ fn transfer_must_be_atomic_unless_it_failed() {
     let half = || Array(vec![text_reply("0"), Nil]);
     let empty = || Array(vec![Nil, Nil]);
     let mut torn = pair();
-    let transfer = torn.send(SetKeyPairInScript);
+    let transfer = torn.send(SetTwoKeysInScript);
     torn.execute(Read, half()).complete(transfer, empty()).assert_violates("I30");
     pair()
         .apply(crash_first_node)
-        .execute(SetKeyPairInScript, error_reply())
+        .execute(SetTwoKeysInScript, error_reply())
         .execute(Read, half())
         .assert_passes();
     pair()
-        .execute(WatchAndReadKeyPair, empty())
-        .execute(SetKeyPairInTransaction, empty())
-        .execute(CommitWatchedKeyPair(0), Nil)
+        .execute(WatchAndReadTwoKeys, empty())
+        .execute(SetTwoKeysInTransaction, empty())
+        .execute(CommitTwoWatchedKeys(0), Nil)
         .assert_passes();
     pair()
-        .execute(WatchAndReadKeyPair, empty())
-        .execute(SetKeyPairInTransaction, empty())
-        .execute(CommitWatchedKeyPair(0), text_array_reply(&["OK", "OK"]))
+        .execute(WatchAndReadTwoKeys, empty())
+        .execute(SetTwoKeysInTransaction, empty())
+        .execute(CommitTwoWatchedKeys(0), text_array_reply(&["OK", "OK"]))
         .assert_violates("I29");
 }
 
@@ -440,13 +440,13 @@ fn only_reads_of_unknown_keys_may_depend_on_other_regions() {
 fn region_may_depend_on_others_only_during_bootstrap() {
     let record_sample = |script: &mut HistoryBuilder, is_rebalancing| {
         let sample = NodeSample { is_rebalancing, ..NodeSample::default() };
-        script.run.record(RunEvent::NodeSampled { node: NodeId(0), sample }).unwrap();
+        script.run.record(RunEvent::NodeStateSampled { node: NodeId(0), sample }).unwrap();
     };
     let mut bootstrapping = string_key_history();
-    record_sample(bootstrapping.apply(|run| run.enter_phase(Phase::Chaos)), true);
+    record_sample(bootstrapping.apply(|run| run.enter_phase(RecordedSimulationPhase::Chaos)), true);
     bootstrapping.apply(|run| run.advance_ms(4_000)).execute(Delete, error_reply()).assert_passes();
     let mut bootstrapped = string_key_history();
-    record_sample(bootstrapped.apply(|run| run.enter_phase(Phase::Chaos)), false);
+    record_sample(bootstrapped.apply(|run| run.enter_phase(RecordedSimulationPhase::Chaos)), false);
     record_sample(&mut bootstrapped, true);
     bootstrapped.apply(|run| run.advance_ms(4_000)).execute(Delete, error_reply()).assert_violates("I31");
 }

@@ -4,12 +4,12 @@ use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::{
     Action, CausalTokenChoice, Consistency, Durability, Fault, FaultClass, INITIAL_ATTRIBUTE, NodeId, Plan,
-    PlannedFault, PlannedOperation, SessionId, SessionIdChoice, SimulationLevel, generate_plan,
-    value_written_by_operation,
+    PlannedFault, PlannedOperation, SessionId, SessionIdChoice, SimulationDetailLevel,
+    generate_simulation_plan, value_written_by_operation,
 };
 use crate::record::{
-    DiskLoss, NodeState, ObservedContent, ObservedState, Phase, Rejection, RequestResult, RunEvent,
-    START_UNIX_MS, SessionIdVersion,
+    DiskLoss, NodeState, ObservedSessionContent, ObservedSessionState, RecordedSimulationPhase,
+    RequestRejectionReason, RequestResult, RunEvent, START_UNIX_MS, SessionIdVersion,
 };
 
 pub(super) const SESSION: SessionId = SessionId(0);
@@ -31,7 +31,7 @@ pub(super) struct TestRun<I> {
 pub(super) fn default_op(action: Action) -> PlannedOperation {
     PlannedOperation {
         at_ms: 0,
-        client: 0,
+        client_index: 0,
         session: SESSION,
         action,
         consistency: Consistency::LocalOne,
@@ -48,37 +48,37 @@ pub(super) fn synced_op(action: Action) -> PlannedOperation {
 }
 
 /// Returns the content of a session that operation 0 created at the start of the run.
-pub(super) fn initial_content() -> ObservedContent {
+pub(super) fn initial_content() -> ObservedSessionContent {
     let deadline_ms = START_UNIX_MS + 3_600_000;
     let attributes = [(INITIAL_ATTRIBUTE.to_owned(), value_written_by_operation(0))].into();
-    ObservedContent {
+    ObservedSessionContent {
         absolute_deadline_ms: deadline_ms,
         expires_at_ms: deadline_ms,
         attributes,
-        ..ObservedContent::default()
+        ..ObservedSessionContent::default()
     }
 }
 
 /// Returns a live session state, with `change` applied to the initial content.
-pub(super) fn live_with(change: impl FnOnce(&mut ObservedContent)) -> ObservedState {
+pub(super) fn live_with(change: impl FnOnce(&mut ObservedSessionContent)) -> ObservedSessionState {
     let mut content = initial_content();
     change(&mut content);
-    ObservedState::Live(content)
+    ObservedSessionState::Live(content)
 }
 
 impl<I: Invariant> TestRun<I> {
     pub(super) fn new(invariant: I) -> Self {
-        let mut plan = generate_plan(0, SimulationLevel::Core);
+        let mut plan = generate_simulation_plan(0, SimulationDetailLevel::Core);
         let mut region = plan.shape.regions[0].clone();
-        region.nodes = 3;
+        region.initial_node_count = 3;
         plan.shape.regions = vec![region; 3];
         plan.shape.clock_offsets_ms = vec![0; 9];
         plan.shape.replicas_per_region = 3;
         (plan.shape.idle_timeout_ms, plan.shape.absolute_timeout_ms) = (3_600_000, 3_600_000);
-        (plan.shape.sync_interval_ms, plan.shape.removal_margin_ms) = (50, 1_000);
+        (plan.shape.sync_interval_ms, plan.shape.expired_session_retention_ms) = (50, 1_000);
         plan.shape.checkpoint_interval_ms = 500;
-        plan.shape.buffer_bytes_max = 1 << 20;
-        (plan.shape.fsync_latency.us_min, plan.shape.fsync_latency.us_max) = (100, 1_000);
+        plan.shape.peer_buffer_bytes_max = 1 << 20;
+        (plan.shape.fsync_latency.latency_us_min, plan.shape.fsync_latency.latency_us_max) = (100, 1_000);
         (plan.operations, plan.faults) = (Vec::new(), Vec::new());
         Self { plan, oracle: None, invariant, now_ms: 0, presented_id: SessionIdVersion::Original }
     }
@@ -97,7 +97,7 @@ impl<I: Invariant> TestRun<I> {
 
     pub(super) fn with_faults(mut self, faults: &[Fault]) -> Self {
         assert!(self.oracle.is_none(), "the run must not have started");
-        let planned = |fault: &Fault| PlannedFault { at_ms: 0, lasts_ms: 1_000, fault: fault.clone() };
+        let planned = |fault: &Fault| PlannedFault { start_at_ms: 0, lasts_ms: 1_000, fault: fault.clone() };
         self.plan.faults = faults.iter().map(planned).collect();
         self
     }
@@ -125,14 +125,18 @@ impl<I: Invariant> TestRun<I> {
         self.invariant.check_end_of_run(oracle)
     }
 
-    pub(super) fn send(&mut self, operation: usize) -> &mut Self {
-        self.record(RunEvent::RequestSent { operation, is_retry: false, presented_id: self.presented_id })
-            .unwrap();
+    pub(super) fn send(&mut self, operation_index: usize) -> &mut Self {
+        self.record(RunEvent::RequestSent {
+            operation_index,
+            is_retry: false,
+            presented_id: self.presented_id,
+        })
+        .unwrap();
         self
     }
 
-    pub(super) fn complete(&mut self, operation: usize, result: RequestResult) -> Result<(), String> {
-        self.record(RunEvent::RequestCompleted { operation, is_retry: false, result })
+    pub(super) fn complete(&mut self, operation_index: usize, result: RequestResult) -> Result<(), String> {
+        self.record(RunEvent::RequestCompleted { operation_index, is_retry: false, result })
     }
 
     /// Sends an operation's request, and immediately completes it with `result`.
@@ -140,9 +144,13 @@ impl<I: Invariant> TestRun<I> {
         self.send(operation).complete(operation, result)
     }
 
-    pub(super) fn retry(&mut self, operation: usize, result: RequestResult) -> Result<(), String> {
-        self.record(RunEvent::RequestSent { operation, is_retry: true, presented_id: self.presented_id })?;
-        self.record(RunEvent::RequestCompleted { operation, is_retry: true, result })
+    pub(super) fn retry(&mut self, operation_index: usize, result: RequestResult) -> Result<(), String> {
+        self.record(RunEvent::RequestSent {
+            operation_index,
+            is_retry: true,
+            presented_id: self.presented_id,
+        })?;
+        self.record(RunEvent::RequestCompleted { operation_index, is_retry: true, result })
     }
 
     /// Sends a write, which `node` immediately acknowledges.
@@ -160,12 +168,16 @@ impl<I: Invariant> TestRun<I> {
         &mut self,
         operation: usize,
         node: NodeId,
-        observed: ObservedState,
+        observed: ObservedSessionState,
     ) -> Result<(), String> {
         self.execute(operation, RequestResult::Read { node, observed })
     }
 
-    pub(super) fn reject(&mut self, operation: usize, rejection: Rejection) -> Result<(), String> {
+    pub(super) fn reject(
+        &mut self,
+        operation: usize,
+        rejection: RequestRejectionReason,
+    ) -> Result<(), String> {
         self.execute(operation, RequestResult::Rejected(rejection))
     }
 
@@ -203,7 +215,7 @@ impl<I: Invariant> TestRun<I> {
         self.plan.faults[fault].fault.class()
     }
 
-    pub(super) fn enter_phase(&mut self, phase: Phase) -> &mut Self {
+    pub(super) fn enter_phase(&mut self, phase: RecordedSimulationPhase) -> &mut Self {
         self.record(RunEvent::PhaseStarted(phase)).unwrap();
         self
     }
@@ -211,9 +223,9 @@ impl<I: Invariant> TestRun<I> {
     pub(super) fn probe(
         &mut self,
         node: NodeId,
-        observed: ObservedState,
+        observed_session_state: ObservedSessionState,
         state_hash: u128,
     ) -> Result<(), String> {
-        self.record(RunEvent::SessionProbed { node, session: SESSION, observed, state_hash })
+        self.record(RunEvent::SessionProbed { node, session: SESSION, observed_session_state, state_hash })
     }
 }

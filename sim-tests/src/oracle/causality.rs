@@ -16,7 +16,7 @@ impl Oracle {
             return true;
         }
         let (Some((node, later_us)), Some((earlier_node, earlier_us))) =
-            (later.applying_node_and_time(), earlier.applying_node_and_time())
+            (later.write_node_and_response_time_us(), earlier.write_node_and_response_time_us())
         else {
             return false;
         };

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::node_history::{DataLoss, NodeHistory, TimeSpan};
-use crate::plan::{Fault, FaultClass, NodeId, Plan, SimulationLevel};
-use crate::record::{DiskLoss, NodeState, Phase, RunEvent};
+use crate::plan::{Fault, FaultClass, NodeId, Plan, SimulationDetailLevel};
+use crate::record::{DiskLoss, NodeState, RecordedSimulationPhase, RunEvent};
 
 /// The extra time, beyond the configured sync interval, that a healthy node may need to sync a write to disk.
-const DISK_SYNC_MARGIN_US: u64 = 250_000;
+const EXTRA_TIME_FOR_DISK_SYNC_US: u64 = 250_000;
 
 /// How long links may take to reconnect after a node starts or a network fault ends.
 const RECONNECT_DELAY_US_MAX: u64 = 10_000_000;
@@ -71,9 +71,9 @@ impl ClusterHistory {
             RunEvent::DiskDataLost { node, loss } => {
                 let data_loss = match loss {
                     DiskLoss::UnsyncedWrites => DataLoss::UnsyncedWrites,
-                    DiskLoss::OneRecord | DiskLoss::WholeDisk => DataLoss::AnyWrite,
-                    DiskLoss::WritesSinceBackup { fault_index } => DataLoss::WritesSinceBackup(
-                        self.backup_times_us.get(fault_index).copied().unwrap_or_default(),
+                    DiskLoss::OneRecord | DiskLoss::WholeDisk => DataLoss::PossiblyAllWrites,
+                    DiskLoss::WritesSinceBackup { restore_fault_index } => DataLoss::WritesSinceBackup(
+                        self.backup_times_us.get(restore_fault_index).copied().unwrap_or_default(),
                     ),
                 };
                 self.node_mut(*node).data_losses.push((at_us, data_loss));
@@ -81,13 +81,17 @@ impl ClusterHistory {
             RunEvent::HandoverCompleted { node } => {
                 let node = self.node_mut(*node);
                 node.handover_completion_times_us.push(at_us);
-                node.data_losses.push((at_us, DataLoss::AnyWrite));
+                node.data_losses.push((at_us, DataLoss::PossiblyAllWrites));
             }
-            RunEvent::FaultStarted { fault_index, class } => {
-                self.on_fault_started(at_us, *fault_index, *class)
+            RunEvent::FaultStarted { fault_index: restore_fault_index, class } => {
+                self.on_fault_started(at_us, *restore_fault_index, *class)
             }
-            RunEvent::FaultEnded { fault_index, class } => self.on_fault_ended(at_us, *fault_index, *class),
-            RunEvent::PhaseStarted(Phase::Heal) if self.plan.level == SimulationLevel::Core => {
+            RunEvent::FaultEnded { fault_index: restore_fault_index, class } => {
+                self.on_fault_ended(at_us, *restore_fault_index, *class)
+            }
+            RunEvent::PhaseStarted(RecordedSimulationPhase::Heal)
+                if self.plan.level == SimulationDetailLevel::Core =>
+            {
                 self.end_clock_faults(at_us)
             }
             _ => {}
@@ -115,7 +119,7 @@ impl ClusterHistory {
                 node.failed_disk_periods.push(span);
             }
             Fault::SlowDisk { node, by_ms } => {
-                self.node_mut(node).slow_disk_periods.push((span, by_ms * 1_000))
+                self.node_mut(node).slow_disk_periods_with_delay_us.push((span, by_ms * 1_000))
             }
             Fault::ClockDrift { node, .. }
             | Fault::ClockStep { node, .. }
@@ -131,12 +135,12 @@ impl ClusterHistory {
             | Fault::WipedNode { node }
             | Fault::ReplaceNode { node }
             | Fault::BitFlip { node } => {
-                self.node_mut(node).data_losses.push((at_us, DataLoss::AnyWrite));
+                self.node_mut(node).data_losses.push((at_us, DataLoss::PossiblyAllWrites));
             }
             Fault::RegionLost { region } => {
                 let is_in_region = |node: &&mut NodeHistory| node.region_index == Some(region.into());
                 let lost = self.node_histories.values_mut().filter(is_in_region);
-                lost.for_each(|node| node.data_losses.push((at_us, DataLoss::AnyWrite)));
+                lost.for_each(|node| node.data_losses.push((at_us, DataLoss::PossiblyAllWrites)));
             }
             _ => {}
         }
@@ -153,7 +157,8 @@ impl ClusterHistory {
             }
         }
         // At the core level, a clock keeps its accumulated drift until the heal phase.
-        let is_clock_corrected = class != FaultClass::ClockDrift || self.plan.level == SimulationLevel::Full;
+        let is_clock_corrected =
+            class != FaultClass::ClockDrift || self.plan.level == SimulationDetailLevel::FullStack;
         for node in self.node_histories.values_mut() {
             if is_clock_corrected && let Some(span) = node.clock_fault_spans.get_mut(&fault_index) {
                 span.until_us = Some(at_us);
@@ -163,7 +168,7 @@ impl ClusterHistory {
             Some(Fault::SlowDisk { node, .. }) => self.node_histories.get_mut(node),
             _ => None,
         };
-        if let Some((span, _)) = slow.and_then(|node| node.slow_disk_periods.last_mut()) {
+        if let Some((span, _)) = slow.and_then(|node| node.slow_disk_periods_with_delay_us.last_mut()) {
             span.until_us = Some(at_us);
         }
     }
@@ -254,8 +259,10 @@ impl ClusterHistory {
     /// Returns whether a node's disk was slow or rejected writes between `from_us` and `until_us`.
     pub(crate) fn had_disk_fault(&self, node: NodeId, from_us: u64, until_us: u64) -> bool {
         self.node_histories.get(&node).is_some_and(|node| {
-            let mut spans =
-                node.failed_disk_periods.iter().chain(node.slow_disk_periods.iter().map(|(span, _)| span));
+            let mut spans = node
+                .failed_disk_periods
+                .iter()
+                .chain(node.slow_disk_periods_with_delay_us.iter().map(|(span, _)| span));
             spans.any(|span| span.overlaps(from_us, until_us, 0))
         })
     }
@@ -284,7 +291,7 @@ impl ClusterHistory {
                 .pauses
                 .iter()
                 .chain(&node.failed_disk_periods)
-                .chain(node.slow_disk_periods.iter().map(|(span, _)| span));
+                .chain(node.slow_disk_periods_with_delay_us.iter().map(|(span, _)| span));
             is_ready
                 && !stalls.any(|span| span.overlaps(from_us, until_us, RECONNECT_DELAY_US_MAX))
                 && !self.had_clock_fault(**id, from_us, until_us)
@@ -341,12 +348,12 @@ impl ClusterHistory {
         let is_on_disk = |at_us: u64| match persistence {
             WritePersistence::Synced => true,
             WritePersistence::AwaitingLogSync => {
-                node.must_write_be_synced(applied_us, at_us, self.sync_delay_us_max())
+                node.is_write_guaranteed_synced(applied_us, at_us, self.disk_sync_delay_us_max())
             }
-            WritePersistence::AwaitingCheckpoint => node.must_write_be_synced(
+            WritePersistence::AwaitingCheckpoint => node.is_write_guaranteed_synced(
                 applied_us,
                 at_us,
-                self.sync_delay_us_max() + self.checkpoint_delay_us_max(),
+                self.disk_sync_delay_us_max() + self.checkpoint_delay_us_max(),
             ),
         };
         // Start at `from_us`, because the node may have applied the write and then lost it before the
@@ -354,7 +361,7 @@ impl ClusterHistory {
         let mut losses = node.data_losses.iter().filter(|(at_us, _)| (from_us..=until_us).contains(at_us));
         losses.all(|(at_us, data_loss)| match data_loss {
             DataLoss::UnsyncedWrites => is_on_disk(*at_us),
-            DataLoss::AnyWrite => false,
+            DataLoss::PossiblyAllWrites => false,
             DataLoss::WritesSinceBackup(backup_us) => applied_us < *backup_us && is_on_disk(*backup_us),
         })
     }
@@ -366,9 +373,9 @@ impl ClusterHistory {
     }
 
     /// Returns the maximum time that a healthy node takes to sync a write to disk.
-    pub(crate) fn sync_delay_us_max(&self) -> u64 {
+    pub(crate) fn disk_sync_delay_us_max(&self) -> u64 {
         let shape = &self.plan.shape;
-        1_000 * shape.sync_interval_ms + 4 * shape.fsync_latency.us_max + DISK_SYNC_MARGIN_US
+        1_000 * shape.sync_interval_ms + 4 * shape.fsync_latency.latency_us_max + EXTRA_TIME_FOR_DISK_SYNC_US
     }
 }
 

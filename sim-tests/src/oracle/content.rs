@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, TrackedRequest};
 use crate::plan::{Action, INITIAL_ATTRIBUTE, NodeId, SessionId, value_written_by_operation};
-use crate::record::{ObservedContent, ObservedState, SessionIdVersion};
+use crate::record::{ObservedSessionContent, ObservedSessionState, SessionIdVersion};
 
 /// A session state that a node reported, together with the ID that was used, the node and the time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionObservation<'a> {
     pub(crate) session: SessionId,
-    pub(crate) observed_state: &'a ObservedState,
+    pub(crate) observed_session_state: &'a ObservedSessionState,
     /// The session ID that the client sent with its read. If the simulator inspected the node directly, this
     /// is the session's original ID.
     pub(crate) presented_id: SessionIdVersion,
@@ -30,7 +30,7 @@ impl Oracle {
         observation: SessionObservation<'_>,
         required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
-        let SessionObservation { session, observed_state, .. } = observation;
+        let SessionObservation { session, observed_session_state, .. } = observation;
         if !self.is_planned_session(session) {
             return Ok(());
         }
@@ -40,8 +40,8 @@ impl Oracle {
             })
         };
         let reporter = observation.node.map_or_else(|| "a node".to_owned(), |node| node.to_string());
-        match observed_state {
-            ObservedState::Live(content) => {
+        match observed_session_state {
+            ObservedSessionState::Live(content) => {
                 if let Some((revoke, _)) = find_required(Action::Revoke) {
                     return Err(format!(
                         "{reporter} reports {session} as live, but request {revoke} revoked it"
@@ -50,13 +50,13 @@ impl Oracle {
                 self.check_session_content(session, content, required)
                     .map_err(|detail| format!("{reporter}: {detail}"))
             }
-            ObservedState::Revoked => {
+            ObservedSessionState::Revoked => {
                 let mut revokes = self
                     .possibly_applied_writes(session)
                     .filter(|request| request.planned_operation.action == Action::Revoke);
                 match revokes.next() {
                     Some(_) => Ok(()),
-                    None if self.may_be_ended_by_bulk_logout_or_limit(session) => Ok(()),
+                    None if self.may_be_bulk_revoked_or_evicted(session) => Ok(()),
                     None => {
                         Err(format!("{reporter} reports {session} as revoked, but no request revoked it"))
                     }
@@ -64,9 +64,9 @@ impl Oracle {
             }
             // A session that must exist may still be reported as absent if the replica does not know the
             // presented ID, or if the session has expired.
-            ObservedState::Absent => match find_required(Action::Create) {
+            ObservedSessionState::Absent => match find_required(Action::Create) {
                 Some((create, _))
-                    if !self.may_id_be_unknown(session, observation.presented_id, required)
+                    if !self.may_replica_not_know_session_id(session, observation.presented_id, required)
                         && !self.may_be_expired(observation, required) =>
                 {
                     Err(format!("{reporter} reports {session} as not found, but request {create} created it"))
@@ -74,23 +74,23 @@ impl Oracle {
                 _ => Ok(()),
             },
             // A revoked session has no current ID, so it must not be reported as rotated.
-            ObservedState::IdRotated => match find_required(Action::Revoke) {
+            ObservedSessionState::IdRotated => match find_required(Action::Revoke) {
                 Some((revoke, _)) => {
                     Err(format!("{reporter} reports {session} as rotated, but request {revoke} revoked it"))
                 }
                 None => Ok(()),
             },
-            ObservedState::IncompleteRecord => Ok(()),
+            ObservedSessionState::MissingSomeWrites => Ok(()),
         }
     }
 
     fn check_session_content(
         &self,
         session: SessionId,
-        content: &ObservedContent,
+        content: &ObservedSessionContent,
         required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
-        self.check_initial_attribute(session, content)?;
+        self.check_has_attribute_set_at_creation(session, content)?;
         for (name, value) in content.attributes.iter().filter(|(name, _)| *name != INITIAL_ATTRIBUTE) {
             self.check_attribute_value(session, name, value, required)?;
         }
@@ -98,7 +98,7 @@ impl Oracle {
         for member in &content.set_members {
             self.check_set_member(session, member, required)?;
         }
-        self.check_principal(session, content.principal.as_deref(), required)?;
+        self.check_logged_in_user_is_possible(session, content.principal.as_deref(), required)?;
         let (counter_min, counter_max) = self.possible_counter_range(session, required);
         if !(counter_min..=counter_max).contains(&content.counter) {
             let counter = content.counter;
@@ -111,10 +111,14 @@ impl Oracle {
 
     /// Checks that a session still has `INITIAL_ATTRIBUTE`, with a value that a create request wrote. A
     /// missing attribute means that the node served an incomplete record.
-    fn check_initial_attribute(&self, session: SessionId, content: &ObservedContent) -> Result<(), String> {
+    fn check_has_attribute_set_at_creation(
+        &self,
+        session: SessionId,
+        content: &ObservedSessionContent,
+    ) -> Result<(), String> {
         let initial_value = content.attributes.get(INITIAL_ATTRIBUTE);
         match initial_value.map(|initial_value| {
-            self.create_requests(session)
+            self.requests_that_may_have_created(session)
                 .iter()
                 .any(|create| value_written_by_operation(create.id.0) == *initial_value)
         }) {
@@ -141,7 +145,8 @@ impl Oracle {
         };
         let writers = self.possibly_applied_writes(session).filter(|request| Some(request.id.0) == operation);
         let mut writers = writers.filter(|request| {
-            changes_attribute(request) && matches!(request.planned_operation.action, Action::Set { .. })
+            changes_attribute(request)
+                && matches!(request.planned_operation.action, Action::SetAttribute { .. })
         });
         let Some(writer) = writers.next() else {
             return Err(format!("{name} of {session} is {value}, which no request wrote"));
@@ -157,7 +162,7 @@ impl Oracle {
     fn check_required_fields(
         &self,
         session: SessionId,
-        content: &ObservedContent,
+        content: &ObservedSessionContent,
         required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
         for id in required {
@@ -167,7 +172,7 @@ impl Oracle {
                 continue;
             };
             let Some(field) =
-                changed_field(write).filter(|_| action_sets_field(write.planned_operation.action))
+                changed_field(write).filter(|_| action_stores_session_value(write.planned_operation.action))
             else {
                 continue;
             };
@@ -178,7 +183,7 @@ impl Oracle {
             };
             let is_removal = |request: &TrackedRequest| {
                 changed_field(request) == Some(field)
-                    && !action_sets_field(request.planned_operation.action)
+                    && !action_stores_session_value(request.planned_operation.action)
                     && self.may_be_applied_after(request, write)
             };
             if !is_present && !self.possibly_applied_writes(session).any(is_removal) {
@@ -201,11 +206,11 @@ impl Oracle {
                 .is_some_and(|field| matches!(field, SessionField::SetMember(_)) && field.has_name(member))
         };
         let is_removal = |request: &TrackedRequest| {
-            changes_member(request) && !action_sets_field(request.planned_operation.action)
+            changes_member(request) && !action_stores_session_value(request.planned_operation.action)
         };
-        let mut additions = self
-            .possibly_applied_writes(session)
-            .filter(|request| changes_member(request) && action_sets_field(request.planned_operation.action));
+        let mut additions = self.possibly_applied_writes(session).filter(|request| {
+            changes_member(request) && action_stores_session_value(request.planned_operation.action)
+        });
         // The set is add-wins: a member remains unless a removal has seen each of its additions.
         if additions.any(|addition| !self.is_write_superseded(addition, required, is_removal)) {
             return Ok(());
@@ -216,7 +221,7 @@ impl Oracle {
     /// Checks the logged-in user (`principal`) that a read returned for a session. Some request must have
     /// logged that user in. That login must not have been replaced by any write in `required`, the writes
     /// that the read is guaranteed to see.
-    fn check_principal(
+    fn check_logged_in_user_is_possible(
         &self,
         session: SessionId,
         principal: Option<&str>,
@@ -256,8 +261,10 @@ impl SessionField {
 
 fn changed_field(request: &TrackedRequest) -> Option<SessionField> {
     match request.planned_operation.action {
-        Action::Set { field } | Action::Remove { field } => Some(SessionField::Attribute(field)),
-        Action::AddMember { member } | Action::RemoveMember { member } => {
+        Action::SetAttribute { attribute_index } | Action::RemoveAttribute { attribute_index } => {
+            Some(SessionField::Attribute(attribute_index))
+        }
+        Action::AddSetMember { member } | Action::RemoveSetMember { member } => {
             Some(SessionField::SetMember(member))
         }
         Action::Login { .. } => Some(SessionField::Login),
@@ -265,6 +272,6 @@ fn changed_field(request: &TrackedRequest) -> Option<SessionField> {
     }
 }
 
-fn action_sets_field(action: Action) -> bool {
-    matches!(action, Action::Set { .. } | Action::AddMember { .. } | Action::Login { .. })
+fn action_stores_session_value(action: Action) -> bool {
+    matches!(action, Action::SetAttribute { .. } | Action::AddSetMember { .. } | Action::Login { .. })
 }

@@ -9,7 +9,7 @@ use crate::plan::{Action, SessionId};
 
 /// Limits how often touches (requests that restart a session's idle timeout) cause a write. A node skips a
 /// touch that would extend the idle deadline by less than the idle timeout divided by this number.
-const TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX: u64 = 20;
+const RENEWALS_PER_IDLE_TIMEOUT_MAX: u64 = 20;
 
 impl Oracle {
     /// Returns the maximum difference between two healthy clocks, plus a margin for rounding.
@@ -33,7 +33,7 @@ impl Oracle {
             ),
             None => self.cluster_history().had_any_clock_fault(observed_us),
         };
-        let Some(absolute_us) = self.absolute_deadline_us_min(observation.session) else { return true };
+        let Some(absolute_us) = self.earliest_absolute_deadline_us(observation.session) else { return true };
         let idle_us = 1_000 * self.plan().shape.idle_timeout_ms;
         let uses = required
             .iter()
@@ -44,8 +44,7 @@ impl Oracle {
             // The node may have skipped this touch, so assume the earliest deadline that would allow the
             // skip.
             Action::Touch => Some(
-                self.first_attempt_sent_us(request)
-                    .saturating_sub(idle_us / TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX),
+                self.first_attempt_sent_us(request).saturating_sub(idle_us / RENEWALS_PER_IDLE_TIMEOUT_MAX),
             ),
             _ => None,
         });
@@ -57,8 +56,8 @@ impl Oracle {
     /// run.
     ///
     /// Returns `None` if the session was never created, or if a faulty clock may have set the deadline.
-    pub(crate) fn absolute_deadline_us_min(&self, session: SessionId) -> Option<u64> {
-        let creates = self.create_requests(session);
+    pub(crate) fn earliest_absolute_deadline_us(&self, session: SessionId) -> Option<u64> {
+        let creates = self.requests_that_may_have_created(session);
         if creates.iter().any(|create| self.may_have_used_wrong_clock(create)) {
             return None;
         }
@@ -68,23 +67,23 @@ impl Oracle {
 
     /// Returns the earliest possible idle deadline of a session, in microseconds since the start of the run.
     /// Returns `None` if the session was never created, or if a faulty clock may have set the deadline.
-    pub(crate) fn idle_deadline_us_min(&self, session: SessionId) -> Option<u64> {
+    pub(crate) fn earliest_idle_deadline_us(&self, session: SessionId) -> Option<u64> {
         let shape = &self.plan().shape;
-        let absolute_us = self.absolute_deadline_us_min(session)?;
+        let absolute_us = self.earliest_absolute_deadline_us(session)?;
         Some(absolute_us - 1_000 * (shape.absolute_timeout_ms - shape.idle_timeout_ms))
     }
 
     /// Returns the latest possible absolute deadline of a session, in microseconds since the start of the
     /// run. Returns `None` if the session was never created, or if a faulty clock may have set the deadline.
-    pub(crate) fn absolute_deadline_us_max(&self, session: SessionId) -> Option<u64> {
-        let creates = self.create_requests(session);
+    pub(crate) fn latest_absolute_deadline_us(&self, session: SessionId) -> Option<u64> {
+        let creates = self.requests_that_may_have_created(session);
         if creates.iter().any(|create| self.may_have_used_wrong_clock(create)) {
             return None;
         }
         // A create with an unknown result may have been applied as late as now.
-        let applied_times_us = creates
-            .iter()
-            .map(|create| create.applying_node_and_time().map_or(self.now_us, |(_, applied_us)| applied_us));
+        let applied_times_us = creates.iter().map(|create| {
+            create.write_node_and_response_time_us().map_or(self.now_us, |(_, applied_us)| applied_us)
+        });
         Some(
             applied_times_us.max()?
                 + 1_000 * self.plan().shape.absolute_timeout_ms
@@ -106,16 +105,17 @@ impl Oracle {
         for request in self.possibly_applied_writes(session).filter(|request| request.sent_at_us < from_us) {
             // A write that is in flight or has an unknown result may still extend the idle deadline, so there
             // is no bound.
-            let (_, applied_us) =
-                request.applying_node_and_time().filter(|_| !self.may_have_used_wrong_clock(request))?;
+            let (_, applied_us) = request
+                .write_node_and_response_time_us()
+                .filter(|_| !self.may_have_used_wrong_clock(request))?;
             idle_expiry_us = idle_expiry_us.max(applied_us + 1_000 * self.plan().shape.idle_timeout_ms);
         }
-        let absolute_us = self.absolute_deadline_us_max(session)?;
+        let absolute_us = self.latest_absolute_deadline_us(session)?;
         Some(absolute_us.min(idle_expiry_us + self.clock_tolerance_us()))
     }
 
     /// Returns the requests that may have created a session.
-    pub(crate) fn create_requests(&self, session: SessionId) -> Vec<&TrackedRequest> {
+    pub(crate) fn requests_that_may_have_created(&self, session: SessionId) -> Vec<&TrackedRequest> {
         self.possibly_applied_writes(session)
             .filter(|request| request.planned_operation.action == Action::Create)
             .collect()
@@ -124,7 +124,7 @@ impl Oracle {
     /// Returns whether the node that applied a request may have had a wrong clock. If that node is unknown,
     /// returns whether any node may have had one.
     fn may_have_used_wrong_clock(&self, request: &TrackedRequest) -> bool {
-        match request.applying_node_and_time() {
+        match request.write_node_and_response_time_us() {
             Some((node, applied_us)) => {
                 self.cluster_history().had_clock_fault(node, request.sent_at_us, applied_us)
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, TrackedRequest};
-use crate::plan::{Action, SessionId, SimulationLevel};
+use crate::plan::{Action, SessionId, SimulationDetailLevel};
 use crate::record::SessionIdVersion;
 use crate::retry_policy::may_retry_on_other_node;
 
@@ -31,7 +31,7 @@ impl Oracle {
     /// Returns whether a replica may fail to recognize the session ID `id`, even though it has applied all
     /// `required` writes. The replica may lack the ID rotation that generated `id`, or may have forgotten
     /// `id` after many later rotations.
-    pub(super) fn may_id_be_unknown(
+    pub(super) fn may_replica_not_know_session_id(
         &self,
         session: SessionId,
         id: SessionIdVersion,
@@ -75,7 +75,7 @@ impl Oracle {
     ///
     /// # Errors
     /// Returns an error if a rotation in `required` replaced the ID, or if no request generated the ID.
-    pub(crate) fn check_current_id(
+    pub(crate) fn check_session_id_may_be_current(
         &self,
         session: SessionId,
         id: SessionIdVersion,
@@ -108,14 +108,14 @@ impl Oracle {
     /// period.
     pub(crate) fn check_id_may_be_rejected(&self, observation: SessionIdObservation) -> Result<(), String> {
         let SessionIdObservation { session, presented_id, request_time_span_us: (_, until_us) } = observation;
-        self.check_id_may_be_replaced(session, presented_id)?;
+        self.check_id_may_have_been_rotated(session, presented_id)?;
         let may_have_ended = |(request, grace_us): (&TrackedRequest, u64)| {
             grace_us == 0 || until_us + self.clock_tolerance_us() >= request.sent_at_us + grace_us
         };
         let generated_id =
             |request: &TrackedRequest| SessionIdVersion::FromRotation(request.id.0) == presented_id;
         let mut rivals = self.possible_id_rotations(session).filter(|(request, _)| {
-            generated_id(request) || self.may_rotation_replace_id(request, presented_id)
+            generated_id(request) || self.could_have_replaced_session_id(request, presented_id)
         });
         if rivals.any(may_have_ended) || self.cluster_history().had_any_clock_fault(until_us) {
             return Ok(());
@@ -127,12 +127,15 @@ impl Oracle {
     ///
     /// # Errors
     /// Fails if no request could have rotated that ID.
-    pub(crate) fn check_id_may_be_replaced(
+    pub(crate) fn check_id_may_have_been_rotated(
         &self,
         session: SessionId,
         id: SessionIdVersion,
     ) -> Result<(), String> {
-        if self.possible_id_rotations(session).any(|(request, _)| self.may_rotation_replace_id(request, id)) {
+        if self
+            .possible_id_rotations(session)
+            .any(|(request, _)| self.could_have_replaced_session_id(request, id))
+        {
             return Ok(());
         }
         Err(format!("{session} was reported as rotated, but no rotation replaced {id}"))
@@ -154,7 +157,7 @@ impl Oracle {
         match lineage.iter().find(has_no_grace) {
             None => true,
             Some(ancestor) => {
-                self.rotations_leading_to_id(rotation.presented_id).contains(ancestor)
+                self.rotations_leading_to_id(rotation.presented_session_id).contains(ancestor)
                     && self.is_rotation_applied_at_most_once(*ancestor)
             }
         }
@@ -166,7 +169,7 @@ impl Oracle {
         match id {
             SessionIdVersion::Original => true,
             SessionIdVersion::FromRotation(operation) => {
-                self.rotations_leading_to_id(rotation.presented_id).contains(&operation)
+                self.rotations_leading_to_id(rotation.presented_session_id).contains(&operation)
                     && self.is_rotation_applied_at_most_once(operation)
             }
         }
@@ -174,7 +177,7 @@ impl Oracle {
 
     /// Returns whether the ID rotation request `rotation` may have replaced the session ID `id`. A rotation
     /// cannot replace the ID that it generated, or an ID that was generated after it.
-    fn may_rotation_replace_id(&self, rotation: &TrackedRequest, id: SessionIdVersion) -> bool {
+    fn could_have_replaced_session_id(&self, rotation: &TrackedRequest, id: SessionIdVersion) -> bool {
         let operation = rotation.id.0;
         SessionIdVersion::FromRotation(operation) != id
             && !(self.rotations_leading_to_id(id).contains(&operation)
@@ -187,14 +190,14 @@ impl Oracle {
         let SessionIdObservation { session, presented_id, request_time_span_us: (from_us, until_us) } =
             observation;
         let may_grant_grace = |request: &TrackedRequest| {
-            request.presented_id == presented_id
+            request.presented_session_id == presented_id
                 || SessionIdVersion::FromRotation(request.id.0) == presented_id
         };
         let mut granting_rotations =
             self.possible_id_rotations(session).filter(|(request, _)| may_grant_grace(request));
         let has_ended = |(request, grace_us): (&TrackedRequest, u64)| {
             let end_us = request
-                .applying_node_and_time()
+                .write_node_and_response_time_us()
                 .map(|(_, applied_us)| applied_us + grace_us + self.clock_tolerance_us());
             end_us.is_some_and(|end_us| end_us < from_us)
                 && self.is_rotation_applied_at_most_once(request.id.0)
@@ -214,7 +217,7 @@ impl Oracle {
             lineage.push(operation);
             next = self
                 .request((operation, false))
-                .map_or(SessionIdVersion::Original, |request| request.presented_id);
+                .map_or(SessionIdVersion::Original, |request| request.presented_session_id);
         }
         lineage
     }
@@ -226,10 +229,10 @@ impl Oracle {
     /// Returns whether the session ID rotation at index `operation` in the plan was applied at most once. A
     /// rotation can be applied twice if it is retried on a replica that has not seen the first attempt.
     fn is_rotation_applied_at_most_once(&self, operation: usize) -> bool {
-        let client = self.plan().operations.get(operation).map(|planned| planned.client);
-        let may_fail_over =
-            self.plan().level == SimulationLevel::Full && client.is_some_and(may_retry_on_other_node);
-        !may_fail_over && self.times_operation_applied_max(operation) == 1
+        let client = self.plan().operations.get(operation).map(|planned| planned.client_index);
+        let may_fail_over = self.plan().level == SimulationDetailLevel::FullStack
+            && client.is_some_and(may_retry_on_other_node);
+        !may_fail_over && self.upper_bound_on_operation_runs(operation) == 1
     }
 }
 

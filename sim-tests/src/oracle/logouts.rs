@@ -28,7 +28,7 @@ impl Oracle {
     /// Returns whether a session may have been ended by something other than its own revocation. The possible
     /// causes are a logout of all of its user's sessions, a logout of the whole namespace, and the limit on
     /// sessions per user.
-    pub(crate) fn may_be_ended_by_bulk_logout_or_limit(&self, session: SessionId) -> bool {
+    pub(crate) fn may_be_bulk_revoked_or_evicted(&self, session: SessionId) -> bool {
         self.global_logouts()
             .any(|(_, principal)| self.possibly_applied_logins(session, principal).next().is_some())
             || self.may_exceed_session_limit(session)
@@ -40,7 +40,7 @@ impl Oracle {
     fn may_be_ended_by_namespace_logout(&self, session: SessionId) -> bool {
         self.namespace_logouts().any(|logout| {
             let completed_us =
-                logout.applying_node_and_time().map_or(u64::MAX, |(_, completed_us)| completed_us);
+                logout.write_node_and_response_time_us().map_or(u64::MAX, |(_, completed_us)| completed_us);
             self.iter_create_requests(session).any(|creation| creation.sent_at_us <= completed_us)
         })
     }

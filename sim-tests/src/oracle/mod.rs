@@ -24,26 +24,27 @@ pub(crate) use ids::SessionIdObservation;
 pub(crate) use request::{RequestId, RequestStatus, TrackedRequest};
 
 use crate::plan::{
-    Action, CausalTokenChoice, FaultClass, NodeId, Plan, SessionId, SimulationLevel,
+    Action, CausalTokenChoice, FaultClass, NodeId, Plan, SessionId, SimulationDetailLevel,
     operation_index_from_value,
 };
 use crate::record::{
-    NodeState, ObservedState, Phase, Rejection, RequestCounts, RequestResult, RunEvent, SessionIdVersion,
+    NodeState, ObservedSessionState, RecordedSimulationPhase, RequestCounts, RequestRejectionReason,
+    RequestResult, RunEvent, SessionIdVersion,
 };
 
 /// The maximum time that the simulator takes to read a session's state from a node over gRPC, in
 /// microseconds.
-const PROBE_DURATION_US_MAX: u64 = 3_000_000;
+const SESSION_PROBE_DURATION_US_MAX: u64 = 3_000_000;
 
 /// The test oracle. It stores the requests, responses and faults of a run, and derives from them which
 /// session states a node may report.
 pub(crate) struct Oracle {
     plan: Plan,
     now_us: u64,
-    phase: Phase,
+    phase: RecordedSimulationPhase,
     request_counts: RequestCounts,
     /// The fault classes that were injected, and whether each has had an effect.
-    fault_coverage: BTreeMap<FaultClass, bool>,
+    had_effect_by_fault_class: BTreeMap<FaultClass, bool>,
     cluster_history: ClusterHistory,
     redis_history: redis::RedisHistory,
     requests: BTreeMap<RequestId, TrackedRequest>,
@@ -56,7 +57,7 @@ pub(crate) struct Oracle {
     writes_covered_by_newest_token: BTreeMap<SessionId, BTreeSet<RequestId>>,
     /// The last read of each session on each node during the end-of-run comparison of replicas. Each value is
     /// (read time in microseconds, session state, hash of the state).
-    final_session_states: BTreeMap<(SessionId, NodeId), (u64, ObservedState, u128)>,
+    final_session_states: BTreeMap<(SessionId, NodeId), (u64, ObservedSessionState, u128)>,
 }
 
 impl Oracle {
@@ -64,9 +65,9 @@ impl Oracle {
         Self {
             plan: plan.clone(),
             now_us: 0,
-            phase: Phase::Chaos,
+            phase: RecordedSimulationPhase::Chaos,
             request_counts: RequestCounts::default(),
-            fault_coverage: BTreeMap::new(),
+            had_effect_by_fault_class: BTreeMap::new(),
             cluster_history: ClusterHistory::new(plan),
             redis_history: redis::RedisHistory::default(),
             requests: BTreeMap::new(),
@@ -83,22 +84,23 @@ impl Oracle {
         self.redis_history.record_event(at_us, event);
         match event {
             RunEvent::PhaseStarted(phase) => self.phase = *phase,
-            RunEvent::RequestSent { operation, is_retry, presented_id } => {
-                self.on_request_sent((*operation, *is_retry), *presented_id)
+            RunEvent::RequestSent { operation_index, is_retry, presented_id } => {
+                self.on_request_sent((*operation_index, *is_retry), *presented_id)
             }
-            RunEvent::RequestCompleted { operation, is_retry, result } => {
-                self.on_request_completed((*operation, *is_retry), result)
+            RunEvent::RequestCompleted { operation_index, is_retry, result } => {
+                self.on_request_completed((*operation_index, *is_retry), result)
             }
             RunEvent::FaultStarted { class, .. } => {
-                self.fault_coverage.entry(*class).or_default();
+                self.had_effect_by_fault_class.entry(*class).or_default();
             }
             RunEvent::FaultTookEffect { class, .. } => {
-                self.fault_coverage.insert(*class, true);
+                self.had_effect_by_fault_class.insert(*class, true);
             }
-            RunEvent::SessionProbed { node, session, observed, state_hash }
-                if self.phase == Phase::ReplicaComparison =>
+            RunEvent::SessionProbed { node, session, observed_session_state, state_hash }
+                if self.phase == RecordedSimulationPhase::ReplicaComparison =>
             {
-                self.final_session_states.insert((*session, *node), (at_us, observed.clone(), *state_hash));
+                self.final_session_states
+                    .insert((*session, *node), (at_us, observed_session_state.clone(), *state_hash));
             }
             // A removed node may return with its old disk and be probed before it learns of its removal. Its
             // probes no longer count.
@@ -109,7 +111,7 @@ impl Oracle {
         }
     }
 
-    fn on_request_sent(&mut self, id: RequestId, presented_id: SessionIdVersion) {
+    fn on_request_sent(&mut self, id: RequestId, presented_session_id: SessionIdVersion) {
         // Requests of the liveness phase are not in the plan, and are not tracked.
         let Some(mut planned_operation) = self.plan.operations.get(id.0).copied() else { return };
         let targets_session = planned_operation.action.targets_session();
@@ -119,7 +121,7 @@ impl Oracle {
         let writes_covered_by_token = match planned_operation.causal_token {
             CausalTokenChoice::NewestFromThisClient => self
                 .writes_covered_by_client_token
-                .get(&(planned_operation.session, planned_operation.client)),
+                .get(&(planned_operation.session, planned_operation.client_index)),
             CausalTokenChoice::NewestFromAnyClient => {
                 self.writes_covered_by_newest_token.get(&planned_operation.session)
             }
@@ -133,7 +135,7 @@ impl Oracle {
             TrackedRequest {
                 id,
                 planned_operation,
-                presented_id,
+                presented_session_id,
                 sent_at_us,
                 completed_at_us: None,
                 status,
@@ -150,8 +152,8 @@ impl Oracle {
             RequestResult::Acknowledged { node } => {
                 (&mut self.request_counts.succeeded_count, RequestStatus::Acknowledged(*node))
             }
-            RequestResult::PartialSuccess { node } => {
-                (&mut self.request_counts.unknown_outcome_count, RequestStatus::PartialSuccess(*node))
+            RequestResult::AppliedButUnconfirmed { node } => {
+                (&mut self.request_counts.unknown_outcome_count, RequestStatus::AppliedWithoutQuorumOn(*node))
             }
             RequestResult::Read { node, observed } => {
                 (&mut self.request_counts.succeeded_count, RequestStatus::Read(*node, observed.clone()))
@@ -183,12 +185,14 @@ impl Oracle {
             return;
         }
         let node = match &request.status {
-            RequestStatus::Acknowledged(node) | RequestStatus::Read(node, ObservedState::Live(_)) => *node,
-            RequestStatus::OutcomeUnknown if self.plan.level == SimulationLevel::Full => {
+            RequestStatus::Acknowledged(node) | RequestStatus::Read(node, ObservedSessionState::Live(_)) => {
+                *node
+            }
+            RequestStatus::OutcomeUnknown if self.plan.level == SimulationDetailLevel::FullStack => {
                 // The client may now have a token from an unknown node, so assume nothing about what it
                 // covers.
                 let session = request.planned_operation.session;
-                let client = request.planned_operation.client;
+                let client = request.planned_operation.client_index;
                 self.writes_covered_by_client_token.remove(&(session, client));
                 self.writes_covered_by_newest_token.remove(&session);
                 return;
@@ -205,20 +209,20 @@ impl Oracle {
         if request.planned_operation.action.is_write() {
             covered.insert(id);
         }
-        if let RequestStatus::Read(_, ObservedState::Live(content)) = &request.status {
+        if let RequestStatus::Read(_, ObservedSessionState::Live(content)) = &request.status {
             covered.extend(
                 content.attributes.values().filter_map(|value| self.unambiguous_writer_of_value(value)),
             );
         }
         let session = request.planned_operation.session;
-        let client = request.planned_operation.client;
+        let client = request.planned_operation.client_index;
         let tokens = [
             self.writes_covered_by_client_token.entry((session, client)).or_default(),
             self.writes_covered_by_newest_token.entry(session).or_default(),
         ];
         for token in tokens {
             // Core-level clients merge their tokens, but the client library keeps only the latest one.
-            if self.plan.level == SimulationLevel::Full {
+            if self.plan.level == SimulationDetailLevel::FullStack {
                 token.clear();
             }
             token.extend(covered.iter().copied());
@@ -238,8 +242,8 @@ impl Oracle {
     }
 
     /// Returns the fault classes that were injected, and whether each has had an effect.
-    pub(crate) fn fault_coverage(&self) -> BTreeMap<FaultClass, bool> {
-        self.fault_coverage.clone()
+    pub(crate) fn had_effect_by_fault_class(&self) -> BTreeMap<FaultClass, bool> {
+        self.had_effect_by_fault_class.clone()
     }
 
     pub(crate) fn plan(&self) -> &Plan {
@@ -250,7 +254,7 @@ impl Oracle {
         &self.cluster_history
     }
 
-    pub(crate) fn phase(&self) -> Phase {
+    pub(crate) fn phase(&self) -> RecordedSimulationPhase {
         self.phase
     }
 
@@ -258,10 +262,10 @@ impl Oracle {
     /// finished at `at_us`.
     ///
     /// Such a read is an RPC that takes time if whole nodes are simulated. Otherwise, it is instantaneous.
-    pub(crate) fn earliest_probe_start_us(&self, at_us: u64) -> u64 {
+    pub(crate) fn earliest_probe_read_start_us(&self, at_us: u64) -> u64 {
         match self.plan.level {
-            SimulationLevel::Core => at_us,
-            SimulationLevel::Full => at_us.saturating_sub(PROBE_DURATION_US_MAX),
+            SimulationDetailLevel::Core => at_us,
+            SimulationDetailLevel::FullStack => at_us.saturating_sub(SESSION_PROBE_DURATION_US_MAX),
         }
     }
 
@@ -291,7 +295,7 @@ impl Oracle {
     /// Returns whether `session` is part of the simulation's planned workload. Other sessions are created
     /// only to check recovery after the faults, and their writes are not tracked.
     pub(crate) fn is_planned_session(&self, session: SessionId) -> bool {
-        session.0 < self.plan.shape.sessions
+        session.0 < self.plan.shape.session_count
     }
 
     /// Returns every session to which the simulated workload has sent at least one request.
@@ -303,7 +307,7 @@ impl Oracle {
     /// Each item is `(session, node, at_us, observed, state_hash)`.
     pub(crate) fn final_session_states(
         &self,
-    ) -> impl Iterator<Item = (SessionId, NodeId, u64, &ObservedState, u128)> {
+    ) -> impl Iterator<Item = (SessionId, NodeId, u64, &ObservedSessionState, u128)> {
         let probes = self.final_session_states.iter();
         probes.map(|((session, node), (at_us, observed, hash))| (*session, *node, *at_us, observed, *hash))
     }
@@ -312,23 +316,23 @@ impl Oracle {
     pub(crate) fn state_observed_by<'a>(
         &self,
         request: &'a TrackedRequest,
-    ) -> Option<(Option<NodeId>, &'a ObservedState)> {
-        const ABSENT: &ObservedState = &ObservedState::Absent;
-        const REVOKED: &ObservedState = &ObservedState::Revoked;
-        const ROTATED: &ObservedState = &ObservedState::IdRotated;
+    ) -> Option<(Option<NodeId>, &'a ObservedSessionState)> {
+        const SESSION_ABSENT: &ObservedSessionState = &ObservedSessionState::Absent;
+        const SESSION_REVOKED: &ObservedSessionState = &ObservedSessionState::Revoked;
+        const SESSION_ID_ROTATED: &ObservedSessionState = &ObservedSessionState::IdRotated;
         match &request.status {
             RequestStatus::Read(node, observed) => Some((Some(*node), observed)),
-            RequestStatus::Rejected(Rejection::NotFound)
+            RequestStatus::Rejected(RequestRejectionReason::NotFound)
                 if request.planned_operation.action != Action::Create =>
             {
-                Some((None, ABSENT))
+                Some((None, SESSION_ABSENT))
             }
-            RequestStatus::Rejected(Rejection::Revoked)
+            RequestStatus::Rejected(RequestRejectionReason::Revoked)
                 if request.planned_operation.action != Action::Create =>
             {
-                Some((None, REVOKED))
+                Some((None, SESSION_REVOKED))
             }
-            RequestStatus::Rejected(Rejection::IdRotated) => Some((None, ROTATED)),
+            RequestStatus::Rejected(RequestRejectionReason::IdRotated) => Some((None, SESSION_ID_ROTATED)),
             _ => None,
         }
     }

@@ -12,7 +12,7 @@ pub(super) enum DataLoss {
     UnsyncedWrites,
     /// The node may have lost any write, because a record was corrupted, the disk was lost, or the disk will
     /// never be read again.
-    AnyWrite,
+    PossiblyAllWrites,
     /// The node was restored from a backup, and lost the writes that the backup lacks. The value is the time
     /// of the backup, in microseconds.
     WritesSinceBackup(u64),
@@ -46,7 +46,7 @@ pub(super) struct NodeHistory {
     pub(super) data_losses: Vec<(u64, DataLoss)>,
     pub(super) pauses: Vec<TimeSpan>,
     /// The periods in which the disk was slow, each with the added latency in microseconds.
-    pub(super) slow_disk_periods: Vec<(TimeSpan, u64)>,
+    pub(super) slow_disk_periods_with_delay_us: Vec<(TimeSpan, u64)>,
     /// The periods in which the disk rejected writes. Each lasts until the node restarts.
     pub(super) failed_disk_periods: Vec<TimeSpan>,
     /// The period of each clock fault, by the fault's index in the plan.
@@ -77,7 +77,7 @@ impl NodeHistory {
             NodeState::Paused => self.pauses.push(TimeSpan { from_us: at_us, until_us: None }),
             NodeState::Removed => {
                 self.removed_at_us.get_or_insert(at_us);
-                self.data_losses.push((at_us, DataLoss::AnyWrite));
+                self.data_losses.push((at_us, DataLoss::PossiblyAllWrites));
             }
         }
         if state == NodeState::Up {
@@ -92,13 +92,16 @@ impl NodeHistory {
     ///
     /// A healthy node syncs within `window_us`. Pauses and a slow disk extend that window, and a failed disk
     /// never syncs.
-    pub(super) fn must_write_be_synced(&self, applied_us: u64, at_us: u64, window_us: u64) -> bool {
+    pub(super) fn is_write_guaranteed_synced(&self, applied_us: u64, at_us: u64, window_us: u64) -> bool {
         if self.failed_disk_periods.iter().any(|span| span.overlaps(applied_us, applied_us, 0)) {
             return false;
         }
         let paused_us: u64 =
             self.pauses.iter().map(|pause| pause.overlap_duration_us(applied_us, at_us)).sum();
-        let slow = self.slow_disk_periods.iter().filter(|(span, _)| span.overlaps(applied_us, at_us, 0));
+        let slow = self
+            .slow_disk_periods_with_delay_us
+            .iter()
+            .filter(|(span, _)| span.overlaps(applied_us, at_us, 0));
         let slow_us: u64 = slow.map(|(_, added_us)| 8 * added_us).sum();
         at_us.saturating_sub(applied_us) >= window_us + paused_us + slow_us
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::cluster_history::WritePersistence;
 use crate::plan::{Durability, NodeId, PlannedOperation};
-use crate::record::{ObservedState, Rejection, SessionIdVersion};
+use crate::record::{ObservedSessionState, RequestRejectionReason, SessionIdVersion};
 
 /// Identifies a request as `(operation index in the plan, is_retry)`. A planned operation has up to two
 /// requests: the original and one retry.
@@ -18,11 +18,11 @@ pub(crate) enum RequestStatus {
     /// The given node applied the write, and the write met its consistency level and durability.
     Acknowledged(NodeId),
     /// The given node applied the write, but too few replicas confirmed it in time.
-    PartialSuccess(NodeId),
+    AppliedWithoutQuorumOn(NodeId),
     /// The given node served the read, and returned the given session state.
-    Read(NodeId, ObservedState),
+    Read(NodeId, ObservedSessionState),
     /// The request was rejected and had no effect.
-    Rejected(Rejection),
+    Rejected(RequestRejectionReason),
     /// The client does not know the outcome, for example after a timeout. The request may still take effect.
     OutcomeUnknown,
 }
@@ -33,7 +33,7 @@ pub(crate) struct TrackedRequest {
     pub(crate) id: RequestId,
     pub(crate) planned_operation: PlannedOperation,
     /// The session ID that the client sent with the request.
-    pub(crate) presented_id: SessionIdVersion,
+    pub(crate) presented_session_id: SessionIdVersion,
     pub(crate) sent_at_us: u64,
     pub(crate) completed_at_us: Option<u64>,
     pub(crate) status: RequestStatus,
@@ -50,9 +50,9 @@ impl TrackedRequest {
 
     /// Returns the node that applied the write and the time of the response, if the write is known to have
     /// been applied.
-    pub(crate) fn applying_node_and_time(&self) -> Option<(NodeId, u64)> {
+    pub(crate) fn write_node_and_response_time_us(&self) -> Option<(NodeId, u64)> {
         match self.status {
-            RequestStatus::Acknowledged(node) | RequestStatus::PartialSuccess(node) => {
+            RequestStatus::Acknowledged(node) | RequestStatus::AppliedWithoutQuorumOn(node) => {
                 Some((node, self.completed_at_us?))
             }
             _ => None,
@@ -61,7 +61,8 @@ impl TrackedRequest {
 
     /// Returns the acknowledging node and the time of the response, if the write was acknowledged.
     pub(crate) fn acknowledging_node_and_time(&self) -> Option<(NodeId, u64)> {
-        self.applying_node_and_time().filter(|_| matches!(self.status, RequestStatus::Acknowledged(_)))
+        self.write_node_and_response_time_us()
+            .filter(|_| matches!(self.status, RequestStatus::Acknowledged(_)))
     }
 
     /// Returns how durably the responding node is known to have stored the write.
@@ -74,6 +75,6 @@ impl TrackedRequest {
 
     /// Returns whether the write is known to have been applied before `at_us`.
     pub(crate) fn was_applied_before(&self, at_us: u64) -> bool {
-        self.applying_node_and_time().is_some_and(|(_, completed_us)| completed_us < at_us)
+        self.write_node_and_response_time_us().is_some_and(|(_, completed_us)| completed_us < at_us)
     }
 }

@@ -16,7 +16,7 @@ impl Oracle {
         until_us: u64,
     ) -> BTreeSet<RequestId> {
         let is_retained = |request: &&TrackedRequest| {
-            request.applying_node_and_time().is_some_and(|(applying_node, applied_us)| {
+            request.write_node_and_response_time_us().is_some_and(|(applying_node, applied_us)| {
                 applying_node == node
                     && applied_us < from_us
                     && self.cluster_history().must_retain_write(
@@ -33,7 +33,7 @@ impl Oracle {
     /// Returns the acknowledged writes to a session that every replica must have at the end of the run.
     pub(crate) fn durable_writes(&self, session: SessionId) -> BTreeSet<RequestId> {
         self.possibly_applied_writes(session)
-            .filter(|request| self.must_write_survive(request))
+            .filter(|request| self.is_write_guaranteed_durable(request))
             .map(|request| request.id)
             .collect()
     }
@@ -43,7 +43,7 @@ impl Oracle {
     /// A `Synced` write is on the accepting node's disk when it is acknowledged, and a `Buffered` write is
     /// there after the sync interval. A quorum write has also reached a quorum of replicas, although they may
     /// not have synced it yet.
-    pub(crate) fn must_write_survive(&self, request: &TrackedRequest) -> bool {
+    pub(crate) fn is_write_guaranteed_durable(&self, request: &TrackedRequest) -> bool {
         let Some((coordinator, _)) = request.acknowledging_node_and_time() else { return false };
         if self.is_write_retained_by_node(request, coordinator, request.persistence())
             || self.is_write_preserved_by_handover(request, coordinator)
@@ -136,7 +136,7 @@ impl Oracle {
 
     fn replica_count_in_region(&self, region: usize) -> usize {
         let shape = &self.plan().shape;
-        let nodes = shape.regions.get(region).map_or(0, |region| region.nodes);
+        let nodes = shape.regions.get(region).map_or(0, |region| region.initial_node_count);
         usize::from(nodes).min(shape.replicas_per_region as usize)
     }
 

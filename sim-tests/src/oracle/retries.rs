@@ -16,7 +16,7 @@ impl Oracle {
     /// Returns the maximum number of times that an operation may have taken effect.
     ///
     /// The idempotency key limits this to one, unless a retry went to another node or followed a restart.
-    pub(super) fn times_operation_applied_max(&self, operation: usize) -> usize {
+    pub(super) fn upper_bound_on_operation_runs(&self, operation: usize) -> usize {
         let requests = [(operation, false), (operation, true)];
         let requests: Vec<&TrackedRequest> = requests.iter().filter_map(|id| self.request(*id)).collect();
         let effects: Vec<&TrackedRequest> =
@@ -24,7 +24,7 @@ impl Oracle {
         if self.was_retry_deduplicated(&effects) {
             return 1;
         }
-        effects.iter().map(|request| self.times_request_applied_max(request)).sum()
+        effects.iter().map(|request| self.upper_bound_on_times_applied(request)).sum()
     }
 
     /// Returns whether a request and its retry were both handled by the same node, with no restart in
@@ -32,7 +32,7 @@ impl Oracle {
     fn was_retry_deduplicated(&self, effects: &[&TrackedRequest]) -> bool {
         let [first, second] = effects else { return false };
         let (Some((node, _)), Some((second_node, end_us))) =
-            (first.applying_node_and_time(), second.applying_node_and_time())
+            (first.write_node_and_response_time_us(), second.write_node_and_response_time_us())
         else {
             return false;
         };
@@ -48,10 +48,10 @@ impl Oracle {
     ///
     /// The bound assumes that the client retries on the same node, which detects duplicates by their
     /// idempotency key. A restart erases those keys, so each restart raises the bound by one.
-    fn times_request_applied_max(&self, request: &TrackedRequest) -> usize {
+    fn upper_bound_on_times_applied(&self, request: &TrackedRequest) -> usize {
         let until_us = request.completed_at_us.unwrap_or(u64::MAX);
         let restarts = match request.status {
-            RequestStatus::Acknowledged(node) | RequestStatus::PartialSuccess(node) => {
+            RequestStatus::Acknowledged(node) | RequestStatus::AppliedWithoutQuorumOn(node) => {
                 self.cluster_history().restart_count(node, request.sent_at_us, until_us)
             }
             _ => self.cluster_history().highest_restart_count(request.sent_at_us, until_us),
@@ -74,13 +74,13 @@ impl Oracle {
                 _ => None,
             }
         });
-        // The set collapses a request and its retry into one entry, because `times_operation_applied_max` accounts for
+        // The set collapses a request and its retry into one entry, because `upper_bound_on_operation_runs` accounts for
         // both.
         for (operation, amount) in adds.collect::<BTreeSet<_>>() {
             let is_required = [false, true].iter().any(|is_retry| required.contains(&(operation, *is_retry)));
             let fewest_total = i64::from(is_required) * amount;
             let most_total =
-                i64::try_from(self.times_operation_applied_max(operation)).unwrap_or(i64::MAX) * amount;
+                i64::try_from(self.upper_bound_on_operation_runs(operation)).unwrap_or(i64::MAX) * amount;
             // Amounts can be negative, so either total may be the lower bound.
             counter_min += fewest_total.min(most_total);
             counter_max += fewest_total.max(most_total);

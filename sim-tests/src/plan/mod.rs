@@ -12,15 +12,15 @@ mod shape;
 
 pub(crate) use fault::FaultParameterSource;
 pub use fault::{
-    Fault, FaultClass, NetworkPartitionMode, PlannedFault, UNSUPPORTED_AT_FULL_LEVEL, is_fault_supported,
-    supported_fault_classes,
+    FAULTS_UNSUPPORTED_IN_FULL_STACK, Fault, FaultClass, NetworkPartitionMode, PlannedFault,
+    is_fault_supported, supported_fault_classes,
 };
-pub use generate::{generate_plan, generate_redis_tasks, has_redis_workload};
+pub use generate::{generate_redis_tasks, generate_simulation_plan, has_redis_workload};
 pub use operation::{
     Action, CausalTokenChoice, Consistency, Durability, INITIAL_ATTRIBUTE, PlannedOperation, SessionIdChoice,
     operation_index_from_value, value_written_by_operation,
 };
-pub use shape::{ClusterShape, LatencyRange, NodeId, RegionShape, SessionId};
+pub use shape::{LatencyRange, NodeId, SessionId, SimClusterConfig, SimRegionConfig};
 
 use serde::{Deserialize, Serialize};
 
@@ -33,22 +33,23 @@ pub const PLAN_VERSION: u32 = 4;
 /// How much of the product a simulation runs: only the core logic, or whole nodes and clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum SimulationLevel {
+pub enum SimulationDetailLevel {
     /// Runs only the nodes' core logic, without gRPC or Raft, on a discrete-event network. This level
     /// completes thousands of runs per minute.
     Core,
     /// Runs whole nodes and the client library on the `turmoil` network simulator.
-    Full,
+    #[serde(rename = "full")]
+    FullStack,
 }
 
-impl SimulationLevel {
+impl SimulationDetailLevel {
     /// Returns the command-line name of this simulation mode: `core` (only the core logic) or `full` (whole
     /// nodes and clients).
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Core => "core",
-            Self::Full => "full",
+            Self::FullStack => "full",
         }
     }
 }
@@ -62,11 +63,11 @@ pub struct Plan {
     /// The seed for all random number generators of the run.
     pub seed: u64,
     /// Whether the plan runs only the nodes' core logic, or whole nodes and clients.
-    pub level: SimulationLevel,
+    pub level: SimulationDetailLevel,
     /// The name of the predefined scenario that produced this plan, or `None` for a random plan.
     pub scenario: Option<String>,
     /// The initial cluster and its settings.
-    pub shape: ClusterShape,
+    pub shape: SimClusterConfig,
     /// The duration of the chaos phase, in which clients send requests and faults are injected, in
     /// milliseconds. The phase begins once the cluster is up.
     #[serde(rename = "chaos_ms")]

@@ -70,14 +70,18 @@ pub enum Action {
     /// Creates the session.
     Create,
     /// Writes one of the session attributes `a0`, `a1` and so on.
-    Set {
+    #[serde(rename = "set")]
+    SetAttribute {
         /// Selects the attribute to write. For example, 0 selects `a0`.
-        field: u8,
+        #[serde(rename = "field")]
+        attribute_index: u8,
     },
     /// Removes one of the session attributes `a0`, `a1` and so on.
-    Remove {
+    #[serde(rename = "remove")]
+    RemoveAttribute {
         /// Selects the attribute to remove. For example, 0 selects `a0`.
-        field: u8,
+        #[serde(rename = "field")]
+        attribute_index: u8,
     },
     /// Adds `amount` to the session's only counter, which is named `n`.
     #[serde(rename = "add")]
@@ -86,12 +90,14 @@ pub enum Action {
         amount: i32,
     },
     /// Adds a member to a set that is stored in the session. Simulated sessions have only one set, named `s`.
-    AddMember {
+    #[serde(rename = "add_member")]
+    AddSetMember {
         /// Selects the set member to add. For example, 0 selects `m0`.
         member: u8,
     },
     /// Removes the member `m{member}` from the session's only set, which is named `s`.
-    RemoveMember {
+    #[serde(rename = "remove_member")]
+    RemoveSetMember {
         /// Selects the set member to remove. For example, 0 selects `m0`.
         member: u8,
     },
@@ -134,7 +140,8 @@ pub struct PlannedOperation {
     /// The scheduled start time, in milliseconds after the workload and fault injection begin.
     pub at_ms: u64,
     /// The index of the client that sends the request.
-    pub client: u16,
+    #[serde(rename = "client")]
+    pub client_index: u16,
     /// The session that the operation targets. An operation other than a create is skipped if the session is
     /// not known to have been created.
     pub session: SessionId,

@@ -30,7 +30,7 @@ pub struct WorkloadKey {
     /// The index of the only region that writes the key, or `None` if any region may write it.
     pub sole_writer_region: Option<usize>,
     /// A number that distinguishes keys of the same kind.
-    pub number: u64,
+    pub number_within_kind: u64,
 }
 
 /// The number of distinct fields in each test hash, and of distinct members in each test set. They are
@@ -63,15 +63,15 @@ pub enum WorkloadCommand {
     ReleaseLock(usize),
     /// Overwrites two Redis keys that must always be equal, with a `GETSET` for each in one `MULTI`
     /// transaction.
-    SetKeyPairInTransaction,
+    SetTwoKeysInTransaction,
     /// Overwrites two Redis keys that must always be equal, with a `GETSET` for each in one script.
-    SetKeyPairInScript,
+    SetTwoKeysInScript,
     /// Starts an optimistic transaction on two Redis keys that must always be equal. Watches both with
     /// `WATCH`, and reads them with `MGET`.
-    WatchAndReadKeyPair,
+    WatchAndReadTwoKeys,
     /// Completes an optimistic transaction by overwriting both watched keys in one `MULTI` block. The `usize`
-    /// is the ID of the [`WorkloadCommand::WatchAndReadKeyPair`] request that started the transaction.
-    CommitWatchedKeyPair(usize),
+    /// is the ID of the [`WorkloadCommand::WatchAndReadTwoKeys`] request that started the transaction.
+    CommitTwoWatchedKeys(usize),
 }
 
 /// The work that a Redis client performs on one connection.
@@ -83,7 +83,7 @@ pub enum RedisClientTask {
     HoldLock(WorkloadKey, u64),
     /// Overwrites two related Redis keys atomically with the same value, in an optimistic transaction that
     /// uses `WATCH`.
-    SetKeyPairWithWatch(WorkloadKey),
+    SetTwoKeysWithWatch(WorkloadKey),
     /// Simulates a web request, which reads a session and saves it after the given number of milliseconds.
     WebRequest(WorkloadKey, u64),
 }

@@ -33,11 +33,12 @@ impl fmt::Display for SessionId {
 /// The name and initial size of a region.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct RegionShape {
+pub struct SimRegionConfig {
     /// The region's name, such as `eu`.
     pub name: String,
     /// The number of nodes that the region starts with.
-    pub nodes: u16,
+    #[serde(rename = "nodes")]
+    pub initial_node_count: u16,
 }
 
 /// A range of latencies in microseconds. Each latency, such as a message's one-way delay, is sampled
@@ -46,30 +47,36 @@ pub struct RegionShape {
 #[serde(deny_unknown_fields)]
 pub struct LatencyRange {
     /// The minimum latency, in microseconds.
-    pub us_min: u64,
+    #[serde(rename = "us_min")]
+    pub latency_us_min: u64,
     /// The maximum latency, in microseconds.
-    pub us_max: u64,
+    #[serde(rename = "us_max")]
+    pub latency_us_max: u64,
 }
 
 /// The initial topology and settings of a simulated cluster. Settings that are not listed here keep the
 /// product's defaults.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ClusterShape {
+pub struct SimClusterConfig {
     /// The cluster's regions. A region is identified by its index in this list.
-    pub regions: Vec<RegionShape>,
+    pub regions: Vec<SimRegionConfig>,
     /// The number of replicas that each partition has in each region.
     pub replicas_per_region: u32,
     /// The number of partitions, which is a power of two.
     pub partition_count: u32,
     /// The one-way latency within a region, both between nodes and from a client to a node.
-    pub lan: LatencyRange,
+    #[serde(rename = "lan")]
+    pub lan_latency: LatencyRange,
     /// The one-way latency between regions.
-    pub wan: LatencyRange,
+    #[serde(rename = "wan")]
+    pub wan_latency: LatencyRange,
     /// The number of sessions that the planned operations use.
-    pub sessions: u32,
+    #[serde(rename = "sessions")]
+    pub session_count: u32,
     /// The number of simulated clients. They are assigned to the regions round-robin.
-    pub clients: u16,
+    #[serde(rename = "clients")]
+    pub client_count: u16,
     /// The idle timeout of sessions, in milliseconds.
     pub idle_timeout_ms: u64,
     /// The absolute timeout of sessions, in milliseconds.
@@ -88,24 +95,28 @@ pub struct ClusterShape {
     pub sweep_interval_ms: u64,
     /// How long nodes keep an expired session's data before they delete it, in milliseconds
     /// (`engine.removal_margin_ms`).
-    pub removal_margin_ms: u64,
+    #[serde(rename = "removal_margin_ms")]
+    pub expired_session_retention_ms: u64,
     /// The size limit of each node's replication log on disk (`engine.log_disk_bytes_max`). With a smaller
     /// log, the entries that an offline peer needs for catching up are deleted sooner.
     pub log_disk_bytes_max: u64,
     /// The maximum size of one block of a node's replication log, in bytes (`engine.block_bytes_max`).
-    pub block_bytes_max: usize,
+    #[serde(rename = "block_bytes_max")]
+    pub log_block_bytes_max: usize,
     /// The size limit of each node's in-memory record cache (`engine.cache_bytes_max`). Small values force
     /// reads to go to disk.
     pub cache_bytes_max: usize,
     /// The maximum number of bytes that a node buffers for one peer (`replication.buffer_bytes_max`).
-    pub buffer_bytes_max: usize,
+    #[serde(rename = "buffer_bytes_max")]
+    pub peer_buffer_bytes_max: usize,
     /// The fsync latency of a healthy disk, in microseconds.
     #[serde(rename = "sync_us")]
     pub fsync_latency: LatencyRange,
     /// If set, the number of Raft log entries between snapshots (`membership.snapshot_entries`). Small values
     /// truncate the Raft log early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub snapshot_entries: Option<u64>,
+    #[serde(rename = "snapshot_entries")]
+    pub raft_entries_between_snapshots: Option<u64>,
     /// If set, the chunk size for copying records between replicas (`replication.transfer_chunk_bytes_max`).
     /// Small values make these transfers slow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -133,18 +144,18 @@ fn is_zero(browsers: &u16) -> bool {
     *browsers == 0
 }
 
-impl ClusterShape {
+impl SimClusterConfig {
     /// Returns the number of nodes that the cluster starts with.
     #[must_use]
     pub fn initial_node_count(&self) -> u16 {
-        self.regions.iter().map(|region| region.nodes).sum()
+        self.regions.iter().map(|region| region.initial_node_count).sum()
     }
 
     /// Returns each initial node together with the index of its region.
     pub fn nodes_with_regions(&self) -> impl Iterator<Item = (NodeId, usize)> {
         let regions = self.regions.iter().enumerate();
         regions
-            .flat_map(|(index, region)| (0..region.nodes).map(move |_| index))
+            .flat_map(|(index, region)| (0..region.initial_node_count).map(move |_| index))
             .zip(0..)
             .map(|(region, number)| (NodeId(number), region))
     }

@@ -4,7 +4,7 @@ use super::request::{describe_request, describe_request_briefly};
 use super::response::{describe_result, describe_session_state};
 use super::{ClusterNames, format_count, substitute_node_names};
 use crate::plan::{FaultClass, NodeId, Plan};
-use crate::record::{DiskLoss, FeedEvent, NodeState, Phase, RunEvent, SessionIdVersion};
+use crate::record::{DiskLoss, FeedEvent, NodeState, RecordedSimulationPhase, RunEvent, SessionIdVersion};
 
 /// Formats an event as one line that starts with its simulated time in seconds.
 #[must_use]
@@ -23,7 +23,7 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
     let node = |id: &NodeId| names.node_name(*id);
     match run_event {
         RunEvent::PhaseStarted(phase) => phase_name(*phase).to_owned(),
-        RunEvent::RequestSent { operation: operation_index, is_retry, presented_id } => {
+        RunEvent::RequestSent { operation_index, is_retry, presented_id } => {
             let call = describe_request(*operation_index, *is_retry, plan.operations.get(*operation_index));
             if *presented_id == SessionIdVersion::Original {
                 call
@@ -31,7 +31,7 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
                 format!("{call}, presenting {presented_id}")
             }
         }
-        RunEvent::RequestCompleted { operation: operation_index, is_retry, result } => {
+        RunEvent::RequestCompleted { operation_index, is_retry, result } => {
             let call =
                 describe_request_briefly(*operation_index, *is_retry, plan.operations.get(*operation_index));
             format!("{call}: {}", describe_result(result, names))
@@ -64,11 +64,11 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
             format!("fault {fault_index} ({}) has had an effect", class.name())
         }
         RunEvent::FaultEnded { fault_index, class } => format!("fault {fault_index} ({}) ends", class.name()),
-        RunEvent::SessionProbed { node: id, session, observed, state_hash } => {
+        RunEvent::SessionProbed { node: id, session, observed_session_state, state_hash } => {
             format!(
                 "{} stores {session} as: {} (state {state_hash:016x})",
                 node(id),
-                describe_session_state(observed)
+                describe_session_state(observed_session_state)
             )
         }
         RunEvent::RevocationConfirmedInRegion { node: id, session, region, replicas } => {
@@ -99,7 +99,7 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
             };
             format!("the change feed in {region} reports {details} (partition {partition})")
         }
-        RunEvent::NodeSampled { node: id, sample } => format!(
+        RunEvent::NodeStateSampled { node: id, sample } => format!(
             "{} sampled: {} records, {} bytes buffered, {} bytes deferred, clock {:+} ms, membership epoch \
              {}",
             node(id),
@@ -125,7 +125,7 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
         RunEvent::InvalidEntryPropagated { node: id } => {
             format!("an invalid log entry spread to {}", node(id))
         }
-        RunEvent::FencingFailed { node: id } => {
+        RunEvent::IllegitimateNodeAccepted { node: id } => {
             format!("{} should have been fenced, but was admitted or served a request", node(id))
         }
         RunEvent::EndedEarlyWithDeferredWrites => {
@@ -143,12 +143,12 @@ fn describe_fault_by_index(fault: usize, class: FaultClass, plan: &Plan, names: 
 }
 
 /// Returns the display name of a phase of a simulation run, such as `chaos` or `heal`.
-pub(crate) fn phase_name(phase: Phase) -> &'static str {
+pub(crate) fn phase_name(phase: RecordedSimulationPhase) -> &'static str {
     match phase {
-        Phase::Chaos => "chaos",
-        Phase::Heal => "heal",
-        Phase::LivenessCheck => "liveness",
-        Phase::ReplicaComparison => "comparison",
+        RecordedSimulationPhase::Chaos => "chaos",
+        RecordedSimulationPhase::Heal => "heal",
+        RecordedSimulationPhase::LivenessCheck => "liveness",
+        RecordedSimulationPhase::ReplicaComparison => "comparison",
     }
 }
 

@@ -38,13 +38,13 @@ fn find_node_reference(text: &str) -> Option<(Range<usize>, NodeId)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{SimulationLevel, generate_plan};
+    use crate::plan::{SimulationDetailLevel, generate_simulation_plan};
 
     fn substitute_in(message: &str) -> String {
-        let mut shape = generate_plan(1, SimulationLevel::Core).shape;
+        let mut shape = generate_simulation_plan(1, SimulationDetailLevel::Core).shape;
         shape.regions.truncate(1);
         shape.regions[0].name = "eu".into();
-        shape.regions[0].nodes = 13;
+        shape.regions[0].initial_node_count = 13;
         substitute_node_names(message, &ClusterNames::new(&shape))
     }
 

@@ -15,7 +15,7 @@ pub use message::substitute_node_names;
 pub use names::ClusterNames;
 pub use plan::describe_plan;
 pub(crate) use request::{
-    causal_token_choice_name, consistency_name, describe_action, describe_request, durability_name,
+    consistency_name, describe_action, describe_request, durability_name, label_for_causal_token,
 };
 pub(crate) use response::describe_result;
 

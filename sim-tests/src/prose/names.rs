@@ -1,6 +1,6 @@
 //! Display names for the nodes and regions of a plan.
 
-use crate::plan::{ClusterShape, NodeId};
+use crate::plan::{NodeId, SimClusterConfig};
 
 /// The display names of a cluster's nodes and regions. For example, the second node of region `eu` is `eu-2`.
 /// A node that joins during the run is named by its number instead, such as `node 9`.
@@ -13,11 +13,13 @@ pub struct ClusterNames {
 impl ClusterNames {
     /// Derives the node and region names from the simulated cluster's topology.
     #[must_use]
-    pub fn new(shape: &ClusterShape) -> Self {
+    pub fn new(shape: &SimClusterConfig) -> Self {
         let numbered =
             |name: &str, nodes: u16| (1..=nodes).map(|number| format!("{name}-{number}")).collect();
-        let nodes =
-            shape.regions.iter().flat_map(|region| -> Vec<String> { numbered(&region.name, region.nodes) });
+        let nodes = shape
+            .regions
+            .iter()
+            .flat_map(|region| -> Vec<String> { numbered(&region.name, region.initial_node_count) });
         Self {
             node_names: nodes.collect(),
             region_names: shape.regions.iter().map(|region| region.name.clone()).collect(),

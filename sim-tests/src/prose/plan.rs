@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{ClusterNames, describe_fault, format_count, format_duration_ms};
-use crate::plan::{Action, ClusterShape, LatencyRange, Plan, PlannedFault, SimulationLevel};
+use crate::plan::{Action, LatencyRange, Plan, PlannedFault, SimClusterConfig, SimulationDetailLevel};
 
 /// Describes a plan as lines of text: its seed, cluster, latencies, workload and fault schedule.
 #[must_use]
@@ -31,8 +31,8 @@ pub fn describe_plan(plan: &Plan) -> Vec<String> {
 
 fn describe_seed_and_scenario(plan: &Plan) -> String {
     let level = match plan.level {
-        SimulationLevel::Core => "core level",
-        SimulationLevel::Full => "full level",
+        SimulationDetailLevel::Core => "core level",
+        SimulationDetailLevel::FullStack => "full level",
     };
     let source = match &plan.scenario {
         Some(name) => format!("scenario {name}"),
@@ -41,11 +41,11 @@ fn describe_seed_and_scenario(plan: &Plan) -> String {
     format!("Seed {}, {level}, {source}, plan version {}.", plan.seed, plan.version)
 }
 
-fn describe_cluster(shape: &ClusterShape) -> String {
+fn describe_cluster(shape: &SimClusterConfig) -> String {
     let regions: Vec<String> = shape
         .regions
         .iter()
-        .map(|region| format!("{} ({})", region.name, format_count(region.nodes, "node")))
+        .map(|region| format!("{} ({})", region.name, format_count(region.initial_node_count, "node")))
         .collect();
     format!(
         "Cluster: {}; {} per region, {}; idle timeout {}, absolute timeout {}.",
@@ -57,18 +57,18 @@ fn describe_cluster(shape: &ClusterShape) -> String {
     )
 }
 
-fn describe_latencies(shape: &ClusterShape) -> String {
+fn describe_latencies(shape: &SimClusterConfig) -> String {
     format!(
         "Latency: {} within a region, {} between regions, {} per fsync.",
-        format_latency_range(shape.lan),
-        format_latency_range(shape.wan),
+        format_latency_range(shape.lan_latency),
+        format_latency_range(shape.wan_latency),
         format_latency_range(shape.fsync_latency)
     )
 }
 
 fn format_latency_range(latency: LatencyRange) -> String {
     let ms = |us: u64| us as f64 / 1_000.0;
-    format!("{} to {} ms", ms(latency.us_min), ms(latency.us_max))
+    format!("{} to {} ms", ms(latency.latency_us_min), ms(latency.latency_us_max))
 }
 
 fn describe_workload(plan: &Plan) -> String {
@@ -82,8 +82,8 @@ fn describe_workload(plan: &Plan) -> String {
     format!(
         "Workload: {} from {} on {} over {}{listed}.",
         format_count(plan.operations.len() as u64, "request"),
-        format_count(plan.shape.clients, "client"),
-        format_count(plan.shape.sessions, "session"),
+        format_count(plan.shape.client_count, "client"),
+        format_count(plan.shape.session_count, "session"),
         format_duration_ms(plan.chaos_duration_ms),
     )
 }
@@ -92,11 +92,11 @@ fn describe_workload(plan: &Plan) -> String {
 fn action_name(action: Action) -> &'static str {
     match action {
         Action::Create => "create",
-        Action::Set { .. } => "set",
-        Action::Remove { .. } => "remove",
+        Action::SetAttribute { .. } => "set",
+        Action::RemoveAttribute { .. } => "remove",
         Action::AddToCounter { .. } => "add",
-        Action::AddMember { .. } => "add-member",
-        Action::RemoveMember { .. } => "remove-member",
+        Action::AddSetMember { .. } => "add-member",
+        Action::RemoveSetMember { .. } => "remove-member",
         Action::Login { .. } => "login",
         Action::LogOutEverywhere { .. } => "global-logout",
         Action::LogOutNamespace => "namespace-logout",
@@ -110,7 +110,7 @@ fn action_name(action: Action) -> &'static str {
 fn format_fault_schedule_line(planned: &PlannedFault, names: &ClusterNames) -> String {
     format!(
         "  {:>7}  for {:>7}: {}",
-        format_duration_ms(planned.at_ms),
+        format_duration_ms(planned.start_at_ms),
         format_duration_ms(planned.lasts_ms),
         describe_fault(&planned.fault, names)
     )

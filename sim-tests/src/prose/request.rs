@@ -9,7 +9,7 @@ pub(crate) fn describe_request(number: usize, is_retry: bool, planned: Option<&P
     let named = request_label(number, is_retry);
     planned.map_or_else(
         || format!("{named} (liveness check)"),
-        |planned| format!("{named} by client {}: {}", planned.client, describe_operation(planned)),
+        |planned| format!("{named} by client {}: {}", planned.client_index, describe_operation(planned)),
     )
 }
 
@@ -40,7 +40,7 @@ fn describe_operation(planned: &PlannedOperation) -> String {
     if let Some(durability) = durability_name(planned) {
         text.push_str(&format!(", {durability}"));
     }
-    text.push_str(&format!(", causal token: {}", causal_token_choice_name(planned.causal_token)));
+    text.push_str(&format!(", causal token: {}", label_for_causal_token(planned.causal_token)));
     match planned.session_id_choice {
         SessionIdChoice::Newest => text,
         SessionIdChoice::Previous => text + ", using an earlier ID",
@@ -52,11 +52,11 @@ fn describe_operation(planned: &PlannedOperation) -> String {
 pub(crate) fn describe_action(action: Action) -> String {
     match action {
         Action::Create => "create".into(),
-        Action::Set { field } => format!("set a{field}"),
-        Action::Remove { field } => format!("remove a{field}"),
+        Action::SetAttribute { attribute_index } => format!("set a{attribute_index}"),
+        Action::RemoveAttribute { attribute_index } => format!("remove a{attribute_index}"),
         Action::AddToCounter { amount } => format!("add {amount} to the counter"),
-        Action::AddMember { member } => format!("add member m{member}"),
-        Action::RemoveMember { member } => format!("remove member m{member}"),
+        Action::AddSetMember { member } => format!("add member m{member}"),
+        Action::RemoveSetMember { member } => format!("remove member m{member}"),
         Action::Login { principal } => format!("log in p{principal}"),
         Action::LogOutEverywhere { principal } => format!("global logout of p{principal}"),
         Action::LogOutNamespace => "namespace logout".into(),
@@ -91,7 +91,7 @@ pub(crate) fn durability_name(planned: &PlannedOperation) -> Option<&'static str
 
 /// Returns a one-word label for the causal token that a request carries: `none`, `own` (this client's latest
 /// token), `newest` (the latest of any client) or `forged`.
-pub(crate) fn causal_token_choice_name(token: CausalTokenChoice) -> &'static str {
+pub(crate) fn label_for_causal_token(token: CausalTokenChoice) -> &'static str {
     match token {
         CausalTokenChoice::None => "none",
         CausalTokenChoice::NewestFromThisClient => "own",
@@ -108,7 +108,7 @@ mod tests {
     fn planned_operation(action: Action) -> PlannedOperation {
         PlannedOperation {
             at_ms: 0,
-            client: 2,
+            client_index: 2,
             session: SessionId(3),
             action,
             consistency: Consistency::LocalQuorum,
@@ -122,7 +122,8 @@ mod tests {
 
     #[test]
     fn description_includes_all_request_options() {
-        let text = describe_request(5, true, Some(&planned_operation(Action::Set { field: 1 })));
+        let text =
+            describe_request(5, true, Some(&planned_operation(Action::SetAttribute { attribute_index: 1 })));
         assert_eq!(
             text,
             "request 5 retry by client 2: set a1 on session 3, local_quorum, synced, causal token: own"

@@ -1,13 +1,15 @@
 //! Formats request results, and the session states that replicas report.
 
 use super::ClusterNames;
-use crate::record::{ObservedContent, ObservedState, Rejection, RequestResult, SessionIdVersion};
+use crate::record::{
+    ObservedSessionContent, ObservedSessionState, RequestRejectionReason, RequestResult, SessionIdVersion,
+};
 
 /// Describes a request's result, including the node that responded if it is known.
 pub(crate) fn describe_result(result: &RequestResult, names: &ClusterNames) -> String {
     match result {
         RequestResult::Acknowledged { node } => format!("acknowledged by {}", names.node_name(*node)),
-        RequestResult::PartialSuccess { node } => {
+        RequestResult::AppliedButUnconfirmed { node } => {
             format!("applied at {}, but too few replicas confirmed it", names.node_name(*node))
         }
         RequestResult::Read { node, observed: seen } => {
@@ -18,31 +20,31 @@ pub(crate) fn describe_result(result: &RequestResult, names: &ClusterNames) -> S
     }
 }
 
-fn rejection_text(rejection: Rejection) -> &'static str {
+fn rejection_text(rejection: RequestRejectionReason) -> &'static str {
     match rejection {
-        Rejection::NotFound => "not found",
-        Rejection::Revoked => "revoked",
-        Rejection::IdRotated => "the ID was replaced by a rotation",
-        Rejection::RepeatedIdRotation => "the ID was already rotated",
-        Rejection::AlreadyExists => "already exists",
-        Rejection::ReplicaBehindCausalToken => "not yet replicated",
-        Rejection::Unavailable => "unavailable",
-        Rejection::InvalidRequest => "invalid request",
+        RequestRejectionReason::NotFound => "not found",
+        RequestRejectionReason::Revoked => "revoked",
+        RequestRejectionReason::IdRotated => "the ID was replaced by a rotation",
+        RequestRejectionReason::SessionIdAlreadyRotatedOnce => "the ID was already rotated",
+        RequestRejectionReason::AlreadyExists => "already exists",
+        RequestRejectionReason::ReplicaBehindCausalToken => "not yet replicated",
+        RequestRejectionReason::Unavailable => "unavailable",
+        RequestRejectionReason::InvalidRequest => "invalid request",
     }
 }
 
 /// Describes the state of a session as a replica reported it.
-pub(super) fn describe_session_state(state: &ObservedState) -> String {
+pub(super) fn describe_session_state(state: &ObservedSessionState) -> String {
     match state {
-        ObservedState::Live(live) => format!("live, {}", describe_session_content(live)),
-        ObservedState::Revoked => "revoked".to_owned(),
-        ObservedState::IdRotated => "rotated to a new ID".to_owned(),
-        ObservedState::Absent => "not found".to_owned(),
-        ObservedState::IncompleteRecord => "incomplete record".to_owned(),
+        ObservedSessionState::Live(live) => format!("live, {}", describe_session_content(live)),
+        ObservedSessionState::Revoked => "revoked".to_owned(),
+        ObservedSessionState::IdRotated => "rotated to a new ID".to_owned(),
+        ObservedSessionState::Absent => "not found".to_owned(),
+        ObservedSessionState::MissingSomeWrites => "incomplete record".to_owned(),
     }
 }
 
-fn describe_session_content(content: &ObservedContent) -> String {
+fn describe_session_content(content: &ObservedSessionContent) -> String {
     let attributes: Vec<String> =
         content.attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let members: Vec<&str> = content.set_members.iter().map(String::as_str).collect();

@@ -12,7 +12,7 @@ pub const LOST_RECORD_SENTINEL_HASH: u128 = 1;
 
 /// A phase of a simulated run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Phase {
+pub enum RecordedSimulationPhase {
     /// The cluster is up, and clients send requests while faults are injected.
     Chaos,
     /// All faults have ended, and the replicas are converging.
@@ -53,7 +53,7 @@ pub enum DiskLoss {
     WritesSinceBackup {
         /// The index in the plan of the fault that restored the backup. The backup was taken when that fault
         /// started.
-        fault_index: usize,
+        restore_fault_index: usize,
     },
 }
 
@@ -79,7 +79,7 @@ impl fmt::Display for SessionIdVersion {
 
 /// The content of a live session, as a reader sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct ObservedContent {
+pub struct ObservedSessionContent {
     /// The session's attribute values, by name.
     pub attributes: BTreeMap<String, String>,
     /// The value of the session's only counter (`n`), or 0 if the counter does not exist.
@@ -98,9 +98,9 @@ pub struct ObservedContent {
 
 /// The state of a session, as one replica reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum ObservedState {
+pub enum ObservedSessionState {
     /// The session is live and has this content.
-    Live(ObservedContent),
+    Live(ObservedSessionContent),
     /// The session was revoked.
     Revoked,
     /// The session ID that the read used is no longer accepted, because a rotation has replaced it with a new
@@ -109,12 +109,12 @@ pub enum ObservedState {
     /// The session does not exist or has expired. Nodes do not distinguish the two cases.
     Absent,
     /// The replica has received only some of the session's writes, and knows that its record is incomplete.
-    IncompleteRecord,
+    MissingSomeWrites,
 }
 
 /// The reason why a request was rejected. A rejected request is guaranteed to have had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Rejection {
+pub enum RequestRejectionReason {
     /// The session does not exist or has expired.
     NotFound,
     /// The session was revoked.
@@ -123,7 +123,7 @@ pub enum Rejection {
     IdRotated,
     /// The request tried to replace (rotate) a session ID that has already been replaced. The old ID is still
     /// accepted during its grace period, but cannot be rotated a second time.
-    RepeatedIdRotation,
+    SessionIdAlreadyRotatedOnce,
     /// The session to create already exists.
     AlreadyExists,
     /// The request timed out while the node was waiting for the earlier writes that its causal token requires
@@ -144,7 +144,7 @@ pub enum RequestResult {
         node: NodeId,
     },
     /// The write was applied, but too few replicas confirmed it in time. It is not rolled back.
-    PartialSuccess {
+    AppliedButUnconfirmed {
         /// The node that applied the write.
         node: NodeId,
     },
@@ -153,10 +153,10 @@ pub enum RequestResult {
         /// The node that served the read.
         node: NodeId,
         /// The session state that the node returned.
-        observed: ObservedState,
+        observed: ObservedSessionState,
     },
     /// The request was rejected and had no effect.
-    Rejected(Rejection),
+    Rejected(RequestRejectionReason),
     /// The client does not know whether the request took effect, for example after a timeout.
     OutcomeUnknown,
 }
@@ -225,12 +225,12 @@ pub enum FeedEvent {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum RunEvent {
     /// The run entered a new phase.
-    PhaseStarted(Phase),
+    PhaseStarted(RecordedSimulationPhase),
     /// A client sent a request.
     RequestSent {
         /// The operation's index in the plan. An index past the end of the plan identifies a request that
         /// checks recovery after all faults have ended.
-        operation: usize,
+        operation_index: usize,
         /// Whether this request is a deliberate retry. The simulation sends some operations twice, and this
         /// is true for the second request.
         is_retry: bool,
@@ -240,7 +240,7 @@ pub enum RunEvent {
     /// A client received the response to a request, or stopped waiting for it.
     RequestCompleted {
         /// The operation's index in the plan.
-        operation: usize,
+        operation_index: usize,
         /// Whether this is the second request for an operation that the simulated client deliberately sends
         /// twice.
         is_retry: bool,
@@ -307,7 +307,7 @@ pub enum RunEvent {
         session: SessionId,
         /// The session's state as the node would report it to a client. Expiry is judged by the node's own
         /// clock.
-        observed: ObservedState,
+        observed_session_state: ObservedSessionState,
         /// A hash of the encoded session state. It is 0 if the node has no record of the session, and
         /// [`LOST_RECORD_SENTINEL_HASH`] if the node has lost the record to disk corruption.
         state_hash: u128,
@@ -343,7 +343,7 @@ pub enum RunEvent {
         event: FeedEvent,
     },
     /// The simulator took a snapshot of a node's internal state.
-    NodeSampled {
+    NodeStateSampled {
         /// The node whose state was captured.
         node: NodeId,
         /// The snapshot of the node's state.
@@ -377,7 +377,7 @@ pub enum RunEvent {
         node: NodeId,
     },
     /// A removed, cloned or wiped node was admitted to the cluster, or served a request.
-    FencingFailed {
+    IllegitimateNodeAccepted {
         /// The node that the cluster should have rejected.
         node: NodeId,
     },
@@ -425,7 +425,7 @@ pub struct RunOutcome {
     pub violation: Option<Violation>,
     /// Whether the simulation stopped early because nodes could not yet apply replicated writes whose
     /// timestamps were too far in the future. See [`RunEvent::EndedEarlyWithDeferredWrites`].
-    pub ended_early_with_deferred_writes: bool,
+    pub ended_early_on_future_timestamps: bool,
     /// A hash of all events and low-level details of the run. Two runs with the same hash were identical.
     pub trace_hash: u128,
     /// The number of recorded events.
@@ -435,11 +435,11 @@ pub struct RunOutcome {
     /// The number of session API (non-Redis) requests, by result.
     pub request_counts: RequestCounts,
     /// The number of Redis requests, by result.
-    pub redis_counts: RedisRequestCounts,
+    pub redis_request_counts: RedisRequestCounts,
     /// The number of faults that were injected.
     pub started_fault_count: u64,
     /// The fault classes that were injected, and whether at least one fault of each class had an effect.
-    pub fault_coverage: BTreeMap<FaultClass, bool>,
+    pub had_effect_by_fault_class: BTreeMap<FaultClass, bool>,
     /// Every event with its time in microseconds. Empty unless the recorder was asked to keep the timeline.
     pub timeline: Vec<(u64, RunEvent)>,
 }

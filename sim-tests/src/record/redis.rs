@@ -37,7 +37,7 @@ pub enum RedisReply {
     Array(Vec<RedisReply>),
     /// The request ended with an error reply, a timeout or a closed connection. It may still take effect at
     /// any later time.
-    Failed(String),
+    ErrorOrNoReply(String),
 }
 
 /// Statistics on the Redis requests of a run.
@@ -47,7 +47,7 @@ pub struct RedisRequestCounts {
     pub acknowledged_count: u64,
     /// The number of acknowledged requests that ran while their region was required to behave like a single
     /// Redis server. Some faults suspend that requirement.
-    pub count_with_full_guarantees: u64,
+    pub count_with_single_server_semantics: u64,
     /// The number of requests with an unknown outcome.
     pub unknown_outcome_count: u64,
     /// The fault classes that were active for the whole duration of at least one acknowledged write.
@@ -58,7 +58,7 @@ impl RedisRequestCounts {
     /// Adds the Redis request statistics of another simulation run to these totals.
     pub fn add(&mut self, other: &Self) {
         self.acknowledged_count += other.acknowledged_count;
-        self.count_with_full_guarantees += other.count_with_full_guarantees;
+        self.count_with_single_server_semantics += other.count_with_single_server_semantics;
         self.unknown_outcome_count += other.unknown_outcome_count;
         self.faults_during_writes.extend(&other.faults_during_writes);
     }

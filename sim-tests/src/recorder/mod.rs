@@ -20,7 +20,7 @@ pub struct Recorder {
     timeline: Option<Vec<(u64, RunEvent)>>,
     event_count: u64,
     started_fault_count: u64,
-    ended_early_with_deferred_writes: bool,
+    ended_early_on_future_timestamps: bool,
     first_violation: Option<Violation>,
 }
 
@@ -35,7 +35,7 @@ impl Recorder {
             timeline: keep_timeline.then(Vec::new),
             event_count: 0,
             started_fault_count: 0,
-            ended_early_with_deferred_writes: false,
+            ended_early_on_future_timestamps: false,
             first_violation: None,
         }
     }
@@ -47,7 +47,7 @@ impl Recorder {
         (at_us, &event).hash(&mut self.trace_hasher);
         self.event_count += 1;
         self.started_fault_count += u64::from(matches!(event, RunEvent::FaultStarted { .. }));
-        self.ended_early_with_deferred_writes |= event == RunEvent::EndedEarlyWithDeferredWrites;
+        self.ended_early_on_future_timestamps |= event == RunEvent::EndedEarlyWithDeferredWrites;
         if self.first_violation.is_none() {
             self.first_violation = self.invariant_checker.check_event(at_us, &event).err();
         }
@@ -77,14 +77,14 @@ impl Recorder {
         }
         RunOutcome {
             violation: self.first_violation,
-            ended_early_with_deferred_writes: self.ended_early_with_deferred_writes,
+            ended_early_on_future_timestamps: self.ended_early_on_future_timestamps,
             trace_hash: self.trace_hasher.digest128(),
             event_count: self.event_count,
             simulated_duration_us,
             request_counts: self.invariant_checker.request_counts(),
-            redis_counts: self.invariant_checker.redis_counts(),
+            redis_request_counts: self.invariant_checker.redis_request_counts(),
             started_fault_count: self.started_fault_count,
-            fault_coverage: self.invariant_checker.fault_coverage(),
+            had_effect_by_fault_class: self.invariant_checker.fault_coverage(),
             timeline: self.timeline.unwrap_or_default(),
         }
     }

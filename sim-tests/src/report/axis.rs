@@ -4,7 +4,7 @@ use super::canvas::{RowLabel, TimelineCanvas, pack_spans_into_rows};
 use super::escape::HtmlEscaped;
 use super::time::{TimeScale, format_time_us};
 use crate::prose::phase_name;
-use crate::record::{Phase, RunEvent, RunOutcome};
+use crate::record::{RecordedSimulationPhase, RunEvent, RunOutcome};
 
 /// The approximate number of major tick marks to draw on the time axis.
 const MAJOR_TICK_MARK_COUNT_TARGET: u64 = 10;
@@ -12,7 +12,7 @@ const AXIS_LABEL_ROW_HEIGHT_PX: u32 = 17;
 
 /// A phase of the run, such as fault injection or recovery, with its start and end times.
 struct PhaseSpan {
-    phase: Phase,
+    phase: RecordedSimulationPhase,
     start_and_end_us: (u64, u64),
 }
 

@@ -19,13 +19,13 @@ pub(super) struct DivergenceHeatMapColumn {
     pub(super) to_us: u64,
     /// The number of distinct digests (content hashes) among a partition's replicas, indexed by partition. A
     /// count of 1 means that the replicas agree.
-    pub(super) distinct_digests_by_partition: Vec<u8>,
+    pub(super) distinct_digest_count_by_partition: Vec<u8>,
 }
 
 impl DivergenceHeatMapColumn {
     /// Returns the number of partitions whose replicas differ.
     pub(super) fn diverged_partition_count(&self) -> usize {
-        self.distinct_digests_by_partition.iter().filter(|count| **count > 1).count()
+        self.distinct_digest_count_by_partition.iter().filter(|count| **count > 1).count()
     }
 
     /// Returns the tooltip text, which gives the time span and the number of partitions whose replicas
@@ -33,8 +33,8 @@ impl DivergenceHeatMapColumn {
     pub(super) fn tooltip(&self) -> String {
         let from = format_time_us(self.from_us);
         let to = format_time_us(self.to_us);
-        let partition_count = self.distinct_digests_by_partition.len();
-        let versions_max = self.distinct_digests_by_partition.iter().max().copied().unwrap_or(0);
+        let partition_count = self.distinct_digest_count_by_partition.len();
+        let versions_max = self.distinct_digest_count_by_partition.iter().max().copied().unwrap_or(0);
         match self.diverged_partition_count() {
             0 => format!("from {from} to {to}: all replicas are in sync"),
             diverged => {
@@ -49,7 +49,7 @@ impl DivergenceHeatMapColumn {
 
 /// Builds the columns of the divergence heat map from the digests (content hashes) that nodes reported during
 /// a run. Compares only the latest digests of running nodes, and merges adjacent columns that are equal.
-pub(super) fn collect_divergence_columns(
+pub(super) fn build_divergence_heat_map(
     outcome: &RunOutcome,
     partitions: usize,
     scale: TimeScale,
@@ -93,7 +93,7 @@ fn update_digests_from_event<'a>(
     stopped_nodes: &mut BTreeSet<NodeId>,
 ) -> bool {
     match event {
-        RunEvent::NodeSampled { node, sample } if !stopped_nodes.contains(node) => {
+        RunEvent::NodeStateSampled { node, sample } if !stopped_nodes.contains(node) => {
             latest_digests.insert(*node, &sample.digests_by_partition);
             true
         }
@@ -132,24 +132,28 @@ fn count_distinct_digests(
 fn append_or_merge_column(
     columns: &mut Vec<DivergenceHeatMapColumn>,
     at_us: u64,
-    distinct_digests_by_partition: Vec<u8>,
+    distinct_digest_count_by_partition: Vec<u8>,
     is_in_same_slot: impl Fn(u64) -> bool,
 ) {
     if let Some(last) = columns.last_mut() {
         last.to_us = at_us;
-        if last.distinct_digests_by_partition == distinct_digests_by_partition {
+        if last.distinct_digest_count_by_partition == distinct_digest_count_by_partition {
             return;
         }
         if is_in_same_slot(last.from_us) {
             for (worst, current) in
-                last.distinct_digests_by_partition.iter_mut().zip(distinct_digests_by_partition)
+                last.distinct_digest_count_by_partition.iter_mut().zip(distinct_digest_count_by_partition)
             {
                 *worst = current.max(*worst);
             }
             return;
         }
     }
-    columns.push(DivergenceHeatMapColumn { from_us: at_us, to_us: at_us, distinct_digests_by_partition });
+    columns.push(DivergenceHeatMapColumn {
+        from_us: at_us,
+        to_us: at_us,
+        distinct_digest_count_by_partition,
+    });
 }
 
 #[cfg(test)]
@@ -164,11 +168,15 @@ mod tests {
         append_or_merge_column(&mut columns, 7, vec![2, 1], |_| false);
         append_or_merge_column(&mut columns, 8, vec![1, 3], |_| true);
         let worst =
-            DivergenceHeatMapColumn { from_us: 7, to_us: 8, distinct_digests_by_partition: vec![2, 3] };
+            DivergenceHeatMapColumn { from_us: 7, to_us: 8, distinct_digest_count_by_partition: vec![2, 3] };
         assert_eq!(
             columns,
             [
-                DivergenceHeatMapColumn { from_us: 0, to_us: 7, distinct_digests_by_partition: vec![1, 1] },
+                DivergenceHeatMapColumn {
+                    from_us: 0,
+                    to_us: 7,
+                    distinct_digest_count_by_partition: vec![1, 1]
+                },
                 worst
             ]
         );

@@ -1,7 +1,7 @@
 //! Draws replica divergence over time: how many partitions have diverged, and which ones.
 
 use super::canvas::{BarStyle, RowLabel, TimelineCanvas};
-use super::divergence::{DivergenceHeatMapColumn, collect_divergence_columns};
+use super::divergence::{DivergenceHeatMapColumn, build_divergence_heat_map};
 use crate::plan::Plan;
 use crate::record::RunOutcome;
 
@@ -11,7 +11,7 @@ const BAR_CHART_HEIGHT_PX: u32 = 34;
 /// row per partition.
 pub(super) fn draw_divergence_charts(canvas: &mut TimelineCanvas, plan: &Plan, outcome: &RunOutcome) {
     let partitions = plan.shape.partition_count as usize;
-    let columns = collect_divergence_columns(outcome, partitions, canvas.time_scale);
+    let columns = build_divergence_heat_map(outcome, partitions, canvas.time_scale);
     canvas.add_heading("Replica divergence");
     if columns.is_empty() {
         canvas.add_row(18, &RowLabel { text: "not sampled", ..RowLabel::default() });
@@ -87,10 +87,10 @@ fn build_heat_map_svg_path(
     digest_count: u8,
 ) -> String {
     let mut path = String::new();
-    let partitions = columns.first().map_or(0, |column| column.distinct_digests_by_partition.len());
+    let partitions = columns.first().map_or(0, |column| column.distinct_digest_count_by_partition.len());
     for partition in 0..partitions {
         let has_digest_count = |column: &DivergenceHeatMapColumn| {
-            column.distinct_digests_by_partition.get(partition).map(|count| (*count).min(4))
+            column.distinct_digest_count_by_partition.get(partition).map(|count| (*count).min(4))
                 == Some(digest_count)
         };
         let mut rest = columns;

@@ -3,7 +3,7 @@
 
 use super::escape::HtmlEscaped;
 use crate::plan::Plan;
-use crate::record::{Phase, RunEvent, RunOutcome};
+use crate::record::{RecordedSimulationPhase, RunEvent, RunOutcome};
 
 /// The name of a drill (a user-defined outage) and the combined results of its runs, for display in its HTML
 /// report.
@@ -36,7 +36,8 @@ pub(super) fn page_heading_and_caption(plan: &Plan, drill: Option<&DrillSummary<
 /// simulation. This matches the times in a drill file. Earlier events, from cluster startup, are moved to
 /// time 0.
 pub(super) fn shift_times_to_workload_start(outcome: &RunOutcome) -> RunOutcome {
-    let is_chaos_start = |(_, event): &&(u64, RunEvent)| *event == RunEvent::PhaseStarted(Phase::Chaos);
+    let is_chaos_start =
+        |(_, event): &&(u64, RunEvent)| *event == RunEvent::PhaseStarted(RecordedSimulationPhase::Chaos);
     let start_us = outcome.timeline.iter().find(is_chaos_start).map_or(0, |(at_us, _)| *at_us);
     let mut outcome = outcome.clone();
     outcome.simulated_duration_us = outcome.simulated_duration_us.saturating_sub(start_us);

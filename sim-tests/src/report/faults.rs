@@ -65,7 +65,7 @@ pub(super) fn collect_fault_histories<'a>(plan: &'a Plan, outcome: &RunOutcome) 
     let planned = plan.faults.iter().enumerate();
     let mut histories: BTreeMap<usize, FaultHistory<'a>> = planned
         .map(|(index, planned)| {
-            (index, new_unstarted_fault_history(index, planned.fault.class(), Some(&planned.fault)))
+            (index, empty_fault_history(index, planned.fault.class(), Some(&planned.fault)))
         })
         .collect();
     for (at_us, event) in &outcome.timeline {
@@ -75,9 +75,8 @@ pub(super) fn collect_fault_histories<'a>(plan: &'a Plan, outcome: &RunOutcome) 
         else {
             continue;
         };
-        let history = histories
-            .entry(*fault_index)
-            .or_insert_with(|| new_unstarted_fault_history(*fault_index, *class, None));
+        let history =
+            histories.entry(*fault_index).or_insert_with(|| empty_fault_history(*fault_index, *class, None));
         let timestamp = match event {
             RunEvent::FaultStarted { .. } => &mut history.started_at_us,
             RunEvent::FaultTookEffect { .. } => &mut history.first_effect_at_us,
@@ -88,7 +87,7 @@ pub(super) fn collect_fault_histories<'a>(plan: &'a Plan, outcome: &RunOutcome) 
     histories.into_values().collect()
 }
 
-fn new_unstarted_fault_history(
+fn empty_fault_history(
     fault_index: usize,
     fault_class: FaultClass,
     planned_fault: Option<&Fault>,

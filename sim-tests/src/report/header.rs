@@ -59,8 +59,12 @@ fn render_pass_or_fail_banner(outcome: &RunOutcome, names: &ClusterNames) -> Str
 }
 
 fn render_run_details(plan: &Plan, outcome: &RunOutcome, replay: &str) -> String {
-    let regions: Vec<String> =
-        plan.shape.regions.iter().map(|region| format!("{} ({})", region.name, region.nodes)).collect();
+    let regions: Vec<String> = plan
+        .shape
+        .regions
+        .iter()
+        .map(|region| format!("{} ({})", region.name, region.initial_node_count))
+        .collect();
     let cluster = format!(
         "{} nodes in {}; {} replicas per region, {} partitions",
         plan.shape.initial_node_count(),
@@ -68,9 +72,11 @@ fn render_run_details(plan: &Plan, outcome: &RunOutcome, replay: &str) -> String
         plan.shape.replicas_per_region,
         plan.shape.partition_count
     );
-    let observed = outcome.fault_coverage.values().filter(|observed| **observed).count();
-    let classes =
-        format!("fault kinds: {} injected, {observed} with an effect", outcome.fault_coverage.len());
+    let observed = outcome.had_effect_by_fault_class.values().filter(|observed| **observed).count();
+    let classes = format!(
+        "fault kinds: {} injected, {observed} with an effect",
+        outcome.had_effect_by_fault_class.len()
+    );
     let rows = [
         ("level", plan.level.name().to_owned()),
         ("scenario", plan.scenario.clone().unwrap_or_else(|| "none (random plan)".into())),

@@ -7,7 +7,7 @@ use super::time::format_time_us;
 use super::violation_subjects::EntitiesInViolation;
 use crate::plan::{NodeId, Plan, SessionId};
 use crate::prose::{self, ClusterNames};
-use crate::record::{ObservedState, RunEvent, RunOutcome};
+use crate::record::{ObservedSessionState, RunEvent, RunOutcome};
 
 const EVENT_ROWS_MAX: usize = 100;
 const EVENT_DESCRIPTION_CHARS_MAX: usize = 400;
@@ -24,14 +24,15 @@ pub(super) fn render_last_events_table(
     subjects: &EntitiesInViolation,
 ) -> String {
     let Some(violation) = &outcome.violation else { return String::new() };
-    let mut last_probed: BTreeMap<(NodeId, SessionId), (&ObservedState, u128)> = BTreeMap::new();
+    let mut last_probed: BTreeMap<(NodeId, SessionId), (&ObservedSessionState, u128)> = BTreeMap::new();
     let mut relevant_events: Vec<&(u64, RunEvent)> = Vec::new();
     for entry in outcome.timeline.iter().take_while(|(at_us, _)| *at_us <= violation.at_us) {
         let is_relevant = match &entry.1 {
-            RunEvent::NodeSampled { .. } | RunEvent::WriteTimestamped { .. } => false,
-            RunEvent::SessionProbed { node, session, observed, state_hash } => {
-                let has_changed = last_probed.insert((*node, *session), (observed, *state_hash))
-                    != Some((observed, *state_hash));
+            RunEvent::NodeStateSampled { .. } | RunEvent::WriteTimestamped { .. } => false,
+            RunEvent::SessionProbed { node, session, observed_session_state, state_hash } => {
+                let has_changed = last_probed
+                    .insert((*node, *session), (observed_session_state, *state_hash))
+                    != Some((observed_session_state, *state_hash));
                 has_changed && is_involved_in_violation(*node, *session, subjects)
             }
             _ => true,
@@ -84,10 +85,10 @@ fn event_category(event: &RunEvent) -> &'static str {
         RunEvent::RevocationConfirmedInRegion { .. } => "receipt",
         RunEvent::ReplicationProgressReported { .. } => "freshness",
         RunEvent::FeedEventReceived { .. } => "feed",
-        RunEvent::NodeSampled { .. } => "sample",
+        RunEvent::NodeStateSampled { .. } => "sample",
         RunEvent::WriteTimestamped { .. } => "timestamp",
         RunEvent::InvalidEntryRejected { .. } | RunEvent::InvalidEntryPropagated { .. } => "poison",
-        RunEvent::FencingFailed { .. } => "fencing",
+        RunEvent::IllegitimateNodeAccepted { .. } => "fencing",
         RunEvent::EndedEarlyWithDeferredWrites => "deferred",
         RunEvent::ViolationDetected { .. } => "violation",
     }

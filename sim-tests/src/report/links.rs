@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::canvas::{BarStyle, RowLabel, TimelineCanvas, pack_spans_into_rows};
 use super::faults::FaultHistory;
-use super::node_regions::NodeRegions;
+use super::node_regions::NodeToRegionMap;
 use super::time::format_time_us;
 use crate::plan::{Fault, NodeId};
 use crate::prose::ClusterNames;
@@ -18,7 +18,7 @@ type RegionPair = (usize, usize);
 struct LinkFaultSpan {
     start_and_end_us: (u64, u64),
     css_class: &'static str,
-    bar_text: String,
+    timeline_label: String,
     tooltip: String,
 }
 
@@ -28,7 +28,7 @@ pub(super) fn draw_region_link_rows(
     canvas: &mut TimelineCanvas,
     names: &ClusterNames,
     outcome: &RunOutcome,
-    node_regions: &NodeRegions,
+    node_regions: &NodeToRegionMap,
     faults: &[FaultHistory<'_>],
 ) {
     let regions = names.region_names().len();
@@ -41,9 +41,10 @@ pub(super) fn draw_region_link_rows(
         else {
             continue;
         };
-        for (pair, (css_class, bar_text)) in region_pairs_affected_by_fault(fault, node_regions, names) {
+        for (pair, (css_class, timeline_label)) in region_pairs_affected_by_fault(fault, node_regions, names)
+        {
             let tooltip = format!(
-                "{}: {bar_text}, from {} to {}",
+                "{}: {timeline_label}, from {} to {}",
                 history.label(),
                 format_time_us(start_and_end_us.0),
                 format_time_us(start_and_end_us.1)
@@ -51,7 +52,7 @@ pub(super) fn draw_region_link_rows(
             lanes.entry(pair).or_default().push(LinkFaultSpan {
                 start_and_end_us,
                 css_class,
-                bar_text,
+                timeline_label,
                 tooltip,
             });
         }
@@ -87,7 +88,8 @@ fn draw_region_pair_row(canvas: &mut TimelineCanvas, name: &str, spans: &[LinkFa
     }
     for (span, row) in spans.iter().zip(rows) {
         let y = top + 2 + 15 * u32::try_from(row).unwrap_or(0);
-        let style = BarStyle { css_class: span.css_class, text: &span.bar_text, tooltip: &span.tooltip };
+        let style =
+            BarStyle { css_class: span.css_class, text: &span.timeline_label, tooltip: &span.tooltip };
         canvas.draw_bar(span.start_and_end_us, (y, 13), &style);
     }
     canvas.push_svg(format_args!(
@@ -99,7 +101,7 @@ fn draw_region_pair_row(canvas: &mut TimelineCanvas, name: &str, spans: &[LinkFa
 /// the text for its timeline bar.
 fn region_pairs_affected_by_fault(
     fault: &Fault,
-    node_regions: &NodeRegions,
+    node_regions: &NodeToRegionMap,
     names: &ClusterNames,
 ) -> Vec<(RegionPair, (&'static str, String))> {
     let regions = names.region_names().len();
@@ -143,7 +145,7 @@ fn region_pairs_affected_by_fault(
 fn partitioned_region_pairs(
     left: &[NodeId],
     bridge: Option<NodeId>,
-    node_regions: &NodeRegions,
+    node_regions: &NodeToRegionMap,
 ) -> Vec<(RegionPair, (&'static str, String))> {
     let left: BTreeSet<NodeId> = left.iter().copied().collect();
     let mut counts: BTreeMap<RegionPair, (u32, u32)> = BTreeMap::new();
@@ -165,7 +167,7 @@ fn partitioned_region_pairs(
         .collect()
 }
 
-fn region_pair_of_nodes(node_regions: &NodeRegions, first: NodeId, second: NodeId) -> RegionPair {
+fn region_pair_of_nodes(node_regions: &NodeToRegionMap, first: NodeId, second: NodeId) -> RegionPair {
     sorted_region_pair(node_regions.region_of(first), node_regions.region_of(second))
 }
 

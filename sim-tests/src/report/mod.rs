@@ -65,14 +65,15 @@ fn render_document(
     drill: Option<&DrillSummary<'_>>,
 ) -> String {
     let names = ClusterNames::new(&plan.shape);
-    let regions_by_node = node_regions::NodeRegions::new(plan, outcome);
+    let regions_by_node = node_regions::NodeToRegionMap::new(plan, outcome);
     let subjects = violation_subjects::EntitiesInViolation::new(outcome);
     let faults = faults::collect_fault_histories(plan, outcome);
     let mut sent_requests = requests::collect_requests(plan, outcome);
     // Logout probes far outnumber the users' requests. They are drawn only if they may explain a violation.
     if drill.is_some() && outcome.violation.is_none() {
         sent_requests.retain(|call| {
-            call.planned_operation.is_none_or(|planned| !is_logout_probe_client(&plan.shape, planned.client))
+            call.planned_operation
+                .is_none_or(|planned| !is_logout_probe_client(&plan.shape, planned.client_index))
         });
     }
     let parts = timeline_input::TimelineInput {
@@ -80,7 +81,7 @@ fn render_document(
         outcome,
         cluster_names: &names,
         node_regions: &regions_by_node,
-        entities_in_violation: &subjects,
+        mentioned_in_violation_message: &subjects,
         fault_histories: &faults,
         requests: &sent_requests,
     };

@@ -10,7 +10,7 @@ use crate::record::RunEvent;
 
 /// The minimum distance between two identical event symbols, in millionths of the timeline's width. Symbols
 /// that are closer are drawn as one.
-const SYMBOL_SPACING_PPM_MIN: u64 = 4_000;
+const SYMBOL_GAP_PPM_OF_WIDTH_MIN: u64 = 4_000;
 
 /// Returns a label with the node's initial clock offset, or an empty string if the offset is zero.
 pub(super) fn initial_clock_offset_label(plan: &Plan, node: NodeId) -> String {
@@ -44,7 +44,7 @@ pub(super) fn draw_event_markers(
         match previous {
             Some(mark)
                 if canvas.time_scale.position_ppm(*at_us) - canvas.time_scale.position_ppm(mark.at_us)
-                    < SYMBOL_SPACING_PPM_MIN =>
+                    < SYMBOL_GAP_PPM_OF_WIDTH_MIN =>
             {
                 mark.represented_event_count += 1;
             }
@@ -75,7 +75,7 @@ fn svg_symbol_id_for_event(event: &RunEvent, lane_node: NodeId) -> Option<&'stat
     match event {
         RunEvent::DiskDataLost { node, .. } if *node == lane_node => Some("lost"),
         RunEvent::InvalidEntryRejected { node } if *node == lane_node => Some("poison-refused"),
-        RunEvent::InvalidEntryPropagated { node } | RunEvent::FencingFailed { node }
+        RunEvent::InvalidEntryPropagated { node } | RunEvent::IllegitimateNodeAccepted { node }
             if *node == lane_node =>
         {
             Some("bad")
@@ -115,7 +115,7 @@ pub(super) fn draw_clock_offsets(
     // The period's start time, its severity, and its largest offset in milliseconds.
     let mut current_period: Option<(u64, ClockOffsetSeverity, i64)> = None;
     for (at_us, event) in &input.outcome.timeline {
-        let RunEvent::NodeSampled { node: sampled_node, sample } = event else { continue };
+        let RunEvent::NodeStateSampled { node: sampled_node, sample } = event else { continue };
         if *sampled_node != node {
             continue;
         }

@@ -6,11 +6,11 @@ use crate::plan::{Fault, NodeId, Plan};
 use crate::record::{RunEvent, RunOutcome};
 
 /// The region index of every node that appeared in a run.
-pub(super) struct NodeRegions {
+pub(super) struct NodeToRegionMap {
     region_by_node: BTreeMap<NodeId, usize>,
 }
 
-impl NodeRegions {
+impl NodeToRegionMap {
     /// Builds the node-to-region mapping from the plan and the run's events.
     ///
     /// The events do not record the region of a node that joins during the run. Such a node is assigned the

@@ -31,7 +31,7 @@ pub(super) fn draw_node_rows(canvas: &mut TimelineCanvas, input: &TimelineInput<
 
 fn draw_node_row(canvas: &mut TimelineCanvas, input: &TimelineInput<'_>, node: NodeId) {
     let name = input.cluster_names.node_name(node);
-    let is_highlighted = input.entities_in_violation.nodes.contains(&node);
+    let is_highlighted = input.mentioned_in_violation_message.nodes.contains(&node);
     let text = if is_highlighted { format!("▸ {name}") } else { name.clone() };
     let title = if is_highlighted { format!("{name} (involved in the violation)") } else { name.clone() };
     let aside = node_annotations::initial_clock_offset_label(input.plan, node);

@@ -30,7 +30,7 @@ pub(super) fn draw_request_rows(
     let mut lanes: BTreeMap<u32, Vec<&SentRequest<'_>>> = BTreeMap::new();
     for request in drawn {
         // Liveness checks have no client. Their key sorts last, and cannot be a client number.
-        let lane = request.planned_operation.map_or(u32::MAX, |planned| u32::from(planned.client));
+        let lane = request.planned_operation.map_or(u32::MAX, |planned| u32::from(planned.client_index));
         lanes.entry(lane).or_default().push(request);
     }
     for (lane, requests) in lanes {

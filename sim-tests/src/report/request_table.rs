@@ -82,12 +82,12 @@ fn render_row(
         |planned| {
             format!(
                 "<td>{} <i>{}</i></td><td>{session}</td><td>{}</td><td>{}</td><td>{}</td><td>{}</td>",
-                planned.client,
-                HtmlEscaped(&names.region_name(plan.shape.region_of_client(planned.client))),
+                planned.client_index,
+                HtmlEscaped(&names.region_name(plan.shape.region_of_client(planned.client_index))),
                 prose::describe_action(planned.action),
                 prose::consistency_name(planned.consistency),
                 prose::durability_name(planned).unwrap_or("–"),
-                prose::causal_token_choice_name(planned.causal_token),
+                prose::label_for_causal_token(planned.causal_token),
             )
         },
     );

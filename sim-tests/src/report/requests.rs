@@ -12,7 +12,7 @@ use crate::record::{RequestResult, RunEvent, RunOutcome};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RequestResultKind {
     Succeeded,
-    PartialSuccess,
+    AppliedButUnconfirmed,
     Rejected,
     OutcomeUnknown,
     NoResponse,
@@ -20,14 +20,19 @@ pub(super) enum RequestResultKind {
 
 impl RequestResultKind {
     /// All result kinds, from best to worst.
-    pub(super) const ALL: [Self; 5] =
-        [Self::Succeeded, Self::PartialSuccess, Self::Rejected, Self::OutcomeUnknown, Self::NoResponse];
+    pub(super) const ALL: [Self; 5] = [
+        Self::Succeeded,
+        Self::AppliedButUnconfirmed,
+        Self::Rejected,
+        Self::OutcomeUnknown,
+        Self::NoResponse,
+    ];
 
     /// Returns the text that the report shows for this result kind.
     pub(super) fn label(self) -> &'static str {
         match self {
             Self::Succeeded => "succeeded",
-            Self::PartialSuccess => "partially confirmed",
+            Self::AppliedButUnconfirmed => "partially confirmed",
             Self::Rejected => "rejected",
             Self::OutcomeUnknown => "unknown",
             Self::NoResponse => "unanswered",
@@ -38,7 +43,7 @@ impl RequestResultKind {
     pub(super) fn css_name(self) -> &'static str {
         match self {
             Self::Succeeded => "succeeded",
-            Self::PartialSuccess => "partly",
+            Self::AppliedButUnconfirmed => "partly",
             Self::Rejected => "refused",
             Self::OutcomeUnknown => "unknown",
             Self::NoResponse => "unanswered",
@@ -65,7 +70,9 @@ impl SentRequest<'_> {
             Some((_, RequestResult::Acknowledged { .. } | RequestResult::Read { .. })) => {
                 RequestResultKind::Succeeded
             }
-            Some((_, RequestResult::PartialSuccess { .. })) => RequestResultKind::PartialSuccess,
+            Some((_, RequestResult::AppliedButUnconfirmed { .. })) => {
+                RequestResultKind::AppliedButUnconfirmed
+            }
             Some((_, RequestResult::Rejected(_))) => RequestResultKind::Rejected,
             Some((_, RequestResult::OutcomeUnknown)) => RequestResultKind::OutcomeUnknown,
         }
@@ -106,19 +113,20 @@ pub(super) fn collect_requests<'a>(plan: &'a Plan, outcome: &'a RunOutcome) -> V
     let mut positions: BTreeMap<(usize, bool), usize> = BTreeMap::new();
     for (at_us, event) in &outcome.timeline {
         match event {
-            RunEvent::RequestSent { operation, is_retry, .. } => {
-                positions.insert((*operation, *is_retry), requests.len());
+            RunEvent::RequestSent { operation_index, is_retry, .. } => {
+                positions.insert((*operation_index, *is_retry), requests.len());
                 requests.push(SentRequest {
-                    operation_index: *operation,
+                    operation_index: *operation_index,
                     is_retry: *is_retry,
                     sent_at_us: *at_us,
                     response: None,
-                    planned_operation: plan.operations.get(*operation),
+                    planned_operation: plan.operations.get(*operation_index),
                 });
             }
-            RunEvent::RequestCompleted { operation, is_retry, result } => {
-                let request =
-                    positions.get(&(*operation, *is_retry)).and_then(|position| requests.get_mut(*position));
+            RunEvent::RequestCompleted { operation_index, is_retry, result } => {
+                let request = positions
+                    .get(&(*operation_index, *is_retry))
+                    .and_then(|position| requests.get_mut(*position));
                 if let Some(request) = request {
                     request.response.get_or_insert((*at_us, result));
                 }

@@ -67,7 +67,7 @@ impl TimeScale {
     /// places it to the left instead.
     pub(super) fn place_time_label(self, at_us: u64, text: &str) -> TimeLabelPlacement {
         let at = self.position_ppm(at_us);
-        let width = Self::axis_label_width_ppm_max(text);
+        let width = Self::worst_case_label_width_ppm(text);
         if at + width > 1_000_000 {
             return TimeLabelPlacement {
                 left_and_right_edges_ppm: (at.saturating_sub(width), at),
@@ -79,7 +79,7 @@ impl TimeScale {
 
     /// Returns the maximum width that a label with this text can need on the time axis, in millionths of the
     /// timeline's width. It assumes bold text and a narrow browser window.
-    fn axis_label_width_ppm_max(text: &str) -> u64 {
+    fn worst_case_label_width_ppm(text: &str) -> u64 {
         (text.chars().count() as u64 * 8 + 10) * 1_000_000 / NARROW_WINDOW_TIMELINE_WIDTH_PX
     }
 

@@ -30,7 +30,7 @@ pub(super) fn render_timeline_section(input: &TimelineInput<'_>) -> String {
         input.plan,
         input.cluster_names,
         input.requests,
-        input.entities_in_violation,
+        input.mentioned_in_violation_message,
     );
     divergence_chart::draw_divergence_charts(&mut canvas, input.plan, input.outcome);
     canvas.add_vertical_gap(8);

@@ -1,7 +1,7 @@
 //! The data from which the timeline is drawn.
 
 use super::faults::FaultHistory;
-use super::node_regions::NodeRegions;
+use super::node_regions::NodeToRegionMap;
 use super::requests::SentRequest;
 use super::violation_subjects::EntitiesInViolation;
 use crate::plan::Plan;
@@ -13,8 +13,8 @@ pub(super) struct TimelineInput<'a> {
     pub(super) plan: &'a Plan,
     pub(super) outcome: &'a RunOutcome,
     pub(super) cluster_names: &'a ClusterNames,
-    pub(super) node_regions: &'a NodeRegions,
-    pub(super) entities_in_violation: &'a EntitiesInViolation,
+    pub(super) node_regions: &'a NodeToRegionMap,
+    pub(super) mentioned_in_violation_message: &'a EntitiesInViolation,
     pub(super) fault_histories: &'a [FaultHistory<'a>],
     pub(super) requests: &'a [SentRequest<'a>],
 }

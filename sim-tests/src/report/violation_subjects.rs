@@ -51,14 +51,14 @@ mod tests {
         let violation = Some(Violation { invariant: "I6", at_us: 1, detail });
         let outcome = RunOutcome {
             violation,
-            ended_early_with_deferred_writes: false,
+            ended_early_on_future_timestamps: false,
             trace_hash: 0,
             event_count: 0,
             simulated_duration_us: 0,
             request_counts: Default::default(),
-            redis_counts: Default::default(),
+            redis_request_counts: Default::default(),
             started_fault_count: 0,
-            fault_coverage: Default::default(),
+            had_effect_by_fault_class: Default::default(),
             timeline: Vec::new(),
         };
         let subjects = EntitiesInViolation::new(&outcome);

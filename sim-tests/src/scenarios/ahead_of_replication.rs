@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, Plan, SimulationLevel};
+use crate::plan::{Action, Consistency, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "ahead-of-replication",
@@ -22,7 +22,7 @@ const ROUND_COUNT: u64 = 24;
 /// the replication lag.
 const NEXT_REQUEST_DELAY_RANGE_MS: std::ops::Range<u64> = 10..18;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let overloaded = builder.random_region();
     let isolated = builder.random_region();
@@ -45,7 +45,7 @@ fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
         let level = builder.pick_either_at_random(Consistency::LocalOne, Consistency::LocalQuorum);
         let action = match builder.random_in_range(0..4) {
             0 => Action::Touch,
-            1 => Action::Set { field: 1 },
+            1 => Action::SetAttribute { attribute_index: 1 },
             _ => Action::Read,
         };
         let next_ms = created_ms + builder.random_in_range(NEXT_REQUEST_DELAY_RANGE_MS);

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Plan, SimulationLevel};
+use crate::plan::{Action, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "alone-with-a-wrong-clock",
@@ -20,7 +20,7 @@ const NETWORK_PARTITION_START_MS: u64 = 8_000;
 const NETWORK_PARTITION_END_MS: u64 = 20_000;
 const WRITES_DURING_AND_AFTER_ISOLATION: u64 = 40;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let node = builder.random_node();
     let home_region = builder.region_of(node);
@@ -42,7 +42,7 @@ fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     let session = builder.create_session_in_region(home_region);
     for write in 0..WRITES_DURING_AND_AFTER_ISOLATION {
         let user = builder.random_client_in_region(home_region);
-        let set = Action::Set { field: (write % 2) as u8 };
+        let set = Action::SetAttribute { attribute_index: (write % 2) as u8 };
         let isolated_write_ms =
             builder.random_in_range(NETWORK_PARTITION_START_MS + 6_500..NETWORK_PARTITION_END_MS - 200);
         builder.begin_step_at_ms(isolated_write_ms).send_with_client_causal_token(user, session, set);

@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, NodeId, Plan, SimulationLevel};
+use crate::plan::{Fault, NodeId, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "clock-barely-right",
@@ -18,7 +18,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 /// How far one node's clock is ahead of all other clocks. It is just below the permitted offset of 500 ms.
 const CLOCK_AHEAD_MS: i64 = 460;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let node = builder.random_node();
     for (index, offset_ms) in builder.cluster_shape_mut().clock_offsets_ms.iter_mut().enumerate() {

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Plan, SimulationLevel};
+use crate::plan::{Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "clock-six-hours-ahead",
@@ -17,7 +17,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const SIX_HOURS_MS: i64 = 6 * 3_600_000;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let node = builder.random_node();
     builder.add_background_workload();

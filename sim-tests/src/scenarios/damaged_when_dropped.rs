@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, Plan, SimulationLevel};
+use crate::plan::{Action, Consistency, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "damaged-when-all-others-dropped-it",
@@ -26,11 +26,11 @@ const NETWORK_PARTITION_END_MS: u64 = 50_000;
 /// How many times each session is read, so that the reads reach every replica in the region.
 const READS_PER_SESSION: u64 = 4;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let settings = builder.cluster_shape_mut();
     settings.absolute_timeout_ms = SESSION_LIFETIME_MS;
-    settings.removal_margin_ms = 500;
+    settings.expired_session_retention_ms = 500;
     settings.sweep_interval_ms = 1_000;
     let node = builder.random_node();
     let node_region = builder.region_of(node);
@@ -42,7 +42,7 @@ fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
         builder.begin_step_at_ms(at_ms).send_with_client_causal_token(
             user,
             session,
-            Action::Set { field: 0 },
+            Action::SetAttribute { attribute_index: 0 },
         );
         for read in 0..READS_PER_SESSION {
             let reader = builder.random_client_in_region(node_region);

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, NodeId, Plan, SimulationLevel};
+use crate::plan::{Fault, NodeId, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "disk-full",
@@ -15,11 +15,12 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.add_background_workload();
     let mut first_node = 0;
-    let regions: Vec<u16> = builder.cluster_shape_mut().regions.iter().map(|region| region.nodes).collect();
+    let regions: Vec<u16> =
+        builder.cluster_shape_mut().regions.iter().map(|region| region.initial_node_count).collect();
     for (turn, nodes) in (0..).zip(regions) {
         let node = NodeId(first_node + builder.random_in_range(0..u64::from(nodes)) as u16);
         first_node += nodes;

@@ -11,7 +11,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, Plan, SimulationLevel};
+use crate::plan::{Action, Consistency, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "drained-and-back",
@@ -24,7 +24,7 @@ const SESSION_COUNT: usize = 16;
 /// The time at which the scenario's paused node resumes. Rebalancing cannot finish until then.
 const PAUSED_NODE_RESUMES_AT_MS: u64 = 40_000;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let settings = builder.cluster_shape_mut();
     (settings.replicas_per_region, settings.partition_count) = (1, 8);
@@ -53,7 +53,7 @@ fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     for session in sessions {
         let user = builder.random_client_in_region(region);
         let written_ms = builder.random_in_range(34_000..PAUSED_NODE_RESUMES_AT_MS - 500);
-        let set = Action::Set { field: builder.random_in_range(0..2) as u8 };
+        let set = Action::SetAttribute { attribute_index: builder.random_in_range(0..2) as u8 };
         builder.begin_step_at_ms(written_ms).send_with_consistency(
             user,
             session,

@@ -3,7 +3,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Plan, RegionShape, SimulationLevel};
+use crate::plan::{Fault, Plan, SimRegionConfig, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "hundred-nodes",
@@ -12,13 +12,15 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    let nodes = if level == SimulationLevel::Core { 20 } else { 2 };
+    let initial_node_count = if level == SimulationDetailLevel::Core { 20 } else { 2 };
     let shape = builder.cluster_shape_mut();
-    shape.regions =
-        ["eu", "us", "ap", "sa", "af"].map(|name| RegionShape { name: name.into(), nodes }).into();
-    (shape.partition_count, shape.replicas_per_region, shape.clients) = (64, u32::from(nodes.min(3)), 10);
+    shape.regions = ["eu", "us", "ap", "sa", "af"]
+        .map(|name| SimRegionConfig { name: name.into(), initial_node_count })
+        .into();
+    (shape.partition_count, shape.replicas_per_region, shape.client_count) =
+        (64, u32::from(initial_node_count.min(3)), 10);
     shape.clock_offsets_ms = shape
         .clock_offsets_ms
         .iter()

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Plan, SimulationLevel};
+use crate::plan::{Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "late-save",
@@ -17,7 +17,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const WEB_USERS_PER_REGION: u16 = 2;
 const NETWORK_PARTITION_COUNT: u64 = 3;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.cluster_shape_mut().redis_web_users_per_region = WEB_USERS_PER_REGION;
     builder.add_background_workload();

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Plan, SimulationLevel};
+use crate::plan::{Action, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "login-after-a-rotation",
@@ -18,7 +18,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const USER_COUNT: u64 = 12;
 const ROTATION_GRACE_PERIOD_MS: u32 = 30_000;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.add_background_workload();
     let region = builder.random_region();
@@ -43,7 +43,7 @@ fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
             session,
             Action::RotateId { grace_ms: 0 },
         );
-        for action in [Action::Read, Action::Touch, Action::Set { field: 1 }] {
+        for action in [Action::Read, Action::Touch, Action::SetAttribute { attribute_index: 1 }] {
             let later_ms = login_ms + builder.random_in_range(500..8_000);
             builder.begin_step_at_ms(later_ms).send_with_original_session_id(user, session, action);
         }

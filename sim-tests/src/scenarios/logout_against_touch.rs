@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Plan, SimulationLevel};
+use crate::plan::{Action, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "logout-against-touch",
@@ -17,7 +17,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const LOGOUT_TOUCH_RACE_COUNT: u64 = 4;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let isolated_region = builder.random_region();
     let partition_mode = builder.random_network_partition_mode();
@@ -37,7 +37,9 @@ fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
             session,
             Action::Revoke,
         );
-        for action in [Action::Touch, Action::Set { field: 1 }, Action::Login { principal: 1 }] {
+        for action in
+            [Action::Touch, Action::SetAttribute { attribute_index: 1 }, Action::Login { principal: 1 }]
+        {
             let concurrent_ms = logout_ms + builder.random_in_range(0..30) - 15;
             builder.begin_step_at_ms(concurrent_ms).send_with_client_causal_token(user, session, action);
         }

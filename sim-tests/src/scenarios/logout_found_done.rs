@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Plan, SimulationLevel};
+use crate::plan::{Action, Consistency, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "logout-found-done",
@@ -22,7 +22,7 @@ const ROUND_COUNT: u64 = 12;
 /// by read repair. The client uses its three replicas round-robin, so two reads skip the other two.
 const READS_BEFORE_SECOND_LOGOUT: u64 = 2;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     for round in 0..ROUND_COUNT {
         let home_region = builder.random_region();

@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, Plan, SimulationLevel};
+use crate::plan::{Action, Consistency, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "logout-race",
@@ -30,13 +30,13 @@ const LOGOUT_RACE_WINDOW_MS: u64 = 60;
 const ROTATION_GRACE_PERIOD_MS: u32 = 1_000;
 const NETWORK_PARTITION_COUNT: u64 = 4;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
-    builder.cluster_shape_mut().clients = CLIENT_COUNT;
+    builder.cluster_shape_mut().client_count = CLIENT_COUNT;
     builder.cluster_shape_mut().idle_timeout_ms = IDLE_TIMEOUT_MS;
     let rounds: u64 = match level {
-        SimulationLevel::Core => 100,
-        SimulationLevel::Full => 20,
+        SimulationDetailLevel::Core => 100,
+        SimulationDetailLevel::FullStack => 20,
     };
     for number in 0..NETWORK_PARTITION_COUNT {
         let begin_ms = 10_000 + number * 11_000;
@@ -69,7 +69,7 @@ fn add_logout_race(builder: &mut PlanBuilder, principal: u8, logout_ms: u64) {
     send(builder, logout_region, logout_ms, Action::Revoke);
     let grace_ms = builder.pick_either_at_random(0, ROTATION_GRACE_PERIOD_MS);
     let racing_actions = [
-        Action::Set { field: 0 },
+        Action::SetAttribute { attribute_index: 0 },
         Action::AddToCounter { amount: 1 },
         Action::Touch,
         Action::RotateId { grace_ms },
@@ -80,7 +80,12 @@ fn add_logout_race(builder: &mut PlanBuilder, principal: u8, logout_ms: u64) {
         let at_ms = logout_ms + builder.random_in_range(0..2 * LOGOUT_RACE_WINDOW_MS) - LOGOUT_RACE_WINDOW_MS;
         send(builder, racing_region, at_ms, action);
     }
-    for action in [Action::Touch, Action::Set { field: 1 }, Action::RotateId { grace_ms: 0 }, Action::Read] {
+    for action in [
+        Action::Touch,
+        Action::SetAttribute { attribute_index: 1 },
+        Action::RotateId { grace_ms: 0 },
+        Action::Read,
+    ] {
         let later_ms = logout_ms + builder.random_in_range(LOGOUT_RACE_WINDOW_MS..4_000);
         send(builder, racing_region, later_ms, action);
     }

@@ -47,7 +47,7 @@ mod zone_lost;
 pub use found::{REGRESSIONS, RegressionTest};
 
 use crate::name_lookup::{UnknownNameError, find_by_name};
-use crate::plan::{PLAN_VERSION, Plan, SimulationLevel};
+use crate::plan::{PLAN_VERSION, Plan, SimulationDetailLevel};
 
 /// A named, fixed sequence of simulated events. A seed turns it into a concrete simulation plan.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +65,7 @@ pub struct Scenario {
 pub enum PlanSource {
     /// A function that generates the simulation plan. Its arguments are the random seed, and whether to
     /// simulate whole nodes or only their core logic.
-    Generated(fn(u64, SimulationLevel) -> Plan),
+    Generated(fn(u64, SimulationDetailLevel) -> Plan),
     /// The JSON of a simulation plan that once exposed a bug. The plan is fixed, so the seed affects only the
     /// randomness during the run.
     StoredJson(&'static str),
@@ -85,7 +85,7 @@ impl Scenario {
     ///
     /// # Errors
     /// Returns [`InvalidStoredPlan`] if the scenario's stored plan cannot be parsed.
-    pub fn plan_for_seed(&self, seed: u64, level: SimulationLevel) -> Result<Plan, InvalidStoredPlan> {
+    pub fn plan_for_seed(&self, seed: u64, level: SimulationDetailLevel) -> Result<Plan, InvalidStoredPlan> {
         let plan = match self.plan_source {
             PlanSource::Generated(generate) => generate(seed, level),
             PlanSource::StoredJson(json) => serde_json::from_str(json)
@@ -148,16 +148,16 @@ pub fn all_scenarios() -> impl Iterator<Item = &'static Scenario> {
 /// default. Redis scenarios use `Full`, a regression test uses the mode that found its bug, and all others
 /// use `Core`.
 #[must_use]
-pub fn default_simulation_level(name: &str) -> SimulationLevel {
+pub fn default_simulation_detail_level(name: &str) -> SimulationDetailLevel {
     if [late_save::SCENARIO.name, redis_failover::SCENARIO.name, redis_long_freeze::SCENARIO.name]
         .contains(&name)
     {
-        return SimulationLevel::Full;
+        return SimulationDetailLevel::FullStack;
     }
     REGRESSIONS
         .iter()
         .find(|regression| regression.scenario.name == name)
-        .map_or(SimulationLevel::Core, |regression| regression.level)
+        .map_or(SimulationDetailLevel::Core, |regression| regression.simulation_level)
 }
 
 /// Returns the scenario that is called `name`.

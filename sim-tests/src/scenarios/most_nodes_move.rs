@@ -5,7 +5,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, NodeId, Plan, SimulationLevel};
+use crate::plan::{Fault, NodeId, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "most-nodes-move",
@@ -14,7 +14,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let count = builder.cluster_shape_mut().initial_node_count() / 2 + 1;
     let others = builder.shuffled_nodes().into_iter().filter(|node| *node != NodeId(0));

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, NodeId, Plan, SimulationLevel};
+use crate::plan::{Fault, NodeId, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "newcomers-and-a-short-log",
@@ -17,10 +17,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const JOINING_NODE_COUNT: u64 = 4;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let entries = builder.random_in_range(2..6);
-    builder.cluster_shape_mut().snapshot_entries = Some(entries);
+    builder.cluster_shape_mut().raft_entries_between_snapshots = Some(entries);
     let nodes = builder.cluster_shape_mut().initial_node_count();
     builder.add_background_workload();
     for node in (0..nodes).map(NodeId) {

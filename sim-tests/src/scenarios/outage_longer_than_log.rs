@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Plan, SimulationLevel};
+use crate::plan::{Action, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "outage-longer-than-log",
@@ -15,11 +15,11 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_small_replication_logs();
     builder.cluster_shape_mut().checkpoint_interval_ms = 1_000;
-    builder.cluster_shape_mut().removal_margin_ms = 1_000;
+    builder.cluster_shape_mut().expired_session_retention_ms = 1_000;
     builder.cluster_shape_mut().sweep_interval_ms = 1_000;
     let node = builder.random_node();
     let region = builder.random_region();

@@ -8,7 +8,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, LatencyRange, Plan, SimulationLevel};
+use crate::plan::{Action, Fault, LatencyRange, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "reads-during-a-transfer",
@@ -22,13 +22,13 @@ const SESSIONS_READ_DURING_TRANSFER: usize = 12;
 const NETWORK_PARTITION_START_MS: u64 = 40_000;
 const NODE_RESTART_AT_MS: u64 = 45_000;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_small_replication_logs();
     let settings = builder.cluster_shape_mut();
-    (settings.partition_count, settings.clients) = (1, 18);
+    (settings.partition_count, settings.client_count) = (1, 18);
     settings.transfer_chunk_bytes_max = Some(4 << 10);
-    settings.lan = LatencyRange { us_min: 20_000, us_max: 60_000 };
+    settings.lan_latency = LatencyRange { latency_us_min: 20_000, latency_us_max: 60_000 };
     let down_node = builder.random_node();
     let reader_region = builder.region_of(down_node);
     let left = builder.nodes_in_region(reader_region).filter(|node| *node != down_node).collect();
@@ -48,7 +48,7 @@ fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     for session in &sessions[..SESSIONS_READ_DURING_TRANSFER] {
         let writer = builder.random_client_in_region(writer_region);
         let reader = builder.random_client_in_region(reader_region);
-        let set = Action::Set { field: builder.random_in_range(0..2) as u8 };
+        let set = Action::SetAttribute { attribute_index: builder.random_in_range(0..2) as u8 };
         let at_ms = builder.random_in_range(NETWORK_PARTITION_START_MS + 500..NODE_RESTART_AT_MS - 500);
         builder.begin_step_at_ms(at_ms).send_with_client_causal_token(writer, *session, set);
         let mut at_ms = NODE_RESTART_AT_MS + builder.random_in_range(0..200);

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Plan, SimulationLevel};
+use crate::plan::{Action, Consistency, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "reads-of-all-replicas",
@@ -15,22 +15,22 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-const ROUND_COUNT: u64 = 8;
-const WRITES_PER_ROUND: u64 = 4;
+const LINK_STALL_COUNT: u64 = 8;
+const WRITES_PER_LINK_STALL: u64 = 4;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let home_region = builder.random_region();
     let remote_region = builder.random_other_region(home_region);
     let session = builder.create_session_in_region(home_region);
-    for round in 0..ROUND_COUNT {
+    for round in 0..LINK_STALL_COUNT {
         let begin_ms = 6_000 + round * 6_000;
         builder.stall_random_link(home_region, remote_region, begin_ms, begin_ms + 1_800);
-        for change in 0..WRITES_PER_ROUND {
+        for change in 0..WRITES_PER_LINK_STALL {
             let at_ms = begin_ms + 200 + change * 350 + builder.random_in_range(0..50);
             let writer = builder.random_client_in_region(home_region);
             let reader = builder.random_client_in_region(remote_region);
-            let set = Action::Set { field: (change % 2) as u8 };
+            let set = Action::SetAttribute { attribute_index: (change % 2) as u8 };
             builder.begin_step_at_ms(at_ms).send_with_consistency(
                 writer,
                 session,

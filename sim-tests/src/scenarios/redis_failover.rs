@@ -5,7 +5,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Plan, SimulationLevel};
+use crate::plan::{Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "redis-failover",
@@ -17,14 +17,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const NODE_COUNT: u16 = 4;
 const REPLICAS_PER_REGION: u32 = 3;
 const FAULT_COUNT: u64 = 9;
-const FAULT_INTERVAL_MS: u64 = 6_000;
+const TIME_BETWEEN_FAULT_STARTS_MS: u64 = 6_000;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_one_large_and_one_small_region(NODE_COUNT, REPLICAS_PER_REGION);
     builder.add_background_workload();
     for number in 0..FAULT_COUNT {
-        let start_ms = 3_000 + number * FAULT_INTERVAL_MS;
+        let start_ms = 3_000 + number * TIME_BETWEEN_FAULT_STARTS_MS;
         let end_ms = start_ms + builder.random_in_range(1_200..2_500);
         let node = builder.random_node_in_region(0);
         let fault = match number % 3 {

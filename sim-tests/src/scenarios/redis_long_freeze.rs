@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, NodeId, Plan, SimulationLevel};
+use crate::plan::{Fault, NodeId, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "redis-long-freeze",
@@ -20,7 +20,7 @@ const NODE_COUNT: u16 = 3;
 const NODE_PAUSE_COUNT: u64 = 2;
 const NODE_PAUSE_INTERVAL_MS: u64 = 28_000;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_one_large_and_one_small_region(NODE_COUNT, u32::from(NODE_COUNT));
     builder.use_small_replication_logs();

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Plan, SimulationLevel};
+use crate::plan::{Action, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "region-cut",
@@ -15,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let region = builder.random_region();
     let partition_mode = builder.random_network_partition_mode();
@@ -29,7 +29,7 @@ fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
     builder.begin_step_at_random_time_s(15..20).send_with_client_causal_token(
         user,
         session,
-        Action::Set { field: 0 },
+        Action::SetAttribute { attribute_index: 0 },
     );
     builder.begin_step_at_random_time_s(22..28).send_with_client_causal_token(user, session, Action::Revoke);
     builder.build()

@@ -8,7 +8,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, Plan, SimulationLevel};
+use crate::plan::{Action, Consistency, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "restarts-behind-a-repair",
@@ -17,24 +17,24 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-const ROUND_COUNT: u64 = 8;
+const NODE_RESTART_COUNT: u64 = 8;
 
 /// How many reads follow each restart. It is enough for the reads to reach every replica in the region
 /// several times.
 const READS_PER_RESTART: u64 = 12;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.cluster_shape_mut().checkpoint_interval_ms = 100;
     let home_region = builder.random_region();
     let remote_region = builder.random_other_region(home_region);
     let session = builder.create_session_in_region(home_region);
-    for round in 0..ROUND_COUNT {
+    for round in 0..NODE_RESTART_COUNT {
         let begin_ms = 6_000 + round * 6_000;
         builder.stall_random_link(home_region, remote_region, begin_ms, begin_ms + 3_500);
         let writer = builder.random_client_in_region(home_region);
         let repair_client = builder.random_client_in_region(remote_region);
-        let set = Action::Set { field: (round % 2) as u8 };
+        let set = Action::SetAttribute { attribute_index: (round % 2) as u8 };
         let at_ms = begin_ms + 200 + builder.random_in_range(0..50);
         builder.begin_step_at_ms(at_ms).send_with_consistency(writer, session, set, Consistency::LocalQuorum);
         let repair_read_ms = at_ms + builder.random_in_range(60..120);

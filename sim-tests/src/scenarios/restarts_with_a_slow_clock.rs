@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Plan, SimulationLevel};
+use crate::plan::{Action, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "restarts-with-a-slow-clock",
@@ -23,10 +23,10 @@ const FIRST_RESTART_MS: u64 = 6_000;
 const RESTART_INTERVAL_MS: u64 = 5_000;
 /// Clients write only during this many node restarts at the start of the rolling restart. That covers every
 /// node with a slow clock, because those nodes restart first.
-const RESTARTS_DURING_WHICH_CLIENTS_WRITE: u64 = 3;
+const RESTART_COUNT_WITH_CLIENT_WRITES: u64 = 3;
 const WRITES_PER_RESTART: u64 = 20;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let slow_nodes: Vec<usize> = builder.nodes_in_region(0).map(|node| usize::from(node.0)).collect();
     let settings = builder.cluster_shape_mut();
@@ -40,10 +40,10 @@ fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
         .ending_at_ms(FIRST_RESTART_MS + turns * RESTART_INTERVAL_MS);
     rolling.inject_fault(Fault::RollingRestart);
     let session = builder.create_session_in_region(0);
-    for turn in 0..RESTARTS_DURING_WHICH_CLIENTS_WRITE {
+    for turn in 0..RESTART_COUNT_WITH_CLIENT_WRITES {
         let restart_ms = FIRST_RESTART_MS + turn * RESTART_INTERVAL_MS;
         let fast_region = builder.random_other_region(0);
-        let remote_write = Action::Set { field: 0 };
+        let remote_write = Action::SetAttribute { attribute_index: 0 };
         let remote_client = builder.random_client_in_region(fast_region);
         builder.begin_step_at_ms(restart_ms - 600).send_with_client_causal_token(
             remote_client,
@@ -56,7 +56,7 @@ fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
             builder.begin_step_at_ms(at_ms).send_with_client_causal_token(
                 user,
                 session,
-                Action::Set { field: 1 },
+                Action::SetAttribute { attribute_index: 1 },
             );
         }
     }

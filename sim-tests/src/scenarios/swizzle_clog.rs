@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Fault, Plan, SimulationLevel};
+use crate::plan::{Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "swizzle-clog",
@@ -19,7 +19,7 @@ const LINK_STALL_OR_RECOVERY_INTERVAL_MS: u64 = 1_500;
 const FIRST_LINK_STALL_AT_MS: u64 = 8_000;
 const FIRST_LINK_RECOVERY_AT_MS: u64 = 32_000;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.add_background_workload();
     let senders = builder.shuffled_nodes();

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Plan, SimulationLevel};
+use crate::plan::{Action, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "more-logins-than-allowed",
@@ -21,7 +21,7 @@ const PRINCIPAL_OVER_SESSION_LIMIT: u8 = 100;
 
 const LOGIN_COUNT: u64 = 8;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.cluster_shape_mut().sessions_per_principal_max = Some(2);
     let isolated_region = builder.random_region();

@@ -6,7 +6,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, Plan, SimulationLevel};
+use crate::plan::{Action, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "use-behind-a-cut",
@@ -18,11 +18,11 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const IDLE_TIMEOUT_MS: u64 = 6_000;
 const SESSION_COUNT: usize = 3;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     let settings = builder.cluster_shape_mut();
     settings.idle_timeout_ms = IDLE_TIMEOUT_MS;
-    settings.removal_margin_ms = 500;
+    settings.expired_session_retention_ms = 500;
     settings.sweep_interval_ms = 1_000;
     let isolated_region = builder.random_region();
     let partition_mode = builder.random_network_partition_mode();

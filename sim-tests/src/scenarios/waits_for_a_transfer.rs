@@ -7,7 +7,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Fault, LatencyRange, Plan, SimulationLevel};
+use crate::plan::{Action, Fault, LatencyRange, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "waits-for-a-transfer",
@@ -23,14 +23,14 @@ const NODE_RESTART_AT_MS: u64 = 45_000;
 const SESSION_COUNT: usize = 100;
 const WRITES_WITH_CONSISTENCY_ALL: u64 = 40;
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_small_replication_logs();
     let settings = builder.cluster_shape_mut();
-    (settings.partition_count, settings.clients) = (1, 18);
+    (settings.partition_count, settings.client_count) = (1, 18);
     settings.transfer_chunk_bytes_max = Some(4 << 10);
     settings.checkpoint_interval_ms = 1_000;
-    settings.lan = LatencyRange { us_min: 20_000, us_max: 60_000 };
+    settings.lan_latency = LatencyRange { latency_us_min: 20_000, latency_us_max: 60_000 };
     let node = builder.random_node();
     let sessions: Vec<_> = (0..SESSION_COUNT).map(|_| builder.create_session_in_random_region()).collect();
     builder.add_background_workload();
@@ -42,7 +42,7 @@ fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
         let session = sessions[number as usize];
         let region = builder.random_region();
         let user = builder.random_client_in_region(region);
-        let set = Action::Set { field: (number % 2) as u8 };
+        let set = Action::SetAttribute { attribute_index: (number % 2) as u8 };
         let at_ms = NODE_RESTART_AT_MS + builder.random_in_range(0..5_000);
         builder.begin_step_at_ms(at_ms).send_and_await_all_replicas(user, session, set, WRITE_TIMEOUT_MS);
     }

@@ -3,7 +3,7 @@
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, Plan, SimulationLevel};
+use crate::plan::{Action, Consistency, Fault, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "zone-lost",
@@ -11,7 +11,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
+fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     builder.use_one_large_and_one_small_region(6, 3);
     builder.cluster_shape_mut().partition_count = 16;
@@ -26,7 +26,7 @@ fn build_plan(seed: u64, level: SimulationLevel) -> Plan {
         builder.begin_step_at_random_time_s(15..35).send_with_consistency(
             client,
             session,
-            Action::Set { field: 0 },
+            Action::SetAttribute { attribute_index: 0 },
             Consistency::LocalQuorum,
         );
     }

@@ -23,19 +23,20 @@ pub(super) fn shrink_cluster(shrinker: &mut PlanShrinker<'_>) {
 /// Removes a node and the faults that depend on it. Does nothing if the node is the only one in its region.
 fn remove_node(plan: &mut Plan, node: NodeId) {
     let placed = plan.shape.nodes_with_regions().find(|(placed, _)| *placed == node);
-    let Some((_, region)) = placed.filter(|(_, region)| plan.shape.regions[*region].nodes > 1) else {
+    let Some((_, region)) = placed.filter(|(_, region)| plan.shape.regions[*region].initial_node_count > 1)
+    else {
         return;
     };
-    plan.shape.regions[region].nodes -= 1;
+    plan.shape.regions[region].initial_node_count -= 1;
     renumber_after_node_removal(plan, node.0, 1, Some);
 }
 
 /// Removes a region from the plan, and the faults that involve it or its nodes. Its clients remain and move
 /// to other regions, because clients are assigned to regions round-robin.
 fn remove_region(plan: &mut Plan, region: usize) {
-    let first: u16 = plan.shape.regions[..region].iter().map(|region| region.nodes).sum();
+    let first: u16 = plan.shape.regions[..region].iter().map(|region| region.initial_node_count).sum();
     let removed = plan.shape.regions.remove(region);
-    renumber_after_node_removal(plan, first, removed.nodes, |index| match usize::from(index) {
+    renumber_after_node_removal(plan, first, removed.initial_node_count, |index| match usize::from(index) {
         index if index == region => None,
         before if before < region => Some(index),
         _ => Some(index - 1),
@@ -61,15 +62,16 @@ fn renumber_after_node_removal(plan: &mut Plan, first: u16, count: u16, region: 
         }
         None => false,
     });
-    let nodes_max = plan.shape.regions.iter().map(|region| u32::from(region.nodes)).max().unwrap_or(1);
+    let nodes_max =
+        plan.shape.regions.iter().map(|region| u32::from(region.initial_node_count)).max().unwrap_or(1);
     plan.shape.replicas_per_region = plan.shape.replicas_per_region.min(nodes_max);
 }
 
 /// Lowers the plan's client count to just cover the highest-numbered client that sends a request. Unused
 /// clients with lower numbers remain, because a client's number determines its region.
 fn remove_trailing_unused_clients(plan: &mut Plan) {
-    let last = plan.operations.iter().map(|operation| operation.client).max().unwrap_or(0);
-    plan.shape.clients = last + 1;
+    let last = plan.operations.iter().map(|operation| operation.client_index).max().unwrap_or(0);
+    plan.shape.client_count = last + 1;
 }
 
 fn renumber_sessions_without_gaps(plan: &mut Plan) {
@@ -81,5 +83,5 @@ fn renumber_sessions_without_gaps(plan: &mut Plan) {
     for operation in &mut plan.operations {
         operation.session = numbers[&operation.session];
     }
-    plan.shape.sessions = numbers.len().max(1) as u32;
+    plan.shape.session_count = numbers.len().max(1) as u32;
 }

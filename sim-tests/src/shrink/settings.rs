@@ -9,9 +9,9 @@ const HOUR_MS: u64 = 3_600_000;
 /// closer to the default configuration.
 const CLUSTER_SIMPLIFICATIONS: [fn(&mut Plan); 10] = [
     |plan| plan.shape.clock_offsets_ms.fill(0),
-    |plan| plan.shape.wan.us_max = plan.shape.wan.us_min,
-    |plan| plan.shape.lan.us_max = plan.shape.lan.us_min,
-    |plan| plan.shape.fsync_latency.us_max = plan.shape.fsync_latency.us_min,
+    |plan| plan.shape.wan_latency.latency_us_max = plan.shape.wan_latency.latency_us_min,
+    |plan| plan.shape.lan_latency.latency_us_max = plan.shape.lan_latency.latency_us_min,
+    |plan| plan.shape.fsync_latency.latency_us_max = plan.shape.fsync_latency.latency_us_min,
     |plan| plan.shape.replicas_per_region = 1,
     |plan| plan.shape.partition_count = 1,
     |plan| {
@@ -20,7 +20,7 @@ const CLUSTER_SIMPLIFICATIONS: [fn(&mut Plan); 10] = [
     },
     |plan| plan.shape.log_disk_bytes_max = plan.shape.log_disk_bytes_max.max(64 << 20),
     |plan| plan.shape.cache_bytes_max = plan.shape.cache_bytes_max.max(64 << 20),
-    |plan| plan.shape.buffer_bytes_max = plan.shape.buffer_bytes_max.max(16 << 20),
+    |plan| plan.shape.peer_buffer_bytes_max = plan.shape.peer_buffer_bytes_max.max(16 << 20),
 ];
 
 /// The changes to try on a failing plan's requests. Each resets one request option to its simplest value.

@@ -1,16 +1,18 @@
 use super::*;
-use crate::plan::{Action, Fault, FaultClass, SimulationLevel};
+use crate::plan::{Action, Fault, FaultClass, SimulationDetailLevel};
 use crate::plan_validation::validate_plan;
 use crate::scenarios;
 
 /// Returns a plan with many faults and operations, few of which are needed for the fake failure.
 fn large_plan() -> Plan {
-    let mut plan =
-        scenarios::find_scenario("swizzle-clog").unwrap().plan_for_seed(5, SimulationLevel::Core).unwrap();
+    let mut plan = scenarios::find_scenario("swizzle-clog")
+        .unwrap()
+        .plan_for_seed(5, SimulationDetailLevel::Core)
+        .unwrap();
     let other =
-        scenarios::find_scenario("disk-full").unwrap().plan_for_seed(5, SimulationLevel::Core).unwrap();
+        scenarios::find_scenario("disk-full").unwrap().plan_for_seed(5, SimulationDetailLevel::Core).unwrap();
     plan.faults.extend(other.faults);
-    plan.faults.sort_by_key(|planned| planned.at_ms);
+    plan.faults.sort_by_key(|planned| planned.start_at_ms);
     plan
 }
 
@@ -41,7 +43,7 @@ fn removes_everything_not_needed_for_failure() {
     assert_eq!(small.operations.len(), 1);
     assert_eq!(small.operations[0].action, Action::Revoke);
     assert_eq!(
-        (small.shape.regions.len(), small.shape.initial_node_count(), small.shape.sessions),
+        (small.shape.regions.len(), small.shape.initial_node_count(), small.shape.session_count),
         (1, 1, 1)
     );
     assert!(small.chaos_duration_ms < 1_000 && plan.chaos_duration_ms == 60_000);

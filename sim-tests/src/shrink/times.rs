@@ -27,7 +27,7 @@ pub(super) fn shorten_schedule(shrinker: &mut PlanShrinker<'_>) {
 /// have ended.
 fn schedule_end_ms(plan: &Plan) -> u64 {
     let operation_ends = plan.operations.iter().map(|operation| operation.at_ms + 1);
-    let faults = plan.faults.iter().map(|planned| planned.at_ms + planned.lasts_ms + 1);
+    let faults = plan.faults.iter().map(|planned| planned.start_at_ms + planned.lasts_ms + 1);
     operation_ends.chain(faults).max().unwrap_or(0)
 }
 
@@ -35,7 +35,7 @@ fn halve_all_times(plan: &mut Plan) {
     plan.chaos_duration_ms /= 2;
     plan.operations.iter_mut().for_each(|operation| operation.at_ms /= 2);
     for planned in &mut plan.faults {
-        planned.at_ms /= 2;
+        planned.start_at_ms /= 2;
         planned.lasts_ms /= 2;
     }
 }
@@ -43,9 +43,10 @@ fn halve_all_times(plan: &mut Plan) {
 /// Shifts all operations and faults earlier, so that the first one starts at time 0.
 fn remove_initial_delay(plan: &mut Plan) {
     let operation_starts = plan.operations.iter().map(|operation| operation.at_ms);
-    let Some(first_ms) = operation_starts.chain(plan.faults.iter().map(|planned| planned.at_ms)).min() else {
+    let Some(first_ms) = operation_starts.chain(plan.faults.iter().map(|planned| planned.start_at_ms)).min()
+    else {
         return;
     };
     plan.operations.iter_mut().for_each(|operation| operation.at_ms -= first_ms);
-    plan.faults.iter_mut().for_each(|planned| planned.at_ms -= first_ms);
+    plan.faults.iter_mut().for_each(|planned| planned.start_at_ms -= first_ms);
 }

@@ -12,8 +12,8 @@ use crate::DEFAULT_SINGLE_REGION;
 use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
 use crate::report::{BenchReport, WorkloadResult};
-use crate::sessions::{self, LoginMode, SessionShape};
-use crate::targets::{ClientLibraryTarget, RequestTemplate};
+use crate::sessions::{self, SessionAuthentication, SessionShape};
+use crate::targets::{BenchmarkRequestSettings, ClientLibraryWorkloadTarget};
 use crate::workload::{Workload, ZipfDistribution};
 
 const SESSION_COUNT: usize = 60_000;
@@ -79,7 +79,7 @@ async fn measure_creates_and_reads(
         SESSION_SHAPE,
         SESSION_COUNT,
         CONCURRENT_REQUESTS as usize,
-        LoginMode::DistinctUserPerSession,
+        SessionAuthentication::DistinctUserPerSession,
     );
     tokio::pin!(creation);
     let ids = loop {
@@ -98,9 +98,12 @@ async fn measure_creates_and_reads(
         warmup_duration: args.warmup.max(2 * super::CHECKPOINT_INTERVAL_WITH_MARGIN),
         ..Workload::new(args, RequestMix::READS_ONLY, Arc::new(ZipfDistribution::new(SESSION_COUNT, 0.0)))
     };
-    let template =
-        RequestTemplate { session_ids: ids, session_shape: SESSION_SHAPE, durability: Durability::Buffered };
-    let measured = load.run(ClientLibraryTarget { client: client.clone(), template }, async || {
+    let template = BenchmarkRequestSettings {
+        session_ids: ids,
+        session_shape: SESSION_SHAPE,
+        durability: Durability::Buffered,
+    };
+    let measured = load.run(ClientLibraryWorkloadTarget { client: client.clone(), template }, async || {
         cluster.total_cpu_us(&client).await
     });
     let read_workload_result =

@@ -32,7 +32,7 @@ pub(crate) async fn run(
     report: &mut BenchReport,
 ) -> Result<(), CliError> {
     let engine = EngineSection {
-        removal_margin_ms: Some(EXPIRED_SESSION_RETENTION_MS),
+        expired_session_retention_ms: Some(EXPIRED_SESSION_RETENTION_MS),
         sweep_interval_ms: Some(EXPIRY_SWEEP_INTERVAL_MS),
         ..EngineSection::default()
     };

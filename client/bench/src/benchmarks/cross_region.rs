@@ -14,7 +14,7 @@ use sojourn_toolkit::progress::ProgressSpinner;
 use crate::args::{BenchArgs, BenchmarkKind};
 use crate::bench_cluster::BenchCluster;
 use crate::report::BenchReport;
-use crate::sessions::{self, BENCH_NAMESPACE, LoginMode, SessionShape};
+use crate::sessions::{self, BENCH_NAMESPACE, SessionAuthentication, SessionShape};
 use crate::workload::new_latency_histogram;
 
 /// The benchmarks that require at least two regions.
@@ -41,7 +41,7 @@ const IDLE_MEASUREMENT_DURATION: Duration = Duration::from_secs(2);
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How early the benchmark starts to poll the remote region for a write. Polling starts this long before the
 /// write can first arrive, which is the send time plus the one-way network latency.
-const POLL_START_BEFORE_WRITE_ARRIVAL: Duration = Duration::from_millis(5);
+const REPLICATION_POLL_HEAD_START: Duration = Duration::from_millis(5);
 
 /// The state that the cross-region benchmarks share: their sessions, a client in the region that receives the
 /// writes, and a client in a remote region.
@@ -69,7 +69,7 @@ impl<'a> CrossRegionBenchmarks<'a> {
             shape,
             SESSION_COUNT,
             CONCURRENT_REQUESTS,
-            LoginMode::DistinctUserPerSession,
+            SessionAuthentication::DistinctUserPerSession,
         )
         .await?;
         let benchmarks = Self { cluster, args, writer_client, remote_region_client, session_ids };
@@ -251,8 +251,7 @@ impl<'a> CrossRegionBenchmarks<'a> {
         self.writer_client
             .update(BENCH_NAMESPACE, id, Changes::new().set(ATTRIBUTE_NAME, marker.clone()))
             .await?;
-        tokio::time::sleep_until(sent_at + self.args.wan.saturating_sub(POLL_START_BEFORE_WRITE_ARRIVAL))
-            .await;
+        tokio::time::sleep_until(sent_at + self.args.wan.saturating_sub(REPLICATION_POLL_HEAD_START)).await;
         while sent_at.elapsed() < REPLICATION_TIMEOUT {
             let read = match self.remote_region_client.get(BENCH_NAMESPACE, id).await {
                 Ok(read) => read,

@@ -8,7 +8,7 @@ use super::redis::{RedisPersistence, RedisServer};
 use crate::args::BenchArgs;
 use crate::bench_cluster::BenchCluster;
 use crate::report::BenchReport;
-use crate::sessions::{self, LoginMode, SessionShape};
+use crate::sessions::{self, SessionAuthentication, SessionShape};
 use crate::{DEFAULT_SINGLE_REGION, procfs};
 
 const SESSION_COUNT_MIN: u32 = 100_000;
@@ -33,7 +33,7 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<()
         shape,
         count as usize,
         args.callers as usize,
-        LoginMode::DistinctUserPerSession,
+        SessionAuthentication::DistinctUserPerSession,
     )
     .await?;
     let redis = RedisServer::start(cluster.state(), RedisPersistence::Disabled).await?;

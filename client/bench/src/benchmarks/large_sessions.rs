@@ -14,7 +14,7 @@ use crate::DEFAULT_SINGLE_REGION;
 use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
 use crate::report::{BenchReport, WorkloadResult};
-use crate::sessions::{self, BENCH_NAMESPACE, LoginMode, SessionShape};
+use crate::sessions::{self, BENCH_NAMESPACE, SessionAuthentication, SessionShape};
 use crate::workload::{OperationKind, Workload, WorkloadOperation, WorkloadTarget, ZipfDistribution};
 
 const SESSION_COUNT: usize = 2_000;
@@ -26,7 +26,7 @@ const CONCURRENT_REQUESTS: u32 = 64;
 /// checkpoints to disk.
 const WRITE_WORKLOAD_DURATION_MIN: Duration = Duration::from_secs(40);
 /// The name of the extra attribute that the workloads read and write.
-const ATTRIBUTE_NAME: &str = "step";
+const WORKLOAD_ATTRIBUTE_NAME: &str = "step";
 const ATTRIBUTE_VALUE_BYTES: usize = 20;
 
 /// Measures the cost per request for typical sessions, large sessions and sessions with many attributes, each
@@ -98,7 +98,7 @@ async fn measure_request_costs(
         shape,
         SESSION_COUNT,
         CONCURRENT_REQUESTS as usize,
-        LoginMode::DistinctUserPerSession,
+        SessionAuthentication::DistinctUserPerSession,
     )
     .await?;
     // Wait until checkpoints have written all newly created sessions.
@@ -109,7 +109,7 @@ async fn measure_request_costs(
             measurement_duration,
             ..Workload::new(args, mix, Arc::new(ZipfDistribution::new(SESSION_COUNT, 0.0)))
         };
-        let target = SingleAttributeWorkloadTarget { client: client.clone(), session_ids: sessions.clone() };
+        let target = SingleAttributeClient { client: client.clone(), session_ids: sessions.clone() };
         let measurement_duration = load.run(target, async || cluster.total_cpu_us(&client).await).await?;
         let result = WorkloadResult::new(&format!("{operation_name}, {name}"), &measurement_duration);
         report.workload_results.push(result.clone());
@@ -137,22 +137,22 @@ async fn measure_request_costs(
 }
 
 /// A workload target that reads or writes only one attribute per request, regardless of the session's size.
-struct SingleAttributeWorkloadTarget {
+struct SingleAttributeClient {
     client: Client,
     session_ids: Arc<[SessionId]>,
 }
 
-impl WorkloadTarget for SingleAttributeWorkloadTarget {
+impl WorkloadTarget for SingleAttributeClient {
     async fn execute(&self, operation: WorkloadOperation) -> Result<(), String> {
         let id = &self.session_ids[operation.session_index % self.session_ids.len()];
         let outcome = match operation.kind {
             OperationKind::Read => {
-                self.client.get(BENCH_NAMESPACE, id).attributes([ATTRIBUTE_NAME]).await.map(drop)
+                self.client.get(BENCH_NAMESPACE, id).attributes([WORKLOAD_ATTRIBUTE_NAME]).await.map(drop)
             }
             OperationKind::Write | OperationKind::Touch => {
                 let mut value = vec![0x61; ATTRIBUTE_VALUE_BYTES];
                 value[..8].copy_from_slice(&operation.sequence_number.to_le_bytes());
-                let changes = Changes::new().set(ATTRIBUTE_NAME, Bytes::from(value));
+                let changes = Changes::new().set(WORKLOAD_ATTRIBUTE_NAME, Bytes::from(value));
                 self.client.update(BENCH_NAMESPACE, id, changes).await.map(drop)
             }
         };

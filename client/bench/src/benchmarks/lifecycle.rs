@@ -18,7 +18,7 @@ use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
 use crate::report::{BenchReport, WorkloadResult};
 use crate::sessions::{self, SessionShape};
-use crate::targets::{ClientLibraryTarget, RequestTemplate};
+use crate::targets::{BenchmarkRequestSettings, ClientLibraryWorkloadTarget};
 use crate::workload::{Workload, ZipfDistribution};
 
 /// The delay between a session's expiry and its deletion, in milliseconds. It is shorter than the default, so
@@ -29,7 +29,7 @@ const USAGE_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of consecutive samples that must show the same disk usage before the benchmark assumes that
 /// compaction has finished. A shorter wait could end before compaction starts, which can take one checkpoint
 /// interval plus two of the node's periodic compaction checks.
-const SAMPLES_FOR_STABLE_DISK_USAGE: usize = 40;
+const UNCHANGED_DISK_USAGE_SAMPLES_MIN: usize = 40;
 const WORKLOAD_DURATION_S: u64 = 20;
 /// The number of concurrent requests while creating sessions.
 const CREATE_CONCURRENCY: usize = 256;
@@ -52,7 +52,7 @@ pub(crate) async fn run(
 ) -> Result<(), CliError> {
     let count = args.sessions as usize;
     let engine = EngineSection {
-        removal_margin_ms: Some(EXPIRED_SESSION_RETENTION_MS),
+        expired_session_retention_ms: Some(EXPIRED_SESSION_RETENTION_MS),
         sweep_interval_ms: Some(EXPIRY_SWEEP_INTERVAL_MS),
         ..EngineSection::default()
     };
@@ -81,7 +81,8 @@ pub(crate) async fn run(
             sessions::create_expiring_sessions(&client, session_shape, count, CREATE_CONCURRENCY, lifetime),
         )
         .await??;
-    let template = RequestTemplate { session_ids: ids, session_shape, durability: Durability::Buffered };
+    let template =
+        BenchmarkRequestSettings { session_ids: ids, session_shape, durability: Durability::Buffered };
     for (phase, verb, mix) in
         [("read", "read", RequestMix::READS_ONLY), ("update", "changed", RequestMix::WRITES_ONLY)]
     {
@@ -90,7 +91,7 @@ pub(crate) async fn run(
             measurement_duration: Duration::from_secs(WORKLOAD_DURATION_S),
             ..Workload::new(args, mix, Arc::new(ZipfDistribution::new(count, 0.0)))
         };
-        let target = ClientLibraryTarget { client: client.clone(), template: template.clone() };
+        let target = ClientLibraryWorkloadTarget { client: client.clone(), template: template.clone() };
         let measured = sampler
             .sample_during_phase(phase, load.run(target, async || cluster.total_cpu_us(&client).await))
             .await??;
@@ -159,7 +160,7 @@ impl MemoryAndDiskSampler<'_> {
             .push(BenchmarkPhase { name: "compact", start_s: self.started_at.elapsed().as_secs_f64() });
         let mut before_mib = None;
         let mut unchanged = 0;
-        while unchanged < SAMPLES_FOR_STABLE_DISK_USAGE {
+        while unchanged < UNCHANGED_DISK_USAGE_SAMPLES_MIN {
             tokio::time::sleep(USAGE_SAMPLE_INTERVAL).await;
             self.record_sample().await;
             let disk_mib = self.samples.last().map(|sample| sample.disk_bytes >> 20);

@@ -6,7 +6,7 @@ use sojourn_toolkit::error::CliError;
 use super::CHECKPOINT_INTERVAL_WITH_MARGIN;
 use crate::bench_cluster::BenchCluster;
 use crate::report::BenchReport;
-use crate::sessions::{self, LoginMode, SessionShape};
+use crate::sessions::{self, SessionAuthentication, SessionShape};
 
 /// The number of sessions to create. It is large enough to make the process's fixed memory overhead
 /// negligible.
@@ -25,8 +25,14 @@ pub(crate) async fn run(
 ) -> Result<(), CliError> {
     let before = fetch_storage_usage(cluster, client).await?;
     let process_before = cluster.total_resident_bytes().await;
-    sessions::create_sessions(client, shape, SESSION_COUNT, CONCURRENT_REQUESTS, LoginMode::Anonymous)
-        .await?;
+    sessions::create_sessions(
+        client,
+        shape,
+        SESSION_COUNT,
+        CONCURRENT_REQUESTS,
+        SessionAuthentication::Anonymous,
+    )
+    .await?;
     let after = fetch_storage_usage(cluster, client).await?;
     let process_after = cluster.total_resident_bytes().await;
     let records = after.record_count.saturating_sub(before.record_count).max(1) as f64;
@@ -44,7 +50,7 @@ pub(crate) async fn run(
         shape,
         SESSION_COUNT,
         CONCURRENT_REQUESTS,
-        LoginMode::DistinctUserPerSession,
+        SessionAuthentication::DistinctUserPerSession,
     )
     .await?;
     let bytes =

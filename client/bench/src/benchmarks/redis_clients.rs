@@ -6,7 +6,7 @@ use sojourn_toolkit::error::CliError;
 
 use super::redis::{RedisPersistence, RedisServer, run_redis_benchmark};
 use super::{CHECKPOINT_INTERVAL_WITH_MARGIN, footprint};
-use crate::affinity::{self, CoreSelection};
+use crate::affinity::{self, CpuCoreSelection};
 use crate::args::BenchArgs;
 use crate::bench_cluster::BenchCluster;
 use crate::report::BenchReport;
@@ -19,7 +19,7 @@ const SESSION_KEY_PATTERN: &str = "sess:0123456789abcdefghij__rand_int__";
 const JSON_SESSION_KEY_PATTERN: &str = "sess:json456789abcdefghij__rand_int__";
 /// The start of a JSON session value in the format of the Express web framework. `redis-benchmark` puts a
 /// random number into the `views` field, so each write changes that field.
-const JSON_SESSION_PREFIX: &str =
+const JSON_SESSION_VALUE_PREFIX: &str =
     r#"{"cookie":{"originalMaxAge":600000,"httpOnly":true,"path":"/"},"views":"__rand_int__","cart":""#;
 const SESSION_TTL_S: &str = "3600";
 const THROUGHPUT_TEST_KEY_COUNT: u32 = 10_000;
@@ -38,8 +38,8 @@ const PIPELINE_DEPTH: u32 = 16;
 const MEASUREMENT_ROUNDS: usize = 15;
 /// A node counts as idle if it uses less than this much CPU time, in microseconds, during one polling
 /// interval (`CHECKPOINT_INTERVAL_WITH_MARGIN`).
-const IDLE_CPU_THRESHOLD_US: u64 = 200_000;
-const IDLE_POLL_ATTEMPTS_MAX: usize = 20;
+const IDLE_NODE_CPU_US_PER_POLL_MAX: u64 = 200_000;
+const POLLS_UNTIL_CPU_IS_IDLE_MAX: usize = 20;
 
 /// The `redis-benchmark` connection arguments for the node and for Redis, in that order.
 type NodeAndRedisConnectionArgs<'a> = [&'a [String]; 2];
@@ -52,27 +52,27 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<()
     // The servers run on the first core and `redis-benchmark` on the others, so that the client does not slow
     // them down.
     let cluster = affinity::run_pinned_to_cores(
-        CoreSelection::First,
+        CpuCoreSelection::FirstOnly,
         BenchCluster::start_with_engine_config(args, regions, engine),
     )
     .await?;
     let redis = affinity::run_pinned_to_cores(
-        CoreSelection::First,
+        CpuCoreSelection::FirstOnly,
         RedisServer::start(cluster.state(), RedisPersistence::Disabled),
     )
     .await?;
     if let Some((redis, port)) = redis.zip(cluster.redis_port()) {
         let servers = [&["-p".to_owned(), port.to_string()], &redis.plaintext_args[..]];
-        affinity::run_pinned_to_cores(CoreSelection::AllButFirst, compare_throughput(servers, report))
+        affinity::run_pinned_to_cores(CpuCoreSelection::AllButFirst, compare_throughput(servers, report))
             .await?;
         let aof_redis = affinity::run_pinned_to_cores(
-            CoreSelection::First,
+            CpuCoreSelection::FirstOnly,
             RedisServer::start(cluster.state(), RedisPersistence::AppendOnlyFile),
         )
         .await?;
         if let Some(aof_redis) = aof_redis {
             affinity::run_pinned_to_cores(
-                CoreSelection::AllButFirst,
+                CpuCoreSelection::AllButFirst,
                 compare_throughput_with_aof([servers[0], &aof_redis.plaintext_args], report),
             )
             .await?;
@@ -86,7 +86,7 @@ async fn compare_throughput(
     servers: NodeAndRedisConnectionArgs<'_>,
     report: &mut BenchReport,
 ) -> Result<(), CliError> {
-    let json = format!("{JSON_SESSION_PREFIX:a<width$}\"}}", width = SESSION_VALUE_BYTES - 2);
+    let json = format!("{JSON_SESSION_VALUE_PREFIX:a<width$}\"}}", width = SESSION_VALUE_BYTES - 2);
     for (pipeline_depth, set_target, get_target) in THROUGHPUT_GOALS_BY_PIPELINE_DEPTH {
         for (name, command, target) in [
             ("SET", &redis_set_command()[..], set_target),
@@ -102,7 +102,7 @@ async fn compare_throughput(
             let metric_name = format!("{name} of a Redis client, {pipeline_depth} at once: rate / Redis");
             report.add_metric(
                 &metric_name,
-                measure_median_throughput_ratio(servers, pipeline_depth, command).await?,
+                median_throughput_relative_to_redis(servers, pipeline_depth, command).await?,
                 "",
                 target,
             );
@@ -123,7 +123,7 @@ async fn compare_throughput_with_aof(
             format!("SET of a Redis client, {pipeline_depth} at once: rate / Redis with appendonly");
         report.add_metric(
             &metric_name,
-            measure_median_throughput_ratio(servers, pipeline_depth, &redis_set_command()).await?,
+            median_throughput_relative_to_redis(servers, pipeline_depth, &redis_set_command()).await?,
             "",
             "",
         );
@@ -131,7 +131,7 @@ async fn compare_throughput_with_aof(
     Ok(())
 }
 
-async fn measure_median_throughput_ratio(
+async fn median_throughput_relative_to_redis(
     servers: NodeAndRedisConnectionArgs<'_>,
     pipeline_depth: u32,
     command: &[String],
@@ -169,7 +169,7 @@ async fn compare_memory(
             // Keys are drawn at random, so five requests per key create more than 99% of the keys.
             run_redis_benchmark(server, PIPELINE_DEPTH, keys, 5 * keys, &redis_set_command()).await?;
         }
-        wait_until_idle(cluster).await;
+        wait_until_node_cpu_is_idle(cluster).await;
         if let Some((node_bytes, redis)) = read_both_servers(procfs::resident_memory_bytes).await {
             let metric_name =
                 format!("{} keys of Redis clients: whole process / Redis", keys + THROUGHPUT_TEST_KEY_COUNT);
@@ -187,9 +187,9 @@ async fn compare_memory(
 
 /// Waits until the node's CPU usage drops after heavy writes. Until then, the node is writing records to its
 /// database and compacting it, which temporarily uses extra memory.
-async fn wait_until_idle(cluster: &BenchCluster) {
+async fn wait_until_node_cpu_is_idle(cluster: &BenchCluster) {
     tokio::time::sleep(2 * CHECKPOINT_INTERVAL_WITH_MARGIN).await;
-    for _ in 0..IDLE_POLL_ATTEMPTS_MAX {
+    for _ in 0..POLLS_UNTIL_CPU_IS_IDLE_MAX {
         let before_us = cluster.sum_procfs_stat_over_nodes(procfs::cpu_time_us).await.unwrap_or_default();
         tokio::time::sleep(CHECKPOINT_INTERVAL_WITH_MARGIN).await;
         if cluster
@@ -197,7 +197,7 @@ async fn wait_until_idle(cluster: &BenchCluster) {
             .await
             .unwrap_or_default()
             .saturating_sub(before_us)
-            < IDLE_CPU_THRESHOLD_US
+            < IDLE_NODE_CPU_US_PER_POLL_MAX
         {
             return;
         }

@@ -9,8 +9,8 @@ use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
 use crate::echo::{self, EchoServerProcess};
 use crate::report::{BenchReport, WorkloadResult};
-use crate::sessions::{self, LoginMode, SessionShape};
-use crate::targets::{ClientLibraryTarget, RequestTemplate, UnaryGrpcTarget};
+use crate::sessions::{self, SessionAuthentication, SessionShape};
+use crate::targets::{BenchmarkRequestSettings, ClientLibraryWorkloadTarget, UnaryGrpcWorkloadTarget};
 use crate::workload::{Workload, ZipfDistribution};
 use crate::{DEFAULT_SINGLE_REGION, tls};
 
@@ -48,12 +48,13 @@ async fn measure_write_cpu_us(
         session_shape,
         SESSION_COUNT,
         args.callers as usize,
-        LoginMode::DistinctUserPerSession,
+        SessionAuthentication::DistinctUserPerSession,
     )
     .await?;
-    let template = RequestTemplate { session_ids: ids, session_shape, durability: Durability::Buffered };
+    let template =
+        BenchmarkRequestSettings { session_ids: ids, session_shape, durability: Durability::Buffered };
     let load = |mix| Workload::new(&args, mix, Arc::new(ZipfDistribution::new(SESSION_COUNT, args.skew)));
-    let target = ClientLibraryTarget { client: client.clone(), template: template.clone() };
+    let target = ClientLibraryWorkloadTarget { client: client.clone(), template: template.clone() };
     let measured =
         load(RequestMix::WRITES_ONLY).run(target, async || cluster.total_cpu_us(&client).await).await?;
     let node_result = WorkloadResult::new(&format!("buffered write, {nodes} replicas"), &measured);
@@ -62,11 +63,11 @@ async fn measure_write_cpu_us(
     let mut echo_us = None;
     if !args.no_echo && nodes == REPLICA_COUNT {
         let channel = tls::connect_channel(cluster.state(), &cluster.first_node()?.address).await?;
-        let (_, size) = UnaryGrpcTarget { channel, template }.measure_message_sizes().await?;
+        let (_, size) = UnaryGrpcWorkloadTarget { channel, template }.measure_message_sizes().await?;
         let echo = EchoServerProcess::start(cluster.state()).await?;
         let stream = echo::StreamingEchoTarget::open(&echo.channel(), size).await?;
         echo_us =
-            load(RequestMix::READS_ONLY).run(stream, async || echo.cpu_us()).await?.cpu_us_per_request();
+            load(RequestMix::READS_ONLY).run(stream, async || echo.cpu_time_us()).await?.cpu_us_per_request();
     }
     cluster.stop().await?;
     let node_us =

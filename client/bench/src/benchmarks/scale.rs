@@ -8,7 +8,7 @@ use crate::args::BenchArgs;
 use crate::bench_cluster::BenchCluster;
 use crate::procfs;
 use crate::report::BenchReport;
-use crate::sessions::{self, LoginMode, SessionShape};
+use crate::sessions::{self, SessionAuthentication, SessionShape};
 
 const REGION_NAMES: [&str; 5] = ["eu", "us", "ap", "sa", "af"];
 /// The cluster sizes to measure, as (regions, nodes per region). More processes would overload a small
@@ -46,7 +46,7 @@ async fn measure_idle_cluster(
             shape,
             SESSIONS_PER_REGION,
             4,
-            LoginMode::Anonymous,
+            SessionAuthentication::Anonymous,
         )
         .await?;
     }

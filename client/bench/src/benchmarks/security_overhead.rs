@@ -10,8 +10,8 @@ use crate::DEFAULT_SINGLE_REGION;
 use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
 use crate::report::{BenchReport, WorkloadResult};
-use crate::sessions::{self, LoginMode, SessionShape};
-use crate::targets::{ClientLibraryTarget, RequestTemplate};
+use crate::sessions::{self, SessionAuthentication, SessionShape};
+use crate::targets::{BenchmarkRequestSettings, ClientLibraryWorkloadTarget};
 use crate::workload::{Workload, ZipfDistribution};
 
 const SESSION_COUNT: usize = 10_000;
@@ -26,7 +26,7 @@ struct ClusterUnderTest {
     cluster: BenchCluster,
     client: Client,
     /// The CPU time per login, read and write (in that order), in microseconds, summed over all rounds.
-    login_read_write_cpu_us: [f64; 3],
+    cpu_us_by_operation: [f64; 3],
 }
 
 /// Compares the CPU time per request of clusters with and without access control, rate limiting and the audit
@@ -47,7 +47,7 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<()
     let [unsecured, secured] = clusters;
     let operation_names = ["login", "read", "buffered write"];
     for ((name, with_us), without_us) in
-        operation_names.iter().zip(secured.login_read_write_cpu_us).zip(unsecured.login_read_write_cpu_us)
+        operation_names.iter().zip(secured.cpu_us_by_operation).zip(unsecured.cpu_us_by_operation)
     {
         if without_us > 0.0 {
             let metric_name = format!("{name}: server CPU with grants, limit and audit log / without");
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<()
 impl ClusterUnderTest {
     async fn new(name: &'static str, cluster: BenchCluster) -> Result<Self, CliError> {
         let client = cluster.connect_client(cluster.first_region()).await?;
-        Ok(Self { name, cluster, client, login_read_write_cpu_us: [0.0; 3] })
+        Ok(Self { name, cluster, client, cpu_us_by_operation: [0.0; 3] })
     }
 
     async fn run_measurement_round(
@@ -78,17 +78,17 @@ impl ClusterUnderTest {
             session_shape,
             SESSION_COUNT,
             concurrency,
-            LoginMode::DistinctUserPerSession,
+            SessionAuthentication::DistinctUserPerSession,
         )
         .await?;
         if let Some((before_us, after_us)) = before_us.zip(self.cluster.total_cpu_us(&self.client).await) {
-            self.login_read_write_cpu_us[0] +=
-                after_us.saturating_sub(before_us) as f64 / SESSION_COUNT as f64;
+            self.cpu_us_by_operation[0] += after_us.saturating_sub(before_us) as f64 / SESSION_COUNT as f64;
         }
-        let template = RequestTemplate { session_ids: ids, session_shape, durability: Durability::Buffered };
-        self.login_read_write_cpu_us[1] +=
+        let template =
+            BenchmarkRequestSettings { session_ids: ids, session_shape, durability: Durability::Buffered };
+        self.cpu_us_by_operation[1] +=
             self.run_workload("read", RequestMix::READS_ONLY, &template, args, report).await?;
-        self.login_read_write_cpu_us[2] +=
+        self.cpu_us_by_operation[2] +=
             self.run_workload("buffered write", RequestMix::WRITES_ONLY, &template, args, report).await?;
         Ok(())
     }
@@ -98,12 +98,12 @@ impl ClusterUnderTest {
         &self,
         operation_name: &str,
         mix: RequestMix,
-        template: &RequestTemplate,
+        template: &BenchmarkRequestSettings,
         args: &BenchArgs,
         report: &mut BenchReport,
     ) -> Result<f64, CliError> {
         let load = Workload::new(args, mix, Arc::new(ZipfDistribution::new(SESSION_COUNT, args.skew)));
-        let target = ClientLibraryTarget { client: self.client.clone(), template: template.clone() };
+        let target = ClientLibraryWorkloadTarget { client: self.client.clone(), template: template.clone() };
         let measured = load.run(target, async || self.cluster.total_cpu_us(&self.client).await).await?;
         let result = WorkloadResult::new(&format!("{operation_name}, {}", self.name), &measured);
         let cpu_us = result.server_cpu_us_per_request.unwrap_or_default();

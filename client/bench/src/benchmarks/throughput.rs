@@ -14,8 +14,8 @@ use crate::args::{BenchArgs, BenchmarkKind, RequestMix};
 use crate::bench_cluster::BenchCluster;
 use crate::echo::{self, EchoServerProcess, MessageSizes};
 use crate::report::{BenchReport, WorkloadResult};
-use crate::sessions::{self, LoginMode, SessionShape};
-use crate::targets::{ClientLibraryTarget, RequestTemplate, UnaryGrpcTarget};
+use crate::sessions::{self, SessionAuthentication, SessionShape};
+use crate::targets::{BenchmarkRequestSettings, ClientLibraryWorkloadTarget, UnaryGrpcWorkloadTarget};
 use crate::tls;
 use crate::workload::{Workload, WorkloadTarget, ZipfDistribution};
 
@@ -42,7 +42,7 @@ pub(crate) struct ThroughputBenchmarks<'a> {
     args: &'a BenchArgs,
     client: Client,
     first_node_channel: Channel,
-    request_template: RequestTemplate,
+    request_template: BenchmarkRequestSettings,
     session_distribution: Arc<ZipfDistribution>,
     /// The request and response sizes of a read, and then those of a write.
     read_and_write_message_sizes: (MessageSizes, MessageSizes),
@@ -62,17 +62,19 @@ impl<'a> ThroughputBenchmarks<'a> {
             session_shape,
             args.sessions as usize,
             args.callers as usize,
-            LoginMode::DistinctUserPerSession,
+            SessionAuthentication::DistinctUserPerSession,
         );
         let ids = ids.await?;
         let request_template =
-            RequestTemplate { session_ids: ids, session_shape, durability: Durability::Buffered };
+            BenchmarkRequestSettings { session_ids: ids, session_shape, durability: Durability::Buffered };
         let first_node_channel =
             tls::connect_channel(cluster.state(), &cluster.first_node()?.address).await?;
-        let read_and_write_message_sizes =
-            UnaryGrpcTarget { channel: first_node_channel.clone(), template: request_template.clone() }
-                .measure_message_sizes()
-                .await?;
+        let read_and_write_message_sizes = UnaryGrpcWorkloadTarget {
+            channel: first_node_channel.clone(),
+            template: request_template.clone(),
+        }
+        .measure_message_sizes()
+        .await?;
         let echo_server =
             if args.no_echo { None } else { Some(EchoServerProcess::start(cluster.state()).await?) };
         let session_distribution = Arc::new(ZipfDistribution::new(args.sessions as usize, args.skew));
@@ -130,7 +132,7 @@ impl<'a> ThroughputBenchmarks<'a> {
             ("unary buffered write", RequestMix::WRITES_ONLY, self.read_and_write_message_sizes.1, "≥ 0.8"),
         ];
         for (name, mix, size, target) in cases {
-            let unary = UnaryGrpcTarget {
+            let unary = UnaryGrpcWorkloadTarget {
                 channel: self.first_node_channel.clone(),
                 template: self.request_template.clone(),
             };
@@ -160,7 +162,7 @@ impl<'a> ThroughputBenchmarks<'a> {
             .run_workload_against_cluster(
                 "read",
                 RequestMix::READS_ONLY,
-                self.client_library_target(Durability::Buffered),
+                self.build_client_library_target(Durability::Buffered),
                 report,
             )
             .await?;
@@ -182,7 +184,7 @@ impl<'a> ThroughputBenchmarks<'a> {
 
     async fn measure_scrape_overhead(&self, report: &mut BenchReport) -> Result<(), CliError> {
         let Some(address) = self.cluster.metrics_address() else { return Ok(()) };
-        let reads = || self.client_library_target(Durability::Buffered);
+        let reads = || self.build_client_library_target(Durability::Buffered);
         let before = self
             .run_workload_against_cluster("read, metrics off", RequestMix::READS_ONLY, reads(), report)
             .await?;
@@ -208,7 +210,7 @@ impl<'a> ThroughputBenchmarks<'a> {
     }
 
     async fn measure_writes(&self, report: &mut BenchReport) -> Result<(), CliError> {
-        let library = self.client_library_target(Durability::Buffered);
+        let library = self.build_client_library_target(Durability::Buffered);
         let buffered = self
             .run_workload_against_cluster("buffered write", RequestMix::WRITES_ONLY, library, report)
             .await?;
@@ -226,7 +228,7 @@ impl<'a> ThroughputBenchmarks<'a> {
             .await?;
         }
         if self.args.is_any_benchmark_selected(&[BenchmarkKind::Synced]) {
-            let library = self.client_library_target(Durability::Synced);
+            let library = self.build_client_library_target(Durability::Synced);
             let synced = self
                 .run_workload_against_cluster("synced write", RequestMix::WRITES_ONLY, library, report)
                 .await?;
@@ -251,10 +253,11 @@ impl<'a> ThroughputBenchmarks<'a> {
         );
         let cpu = async || self.cluster.total_cpu_us(&self.client).await;
         let measured = if self.args.unary {
-            let template = RequestTemplate { durability, ..self.request_template.clone() };
-            load.run(UnaryGrpcTarget { channel: self.first_node_channel.clone(), template }, cpu).await?
+            let template = BenchmarkRequestSettings { durability, ..self.request_template.clone() };
+            load.run(UnaryGrpcWorkloadTarget { channel: self.first_node_channel.clone(), template }, cpu)
+                .await?
         } else {
-            load.run(self.client_library_target(durability), cpu).await?
+            load.run(self.build_client_library_target(durability), cpu).await?
         };
         report.workload_results.push(WorkloadResult::new(&name, &measured));
         Ok(())
@@ -311,7 +314,7 @@ impl<'a> ThroughputBenchmarks<'a> {
         drop(redis);
         for (name, mix, [redis_us, plain_us], command, target) in cases {
             let load = Workload { concurrency: REDIS_COMPARISON_CONCURRENCY, ..self.build_workload(mix) };
-            let library = self.client_library_target(Durability::Buffered);
+            let library = self.build_client_library_target(Durability::Buffered);
             let measured = load.run(library, async || self.cluster.total_cpu_us(&self.client).await).await?;
             let node_result = add_result_to_report(
                 WorkloadResult::new(&format!("{name}, {REDIS_COMPARISON_CONCURRENCY} callers"), &measured),
@@ -328,10 +331,10 @@ impl<'a> ThroughputBenchmarks<'a> {
         Ok(())
     }
 
-    fn client_library_target(&self, durability: Durability) -> ClientLibraryTarget {
-        ClientLibraryTarget {
+    fn build_client_library_target(&self, durability: Durability) -> ClientLibraryWorkloadTarget {
+        ClientLibraryWorkloadTarget {
             client: self.client.clone(),
-            template: RequestTemplate { durability, ..self.request_template.clone() },
+            template: BenchmarkRequestSettings { durability, ..self.request_template.clone() },
         }
     }
 
@@ -359,7 +362,7 @@ impl<'a> ThroughputBenchmarks<'a> {
         target: T,
         report: &mut BenchReport,
     ) -> Result<WorkloadResult, CliError> {
-        let cpu = async || self.echo_server.as_ref().and_then(EchoServerProcess::cpu_us);
+        let cpu = async || self.echo_server.as_ref().and_then(EchoServerProcess::cpu_time_us);
         // The echo targets ignore the operation kind, so the mix does not matter.
         let measured = self.build_workload(RequestMix::READS_ONLY).run(target, cpu).await?;
         Ok(add_result_to_report(WorkloadResult::new(name, &measured), report))

@@ -22,7 +22,7 @@ const REQUEST_INTERVAL_MS_MEAN: u64 = 400;
 const REQUEST_INTERVAL_MS_MIN: u64 = 200;
 const REQUEST_INTERVAL_MS_MAX: u64 = 600;
 /// On average, one request in this many is a read. The others only extend the session's idle timeout.
-const READ_ONE_IN_N_REQUESTS: u32 = 10;
+const TOTAL_REQUESTS_PER_READ: u32 = 10;
 /// An idle timeout that is so short that every touch (a request that extends the timeout) is replicated. A
 /// node skips a touch only within 1/20 of the timeout (150 ms) after the previous one. The benchmark's
 /// touches are at least 200 ms apart.
@@ -46,8 +46,8 @@ const PHASE_FINISHED: u8 = 2;
 /// Counts the touch requests (idle timeout extensions) of all simulated users. `measurement_phase` tells the
 /// users when to count.
 #[derive(Default)]
-struct SharedTouchCounters {
-    measurement_phase: AtomicU8,
+struct SessionTouchCounters {
+    benchmark_phase: AtomicU8,
     touch_count: AtomicU64,
     /// The number of touch requests that moved their session's expiry time. The other touches changed
     /// nothing, so they were not replicated.
@@ -92,7 +92,7 @@ async fn measure_touch_traffic(
     idle_timeout_ms: u64,
 ) -> Result<TouchReplicationTraffic, CliError> {
     let idle_bytes_per_s = benchmarks.measure_idle_traffic_bytes_per_s().await?;
-    let counters = SharedTouchCounters::default();
+    let counters = SessionTouchCounters::default();
     let users = stream::iter((0..SESSION_COUNT).map(Ok));
     let user_tasks = users.try_for_each_concurrent(None, |number| {
         simulate_user(benchmarks, number, idle_timeout_ms, &counters)
@@ -111,15 +111,15 @@ async fn measure_touch_traffic(
 /// the background traffic that an idle cluster sends.
 async fn measure_sent_bytes(
     benchmarks: &CrossRegionBenchmarks<'_>,
-    counters: &SharedTouchCounters,
+    counters: &SessionTouchCounters,
     idle_per_s: f64,
 ) -> Result<f64, CliError> {
     tokio::time::sleep(WARMUP_DURATION).await;
     let before = benchmarks.cross_region_sent_bytes().await?;
     let started = host::now();
-    counters.measurement_phase.store(PHASE_MEASURING, Ordering::Relaxed);
+    counters.benchmark_phase.store(PHASE_MEASURING, Ordering::Relaxed);
     tokio::time::sleep(MEASUREMENT_DURATION).await;
-    counters.measurement_phase.store(PHASE_FINISHED, Ordering::Relaxed);
+    counters.benchmark_phase.store(PHASE_FINISHED, Ordering::Relaxed);
     benchmarks.wait_for_replication().await?;
     Ok(benchmarks.cross_region_sent_bytes().await? - before - idle_per_s * started.elapsed().as_secs_f64())
 }
@@ -130,7 +130,7 @@ async fn simulate_user(
     benchmarks: &CrossRegionBenchmarks<'_>,
     number: u32,
     idle_timeout_ms: u64,
-    counters: &SharedTouchCounters,
+    counters: &SessionTouchCounters,
 ) -> Result<(), CliError> {
     tokio::time::sleep(RAMP_UP_DURATION * number / SESSION_COUNT).await;
     let mut rng = host::new_rng();
@@ -141,11 +141,11 @@ async fn simulate_user(
         next_request_at +=
             Duration::from_millis(rng.random_range(REQUEST_INTERVAL_MS_MIN..=REQUEST_INTERVAL_MS_MAX));
         tokio::time::sleep_until(next_request_at).await;
-        let phase = counters.measurement_phase.load(Ordering::Relaxed);
+        let phase = counters.benchmark_phase.load(Ordering::Relaxed);
         if phase == PHASE_FINISHED {
             return Ok(());
         }
-        if rng.random_range(0..READ_ONE_IN_N_REQUESTS) == 0 {
+        if rng.random_range(0..TOTAL_REQUESTS_PER_READ) == 0 {
             benchmarks.writer_client().get(BENCH_NAMESPACE, &id).await?;
             continue;
         }

@@ -85,7 +85,7 @@ impl EchoServerProcess {
     }
 
     /// Returns the CPU time that the echo server has used, in microseconds.
-    pub(crate) fn cpu_us(&self) -> Option<u64> {
+    pub(crate) fn cpu_time_us(&self) -> Option<u64> {
         procfs::cpu_time_us(self.child.id()?)
     }
 }

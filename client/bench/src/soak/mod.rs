@@ -102,7 +102,7 @@ pub async fn run(location: &ClusterLocation, args: SoakArgs, output: &Output) ->
     }
     stop.store(true, Ordering::Relaxed);
     tokio::select! {
-        report = join_users_and_verify_regions(location, &args.namespace, users, output) => print_and_check_report(report?, output),
+        report = wait_for_users_and_verify_sessions(location, &args.namespace, users, output) => print_and_check_report(report?, output),
         // A further signal skips the rest of the verification.
         () = wait_for_shutdown_signal(&mut terminate) => Err(CliError::Other("interrupted before every region was verified".to_owned())),
     }
@@ -117,7 +117,7 @@ async fn wait_for_shutdown_signal(terminate: &mut Signal) {
 }
 
 /// Waits for the simulated users to finish, and verifies their sessions in every region.
-async fn join_users_and_verify_regions(
+async fn wait_for_users_and_verify_sessions(
     location: &ClusterLocation,
     namespace: &str,
     mut users: JoinSet<(RequestStats, Vec<TrackedSession>)>,

@@ -15,7 +15,7 @@ use super::{RequestStats, elapsed_ms};
 pub(super) const VISITS_COUNTER_NAME: &str = "visits";
 
 /// The interval between a simulated user's bursts of up to five requests.
-const ACTIVITY_ROUND_INTERVAL: Duration = Duration::from_millis(50);
+const USER_REQUEST_BURST_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The maximum number of valid sessions that a simulated user keeps. A user with more sessions revokes the
 /// oldest.
@@ -110,7 +110,7 @@ impl SimulatedUser {
         mut self,
         stop: Arc<AtomicBool>,
     ) -> (RequestStats, Vec<TrackedSession>) {
-        let mut rounds = tokio::time::interval(ACTIVITY_ROUND_INTERVAL);
+        let mut rounds = tokio::time::interval(USER_REQUEST_BURST_INTERVAL);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut round = 0;
         while !stop.load(Ordering::Relaxed) {
@@ -154,7 +154,7 @@ impl SimulatedUser {
         let increment = client
             .update(&self.namespace, &id, Changes::new().add(VISITS_COUNTER_NAME, 1))
             .consistency(WRITE_CONSISTENCY);
-        match self.stats.await_and_record_increment(increment.into_future()).await {
+        match self.stats.track_counter_increment_request(increment.into_future()).await {
             Some(_) => self.sessions[index].acked_counter_increments += 1,
             None => self.sessions[index].unacked_counter_increments += 1,
         }
@@ -186,7 +186,7 @@ impl RequestStats {
     /// Awaits a request that increments a session's counter, and records its outcome in these statistics. A
     /// lost response counts as an unknown outcome instead of a failure. The client cannot safely retry it on
     /// another node, because the increment could be applied twice.
-    async fn await_and_record_increment<T>(
+    async fn track_counter_increment_request<T>(
         &mut self,
         request: impl Future<Output = Result<T, Error>>,
     ) -> Option<T> {

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use sojourn_files::quantity::parse_duration;
 use sojourn_toolkit::args::shared::ClusterTopologyArgs;
 
-use super::node_change::{DrainArgs, RemoveArgs, ReplaceArgs, ReweightArgs};
+use super::node_change::{DrainNodeArgs, RemoveNodeArgs, ReplaceNodeArgs, ReweightNodeArgs};
 
 /// The arguments of `sojourn up`, which runs a local cluster.
 #[derive(Args, Clone, Debug)]
@@ -134,7 +134,7 @@ Examples:
 other commands work on any cluster.")]
 pub(crate) enum NodeCommand {
     /// Move all of a node's partitions to other nodes; the drain can be undone.
-    Drain(DrainArgs),
+    Drain(DrainNodeArgs),
     /// Permanently remove a node from the cluster.
     #[command(after_help = "\
 Examples:
@@ -145,11 +145,11 @@ Examples:
 A running node is drained first. If the node is down, any writes that it had not yet replicated
 are lost. After the removal, the node cannot rejoin with its old data directory.
 A new node with an empty data directory can reuse the name.")]
-    Remove(RemoveArgs),
+    Remove(RemoveNodeArgs),
     /// Replace a node that lost its disk with an empty node of the same name.
-    Replace(ReplaceArgs),
+    Replace(ReplaceNodeArgs),
     /// Change a node's weight, which sets its share of its region's partitions.
-    Reweight(ReweightArgs),
+    Reweight(ReweightNodeArgs),
     /// Kill a node of a local cluster with SIGKILL, to simulate a crash.
     #[command(after_help = "Example:\n  sojourn node kill eu-1")]
     Kill {
@@ -188,7 +188,7 @@ Examples:
 
 /// The `--node` option, which selects the node that a command connects through.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct ContactNodeArgs {
+pub(crate) struct NodeSelectionArgs {
     /// Node to connect to. The request may still be served by another node in the same region.
     #[arg(long, value_name = "NAME")]
     pub(crate) node: Option<String>,

@@ -7,7 +7,7 @@ use sojourn_files::quantity::parse_duration;
 use sojourn_toolkit::args::levels::{
     DurabilityLevel, ReadConsistencyLevel, WriteArgs, WriteConsistencyLevel,
 };
-use sojourn_toolkit::args::shared::RequestTargetArgs;
+use sojourn_toolkit::args::shared::CommonRequestArgs;
 
 use super::namespace::POSITIONAL_NAMESPACE_ARG_ID;
 
@@ -30,7 +30,7 @@ pub(crate) struct PrincipalArgs {
     pub(crate) command: PrincipalCommand,
     /// The region or node to send requests to, the namespace, and the request timeout.
     #[command(flatten)]
-    pub(crate) request_target: RequestTargetArgs,
+    pub(crate) request_target: CommonRequestArgs,
 }
 
 /// The subcommands of `sojourn principal`, which list or revoke the sessions of a user or machine.
@@ -127,7 +127,7 @@ pub(crate) struct PolicyArgs {
     pub(crate) command: PolicyCommand,
     /// The region or node to send requests to, the namespace, and the request timeout.
     #[command(flatten)]
-    pub(crate) request_target: RequestTargetArgs,
+    pub(crate) request_target: CommonRequestArgs,
 }
 
 /// The subcommands of `sojourn policy`.

@@ -26,21 +26,21 @@ use sojourn_toolkit::output::Format;
 
 pub(crate) use self::audit::AuditCommand;
 pub(crate) use self::backup::{BackupArgs, RestoreArgs};
-pub(crate) use self::cluster::{ContactNodeArgs, DemoArgs, LinkCommand, NodeCommand, StatusArgs, UpArgs};
+pub(crate) use self::cluster::{DemoArgs, LinkCommand, NodeCommand, NodeSelectionArgs, StatusArgs, UpArgs};
 pub(crate) use self::directory::{PolicyArgs, PolicyCommand, PolicySetArgs, PrincipalArgs, PrincipalCommand};
 pub(crate) use self::feed::{ArchiveArgs, ExplainArgs, FeedConnectionArgs, WatchArgs};
 pub(crate) use self::grants::AccessCommand;
 pub(crate) use self::help::build_cli_parser;
 pub(crate) use self::import::{ImportCommand, ImportRedisArgs};
 pub(crate) use self::keys::KeysCommand;
-pub(crate) use self::namespace::{ExportArgs, ImportArgs, NamespaceCommand, RegionAndTimeoutArgs};
+pub(crate) use self::namespace::{ExportArgs, ImportArgs, NamespaceCommand, RequestRegionAndTimeoutArgs};
 pub(crate) use self::node_change::{
-    DrainArgs, MembershipChangeFlags, RegionCommand, RemoveArgs, ReplaceArgs, ReweightArgs,
+    DrainNodeArgs, MembershipChangeFlags, RegionCommand, RemoveNodeArgs, ReplaceNodeArgs, ReweightNodeArgs,
 };
-pub(crate) use self::prepare::PrepareArgs;
+pub(crate) use self::prepare::PrepareClusterFilesArgs;
 pub(crate) use self::session::{
-    AddArgs, AuthArgs, CreateArgs, GetArgs, ReceiptArgs, RevokeArgs, RotateArgs, SessionArgs, SessionCommand,
-    SessionIdArg, SetArgs, TouchArgs, UnsetArgs,
+    AuthArgs, CounterAndSetChangeArgs, CreateArgs, GetArgs, RevocationReceiptArgs, RevokeArgs, RotateArgs,
+    SessionArgs, SessionCommand, SessionIdArg, SetAttributesArgs, TouchArgs, UnsetAttributesArgs,
 };
 pub(crate) use self::size::SizeArgs;
 
@@ -79,7 +79,7 @@ pub(crate) enum Command {
     /// Run a multi-region cluster on this machine until Ctrl-C.
     Up(UpArgs),
     /// Generate the configuration, keys and certificates for a cluster.
-    Prepare(PrepareArgs),
+    Prepare(PrepareClusterFilesArgs),
     /// Simulate network partitions in a local cluster.
     #[command(subcommand)]
     Link(LinkCommand),
@@ -135,10 +135,10 @@ pub(crate) enum Command {
     Doctor,
     /// List the cluster's members and Raft voters.
     #[command(after_help = "Examples:\n  sojourn members\n  sojourn members --node eu-1")]
-    Members(ContactNodeArgs),
+    Members(NodeSelectionArgs),
     /// Show which nodes store which partitions.
     #[command(after_help = "Examples:\n  sojourn layout\n  sojourn layout --node eu-1 --output json")]
-    Layout(ContactNodeArgs),
+    Layout(NodeSelectionArgs),
     /// Demonstrate a login, a network partition and a logout.
     Demo(DemoArgs),
     /// Run a test load, then verify that no acknowledged write was lost.
@@ -151,13 +151,13 @@ pub(crate) enum Command {
     /// Print a shell completion script.
     Completions(CompletionsArgs),
     /// Write the man pages to a directory.
-    Manual(ManualArgs),
+    Manual(ManPagesArgs),
 }
 
 /// The arguments of `sojourn manual`, which writes the man pages.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  sojourn manual ~/.local/share/man/man1")]
-pub(crate) struct ManualArgs {
+pub(crate) struct ManPagesArgs {
     /// Directory to write the man pages to; it must already exist.
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,

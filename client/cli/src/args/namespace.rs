@@ -64,7 +64,7 @@ manifest, use `sojourn backup`.")]
 pub(crate) enum NamespaceCommand {
     /// List all namespaces and their live session counts.
     #[command(after_help = "Example:\n  sojourn namespace list --region eu")]
-    List(RegionAndTimeoutArgs),
+    List(RequestRegionAndTimeoutArgs),
     /// Generate a key file for encrypting exports and backups.
     #[command(after_help = "\
 Example:
@@ -99,7 +99,7 @@ The exit code is 5 if a region listed in --wait has not applied the logout withi
         wait: Vec<String>,
         /// The region to send requests to, and the request timeout.
         #[command(flatten)]
-        region_and_timeout: RegionAndTimeoutArgs,
+        region_and_timeout: RequestRegionAndTimeoutArgs,
     },
 }
 
@@ -161,12 +161,12 @@ pub(crate) struct ExportImportArgs {
     pub(crate) key_file: PathBuf,
     /// The region to send requests to, and the request timeout.
     #[command(flatten)]
-    pub(crate) region_and_timeout: RegionAndTimeoutArgs,
+    pub(crate) region_and_timeout: RequestRegionAndTimeoutArgs,
 }
 
 /// The options that set the region to send requests to, and the request timeout.
 #[derive(Args, Debug)]
-pub(crate) struct RegionAndTimeoutArgs {
+pub(crate) struct RequestRegionAndTimeoutArgs {
     /// Region to send requests to [default: the first that responds].
     #[arg(long, value_name = "NAME")]
     pub(crate) region: Option<String>,

@@ -33,7 +33,7 @@ not the drain; run the same command again to follow its progress.
 
 At the end, the command verifies every partition. The exit code is 0 if all of the node's data
 is on other nodes, 1 if that could not be verified, and 5 if the drain is still in progress.")]
-pub(crate) struct DrainArgs {
+pub(crate) struct DrainNodeArgs {
     /// Node to drain, for example eu-1.
     pub(crate) name: String,
     /// Undo the drain and return the node to service.
@@ -46,7 +46,7 @@ pub(crate) struct DrainArgs {
 
 /// The arguments of `sojourn node remove` and `sojourn region remove`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct RemoveArgs {
+pub(crate) struct RemoveNodeArgs {
     /// What to remove: a node for `node remove`, or a region for `region remove`.
     pub(crate) name: String,
     /// Proceed even if partitions lose their last reachable replica, and with it their sessions.
@@ -66,7 +66,7 @@ Example:
 The command removes the node that lost its disk. It then waits until a new node with the same
 name has joined and received its partitions. You can start the new node before or after you run
 the command.")]
-pub(crate) struct ReplaceArgs {
+pub(crate) struct ReplaceNodeArgs {
     /// Node that lost its disk, for example eu-1.
     pub(crate) name: String,
     /// Proceed even if partitions lose their last reachable replica, and with it their sessions.
@@ -85,7 +85,7 @@ Example:
 
 The new weight takes effect without a restart. It persists across restarts until you change
 `node.weight` in the node's configuration file.")]
-pub(crate) struct ReweightArgs {
+pub(crate) struct ReweightNodeArgs {
     /// Node to reweight, for example eu-1.
     pub(crate) name: String,
     /// New weight (the node's relative share of its region's partitions), from 1 to 1000.
@@ -108,5 +108,5 @@ Examples:
 
 Running nodes are drained first. Afterward, other regions serve the region's clients. Like any
 membership change, the removal requires a majority of the Raft voters to be reachable.")]
-    Remove(RemoveArgs),
+    Remove(RemoveNodeArgs),
 }

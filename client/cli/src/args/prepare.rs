@@ -19,7 +19,7 @@ port.
 Copy DIR/nodes/NAME to /etc/sojourn on that node's machine. DIR/clients has the client
 certificates for applications and operators. Keep DIR/authority secret: it contains the CA key
 and the cluster key, so anyone who can read it can access the cluster.")]
-pub(crate) struct PrepareArgs {
+pub(crate) struct PrepareClusterFilesArgs {
     /// Output directory; its name becomes the cluster ID of a new cluster.
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Arg, ArgAction, Args, Subcommand};
 use sojourn_files::quantity::parse_duration;
 use sojourn_toolkit::args::levels::{ReadConsistencyLevel, WriteArgs};
-use sojourn_toolkit::args::shared::RequestTargetArgs;
+use sojourn_toolkit::args::shared::CommonRequestArgs;
 
 use super::JSON_OUTPUT_ARG_ID;
 
@@ -30,7 +30,7 @@ pub(crate) struct SessionArgs {
     pub(crate) command: SessionCommand,
     /// The region or node to send requests to, the namespace, and the request timeout.
     #[command(flatten)]
-    pub(crate) request_target: RequestTargetArgs,
+    pub(crate) request_target: CommonRequestArgs,
     /// Causal token from an earlier response; the request sees at least that state. Has no effect on `create` and `receipt`.
     #[arg(long, global = true, value_name = "BASE64")]
     pub(crate) causal_token: Option<String>,
@@ -44,11 +44,11 @@ pub(crate) enum SessionCommand {
     /// Read a session.
     Get(GetArgs),
     /// Set attributes.
-    Set(SetArgs),
+    Set(SetAttributesArgs),
     /// Remove attributes.
-    Unset(UnsetArgs),
+    Unset(UnsetAttributesArgs),
     /// Increment counters, and add or remove set members.
-    Add(AddArgs),
+    Add(CounterAndSetChangeArgs),
     /// Extend a session's idle timeout.
     Touch(TouchArgs),
     /// Replace a session's ID and print the new one.
@@ -56,7 +56,7 @@ pub(crate) enum SessionCommand {
     /// Permanently revoke a session in all regions (logout).
     Revoke(RevokeArgs),
     /// Show which regions have applied a revocation.
-    Receipt(ReceiptArgs),
+    Receipt(RevocationReceiptArgs),
 }
 
 /// The positional argument that identifies a session by its ID.
@@ -176,7 +176,7 @@ Examples:
 
 --if-here and --if-absent-here are checked only on the replica that handles the request.
 Concurrent requests to different replicas can both succeed, so do not use them as a lock.")]
-pub(crate) struct SetArgs {
+pub(crate) struct SetAttributesArgs {
     /// The ID of the session whose attributes are set.
     #[command(flatten)]
     pub(crate) target: SessionIdArg,
@@ -205,7 +205,7 @@ pub(crate) struct SetArgs {
 #[command(after_help = "\
 Example:
   sojourn session unset ID theme cart")]
-pub(crate) struct UnsetArgs {
+pub(crate) struct UnsetAttributesArgs {
     /// The ID of the session whose attributes are removed.
     #[command(flatten)]
     pub(crate) target: SessionIdArg,
@@ -223,7 +223,7 @@ pub(crate) struct UnsetArgs {
 Examples:
   sojourn session add ID views=1 stock=-2
   sojourn session add ID --member tags=vip --remove-member tags=new")]
-pub(crate) struct AddArgs {
+pub(crate) struct CounterAndSetChangeArgs {
     /// The ID of the session whose counters and sets are changed.
     #[command(flatten)]
     pub(crate) target: SessionIdArg,
@@ -319,7 +319,7 @@ pub(crate) struct RevokeArgs {
 Examples:
   sojourn session receipt ID --token BASE64
   sojourn session receipt ID --token BASE64 --wait ap --timeout 30s")]
-pub(crate) struct ReceiptArgs {
+pub(crate) struct RevocationReceiptArgs {
     /// The ID of the revoked session.
     #[command(flatten)]
     pub(crate) target: SessionIdArg,

@@ -12,9 +12,9 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::{Output, Table};
 
-use super::manifest::{Manifest, ManifestEntry, file_checksum};
+use super::manifest::{BackupManifest, ManifestEntry, file_checksum};
 use crate::args::BackupArgs;
-use crate::export::{ExportKey, VerifiedExportFile, export_namespace, read_export_key};
+use crate::export::{ExportEncryptionKey, VerifiedExportFile, export_namespace, read_export_key};
 use crate::time_format::{format_datetime, format_file_timestamp};
 
 /// `sojourn backup` warns that logouts may be missing from the backup if their replication lag exceeds this
@@ -40,15 +40,21 @@ pub(crate) async fn create_backup(
     // nodes.
     // Measure the lag before exporting, so that the manifest does not claim logouts that arrive during the
     // export.
-    let logout_cutoff_ms_by_region =
-        fetch_logout_replication_cutoffs(&client, &client.layout().await?.nodes, began_at_ms).await;
+    let logouts_included_until_ms_by_region =
+        fetch_logouts_replicated_until_ms(&client, &client.layout().await?.nodes, began_at_ms).await;
     let mut files = Vec::new();
     for namespace in client.namespaces_with_tombstones().await?.into_keys() {
         files.extend(export_and_verify(&client, namespace, staging_dir.path(), &key, output).await?);
     }
     let cluster_id = target.load_cluster_state().await?.cluster_id;
     let finished_at_ms = host::now_unix_ms();
-    let manifest = Manifest { cluster_id, began_at_ms, finished_at_ms, logout_cutoff_ms_by_region, files };
+    let manifest = BackupManifest {
+        cluster_id,
+        began_at_ms,
+        finished_at_ms,
+        logouts_included_until_ms_by_region,
+        files,
+    };
     manifest.write_signed(staging_dir.path(), &key)?;
 
     let dir = unused_backup_path(&args.dir, &format_file_timestamp(began_at_ms));
@@ -65,7 +71,7 @@ pub(crate) async fn create_backup(
 
 /// Returns, for each region, the Unix time in milliseconds up to which that region's logouts have replicated
 /// to all active nodes that respond. The time is `None` if the nodes cannot report it.
-async fn fetch_logout_replication_cutoffs(
+async fn fetch_logouts_replicated_until_ms(
     client: &Client,
     members: &[Member],
     now_ms: u64,
@@ -88,7 +94,7 @@ async fn export_and_verify(
     client: &Client,
     namespace: String,
     dir: &Path,
-    key: &ExportKey,
+    key: &ExportEncryptionKey,
     output: &Output,
 ) -> Result<Option<ManifestEntry>, CliError> {
     let name = format!("{namespace}.sojourn");
@@ -96,7 +102,7 @@ async fn export_and_verify(
     let Some(exported) = export_namespace(client, &namespace, &path, key, output).await? else {
         return Ok(None);
     };
-    if exported.counts.skipped_partial_records > 0 {
+    if exported.counts.skipped_incomplete_records > 0 {
         return Err(CliError::Other(format!(
             "backup failed: a node is still syncing records of namespace {namespace}; try again"
         )));
@@ -106,7 +112,7 @@ async fn export_and_verify(
     Ok(Some(ManifestEntry {
         namespace,
         name,
-        records: counts.records,
+        record_count: counts.non_tombstone_records,
         tombstones: counts.tombstones,
         blake3_checksum,
     }))
@@ -122,10 +128,10 @@ fn unused_backup_path(parent: &Path, timestamp: &str) -> PathBuf {
     dir
 }
 
-fn print_backup_summary(manifest: &Manifest, dir: &Path, output: &Output) {
+fn print_backup_summary(manifest: &BackupManifest, dir: &Path, output: &Output) {
     let mut table = Table::new(["NAMESPACE", "RECORDS", "TOMBSTONES"]);
     for file in &manifest.files {
-        table.add_row([file.namespace.clone(), file.records.to_string(), file.tombstones.to_string()]);
+        table.add_row([file.namespace.clone(), file.record_count.to_string(), file.tombstones.to_string()]);
     }
     output.print_table(&table);
     output.print_line(format!(
@@ -133,7 +139,7 @@ fn print_backup_summary(manifest: &Manifest, dir: &Path, output: &Output) {
         format_datetime(manifest.began_at_ms),
         dir.display()
     ));
-    for (region, until_ms) in &manifest.logout_cutoff_ms_by_region {
+    for (region, until_ms) in &manifest.logouts_included_until_ms_by_region {
         match until_ms {
             Some(until_ms)
                 if manifest.began_at_ms.saturating_sub(*until_ms) <= REVOCATION_LAG_WARNING_THRESHOLD_MS => {}

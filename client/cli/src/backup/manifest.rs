@@ -9,14 +9,14 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use sojourn_toolkit::error::CliError;
 
-use crate::export::ExportKey;
+use crate::export::ExportEncryptionKey;
 
 pub(super) const MANIFEST_FILE_NAME: &str = "manifest.json";
 const MANIFEST_FORMAT_VERSION: u32 = 1;
 
 /// Describes a backup: the cluster that it came from, when it was taken, and its files.
 #[derive(Deserialize, Serialize)]
-pub(super) struct Manifest {
+pub(super) struct BackupManifest {
     pub(super) cluster_id: String,
     /// When the backup started, in milliseconds since the Unix epoch.
     pub(super) began_at_ms: u64,
@@ -25,7 +25,7 @@ pub(super) struct Manifest {
     /// For each region, the Unix time in milliseconds up to which the backup contains all of that region's
     /// logouts. The time is `None` if the nodes could not report it.
     #[serde(rename = "logouts_until_ms")]
-    pub(super) logout_cutoff_ms_by_region: BTreeMap<String, Option<u64>>,
+    pub(super) logouts_included_until_ms_by_region: BTreeMap<String, Option<u64>>,
     pub(super) files: Vec<ManifestEntry>,
 }
 
@@ -35,7 +35,8 @@ pub(super) struct ManifestEntry {
     /// The name of the export file in the backup directory.
     pub(super) name: String,
     /// The number of records in the file, excluding tombstones.
-    pub(super) records: u64,
+    #[serde(rename = "records")]
+    pub(super) record_count: u64,
     pub(super) tombstones: u64,
     /// The BLAKE3 checksum of the file, in hexadecimal.
     #[serde(rename = "blake3")]
@@ -53,8 +54,8 @@ struct SignedManifest<M> {
     mac: String,
 }
 
-impl Manifest {
-    pub(super) fn write_signed(&self, dir: &Path, key: &ExportKey) -> Result<(), CliError> {
+impl BackupManifest {
+    pub(super) fn write_signed(&self, dir: &Path, key: &ExportEncryptionKey) -> Result<(), CliError> {
         let path = dir.join(MANIFEST_FILE_NAME);
         let write = || {
             let signed = SignedManifest {
@@ -70,7 +71,7 @@ impl Manifest {
     }
 
     /// Reads the manifest in `dir`, and verifies its MAC and the checksum of every file that it lists.
-    pub(super) fn read_and_verify(dir: &Path, key: &ExportKey) -> Result<Self, CliError> {
+    pub(super) fn read_and_verify(dir: &Path, key: &ExportEncryptionKey) -> Result<Self, CliError> {
         let path = dir.join(MANIFEST_FILE_NAME);
         let invalid_manifest =
             |problem: String| CliError::Other(format!("cannot use {}: {problem}", path.display()));
@@ -107,13 +108,13 @@ impl Manifest {
 
     /// Returns the Unix time in milliseconds up to which the backup contains the logouts of all regions, or
     /// `None` if that is unknown for any region.
-    pub(super) fn logouts_complete_until_ms(&self) -> Option<u64> {
-        self.logout_cutoff_ms_by_region
+    pub(super) fn includes_all_logouts_until_ms(&self) -> Option<u64> {
+        self.logouts_included_until_ms_by_region
             .values()
             .try_fold(self.began_at_ms, |until_ms, region| Some(until_ms.min((*region)?)))
     }
 
-    fn compute_mac(&self, key: &ExportKey) -> serde_json::Result<blake3::Hash> {
+    fn compute_mac(&self, key: &ExportEncryptionKey) -> serde_json::Result<blake3::Hash> {
         Ok(key.compute_manifest_mac(&serde_json::to_vec(self)?))
     }
 }

@@ -57,8 +57,9 @@ fn print_restore_sources(restore_sources: &[RestoreSource], output: &Output) -> 
     let now_ms = host::now_unix_ms();
     let mut table = Table::new(["BACKUP", "CREATED", "RECORDS", "TOMBSTONES"]);
     let mut backups = Vec::new();
-    for RestoreSource { path, export_started_at_ms, logouts_complete_until_ms, files } in restore_sources {
-        let records: u64 = files.iter().map(|file| file.record_counts.records).sum();
+    for RestoreSource { path, export_started_at_ms, includes_all_logouts_until_ms, files } in restore_sources
+    {
+        let records: u64 = files.iter().map(|file| file.record_counts.non_tombstone_records).sum();
         let tombstones: u64 = files.iter().map(|file| file.record_counts.tombstones).sum();
         table.add_row([
             path.display().to_string(),
@@ -67,14 +68,14 @@ fn print_restore_sources(restore_sources: &[RestoreSource], output: &Output) -> 
             tombstones.to_string(),
         ]);
         backups.push(json!({
-            "path": path, "began_at_ms": export_started_at_ms, "logouts_until_ms": logouts_complete_until_ms,
+            "path": path, "began_at_ms": export_started_at_ms, "logouts_until_ms": includes_all_logouts_until_ms,
             "records": records, "tombstones": tombstones,
         }));
     }
     output.print_table(&table);
     if let Some(newest) = restore_sources.first() {
-        let until_ms = newest.logouts_complete_until_ms.unwrap_or(newest.export_started_at_ms);
-        let bound = if newest.logouts_complete_until_ms.is_some() { "" } else { " or earlier" };
+        let until_ms = newest.includes_all_logouts_until_ms.unwrap_or(newest.export_started_at_ms);
+        let bound = if newest.includes_all_logouts_until_ms.is_some() { "" } else { " or earlier" };
         output.print_note(format!(
             "the newest backup includes logouts up to {}{bound}, {}",
             format_datetime(until_ms),

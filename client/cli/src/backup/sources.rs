@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::progress::ProgressSpinner;
 
-use super::manifest::{MANIFEST_FILE_NAME, Manifest};
-use crate::export::{ExportKey, VerifiedExportFile};
+use super::manifest::{BackupManifest, MANIFEST_FILE_NAME};
+use crate::export::{ExportEncryptionKey, VerifiedExportFile};
 
 /// A backup directory or a standalone export file that has been verified and can be restored.
 pub(super) struct RestoreSource {
@@ -14,7 +14,7 @@ pub(super) struct RestoreSource {
     pub(super) export_started_at_ms: u64,
     /// The Unix time in milliseconds up to which this backup contains the logouts of all regions, or `None`
     /// if unknown.
-    pub(super) logouts_complete_until_ms: Option<u64>,
+    pub(super) includes_all_logouts_until_ms: Option<u64>,
     pub(super) files: Vec<VerifiedExportFile>,
 }
 
@@ -22,7 +22,7 @@ pub(super) struct RestoreSource {
 /// contains several of them.
 pub(super) fn find_restore_sources(
     path: &Path,
-    key: &ExportKey,
+    key: &ExportEncryptionKey,
     progress: &ProgressSpinner,
 ) -> Result<Vec<RestoreSource>, CliError> {
     if !path.is_dir() || is_backup_dir(path) {
@@ -50,7 +50,7 @@ fn is_backup_dir(dir: &Path) -> bool {
 
 fn verify_restore_source(
     path: &Path,
-    key: &ExportKey,
+    key: &ExportEncryptionKey,
     progress: &ProgressSpinner,
 ) -> Result<RestoreSource, CliError> {
     progress.set_message(format!("checking {}", path.display()));
@@ -60,16 +60,16 @@ fn verify_restore_source(
         return Ok(RestoreSource {
             path: path.to_owned(),
             export_started_at_ms,
-            logouts_complete_until_ms: None,
+            includes_all_logouts_until_ms: None,
             files: vec![file],
         });
     }
-    let manifest = Manifest::read_and_verify(path, key)?;
+    let manifest = BackupManifest::read_and_verify(path, key)?;
     let files = manifest.files.iter().map(|file| VerifiedExportFile::verify(&path.join(&file.name), key));
     Ok(RestoreSource {
         path: path.to_owned(),
         export_started_at_ms: manifest.began_at_ms,
-        logouts_complete_until_ms: manifest.logouts_complete_until_ms(),
+        includes_all_logouts_until_ms: manifest.includes_all_logouts_until_ms(),
         files: files.collect::<Result<_, _>>()?,
     })
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use sojourn_toolkit::args::access::{ClusterSelectionArgs, ContextCommand};
-use sojourn_toolkit::cluster::{ConnectionSettings, LOCAL_CONTEXT_NAME, SavedContexts};
+use sojourn_toolkit::cluster::{ConnectionSettings, LOCAL_CONTEXT_NAME, SavedClusterConnections};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
@@ -12,7 +12,7 @@ pub(crate) fn run(
     command: ContextCommand,
     output: &Output,
 ) -> Result<(), CliError> {
-    let mut contexts = SavedContexts::read()?;
+    let mut contexts = SavedClusterConnections::read()?;
     match command {
         ContextCommand::Add { name } => {
             contexts.add_context(&name, ConnectionSettings::from_args(cluster_selection)?)?
@@ -29,8 +29,8 @@ pub(crate) fn run(
     Ok(())
 }
 
-fn print_contexts(contexts: &SavedContexts, output: &Output) {
-    let current = contexts.current.as_deref().unwrap_or(LOCAL_CONTEXT_NAME);
+fn print_contexts(contexts: &SavedClusterConnections, output: &Output) {
+    let current = contexts.current_context_name.as_deref().unwrap_or(LOCAL_CONTEXT_NAME);
     let mut table = Table::new(["CURRENT", "CONTEXT", "ENDPOINTS"]);
     let mark = |name: &str| if name == current { "*" } else { "" }.to_owned();
     table.add_row([

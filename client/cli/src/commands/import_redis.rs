@@ -22,7 +22,7 @@ const KEYS_PER_BATCH: usize = 500;
 
 /// The largest difference at which two expiry times of a key still count as equal. An expiry time is computed
 /// from a `PTTL` reply, so request latency makes it imprecise.
-const EXPIRY_TOLERANCE: Duration = Duration::from_secs(5);
+const KEY_EXPIRY_COMPARISON_TOLERANCE: Duration = Duration::from_secs(5);
 
 /// The value of a Redis key, in one of the types that can be imported.
 #[derive(Clone, Debug, PartialEq)]
@@ -127,10 +127,10 @@ struct SourceKeySnapshot {
 
 impl SourceKeySnapshot {
     /// Returns whether this snapshot's expiry time is at or after that of `other`, allowing for an error of
-    /// `EXPIRY_TOLERANCE`. A key without a TTL counts as expiring last.
+    /// `KEY_EXPIRY_COMPARISON_TOLERANCE`. A key without a TTL counts as expiring last.
     fn expires_no_earlier_than(&self, other: &Self) -> bool {
         match (self.expires_at, other.expires_at) {
-            (Some(expiry), Some(other)) => expiry + EXPIRY_TOLERANCE >= other,
+            (Some(expiry), Some(other)) => expiry + KEY_EXPIRY_COMPARISON_TOLERANCE >= other,
             (expiry, _) => expiry.is_none(),
         }
     }
@@ -160,7 +160,7 @@ impl RedisImporter {
             let mut scan = redis::cmd("SCAN");
             scan.arg(cursor)
                 .arg("MATCH")
-                .arg(scan_pattern_for_prefix(prefix))
+                .arg(prefix_to_glob_pattern(prefix))
                 .arg("COUNT")
                 .arg(KEYS_PER_BATCH);
             let (next_cursor, keys): (u64, Vec<Vec<u8>>) = scan.query(&mut self.source_connection)?;
@@ -311,7 +311,7 @@ fn query_each_key<T: redis::FromRedisValue>(
 
 /// Returns the `SCAN` pattern that matches all keys starting with `prefix`. Escapes any glob characters in
 /// the prefix.
-fn scan_pattern_for_prefix(prefix: &str) -> String {
+fn prefix_to_glob_pattern(prefix: &str) -> String {
     let mut pattern = String::new();
     for character in prefix.chars() {
         if r"*?[]\^-".contains(character) {
@@ -350,8 +350,8 @@ mod tests {
 
     #[test]
     fn escapes_glob_characters_in_prefix() {
-        assert_eq!(scan_pattern_for_prefix("sess:"), "sess:*");
-        assert_eq!(scan_pattern_for_prefix("a*[b]\\"), "a\\*\\[b\\]\\\\*");
+        assert_eq!(prefix_to_glob_pattern("sess:"), "sess:*");
+        assert_eq!(prefix_to_glob_pattern("a*[b]\\"), "a\\*\\[b\\]\\\\*");
     }
 
     #[test]

@@ -40,7 +40,7 @@ pub(crate) async fn run(
     }
     let statuses: Vec<_> =
         views.iter().filter_map(|view| Some((view.node.name.as_str(), view.status.as_ref().ok()?))).collect();
-    describe_nodes_missing_id_keys(&statuses).into_iter().for_each(|line| output.print_line(line));
+    missing_session_id_key_warnings(&statuses).into_iter().for_each(|line| output.print_line(line));
     output.print_json(&json!({ "nodes": views.iter().map(node_keys_to_json).collect::<Vec<_>>() }));
     Ok(())
 }
@@ -51,7 +51,7 @@ fn disk_key_kind(view: &NodeStatusView) -> Option<DiskKey> {
 
 /// Returns a warning for each session ID hashing key that is missing on some nodes, although other nodes use
 /// it for new sessions. A node without the key cannot find those sessions.
-fn describe_nodes_missing_id_keys(statuses: &[(&str, &GetStatusResponse)]) -> Vec<String> {
+fn missing_session_id_key_warnings(statuses: &[(&str, &GetStatusResponse)]) -> Vec<String> {
     // A node lists the key that it uses for new sessions first.
     let current = statuses.iter().filter_map(|(_, status)| status.id_key_fingerprints.first());
     let current: BTreeSet<&String> = current.collect();
@@ -128,9 +128,9 @@ mod tests {
             status_with_keys(&["new", "old"]),
         );
         assert!(
-            describe_nodes_missing_id_keys(&[("eu-1", &both), ("eu-2", &new), ("us-1", &both)]).is_empty()
+            missing_session_id_key_warnings(&[("eu-1", &both), ("eu-2", &new), ("us-1", &both)]).is_empty()
         );
-        let lines = describe_nodes_missing_id_keys(&[("eu-1", &old), ("eu-2", &new), ("us-1", &old)]);
+        let lines = missing_session_id_key_warnings(&[("eu-1", &old), ("eu-2", &new), ("us-1", &old)]);
         assert!(lines.len() == 1 && lines[0].starts_with("eu-1, us-1: missing ID key new"), "{lines:?}");
     }
 }

@@ -8,13 +8,13 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
 use super::members::connect_to_named_or_any_node;
-use crate::args::ContactNodeArgs;
+use crate::args::NodeSelectionArgs;
 
 /// Prints how many partitions each node serves. During rebalancing, also prints the nodes that are still
 /// syncing their new partitions. The JSON output additionally lists each partition's replicas.
 pub(crate) async fn run(
     target: &ClusterLocation,
-    args: &ContactNodeArgs,
+    args: &NodeSelectionArgs,
     output: &Output,
 ) -> Result<(), CliError> {
     let layout = connect_to_named_or_any_node(target, args).await?.layout().await?;

@@ -1,7 +1,7 @@
 //! The `sojourn link` command, which controls the emulated network between the regions of a local cluster.
 
 use sojourn_toolkit::cluster::control::{ControlRequest, ControlResponse, send_control_request};
-use sojourn_toolkit::cluster::{ClusterLocation, ClusterState, LinkReport};
+use sojourn_toolkit::cluster::{ClusterLocation, ClusterState, WanLinkStatus};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table, format_byte_size};
 use sojourn_toolkit::wan::LinkMode;
@@ -19,7 +19,7 @@ pub(crate) async fn run(
     for request in build_control_requests(&ClusterState::read(dir)?, command)? {
         send_control_request(dir, &request).await?;
     }
-    if let ControlResponse::Links(links) = send_control_request(dir, &ControlRequest::ListLinks).await? {
+    if let ControlResponse::Links(links) = send_control_request(dir, &ControlRequest::ListWanLinks).await? {
         print_links(&links, output);
     }
     Ok(())
@@ -32,7 +32,7 @@ fn build_control_requests(
     let set = |from: &str, to: &str, one_way, mode| {
         state.ensure_region_exists(from)?;
         state.ensure_region_exists(to)?;
-        Ok(ControlRequest::SetLink { from: from.to_owned(), to: to.to_owned(), one_way, mode })
+        Ok(ControlRequest::SetWanLinkMode { from: from.to_owned(), to: to.to_owned(), one_way, mode })
     };
     let set_all = |region: &str, mode| {
         state.ensure_region_exists(region)?;
@@ -57,7 +57,7 @@ fn build_control_requests(
     }
 }
 
-fn print_links(links: &[LinkReport], output: &Output) {
+fn print_links(links: &[WanLinkStatus], output: &Output) {
     let mut table = Table::new(["FROM", "TO", "STATE", "LATENCY", "JITTER", "BANDWIDTH", "TRANSFERRED"]);
     for link in links {
         let state = match link.mode {

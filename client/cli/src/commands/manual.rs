@@ -2,10 +2,10 @@
 
 use sojourn_toolkit::error::CliError;
 
-use crate::args::{self, ManualArgs};
+use crate::args::{self, ManPagesArgs};
 
 /// Writes the man pages for `sojourn` and `sojournd` to a directory.
-pub(crate) fn run(args: &ManualArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &ManPagesArgs) -> Result<(), CliError> {
     for command in [args::build_cli_parser(), sojourn_node::daemon::command()] {
         clap_mangen::generate_to(command, &args.dir).map_err(|error| {
             CliError::from_io_error(format!("cannot write to {}", args.dir.display()), error)

@@ -8,7 +8,7 @@ use sojourn_toolkit::cluster::{ClusterLocation, connect_to_region, connect_via_n
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
-use crate::args::ContactNodeArgs;
+use crate::args::NodeSelectionArgs;
 
 /// How long to wait for a node's response.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -16,7 +16,7 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connects to the named node or, if no node is named, to the first node that responds.
 pub(super) async fn connect_to_named_or_any_node(
     target: &ClusterLocation,
-    name: &ContactNodeArgs,
+    name: &NodeSelectionArgs,
 ) -> Result<sojourn_client::Client, CliError> {
     let state = target.load_cluster_state().await?;
     match &name.node {
@@ -39,7 +39,7 @@ pub(crate) fn node_state_name(state: i32) -> &'static str {
 /// Prints the cluster's members and the membership epoch, which is the version number of the member list.
 pub(crate) async fn run(
     target: &ClusterLocation,
-    args: &ContactNodeArgs,
+    args: &NodeSelectionArgs,
     output: &Output,
 ) -> Result<(), CliError> {
     let response = connect_to_named_or_any_node(target, args).await?.members().await?;

@@ -11,9 +11,9 @@ use sojourn_toolkit::output::{Output, Table};
 
 use super::levels::with_write_levels;
 use super::receipt::{self, AwaitedRegions, with_region_wait};
-use crate::args::{ExportArgs, ImportArgs, NamespaceCommand, RegionAndTimeoutArgs};
+use crate::args::{ExportArgs, ImportArgs, NamespaceCommand, RequestRegionAndTimeoutArgs};
 use crate::export::{
-    ExportKey, ExportSummary, LOGOUTS_AFTER_EXPORT_WARNING, VerifiedExportFile,
+    ExportEncryptionKey, ExportSummary, LOGOUTS_AFTER_EXPORT_WARNING, VerifiedExportFile,
     export_file_error_to_cli_error, export_namespace, import_files, read_export_key, report_import_counts,
 };
 use crate::time_format::{format_datetime, format_file_timestamp, format_relative_time};
@@ -30,7 +30,7 @@ pub(crate) async fn run(
             list_namespaces(target, region_and_timeout, output).await
         }
         NamespaceCommand::Key { out } => {
-            ExportKey::generate_file(&out)
+            ExportEncryptionKey::generate_file(&out)
                 .map_err(|error| export_file_error_to_cli_error("cannot create the key file", &out, error))?;
             output.print_line(format!(
                 "created {}; keep it secret, because it decrypts your exports and backups",
@@ -47,7 +47,7 @@ pub(crate) async fn run(
             let request = with_write_levels!(client.end_namespace(&namespace), write);
             let response = with_region_wait!(request, AwaitedRegions::new(wait.clone())).await?;
             output.print_line(format!("revoked all sessions in namespace {namespace}"));
-            receipt::print(&response.receipt, output);
+            receipt::print_revocation_receipt(&response.receipt, output);
             output.print_json(
                 &json!({ "namespace": namespace, "receipt": receipt::to_json(&response.receipt) }),
             );
@@ -73,7 +73,7 @@ async fn run_export(target: &ClusterLocation, args: ExportArgs, output: &Output)
     if !args.all {
         let namespace = args.namespace.name();
         let exported = export_namespace(&client, namespace, &file(namespace), &key, output).await?;
-        let Some(exported) = exported else { return Err(empty_namespace_error(namespace, &client).await) };
+        let Some(exported) = exported else { return Err(nothing_to_export_error(namespace, &client).await) };
         print_export_summary(&exported, output);
         output.print_json(&exported);
         return Ok(());
@@ -90,7 +90,7 @@ async fn run_export(target: &ClusterLocation, args: ExportArgs, output: &Output)
 }
 
 fn print_export_summary(ExportSummary { namespace, file, counts }: &ExportSummary, output: &Output) {
-    let records = counts.records;
+    let records = counts.non_tombstone_records;
     let tombstones = counts.tombstones;
     output.print_line(format!(
         "exported {records} records and {tombstones} tombstones from namespace {namespace} to {}",
@@ -100,7 +100,7 @@ fn print_export_summary(ExportSummary { namespace, file, counts }: &ExportSummar
 
 /// Builds the error for exporting an empty namespace. The message lists the existing namespaces if they can
 /// be fetched.
-async fn empty_namespace_error(namespace: &str, client: &Client) -> CliError {
+async fn nothing_to_export_error(namespace: &str, client: &Client) -> CliError {
     let existing: Vec<String> = client.namespaces().await.unwrap_or_default().into_keys().collect();
     let existing = if existing.is_empty() { "none".to_owned() } else { existing.join(", ") };
     CliError::Other(format!("namespace {namespace} has no data to export; existing namespaces: {existing}"))
@@ -108,7 +108,7 @@ async fn empty_namespace_error(namespace: &str, client: &Client) -> CliError {
 
 async fn list_namespaces(
     target: &ClusterLocation,
-    connection_args: RegionAndTimeoutArgs,
+    connection_args: RequestRegionAndTimeoutArgs,
     output: &Output,
 ) -> Result<(), CliError> {
     let namespaces = connection_args.connect(target).await?.namespaces().await?;
@@ -120,7 +120,7 @@ async fn list_namespaces(
     Ok(())
 }
 
-impl RegionAndTimeoutArgs {
+impl RequestRegionAndTimeoutArgs {
     pub(crate) async fn connect(&self, target: &ClusterLocation) -> Result<Client, CliError> {
         connect_to_region(&target.load_cluster_state().await?, self.region.as_deref(), self.timeout).await
     }

@@ -7,7 +7,7 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
 use super::members::connect_to_named_or_any_node;
-use crate::args::{ContactNodeArgs, NodeCommand};
+use crate::args::{NodeCommand, NodeSelectionArgs};
 use crate::nodes;
 
 /// Runs a `sojourn node` subcommand. `kill`, `stop`, `restart` and `list` work only on a local cluster.
@@ -17,11 +17,13 @@ pub(crate) async fn run(
     output: &Output,
 ) -> Result<(), CliError> {
     // Validate the name first, so that a typo is reported as a usage error.
-    if let NodeCommand::Kill { name } | NodeCommand::Stop { name } | NodeCommand::Restart { name } = &command
+    if let NodeCommand::Kill { name: node_name }
+    | NodeCommand::Stop { name: node_name }
+    | NodeCommand::Restart { name: node_name } = &command
     {
-        ClusterState::read(target.local_dir()?)?.find_node(name)?;
+        ClusterState::read(target.local_dir()?)?.find_node(node_name)?;
     }
-    let any_node = ContactNodeArgs { node: None };
+    let any_node = NodeSelectionArgs { node: None };
     let request = match command {
         NodeCommand::Drain(args) => {
             return nodes::drain_node(&connect_to_named_or_any_node(target, &any_node).await?, &args, output)
@@ -51,12 +53,12 @@ pub(crate) async fn run(
             )
             .await;
         }
-        NodeCommand::LogFilter { name, filter } => {
-            return set_log_filter(target, &name, &filter, output).await;
+        NodeCommand::LogFilter { name: node_name, filter } => {
+            return set_log_filter(target, &node_name, &filter, output).await;
         }
-        NodeCommand::Kill { name } => ControlRequest::Kill { name },
-        NodeCommand::Stop { name } => ControlRequest::Stop { name },
-        NodeCommand::Restart { name } => ControlRequest::Restart { name },
+        NodeCommand::Kill { name: node_name } => ControlRequest::Kill { node_name },
+        NodeCommand::Stop { name: node_name } => ControlRequest::Stop { node_name },
+        NodeCommand::Restart { name: node_name } => ControlRequest::Restart { node_name },
         NodeCommand::List => ControlRequest::ListNodes,
     };
     let dir = target.local_dir()?;
@@ -75,7 +77,7 @@ async fn set_log_filter(
 ) -> Result<(), CliError> {
     let address = target.load_cluster_state().await?.find_node(name)?.address.clone();
     let client =
-        connect_to_named_or_any_node(target, &ContactNodeArgs { node: Some(name.to_owned()) }).await?;
+        connect_to_named_or_any_node(target, &NodeSelectionArgs { node: Some(name.to_owned()) }).await?;
     let active_filter = client.set_log_filter(&address, filter).await?;
     output.print_line(format!("log filter of {name}: {active_filter}"));
     output.print_json(&json!({ "node": name, "log_filter": active_filter }));

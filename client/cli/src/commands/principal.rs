@@ -35,7 +35,7 @@ pub(crate) async fn run(
                 with_region_wait!(with_write_levels!(request, write), AwaitedRegions::new(wait.clone()))
                     .await?;
             output.print_line("session permanently revoked");
-            receipt::print(&receipt, output);
+            receipt::print_revocation_receipt(&receipt, output);
             let receipt_json = receipt::to_json(&receipt);
             output.print_json(&json!({ "ended": reference, "reason": reason, "receipt": receipt_json }));
             receipt::ensure_revocation_applied(&receipt, &wait)
@@ -43,7 +43,7 @@ pub(crate) async fn run(
         PrincipalCommand::Receipt { token, wait } => {
             let request = client.principal_receipt(&parse_causal_token("--token", &token)?);
             let receipt = with_region_wait!(request, AwaitedRegions::new(wait.clone())).await?;
-            receipt::print(&receipt, output);
+            receipt::print_revocation_receipt(&receipt, output);
             output.print_json(&receipt::to_json(&receipt));
             receipt::ensure_revocation_applied(&receipt, &wait)
         }
@@ -60,7 +60,7 @@ pub(crate) async fn run(
             } else {
                 "logged out everywhere"
             });
-            receipt::print(&response.receipt, output);
+            receipt::print_revocation_receipt(&response.receipt, output);
             let receipt = receipt::to_json(&response.receipt);
             output.print_json(&json!({ "principal": principal, "kept": keep.is_some(), "receipt": receipt }));
             receipt::ensure_revocation_applied(&response.receipt, &wait)

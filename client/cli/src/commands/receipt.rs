@@ -14,16 +14,16 @@ const ALL_REGIONS_KEYWORD: &str = "all";
 /// The regions that must apply a revocation before the command returns.
 pub(super) enum AwaitedRegions {
     NoWait,
-    AllRegions,
-    NamedRegions(Vec<String>),
+    All,
+    Named(Vec<String>),
 }
 
 impl AwaitedRegions {
     pub(super) fn new(regions: Vec<String>) -> Self {
         match regions.as_slice() {
             [] => Self::NoWait,
-            [region] if region == ALL_REGIONS_KEYWORD => Self::AllRegions,
-            _ => Self::NamedRegions(regions),
+            [region] if region == ALL_REGIONS_KEYWORD => Self::All,
+            _ => Self::Named(regions),
         }
     }
 }
@@ -33,8 +33,8 @@ macro_rules! with_region_wait {
     ($call:expr, $wait:expr) => {
         match $wait {
             $crate::commands::receipt::AwaitedRegions::NoWait => $call,
-            $crate::commands::receipt::AwaitedRegions::AllRegions => $call.wait_all_regions(),
-            $crate::commands::receipt::AwaitedRegions::NamedRegions(regions) => $call.wait_regions(regions),
+            $crate::commands::receipt::AwaitedRegions::All => $call.wait_all_regions(),
+            $crate::commands::receipt::AwaitedRegions::Named(regions) => $call.wait_regions(regions),
         }
     };
 }
@@ -60,7 +60,7 @@ pub(super) fn ensure_revocation_applied(
 
 /// Prints which regions have applied a revocation, and the token for checking again later. If no region has
 /// applied it yet, prints the regions that it is still replicating to.
-pub(super) fn print(receipt: &Receipt, output: &Output) {
+pub(super) fn print_revocation_receipt(receipt: &Receipt, output: &Output) {
     let pending: Vec<&str> = receipt.pending().collect();
     output.print_line(match receipt.applied().next() {
         None if !pending.is_empty() => format!("replicating to {}", pending.join(", ")),
@@ -110,9 +110,7 @@ mod tests {
         let wait =
             |names: &[&str]| AwaitedRegions::new(names.iter().map(|name| (*name).to_owned()).collect());
         assert!(matches!(wait(&[]), AwaitedRegions::NoWait));
-        assert!(matches!(wait(&["all"]), AwaitedRegions::AllRegions));
-        assert!(
-            matches!(wait(&["eu", "us"]), AwaitedRegions::NamedRegions(regions) if regions == ["eu", "us"])
-        );
+        assert!(matches!(wait(&["all"]), AwaitedRegions::All));
+        assert!(matches!(wait(&["eu", "us"]), AwaitedRegions::Named(regions) if regions == ["eu", "us"]));
     }
 }

@@ -5,7 +5,7 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
 use super::members::connect_to_named_or_any_node;
-use crate::args::{ContactNodeArgs, RegionCommand};
+use crate::args::{NodeSelectionArgs, RegionCommand};
 use crate::nodes;
 
 /// Permanently removes all nodes of a region.
@@ -14,7 +14,7 @@ pub(crate) async fn run(
     command: RegionCommand,
     output: &Output,
 ) -> Result<(), CliError> {
-    let client = connect_to_named_or_any_node(target, &ContactNodeArgs { node: None }).await?;
+    let client = connect_to_named_or_any_node(target, &NodeSelectionArgs { node: None }).await?;
     let RegionCommand::Remove(args) = command;
     nodes::remove_region(&client, &args, output).await
 }

@@ -15,8 +15,8 @@ use super::levels::{to_read_consistency, with_write_levels};
 use super::receipt::{self, AwaitedRegions, with_region_wait};
 use super::session_format;
 use crate::args::{
-    AddArgs, AuthArgs, CreateArgs, GetArgs, ReceiptArgs, RevokeArgs, RotateArgs, SessionArgs, SessionCommand,
-    SessionIdArg, SetArgs, TouchArgs, UnsetArgs,
+    AuthArgs, CounterAndSetChangeArgs, CreateArgs, GetArgs, RevocationReceiptArgs, RevokeArgs, RotateArgs,
+    SessionArgs, SessionCommand, SessionIdArg, SetAttributesArgs, TouchArgs, UnsetAttributesArgs,
 };
 use crate::time_format::{format_duration_ms, format_relative_time};
 
@@ -132,7 +132,7 @@ impl SessionCommandRunner<'_> {
         Ok(())
     }
 
-    async fn set_attributes(&self, args: SetArgs) -> Result<(), CliError> {
+    async fn set_attributes(&self, args: SetAttributesArgs) -> Result<(), CliError> {
         let mut changes = Changes::new();
         for pair in &args.attributes {
             let (name, value) = args.parse_attribute(pair)?;
@@ -150,12 +150,12 @@ impl SessionCommandRunner<'_> {
         self.send_update(request, args.write).await
     }
 
-    async fn remove_attributes(&self, args: UnsetArgs) -> Result<(), CliError> {
+    async fn remove_attributes(&self, args: UnsetAttributesArgs) -> Result<(), CliError> {
         let changes = args.names.iter().fold(Changes::new(), Changes::remove);
         self.update_session(&args.target, changes, args.write).await
     }
 
-    async fn change_counters_and_sets(&self, args: AddArgs) -> Result<(), CliError> {
+    async fn change_counters_and_sets(&self, args: CounterAndSetChangeArgs) -> Result<(), CliError> {
         let mut changes = Changes::new();
         for pair in &args.counters {
             let (name, text) = split_name_value(pair)?;
@@ -228,7 +228,7 @@ impl SessionCommandRunner<'_> {
         let revoked = request.await?;
         let mut fields = json!({ "revoked_at_ms": revoked.revoked_at_ms, "reason": revoked.reason });
         fields["receipt"] = receipt::to_json(&revoked.receipt);
-        receipt::print(&revoked.receipt, self.output);
+        receipt::print_revocation_receipt(&revoked.receipt, self.output);
         self.print_write_result(
             &format!("session permanently revoked (reason: {})", revoked.reason),
             &revoked.token,
@@ -237,12 +237,12 @@ impl SessionCommandRunner<'_> {
         receipt::ensure_revocation_applied(&revoked.receipt, &args.wait)
     }
 
-    async fn show_revocation_receipt(&self, args: ReceiptArgs) -> Result<(), CliError> {
+    async fn show_revocation_receipt(&self, args: RevocationReceiptArgs) -> Result<(), CliError> {
         let id = read_session_id_arg(&args.target)?;
         let token = parse_causal_token("--token", &args.token)?;
         let request = self.client.receipt(&self.namespace, &id, &token);
         let receipt = with_region_wait!(request, AwaitedRegions::new(args.wait.clone())).await?;
-        receipt::print(&receipt, self.output);
+        receipt::print_revocation_receipt(&receipt, self.output);
         self.output.print_json(&receipt::to_json(&receipt));
         receipt::ensure_revocation_applied(&receipt, &args.wait)
     }
@@ -256,7 +256,7 @@ impl SessionCommandRunner<'_> {
     }
 }
 
-impl SetArgs {
+impl SetAttributesArgs {
     fn parse_attribute<'a>(&self, pair: &'a str) -> Result<(&'a str, Value), CliError> {
         let (name, text) = split_name_value(pair)?;
         let value = match (self.json, self.base64) {

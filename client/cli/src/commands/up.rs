@@ -22,7 +22,7 @@ const TABLE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The default HTTP port for the first node's web console and metrics. It is used only if the first node's
 /// gRPC port is `BASE_PORT_DEFAULT`.
-const OPERATIONS_PORT_DEFAULT: u16 = 7101;
+const HTTP_PORT_DEFAULT: u16 = 7101;
 /// The default Redis port of the first node. It is used only if that node's gRPC port is `BASE_PORT_DEFAULT`.
 const REDIS_PORT_DEFAULT: u16 = 7201;
 
@@ -34,8 +34,8 @@ pub(crate) async fn run(data_dir: &Path, args: UpArgs, output: &Output) -> Resul
         return Err(CliError::Other(already_running_message(data_dir, &nodes)));
     }
     let mut spec = LocalClusterSpec::new(data_dir, &args.shape, args.base_port)?;
-    spec.operations_base_port =
-        args.operations_port.or_else(|| default_base_port_if_available(&spec, OPERATIONS_PORT_DEFAULT));
+    spec.http_base_port =
+        args.operations_port.or_else(|| default_base_port_if_available(&spec, HTTP_PORT_DEFAULT));
     spec.redis_base_port =
         args.redis_port.or_else(|| default_base_port_if_available(&spec, REDIS_PORT_DEFAULT));
     // Install the signal handlers before starting any node, so that an early Ctrl-C still stops the nodes
@@ -93,7 +93,7 @@ async fn monitor_cluster(cluster: &Arc<LocalCluster>, output: &Output) -> Result
     let mut table = LiveNodeTable::new(output);
     loop {
         let views: Vec<NodeStatusView> = cluster.fetch_node_views(false).await;
-        table.update(&views, &cluster.wan_links().link_reports());
+        table.update(&views, &cluster.wan_links().wan_link_statuses());
         if let Err(error) = cluster.ensure_no_node_crashed().await {
             table.print_warning(&error.to_string());
         }
@@ -128,7 +128,7 @@ fn print_getting_started(cluster: &LocalCluster, output: &Output) {
     output.print_line(format!("certificate   {}", state.cert_file.display()));
     output.print_line(format!("private key   {}", state.key_file.display()));
     output.print_line(format!("logs          {dir}/logs"));
-    if let Some(address) = cluster.spec().operations_address(first) {
+    if let Some(address) = cluster.spec().http_address(first) {
         let password = cluster.spec().console_password_file();
         output.print_line(format!("console       http://{address}/ (password in {})", password.display()));
         output.print_line(format!(

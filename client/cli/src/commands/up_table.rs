@@ -3,7 +3,7 @@
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde_json::json;
-use sojourn_toolkit::cluster::{LinkReport, NodeStatusView};
+use sojourn_toolkit::cluster::{NodeStatusView, WanLinkStatus};
 use sojourn_toolkit::output::{Output, Table, escape_for_terminal};
 use sojourn_toolkit::wan::LinkMode;
 
@@ -24,7 +24,7 @@ impl<'a> LiveNodeTable<'a> {
     }
 
     /// Redraws the table with the current state of the nodes and of the links between regions.
-    pub(super) fn update(&mut self, views: &[NodeStatusView], links: &[LinkReport]) {
+    pub(super) fn update(&mut self, views: &[NodeStatusView], links: &[WanLinkStatus]) {
         match &mut self.terminal_rows {
             Some((screen, bars)) => redraw_rows(screen, bars, &render_rows(views, links)),
             None => self.print_if_changed(views, links),
@@ -43,7 +43,7 @@ impl<'a> LiveNodeTable<'a> {
         }
     }
 
-    fn print_if_changed(&mut self, views: &[NodeStatusView], links: &[LinkReport]) {
+    fn print_if_changed(&mut self, views: &[NodeStatusView], links: &[WanLinkStatus]) {
         let states: Vec<String> = views
             .iter()
             .map(NodeStatusView::readiness_description)
@@ -76,7 +76,7 @@ fn redraw_rows(screen: &MultiProgress, bars: &mut Vec<ProgressBar>, rows: &[Stri
     }
 }
 
-fn render_rows(views: &[NodeStatusView], links: &[LinkReport]) -> Vec<String> {
+fn render_rows(views: &[NodeStatusView], links: &[WanLinkStatus]) -> Vec<String> {
     let mut table = Table::new(["NODE", "REGION", "STATE", "SESSIONS", "LAG"]);
     for view in views {
         let sessions = view.live_session_count().map(|count| count.to_string()).unwrap_or_default();
@@ -93,7 +93,7 @@ fn render_rows(views: &[NodeStatusView], links: &[LinkReport]) -> Vec<String> {
     rows
 }
 
-fn format_partitioned_links(links: &[LinkReport]) -> String {
+fn format_partitioned_links(links: &[WanLinkStatus]) -> String {
     let cut: Vec<String> = links
         .iter()
         .filter(|link| link.mode != LinkMode::Up)

@@ -88,7 +88,8 @@ fn isolate_eu_region(cluster: &LocalCluster, transcript: &mut DemoTranscript<'_>
     for other_region in ["us", "ap"] {
         cluster.wan_links().set_link_mode("eu", other_region, false, LinkMode::Cut)?;
     }
-    let cut = cluster.wan_links().link_reports().iter().filter(|link| link.mode == LinkMode::Cut).count();
+    let cut =
+        cluster.wan_links().wan_link_statuses().iter().filter(|link| link.mode == LinkMode::Cut).count();
     transcript.check_equal("both links are cut in both directions", 4, cut);
     Ok(())
 }

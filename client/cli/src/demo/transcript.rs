@@ -32,13 +32,13 @@ pub(crate) struct DemoTranscript<'a> {
     output: &'a Output,
     started_at: Instant,
     current_step_title: String,
-    check_results: Vec<CheckResult>,
+    completed_checks: Vec<CheckResult>,
 }
 
 impl<'a> DemoTranscript<'a> {
     /// Creates an empty transcript for a demo that began at `started_at`.
     pub(crate) fn new(output: &'a Output, started_at: Instant) -> Self {
-        Self { output, started_at, current_step_title: String::new(), check_results: Vec::new() }
+        Self { output, started_at, current_step_title: String::new(), completed_checks: Vec::new() }
     }
 
     /// Returns the time since the demo started.
@@ -69,17 +69,17 @@ impl<'a> DemoTranscript<'a> {
             elapsed_ms: u64::try_from(self.elapsed().as_millis()).unwrap_or(u64::MAX),
         };
         self.output.print_line(format_check(&check));
-        self.check_results.push(check);
+        self.completed_checks.push(check);
     }
 
     /// Returns the results of all checks so far.
     pub(crate) fn recorded_checks(&self) -> &[CheckResult] {
-        &self.check_results
+        &self.completed_checks
     }
 
     /// Returns the number of checks that have failed.
     pub(crate) fn failed_check_count(&self) -> usize {
-        self.check_results.iter().filter(|check| !check.passed).count()
+        self.completed_checks.iter().filter(|check| !check.passed).count()
     }
 }
 

@@ -5,7 +5,7 @@ use sojourn_toolkit::output::Output;
 
 /// The maximum number of items, such as node names, that a problem report lists. It keeps the report short in
 /// a large cluster.
-const LISTED_ITEMS_MAX: usize = 8;
+const ITEMS_LISTED_PER_FINDING_MAX: usize = 8;
 
 /// The machine-readable category of a problem that `sojourn doctor` reports. The variants are ordered from
 /// most to least urgent.
@@ -22,7 +22,8 @@ pub(crate) enum ProblemKind {
     StatusUnavailable,
     ReplicationLag,
     ReplicasDiffer,
-    ClockOffset,
+    #[serde(rename = "clock_offset")]
+    ClockSkew,
     DiskSpace,
     CertificateExpiry,
     NodeWarning,
@@ -38,7 +39,8 @@ pub(crate) struct Finding {
     pub(crate) affected_nodes_or_regions: String,
     pub(crate) problem: String,
     /// How the problem affects users. Empty if `problem` already explains it.
-    pub(crate) effect: String,
+    #[serde(rename = "effect")]
+    pub(crate) user_impact: String,
     /// How to fix the problem. Empty if `problem` already explains it.
     pub(crate) remedy: String,
 }
@@ -49,13 +51,13 @@ impl Finding {
             cause,
             affected_nodes_or_regions: about.into(),
             problem: problem.into(),
-            effect: String::new(),
+            user_impact: String::new(),
             remedy: String::new(),
         }
     }
 
-    pub(super) fn with_effect(self, effect: impl Into<String>) -> Self {
-        Self { effect: effect.into(), ..self }
+    pub(super) fn with_user_impact(self, effect: impl Into<String>) -> Self {
+        Self { user_impact: effect.into(), ..self }
     }
 
     pub(super) fn with_remedy(self, remedy: impl Into<String>) -> Self {
@@ -69,7 +71,7 @@ impl Finding {
 
     pub(super) fn print(&self, output: &Output) {
         output.print_line(format!("✗ {}", self.summary_line()));
-        for (label, text) in [("Effect", &self.effect), ("Remedy", &self.remedy)] {
+        for (label, text) in [("Effect", &self.user_impact), ("Remedy", &self.remedy)] {
             if !text.is_empty() {
                 output.print_line(format!("  {label}: {text}"));
             }
@@ -77,11 +79,11 @@ impl Finding {
     }
 }
 
-/// Joins items with commas. After `LISTED_ITEMS_MAX` items, summarizes the rest as "and N more".
+/// Joins items with commas. After `ITEMS_LISTED_PER_FINDING_MAX` items, summarizes the rest as "and N more".
 pub(super) fn format_truncated_list(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let mut items = items.into_iter();
     let listed: Vec<String> =
-        items.by_ref().take(LISTED_ITEMS_MAX).map(|item| item.as_ref().to_owned()).collect();
+        items.by_ref().take(ITEMS_LISTED_PER_FINDING_MAX).map(|item| item.as_ref().to_owned()).collect();
     match items.count() {
         0 => listed.join(", "),
         more => format!("{} and {more} more", listed.join(", ")),

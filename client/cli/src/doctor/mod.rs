@@ -17,7 +17,7 @@ use self::connectivity::ClusterConnectivity;
 pub(crate) use self::finding::{Finding, ProblemKind};
 
 /// How long a node may take to respond to a status request.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+const NODE_STATUS_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait before comparing replicas again after their content hashes differed. The delay lets
 /// in-flight writes arrive.
@@ -26,7 +26,7 @@ const DIGEST_RECHECK_DELAY: Duration = Duration::from_secs(2);
 /// Checks the health of every node, and prints each problem with its effect and remedy. Fails if there is any
 /// problem.
 pub(crate) async fn run(target: &ClusterLocation, output: &Output) -> Result<(), CliError> {
-    let views = fetch_member_views(target, STATUS_TIMEOUT, true).await?;
+    let views = fetch_member_views(target, NODE_STATUS_REQUEST_TIMEOUT, true).await?;
     let mut findings = diagnose_cluster(&views, host::now_unix_ms());
     // Replicas are expected to differ during a network partition or catch-up, so do not report that as a
     // separate problem.
@@ -43,7 +43,7 @@ pub(crate) async fn run(target: &ClusterLocation, output: &Output) -> Result<(),
         tokio::time::sleep(DIGEST_RECHECK_DELAY).await;
         findings.extend(find_lasting_divergence(
             &views,
-            &fetch_member_views(target, STATUS_TIMEOUT, true).await?,
+            &fetch_member_views(target, NODE_STATUS_REQUEST_TIMEOUT, true).await?,
         ));
     }
     output.print_json(&findings);
@@ -90,7 +90,7 @@ fn find_lasting_divergence(before: &[NodeStatusView], after: &[NodeStatusView]) 
     );
     Some(
         Finding::new(ProblemKind::ReplicasDiffer, "the cluster", problem)
-            .with_effect("Reads of these partitions may return different results at different nodes.")
+            .with_user_impact("Reads of these partitions may return different results at different nodes.")
             .with_remedy(
                 "Anti-entropy should repair this. If it persists, list the partitions with `sojourn status --digests` \
                  and check those nodes' logs for disk errors.",

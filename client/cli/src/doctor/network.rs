@@ -33,7 +33,7 @@ fn find_unresponsive_nodes(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
             let problem = format!("down, or behind a network partition: no node responds ({error})");
             findings.push(
                 Finding::new(ProblemKind::RegionUnreachable, format!("region {region}"), problem)
-                    .with_effect(
+                    .with_user_impact(
                         "The other regions keep serving, but without this region's latest writes and logouts. \
                          Requests at EACH_QUORUM or ALL do not succeed.",
                     )
@@ -47,7 +47,7 @@ fn find_unresponsive_nodes(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
                 format!("{} of {} nodes in region {region} unreachable ({error})", down.len(), nodes.len());
             findings.push(
                 Finding::new(ProblemKind::NodesUnreachable, format_node_names(&down), problem)
-                    .with_effect(
+                    .with_user_impact(
                         "The remaining replicas serve the sessions. Requests at ALL do not succeed, nor do those at \
                          LOCAL_QUORUM where most replicas of a session are down.",
                     )
@@ -67,7 +67,7 @@ fn find_unresponsive_nodes(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
         );
         findings.push(
             Finding::new(ProblemKind::StatusUnavailable, format_node_names(&nodes_without_status), problem)
-                .with_effect("Unknown: these nodes could not be checked.")
+                .with_user_impact("Unknown: these nodes could not be checked.")
                 .with_remedy(
                     "Check the network path from this machine, and the grants of your client certificate.",
                 ),
@@ -87,7 +87,7 @@ fn find_network_partitions(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
         let problem = format!("network partition between regions {}", described.join(" and "));
         findings.push(
             Finding::new(ProblemKind::NetworkPartition, "the cluster", problem)
-                .with_effect(
+                .with_user_impact(
                     "Each side keeps serving, but writes and logouts do not cross: a session that is logged out on \
                      one side stays valid on the other. Requests at EACH_QUORUM or ALL do not succeed.",
                 )
@@ -106,7 +106,7 @@ fn find_network_partitions(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
             let relays =
                 format_truncated_list(side.iter().filter(|region| ![first, second].contains(region)));
             let problem = "partial network partition: these regions cannot reach each other directly";
-            Finding::new(ProblemKind::NetworkPartition, format!("regions {first} and {second}"), problem).with_effect(format!(
+            Finding::new(ProblemKind::NetworkPartition, format!("regions {first} and {second}"), problem).with_user_impact(format!(
                 "Both keep serving. Their writes and logouts are relayed through {relays}, with more lag. Requests \
                  at EACH_QUORUM or ALL may not succeed."
             ))
@@ -121,7 +121,7 @@ fn find_network_partitions(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
             let total = links.up_link_count + links.down_links.len();
             let problem =
                 format!("{} of {total} links between nodes are down: {pairs}", links.down_links.len());
-            Finding::new(ProblemKind::LinksDown, about, problem).with_effect(
+            Finding::new(ProblemKind::LinksDown, about, problem).with_user_impact(
                 "Replication lag may grow, and requests that need a quorum may fail at these nodes.",
             )
         };
@@ -133,7 +133,7 @@ fn find_network_partitions(network: &ClusterConnectivity<'_>) -> Vec<Finding> {
 /// Detects a lost Raft majority or a missing leader. The majority is inferred from the connections between
 /// Raft voters, because nodes keep reporting their last leader after it is gone.
 fn find_raft_problem(network: &ClusterConnectivity<'_>) -> Option<Finding> {
-    const RAFT_OUTAGE_EFFECT_TEXT: &str =
+    const RAFT_OUTAGE_IMPACT_MESSAGE: &str =
         "Sessions are not affected. Nodes and regions cannot be added, drained or removed.";
     let voters: Vec<&NodeStatusView> = network.node_views.iter().filter(|view| view.is_voter).collect();
     let (running, down): (Vec<&NodeStatusView>, Vec<&NodeStatusView>) =
@@ -151,7 +151,7 @@ fn find_raft_problem(network: &ClusterConnectivity<'_>) -> Option<Finding> {
         };
         let problem =
             format!("no Raft majority: only {reachable} of {} voters are connected{missing}", voters.len());
-        return Some(Finding::new(ProblemKind::NoRaftMajority, "the cluster", problem).with_effect(RAFT_OUTAGE_EFFECT_TEXT).with_remedy(
+        return Some(Finding::new(ProblemKind::NoRaftMajority, "the cluster", problem).with_user_impact(RAFT_OUTAGE_IMPACT_MESSAGE).with_remedy(
             "Bring the voters back. Only if they are permanently lost, run `sojournd --recover-majority` on a \
              surviving node; that also removes them, so `region remove` is not needed.",
         ));
@@ -160,7 +160,7 @@ fn find_raft_problem(network: &ClusterConnectivity<'_>) -> Option<Finding> {
     let is_leaderless = statuses.peek().is_some() && statuses.all(|status| status.raft_leader == 0);
     is_leaderless.then(|| {
         Finding::new(ProblemKind::NoRaftLeader, "the cluster", "no Raft leader")
-            .with_effect(RAFT_OUTAGE_EFFECT_TEXT)
+            .with_user_impact(RAFT_OUTAGE_IMPACT_MESSAGE)
             .with_remedy("An election takes a few seconds. If this persists, check the voters' logs.")
     })
 }

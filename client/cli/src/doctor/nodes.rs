@@ -26,10 +26,10 @@ const REPLICATION_LAG_WARNING_THRESHOLD_MS: u64 = 5_000;
 
 pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (reason, nodes) in group_nodes_by_reported_text(views, |status| status.not_ready_reasons.clone()) {
+    for (reason, nodes) in group_nodes_by_status_message(views, |status| status.not_ready_reasons.clone()) {
         findings.push(
             Finding::new(ProblemKind::NotReady, format_truncated_list(nodes), format!("not ready: {reason}"))
-                .with_effect("Clients use the other nodes of the region, if there are any.")
+                .with_user_impact("Clients use the other nodes of the region, if there are any.")
                 .with_remedy("If this persists, check the node's log."),
         );
     }
@@ -42,20 +42,20 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
         )
         .map(|finding| {
             finding
-                .with_effect("Writes and logouts reach other replicas late.")
+                .with_user_impact("Writes and logouts reach other replicas late.")
                 .with_remedy("Check the load with `sojourn top`, and the bandwidth between regions.")
         }),
     );
     findings.extend(
         build_finding_for_affected_nodes(
             views,
-            ProblemKind::ClockOffset,
+            ProblemKind::ClockSkew,
             "the clock is off",
             describe_excessive_clock_offset,
         )
         .map(|finding| {
             finding
-                .with_effect("None yet. By default, a node stops serving at an offset of 500 ms.")
+                .with_user_impact("None yet. By default, a node stops serving at an offset of 500 ms.")
                 .with_remedy("Check time synchronization, for example with `chronyc tracking`.")
         }),
     );
@@ -68,7 +68,7 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
         )
         .map(|finding| {
             finding
-                .with_effect("Compactions may fail, and a node with a full disk rejects writes.")
+                .with_user_impact("Compactions may fail, and a node with a full disk rejects writes.")
                 .with_remedy("Free space or enlarge the disk.")
         }),
     );
@@ -82,11 +82,11 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
         )
         .map(|finding| {
             finding
-                .with_effect("Once it has expired, clients and other nodes cannot connect.")
+                .with_user_impact("Once it has expired, clients and other nodes cannot connect.")
                 .with_remedy("Install a renewed certificate.")
         }),
     );
-    for (warning, nodes) in group_nodes_by_reported_text(views, |status| status.warnings.clone()) {
+    for (warning, nodes) in group_nodes_by_status_message(views, |status| status.warnings.clone()) {
         // Certificates have their own finding above.
         if !warning.contains("certificate expires") {
             findings.push(Finding::new(ProblemKind::NodeWarning, format_truncated_list(nodes), warning));
@@ -98,7 +98,7 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
 
 /// Groups the node names by the text that each node reports, such as a warning. `extract_texts` selects those
 /// texts from a node's status.
-fn group_nodes_by_reported_text(
+fn group_nodes_by_status_message(
     views: &[NodeStatusView],
     extract_texts: impl Fn(&GetStatusResponse) -> Vec<String>,
 ) -> BTreeMap<String, Vec<&str>> {
@@ -161,7 +161,7 @@ fn describe_imminent_certificate_expiry(status: &GetStatusResponse, now_ms: u64)
 }
 
 fn find_mixed_versions(views: &[NodeStatusView]) -> Option<Finding> {
-    let by_version = group_nodes_by_reported_text(views, |status| vec![status.version.clone()]);
+    let by_version = group_nodes_by_status_message(views, |status| vec![status.version.clone()]);
     let versions: Vec<String> = by_version
         .iter()
         .map(|(version, nodes)| format!("{version} ({})", format_truncated_list(nodes)))
@@ -172,7 +172,7 @@ fn find_mixed_versions(views: &[NodeStatusView]) -> Option<Finding> {
             "the cluster",
             format!("mixed versions: {}", versions.join("; ")),
         )
-        .with_effect("New features may not work until all nodes are upgraded.")
+        .with_user_impact("New features may not work until all nodes are upgraded.")
         .with_remedy("Finish the rolling upgrade.")
     })
 }

@@ -57,7 +57,7 @@ fn network_partition_produces_one_finding() {
     let relayed = diagnose_cluster(&cluster_views(&[], &[("eu", "us")]), 0);
     assert_eq!(relayed.len(), 1);
     assert!(relayed[0].summary_line().starts_with("regions eu and us: partial network partition"));
-    assert!(relayed[0].effect.contains("relayed through ap"));
+    assert!(relayed[0].user_impact.contains("relayed through ap"));
 
     let one_link = cluster_views(&[], &[("eu-1", "eu-3")]);
     assert_eq!(headlines(&one_link), ["region eu: 1 of 3 links between nodes are down: eu-1 to eu-3"]);

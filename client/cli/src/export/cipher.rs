@@ -8,7 +8,7 @@
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use super::error::ExportFileError;
-use super::key::ExportKey;
+use super::key::ExportEncryptionKey;
 
 const ENCRYPTION_KEY_DERIVATION_CONTEXT: &[u8] = b"sojourn 2026-11 export file seal v1";
 const KEY_CHECK_DERIVATION_CONTEXT: &[u8] = b"sojourn 2026-11 export file key check v1";
@@ -25,13 +25,13 @@ pub(super) struct ChunkCipher {
 
 /// Derives a fingerprint of `key` for the export file's header. The fingerprint lets a reader distinguish a
 /// wrong key from a corrupt file, and does not reveal the key.
-pub(super) fn derive_key_check_value(key: &ExportKey, salt: &[u8]) -> [u8; 16] {
+pub(super) fn derive_key_check_value(key: &ExportEncryptionKey, salt: &[u8]) -> [u8; 16] {
     let mut half = [0; 16];
     half.copy_from_slice(&derive_subkey(key, KEY_CHECK_DERIVATION_CONTEXT, salt)[..16]);
     half
 }
 
-fn derive_subkey(key: &ExportKey, context: &[u8], salt: &[u8]) -> [u8; 32] {
+fn derive_subkey(key: &ExportEncryptionKey, context: &[u8], salt: &[u8]) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new_keyed(&key.0);
     hasher.update(context).update(&[0]).update(salt);
     hasher.finalize().into()
@@ -39,7 +39,7 @@ fn derive_subkey(key: &ExportKey, context: &[u8], salt: &[u8]) -> [u8; 32] {
 
 impl ChunkCipher {
     pub(super) fn new(
-        file_encryption_key: &ExportKey,
+        file_encryption_key: &ExportEncryptionKey,
         salt: &[u8],
         header: &[u8],
     ) -> Result<Self, ExportFileError> {

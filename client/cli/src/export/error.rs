@@ -43,7 +43,7 @@ pub(crate) enum ExportFileError {
     },
     /// The key file does not contain exactly 64 hexadecimal digits.
     #[error("a key file must contain exactly 64 hexadecimal digits (32 bytes)")]
-    MalformedKey,
+    MalformedEncryptionKey,
 }
 
 /// Converts an export file error to a `CliError`, prefixed with `description` and the file's path.

@@ -12,7 +12,7 @@ use sojourn_client::export_types::{ExportChunk, FileHeader};
 
 use super::cipher::{AUTH_TAG_BYTES, ChunkCipher, derive_key_check_value};
 use super::error::ExportFileError;
-use super::key::{ExportKey, generate_32_random_bytes};
+use super::key::{ExportEncryptionKey, generate_32_random_bytes};
 
 const MAGIC: &[u8; 14] = b"SOJOURN-EXPORT";
 const FORMAT_VERSION: u16 = 1;
@@ -34,7 +34,7 @@ impl<W: Write> ExportWriter<W> {
     /// Starts an export file by writing its header. Fills in the `salt` and `key_check` fields of `header`.
     pub(crate) fn new(
         mut writer: W,
-        key: &ExportKey,
+        key: &ExportEncryptionKey,
         mut header: FileHeader,
     ) -> Result<Self, ExportFileError> {
         let salt = generate_32_random_bytes();
@@ -80,7 +80,7 @@ pub(crate) struct ExportReader<R> {
 impl<R: Read> ExportReader<R> {
     /// Reads the header of an export file. Fails if the format version is unsupported, or if the file was not
     /// encrypted with `key`.
-    pub(crate) fn new(mut input: R, key: &ExportKey) -> Result<Self, ExportFileError> {
+    pub(crate) fn new(mut input: R, key: &ExportEncryptionKey) -> Result<Self, ExportFileError> {
         let mut head = vec![0; MAGIC.len() + 2];
         input.read_exact(&mut head).map_err(|error| map_eof_to_not_an_export_error(error.into()))?;
         let (magic, version) = head.split_at(MAGIC.len());

@@ -13,7 +13,7 @@ use sojourn_toolkit::progress::ProgressSpinner;
 
 use super::error::export_file_error_to_cli_error;
 use super::file::ExportReader;
-use super::key::ExportKey;
+use super::key::ExportEncryptionKey;
 use super::write::RecordCounts;
 
 /// The warning that every import prints: a session that was logged out after the export can become valid
@@ -23,7 +23,7 @@ pub(crate) const LOGOUTS_AFTER_EXPORT_WARNING: &str = "sessions that were logged
 
 /// The key prefix of the records that are replicated to every node (the global partition). Those records
 /// contain the namespace policies, and each user's logins and logouts.
-const GLOBAL_PARTITION_KEY_PREFIX: [u8; 2] = [0xff; 2];
+const POLICY_AND_PRINCIPAL_KEY_PREFIX: [u8; 2] = [0xff; 2];
 
 /// An export file that has been read and authenticated in full. Verifying files before the import ensures
 /// that a corrupt file changes nothing.
@@ -34,7 +34,7 @@ pub(crate) struct VerifiedExportFile {
 }
 
 impl VerifiedExportFile {
-    pub(crate) fn verify(path: &Path, key: &ExportKey) -> Result<Self, CliError> {
+    pub(crate) fn verify(path: &Path, key: &ExportEncryptionKey) -> Result<Self, CliError> {
         let mut reader = open_export_file(path, key)?;
         let mut record_counts = RecordCounts::default();
         while let Some(chunk) = read_next_chunk(path, &mut reader)? {
@@ -50,13 +50,16 @@ impl VerifiedExportFile {
 pub(crate) async fn import_files(
     client: &Client,
     files: &[VerifiedExportFile],
-    key: &ExportKey,
+    key: &ExportEncryptionKey,
     output: &Output,
 ) -> Result<ImportResponse, CliError> {
-    let can_invalidate_session =
-        |record: &ExportedRecord| record.is_tombstone || record.key.starts_with(&GLOBAL_PARTITION_KEY_PREFIX);
-    let total: u64 =
-        files.iter().map(|file| file.record_counts.records + file.record_counts.tombstones).sum();
+    let can_invalidate_session = |record: &ExportedRecord| {
+        record.is_tombstone || record.key.starts_with(&POLICY_AND_PRINCIPAL_KEY_PREFIX)
+    };
+    let total: u64 = files
+        .iter()
+        .map(|file| file.record_counts.non_tombstone_records + file.record_counts.tombstones)
+        .sum();
     let progress = ProgressSpinner::new(output);
     let mut totals = ImportResponse::default();
     let mut imported_count = 0;
@@ -117,7 +120,7 @@ pub(crate) fn report_import_counts(
 
 type ExportFileReader = ExportReader<BufReader<File>>;
 
-fn open_export_file(path: &Path, key: &ExportKey) -> Result<ExportFileReader, CliError> {
+fn open_export_file(path: &Path, key: &ExportEncryptionKey) -> Result<ExportFileReader, CliError> {
     let file = File::open(path).map_err(|error| CliError::from_file_error("cannot read", path, error))?;
     ExportReader::new(BufReader::new(file), key)
         .map_err(|error| export_file_error_to_cli_error("cannot import", path, error))

@@ -12,9 +12,9 @@ use sojourn_toolkit::host;
 use super::error::{ExportFileError, export_file_error_to_cli_error};
 
 /// The 32-byte secret key that encrypts exports and backups.
-pub(crate) struct ExportKey(pub(super) [u8; 32]);
+pub(crate) struct ExportEncryptionKey(pub(super) [u8; 32]);
 
-impl ExportKey {
+impl ExportEncryptionKey {
     /// Generates a random key and writes it to a new file that only its owner can read. Fails if the file
     /// exists.
     pub(crate) fn generate_file(path: &Path) -> Result<(), ExportFileError> {
@@ -36,22 +36,22 @@ impl ExportKey {
         let digits = text.trim().as_bytes();
         let mut bytes = [0; 32];
         if digits.len() != 2 * bytes.len() {
-            return Err(ExportFileError::MalformedKey);
+            return Err(ExportFileError::MalformedEncryptionKey);
         }
         for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
             // Check the digits first, because `from_str_radix` also accepts a leading `+`.
             let digits =
                 std::str::from_utf8(pair).ok().filter(|pair| pair.bytes().all(|it| it.is_ascii_hexdigit()));
             let read = digits.and_then(|pair| u8::from_str_radix(pair, 16).ok());
-            *byte = read.ok_or(ExportFileError::MalformedKey)?;
+            *byte = read.ok_or(ExportFileError::MalformedEncryptionKey)?;
         }
         Ok(Self(bytes))
     }
 }
 
 /// Reads the key file given on the command line, and converts any failure to a `CliError`.
-pub(crate) fn read_export_key(path: &Path) -> Result<ExportKey, CliError> {
-    ExportKey::read(path)
+pub(crate) fn read_export_key(path: &Path) -> Result<ExportEncryptionKey, CliError> {
+    ExportEncryptionKey::read(path)
         .map_err(|error| export_file_error_to_cli_error("cannot use the key file", path, error))
 }
 

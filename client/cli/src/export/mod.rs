@@ -14,5 +14,5 @@ pub(crate) use self::error::export_file_error_to_cli_error;
 pub(crate) use self::import::{
     LOGOUTS_AFTER_EXPORT_WARNING, VerifiedExportFile, import_files, report_import_counts,
 };
-pub(crate) use self::key::{ExportKey, read_export_key};
+pub(crate) use self::key::{ExportEncryptionKey, read_export_key};
 pub(crate) use self::write::{ExportSummary, export_namespace};

@@ -7,7 +7,7 @@ use super::error::ExportFileError;
 use super::file::{ExportReader, ExportWriter};
 use super::*;
 
-const KEY: ExportKey = ExportKey([7; 32]);
+const KEY: ExportEncryptionKey = ExportEncryptionKey([7; 32]);
 
 fn chunk_with_record(bytes: &[u8]) -> ExportChunk {
     let record = ExportedRecord { state: bytes.to_vec().into(), ..ExportedRecord::default() };
@@ -21,7 +21,10 @@ fn encode_export(chunks: &[ExportChunk]) -> Vec<u8> {
     file.finish().unwrap()
 }
 
-fn decode_export(file: &[u8], key: &ExportKey) -> Result<(FileHeader, Vec<ExportChunk>), ExportFileError> {
+fn decode_export(
+    file: &[u8],
+    key: &ExportEncryptionKey,
+) -> Result<(FileHeader, Vec<ExportChunk>), ExportFileError> {
     let mut reader = ExportReader::new(file, key)?;
     let mut chunks = Vec::new();
     while let Some(chunk) = reader.next_chunk()? {
@@ -115,7 +118,7 @@ fn detects_removed_swapped_repeated_or_inserted_chunks() {
 #[test]
 fn distinguishes_wrong_key_version_and_file_type() {
     let mut file = encode_export(&[chunk_with_record(b"one")]);
-    assert!(matches!(decode_export(&file, &ExportKey([8; 32])), Err(ExportFileError::WrongKey)));
+    assert!(matches!(decode_export(&file, &ExportEncryptionKey([8; 32])), Err(ExportFileError::WrongKey)));
     assert!(matches!(decode_export(b"PK\x03\x04 something else", &KEY), Err(ExportFileError::NotAnExport)));
     assert!(!file.windows(3).any(|bytes| bytes == b"one"), "the file must not contain plaintext");
     file[15] = 2;
@@ -133,16 +136,16 @@ fn distinguishes_wrong_key_version_and_file_type() {
 fn key_file_is_owner_only_and_never_overwritten() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("export.key");
-    ExportKey::generate_file(&path).unwrap();
+    ExportEncryptionKey::generate_file(&path).unwrap();
     assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-    let key = ExportKey::read(&path).unwrap();
+    let key = ExportEncryptionKey::read(&path).unwrap();
     assert_ne!(key.0, [0; 32]);
     assert!(
-        matches!(ExportKey::generate_file(&path), Err(ExportFileError::Io(_))),
+        matches!(ExportEncryptionKey::generate_file(&path), Err(ExportFileError::Io(_))),
         "an existing key file must not be overwritten"
     );
     for text in ["", "secret-but-short", &"0g".repeat(32), &"+f".repeat(32)] {
         std::fs::write(&path, text).unwrap();
-        assert!(matches!(ExportKey::read(&path), Err(ExportFileError::MalformedKey)));
+        assert!(matches!(ExportEncryptionKey::read(&path), Err(ExportFileError::MalformedEncryptionKey)));
     }
 }

@@ -13,7 +13,7 @@ use sojourn_toolkit::progress::ProgressSpinner;
 
 use super::error::{ExportFileError, export_file_error_to_cli_error};
 use super::file::ExportWriter;
-use super::key::ExportKey;
+use super::key::ExportEncryptionKey;
 
 /// The result of exporting one namespace: the output file and its record counts.
 #[derive(Serialize)]
@@ -29,19 +29,20 @@ pub(crate) struct ExportSummary {
 pub(crate) struct RecordCounts {
     /// The number of exported records other than tombstones: live sessions, principals (per-user records) and
     /// policies.
-    pub(crate) records: u64,
+    #[serde(rename = "records")]
+    pub(crate) non_tombstone_records: u64,
     pub(crate) tombstones: u64,
     /// The number of records that were skipped because the node had only part of their data.
     #[serde(rename = "incomplete")]
-    pub(crate) skipped_partial_records: u64,
+    pub(crate) skipped_incomplete_records: u64,
 }
 
 impl RecordCounts {
     pub(super) fn count_records_in_chunk(&mut self, chunk: &ExportChunk) {
         let tombstones = chunk.records.iter().filter(|record| record.is_tombstone).count();
-        self.records += (chunk.records.len() - tombstones) as u64;
+        self.non_tombstone_records += (chunk.records.len() - tombstones) as u64;
         self.tombstones += tombstones as u64;
-        self.skipped_partial_records += chunk.incomplete;
+        self.skipped_incomplete_records += chunk.incomplete;
     }
 }
 
@@ -50,7 +51,7 @@ pub(crate) async fn export_namespace(
     client: &Client,
     namespace: &str,
     out: &Path,
-    key: &ExportKey,
+    key: &ExportEncryptionKey,
     output: &Output,
 ) -> Result<Option<ExportSummary>, CliError> {
     let mut export = client.export(namespace).with_tombstones();
@@ -84,7 +85,7 @@ pub(crate) async fn export_namespace(
         .map_err(|error| write_error(error.into_error().into()))?;
     temp_file.as_file().sync_all().map_err(|error| write_error(error.into()))?;
     temp_file.persist_noclobber(out).map_err(|error| write_error(error.error.into()))?;
-    let incomplete = counts.skipped_partial_records;
+    let incomplete = counts.skipped_incomplete_records;
     if incomplete > 0 {
         output.print_note(format!(
             "{incomplete} sessions were skipped because the responding nodes have only part of their data; \
@@ -116,7 +117,7 @@ async fn copy_chunks_to_file<W: std::io::Write>(
         let (done, total) = export.progress();
         progress.set_message(format!(
             "partition {done} of {total}, {} records",
-            counts.records + counts.tombstones
+            counts.non_tombstone_records + counts.tombstones
         ));
         next = export.next().await.map_err(ChunkCopyError::FetchFromCluster)?;
     }

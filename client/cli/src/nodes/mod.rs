@@ -23,7 +23,7 @@ use self::plan::MembershipChangePreview;
 use self::progress::MembershipChangeMonitor;
 use self::snapshot::ClusterSnapshot;
 use self::verification::ReplicaVerification;
-use crate::args::{DrainArgs, MembershipChangeFlags, RemoveArgs, ReplaceArgs, ReweightArgs};
+use crate::args::{DrainNodeArgs, MembershipChangeFlags, RemoveNodeArgs, ReplaceNodeArgs, ReweightNodeArgs};
 use crate::commands::members::node_state_name;
 
 /// The state that is shared by the steps of one command that changes the cluster's membership, such as
@@ -106,13 +106,17 @@ impl<'a> MembershipCommand<'a> {
         verification.print(self.output);
         let plan = plan.map(MembershipChangePreview::to_json);
         self.output.print_json(&json!({ "plan": plan, "made": true, "proof": verification.to_json() }));
-        verification.ensure_passed()
+        verification.fail_if_any_check_failed()
     }
 }
 
 /// Runs `sojourn node drain`, which moves all partitions off a node. With `--undo`, returns the node to
 /// service.
-pub(crate) async fn drain_node(client: &Client, args: &DrainArgs, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn drain_node(
+    client: &Client,
+    args: &DrainNodeArgs,
+    output: &Output,
+) -> Result<(), CliError> {
     let name = &args.name;
     let flags = &args.flags;
     let undo = if args.undo { " --undo" } else { "" };
@@ -152,12 +156,16 @@ pub(crate) async fn drain_node(client: &Client, args: &DrainArgs, output: &Outpu
 }
 
 /// Runs `sojourn node remove`, which permanently removes a node from the cluster.
-pub(crate) async fn remove_node(client: &Client, args: &RemoveArgs, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn remove_node(
+    client: &Client,
+    args: &RemoveNodeArgs,
+    output: &Output,
+) -> Result<(), CliError> {
     let name = &args.name;
     let flags = &args.flags;
     let command = MembershipCommand::new(client, output, flags, format!("sojourn node remove {name}"));
     let snapshot = ClusterSnapshot::fetch(client).await?;
-    let node = snapshot.find_newest_member(name)?.clone();
+    let node = snapshot.find_newest_member_with_name(name)?.clone();
     if node.state() == NodeState::Removed {
         output.print_note(format!("{name} is already removed"));
         return command.wait_for_rebalancing_and_verify(None, &[]).await;
@@ -175,7 +183,7 @@ pub(crate) async fn remove_node(client: &Client, args: &RemoveArgs, output: &Out
 /// Runs `sojourn region remove`, which permanently removes all nodes of a region.
 pub(crate) async fn remove_region(
     client: &Client,
-    args: &RemoveArgs,
+    args: &RemoveNodeArgs,
     output: &Output,
 ) -> Result<(), CliError> {
     let name = &args.name;
@@ -216,7 +224,7 @@ async fn drain_and_remove(
     let plan = MembershipChangePreview::fetch(command.client, snapshot, &removal).await?;
     if plan.would_lose_partitions() && !accept_loss && !command.flags.dry_run {
         plan.print(command.output);
-        return Err(CliError::Rejected {
+        return Err(CliError::RejectedByCluster {
             reason: "LAST_REPLICA".to_owned(),
             message: "some partitions would lose their last replica: bring another replica back online, or \
                       add --accept-loss"
@@ -254,14 +262,14 @@ async fn drain_and_remove(
 /// same name.
 pub(crate) async fn replace_node(
     client: &Client,
-    args: &ReplaceArgs,
+    args: &ReplaceNodeArgs,
     output: &Output,
 ) -> Result<(), CliError> {
     let name = &args.name;
     let flags = &args.flags;
     let command = MembershipCommand::new(client, output, flags, format!("sojourn node replace {name}"));
     let snapshot = ClusterSnapshot::fetch(client).await?;
-    let node = snapshot.find_newest_member(name)?.clone();
+    let node = snapshot.find_newest_member_with_name(name)?.clone();
     // An older member with the same name means that the newest one is already a replacement.
     let is_original = !snapshot.members.iter().any(|member| member.name == *name && *member != node);
     let mut plan = None;
@@ -299,7 +307,7 @@ pub(crate) async fn replace_node(
 /// Runs `sojourn node reweight`, which changes a node's share of the partitions.
 pub(crate) async fn reweight_node(
     client: &Client,
-    args: &ReweightArgs,
+    args: &ReweightNodeArgs,
     output: &Output,
 ) -> Result<(), CliError> {
     let name = &args.name;

@@ -22,17 +22,17 @@ const ESTIMATED_REBALANCING_OVERHEAD: Duration = Duration::from_secs(3);
 
 /// A number of partitions to transfer, and their total size.
 #[derive(Clone, Copy, Debug, Default)]
-struct TransferVolume {
+struct PartitionTransferSize {
     partition_count: usize,
     data_size: DataSize,
 }
 
 /// The predicted effects of a membership change.
 pub(super) struct MembershipChangePreview {
-    node_change_plan: NodeChangePlan,
+    partition_move_plan: NodeChangePlan,
     /// The data that each node would receive, by node name.
-    incoming_volume_by_node: BTreeMap<String, TransferVolume>,
-    total_moved_volume: TransferVolume,
+    incoming_volume_by_node: BTreeMap<String, PartitionTransferSize>,
+    total_data_to_move: PartitionTransferSize,
     risk_warnings: Vec<String>,
 }
 
@@ -44,11 +44,11 @@ impl MembershipChangePreview {
         snapshot: &ClusterSnapshot,
         change: &NodeChange,
     ) -> Result<Self, CliError> {
-        let node_change_plan = client.plan_node_change(change).await?;
+        let partition_move_plan = client.plan_node_change(change).await?;
         let sizes = snapshot.partition_sizes();
-        let mut incoming_volume_by_node = BTreeMap::<String, TransferVolume>::new();
-        let mut total_moved_volume = TransferVolume::default();
-        for partition_move in &node_change_plan.moves {
+        let mut incoming_volume_by_node = BTreeMap::<String, PartitionTransferSize>::new();
+        let mut total_data_to_move = PartitionTransferSize::default();
+        for partition_move in &partition_move_plan.moves {
             let size = sizes.get(&partition_move.partition).copied().unwrap_or_default();
             for replica_id in &partition_move.gaining_replica_ids {
                 incoming_volume_by_node
@@ -56,15 +56,15 @@ impl MembershipChangePreview {
                     .or_default()
                     .add_partition(size);
             }
-            total_moved_volume.add_partition(size);
+            total_data_to_move.add_partition(size);
         }
-        let risk_warnings = describe_risks(snapshot, &node_change_plan, change, &incoming_volume_by_node);
-        Ok(Self { node_change_plan, incoming_volume_by_node, total_moved_volume, risk_warnings })
+        let risk_warnings = describe_risks(snapshot, &partition_move_plan, change, &incoming_volume_by_node);
+        Ok(Self { partition_move_plan, incoming_volume_by_node, total_data_to_move, risk_warnings })
     }
 
     /// Returns whether the change would leave any partition without a replica.
     pub(super) fn would_lose_partitions(&self) -> bool {
-        !self.node_change_plan.lost_partitions.is_empty()
+        !self.partition_move_plan.lost_partitions.is_empty()
     }
 
     /// Estimates how long the change takes. Nodes receive data in parallel, so the node that receives the
@@ -76,7 +76,7 @@ impl MembershipChangePreview {
     }
 
     pub(super) fn print(&self, output: &Output) {
-        for node in &self.node_change_plan.nodes {
+        for node in &self.partition_move_plan.nodes {
             output.print_line(format!(
                 "{}: replica {}, region {}, {}, address {}",
                 node.name,
@@ -90,7 +90,8 @@ impl MembershipChangePreview {
             output.print_line("No data needs to be copied.");
         } else {
             let mut table = Table::new(["RECEIVING NODE", "PARTITIONS", "SESSIONS", "DATA"]);
-            for (name, TransferVolume { partition_count, data_size }) in &self.incoming_volume_by_node {
+            for (name, PartitionTransferSize { partition_count, data_size }) in &self.incoming_volume_by_node
+            {
                 table.add_row([
                     name.clone(),
                     partition_count.to_string(),
@@ -102,33 +103,33 @@ impl MembershipChangePreview {
         }
         output.print_line(format!(
             "{} partitions will be reassigned. Estimated time: {} s.",
-            self.total_moved_volume.partition_count,
+            self.total_data_to_move.partition_count,
             self.estimated_duration().as_secs()
         ));
         self.risk_warnings.iter().for_each(|risk| output.print_line(format!("! {risk}")));
     }
 
     pub(super) fn to_json(&self) -> Json {
-        let nodes: Vec<_> = self.node_change_plan.nodes.iter().map(|node| {
+        let nodes: Vec<_> = self.partition_move_plan.nodes.iter().map(|node| {
             json!({ "name": node.name, "replica_id": node.replica_id, "region": node.region, "state": node_state_name(node.state) })
         }).collect();
-        let gaining: Vec<_> = self.incoming_volume_by_node.iter().map(|(name, TransferVolume { partition_count, data_size })| {
+        let gaining: Vec<_> = self.incoming_volume_by_node.iter().map(|(name, PartitionTransferSize { partition_count, data_size })| {
             json!({ "name": name, "partitions": partition_count, "records": data_size.record_count, "bytes": data_size.bytes })
         }).collect();
-        let moves: Vec<_> = self.node_change_plan.moves.iter().map(|moved| {
+        let moves: Vec<_> = self.partition_move_plan.moves.iter().map(|moved| {
             json!({
                 "partition": moved.partition, "gaining": moved.gaining_replica_ids, "leaving": moved.leaving_replica_ids,
             })
         }).collect();
         json!({
-            "nodes": nodes, "partitions": self.total_moved_volume.partition_count, "fetches": gaining, "moves": moves,
-            "estimate_s": self.estimated_duration().as_secs(), "lost_partitions": self.node_change_plan.lost_partitions,
+            "nodes": nodes, "partitions": self.total_data_to_move.partition_count, "fetches": gaining, "moves": moves,
+            "estimate_s": self.estimated_duration().as_secs(), "lost_partitions": self.partition_move_plan.lost_partitions,
             "risks": self.risk_warnings,
         })
     }
 }
 
-impl TransferVolume {
+impl PartitionTransferSize {
     fn add_partition(&mut self, size: DataSize) {
         self.partition_count += 1;
         self.data_size.record_count += size.record_count;
@@ -140,7 +141,7 @@ fn describe_risks(
     snapshot: &ClusterSnapshot,
     cluster_plan: &NodeChangePlan,
     change: &NodeChange,
-    incoming_by_node: &BTreeMap<String, TransferVolume>,
+    incoming_by_node: &BTreeMap<String, PartitionTransferSize>,
 ) -> Vec<String> {
     let mut risks = Vec::new();
     let removes = change.action() == NodeAction::Remove;

@@ -49,7 +49,7 @@ impl ClusterSnapshot {
 
     /// Returns the most recently added member called `name`, even if it has been removed. Several members can
     /// have the same name, because a replacement node reuses it.
-    pub(super) fn find_newest_member(&self, name: &str) -> Result<&Member, CliError> {
+    pub(super) fn find_newest_member_with_name(&self, name: &str) -> Result<&Member, CliError> {
         let newest = self.members.iter().rfind(|member| member.name == name);
         newest.map_or_else(|| self.find_current_member(name), Ok)
     }

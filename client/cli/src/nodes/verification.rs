@@ -92,7 +92,7 @@ impl ReplicaVerification {
         json!({ "proven": self.failure_messages.is_empty(), "partitions": self.partition_count, "open": self.failure_messages })
     }
 
-    pub(super) fn ensure_passed(&self) -> Result<(), CliError> {
+    pub(super) fn fail_if_any_check_failed(&self) -> Result<(), CliError> {
         match self.failure_messages.is_empty() {
             true => Ok(()),
             false => Err(CliError::ChecksFailed(

@@ -11,11 +11,11 @@ use sojourn_toolkit::private_files::{create_private_dir, read_or_create_secret, 
 use time::{Duration, OffsetDateTime};
 
 use super::{ClusterSpec, NodeSpec};
-use crate::args::PrepareArgs;
+use crate::args::PrepareClusterFilesArgs;
 
 /// The names of the clients that get a certificate. `operator` is separate because nodes reserve connections
 /// for that name, so it can connect even when applications have reached the connection limit.
-const CLIENT_NAMES: [&str; 2] = ["application", "operator"];
+const CLIENT_CERTIFICATE_NAMES: [&str; 2] = ["application", "operator"];
 
 /// How long the CA certificate is valid, in days.
 const CA_VALIDITY_DAYS: u16 = 3_650;
@@ -24,11 +24,11 @@ const CA_VALIDITY_DAYS: u16 = 3_650;
 const CERT_BACKDATE_DURATION: Duration = Duration::hours(1);
 
 /// The output directory of `sojourn prepare`, which contains the CA and the files for each node and client.
-pub(super) struct PreparedClusterDir {
+pub(super) struct ClusterFilesOutputDir {
     dir: PathBuf,
 }
 
-impl PreparedClusterDir {
+impl ClusterFilesOutputDir {
     pub(super) fn new(dir: &Path) -> Self {
         Self { dir: dir.to_owned() }
     }
@@ -52,7 +52,7 @@ impl PreparedClusterDir {
         &self,
         cluster: &ClusterSpec,
         added: &[NodeSpec],
-        args: &PrepareArgs,
+        args: &PrepareClusterFilesArgs,
     ) -> Result<(), CliError> {
         create_private_dir(&self.dir)?;
         let ca = self.load_or_create_ca(&cluster.cluster_id)?;
@@ -74,7 +74,7 @@ impl PreparedClusterDir {
                 write_non_secret_file(&dir.join("sojournd.toml"), &render_node_config(cluster, node, args))?;
             }
         }
-        for client in CLIENT_NAMES {
+        for client in CLIENT_CERTIFICATE_NAMES {
             let dir = self.dir.join("clients").join(client);
             if dir.exists() && !args.renew {
                 continue;
@@ -126,7 +126,7 @@ fn write_non_secret_file(path: &Path, text: &str) -> Result<(), CliError> {
     fs::write(path, text).map_err(|error| CliError::from_file_error("cannot write", path, error))
 }
 
-fn render_node_config(cluster: &ClusterSpec, node: &NodeSpec, args: &PrepareArgs) -> String {
+fn render_node_config(cluster: &ClusterSpec, node: &NodeSpec, args: &PrepareClusterFilesArgs) -> String {
     let quoted = |text: &str| toml::Value::from(text).to_string();
     let seeds: Vec<String> = cluster.seed_addresses().into_iter().map(quoted).collect();
     let port = node.address.rsplit(':').next().unwrap_or_default();

@@ -12,8 +12,8 @@ use sojourn_node::security::identity::is_valid_name;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
-use self::files::PreparedClusterDir;
-use super::args::PrepareArgs;
+use self::files::ClusterFilesOutputDir;
+use super::args::PrepareClusterFilesArgs;
 
 /// The port that a node listens on if its address does not include one.
 const NODE_PORT_DEFAULT: u16 = 7001;
@@ -86,7 +86,7 @@ impl ClusterSpec {
 }
 
 /// Generates the cluster's files, and prints instructions for installing them.
-pub(crate) fn run(args: &PrepareArgs, output: &Output) -> Result<(), CliError> {
+pub(crate) fn run(args: &PrepareClusterFilesArgs, output: &Output) -> Result<(), CliError> {
     check_address(&args.operations_listen).map_err(|allowed| {
         CliError::Usage(format!("invalid --operations-listen address; allowed: {allowed}"))
     })?;
@@ -96,7 +96,7 @@ pub(crate) fn run(args: &PrepareArgs, output: &Output) -> Result<(), CliError> {
         .map(|text| NodeSpec::parse(text))
         .collect::<Result<_, _>>()
         .map_err(CliError::Usage)?;
-    let cluster_dir = PreparedClusterDir::new(&args.dir);
+    let cluster_dir = ClusterFilesOutputDir::new(&args.dir);
     let existing = cluster_dir.read_cluster_spec()?;
     if added.is_empty() && !(args.renew && existing.is_some()) {
         let message = if existing.is_some() {
@@ -136,7 +136,7 @@ pub(crate) fn run(args: &PrepareArgs, output: &Output) -> Result<(), CliError> {
 }
 
 /// Derives the cluster ID from the name of the output directory, creating the directory if necessary.
-fn cluster_id_from_dir(args: &PrepareArgs) -> Result<String, CliError> {
+fn cluster_id_from_dir(args: &PrepareClusterFilesArgs) -> Result<String, CliError> {
     fs::create_dir_all(&args.dir)
         .map_err(|error| CliError::from_file_error("cannot create directory", &args.dir, error))?;
     // Resolve the path, so that an argument such as `.` yields the directory's real name.

@@ -30,8 +30,8 @@ pub(super) struct SampleHistory {
 /// The recent request rates, traffic and CPU usage of a node or of the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct LoadStats {
-    pub(super) read_histogram: RequestHistogram,
-    pub(super) write_histogram: RequestHistogram,
+    pub(super) read_histogram: RequestRateAndLatency,
+    pub(super) write_histogram: RequestRateAndLatency,
     /// Failed requests per second.
     pub(super) errors_per_s: f64,
     /// Bytes sent to other regions per second.
@@ -42,14 +42,14 @@ pub(super) struct LoadStats {
 
 /// The rate and latency histogram of one kind of request, such as reads.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct RequestHistogram {
+pub(super) struct RequestRateAndLatency {
     /// Requests per second.
     pub(super) requests_per_s: f64,
     latency_bucket_counts: Vec<u64>,
     latency_bucket_upper_bounds_us: Vec<u64>,
 }
 
-impl RequestHistogram {
+impl RequestRateAndLatency {
     fn merge(&mut self, other: &Self) {
         self.requests_per_s += other.requests_per_s;
         self.latency_bucket_counts
@@ -95,9 +95,9 @@ impl LoadStats {
     fn from_status_delta(before: &GetStatusResponse, after: &GetStatusResponse, interval: Duration) -> Self {
         let seconds = interval.as_secs_f64().max(1e-3);
         let calls = |is_included: fn(&CallDurations) -> bool| {
-            let mut calls = RequestHistogram {
+            let mut calls = RequestRateAndLatency {
                 latency_bucket_upper_bounds_us: after.duration_bounds_us.clone(),
-                ..RequestHistogram::default()
+                ..RequestRateAndLatency::default()
             };
             for now in after.calls.iter().filter(|calls| is_included(calls)) {
                 let same = |it: &&CallDurations| (&it.method, it.succeeded) == (&now.method, now.succeeded);

@@ -13,7 +13,7 @@ use sojourn_toolkit::output::{escape_for_terminal, format_byte_size};
 use tokio::time::Instant;
 
 use super::STATUS_POLL_INTERVAL;
-use super::rates::{ClusterSample, LoadStats, RequestHistogram, SampleHistory};
+use super::rates::{ClusterSample, LoadStats, RequestRateAndLatency, SampleHistory};
 use crate::doctor::diagnose_cluster;
 use crate::time_format::format_duration_ms;
 
@@ -148,7 +148,7 @@ fn node_row_cells(view: &NodeStatusView, load: Option<LoadStats>) -> [String; CO
     ]
 }
 
-fn format_p99(requests: &RequestHistogram) -> String {
+fn format_p99(requests: &RequestRateAndLatency) -> String {
     let Some(time) = requests.p99_latency() else { return "–".to_owned() };
     let time_us = time.as_micros();
     if time_us < 1_000 { format!("{time_us} µs") } else { format!("{} ms", time_us / 1_000) }

@@ -121,8 +121,8 @@ async fn dpop_bound_token_requires_proof_from_its_key() {
     let verifier = client.token_verifier("shop", "orders").await.unwrap();
     let login = Changes::new().auth(Auth::new("ada"));
     let session = client.create("shop").changes(login).await.unwrap();
-    let owner = sender::ProofSigner::new();
-    let thief = sender::ProofSigner::new();
+    let owner = sender::DpopProofSigner::new();
+    let thief = sender::DpopProofSigner::new();
 
     let header = owner.sign_proof("dpop+jwt", claims(1, "POST", TOKEN_URL));
     let proof = KeyProof { header: &header, method: "POST", url: TOKEN_URL };
@@ -135,7 +135,7 @@ async fn dpop_bound_token_requires_proof_from_its_key() {
         let proof = KeyProof { header, method: "GET", url: URL };
         verifier.verify_with_proof(token, &proof).map(|claims| claims.sub)
     };
-    let sign_proof = |sender: &sender::ProofSigner, number: u8| {
+    let sign_proof = |sender: &sender::DpopProofSigner, number: u8| {
         sender.sign_proof("dpop+jwt", with_token_hash(&token, claims(number, "GET", URL)))
     };
     assert_eq!(

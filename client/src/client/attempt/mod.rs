@@ -23,7 +23,7 @@ use crate::runtime;
 
 /// The maximum amount by which the timeout sent to a node is shorter than the client's own timeout, in
 /// milliseconds. The node then times out first, so the caller gets the node's more informative error.
-const NODE_TIMEOUT_MARGIN_MS_MAX: u128 = 50;
+const NODE_TIMEOUT_REDUCTION_MS_MAX: u128 = 50;
 
 /// A request and the failover state that it keeps between attempts.
 struct RoutedRequest<'c> {
@@ -102,10 +102,10 @@ impl RetryableRequest for RoutedRequest<'_> {
         };
         match outcome {
             Err(AttemptError::NonRetryable(error)) if self.node_pinned_for_retries.is_none() => {
-                self.retry_in_region_missed_by_lookup(error).await
+                self.retry_in_unchecked_region(error).await
             }
             Err(AttemptError::OutcomeUnknown(error, _)) if self.can_retry_at_another_node => {
-                Err(AttemptError::classify_repeatable_request_error(error))
+                Err(AttemptError::classify_idempotent_request_error(error))
             }
             Err(AttemptError::OutcomeUnknown(unknown_outcome, node_incarnation)) => {
                 // The write may have been applied, and another node would apply it a second time. Send all
@@ -167,11 +167,11 @@ impl ClientInner {
         settings: RequestSettings,
     ) -> Result<Reply, AttemptError> {
         let Some(pipeline) = node.next_pipeline() else {
-            return Err(AttemptError::classify_repeatable_request_error(Error::unavailable(
+            return Err(AttemptError::classify_idempotent_request_error(Error::unavailable(
                 "no stream to the node is available",
             )));
         };
-        let responses_before = pipeline.response_count();
+        let responses_before = pipeline.received_response_count();
         let (attempt_deadline, timeout_ms) = self.attempt_deadline_and_timeout(settings);
         let failure = match pipeline
             .send_request(call.clone(), required_incarnation, timeout_ms, attempt_deadline)
@@ -184,7 +184,7 @@ impl ClientInner {
                 }
                 return Err(match is_write(call) {
                     true => AttemptError::classify_write_error(error, pipeline.node_incarnation()),
-                    false => AttemptError::classify_repeatable_request_error(error),
+                    false => AttemptError::classify_idempotent_request_error(error),
                 });
             }
             Ok(reply) => {
@@ -198,11 +198,11 @@ impl ClientInner {
                 AttemptError::classify_possibly_applied_write(error, pipeline.node_incarnation())
             }
             PipelineError::OutcomeUnknown(error) | PipelineError::NotExecuted(error) => {
-                AttemptError::classify_repeatable_request_error(error)
+                AttemptError::classify_idempotent_request_error(error)
             }
         };
         // If the node responded to other requests in the meantime, it is slow on this request but not down.
-        let is_unresponsive = pipeline.is_closed() || pipeline.response_count() == responses_before;
+        let is_unresponsive = pipeline.is_closed() || pipeline.received_response_count() == responses_before;
         if is_unresponsive && !matches!(attempt_error, AttemptError::NonRetryable(_)) {
             node.health.record_failure(self.uptime(), 0);
         }
@@ -217,7 +217,7 @@ impl ClientInner {
         let attempt_timeout = Duration::from_millis(self.config.attempt_timeout_ms.into());
         let window = if settings.waits_for_replicas { remaining } else { remaining.min(attempt_timeout) };
         let window_ms = window.as_millis();
-        let node_timeout_ms = window_ms - (window_ms / 10).min(NODE_TIMEOUT_MARGIN_MS_MAX);
+        let node_timeout_ms = window_ms - (window_ms / 10).min(NODE_TIMEOUT_REDUCTION_MS_MAX);
         // Send at least 1, because 0 selects the node's default timeout.
         (now + window, u32::try_from(node_timeout_ms).unwrap_or(u32::MAX).max(1))
     }

@@ -15,8 +15,8 @@ impl RoutedRequest<'_> {
     ///
     /// Returns `error` itself if those regions have no healthy node, or if the new attempt fails with a
     /// retryable error. Only one such attempt is made, so every error from this method is non-retryable.
-    pub(super) async fn retry_in_region_missed_by_lookup(&self, error: Error) -> Result<Reply, AttemptError> {
-        let Some(node) = self.find_node_in_region_missed_by_lookup(&error) else {
+    pub(super) async fn retry_in_unchecked_region(&self, error: Error) -> Result<Reply, AttemptError> {
+        let Some(node) = self.find_node_in_unchecked_region(&error) else {
             return Err(AttemptError::NonRetryable(error));
         };
         self.client.attempt_at_node(&node, None, &self.request, self.settings).await.map_err(
@@ -29,7 +29,7 @@ impl RoutedRequest<'_> {
         )
     }
 
-    fn find_node_in_region_missed_by_lookup(&self, error: &Error) -> Option<Arc<NodeConnectionPool>> {
+    fn find_node_in_unchecked_region(&self, error: &Error) -> Option<Arc<NodeConnectionPool>> {
         let Error::NotYet(details) = error else { return None };
         let unreached_regions: Vec<&str> = details.metadata.get("unasked_regions")?.split(',').collect();
         let routes = &self.routes;

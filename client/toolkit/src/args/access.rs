@@ -48,7 +48,7 @@ pub enum ClusterSelector {
     /// The cluster is selected by node addresses, with `--endpoints`.
     Endpoints,
     /// The cluster is selected by the name of a saved connection, with `--context`.
-    Context,
+    SavedConnection,
     /// A local cluster is selected by its data directory, with `--data`.
     DataDir,
 }
@@ -67,7 +67,7 @@ impl ClusterSelectionArgs {
     pub fn find_cluster_selector(&self, matches: &ArgMatches) -> Result<Option<ClusterSelector>, String> {
         let selectors = [
             (ClusterSelector::Endpoints, "endpoints"),
-            (ClusterSelector::Context, "context"),
+            (ClusterSelector::SavedConnection, "context"),
             (ClusterSelector::DataDir, "data"),
         ];
         let selectors_set_by = |source: ValueSource| {

@@ -28,7 +28,7 @@ pub struct ClusterTopologyArgs {
 
 /// The options for a command's requests: the region or node to send them to, the namespace, and the timeout.
 #[derive(Args, Debug)]
-pub struct RequestTargetArgs {
+pub struct CommonRequestArgs {
     /// Region to send requests to [default: the first that responds].
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) region: Option<String>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use sojourn_client::{Client, ClientConfig, TlsConfig};
 
 use super::state::{ClusterState, NodeEntry};
-use crate::args::shared::RequestTargetArgs;
+use crate::args::shared::CommonRequestArgs;
 use crate::error::CliError;
 
 /// Connects a client to `region`, or to the region of the first node that responds if `region` is `None`.
@@ -34,7 +34,7 @@ pub async fn connect_via_node(
 }
 
 /// Connects a client to the node or region selected by a command's `--node` and `--region` options.
-pub async fn connect_from_args(state: &ClusterState, args: &RequestTargetArgs) -> Result<Client, CliError> {
+pub async fn connect_from_args(state: &ClusterState, args: &CommonRequestArgs) -> Result<Client, CliError> {
     match &args.node {
         Some(node) => connect_via_node(state, state.find_node(node)?, args.timeout).await,
         None => connect_to_region(state, args.region.as_deref(), args.timeout).await,

@@ -20,11 +20,14 @@ pub struct ConnectionSettings {
     /// The `host:port` addresses of one or more nodes.
     pub endpoints: Vec<String>,
     /// The path of the cluster's CA certificate.
-    pub(crate) ca: PathBuf,
+    #[serde(rename = "ca")]
+    pub(crate) ca_file: PathBuf,
     /// The path of the client certificate.
-    pub(crate) cert: PathBuf,
+    #[serde(rename = "cert")]
+    pub(crate) cert_file: PathBuf,
     /// The path of the client's private key.
-    pub(crate) key: PathBuf,
+    #[serde(rename = "key")]
+    pub(crate) private_key_file: PathBuf,
 }
 
 impl ConnectionSettings {
@@ -40,24 +43,30 @@ impl ConnectionSettings {
         let file = |path: &Path| {
             absolute(path).map_err(|error| CliError::from_file_error("cannot find", path, error))
         };
-        Ok(Self { endpoints: args.endpoints.clone(), ca: file(ca)?, cert: file(cert)?, key: file(key)? })
+        Ok(Self {
+            endpoints: args.endpoints.clone(),
+            ca_file: file(ca)?,
+            cert_file: file(cert)?,
+            private_key_file: file(key)?,
+        })
     }
 }
 
 /// The user's saved cluster connections (contexts), as stored in `contexts.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct SavedContexts {
+pub struct SavedClusterConnections {
     /// The name of the saved connection that commands use by default. `None` selects the local cluster of
     /// `sojourn up`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub current: Option<String>,
+    #[serde(rename = "current")]
+    pub current_context_name: Option<String>,
     /// The settings of each saved cluster connection, by context name.
     #[serde(default)]
     pub contexts: BTreeMap<String, ConnectionSettings>,
 }
 
-impl SavedContexts {
+impl SavedClusterConnections {
     /// Reads the saved cluster connections from `contexts.toml`. A missing file is treated as empty.
     pub fn read() -> Result<Self, CliError> {
         let Some(path) = contexts_file_path() else { return Ok(Self::default()) };
@@ -106,7 +115,7 @@ impl SavedContexts {
             return Err(CliError::Usage(rule.to_owned()));
         }
         if self.contexts.is_empty() {
-            self.current = Some(name.to_owned());
+            self.current_context_name = Some(name.to_owned());
         }
         self.contexts.insert(name.to_owned(), settings);
         Ok(())
@@ -115,7 +124,7 @@ impl SavedContexts {
     /// Makes commands use the context `name` by default. The name `local` selects the local cluster of
     /// `sojourn up`.
     pub fn select_context(&mut self, name: &str) -> Result<(), CliError> {
-        self.current = if name == LOCAL_CONTEXT_NAME {
+        self.current_context_name = if name == LOCAL_CONTEXT_NAME {
             None
         } else {
             self.connection_settings(name).map(|_| Some(name.to_owned()))?
@@ -128,7 +137,7 @@ impl SavedContexts {
     pub fn remove_context(&mut self, name: &str) -> Result<(), CliError> {
         self.connection_settings(name)?;
         self.contexts.remove(name);
-        self.current.take_if(|current| current == name);
+        self.current_context_name.take_if(|current| current == name);
         Ok(())
     }
 }
@@ -147,23 +156,23 @@ mod tests {
         let file = |name: &str| PathBuf::from("/tls").join(name);
         ConnectionSettings {
             endpoints: vec![endpoint.into()],
-            ca: file("ca"),
-            cert: file("cert"),
-            key: file("key"),
+            ca_file: file("ca"),
+            cert_file: file("cert"),
+            private_key_file: file("key"),
         }
     }
 
     #[test]
     fn first_context_is_current_until_another_is_selected() {
-        let mut contexts = SavedContexts::default();
+        let mut contexts = SavedClusterConnections::default();
         contexts.add_context("prod", settings_for_endpoint("a:1")).unwrap();
         contexts.add_context("test", settings_for_endpoint("b:1")).unwrap();
-        assert_eq!(contexts.current.as_deref(), Some("prod"));
+        assert_eq!(contexts.current_context_name.as_deref(), Some("prod"));
         contexts.select_context("test").unwrap();
-        assert_eq!(contexts.current.as_deref(), Some("test"));
+        assert_eq!(contexts.current_context_name.as_deref(), Some("test"));
         assert!(contexts.select_context("nowhere").unwrap_err().to_string().contains("prod, test"));
         contexts.remove_context("test").unwrap();
-        assert_eq!(contexts.current, None);
+        assert_eq!(contexts.current_context_name, None);
         for name in ["", LOCAL_CONTEXT_NAME, "Prod", "a b"] {
             assert!(contexts.add_context(name, settings_for_endpoint("c:1")).is_err(), "{name:?}");
         }
@@ -171,15 +180,15 @@ mod tests {
 
     #[test]
     fn parses_file_with_byte_order_mark_crlf_or_comments() {
-        let mut contexts = SavedContexts::default();
+        let mut contexts = SavedClusterConnections::default();
         contexts.add_context("prod", settings_for_endpoint("a:1")).unwrap();
         let text = toml::to_string(&contexts).unwrap();
         for saved in
             [text.clone(), format!("\u{feff}{text}"), text.replace('\n', "\r\n"), format!("# mine\n{text}")]
         {
-            assert_eq!(SavedContexts::parse(&saved).unwrap(), contexts);
+            assert_eq!(SavedClusterConnections::parse(&saved).unwrap(), contexts);
         }
-        let wrong = SavedContexts::parse(&text.replace("endpoints", "endpoint")).unwrap_err();
+        let wrong = SavedClusterConnections::parse(&text.replace("endpoints", "endpoint")).unwrap_err();
         assert!(wrong.contains("endpoint"), "{wrong}");
     }
 }

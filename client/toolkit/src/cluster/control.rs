@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 
-use super::links::LinkReport;
+use super::links::WanLinkStatus;
 use super::process::NodeProcessReport;
 use super::running::LocalCluster;
 use super::state::ClusterState;
@@ -21,7 +21,8 @@ use crate::wan::LinkMode;
 #[serde(tag = "command", rename_all = "snake_case")]
 pub enum ControlRequest {
     /// Creates or heals an emulated network partition between two regions.
-    SetLink {
+    #[serde(rename = "set_link")]
+    SetWanLinkMode {
         /// The name of the region at the sending end of the emulated network link.
         from: String,
         /// The region at the receiving end of the link.
@@ -35,21 +36,24 @@ pub enum ControlRequest {
     HealAll,
     /// Lists the state of the emulated network links between regions.
     #[serde(rename = "links")]
-    ListLinks,
+    ListWanLinks,
     /// Kills a node immediately, simulating a crash.
     Kill {
         /// The name of the node to kill.
-        name: String,
+        #[serde(rename = "name")]
+        node_name: String,
     },
     /// Stops a node gracefully.
     Stop {
         /// The name of the node to stop.
-        name: String,
+        #[serde(rename = "name")]
+        node_name: String,
     },
     /// Restarts a node and waits until it is ready.
     Restart {
         /// The name of the node to restart.
-        name: String,
+        #[serde(rename = "name")]
+        node_name: String,
     },
     /// Lists the node processes.
     #[serde(rename = "nodes")]
@@ -63,7 +67,7 @@ pub enum ControlResponse {
     /// The command succeeded and returns no data.
     Done,
     /// The state of every emulated link between regions, with one entry per direction.
-    Links(Vec<LinkReport>),
+    Links(Vec<WanLinkStatus>),
     /// The state of every node process.
     Nodes(Vec<NodeProcessReport>),
     /// The command failed or was invalid. Contains the error message.
@@ -117,16 +121,18 @@ async fn handle_request(
     request: ControlRequest,
 ) -> Result<ControlResponse, CliError> {
     match request {
-        ControlRequest::SetLink { from, to, one_way, mode } => {
+        ControlRequest::SetWanLinkMode { from, to, one_way, mode } => {
             cluster.wan_links().set_link_mode(&from, &to, one_way, mode)?
         }
         ControlRequest::HealAll => cluster.wan_links().heal_all_links(),
-        ControlRequest::ListLinks => return Ok(ControlResponse::Links(cluster.wan_links().link_reports())),
-        ControlRequest::Kill { name } => cluster.kill_node(&name).await?,
-        ControlRequest::Stop { name } => cluster.stop_node(&name).await?,
-        ControlRequest::Restart { name } => {
-            cluster.restart_node(&name).await?;
-            cluster.wait_until_node_ready(&name).await?;
+        ControlRequest::ListWanLinks => {
+            return Ok(ControlResponse::Links(cluster.wan_links().wan_link_statuses()));
+        }
+        ControlRequest::Kill { node_name } => cluster.kill_node(&node_name).await?,
+        ControlRequest::Stop { node_name } => cluster.stop_node(&node_name).await?,
+        ControlRequest::Restart { node_name } => {
+            cluster.restart_node(&node_name).await?;
+            cluster.wait_until_node_ready(&node_name).await?;
         }
         ControlRequest::ListNodes => return Ok(ControlResponse::Nodes(cluster.list_node_processes().await)),
     }

@@ -21,7 +21,7 @@ pub struct WanLinks {
 
 /// The state of one direction of an emulated link between two regions, as shown by `sojourn link list`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct LinkReport {
+pub struct WanLinkStatus {
     /// The region that sends traffic over this link.
     pub from: String,
     /// The region that receives traffic over this link.
@@ -114,8 +114,8 @@ impl WanLinks {
     }
 
     /// Returns the state of every emulated link between regions, with one entry per direction.
-    pub fn link_reports(&self) -> Vec<LinkReport> {
-        let report = |((from, to), link): (&(String, String), &Arc<WanLink>)| LinkReport {
+    pub fn wan_link_statuses(&self) -> Vec<WanLinkStatus> {
+        let report = |((from, to), link): (&(String, String), &Arc<WanLink>)| WanLinkStatus {
             from: from.clone(),
             to: to.clone(),
             mode: link.mode(),

@@ -9,7 +9,7 @@ use sojourn_client::{Client, ClientConfig, TlsConfig};
 use sojourn_files::pem;
 use sojourn_node::security::PeerIdentity;
 
-use super::contexts::{ConnectionSettings, SavedContexts};
+use super::contexts::{ConnectionSettings, SavedClusterConnections};
 use super::state::{ClusterState, NodeEntry};
 use crate::args::access::{ClusterSelectionArgs, ClusterSelector};
 use crate::error::CliError;
@@ -30,18 +30,20 @@ impl ClusterLocation {
     /// Returns the cluster selected by `--endpoints`, `--context` or `--data`. Without any of those options,
     /// uses the default saved context or, if there is none, the local cluster in the default data directory.
     pub fn resolve(args: &ClusterSelectionArgs, selector: Option<ClusterSelector>) -> Result<Self, CliError> {
-        let from_context = |contexts: &SavedContexts, name: &str| {
+        let from_context = |contexts: &SavedClusterConnections, name: &str| {
             contexts.connection_settings(name).cloned().map(Self::Remote)
         };
         match (selector, &args.context) {
             (Some(ClusterSelector::Endpoints), _) => ConnectionSettings::from_args(args).map(Self::Remote),
-            (Some(ClusterSelector::Context), Some(name)) if name != super::contexts::LOCAL_CONTEXT_NAME => {
-                from_context(&SavedContexts::read()?, name)
+            (Some(ClusterSelector::SavedConnection), Some(name))
+                if name != super::contexts::LOCAL_CONTEXT_NAME =>
+            {
+                from_context(&SavedClusterConnections::read()?, name)
             }
             (Some(_), _) => Ok(Self::Local(args.data_dir())),
             (None, _) => {
-                let contexts = SavedContexts::read()?;
-                let current = contexts.current.as_deref();
+                let contexts = SavedClusterConnections::read()?;
+                let current = contexts.current_context_name.as_deref();
                 current.map_or_else(|| Ok(Self::Local(args.data_dir())), |name| from_context(&contexts, name))
             }
         }
@@ -74,7 +76,7 @@ impl ClusterLocation {
 /// Asks one of a remote cluster's endpoints for the list of nodes, and returns their addresses together with
 /// the TLS file paths.
 async fn discover_remote_cluster(settings: &ConnectionSettings) -> Result<ClusterState, CliError> {
-    let tls = TlsConfig::from_files(&settings.ca, &settings.cert, &settings.key)
+    let tls = TlsConfig::from_files(&settings.ca_file, &settings.cert_file, &settings.private_key_file)
         .map_err(|error| CliError::Usage(error.to_string()))?;
     let cluster_id = validate_tls_files(settings, &tls)?;
     let timeout_ms = u32::try_from(DISCOVERY_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
@@ -96,9 +98,9 @@ async fn discover_remote_cluster(settings: &ConnectionSettings) -> Result<Cluste
         cluster_id,
         regions,
         nodes,
-        ca_file: settings.ca.clone(),
-        cert_file: settings.cert.clone(),
-        key_file: settings.key.clone(),
+        ca_file: settings.ca_file.clone(),
+        cert_file: settings.cert_file.clone(),
+        key_file: settings.private_key_file.clone(),
         control_socket: PathBuf::new(),
     })
 }
@@ -112,18 +114,21 @@ fn node_entry_from_member(member: Member) -> NodeEntry {
 fn validate_tls_files(settings: &ConnectionSettings, tls: &TlsConfig) -> Result<String, CliError> {
     let problem =
         |file: &Path, problem: &dyn Display| CliError::Usage(format!("{}: {problem}", file.display()));
-    pem::parse_certificates(&tls.ca_pem).map_err(|error| problem(&settings.ca, &error))?;
-    let chain = pem::parse_certificates(&tls.cert_pem).map_err(|error| problem(&settings.cert, &error))?;
-    let key = pem::parse_private_key(&tls.key_pem).map_err(|error| problem(&settings.key, &error))?;
+    pem::parse_certificates(&tls.ca_pem).map_err(|error| problem(&settings.ca_file, &error))?;
+    let chain =
+        pem::parse_certificates(&tls.cert_pem).map_err(|error| problem(&settings.cert_file, &error))?;
+    let key =
+        pem::parse_private_key(&tls.key_pem).map_err(|error| problem(&settings.private_key_file, &error))?;
     pem::build_certified_key(&chain, &key).map_err(|error| {
-        problem(&settings.cert, &format_args!("{error} (key: {})", settings.key.display()))
+        problem(&settings.cert_file, &format_args!("{error} (key: {})", settings.private_key_file.display()))
     })?;
     match PeerIdentity::cluster_and_identity_from_certificate(&chain[0])
-        .map_err(|error| problem(&settings.cert, &error))?
+        .map_err(|error| problem(&settings.cert_file, &error))?
     {
         (cluster_id, PeerIdentity::Client { .. }) => Ok(cluster_id),
-        (_, PeerIdentity::Node { .. }) => {
-            Err(problem(&settings.cert, &"expected a client certificate, but this is a node certificate"))
-        }
+        (_, PeerIdentity::Node { .. }) => Err(problem(
+            &settings.cert_file,
+            &"expected a client certificate, but this is a node certificate",
+        )),
     }
 }

@@ -13,8 +13,8 @@ mod state;
 mod view;
 
 pub use self::connect::{connect_from_args, connect_to_region, connect_via_node};
-pub use self::contexts::{ConnectionSettings, LOCAL_CONTEXT_NAME, SavedContexts};
-pub use self::links::LinkReport;
+pub use self::contexts::{ConnectionSettings, LOCAL_CONTEXT_NAME, SavedClusterConnections};
+pub use self::links::WanLinkStatus;
 pub use self::location::ClusterLocation;
 pub use self::process::NodeProcessReport;
 pub use self::running::LocalCluster;

@@ -15,7 +15,7 @@ use crate::error::CliError;
 use crate::host;
 
 /// How long to wait for nodes to become ready.
-const READY_TIMEOUT: Duration = Duration::from_secs(120);
+const NODE_READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The time between status requests while waiting for nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -74,7 +74,7 @@ impl LocalCluster {
             if is_cluster_stable(&views) {
                 return Ok(());
             }
-            if started.elapsed() > READY_TIMEOUT {
+            if started.elapsed() > NODE_READY_TIMEOUT {
                 return Err(self.not_ready_error(&views));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -87,7 +87,7 @@ impl LocalCluster {
             waiting.map(|view| format!("  {}: {}", view.node.name, view.readiness_description())).collect();
         CliError::Other(format!(
             "not all nodes became ready within {} s:\n{}\nlogs are in {}",
-            READY_TIMEOUT.as_secs(),
+            NODE_READY_TIMEOUT.as_secs(),
             lines.join("\n"),
             self.spec.dir.join("logs").display()
         ))
@@ -115,7 +115,7 @@ impl LocalCluster {
     pub async fn wait_until_node_ready(&self, name: &str) -> Result<(), CliError> {
         let node = self.cluster_state().find_node(name)?;
         let started = host::now();
-        while started.elapsed() < READY_TIMEOUT {
+        while started.elapsed() < NODE_READY_TIMEOUT {
             self.ensure_no_node_crashed().await?;
             if let Ok(client) = connect_via_node(self.cluster_state(), node, STATUS_TIMEOUT).await
                 && client.status(&node.address, false).await.is_ok_and(|status| status.ready)
@@ -124,7 +124,7 @@ impl LocalCluster {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Err(CliError::Other(format!("{name} did not become ready within {} s", READY_TIMEOUT.as_secs())))
+        Err(CliError::Other(format!("{name} did not become ready within {} s", NODE_READY_TIMEOUT.as_secs())))
     }
 
     /// Waits until the replicas of every partition have equal digests (content hashes). Returns `false` if

@@ -54,7 +54,7 @@ pub struct LocalClusterSpec {
     pub(crate) link_conditions: LinkConditions,
     /// The HTTP port for the first node's web console and metrics. Each further node uses the next higher
     /// port. `None` disables this listener on all nodes.
-    pub operations_base_port: Option<u16>,
+    pub http_base_port: Option<u16>,
     /// The Redis port of the first node. Each further node uses the next higher port. `None` disables the
     /// Redis listener on all nodes.
     pub redis_base_port: Option<u16>,
@@ -84,7 +84,7 @@ impl LocalClusterSpec {
             dir,
             cluster_state,
             link_conditions: link,
-            operations_base_port: None,
+            http_base_port: None,
             redis_base_port: None,
             engine_config: EngineSection::default(),
             has_access_control: false,
@@ -108,8 +108,8 @@ impl LocalClusterSpec {
     }
 
     /// Returns the HTTP address of a node's web console and metrics, or `None` if that listener is disabled.
-    pub fn operations_address(&self, node: &NodeEntry) -> Option<String> {
-        self.node_address_from_base_port(self.operations_base_port, node)
+    pub fn http_address(&self, node: &NodeEntry) -> Option<String> {
+        self.node_address_from_base_port(self.http_base_port, node)
     }
 
     /// Returns the address of a node's Redis port, or `None` if that port is disabled.
@@ -192,10 +192,10 @@ impl LocalClusterSpec {
                 key_file: self.tls_dir().key_path(&node.name),
                 ca_file: self.tls_dir().ca_path(),
             },
-            keys: KeysSection { cluster_key_file: self.cluster_key_file() },
+            keys: ClusterKeyConfigSection { cluster_key_file: self.cluster_key_file() },
             api: ApiSection {
-                adopted_ids_allowed: true,
-                health_listen: self.operations_address(node).unwrap_or_default(),
+                client_supplied_ids_allowed: true,
+                health_listen: self.http_address(node).unwrap_or_default(),
                 console_password_file: self.console_password_file(),
             },
             redis: RedisSection { listen: self.redis_address(node).unwrap_or_default() },
@@ -213,7 +213,7 @@ impl LocalClusterSpec {
 struct NodeConfigFile {
     node: NodeSection,
     tls: TlsSection,
-    keys: KeysSection,
+    keys: ClusterKeyConfigSection,
     api: ApiSection,
     redis: RedisSection,
     engine: EngineSection,
@@ -242,7 +242,8 @@ struct RedisSection {
 struct ApiSection {
     /// Whether clients may supply their own session IDs. A local cluster enables this, because the
     /// `tower-sessions` library generates the IDs itself.
-    adopted_ids_allowed: bool,
+    #[serde(rename = "adopted_ids_allowed")]
+    client_supplied_ids_allowed: bool,
     health_listen: String,
     console_password_file: PathBuf,
 }
@@ -254,7 +255,8 @@ pub struct EngineSection {
     pub cache_bytes_max: u64,
     /// How long an expired session is kept before deletion, in milliseconds. `None` uses the node's default.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub removal_margin_ms: Option<u64>,
+    #[serde(rename = "removal_margin_ms")]
+    pub expired_session_retention_ms: Option<u64>,
     /// How long the background expiry scan takes to visit every session once, in milliseconds. `None` uses
     /// the node's default.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -268,7 +270,7 @@ impl Default for EngineSection {
     fn default() -> Self {
         Self {
             cache_bytes_max: CACHE_BYTES_PER_NODE,
-            removal_margin_ms: None,
+            expired_session_retention_ms: None,
             sweep_interval_ms: None,
             log_disk_bytes_max: None,
         }
@@ -299,7 +301,7 @@ struct TlsSection {
 }
 
 #[derive(Serialize)]
-struct KeysSection {
+struct ClusterKeyConfigSection {
     cluster_key_file: PathBuf,
 }
 

@@ -55,7 +55,7 @@ impl ClusterState {
             .map_err(|error| CliError::Other(format!("{} is corrupt: {error}", path.display())))?;
         // Ignore the stored paths, which exist for other programs. They are wrong if the directory has been
         // moved or copied.
-        Ok(Some(Self::new_with_local_file_paths(dir, cluster_id, regions, nodes)))
+        Ok(Some(Self::new_in_dir(dir, cluster_id, regions, nodes)))
     }
 
     /// Reads `cluster.json` in `dir`, and fails if the directory contains no cluster.
@@ -90,15 +90,10 @@ impl ClusterState {
             address: format!("127.0.0.1:{port}"),
         });
         let nodes = nodes.collect();
-        Self::new_with_local_file_paths(dir, "dev".into(), regions, nodes)
+        Self::new_in_dir(dir, "dev".into(), regions, nodes)
     }
 
-    fn new_with_local_file_paths(
-        dir: &Path,
-        cluster_id: String,
-        regions: Vec<String>,
-        nodes: Vec<NodeEntry>,
-    ) -> Self {
+    fn new_in_dir(dir: &Path, cluster_id: String, regions: Vec<String>, nodes: Vec<NodeEntry>) -> Self {
         let tls = TlsDir::new(dir.join("tls"));
         Self {
             cluster_id,

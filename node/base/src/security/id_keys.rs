@@ -10,7 +10,7 @@ use super::{ClusterKey, KeyFingerprint};
 #[derive(Debug)]
 pub struct SessionIdKeys {
     current_key: ClusterKey,
-    additional_keys: Vec<ClusterKey>,
+    other_accepted_keys: Vec<ClusterKey>,
     cluster_key_fingerprint: KeyFingerprint,
 }
 
@@ -25,27 +25,27 @@ impl SessionIdKeys {
         others: Vec<ClusterKey>,
         cluster_key_fingerprint: KeyFingerprint,
     ) -> Self {
-        let mut keys = Self { current_key, additional_keys: Vec::new(), cluster_key_fingerprint };
+        let mut keys = Self { current_key, other_accepted_keys: Vec::new(), cluster_key_fingerprint };
         for other in others {
             if keys.iter_keys().all(|key| key.fingerprint() != other.fingerprint()) {
-                keys.additional_keys.push(other);
+                keys.other_accepted_keys.push(other);
             }
         }
         keys
     }
 
     fn iter_keys(&self) -> impl Iterator<Item = &ClusterKey> {
-        std::iter::once(&self.current_key).chain(&self.additional_keys)
+        std::iter::once(&self.current_key).chain(&self.other_accepted_keys)
     }
 
     /// Returns the secrets with which [`sojourn_model::session::Key::derive`] hashes session IDs, as
     /// `(current, others)`. New sessions use the current secret. The others are also accepted, which allows
     /// key rotation.
     #[must_use]
-    pub fn session_secrets(&self) -> ([u8; 32], Vec<[u8; 32]>) {
+    pub fn session_id_hash_secrets(&self) -> ([u8; 32], Vec<[u8; 32]>) {
         (
-            self.current_key.session_secret(),
-            self.additional_keys.iter().map(ClusterKey::session_secret).collect(),
+            self.current_key.session_id_hash_secret(),
+            self.other_accepted_keys.iter().map(ClusterKey::session_id_hash_secret).collect(),
         )
     }
 
@@ -55,10 +55,13 @@ impl SessionIdKeys {
     /// The name is the hashing key's fingerprint. It is empty if the cluster's shared secret serves as that
     /// key.
     #[must_use]
-    pub fn token_secrets(&self) -> Vec<(String, [u8; 32])> {
+    pub fn access_token_signing_secrets(&self) -> Vec<(String, [u8; 32])> {
         let name_and_secret = |key: &ClusterKey| {
             let is_cluster_key = key.fingerprint() == self.cluster_key_fingerprint;
-            (if is_cluster_key { String::new() } else { key.fingerprint().to_string() }, key.token_secret())
+            (
+                if is_cluster_key { String::new() } else { key.fingerprint().to_string() },
+                key.access_token_signing_secret(),
+            )
         };
         self.iter_keys().map(name_and_secret).collect()
     }
@@ -73,3 +76,17 @@ impl SessionIdKeys {
 #[deprecated(note = "renamed to `SessionIdKeys`")]
 #[doc(hidden)]
 pub type IdKeys = SessionIdKeys;
+
+impl SessionIdKeys {
+    #[deprecated(note = "renamed to `session_id_hash_secrets`")]
+    #[doc(hidden)]
+    pub fn session_secrets(&self) -> ([u8; 32], Vec<[u8; 32]>) {
+        self.session_id_hash_secrets()
+    }
+
+    #[deprecated(note = "renamed to `access_token_signing_secrets`")]
+    #[doc(hidden)]
+    pub fn token_secrets(&self) -> Vec<(String, [u8; 32])> {
+        self.access_token_signing_secrets()
+    }
+}

@@ -6,10 +6,10 @@ use std::fmt;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-const URI_PREFIX: &str = "sojourn://";
+const CERTIFICATE_IDENTITY_URI_PREFIX: &str = "sojourn://";
 
 /// Maximum length of a cluster ID, region name, node name or client name, in bytes.
-pub const NAME_BYTES_MAX: usize = 64;
+pub const IDENTITY_NAME_BYTES_MAX: usize = 64;
 
 /// The identity in a verified certificate. The server attaches it to each request as an extension.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -93,7 +93,8 @@ impl PeerIdentity {
 
     fn parse_with_cluster_id(uri: &str) -> Result<(String, Self), IdentityError> {
         let malformed = || IdentityError::Malformed { uri: uri.chars().take(256).collect() };
-        let parts: Vec<&str> = uri.strip_prefix(URI_PREFIX).ok_or_else(malformed)?.split('/').collect();
+        let parts: Vec<&str> =
+            uri.strip_prefix(CERTIFICATE_IDENTITY_URI_PREFIX).ok_or_else(malformed)?.split('/').collect();
         let (cluster, identity) = match parts.as_slice() {
             [cluster, "node", region, name] if is_valid_name(region) && is_valid_name(name) => {
                 (*cluster, Self::Node { name: (*name).to_owned(), region: (*region).to_owned() })
@@ -113,8 +114,10 @@ impl PeerIdentity {
     #[must_use]
     pub fn uri(&self, cluster_id: &str) -> String {
         match self {
-            Self::Node { name, region } => format!("{URI_PREFIX}{cluster_id}/node/{region}/{name}"),
-            Self::Client { name } => format!("{URI_PREFIX}{cluster_id}/client/{name}"),
+            Self::Node { name, region } => {
+                format!("{CERTIFICATE_IDENTITY_URI_PREFIX}{cluster_id}/node/{region}/{name}")
+            }
+            Self::Client { name } => format!("{CERTIFICATE_IDENTITY_URI_PREFIX}{cluster_id}/client/{name}"),
         }
     }
 }
@@ -148,7 +151,7 @@ impl fmt::Display for PeerIdentity {
 #[must_use]
 pub fn is_valid_name(name: &str) -> bool {
     let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'.' | b'-');
-    !name.is_empty() && name.len() <= NAME_BYTES_MAX && name.bytes().all(allowed)
+    !name.is_empty() && name.len() <= IDENTITY_NAME_BYTES_MAX && name.bytes().all(allowed)
 }
 
 impl PeerIdentity {
@@ -164,6 +167,10 @@ impl PeerIdentity {
 pub fn valid_name(name: &str) -> bool {
     is_valid_name(name)
 }
+
+#[deprecated(note = "renamed to `IDENTITY_NAME_BYTES_MAX`")]
+#[doc(hidden)]
+pub const NAME_BYTES_MAX: usize = IDENTITY_NAME_BYTES_MAX;
 
 #[cfg(test)]
 mod tests {

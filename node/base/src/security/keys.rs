@@ -66,7 +66,7 @@ impl ClusterKey {
 
     /// Derives the secret with which [`sojourn_model::session::Key::derive`] hashes session IDs.
     #[must_use]
-    pub fn session_secret(&self) -> [u8; 32] {
+    pub fn session_id_hash_secret(&self) -> [u8; 32] {
         blake3::derive_key(SESSION_SECRET_DERIVATION_CONTEXT, &self.bytes)
     }
 
@@ -84,7 +84,7 @@ impl ClusterKey {
 
     /// Derives the secret from which the signing keys of access tokens are generated.
     #[must_use]
-    pub fn token_secret(&self) -> [u8; 32] {
+    pub fn access_token_signing_secret(&self) -> [u8; 32] {
         blake3::derive_key(TOKEN_SECRET_DERIVATION_CONTEXT, &self.bytes)
     }
 
@@ -110,6 +110,20 @@ impl std::fmt::Debug for ClusterKey {
 
 fn parse_hex_digit(digit: u8) -> Option<u8> {
     char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok())
+}
+
+impl ClusterKey {
+    #[deprecated(note = "renamed to `session_id_hash_secret`")]
+    #[doc(hidden)]
+    pub fn session_secret(&self) -> [u8; 32] {
+        self.session_id_hash_secret()
+    }
+
+    #[deprecated(note = "renamed to `access_token_signing_secret`")]
+    #[doc(hidden)]
+    pub fn token_secret(&self) -> [u8; 32] {
+        self.access_token_signing_secret()
+    }
 }
 
 #[cfg(test)]
@@ -140,10 +154,10 @@ mod tests {
     #[test]
     fn derived_keys_differ_and_debug_output_is_redacted() {
         let key = ClusterKey::parse(&"0f".repeat(32)).unwrap();
-        assert_ne!(key.session_secret(), key.at_rest_key());
+        assert_ne!(key.session_id_hash_secret(), key.at_rest_key());
         let fingerprint = key.fingerprint().to_bytes();
         assert!(
-            [key.session_secret(), key.at_rest_key(), [15; 32]]
+            [key.session_id_hash_secret(), key.at_rest_key(), [15; 32]]
                 .iter()
                 .all(|key| !key.starts_with(&fingerprint))
         );

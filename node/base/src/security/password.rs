@@ -27,13 +27,10 @@ impl PasswordFile {
     /// # Errors
     /// Fails if the file is unreadable or the password is too short. The message never contains the password.
     pub fn read_password_hash(&self) -> Result<(blake3::Hash, Option<String>), String> {
-        self.read_and_convert_password(|password| blake3::hash(password.as_bytes()))
+        self.read_password_with(|password| blake3::hash(password.as_bytes()))
     }
 
-    fn read_and_convert_password<T>(
-        &self,
-        convert: impl FnOnce(&str) -> T,
-    ) -> Result<(T, Option<String>), String> {
+    fn read_password_with<T>(&self, convert: impl FnOnce(&str) -> T) -> Result<(T, Option<String>), String> {
         let file = format!("{} ({})", text::display_path(&self.path), self.setting_name);
         let text = text::read(&self.path).map_err(|error| format!("cannot read {file}: {error}"))?;
         let password = extract_password(&text);
@@ -62,10 +59,10 @@ pub fn extract_password(text: &str) -> &str {
 }
 
 /// The passwords that one of the node's ports accepts, by user name. Only their hashes are kept in memory.
-pub struct PasswordStore(BTreeMap<String, (PasswordFile, Mutex<PasswordState>)>);
+pub struct PasswordStore(BTreeMap<String, (PasswordFile, Mutex<PasswordFileState>)>);
 
 #[derive(Default)]
-struct PasswordState {
+struct PasswordFileState {
     /// The hash of the current password. `None` until the file has been read successfully.
     hash: Option<blake3::Hash>,
     /// A token that is canceled when the password changes, which logs out the clients that used the old
@@ -124,7 +121,7 @@ impl PasswordStore {
     }
 }
 
-impl PasswordState {
+impl PasswordFileState {
     fn update_from_password_file(
         &mut self,
         setting: &str,
@@ -157,7 +154,7 @@ impl PasswordState {
 #[doc(hidden)]
 pub fn read_password(file: &std::path::Path, setting: &str) -> Result<String, String> {
     let file = PasswordFile { path: file.to_owned(), setting_name: setting.to_owned() };
-    file.read_and_convert_password(str::to_owned).map(|(password, _)| password)
+    file.read_password_with(str::to_owned).map(|(password, _)| password)
 }
 
 #[deprecated(note = "renamed to `extract_password`")]

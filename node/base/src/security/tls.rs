@@ -17,7 +17,7 @@ use super::own_certificate;
 pub use super::tls_error::TlsError;
 use super::tls_error::{file_error, unusable_files_error};
 use super::tls_material::TlsMaterial;
-use super::trust::{TrustStore, is_signed_by_any};
+use super::trust::{TrustStore, is_crl_signed_by_any_ca};
 use crate::env::Clock;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -132,7 +132,10 @@ impl NodeTls {
     /// Returns `None` if the chain is not trusted now. Otherwise, returns a future that completes when a
     /// revocation list revokes the certificate or its CA is removed.
     #[must_use]
-    pub fn watch_peer_trust(&self, chain: Vec<CertificateDer<'static>>) -> Option<BoxFuture<'static, ()>> {
+    pub fn verify_and_watch_for_revocation(
+        &self,
+        chain: Vec<CertificateDer<'static>>,
+    ) -> Option<BoxFuture<'static, ()>> {
         let current = self.configs.clone();
         let mut reloads = current.subscribe();
         // Always verify at the time of the handshake, so that a certificate's expiry does not close an open
@@ -140,7 +143,7 @@ impl NodeTls {
         let handshake_time = reloads.borrow().tls_material.now();
         let is_trusted = move |reloads: &mut watch::Receiver<TlsConfigs>| {
             let trust = reloads.borrow_and_update().tls_material.trust_store.clone();
-            trust.is_trusted(&chain, handshake_time)
+            trust.is_chain_trusted(&chain, handshake_time)
         };
         is_trusted(&mut reloads).then(|| -> BoxFuture<'static, ()> {
             Box::pin(async move {
@@ -215,7 +218,7 @@ fn load_trust_store(files: &TlsFiles, own_chain: &[CertificateDer<'static>]) -> 
     ca_certificates.extend_from_slice(own_chain);
     // This is only a warning, because the CRL may come from a retired CA, or from an intermediate CA that
     // only peers present.
-    for (number, _) in (1..).zip(&crls).filter(|(_, list)| !is_signed_by_any(list, &ca_certificates)) {
+    for (number, _) in (1..).zip(&crls).filter(|(_, list)| !is_crl_signed_by_any_ca(list, &ca_certificates)) {
         crate::warn!(
             file = %crl_file.display(), number,
             "this CRL was not signed by a CA in tls.ca_file or tls.cert_file, so it does not revoke any of \

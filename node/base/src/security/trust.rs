@@ -46,7 +46,7 @@ impl TrustStore {
 
     /// Returns whether `chain` leads to a trusted CA and is not revoked. Does not check the extended key
     /// usage.
-    pub(super) fn is_trusted(&self, chain: &[CertificateDer<'_>], time: UnixTime) -> bool {
+    pub(super) fn is_chain_trusted(&self, chain: &[CertificateDer<'_>], time: UnixTime) -> bool {
         chain.split_first().is_some_and(|(leaf, intermediates)| {
             self.verify_chain(leaf, intermediates, time, None).is_ok()
                 && !self.is_revoked(leaf, intermediates, time)
@@ -101,7 +101,7 @@ impl TrustStore {
 }
 
 /// Returns whether any of `ca_certificates` signed `crl`.
-pub(super) fn is_signed_by_any(
+pub(super) fn is_crl_signed_by_any_ca(
     crl: &CertificateRevocationListDer<'_>,
     ca_certificates: &[CertificateDer<'_>],
 ) -> bool {

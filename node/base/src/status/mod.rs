@@ -20,16 +20,16 @@ pub const ERROR_INFO_DOMAIN: &str = "sojourn";
 
 /// The error metadata key that lists the regions that were unreachable when the node searched them for a
 /// session.
-pub const UNREACHABLE_REGIONS_KEY: &str = "unasked_regions";
+pub const UNREACHABLE_REGIONS_METADATA_KEY: &str = "unasked_regions";
 
 /// The error metadata key for the earliest time at which the ID of an expired or revoked session may be
 /// reused. The time is in milliseconds since the Unix epoch.
 pub const ID_RESERVED_UNTIL_MS_METADATA_KEY: &str = "id_taken_until_ms";
 
 /// The error metadata key for the reason that a session was revoked.
-pub const REVOKE_REASON_KEY: &str = "revoke_reason";
+pub const REVOKE_REASON_METADATA_KEY: &str = "revoke_reason";
 
-/// The value of [`REVOKE_REASON_KEY`] for a session that ended because all sessions of its namespace were
+/// The value of [`REVOKE_REASON_METADATA_KEY`] for a session that ended because all sessions of its namespace were
 /// logged out.
 pub const REVOKE_REASON_NAMESPACE_LOGOUT: &str = "namespace";
 
@@ -121,7 +121,7 @@ impl Failure {
     /// Creates the failure for a session that this replica has received only partially, and is still
     /// fetching.
     #[must_use]
-    pub fn session_incomplete() -> Self {
+    pub fn session_partially_replicated() -> Self {
         let message = "this replica has only a part of the session and is fetching the rest";
         Self::new(Reason::SessionIncomplete, message)
     }
@@ -224,10 +224,10 @@ impl Failure {
         Self::session_rotated(at_ms)
     }
 
-    #[deprecated(note = "renamed to `session_incomplete`")]
+    #[deprecated(note = "renamed to `session_partially_replicated`")]
     #[doc(hidden)]
     pub fn incomplete() -> Self {
-        Self::session_incomplete()
+        Self::session_partially_replicated()
     }
 
     #[deprecated(note = "renamed to `guarantees_no_effect`")]

@@ -10,7 +10,7 @@ use super::redis::{RedisCounters, WriteDiscardReason};
 
 /// The node's request counters since startup. Each item in a batch counts as one request.
 #[derive(Debug, Default)]
-pub struct Counters {
+pub struct RequestCounters {
     read_count: AtomicU64,
     write_count: AtomicU64,
     rotated_session_id_reuse_count: AtomicU64,
@@ -23,7 +23,7 @@ pub struct Counters {
     errors_by_reason: Mutex<BTreeMap<String, u64>>,
 }
 
-impl Counters {
+impl RequestCounters {
     /// Returns the request latency histograms.
     #[must_use]
     pub fn latencies(&self) -> &LatencyHistograms {
@@ -44,22 +44,22 @@ impl Counters {
 
     /// Returns the number of rejected or failed requests for each error reason.
     #[must_use]
-    pub fn errors(&self) -> BTreeMap<String, u64> {
+    pub fn error_counts_by_reason(&self) -> BTreeMap<String, u64> {
         self.errors_by_reason.lock().clone()
     }
 
     /// Adds `count` to the number of reads served.
-    pub fn add_reads(&self, count: u64) {
+    pub fn add_served_reads(&self, count: u64) {
         self.read_count.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Adds one to the number of writes served.
-    pub fn add_write(&self) {
-        self.add_writes(1);
+    pub fn add_served_write(&self) {
+        self.add_served_writes(1);
     }
 
     /// Adds `count` to the number of writes served.
-    pub fn add_writes(&self, count: u64) {
+    pub fn add_served_writes(&self, count: u64) {
         self.write_count.fetch_add(count, Ordering::Relaxed);
     }
 
@@ -113,18 +113,18 @@ impl Counters {
 
     /// Returns the number of reads served since startup.
     #[must_use]
-    pub fn reads(&self) -> u64 {
+    pub fn read_count(&self) -> u64 {
         self.read_count.load(Ordering::Relaxed)
     }
 
     /// Returns the number of writes served since startup.
     #[must_use]
-    pub fn writes(&self) -> u64 {
+    pub fn write_count(&self) -> u64 {
         self.write_count.load(Ordering::Relaxed)
     }
 }
 
-impl Counters {
+impl RequestCounters {
     #[deprecated(note = "renamed to `discarded_stale_writes`")]
     #[doc(hidden)]
     pub fn late_writes(&self) -> u64 {
@@ -132,7 +132,7 @@ impl Counters {
     }
 }
 
-impl Counters {
+impl RequestCounters {
     #[deprecated(note = "renamed to `latencies`")]
     #[doc(hidden)]
     pub fn durations(&self) -> &LatencyHistograms {
@@ -140,7 +140,7 @@ impl Counters {
     }
 }
 
-impl Counters {
+impl RequestCounters {
     #[deprecated(note = "renamed to `record_session_id_replay`")]
     #[doc(hidden)]
     pub fn add_replay(&self) {
@@ -175,5 +175,41 @@ impl Counters {
     #[doc(hidden)]
     pub fn imported(&self) -> u64 {
         self.imported_record_count()
+    }
+}
+
+#[deprecated(note = "renamed to `RequestCounters`")]
+#[doc(hidden)]
+pub type Counters = RequestCounters;
+
+impl RequestCounters {
+    #[deprecated(note = "renamed to `add_served_reads`")]
+    #[doc(hidden)]
+    pub fn add_reads(&self, count: u64) {
+        self.add_served_reads(count)
+    }
+
+    #[deprecated(note = "renamed to `add_served_write`")]
+    #[doc(hidden)]
+    pub fn add_write(&self) {
+        self.add_served_write()
+    }
+
+    #[deprecated(note = "renamed to `error_counts_by_reason`")]
+    #[doc(hidden)]
+    pub fn errors(&self) -> BTreeMap<String, u64> {
+        self.error_counts_by_reason()
+    }
+
+    #[deprecated(note = "renamed to `write_count`")]
+    #[doc(hidden)]
+    pub fn writes(&self) -> u64 {
+        self.write_count()
+    }
+
+    #[deprecated(note = "renamed to `read_count`")]
+    #[doc(hidden)]
+    pub fn reads(&self) -> u64 {
+        self.read_count()
     }
 }

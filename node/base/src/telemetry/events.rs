@@ -33,26 +33,26 @@ pub struct LogEvent {
 }
 
 /// A ring buffer of the most recent log events.
-pub struct LogEvents {
+pub struct LogEventBuffer {
     clock: Arc<dyn Clock>,
     /// The last sequence number that was assigned, and the buffered events from oldest to newest.
-    buffer: Mutex<(u64, VecDeque<LogEvent>)>,
+    last_number_and_events: Mutex<(u64, VecDeque<LogEvent>)>,
 }
 
-impl LogEvents {
+impl LogEventBuffer {
     pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, buffer: Mutex::default() }
+        Self { clock, last_number_and_events: Mutex::default() }
     }
 
     /// Returns the buffered events whose sequence number is greater than `number`, oldest first.
     #[must_use]
-    pub fn events_after(&self, number: u64) -> Vec<LogEvent> {
-        self.buffer.lock().1.iter().filter(|event| event.number > number).cloned().collect()
+    pub fn events_after_sequence_number(&self, number: u64) -> Vec<LogEvent> {
+        self.last_number_and_events.lock().1.iter().filter(|event| event.number > number).cloned().collect()
     }
 
     fn push_event(&self, level: &'static str, text: String) {
         let at_ms = self.clock.wall_ms();
-        let mut guard = self.buffer.lock();
+        let mut guard = self.last_number_and_events.lock();
         let (last_number, events) = &mut *guard;
         *last_number += 1;
         if events.len() == BUFFERED_EVENTS_MAX {
@@ -84,7 +84,7 @@ impl Visit for EventFormatter {
 }
 
 /// A `tracing` layer that copies log events into the in-memory buffer.
-pub(super) struct LogBufferLayer(pub(super) Arc<LogEvents>);
+pub(super) struct LogBufferLayer(pub(super) Arc<LogEventBuffer>);
 
 impl<S: Subscriber> Layer<S> for LogBufferLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
@@ -95,10 +95,14 @@ impl<S: Subscriber> Layer<S> for LogBufferLayer {
     }
 }
 
-impl LogEvents {
-    #[deprecated(note = "renamed to `events_after`")]
+impl LogEventBuffer {
+    #[deprecated(note = "renamed to `events_after_sequence_number`")]
     #[doc(hidden)]
     pub fn after(&self, number: u64) -> Vec<LogEvent> {
-        self.events_after(number)
+        self.events_after_sequence_number(number)
     }
 }
+
+#[deprecated(note = "renamed to `LogEventBuffer`")]
+#[doc(hidden)]
+pub type LogEvents = LogEventBuffer;

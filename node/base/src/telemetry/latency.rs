@@ -13,7 +13,7 @@ pub const LATENCY_BUCKET_BOUNDS_US: [u64; 15] = [
 /// The request methods for which latency is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "they are named like the calls")]
-pub enum Method {
+pub enum RequestMethod {
     BatchGet,
     Create,
     Get,
@@ -25,18 +25,18 @@ pub enum Method {
 }
 
 /// Every method with its metric label. The order must match `Method`, whose discriminant indexes this array.
-const METHOD_LABELS: [(Method, &str); 8] = [
-    (Method::BatchGet, "batch_get"),
-    (Method::Create, "create"),
-    (Method::Get, "get"),
-    (Method::Receipt, "receipt"),
-    (Method::Revoke, "revoke"),
-    (Method::Rotate, "rotate"),
-    (Method::Touch, "touch"),
-    (Method::Update, "update"),
+const METHOD_LABELS: [(RequestMethod, &str); 8] = [
+    (RequestMethod::BatchGet, "batch_get"),
+    (RequestMethod::Create, "create"),
+    (RequestMethod::Get, "get"),
+    (RequestMethod::Receipt, "receipt"),
+    (RequestMethod::Revoke, "revoke"),
+    (RequestMethod::Rotate, "rotate"),
+    (RequestMethod::Touch, "touch"),
+    (RequestMethod::Update, "update"),
 ];
 
-impl Method {
+impl RequestMethod {
     /// Returns the method's name in metrics and traces, such as `batch_get`.
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -74,12 +74,12 @@ pub struct LatencyHistograms {
 
 impl LatencyHistograms {
     /// Records the latency of one request.
-    pub fn add(&self, method: Method, succeeded: bool, duration: Duration) {
+    pub fn add(&self, method: RequestMethod, succeeded: bool, duration: Duration) {
         self.add_many(method, succeeded, duration, 1);
     }
 
     /// Records `request_count` requests that each took `latency`.
-    pub fn add_many(&self, method: Method, succeeded: bool, latency: Duration, request_count: u32) {
+    pub fn add_many(&self, method: RequestMethod, succeeded: bool, latency: Duration, request_count: u32) {
         let to_micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let histogram = &self.histograms_by_method[method as usize][usize::from(succeeded)];
         let bucket = LATENCY_BUCKET_BOUNDS_US.partition_point(|bound| *bound < to_micros(latency));
@@ -89,7 +89,7 @@ impl LatencyHistograms {
 
     /// Returns the number of successful requests for `method`.
     #[must_use]
-    pub fn successes(&self, method: Method) -> u64 {
+    pub fn successes(&self, method: RequestMethod) -> u64 {
         let [_, succeeded] = &self.histograms_by_method[method as usize];
         succeeded.bucket_counts.iter().map(|count| count.load(Ordering::Relaxed)).sum()
     }
@@ -134,6 +134,10 @@ impl LatencyHistograms {
 #[doc(hidden)]
 pub const BOUNDS_US: [u64; 15] = LATENCY_BUCKET_BOUNDS_US;
 
+#[deprecated(note = "renamed to `RequestMethod`")]
+#[doc(hidden)]
+pub type Method = RequestMethod;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -142,9 +146,9 @@ mod tests {
     fn bucket_upper_bounds_are_inclusive() {
         let durations = LatencyHistograms::default();
         for us in [50, 51, 6_000_000] {
-            durations.add(Method::Get, true, Duration::from_micros(us));
+            durations.add(RequestMethod::Get, true, Duration::from_micros(us));
         }
-        durations.add(Method::Get, false, Duration::ZERO);
+        durations.add(RequestMethod::Get, false, Duration::ZERO);
         let [failed, succeeded] = &durations.snapshots()[..] else { panic!("expected two histograms") };
         assert_eq!((failed.counts[0], failed.succeeded), (1, false));
         assert_eq!((succeeded.counts[0], succeeded.counts[1]), (1, 1));

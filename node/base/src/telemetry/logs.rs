@@ -12,20 +12,20 @@ use tracing_subscriber::reload::{self, Handle};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
 
-use super::events::{LogBufferLayer, LogEvents};
+use super::events::{LogBufferLayer, LogEventBuffer};
 use super::{LogFormat, TelemetryConfig, traces};
 use crate::env::Clock;
 
 /// A handle to the process's logging and tracing: the log filter, the recent events and the trace exporter.
-pub struct Logs {
+pub struct LoggingHandle {
     filter_handle: Handle<EnvFilter, Registry>,
     configured_filter: String,
     active_filter: Mutex<String>,
-    events: Arc<LogEvents>,
+    events: Arc<LogEventBuffer>,
     tracer_provider: Option<SdkTracerProvider>,
 }
 
-impl Logs {
+impl LoggingHandle {
     /// Starts logging to standard error. If a collector is configured, also starts exporting traces. Has no
     /// effect on logging if a global subscriber is already installed.
     ///
@@ -46,15 +46,16 @@ impl Logs {
             LogFormat::Human => lines.with_ansi(stderr().is_terminal()).boxed(),
             LogFormat::Json => lines.json().boxed(),
         };
-        let events = Arc::new(LogEvents::new(clock));
+        let events = Arc::new(LogEventBuffer::new(clock));
         let recorded_targets = Targets::new()
             .with_default(LevelFilter::INFO)
             .with_target("openraft", LevelFilter::OFF)
-            .with_target(traces::SPAN_TARGET, LevelFilter::OFF);
+            .with_target(traces::EXPORTED_SPAN_TRACING_TARGET, LevelFilter::OFF);
         let is_traced = !config.trace_endpoint.is_empty();
         let provider = is_traced.then(|| traces::build_tracer_provider(config, node)).transpose()?;
         let tracing = provider.as_ref().map(|provider| {
-            let span_targets = Targets::new().with_target(traces::SPAN_TARGET, LevelFilter::INFO);
+            let span_targets =
+                Targets::new().with_target(traces::EXPORTED_SPAN_TRACING_TARGET, LevelFilter::INFO);
             let layer = tracing_opentelemetry::layer().with_tracer(traces::build_tracer(provider));
             layer.with_location(false).with_threads(false).with_target(false).with_filter(span_targets)
         });
@@ -89,13 +90,13 @@ impl Logs {
 
     /// Returns the active log filter.
     #[must_use]
-    pub fn filter(&self) -> String {
+    pub fn current_filter(&self) -> String {
         self.active_filter.lock().clone()
     }
 
     /// Returns the buffer of recent log events.
     #[must_use]
-    pub fn events(&self) -> &LogEvents {
+    pub fn events(&self) -> &LogEventBuffer {
         &self.events
     }
 
@@ -112,10 +113,11 @@ impl Logs {
 
 fn parse_filter(filter: &str) -> Result<EnvFilter, Box<dyn std::error::Error + Send + Sync>> {
     // Hide trace spans from the log. Otherwise every log line of a traced request would repeat them.
-    Ok(EnvFilter::try_new(filter)?.add_directive(format!("{}=off", traces::SPAN_TARGET).parse()?))
+    Ok(EnvFilter::try_new(filter)?
+        .add_directive(format!("{}=off", traces::EXPORTED_SPAN_TRACING_TARGET).parse()?))
 }
 
-impl Logs {
+impl LoggingHandle {
     #[deprecated(note = "renamed to `shut_down_tracing`")]
     #[doc(hidden)]
     pub fn finish(&self) {
@@ -131,7 +133,19 @@ impl Logs {
 #[doc(hidden)]
 pub fn init_logs(config: &TelemetryConfig) -> Result<(), String> {
     let config = TelemetryConfig { trace_endpoint: String::new(), ..config.clone() };
-    Logs::start(&config, "", Arc::new(crate::env::SystemClock::new())).map(drop)
+    LoggingHandle::start(&config, "", Arc::new(crate::env::SystemClock::new())).map(drop)
+}
+
+#[deprecated(note = "renamed to `LoggingHandle`")]
+#[doc(hidden)]
+pub type Logs = LoggingHandle;
+
+impl LoggingHandle {
+    #[deprecated(note = "renamed to `current_filter`")]
+    #[doc(hidden)]
+    pub fn filter(&self) -> String {
+        self.current_filter()
+    }
 }
 
 #[cfg(test)]
@@ -141,15 +155,16 @@ mod tests {
 
     #[test]
     fn reloads_filter_at_runtime_and_rejects_malformed_filter() {
-        let logs = Logs::start(&TelemetryConfig::default(), "eu-1", Arc::new(SystemClock::new())).unwrap();
-        let count = || logs.events().events_after(0).len();
+        let logs =
+            LoggingHandle::start(&TelemetryConfig::default(), "eu-1", Arc::new(SystemClock::new())).unwrap();
+        let count = || logs.events().events_after_sequence_number(0).len();
         assert_eq!(logs.set_filter("warn,sojourn_node=debug").unwrap(), "warn,sojourn_node=debug");
         logs.set_filter("sojourn_node=loudly").unwrap_err();
-        assert_eq!(logs.filter(), "warn,sojourn_node=debug");
+        assert_eq!(logs.current_filter(), "warn,sojourn_node=debug");
         crate::info!(peer = "us-1", "a line\nof two");
-        let last = logs.events().events_after(0).pop().unwrap();
+        let last = logs.events().events_after_sequence_number(0).pop().unwrap();
         assert_eq!((last.level, last.text.as_str()), ("INFO", "a line\nof two peer=us-1"));
-        assert!(logs.events().events_after(last.number).is_empty() && count() > 0);
+        assert!(logs.events().events_after_sequence_number(last.number).is_empty() && count() > 0);
         assert_eq!(logs.set_filter("").unwrap(), "info,openraft=off");
     }
 }

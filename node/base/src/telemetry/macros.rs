@@ -18,7 +18,7 @@ const LOG_TARGET_PREFIX_BY_CRATE: [(&str, &str); 5] = [
 /// it is computed at compile time and cannot allocate.
 #[doc(hidden)]
 pub struct LogTarget {
-    bytes: [u8; 96],
+    utf8_buffer: [u8; 96],
     len: usize,
 }
 
@@ -42,11 +42,11 @@ impl LogTarget {
             }
             index += 1;
         }
-        Self { bytes: [0; 96], len: 0 }.append(prefix.as_bytes()).append(modules)
+        Self { utf8_buffer: [0; 96], len: 0 }.append(prefix.as_bytes()).append(modules)
     }
 
     const fn append(mut self, bytes: &[u8]) -> Self {
-        self.bytes.split_at_mut(self.len).1.split_at_mut(bytes.len()).0.copy_from_slice(bytes);
+        self.utf8_buffer.split_at_mut(self.len).1.split_at_mut(bytes.len()).0.copy_from_slice(bytes);
         self.len += bytes.len();
         self
     }
@@ -54,7 +54,7 @@ impl LogTarget {
     /// Returns the log target as a module path, such as `sojourn_node::replication`.
     #[must_use]
     pub const fn as_str(&self) -> &str {
-        match str::from_utf8(self.bytes.split_at(self.len).0) {
+        match str::from_utf8(self.utf8_buffer.split_at(self.len).0) {
             Ok(target) => target,
             // The buffer contains only text that was split at an ASCII character.
             Err(_) => unreachable!(),

@@ -12,10 +12,10 @@ mod resources;
 pub mod traces;
 
 pub use config::{LogFormat, TelemetryConfig};
-pub use counters::Counters;
-pub use events::{LogEvent, LogEvents};
-pub use latency::{HistogramSnapshot, LATENCY_BUCKET_BOUNDS_US, LatencyHistograms, Method};
-pub use logs::Logs;
+pub use counters::RequestCounters;
+pub use events::{LogEvent, LogEventBuffer};
+pub use latency::{HistogramSnapshot, LATENCY_BUCKET_BOUNDS_US, LatencyHistograms, RequestMethod};
+pub use logs::LoggingHandle;
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use logs::init_logs;
@@ -23,7 +23,7 @@ pub use logs::init_logs;
 pub use macros::LogTarget;
 pub use readiness::Readiness;
 pub use redis::{CommandCountBatch, CommandStats, ConnectionCounts, RedisCounters, WriteDiscardReason};
-pub use resources::{available_cpu_cores, cache_bytes_for_process_budget, default_record_cache_bytes};
+pub use resources::{available_cpu_cores, cache_bytes_for_memory_budget, default_record_cache_bytes};
 pub use traces::{TraceParent, TraceSampler};
 #[doc(hidden)]
 pub use tracing;
@@ -34,7 +34,10 @@ pub use crate::env::process_cpu_us;
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use {
-    self::latency::{BOUNDS_US, Durations, Observed},
+    self::counters::Counters,
+    self::events::LogEvents,
+    self::latency::{BOUNDS_US, Durations, Method, Observed},
+    self::logs::Logs,
     self::resources::{cores, record_bytes},
     self::traces::Traces,
 };

@@ -14,7 +14,7 @@ pub enum WriteDiscardReason {
     KeyPermanentlyDeleted,
     /// Another client deleted the key after the writing connection had read it. Such writes are discarded if
     /// the key's prefix has the setting `after_delete = "if_seen_absent"`.
-    DeletedSinceRead,
+    KeyDeletedAfterClientReadIt,
     /// Another region's delete of the key arrived while the write was being committed as part of a multi-key
     /// transaction.
     DeletedDuringCommit,
@@ -23,14 +23,14 @@ pub enum WriteDiscardReason {
 impl WriteDiscardReason {
     /// All reasons for discarding a write, in declaration order.
     pub const ALL: [Self; 3] =
-        [Self::KeyPermanentlyDeleted, Self::DeletedSinceRead, Self::DeletedDuringCommit];
+        [Self::KeyPermanentlyDeleted, Self::KeyDeletedAfterClientReadIt, Self::DeletedDuringCommit];
 
     /// Returns the reason's label in metrics and logs.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::KeyPermanentlyDeleted => "never",
-            Self::DeletedSinceRead => "if_seen_absent",
+            Self::KeyDeletedAfterClientReadIt => "if_seen_absent",
             Self::DeletedDuringCommit => "superseded",
         }
     }
@@ -69,8 +69,8 @@ struct CommandCounter {
 /// operation, which reduces contention between threads.
 pub struct CommandCountBatch<'a> {
     counters: &'a [CommandCounter],
-    pending_command_index: usize,
-    pending_call_count: u64,
+    batched_command_counter_index: usize,
+    batched_call_count: u64,
 }
 
 impl CommandCountBatch<'_> {
@@ -78,19 +78,19 @@ impl CommandCountBatch<'_> {
     /// list that was passed to `RedisCounters::register_commands`.
     #[inline]
     pub fn record_call(&mut self, index: usize, has_failed: bool) {
-        if index != self.pending_command_index {
+        if index != self.batched_command_counter_index {
             self.flush();
-            self.pending_command_index = index;
+            self.batched_command_counter_index = index;
         }
-        self.pending_call_count += 1;
+        self.batched_call_count += 1;
         if has_failed && let Some(counter) = self.counters.get(index) {
             counter.error_count.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     fn flush(&mut self) {
-        let calls = std::mem::take(&mut self.pending_call_count);
-        if let Some(counter) = self.counters.get(self.pending_command_index).filter(|_| calls > 0) {
+        let calls = std::mem::take(&mut self.batched_call_count);
+        if let Some(counter) = self.counters.get(self.batched_command_counter_index).filter(|_| calls > 0) {
             counter.call_count.fetch_add(calls, Ordering::Relaxed);
         }
     }
@@ -108,7 +108,7 @@ pub struct RedisCounters {
     discarded_writes_by_reason: [AtomicU64; WriteDiscardReason::ALL.len()],
     command_counters: OnceLock<Vec<CommandCounter>>,
     connection_counts: Mutex<ConnectionCounts>,
-    unprotected_session_prefixes: Mutex<Vec<(String, u64)>>,
+    prefixes_without_logout_protection: Mutex<Vec<(String, u64)>>,
 }
 
 impl RedisCounters {
@@ -134,11 +134,11 @@ impl RedisCounters {
     /// Starts a batch of updates to the command counters. All updates are visible once the returned batch is
     /// dropped.
     #[inline]
-    pub fn start_command_batch(&self) -> CommandCountBatch<'_> {
+    pub fn start_command_count_batch(&self) -> CommandCountBatch<'_> {
         CommandCountBatch {
             counters: self.command_counters.get().map_or(&[], Vec::as_slice),
-            pending_command_index: 0,
-            pending_call_count: 0,
+            batched_command_counter_index: 0,
+            batched_call_count: 0,
         }
     }
 
@@ -165,7 +165,7 @@ impl RedisCounters {
     }
 
     /// Counts a rejected connection, and returns the total number of rejected connections.
-    pub fn record_connection_rejected(&self) -> u64 {
+    pub fn increment_rejected_connections(&self) -> u64 {
         let mut connections = self.connection_counts.lock();
         connections.rejected += 1;
         connections.rejected
@@ -180,15 +180,15 @@ impl RedisCounters {
     /// Sets the Redis key prefixes that seem to store sessions but have no logout protection: a request that
     /// is still running could recreate such a key after a logout deletes it. Each prefix is paired with the
     /// number of keys created under it.
-    pub fn set_unprotected_session_prefixes(&self, prefixes: Vec<(String, u64)>) {
-        *self.unprotected_session_prefixes.lock() = prefixes;
+    pub fn set_prefixes_without_logout_protection(&self, prefixes: Vec<(String, u64)>) {
+        *self.prefixes_without_logout_protection.lock() = prefixes;
     }
 
     /// Returns the Redis key prefixes that appear to store sessions, but whose keys a late write could
     /// recreate after a logout, because no `after_delete` rule protects them. Each prefix is paired with the
     /// number of keys created under it.
     #[must_use]
-    pub fn unprotected_session_prefixes(&self) -> Vec<(String, u64)> {
-        self.unprotected_session_prefixes.lock().clone()
+    pub fn prefixes_without_logout_protection(&self) -> Vec<(String, u64)> {
+        self.prefixes_without_logout_protection.lock().clone()
     }
 }

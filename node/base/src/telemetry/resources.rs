@@ -51,7 +51,7 @@ fn cgroup_memory_limit_bytes(cgroups: &str, mount: &Path) -> Option<u64> {
 ///
 /// The rest is left for the replication log, the database, the responses that are saved to deduplicate
 /// retried writes, and heap fragmentation, which grows with the cache.
-pub fn cache_bytes_for_process_budget(process_bytes: usize) -> usize {
+pub fn cache_bytes_for_memory_budget(process_bytes: usize) -> usize {
     process_bytes - (process_bytes / 2).min((128 << 20) + process_bytes / 4)
 }
 
@@ -119,6 +119,6 @@ mod tests {
 
     #[test]
     fn memory_budget_reserves_space_outside_record_cache() {
-        assert_eq!([1, 256 << 20, 2 << 30].map(cache_bytes_for_process_budget), [1, 128 << 20, 1_408 << 20]);
+        assert_eq!([1, 256 << 20, 2 << 30].map(cache_bytes_for_memory_budget), [1, 128 << 20, 1_408 << 20]);
     }
 }

@@ -27,7 +27,7 @@ use super::TelemetryConfig;
 use crate::env::{Rng, SharedRng};
 
 /// The `tracing` target of all exported spans.
-pub(super) const SPAN_TARGET: &str = "sojourn_trace";
+pub(super) const EXPORTED_SPAN_TRACING_TARGET: &str = "sojourn_trace";
 
 /// The name of the W3C header that carries the trace context.
 const TRACEPARENT_HEADER: &str = "traceparent";
@@ -63,7 +63,7 @@ impl TraceSampler {
             return Span::none();
         }
         let span = info_span!(
-            target: SPAN_TARGET, parent: None, "call", otel.name = method, otel.kind = "server",
+            target: EXPORTED_SPAN_TRACING_TARGET, parent: None, "call", otel.name = method, otel.kind = "server",
             otel.status_code = Empty, error.type = Empty
         );
         set_remote_parent(&span, traceparent);
@@ -75,7 +75,7 @@ impl TraceSampler {
 #[must_use]
 pub fn child_span(name: &'static str) -> Span {
     if is_traced(&Span::current()) {
-        info_span!(target: SPAN_TARGET, "part", otel.name = name)
+        info_span!(target: EXPORTED_SPAN_TRACING_TARGET, "part", otel.name = name)
     } else {
         Span::none()
     }
@@ -85,14 +85,13 @@ pub fn child_span(name: &'static str) -> Span {
 /// the original client request, which `writer` identifies.
 #[must_use]
 pub fn replicated_write_span(writer: &TraceParent) -> Span {
-    let span =
-        info_span!(target: SPAN_TARGET, parent: None, "apply", otel.name = "apply", otel.kind = "consumer");
+    let span = info_span!(target: EXPORTED_SPAN_TRACING_TARGET, parent: None, "apply", otel.name = "apply", otel.kind = "consumer");
     set_remote_parent(&span, writer);
     span
 }
 
 /// Marks the current request's span as failed with `reason`, if the request is traced.
-pub fn record_error(reason: &str) {
+pub fn mark_current_span_failed(reason: &str) {
     let span = Span::current();
     if is_traced(&span) {
         span.record("error.type", reason).record("otel.status_code", "ERROR");
@@ -123,7 +122,7 @@ pub fn traceparent_from_peer(traceparent: &str) -> Option<TraceParent> {
 }
 
 fn is_traced(span: &Span) -> bool {
-    span.metadata().is_some_and(|metadata| metadata.target() == SPAN_TARGET)
+    span.metadata().is_some_and(|metadata| metadata.target() == EXPORTED_SPAN_TRACING_TARGET)
 }
 
 /// Sets the parent of `span` from a `traceparent` value. With an empty or malformed value, the span starts a
@@ -192,10 +191,10 @@ pub fn of_apply(writer: &TraceParent) -> Span {
     replicated_write_span(writer)
 }
 
-#[deprecated(note = "renamed to `record_error`")]
+#[deprecated(note = "renamed to `mark_current_span_failed`")]
 #[doc(hidden)]
 pub fn failed(reason: &str) {
-    record_error(reason)
+    mark_current_span_failed(reason)
 }
 
 #[deprecated(note = "renamed to `current_traceparent`")]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::buffers::BufferAccount;
+use super::buffers::ConnectionMemoryAccount;
 use crate::security::PeerIdentity;
 use crate::status::Failure;
 
@@ -35,7 +35,7 @@ pub trait AdmissionPolicy: Send + Sync + 'static {
 
     /// Starts tracking the buffer memory of a new connection from `caller`. Returns `None` if the caller's
     /// buffers are not limited.
-    fn open_buffer_account(&self, caller: &PeerIdentity) -> Option<BufferAccount> {
+    fn start_tracking_connection_memory(&self, caller: &PeerIdentity) -> Option<ConnectionMemoryAccount> {
         let _ = caller;
         None
     }

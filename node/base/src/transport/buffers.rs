@@ -21,28 +21,28 @@ pub struct ClientBufferBudget {
 #[derive(Default)]
 struct BufferUsageLedger {
     /// The connections that use more buffer memory than the per-connection allowance, by their
-    /// `BufferAccount` ID. Each value is the excess in bytes, and a token that closes the connection. Only
+    /// `ConnectionMemoryAccount` ID. Each value is the excess in bytes, and a token that closes the connection. Only
     /// the excess counts toward the shared memory budget.
-    usage_by_account: BTreeMap<u64, (usize, CancellationToken)>,
-    total_bytes_over_allowance: usize,
+    excess_usage_by_connection: BTreeMap<u64, (usize, CancellationToken)>,
+    bytes_charged_to_shared_budget: usize,
     eviction_count: u64,
 }
 
 /// Tracks the buffer memory that one connection uses.
 #[derive(Clone)]
-pub struct BufferAccount(Arc<BufferAccountState>);
+pub struct ConnectionMemoryAccount(Arc<BufferAccountState>);
 
 struct BufferAccountState {
     id: u64,
     budget: Arc<ClientBufferBudget>,
     used_bytes: AtomicUsize,
-    free_allowance_bytes: usize,
-    eviction_token: CancellationToken,
+    bytes_exempt_from_budget: usize,
+    close_connection_token: CancellationToken,
 }
 
 /// A guard that counts a buffer's size toward its connection's memory usage until the guard is dropped.
 pub struct BufferMemoryGuard {
-    account: BufferAccount,
+    account: ConnectionMemoryAccount,
     bytes: usize,
 }
 
@@ -54,15 +54,15 @@ impl ClientBufferBudget {
 
     /// Starts tracking the buffer memory of a new connection.
     ///
-    /// The first `free_allowance_bytes` do not count toward the budget. A connection that stays within them takes
+    /// The first `bytes_exempt_from_budget` do not count toward the budget. A connection that stays within them takes
     /// no shared lock, and is never closed to free memory.
-    pub fn open_account(self: &Arc<Self>, free_allowance_bytes: usize) -> BufferAccount {
-        BufferAccount(Arc::new(BufferAccountState {
+    pub fn register_connection(self: &Arc<Self>, bytes_exempt_from_budget: usize) -> ConnectionMemoryAccount {
+        ConnectionMemoryAccount(Arc::new(BufferAccountState {
             id: self.next_account_id.fetch_add(1, Ordering::Relaxed),
             budget: self.clone(),
             used_bytes: AtomicUsize::new(0),
-            free_allowance_bytes,
-            eviction_token: CancellationToken::new(),
+            bytes_exempt_from_budget,
+            close_connection_token: CancellationToken::new(),
         }))
     }
 
@@ -70,33 +70,39 @@ impl ClientBufferBudget {
     /// of the budget. Then closes the connections that use the most memory, until the total fits the budget.
     fn update_usage(&self, account: &BufferAccountState) {
         let mut ledger = self.usage_ledger.lock();
-        ledger.remove_account(account.id);
+        ledger.remove_connection(account.id);
         // Read the usage under the lock, so that the last of several concurrent updates sees the final value.
-        let excess = account.used_bytes.load(Ordering::Relaxed).saturating_sub(account.free_allowance_bytes);
+        let excess =
+            account.used_bytes.load(Ordering::Relaxed).saturating_sub(account.bytes_exempt_from_budget);
         // Do not count an evicted connection, because it is about to free its memory.
-        if excess == 0 || account.eviction_token.is_cancelled() {
+        if excess == 0 || account.close_connection_token.is_cancelled() {
             return;
         }
-        ledger.total_bytes_over_allowance += excess;
-        ledger.usage_by_account.insert(account.id, (excess, account.eviction_token.clone()));
+        ledger.bytes_charged_to_shared_budget += excess;
+        ledger
+            .excess_usage_by_connection
+            .insert(account.id, (excess, account.close_connection_token.clone()));
         if excess > self.total_bytes_max / 2 {
-            ledger.evict_account(account.id);
+            ledger.evict_connection(account.id);
         }
-        while ledger.total_bytes_over_allowance > self.total_bytes_max
-            && let Some((&largest, _)) = ledger.usage_by_account.iter().max_by_key(|(_, (bytes, _))| *bytes)
+        while ledger.bytes_charged_to_shared_budget > self.total_bytes_max
+            && let Some((&largest, _)) =
+                ledger.excess_usage_by_connection.iter().max_by_key(|(_, (bytes, _))| *bytes)
         {
-            ledger.evict_account(largest);
+            ledger.evict_connection(largest);
         }
     }
 }
 
 impl BufferUsageLedger {
-    fn remove_account(&mut self, id: u64) -> Option<(usize, CancellationToken)> {
-        self.usage_by_account.remove(&id).inspect(|(bytes, _)| self.total_bytes_over_allowance -= bytes)
+    fn remove_connection(&mut self, id: u64) -> Option<(usize, CancellationToken)> {
+        self.excess_usage_by_connection
+            .remove(&id)
+            .inspect(|(bytes, _)| self.bytes_charged_to_shared_budget -= bytes)
     }
 
-    fn evict_account(&mut self, id: u64) {
-        let Some((bytes, evicted)) = self.remove_account(id) else { return };
+    fn evict_connection(&mut self, id: u64) {
+        let Some((bytes, evicted)) = self.remove_connection(id) else { return };
         evicted.cancel();
         self.eviction_count += 1;
         // Log exponentially less often, so that a client that reconnects in a loop cannot flood the log.
@@ -111,7 +117,7 @@ impl BufferUsageLedger {
     }
 }
 
-impl BufferAccount {
+impl ConnectionMemoryAccount {
     /// Counts `bytes` toward this connection's memory usage until the returned guard is dropped.
     pub fn track_memory(&self, bytes: usize) -> BufferMemoryGuard {
         let mut charge = BufferMemoryGuard { account: self.clone(), bytes: 0 };
@@ -121,8 +127,8 @@ impl BufferAccount {
 
     /// Returns the token that is canceled when this connection must close because it uses too much buffer
     /// memory.
-    pub fn eviction_token(&self) -> &CancellationToken {
-        &self.0.eviction_token
+    pub fn close_connection_token(&self) -> &CancellationToken {
+        &self.0.close_connection_token
     }
 }
 
@@ -143,7 +149,7 @@ impl BufferMemoryGuard {
         let before = balance.used_bytes.fetch_add(difference, Ordering::Relaxed);
         // Skip the shared lock if the usage is within the unmetered allowance both before and after the
         // change.
-        if before.max(before.wrapping_add(difference)) > balance.free_allowance_bytes {
+        if before.max(before.wrapping_add(difference)) > balance.bytes_exempt_from_budget {
             balance.budget.update_usage(balance);
         }
     }
@@ -162,8 +168,8 @@ mod tests {
     #[test]
     fn evicts_largest_account_when_budget_is_exceeded() {
         let buffers = ClientBufferBudget::new(100);
-        let accounts = [(); 4].map(|()| buffers.open_account(10));
-        let evicted = || accounts.each_ref().map(|account| account.eviction_token().is_cancelled());
+        let accounts = [(); 4].map(|()| buffers.register_connection(10));
+        let evicted = || accounts.each_ref().map(|account| account.close_connection_token().is_cancelled());
         let mut charges =
             vec![accounts[0].track_memory(60), accounts[1].track_memory(50), accounts[2].track_memory(20)];
         charges.push(accounts[3].track_memory(10));
@@ -177,6 +183,6 @@ mod tests {
             "an account over half of the budget must be evicted"
         );
         drop(charges);
-        assert_eq!(buffers.usage_ledger.lock().total_bytes_over_allowance, 0);
+        assert_eq!(buffers.usage_ledger.lock().bytes_charged_to_shared_budget, 0);
     }
 }

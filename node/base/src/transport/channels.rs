@@ -8,7 +8,7 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
-use sojourn_net::{redial_if_stale, split_address};
+use sojourn_net::{connect_with_retry_after_stall, split_address};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -148,9 +148,13 @@ impl PeerDialer {
             .keep_alive_while_idle(true);
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
             let dialer = self.clone();
-let address = address.clone();
-let expect = expect.clone();
-            async move { redial_if_stale(timeout, || dialer.connect(&address, &expect)).await.map(TokioIo::new) }
+            let address = address.clone();
+            let expect = expect.clone();
+            async move {
+                connect_with_retry_after_stall(timeout, || dialer.connect(&address, &expect))
+                    .await
+                    .map(TokioIo::new)
+            }
         }))
     }
 
@@ -169,14 +173,14 @@ let expect = expect.clone();
         let trust_lost = check_peer_identity(chain.first().map(AsRef::as_ref), &self.tls.cluster_id, expect)
             .and_then(|()| {
                 self.tls
-                    .watch_peer_trust(chain.to_vec())
+                    .verify_and_watch_for_revocation(chain.to_vec())
                     .ok_or_else(|| "its certificate has been revoked".to_owned())
             });
         match trust_lost {
             Ok(trust_lost) => {
                 // Cache the address only now that the certificate has proved that the expected node is behind
                 // it.
-                self.dns_cache.record_verified_address(address, resolved_address);
+                self.dns_cache.cache_tls_verified_address(address, resolved_address);
                 self.last_error_by_address.lock().remove(address);
                 Ok(ClosableStream::new(stream, trust_lost, ()))
             }

@@ -56,7 +56,7 @@ impl DnsCache {
 
     /// Caches `resolved_address` for `address`. Call this only after the TLS handshake has proved that the
     /// expected node is at that address.
-    pub(super) fn record_verified_address(&self, address: &str, resolved_address: String) {
+    pub(super) fn cache_tls_verified_address(&self, address: &str, resolved_address: String) {
         if !is_ip_address(address) {
             self.upsert_entry(address, resolved_address, Duration::ZERO);
         }

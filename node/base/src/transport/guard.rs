@@ -11,7 +11,7 @@ use tower::{Layer, Service};
 
 use super::admission::AdmissionPolicy;
 use super::incoming::PeerConnection;
-use super::metering::StreamBufferMeter;
+use super::metering::StreamMemoryTracker;
 use super::rejection::reject_request;
 use crate::env::Spawn;
 use crate::security::PeerIdentity;
@@ -72,9 +72,9 @@ where
         let connection = request.extensions().get::<PeerConnection>();
         match authorize_request(connection, request.uri().path(), &*self.admission_policy) {
             Ok(identity) => {
-                let account = connection.and_then(|connection| connection.buffer_account.clone());
+                let account = connection.and_then(|connection| connection.connection_memory_account.clone());
                 let meter =
-                    account.map(|account| StreamBufferMeter::attach_to_request(account, &mut request));
+                    account.map(|account| StreamMemoryTracker::attach_to_request(account, &mut request));
                 request.extensions_mut().insert(identity);
                 let response = self.inner.call(request);
                 Either::Right(Box::pin(async move {

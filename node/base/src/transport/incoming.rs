@@ -12,7 +12,7 @@ use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
 use super::admission::AdmissionPolicy;
-use super::buffers::BufferAccount;
+use super::buffers::ConnectionMemoryAccount;
 use super::closable::ClosableStream;
 use super::connection_limiter::{ConnectionLimiter, ConnectionPermit};
 use super::limits::TransportLimits;
@@ -29,7 +29,7 @@ pub struct PeerConnection {
     /// The caller's verified identity, or the reason why its certificate has none. In the error case, every
     /// request fails with `UNAUTHENTICATED`.
     pub identity: Result<PeerIdentity, Arc<IdentityError>>,
-    pub(super) buffer_account: Option<BufferAccount>,
+    pub(super) connection_memory_account: Option<ConnectionMemoryAccount>,
 }
 
 /// An accepted TLS connection. It closes when the peer's certificate is revoked, the peer loses access, or
@@ -133,16 +133,15 @@ async fn establish_connection(
     }
     let caller_limit = identity.as_ref().ok().and_then(|peer| admission.connections_max(peer));
     let permit = limiter.try_acquire(&identity, caller_limit)?;
-    let mut close_signals = vec![tls.watch_peer_trust(chain)?];
+    let mut close_signals = vec![tls.verify_and_watch_for_revocation(chain)?];
     close_signals.extend(identity.as_ref().ok().map(|peer| admission.removed(peer)));
-    let buffer_account = identity.as_ref().ok().and_then(|peer| admission.open_buffer_account(peer));
-    close_signals.extend(
-        buffer_account
-            .as_ref()
-            .map(|buffer_account| buffer_account.eviction_token().clone().cancelled_owned().boxed()),
-    );
+    let connection_memory_account =
+        identity.as_ref().ok().and_then(|peer| admission.start_tracking_connection_memory(peer));
+    close_signals.extend(connection_memory_account.as_ref().map(|connection_memory_account| {
+        connection_memory_account.close_connection_token().clone().cancelled_owned().boxed()
+    }));
     let close = select_all(close_signals).map(drop).boxed();
-    Some(ClosableStream::new(stream, close, (PeerConnection { identity, buffer_account }, permit)))
+    Some(ClosableStream::new(stream, close, (PeerConnection { identity, connection_memory_account }, permit)))
 }
 
 fn is_disconnect_error(error: &io::Error) -> bool {

@@ -15,39 +15,42 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 
-use super::buffers::{BufferAccount, BufferMemoryGuard};
+use super::buffers::{BufferMemoryGuard, ConnectionMemoryAccount};
 
 /// The size of a gRPC message prefix: one flag byte and a 4-byte length.
 const MESSAGE_PREFIX_BYTES: usize = 5;
 /// The smallest response frame that counts toward a connection's buffer limit, in bytes. Tracking a frame
 /// costs an allocation, which is not worth it for smaller frames.
-const METERED_FRAME_BYTES_MIN: usize = 4 << 10;
+const MEMORY_TRACKED_FRAME_BYTES_MIN: usize = 4 << 10;
 
 type PolledBodyFrame = Option<Result<Frame<Bytes>, Status>>;
 
 /// Counts the buffer memory of one gRPC stream toward its connection's limit. Handlers can get the meter from
 /// the extensions of a client's request.
-pub struct StreamBufferMeter {
-    buffer_account: BufferAccount,
+pub struct StreamMemoryTracker {
+    connection_memory_account: ConnectionMemoryAccount,
     request_usage: Mutex<RequestBufferUsage>,
 }
 
 struct RequestBufferUsage {
-    largest_message_memory_guard: BufferMemoryGuard,
+    memory_charged_for_largest_message: BufferMemoryGuard,
     /// The size of the most recent fully received request message, in bytes. If one data frame completed
     /// several messages, this is the size of the largest.
-    latest_message_bytes: usize,
+    last_complete_message_bytes: usize,
 }
 
-impl StreamBufferMeter {
+impl StreamMemoryTracker {
     /// Creates a meter that tracks the buffer memory of `request`, and stores the meter in the request's
     /// extensions. Also wraps the request body, so that the body reports its message sizes to the meter.
-    pub(super) fn attach_to_request(buffer_account: BufferAccount, request: &mut Request<Body>) -> Arc<Self> {
+    pub(super) fn attach_to_request(
+        connection_memory_account: ConnectionMemoryAccount,
+        request: &mut Request<Body>,
+    ) -> Arc<Self> {
         let request_usage = Mutex::new(RequestBufferUsage {
-            largest_message_memory_guard: buffer_account.track_memory(0),
-            latest_message_bytes: 0,
+            memory_charged_for_largest_message: connection_memory_account.track_memory(0),
+            last_complete_message_bytes: 0,
         });
-        let meter = Arc::new(Self { buffer_account, request_usage });
+        let meter = Arc::new(Self { connection_memory_account, request_usage });
         let body = std::mem::take(request.body_mut());
         *request.body_mut() = Body::new(MeteredRequestBody {
             body,
@@ -61,8 +64,8 @@ impl StreamBufferMeter {
     /// Counts the size of the most recently received request message toward the connection's memory usage,
     /// until the returned guard is dropped. Keep the guard while queued requests still point into that
     /// message's buffer.
-    pub fn track_latest_message_memory(&self) -> BufferMemoryGuard {
-        self.buffer_account.track_memory(self.request_usage.lock().latest_message_bytes)
+    pub fn count_last_message_as_buffered(&self) -> BufferMemoryGuard {
+        self.connection_memory_account.track_memory(self.request_usage.lock().last_complete_message_bytes)
     }
 
     pub(super) async fn track_response_memory(&self, mut response: Response<Body>) -> Response<Body> {
@@ -71,8 +74,8 @@ impl StreamBufferMeter {
             let mut body = MeteredResponseBody {
                 body,
                 prefetched_frame: None,
-                buffer_account: self.buffer_account.clone(),
-                largest_frame_memory_guard: None,
+                buffer_account: self.connection_memory_account.clone(),
+                memory_guard_shared_by_frames: None,
             };
             // HTTP/2 polls a body only when the client's flow-control window is open. Poll the first frame
             // now, because a unary response would otherwise stay uncharged until then.
@@ -123,7 +126,7 @@ impl MessageBoundaryTracker {
 struct MeteredRequestBody {
     body: Body,
     boundary_tracker: MessageBoundaryTracker,
-    meter: Arc<StreamBufferMeter>,
+    meter: Arc<StreamMemoryTracker>,
 }
 
 impl HttpBody for MeteredRequestBody {
@@ -137,15 +140,15 @@ impl HttpBody for MeteredRequestBody {
         {
             let completed = self.boundary_tracker.consume_bytes(data);
             let mut received = self.meter.request_usage.lock();
-            received.latest_message_bytes = completed.unwrap_or(received.latest_message_bytes);
+            received.last_complete_message_bytes = completed.unwrap_or(received.last_complete_message_bytes);
             // Count an incomplete message too, so that a client cannot use uncharged memory by never
             // finishing a message.
             let largest = received
-                .largest_message_memory_guard
+                .memory_charged_for_largest_message
                 .bytes()
-                .max(received.latest_message_bytes)
+                .max(received.last_complete_message_bytes)
                 .max(self.boundary_tracker.received_bytes);
-            received.largest_message_memory_guard.resize(largest);
+            received.memory_charged_for_largest_message.resize(largest);
         }
         polled
     }
@@ -161,11 +164,11 @@ impl HttpBody for MeteredRequestBody {
 
 struct MeteredResponseBody {
     body: Body,
-    /// The first frame of the response body, if `StreamBufferMeter::track_response_memory` has polled it in
+    /// The first frame of the response body, if `StreamMemoryTracker::track_response_memory` has polled it in
     /// advance and it has not been sent yet.
     prefetched_frame: Option<PolledBodyFrame>,
-    buffer_account: BufferAccount,
-    largest_frame_memory_guard: Option<Arc<BufferMemoryGuard>>,
+    buffer_account: ConnectionMemoryAccount,
+    memory_guard_shared_by_frames: Option<Arc<BufferMemoryGuard>>,
 }
 
 /// Response data that counts toward its connection's memory usage for as long as HTTP/2 buffers it, even
@@ -183,13 +186,13 @@ impl AsRef<[u8]> for MeteredResponseData {
 
 impl MeteredResponseBody {
     fn track_frame_memory(&mut self, data: Bytes) -> Bytes {
-        if data.len() < METERED_FRAME_BYTES_MIN {
+        if data.len() < MEMORY_TRACKED_FRAME_BYTES_MIN {
             return data;
         }
         // Frames share one charge, for the largest size so far. A larger frame gets a new charge.
-        self.largest_frame_memory_guard.take_if(|charge| charge.bytes() < data.len());
+        self.memory_guard_shared_by_frames.take_if(|charge| charge.bytes() < data.len());
         let charge = self
-            .largest_frame_memory_guard
+            .memory_guard_shared_by_frames
             .get_or_insert_with(|| Arc::new(self.buffer_account.track_memory(data.len())));
         Bytes::from_owner(MeteredResponseData { data, _memory_guard: charge.clone() })
     }

@@ -19,12 +19,14 @@ mod slots;
 mod startup;
 
 pub use admission::{AdmissionPolicy, NodeRemovalCheck};
-pub use buffers::{BufferAccount, BufferMemoryGuard, ClientBufferBudget};
+pub use buffers::{BufferMemoryGuard, ClientBufferBudget, ConnectionMemoryAccount};
 pub use channels::{ExpectedPeerIdentity, PeerAddressOverrides, PeerChannels, TlsChannels};
 pub use incoming::PeerConnection;
 pub use limits::TransportLimits;
-pub use metering::StreamBufferMeter;
-pub use server::{SharedListener, TransportError, serve, serve_until_complete, serve_with_admission};
+pub use metering::StreamMemoryTracker;
+pub use server::{
+    SharedListener, TransportError, serve, serve_until_future_completes, serve_with_admission_policy,
+};
 pub use slots::{ConnectionSlot, LruConnectionSlots};
 pub use startup::startup_routes;
 

@@ -55,7 +55,7 @@ impl Listener for SharedListener {
 ///
 /// This temporary server accepts connections without an [`AdmissionPolicy`] check, so they must not stay open
 /// afterward. Each is closed in the background once its in-flight requests have finished.
-pub async fn serve_until_complete<T>(
+pub async fn serve_until_future_completes<T>(
     listener: &SharedListener,
     tls: NodeTls,
     routes: Routes,
@@ -86,7 +86,7 @@ pub async fn serve(
     env: &Environment,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), TransportError> {
-    serve_with_admission(listener, tls, routes, limits, env, Arc::new(AdmitAll), shutdown).await
+    serve_with_admission_policy(listener, tls, routes, limits, env, Arc::new(AdmitAll), shutdown).await
 }
 
 /// Serves `routes` like [`serve`], but applies `admission_policy`, which rejects removed nodes and
@@ -94,7 +94,7 @@ pub async fn serve(
 ///
 /// # Errors
 /// Returns an error if the gRPC server fails.
-pub async fn serve_with_admission(
+pub async fn serve_with_admission_policy(
     listener: Box<dyn Listener>,
     tls: NodeTls,
     routes: Routes,
@@ -125,7 +125,7 @@ pub async fn serve_with_admission(
     Ok(())
 }
 
-#[deprecated(note = "renamed to `serve_with_admission`")]
+#[deprecated(note = "renamed to `serve_with_admission_policy`")]
 #[doc(hidden)]
 pub async fn serve_members(
     listener: Box<dyn Listener>,
@@ -136,10 +136,10 @@ pub async fn serve_members(
     admission: Arc<dyn AdmissionPolicy>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), TransportError> {
-    serve_with_admission(listener, tls, routes, limits, env, admission, shutdown).await
+    serve_with_admission_policy(listener, tls, routes, limits, env, admission, shutdown).await
 }
 
-#[deprecated(note = "renamed to `serve_until_complete`")]
+#[deprecated(note = "renamed to `serve_until_future_completes`")]
 #[doc(hidden)]
 pub async fn serve_while<T>(
     listener: &SharedListener,
@@ -149,5 +149,5 @@ pub async fn serve_while<T>(
     env: &Environment,
     work: impl Future<Output = T>,
 ) -> T {
-    serve_until_complete(listener, tls, routes, limits, env, work).await
+    serve_until_future_completes(listener, tls, routes, limits, env, work).await
 }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a new connection waits at the connection limit before it evicts the longest-idle connection.
 /// During a legitimate burst, other connections may finish in that time.
-const EVICTION_DELAY: Duration = Duration::from_millis(2);
+const IDLE_CONNECTION_EVICTION_DELAY: Duration = Duration::from_millis(2);
 
 /// A limit on the number of open connections. At the limit, a new connection closes the one that has been
 /// idle the longest.
@@ -51,7 +51,7 @@ impl LruConnectionSlots {
     /// connection that has been idle the longest.
     pub async fn acquire(self: &Arc<Self>) -> ConnectionSlot {
         if self.eviction_tokens_in_lru_order.lock().len() >= self.capacity {
-            tokio::time::sleep(EVICTION_DELAY).await;
+            tokio::time::sleep(IDLE_CONNECTION_EVICTION_DELAY).await;
         }
         let mut holders = self.eviction_tokens_in_lru_order.lock();
         if holders.len() >= self.capacity

@@ -1,14 +1,14 @@
 //! Encodes sessions, read results and receipts as protobuf messages.
 
 use bytes::Bytes;
-use sojourn_model::session::{AuthBlock, Key, Value, ValueKind};
+use sojourn_model::session::{AuthState, Key, Value, ValueKind};
 use sojourn_proto::session::v1 as pb;
-use sojourn_replication::RegionCoverage;
+use sojourn_replication::RegionWriteReplicationStatus;
 use sojourn_service::coordinator::{LiveSession, ReadResult, RegionStaleness, RevocationReceipt};
 
 /// Encodes a valid session as protobuf. Sets its `feed_key`, which identifies the session in the change feed,
 /// to `key`.
-pub(crate) fn encode_session_with_key(live: LiveSession, key: &Key) -> pb::Session {
+pub(crate) fn encode_session_with_feed_key(live: LiveSession, key: &Key) -> pb::Session {
     pb::Session { feed_key: Bytes::copy_from_slice(&key.0), ..encode_session(live) }
 }
 
@@ -26,7 +26,7 @@ pub(crate) fn encode_session(session: LiveSession) -> pb::Session {
         last_seen_ms: session.last_seen_ms,
         expires_at_ms: session.expires_at_ms,
         rotated_at_ms: session.rotated_at_ms,
-        auth: session.auth.map(encode_auth),
+        auth: session.auth.map(encode_auth_state),
         attributes: attributes.collect(),
         counters: session.counters.into_iter().collect(),
         sets: sets.collect(),
@@ -37,7 +37,7 @@ pub(crate) fn encode_session(session: LiveSession) -> pb::Session {
 /// Encodes the response to a read that the node `replica_id` has served.
 pub(crate) fn encode_get_response(read: ReadResult, key: &Key, replica_id: u32) -> pb::GetResponse {
     pb::GetResponse {
-        session: Some(encode_session_with_key(read.session, key)),
+        session: Some(encode_session_with_feed_key(read.session, key)),
         causal_token: read.causal_token,
         replica_id,
         id_replaced: read.id_replaced,
@@ -54,12 +54,14 @@ pub(crate) fn encode_region_revocation_lag(
 
 pub(crate) fn encode_revocation_receipt(receipt: RevocationReceipt) -> pb::Receipt {
     pb::Receipt {
-        regions: receipt.regions.into_iter().map(encode_region_receipt).collect(),
+        regions: receipt.regions.into_iter().map(encode_region_revocation_status).collect(),
         token: receipt.token,
     }
 }
 
-fn encode_region_receipt((region, coverage): (String, RegionCoverage)) -> pb::RegionReceipt {
+fn encode_region_revocation_status(
+    (region, coverage): (String, RegionWriteReplicationStatus),
+) -> pb::RegionReceipt {
     let count = |replicas: usize| u32::try_from(replicas).unwrap_or(u32::MAX);
     pb::RegionReceipt {
         region,
@@ -86,7 +88,7 @@ fn to_string_lossy(bytes: &Bytes) -> String {
     std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), str::to_owned)
 }
 
-pub(crate) fn encode_auth(auth: AuthBlock) -> pb::AuthBlock {
+pub(crate) fn encode_auth_state(auth: AuthState) -> pb::AuthBlock {
     let owned = |names: Vec<std::sync::Arc<str>>| names.iter().map(|name| (**name).to_owned()).collect();
     pb::AuthBlock {
         principal: (*auth.principal).to_owned(),
@@ -104,8 +106,10 @@ mod tests {
 
     #[test]
     fn receipt_reports_progress_per_region() {
-        let pending =
-            encode_region_receipt(("us".into(), RegionCoverage { holding: 2, replicas: 3, complete: false }));
+        let pending = encode_region_revocation_status((
+            "us".into(),
+            RegionWriteReplicationStatus { holding: 2, replicas: 3, complete: false },
+        ));
         assert_eq!((pending.applied, pending.replicas_applied, pending.replicas), (false, 2, 3));
     }
 }

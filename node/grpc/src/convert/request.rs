@@ -1,14 +1,14 @@
 //! Decodes the requests of `SessionService`.
 
 use sojourn_base::status::Failure;
-use sojourn_base::telemetry::Method;
+use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::Update;
-use sojourn_model::session::SecretHash;
+use sojourn_model::session::SessionIdSecretHash;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_service::coordinator::{
-    CreateSession, RevocationReceiptQuery, RevokeSession, RotateSession, SessionChanges, SessionOperation,
-    TouchSession, UpdateSession,
+    CreateSessionRequest, RevocationReceiptQuery, RevokeSessionRequest, RotateSessionRequest, SessionChanges,
+    SessionOperation, TouchSessionRequest, UpdateSessionRequest,
 };
 use sojourn_service::service::{BatchRead, MalformedOperation, RequestSource, SessionRequest};
 
@@ -24,16 +24,16 @@ pub(crate) enum DecodedRequest {
 
 /// Returns a request's RPC method and namespace, and leaves the request's namespace field empty. Moving the
 /// namespace out lets the caller keep borrowing it for authorization after decoding has consumed the request.
-pub(crate) fn take_method_and_namespace(call: &mut Call) -> (Method, String) {
+pub(crate) fn take_method_and_namespace(call: &mut Call) -> (RequestMethod, String) {
     let (method, namespace) = match call {
-        Call::Get(request) => (method_to_authorize_get_as(request), &mut request.namespace),
-        Call::BatchGet(request) => (Method::BatchGet, &mut request.namespace),
-        Call::Create(request) => (Method::Create, &mut request.namespace),
-        Call::Update(request) => (Method::Update, &mut request.namespace),
-        Call::Touch(request) => (Method::Touch, &mut request.namespace),
-        Call::Rotate(request) => (Method::Rotate, &mut request.namespace),
-        Call::Revoke(request) => (Method::Revoke, &mut request.namespace),
-        Call::Receipt(request) => (Method::Receipt, &mut request.namespace),
+        Call::Get(request) => (access_control_method_for_get(request), &mut request.namespace),
+        Call::BatchGet(request) => (RequestMethod::BatchGet, &mut request.namespace),
+        Call::Create(request) => (RequestMethod::Create, &mut request.namespace),
+        Call::Update(request) => (RequestMethod::Update, &mut request.namespace),
+        Call::Touch(request) => (RequestMethod::Touch, &mut request.namespace),
+        Call::Rotate(request) => (RequestMethod::Rotate, &mut request.namespace),
+        Call::Revoke(request) => (RequestMethod::Revoke, &mut request.namespace),
+        Call::Receipt(request) => (RequestMethod::Receipt, &mut request.namespace),
     };
     (method, std::mem::take(namespace))
 }
@@ -48,7 +48,7 @@ pub(crate) fn decode_request(call: Call, source: RequestSource) -> DecodedReques
             });
         }
         Call::Get(get) => (
-            method_to_authorize_get_as(&get),
+            access_control_method_for_get(&get),
             get.session_id,
             None,
             decode_read_options(get.options).map(SessionOperation::Read),
@@ -56,7 +56,7 @@ pub(crate) fn decode_request(call: Call, source: RequestSource) -> DecodedReques
         Call::Create(mut message) => {
             let id = std::mem::take(&mut message.adopted_session_id);
             (
-                Method::Create,
+                RequestMethod::Create,
                 id,
                 is_logged_in_after_changes(message.changes.as_ref()),
                 decode_create_request(message),
@@ -65,7 +65,7 @@ pub(crate) fn decode_request(call: Call, source: RequestSource) -> DecodedReques
         Call::Update(mut message) => {
             let id = std::mem::take(&mut message.session_id);
             (
-                Method::Update,
+                RequestMethod::Update,
                 id,
                 is_logged_in_after_changes(message.changes.as_ref()),
                 decode_update_request(message),
@@ -74,44 +74,51 @@ pub(crate) fn decode_request(call: Call, source: RequestSource) -> DecodedReques
         Call::Rotate(mut message) => {
             let id = std::mem::take(&mut message.session_id);
             (
-                Method::Rotate,
+                RequestMethod::Rotate,
                 id,
                 is_logged_in_after_changes(message.changes.as_ref()),
                 decode_rotate_request(message),
             )
         }
         Call::Touch(pb::TouchRequest { session_id, options, idle_timeout_ms, exact_deadline, .. }) => {
-            let touch =
-                |options| SessionOperation::Touch(TouchSession { idle_timeout_ms, exact_deadline, options });
-            (Method::Touch, session_id, None, decode_write_options(options).map(touch))
+            let touch = |options| {
+                SessionOperation::Touch(TouchSessionRequest { idle_timeout_ms, exact_deadline, options })
+            };
+            (RequestMethod::Touch, session_id, None, decode_write_options(options).map(touch))
         }
         Call::Revoke(pb::RevokeRequest { session_id, reason, options, wait, .. }) => {
             let revoke = |options| {
-                SessionOperation::Revoke(RevokeSession {
+                SessionOperation::Revoke(RevokeSessionRequest {
                     reason,
                     wait: decode_revocation_wait_options(wait),
                     options,
                 })
             };
-            (Method::Revoke, session_id, None, decode_write_options(options).map(revoke))
+            (RequestMethod::Revoke, session_id, None, decode_write_options(options).map(revoke))
         }
-        Call::Receipt(pb::ReceiptRequest { session_id, token, wait, .. }) => {
-            let query =
-                RevocationReceiptQuery { token, regions_to_await: decode_revocation_wait_options(wait) };
-            (Method::Receipt, session_id, None, Ok(SessionOperation::GetReceipt(query)))
+        Call::Receipt(pb::ReceiptRequest { session_id, token: revocation_token, wait, .. }) => {
+            let query = RevocationReceiptQuery {
+                revocation_token,
+                regions_to_await: decode_revocation_wait_options(wait),
+            };
+            (RequestMethod::Receipt, session_id, None, Ok(SessionOperation::GetRevocationReceipt(query)))
         }
     };
     // A malformed request is passed on instead of failing here, so that the service still limits, audits and
     // counts it.
     let operation =
-        operation.map_err(|failure| MalformedOperation { method, failure, sets_logged_in_to: login });
+        operation.map_err(|failure| MalformedOperation { method, failure, is_logged_in_afterward: login });
     DecodedRequest::SingleSession(SessionRequest { source, session_id, operation })
 }
 
 /// Returns the RPC method whose access rules apply to a `Get` request. That is `Touch` if the read also
 /// extends the session's idle timeout, which is a write, and `Get` otherwise.
-fn method_to_authorize_get_as(get: &pb::GetRequest) -> Method {
-    if get.options.as_ref().is_some_and(|options| options.touch) { Method::Touch } else { Method::Get }
+fn access_control_method_for_get(get: &pb::GetRequest) -> RequestMethod {
+    if get.options.as_ref().is_some_and(|options| options.touch) {
+        RequestMethod::Touch
+    } else {
+        RequestMethod::Get
+    }
 }
 
 /// Returns `Some(true)` if `changes` log a user in to the session, `Some(false)` if they log the user out,
@@ -121,7 +128,7 @@ fn is_logged_in_after_changes(changes: Option<&pb::Changes>) -> Option<bool> {
 }
 
 fn decode_create_request(message: pb::CreateRequest) -> Result<SessionOperation, Failure> {
-    Ok(SessionOperation::Create(CreateSession {
+    Ok(SessionOperation::Create(CreateSessionRequest {
         idle_timeout_ms: message.idle_timeout_ms,
         absolute_timeout_ms: message.absolute_timeout_ms,
         clamp_timeouts: message.clamp_timeouts,
@@ -141,21 +148,21 @@ fn decode_update_request(message: pb::UpdateRequest) -> Result<SessionOperation,
     let SessionChanges { changes, device } = decode_changes(&requested)?;
     let expected = decode_preconditions(&message.expected_here)?;
     let update = Update { changes, touch, idle_timeout_ms, exact_deadline, expected };
-    let mut request = UpdateSession::new(update, decode_write_options(message.options)?);
+    let mut request = UpdateSessionRequest::new(update, decode_write_options(message.options)?);
     request.device_name = device;
     request.return_session = message.return_session;
     Ok(SessionOperation::Update(request))
 }
 
 fn decode_rotate_request(message: pb::RotateRequest) -> Result<SessionOperation, Failure> {
-    Ok(SessionOperation::Rotate(RotateSession {
+    Ok(SessionOperation::Rotate(RotateSessionRequest {
         options: decode_write_options(message.options)?,
         // A placeholder: the service derives the new ID on the node that stores the session.
-        new_id: SecretHash::ORIGINAL_ID,
+        new_id: SessionIdSecretHash::FOR_UNROTATED_ID,
         grace_ms: message.grace_ms.map(u64::from),
         changes: decode_changes(&message.changes.unwrap_or_default())?,
         touch: message.touch,
         return_session: message.return_session,
-        revoke_if_id_replaced: message.end_if_replaced,
+        revoke_if_old_id_presented: message.end_if_replaced,
     }))
 }

@@ -8,7 +8,7 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_service::coordinator::{OperationOutcome, RevokeResult, WriteResult};
 use sojourn_service::service::SessionResponse;
 
-use super::read::{encode_get_response, encode_revocation_receipt, encode_session_with_key};
+use super::read::{encode_get_response, encode_revocation_receipt, encode_session_with_feed_key};
 
 pub(crate) fn error_reply(failure: Failure) -> Reply {
     Reply::Error(failure.into_error())
@@ -16,7 +16,7 @@ pub(crate) fn error_reply(failure: Failure) -> Reply {
 
 pub(crate) fn encode_reply(response: SessionResponse) -> Reply {
     let SessionResponse { session_key, replica_id, .. } = response;
-    dispatch_read_or_encoded_reply(
+    match_read_or_other_response(
         response,
         |read| Reply::Get(encode_get_response(read, &session_key, replica_id)),
         |reply| reply,
@@ -25,13 +25,13 @@ pub(crate) fn encode_reply(response: SessionResponse) -> Reply {
 
 /// Calls `on_read` with the result if the response is for a read. Otherwise, converts the response to a
 /// protobuf reply and calls `on_reply`. Returns the callback's result.
-pub(crate) fn dispatch_read_or_encoded_reply<R, T>(
+pub(crate) fn match_read_or_other_response<R, T>(
     SessionResponse { outcome, session_key, replica_id, new_session_id }: SessionResponse<R>,
     on_read: impl FnOnce(R) -> T,
     on_reply: impl FnOnce(Reply) -> T,
 ) -> T {
     let encode_optional_session =
-        |session: Option<_>| session.map(|live| encode_session_with_key(live, &session_key));
+        |session: Option<_>| session.map(|live| encode_session_with_feed_key(live, &session_key));
     on_reply(match outcome {
         OperationOutcome::Read(read) => return on_read(read),
         OperationOutcome::Created(WriteResult { session, causal_token, .. }) => {
@@ -42,24 +42,21 @@ pub(crate) fn dispatch_read_or_encoded_reply<R, T>(
                 replica_id,
             })
         }
-        OperationOutcome::Updated(WriteResult {
-            session, causal_token, expires_after_last_use_ms, ..
-        }) => Reply::Update(pb::UpdateResponse {
-            session: encode_optional_session(session),
-            causal_token,
-            replica_id,
-            expires_after_ms: expires_after_last_use_ms,
-        }),
+        OperationOutcome::Updated(WriteResult { session, causal_token, ttl_from_last_use_ms, .. }) => {
+            Reply::Update(pb::UpdateResponse {
+                session: encode_optional_session(session),
+                causal_token,
+                replica_id,
+                expires_after_ms: ttl_from_last_use_ms,
+            })
+        }
         OperationOutcome::Touched(WriteResult {
-            causal_token,
-            expires_at_ms,
-            expires_after_last_use_ms,
-            ..
+            causal_token, expires_at_ms, ttl_from_last_use_ms, ..
         }) => Reply::Touch(pb::TouchResponse {
             expires_at_ms,
             causal_token,
             replica_id,
-            expires_after_ms: expires_after_last_use_ms,
+            expires_after_ms: ttl_from_last_use_ms,
         }),
         OperationOutcome::Rotated(WriteResult { session, causal_token, .. }) => {
             Reply::Rotate(pb::RotateResponse {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 use sojourn_base::status::Failure;
-use sojourn_model::command::{AttributePrecondition, Changes, SetChange};
-use sojourn_model::session::{AuthBlock, Name, Value, ValueKind, VersionVector};
+use sojourn_model::command::{AttributePrecondition, Changes, SetMemberChanges};
+use sojourn_model::session::{AuthState, SessionFieldName, Value, ValueKind, VersionVector};
 use sojourn_proto::session::v1 as pb;
 use sojourn_service::coordinator::SessionChanges;
 
@@ -33,12 +33,12 @@ pub(crate) fn decode_changes(message: &pb::Changes) -> Result<SessionChanges, Fa
         remove_attributes: decode_removed_attributes(&message.remove_attributes)?,
         add_counters: message.add_counters.iter().map(decode_counter).collect::<Result<_, _>>()?,
         change_sets: decode_set_changes(&message.change_sets)?,
-        set_auth: message.set_auth.as_ref().map(decode_auth),
+        set_auth: message.set_auth.as_ref().map(decode_auth_state),
     };
     Ok(SessionChanges { changes, device: message.device.clone() })
 }
 
-fn decode_nonempty_name(field: &str, name: &str) -> Result<Name, Failure> {
+fn decode_nonempty_name(field: &str, name: &str) -> Result<SessionFieldName, Failure> {
     if name.is_empty() { Err(Failure::invalid_field(field, "a non-empty name")) } else { Ok(Arc::from(name)) }
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn decode_preconditions(
     messages.iter().map(decode_one).collect()
 }
 
-fn decode_attribute((key, message): (&String, &pb::Value)) -> Result<(Name, Value), Failure> {
+fn decode_attribute((key, message): (&String, &pb::Value)) -> Result<(SessionFieldName, Value), Failure> {
     let field = "changes.set_attributes";
     let value = decode_value(field, key, message)?;
     Ok((decode_nonempty_name(field, key)?, value))
@@ -98,16 +98,16 @@ fn decode_value(field: &str, key: &str, value: &pb::Value) -> Result<Value, Fail
     })
 }
 
-fn decode_removed_attributes(names: &[String]) -> Result<Vec<Name>, Failure> {
+fn decode_removed_attributes(names: &[String]) -> Result<Vec<SessionFieldName>, Failure> {
     let distinct: BTreeSet<&String> = names.iter().collect();
     distinct.into_iter().map(|key| decode_nonempty_name("changes.remove_attributes", key)).collect()
 }
 
-fn decode_counter((key, amount): (&String, &i64)) -> Result<(Name, i64), Failure> {
+fn decode_counter((key, amount): (&String, &i64)) -> Result<(SessionFieldName, i64), Failure> {
     Ok((decode_nonempty_name("changes.add_counters", key)?, *amount))
 }
 
-fn decode_set_changes(messages: &[pb::SetChange]) -> Result<Vec<SetChange>, Failure> {
+fn decode_set_changes(messages: &[pb::SetChange]) -> Result<Vec<SetMemberChanges>, Failure> {
     const REQUEST_FIELD_PATH: &str = "changes.change_sets";
     let mut seen = BTreeSet::new();
     let mut changes = Vec::with_capacity(messages.len());
@@ -124,7 +124,7 @@ fn decode_set_changes(messages: &[pb::SetChange]) -> Result<Vec<SetChange>, Fail
                 Failure::invalid_field(REQUEST_FIELD_PATH, allowed).with_metadata("name", &message.name)
             );
         }
-        changes.push(SetChange {
+        changes.push(SetMemberChanges {
             name: decode_nonempty_name(REQUEST_FIELD_PATH, &message.name)?,
             add: add.into_iter().cloned().collect(),
             remove: remove.into_iter().cloned().collect(),
@@ -133,9 +133,9 @@ fn decode_set_changes(messages: &[pb::SetChange]) -> Result<Vec<SetChange>, Fail
     Ok(changes)
 }
 
-fn decode_auth(message: &pb::AuthBlock) -> AuthBlock {
+fn decode_auth_state(message: &pb::AuthBlock) -> AuthState {
     let shared = |names: &[String]| names.iter().map(|name| Arc::from(&**name)).collect();
-    AuthBlock {
+    AuthState {
         principal: message.principal.as_str().into(),
         level: message.level,
         methods: shared(&message.methods),
@@ -180,8 +180,8 @@ mod tests {
         let SessionChanges { changes, device } = decode_changes(&message).unwrap();
         assert_eq!(device, "phone");
         assert_eq!(changes.set_attributes.len(), 1);
-        assert_eq!(changes.remove_attributes, [Name::from("b")]);
-        assert_eq!(changes.add_counters, [(Name::from("c"), -2)]);
+        assert_eq!(changes.remove_attributes, [SessionFieldName::from("b")]);
+        assert_eq!(changes.add_counters, [(SessionFieldName::from("c"), -2)]);
         assert_eq!(changes.change_sets[0].add, ["x", "y"]);
         assert_eq!(&*changes.set_auth.unwrap().principal, "ada");
     }

@@ -1,6 +1,6 @@
 //! Handles the requests for namespace policies and namespace logouts.
 
-use sojourn_model::directory::Policy;
+use sojourn_model::directory::NamespacePolicy;
 use sojourn_model::session::Key;
 use sojourn_proto::directory::v1 as pb;
 use sojourn_service::coordinator::Deadline;
@@ -43,7 +43,10 @@ impl RequestHandler {
     ) -> Result<pb::EndNamespaceResponse, Failure> {
         let options = convert::decode_write_options(request.options)?;
         let wait = convert::decode_revocation_wait_options(request.wait);
-        let receipt = self.coordinator.revoke_namespace(&request.namespace, options, wait, deadline).await?;
+        let receipt = self
+            .coordinator
+            .revoke_all_sessions_in_namespace(&request.namespace, options, wait, deadline)
+            .await?;
         let receipt = Some(convert::encode_revocation_receipt(receipt));
         Ok(pb::EndNamespaceResponse { replica_id: self.replica_id(), receipt })
     }
@@ -84,11 +87,14 @@ fn decode_page_token(token: &[u8]) -> Result<Option<Key>, Failure> {
 }
 
 /// Builds a policy from `preset`, and applies the fields that are set in `overrides`.
-fn decode_policy(preset: &str, overrides: pb::Policy) -> Result<Policy, Failure> {
+fn decode_policy(preset: &str, overrides: pb::Policy) -> Result<NamespacePolicy, Failure> {
     let mut policy = match preset {
-        "" => Policy::default(),
-        preset => Policy::preset(preset).ok_or_else(|| {
-            Failure::invalid_field("preset", &format!("empty or one of {}", Policy::PRESETS.join(", ")))
+        "" => NamespacePolicy::default(),
+        preset => NamespacePolicy::preset(preset).ok_or_else(|| {
+            Failure::invalid_field(
+                "preset",
+                &format!("empty or one of {}", NamespacePolicy::PRESETS.join(", ")),
+            )
         })?,
     };
     let settings = [
@@ -101,9 +107,9 @@ fn decode_policy(preset: &str, overrides: pb::Policy) -> Result<Policy, Failure>
         ("on_sessions_max", overrides.refuse_beyond_sessions_max.map(u64::from)),
         ("adopted_ids_allowed", overrides.adopted_ids_allowed.map(u64::from)),
         ("tighten_at_once", overrides.tighten_at_once.map(u64::from)),
-        ("write_consistency", overrides.write_consistency.map(decode_consistency_or_durability)),
-        ("read_consistency", overrides.read_consistency.map(decode_consistency_or_durability)),
-        ("durability", overrides.durability.map(decode_consistency_or_durability)),
+        ("write_consistency", overrides.write_consistency.map(protobuf_enum_to_policy_value)),
+        ("read_consistency", overrides.read_consistency.map(protobuf_enum_to_policy_value)),
+        ("durability", overrides.durability.map(protobuf_enum_to_policy_value)),
     ];
     if let Some(number) = overrides.read_consistency {
         convert::decode_read_consistency(number)?;
@@ -114,7 +120,7 @@ fn decode_policy(preset: &str, overrides: pb::Policy) -> Result<Policy, Failure>
     Ok(policy)
 }
 
-fn encode_policy(policy: &Policy) -> pb::Policy {
+fn encode_policy(policy: &NamespacePolicy) -> pb::Policy {
     pb::Policy {
         version: policy.version,
         idle_timeout_ms: policy.idle_timeout_ms,
@@ -126,18 +132,18 @@ fn encode_policy(policy: &Policy) -> pb::Policy {
         refuse_beyond_sessions_max: policy.on_sessions_max.map(|on| on == 1),
         adopted_ids_allowed: policy.adopted_ids_allowed.map(|allowed| allowed == 1),
         tighten_at_once: policy.tighten_at_once.map(|tighten| tighten == 1),
-        write_consistency: policy.write_consistency.and_then(encode_consistency_or_durability),
-        read_consistency: policy.read_consistency.and_then(encode_consistency_or_durability),
-        durability: policy.durability.and_then(encode_consistency_or_durability),
+        write_consistency: policy.write_consistency.and_then(to_protobuf_enum_value),
+        read_consistency: policy.read_consistency.and_then(to_protobuf_enum_value),
+        durability: policy.durability.and_then(to_protobuf_enum_value),
     }
 }
 
 /// Converts a consistency or durability level from its protobuf enum value to the unsigned number that a
 /// policy stores. A negative value becomes 0, which policy validation rejects.
-fn decode_consistency_or_durability(number: i32) -> u64 {
+fn protobuf_enum_to_policy_value(number: i32) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }
 
-fn encode_consistency_or_durability(level: u64) -> Option<i32> {
+fn to_protobuf_enum_value(level: u64) -> Option<i32> {
     i32::try_from(level).ok()
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use sojourn_model::session::Key;
 use sojourn_proto::directory::v1 as pb;
 use sojourn_service::coordinator::{Deadline, ListedSession, OperationOutcome, PrincipalName, ReadOptions};
-use sojourn_service::service::Permit;
+use sojourn_service::service::RequestPermit;
 
 use crate::convert;
 use crate::handler::RequestHandler;
@@ -44,7 +44,7 @@ impl RequestHandler {
 
     pub(super) async fn revoke_all_sessions_of_principal(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         request: pb::EndAllSessionsRequest,
         deadline: Deadline,
     ) -> Result<pb::EndAllSessionsResponse, Failure> {
@@ -62,14 +62,14 @@ impl RequestHandler {
         Ok(pb::EndAllSessionsResponse { replica_id: self.replica_id(), receipt })
     }
 
-    pub(super) async fn get_principal_revocation_receipt(
+    pub(super) async fn get_user_logout_status_by_region(
         &self,
         request: pb::ReceiptRequest,
         deadline: Deadline,
     ) -> Result<pb::ReceiptResponse, Failure> {
         let wait = convert::decode_revocation_wait_options(request.wait);
         let receipt =
-            self.coordinator.query_principal_revocation_receipt(&request.token, wait, deadline).await?;
+            self.coordinator.query_principal_logout_progress(&request.token, wait, deadline).await?;
         Ok(pb::ReceiptResponse { receipt: Some(convert::encode_revocation_receipt(receipt)) })
     }
 
@@ -77,7 +77,7 @@ impl RequestHandler {
     /// sessions are logged out. Fails unless `id` belongs to a live session of that user.
     async fn find_session_exempt_from_logout(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         request: &pb::EndAllSessionsRequest,
         id: &str,
         deadline: Deadline,
@@ -87,7 +87,7 @@ impl RequestHandler {
             ReadOptions { causal_token: causal_token.unwrap_or_default(), ..ReadOptions::default() };
         let response = self
             .request_service
-            .read_session_in_admitted_request(permit, id.to_owned(), options, deadline)
+            .read_session_within_larger_request(permit, id.to_owned(), options, deadline)
             .await?;
         match response.outcome {
             OperationOutcome::Read(read) if read.session.principal() == Some(&request.principal) => {

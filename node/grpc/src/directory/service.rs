@@ -50,7 +50,7 @@ unary! {
     end_session: EndSessionRequest -> EndSessionResponse by revoke_principal_session;
     end_all_sessions: EndAllSessionsRequest -> EndAllSessionsResponse by revoke_all_sessions_of_principal with permit;
     end_namespace: EndNamespaceRequest -> EndNamespaceResponse by revoke_namespace;
-    receipt: ReceiptRequest -> ReceiptResponse by get_principal_revocation_receipt;
+    receipt: ReceiptRequest -> ReceiptResponse by get_user_logout_status_by_region;
     get_policy: GetPolicyRequest -> GetPolicyResponse by get_policy;
     set_policy: SetPolicyRequest -> SetPolicyResponse by set_policy;
     list_policies: ListPoliciesRequest -> ListPoliciesResponse by list_policies;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sojourn_model::session::{Key, Liveness, Partition, Session, SessionView};
+use sojourn_model::session::{Key, Partition, Session, SessionValidity, SessionView};
 use sojourn_proto::export::v1 as pb;
 use sojourn_service::coordinator::check_namespace;
 use tokio::sync::OwnedSemaphorePermit;
@@ -139,7 +139,7 @@ impl PartitionExporter {
             return Ok(());
         }
         let now_ms = self.handler.coordinator.engine.trusted_wall_ms()?;
-        if view.liveness(now_ms) == Liveness::Partial {
+        if view.liveness(now_ms) == SessionValidity::Partial {
             chunk.incomplete += 1;
             return Ok(());
         }

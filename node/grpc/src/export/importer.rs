@@ -1,10 +1,10 @@
 //! Imports exported records. Each record is merged as an ordinary replicated write.
 
 use sojourn_model::command::Command;
-use sojourn_model::session::{Key, SecretHash, Session};
+use sojourn_model::session::{Key, Session, SessionIdSecretHash};
 use sojourn_proto::export::v1 as pb;
 use sojourn_service::coordinator::{
-    Deadline, DenialReason, ResolvedWriteOptions, SessionTarget, check_namespace,
+    Deadline, DenialReason, RequestedSession, ResolvedWriteOptions, check_namespace,
 };
 
 use super::super::handler::RequestHandler;
@@ -79,16 +79,16 @@ impl RequestHandler {
             response.refused += 1;
             return Ok(());
         };
-        let target = SessionTarget {
+        let target = RequestedSession {
             key,
-            partition: self.coordinator.engine.partition(&key),
-            shown: SecretHash::ORIGINAL_ID,
+            partition: self.coordinator.engine.partition_for_key(&key),
+            shown: SessionIdSecretHash::FOR_UNROTATED_ID,
         };
         self.require_local_partition(target.partition)?;
         let mut options = ResolvedWriteOptions::default();
-        if session.birth.generation != sojourn_model::session::Generation::NONE {
+        if session.birth.redis_key_generation != sojourn_model::session::RedisKeyGeneration::NONE {
             options.session_limits =
-                Some(self.request_service.key_service().prepare_key_import(deadline).await?);
+                Some(self.request_service.redis_key_service().prepare_key_import(deadline).await?);
         }
         let command = Command::Merge(Box::new(session));
         match self.coordinator.write_without_validity_check(target, command, options, deadline).await {
@@ -165,7 +165,10 @@ impl RequestHandler {
         if instance_ids.exporting_cluster == instance_ids.importing_cluster {
             Some((key, session))
         } else {
-            Some((key, session.with_renamed_origins(&|it| it.to_foreign(&instance_ids.exporting_cluster))?))
+            Some((
+                key,
+                session.with_renamed_origins(&|it| it.to_imported_origin(&instance_ids.exporting_cluster))?,
+            ))
         }
     }
 }

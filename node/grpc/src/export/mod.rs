@@ -122,8 +122,11 @@ impl ExportService for ExportServiceImpl {
         let caller = self.handler.identify_caller(request.extensions());
         let request = request.into_inner();
         let permit = request.authorize(&caller).map_err(Failure::into_status)?;
-        let exporter =
-            self.handler.request_service.open_stream(&permit, async { self.start_export(request) }).await;
+        let exporter = self
+            .handler
+            .request_service
+            .open_response_stream_with_audit(&permit, async { self.start_export(request) })
+            .await;
         let exporter = exporter.map_err(Failure::into_status)?;
         let chunks = futures::stream::try_unfold(exporter, |mut exporter| async move {
             let chunk = exporter.next_chunk().await.map_err(Failure::into_status)?;
@@ -142,8 +145,11 @@ impl ExportService for ExportServiceImpl {
         let caller = self.handler.identify_caller(request.extensions());
         let request = request.into_inner();
         let permit = request.authorize(&caller).map_err(Failure::into_status)?;
-        let listed =
-            self.handler.request_service.open_stream(&permit, self.count_records_by_namespace(request)).await;
+        let listed = self
+            .handler
+            .request_service
+            .open_response_stream_with_audit(&permit, self.count_records_by_namespace(request))
+            .await;
         listed
             .map(|listed| Response::new(listed.remove_unauthorized_namespaces(&caller)))
             .map_err(Failure::into_status)

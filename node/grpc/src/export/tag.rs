@@ -3,9 +3,9 @@
 use sojourn_membership::Membership;
 use sojourn_model::session::{Key, ReplicaId};
 
-const MAC_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-11 export tag v1";
-const FINGERPRINT_DERIVATION_CONTEXT: &str = "sojourn 2026-11 session secret fingerprint v1";
-const INSTANCE_ID_DERIVATION_CONTEXT: &str = "sojourn 2026-11 cluster lineage v1";
+const MAC_KEY_KDF_CONTEXT: &str = "sojourn 2026-11 export tag v1";
+const FINGERPRINT_KDF_CONTEXT: &str = "sojourn 2026-11 session secret fingerprint v1";
+const CLUSTER_INSTANCE_ID_KDF_CONTEXT: &str = "sojourn 2026-11 cluster lineage v1";
 
 /// Returns an ID that distinguishes this cluster from all others, even from an earlier cluster that had the
 /// same cluster ID. Exports store it in their `lineage` field. Returns `None` until this node knows the
@@ -13,7 +13,7 @@ const INSTANCE_ID_DERIVATION_CONTEXT: &str = "sojourn 2026-11 cluster lineage v1
 pub(super) fn cluster_instance_id(membership: &Membership) -> Option<[u8; 16]> {
     // Replica 1 is the bootstrap node. Its store ID distinguishes one bootstrap from another.
     let bootstrap_node = membership.nodes.get(&ReplicaId(1))?;
-    let mut hasher = blake3::Hasher::new_derive_key(INSTANCE_ID_DERIVATION_CONTEXT);
+    let mut hasher = blake3::Hasher::new_derive_key(CLUSTER_INSTANCE_ID_KDF_CONTEXT);
     hasher.update(membership.cluster_id.as_bytes()).update(&[0]).update(bootstrap_node.store_id.as_bytes());
     Some(truncate_to_16_bytes(hasher.finalize().as_bytes()))
 }
@@ -29,9 +29,9 @@ pub(super) struct RecordAuthenticator {
 impl RecordAuthenticator {
     pub(super) fn new(key_secret: &[u8; 32]) -> Self {
         Self {
-            mac_key: blake3::derive_key(MAC_KEY_DERIVATION_CONTEXT, key_secret),
+            mac_key: blake3::derive_key(MAC_KEY_KDF_CONTEXT, key_secret),
             cluster_key_fingerprint: truncate_to_16_bytes(&blake3::derive_key(
-                FINGERPRINT_DERIVATION_CONTEXT,
+                FINGERPRINT_KDF_CONTEXT,
                 key_secret,
             )),
         }

@@ -2,7 +2,7 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use sojourn_model::session::hlc::from_wall_ms;
+use sojourn_model::session::hlc::timestamp_from_wall_ms;
 use sojourn_model::session::{Revocation, Session, SessionState, Stamp};
 use sojourn_service::coordinator::DenialReason;
 
@@ -16,13 +16,15 @@ pub(super) fn build_tombstone(session: Session, denial: &DenialReason, now_ms: u
         // An expired session may have been used in a partitioned region, so do not turn its expiry into a
         // revocation.
         _ => {
-            return Some(session).filter(|session| session.complete && session.may_invalidate_older_copies());
+            return Some(session)
+                .filter(|session| session.complete && session.may_end_stale_copy_when_merged());
         }
     };
     // The principal or policy record that ended the session may conflict with one in the importing cluster,
     // so put a revocation in the session's own record. Keep the generation, so that a later generation of the
     // key wins. The import replaces the origin and the sequence number.
-    let stamp = Stamp { hlc: from_wall_ms(now_ms).max(session.birth.created.hlc), ..session.birth.created };
+    let stamp =
+        Stamp { hlc: timestamp_from_wall_ms(now_ms).max(session.birth.created.hlc), ..session.birth.created };
     Some(Session {
         root: SessionState::Revoked(Revocation { stamp, seq: 1, reason: reason.into() }),
         ..session

@@ -9,7 +9,7 @@
 //! - The version vector of the delivered writes, as a causal token.
 
 use bytes::Bytes;
-use sojourn_model::feed::{ExpiryFrontier, ReaderProgress};
+use sojourn_model::feed::{ChangeFeedReaderProgress, ExpiryEventPosition};
 use sojourn_model::session::varint::{read_varint, write_varint};
 use sojourn_model::session::{Key, Partition, RetiredOrigins};
 use sojourn_proto::feed::v1 as pb;
@@ -32,18 +32,18 @@ const CURSOR_BYTES_MAX: usize = 16 * 1024;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct FeedCursor {
     /// Records which writes the client has already received as change feed events.
-    pub(super) delivered_writes: ReaderProgress,
+    pub(super) delivered_writes: ChangeFeedReaderProgress,
     /// The position up to which the client has received session expiry events. These events are ordered by
     /// expiry time, and then by session key.
-    pub(super) expiry_events_delivered_until: ExpiryFrontier,
+    pub(super) expiry_events_delivered_until: ExpiryEventPosition,
 }
 
 impl FeedCursor {
     /// Encodes a feed position as a protobuf cursor.
     pub(super) fn encode(
         partition: Partition,
-        progress: &ReaderProgress,
-        expiry_frontier: ExpiryFrontier,
+        progress: &ChangeFeedReaderProgress,
+        expiry_frontier: ExpiryEventPosition,
     ) -> pb::PartitionCursor {
         // Version 2 is needed only when there are retired origins to encode.
         let has_retired = !progress.retired_origins().is_empty();
@@ -51,11 +51,11 @@ impl FeedCursor {
         write_varint(&mut cursor, expiry_frontier.ms);
         cursor.extend_from_slice(&expiry_frontier.key.0);
         if has_retired {
-            let floors = CausalToken::encode(partition, &progress.retired_origins().to_vector());
+            let floors = CausalToken::encode(partition, &progress.retired_origins().to_version_vector());
             write_varint(&mut cursor, floors.len() as u64);
             cursor.extend_from_slice(&floors);
         }
-        cursor.extend_from_slice(&CausalToken::encode(partition, progress.vector()));
+        cursor.extend_from_slice(&CausalToken::encode(partition, progress.delivered_vector()));
         pb::PartitionCursor { partition: partition.0.into(), cursor: Bytes::from(cursor) }
     }
 
@@ -85,13 +85,13 @@ fn parse_cursor(partition: Partition, cursor: &[u8]) -> Option<FeedCursor> {
         CURSOR_FORMAT_V1 => RetiredOrigins::default(),
         CURSOR_FORMAT_V2 => {
             let length = usize::try_from(read_varint(&mut rest).ok()?).ok()?;
-            RetiredOrigins::from_vector(&vector(rest.split_off(..length)?)?)
+            RetiredOrigins::from_version_vector(&vector(rest.split_off(..length)?)?)
         }
         _ => return None,
     };
     Some(FeedCursor {
-        delivered_writes: ReaderProgress::starting_after(vector(rest)?, retired),
-        expiry_events_delivered_until: ExpiryFrontier { ms, key: Key(*key) },
+        delivered_writes: ChangeFeedReaderProgress::starting_after(vector(rest)?, retired),
+        expiry_events_delivered_until: ExpiryEventPosition { ms, key: Key(*key) },
     })
 }
 
@@ -112,8 +112,8 @@ mod tests {
             RetiredOrigins::default().with_more_origins_retired(&vector, |origin| origin.replica.0 % 4 == 0);
         vector.dots.retain(|origin, _| !retired.contains(*origin));
         FeedCursor {
-            delivered_writes: ReaderProgress::starting_after(vector, retired),
-            expiry_events_delivered_until: ExpiryFrontier { ms, key: Key([9; 16]) },
+            delivered_writes: ChangeFeedReaderProgress::starting_after(vector, retired),
+            expiry_events_delivered_until: ExpiryEventPosition { ms, key: Key([9; 16]) },
         }
     }
 

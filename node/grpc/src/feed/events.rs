@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sojourn_model::directory::EndedSessions;
 use sojourn_model::feed::{ContentChanges, SetChange, WriteEvent, WriteEventKind};
-use sojourn_model::session::view::Content;
+use sojourn_model::session::view::ResolvedContent;
 use sojourn_model::session::{Key, Partition, ReplicaId, SessionView};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::watch_event::Event;
@@ -36,7 +36,7 @@ impl RequestHandler {
         let mut principal = current_session_state.as_ref().and_then(|state| self.read_principal(state));
         let mut last_live_session_state = None;
         if principal.is_none() {
-            last_live_session_state = self.coordinator.engine.final_state(&key);
+            last_live_session_state = self.coordinator.engine.last_live_state(&key);
             principal = last_live_session_state.as_ref().and_then(|state| self.read_principal(state));
         }
         SessionDataForEvent { current_session_state, last_live_session_state, principal }
@@ -47,10 +47,10 @@ impl RequestHandler {
     /// this node yet.
     fn read_principal(&self, state: &Bytes) -> Option<String> {
         let view = SessionView::open(state, &self.coordinator.decode_limits).ok()?;
-        if view.has_ended() || !view.is_complete() {
+        if view.has_ended() || !view.has_full_session_state() {
             return None;
         }
-        let login = view.login().ok()?;
+        let login = view.into_auth_state().ok()?;
         Some(login.map_or_else(String::new, |login| (*login.principal).to_owned()))
     }
 
@@ -189,10 +189,10 @@ impl RequestHandler {
             &self.coordinator.decode_limits,
         )
         .ok()?;
-        if view.has_ended() || !view.is_complete() {
+        if view.has_ended() || !view.has_full_session_state() {
             return None;
         }
-        let mut session = convert::encode_session(LiveSession::read(view).ok()?);
+        let mut session = convert::encode_session(LiveSession::from_view(view).ok()?);
         // Never expose the CSRF secret in the change feed.
         if let Some(auth) = &mut session.auth {
             auth.csrf_secret = Bytes::new();
@@ -219,16 +219,17 @@ impl RequestHandler {
 fn encode_changes(
     changed: ContentChanges,
     include_values: bool,
-    current_content: Option<&Content<'_>>,
+    current_content: Option<&ResolvedContent<'_>>,
 ) -> pb::Changed {
-    let attribute = |(name, value): (sojourn_model::session::Name, Option<sojourn_model::session::Value>)| {
-        pb::AttributeChange {
-            name: (*name).to_owned(),
-            removed: value.is_none(),
-            value: value.filter(|_| include_values).map(convert::encode_value),
-        }
-    };
-    let counter = |name: sojourn_model::session::Name| {
+    let attribute =
+        |(name, value): (sojourn_model::session::SessionFieldName, Option<sojourn_model::session::Value>)| {
+            pb::AttributeChange {
+                name: (*name).to_owned(),
+                removed: value.is_none(),
+                value: value.filter(|_| include_values).map(convert::encode_value),
+            }
+        };
+    let counter = |name: sojourn_model::session::SessionFieldName| {
         let sum = current_content.and_then(|current_content| {
             current_content.counters.iter().find(|(counter_name, _)| **counter_name == *name)
         });
@@ -241,7 +242,7 @@ fn encode_changes(
         pb::SetMembersChange { name: (*name).to_owned(), added, removed }
     };
     let login = changed.login.clone().filter(|_| include_values).map(|login| {
-        let mut login = convert::encode_auth(login);
+        let mut login = convert::encode_auth_state(login);
         login.csrf_secret = Bytes::new();
         login
     });

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use sojourn_model::feed::{ExpiryFrontier, ExpiryStatus, expiry_status};
+use sojourn_model::feed::{ExpiryEventPosition, ExpiryStatus, expiry_status};
 use sojourn_model::session::{Key, Partition, SessionView};
 use sojourn_storage::engine::EngineError;
 
@@ -18,23 +18,27 @@ const EXPIRIES_PER_SCAN_MAX: usize = 16_384;
 /// The result of scanning one partition for expired sessions.
 pub(super) struct ExpiryScanResult {
     /// The expiry time and key of each session that has expired since the previous scan, ordered by time.
-    pub(super) expired_sessions: BTreeSet<ExpiryFrontier>,
+    pub(super) expiry_times_and_session_keys: BTreeSet<ExpiryEventPosition>,
     /// The position up to which the scan is complete: it has found every session that expired at or before
     /// this position. Positions are ordered by expiry time, and then by session key.
-    pub(super) scanned_until: ExpiryFrontier,
+    pub(super) scan_complete_up_to: ExpiryEventPosition,
     /// The earliest time at which a later scan could find another expired session, in milliseconds since the
     /// Unix epoch.
     pub(super) next_expiry_at_ms: u64,
 }
 
 impl ExpiryScanResult {
-    fn new(scanned_until: ExpiryFrontier) -> Self {
-        Self { expired_sessions: BTreeSet::new(), scanned_until, next_expiry_at_ms: u64::MAX }
+    fn new(scan_complete_up_to: ExpiryEventPosition) -> Self {
+        Self {
+            expiry_times_and_session_keys: BTreeSet::new(),
+            scan_complete_up_to,
+            next_expiry_at_ms: u64::MAX,
+        }
     }
 
     fn record_expiry_status(&mut self, expiry_state: ExpiryStatus) {
         match expiry_state {
-            ExpiryStatus::Now(expiry) => self.expired_sessions.insert(expiry),
+            ExpiryStatus::Now(expiry) => self.expiry_times_and_session_keys.insert(expiry),
             ExpiryStatus::Later { expires_at_ms } => {
                 self.next_expiry_at_ms = self.next_expiry_at_ms.min(expires_at_ms);
                 return;
@@ -43,9 +47,10 @@ impl ExpiryScanResult {
         };
         // Keep only the earliest expiries. Moving the frontier back and resetting the next expiry time makes
         // the next scan find the rest.
-        if self.expired_sessions.len() > EXPIRIES_PER_SCAN_MAX {
-            self.expired_sessions.pop_last();
-            self.scanned_until = self.expired_sessions.last().copied().unwrap_or(self.scanned_until);
+        if self.expiry_times_and_session_keys.len() > EXPIRIES_PER_SCAN_MAX {
+            self.expiry_times_and_session_keys.pop_last();
+            self.scan_complete_up_to =
+                self.expiry_times_and_session_keys.last().copied().unwrap_or(self.scan_complete_up_to);
             self.next_expiry_at_ms = 0;
         }
     }
@@ -55,9 +60,9 @@ impl RequestHandler {
     /// Returns the time up to which the change feed may report sessions as expired. It is the current time
     /// minus the maximum clock skew, so it has passed on every node's clock. Returns `None` while this node's
     /// clock cannot be trusted.
-    pub(super) fn expiry_reporting_cutoff(&self) -> Option<ExpiryFrontier> {
+    pub(super) fn latest_reportable_session_expiry(&self) -> Option<ExpiryEventPosition> {
         let now_ms = self.coordinator.engine.trusted_wall_ms().ok()?;
-        Some(ExpiryFrontier::end_of_millisecond(
+        Some(ExpiryEventPosition::end_of_millisecond(
             now_ms.saturating_sub(self.coordinator.engine.config().clock_offset_max_ms),
         ))
     }
@@ -69,8 +74,8 @@ impl RequestHandler {
         partition: Partition,
         namespace: &str,
         key: Option<Key>,
-        reported_until: ExpiryFrontier,
-        until: ExpiryFrontier,
+        reported_until: ExpiryEventPosition,
+        until: ExpiryEventPosition,
     ) -> Result<ExpiryScanResult, EngineError> {
         let mut scan = ExpiryScanResult::new(until);
         let mut check_record = |key: Key, state: &Bytes| {
@@ -93,7 +98,7 @@ impl RequestHandler {
             let state = self
                 .coordinator
                 .engine
-                .final_state(&removed)
+                .last_live_state(&removed)
                 .filter(|_| key.is_none_or(|key| key == removed));
             if let Some(state) = state {
                 check_record(removed, &state);

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use futures::stream::{Stream, StreamExt};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::feed_service_server::FeedService;
-use sojourn_service::service::Permit;
+use sojourn_service::service::RequestPermit;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -44,7 +44,7 @@ impl FeedServiceImpl {
 
     async fn start_watch(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         request: pb::WatchRequest,
     ) -> Result<FeedWatcher, Failure> {
         let watch = request::decode_watch_request(permit, request, &self.handler).await?;
@@ -64,8 +64,11 @@ impl FeedService for FeedServiceImpl {
         let caller = self.handler.identify_caller(request.extensions());
         let request = request.into_inner();
         let permit = request.authorize(&caller).map_err(Failure::into_status)?;
-        let watcher =
-            self.handler.request_service.open_stream(&permit, self.start_watch(&permit, request)).await;
+        let watcher = self
+            .handler
+            .request_service
+            .open_response_stream_with_audit(&permit, self.start_watch(&permit, request))
+            .await;
         let watcher = watcher.map_err(Failure::into_status)?;
         let messages = futures::stream::try_unfold(watcher, |mut watcher| async move {
             let message = watcher.next_message().await.map_err(Failure::into_status)?;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sojourn_model::session::{Key, Partition};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_service::coordinator::{check_namespace, check_principal};
-use sojourn_service::service::Permit;
+use sojourn_service::service::RequestPermit;
 
 use super::cursor::FeedCursor;
 use crate::handler::RequestHandler;
@@ -34,7 +34,7 @@ pub(super) struct ValidatedWatchRequest {
 
 /// Validates a `Watch` request, and resolves the partitions that it covers.
 pub(super) async fn decode_watch_request(
-    permit: &Permit<'_>,
+    permit: &RequestPermit<'_>,
     request: pb::WatchRequest,
     handler: &RequestHandler,
 ) -> Result<ValidatedWatchRequest, Failure> {
@@ -44,7 +44,7 @@ pub(super) async fn decode_watch_request(
     }
     let target = match request.session_id.as_str() {
         "" => None,
-        id => handler.request_service.list_possible_targets_for_id(permit, id).await?.first().copied(),
+        id => handler.request_service.list_possible_storage_keys_for_id(permit, id).await?.first().copied(),
     };
     let mut cursors_by_partition = requested_partitions(&request.partitions, handler)?;
     if let Some(target) = target {

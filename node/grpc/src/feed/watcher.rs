@@ -14,8 +14,8 @@ use prost::Message;
 use sojourn_membership::MembershipWatch;
 use sojourn_model::directory::{EndedSessions, sessions_ended_by_write};
 use sojourn_model::feed::{
-    DeliveryDecision, ExpiryFrontier, ExpiryStatus, ReaderProgress, WriteEventKind, derive_event,
-    expiry_status,
+    ChangeFeedReaderProgress, DeliveryDecision, ExpiryEventPosition, ExpiryStatus, WriteEventKind,
+    derive_event, expiry_status,
 };
 use sojourn_model::session::{Dot, Key, Partition, ReplicaId, Session, SessionView};
 use sojourn_proto::feed::v1 as pb;
@@ -34,13 +34,14 @@ const LOG_TAIL_ENTRIES_PER_BATCH_MAX: usize = 256;
 
 /// A cursor position that lies before every session expiry event. These events are ordered by expiry time,
 /// and then by session key.
-const EARLIEST_EXPIRY_POSITION: ExpiryFrontier = ExpiryFrontier { ms: 0, key: Key([0; 16]) };
+const POSITION_BEFORE_ALL_EXPIRY_EVENTS: ExpiryEventPosition =
+    ExpiryEventPosition { ms: 0, key: Key([0; 16]) };
 
 /// The progress of one change feed stream in one partition: which events it has delivered, and whether it has
 /// fallen behind.
 struct PartitionFeedState {
-    delivered_writes: ReaderProgress,
-    expiry_events_delivered_until: ExpiryFrontier,
+    delivered_writes: ChangeFeedReaderProgress,
+    expiry_events_delivered_until: ExpiryEventPosition,
     /// The earliest time at which a session in this partition can next expire, in milliseconds since the Unix
     /// epoch. The partition is not scanned for expired sessions before then.
     next_expiry_at_ms: u64,
@@ -57,14 +58,14 @@ struct PartitionFeedState {
 /// A unit of work in the watcher's queue.
 enum WatcherWorkItem {
     /// An older replication log entry, which the stream read because it had fallen behind in this partition.
-    BacklogLogEntry(Partition, LogEntry),
+    CatchUpLogEntry(Partition, LogEntry),
     /// An entry that was newly appended to the replication log.
     NewLogEntry(Arc<LogEntry>),
     /// A session that an expiry scan found to have expired.
-    ExpiredSession(Partition, ExpiryFrontier),
+    ExpiredSession(Partition, ExpiryEventPosition),
     /// Marks the end of a scan for expired sessions. All sessions that expired up to the given position were
     /// queued before this item, so the client's cursor can advance to that position.
-    ExpiryScanCompleted(Partition, ExpiryFrontier),
+    ExpiryScanCompleted(Partition, ExpiryEventPosition),
 }
 
 /// The state of one change feed stream.
@@ -76,10 +77,10 @@ pub(super) struct FeedWatcher {
     /// How many changes had bypassed the replication log when the watcher last checked. Records copied from
     /// another replica are one example. When the storage engine's count changes, the watcher checks every
     /// partition for missed writes.
-    last_seen_unlogged_change_count: u64,
+    known_changes_outside_log_count: u64,
     work_queue: VecDeque<WatcherWorkItem>,
     pending_events: Vec<pb::WatchEvent>,
-    pending_event_bytes: usize,
+    pending_events_size_bytes: usize,
     must_send_initial_cursors: bool,
     should_send_cursors: bool,
     membership: MembershipWatch,
@@ -98,16 +99,16 @@ impl FeedWatcher {
         // Read the log position before the version vectors. Every concurrent write is then either covered by
         // a vector or located after this position.
         let log_tail_position = engine.log_end();
-        let last_seen_unlogged_change_count = engine.vector_changes_without_log_entry();
-        let now = handler
-            .expiry_reporting_cutoff()
-            .unwrap_or_else(|| ExpiryFrontier::end_of_millisecond(handler.coordinator.env.clock.wall_ms()));
+        let known_changes_outside_log_count = engine.unlogged_version_vector_change_count();
+        let now = handler.latest_reportable_session_expiry().unwrap_or_else(|| {
+            ExpiryEventPosition::end_of_millisecond(handler.coordinator.env.clock.wall_ms())
+        });
         let initial_state = |partition, cursor: Option<FeedCursor>| {
             let needs_catch_up_from_log = cursor.is_some();
             let cursor = cursor.unwrap_or_else(|| {
-                let (vector, retired) = engine.contiguous_vector(partition);
+                let (vector, retired) = engine.gap_free_version_vector(partition);
                 FeedCursor {
-                    delivered_writes: ReaderProgress::starting_after(vector, retired),
+                    delivered_writes: ChangeFeedReaderProgress::starting_after(vector, retired),
                     expiry_events_delivered_until: now,
                 }
             });
@@ -138,10 +139,10 @@ impl FeedWatcher {
             filter: watch.filter,
             partition_states,
             log_tail_position,
-            last_seen_unlogged_change_count,
+            known_changes_outside_log_count,
             work_queue: VecDeque::new(),
             pending_events: Vec::new(),
-            pending_event_bytes: 0,
+            pending_events_size_bytes: 0,
             must_send_initial_cursors: true,
             should_send_cursors: false,
             membership,
@@ -163,7 +164,7 @@ impl FeedWatcher {
             self.check_partitions_still_served()?;
             while let Some(item) = self.work_queue.pop_front() {
                 self.process_work_item(item).await?;
-                if self.pending_event_bytes >= self.handler.coordinator.config.feed_message_bytes {
+                if self.pending_events_size_bytes >= self.handler.coordinator.config.feed_message_bytes {
                     return Ok(self.build_message_from_pending_events());
                 }
             }
@@ -194,7 +195,7 @@ impl FeedWatcher {
     /// Moves the pending events into a message, together with the cursors from which the client can resume
     /// after those events.
     fn build_message_from_pending_events(&mut self) -> pb::WatchEvents {
-        self.pending_event_bytes = 0;
+        self.pending_events_size_bytes = 0;
         let mut cursors = Vec::new();
         for (partition, state) in &mut self.partition_states {
             if std::mem::take(&mut state.has_unsent_cursor) {
@@ -232,8 +233,8 @@ impl FeedWatcher {
         }
         // A version vector can advance without a log entry, for example through a transfer. The tail does not
         // show that, so check every partition.
-        let jumps = self.handler.coordinator.engine.vector_changes_without_log_entry();
-        if std::mem::replace(&mut self.last_seen_unlogged_change_count, jumps) != jumps {
+        let jumps = self.handler.coordinator.engine.unlogged_version_vector_change_count();
+        if std::mem::replace(&mut self.known_changes_outside_log_count, jumps) != jumps {
             self.partition_states.values_mut().for_each(|state| state.needs_catch_up_from_log = true);
         }
         !self.work_queue.is_empty()
@@ -256,18 +257,18 @@ impl FeedWatcher {
         let Some(state) = self.partition_states.get_mut(&partition) else { return };
         let engine = &self.handler.coordinator.engine;
         let batch = engine
-            .entries_after_vector(
+            .log_entries_after_version_vector(
                 partition,
-                state.delivered_writes.vector(),
+                state.delivered_writes.delivered_vector(),
                 state.delivered_writes.retired_origins(),
             )
             .await;
         state.needs_catch_up_from_log = !batch.is_empty();
         state.may_have_skipped_log_entries &= state.needs_catch_up_from_log
-            || !state.delivered_writes.covers(&engine.highest_received_seqs(partition));
+            || !state.delivered_writes.has_delivered_or_skipped_all(&engine.highest_received_seqs(partition));
         state.has_unsent_cursor |= state.needs_catch_up_from_log;
         for (origin, last) in batch.vacant {
-            state.delivered_writes.skip_seqs_without_entries(origin, last);
+            state.delivered_writes.skip_missing_log_entries(origin, last);
         }
         let has_missed_retired = batch
             .retired_origins
@@ -283,14 +284,14 @@ impl FeedWatcher {
             self.notify_client_of_missed_events(partition, pb::Missed { changes: true, expiries: false });
         }
         self.work_queue.extend(
-            batch.entries.into_iter().map(|entry| WatcherWorkItem::BacklogLogEntry(partition, entry)),
+            batch.entries.into_iter().map(|entry| WatcherWorkItem::CatchUpLogEntry(partition, entry)),
         );
     }
 
     async fn process_work_item(&mut self, item: WatcherWorkItem) -> Result<(), Failure> {
         match item {
             WatcherWorkItem::NewLogEntry(entry) => {
-                let partition = self.handler.coordinator.engine.partition(&entry.key);
+                let partition = self.handler.coordinator.engine.partition_for_key(&entry.key);
                 let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
                 match state.delivered_writes.decide_delivery(entry.dot()) {
                     DeliveryDecision::Next => {
@@ -305,7 +306,7 @@ impl FeedWatcher {
                     DeliveryDecision::Known => {}
                 }
             }
-            WatcherWorkItem::BacklogLogEntry(partition, entry) => {
+            WatcherWorkItem::CatchUpLogEntry(partition, entry) => {
                 let Some(state) = self.partition_states.get_mut(&partition) else { return Ok(()) };
                 if state.delivered_writes.advance_to(entry.dot()) {
                     state.has_unsent_cursor = true;
@@ -332,7 +333,7 @@ impl FeedWatcher {
             return;
         };
         let is_in_namespace = *fragment.birth.namespace == *self.filter.namespace;
-        if self.is_global_partition(partition) {
+        if self.is_policy_and_principal_partition(partition) {
             if let Some(ends) = sessions_ended_by_write(&fragment, entry.dot()).filter(|_| is_in_namespace) {
                 self.emit_logout_events(partition, entry.origin.replica, &ends).await;
             }
@@ -363,7 +364,7 @@ impl FeedWatcher {
     }
 
     /// Returns whether `partition` is the global partition, which stores principals and policies.
-    fn is_global_partition(&self, partition: Partition) -> bool {
+    fn is_policy_and_principal_partition(&self, partition: Partition) -> bool {
         partition == Partition::global(self.handler.coordinator.partition_count)
     }
 
@@ -392,7 +393,7 @@ impl FeedWatcher {
         match expiry_status(
             key,
             &view,
-            EARLIEST_EXPIRY_POSITION,
+            POSITION_BEFORE_ALL_EXPIRY_EVENTS,
             partition_state.expiry_events_delivered_until,
         ) {
             ExpiryStatus::Now(expiry) => self.emit_expiry_event(partition, expiry).await,
@@ -403,7 +404,7 @@ impl FeedWatcher {
         }
     }
 
-    async fn emit_expiry_event(&mut self, partition: Partition, expiry: ExpiryFrontier) {
+    async fn emit_expiry_event(&mut self, partition: Partition, expiry: ExpiryEventPosition) {
         let context = self.handler.load_session_data_for_event(expiry.key).await;
         if !self.is_session_still_expired(partition, expiry, context.current_session_state.as_ref()) {
             return;
@@ -418,14 +419,14 @@ impl FeedWatcher {
     fn is_session_still_expired(
         &mut self,
         partition: Partition,
-        expiry: ExpiryFrontier,
+        expiry: ExpiryEventPosition,
         state: Option<&Bytes>,
     ) -> bool {
         let view =
             state.and_then(|state| SessionView::open(state, &self.handler.coordinator.decode_limits).ok());
         // A record is removed only after its session has permanently ended.
         let Some(view) = view else { return true };
-        match expiry_status(expiry.key, &view, EARLIEST_EXPIRY_POSITION, expiry) {
+        match expiry_status(expiry.key, &view, POSITION_BEFORE_ALL_EXPIRY_EVENTS, expiry) {
             ExpiryStatus::Now(_) => true,
             ExpiryStatus::Never => false,
             ExpiryStatus::Later { expires_at_ms } => {
@@ -447,23 +448,29 @@ impl FeedWatcher {
     }
 
     fn push_event(&mut self, event: Option<pb::WatchEvent>) {
-        self.pending_event_bytes += event.as_ref().map_or(0, Message::encoded_len);
+        self.pending_events_size_bytes += event.as_ref().map_or(0, Message::encoded_len);
         self.pending_events.extend(event);
     }
 
     /// Scans each partition for sessions that have expired since the previous scan, and queues them to be
     /// reported to the change feed's client.
     async fn queue_expired_sessions(&mut self) -> Result<(), Failure> {
-        let Some(until) = self.handler.expiry_reporting_cutoff().filter(|_| !self.filter.revocations_only)
+        let Some(until) =
+            self.handler.latest_reportable_session_expiry().filter(|_| !self.filter.revocations_only)
         else {
             return Ok(());
         };
         // Sessions that expired before this point may have been removed and forgotten. A stream that is
         // further behind receives a `Missed` event.
-        let forgotten_until =
-            ExpiryFrontier::end_of_millisecond(self.handler.coordinator.engine.expiry_history_start_ms());
-        let session_partitions: Vec<_> =
-            self.partition_states.keys().copied().filter(|it| !self.is_global_partition(*it)).collect();
+        let forgotten_until = ExpiryEventPosition::end_of_millisecond(
+            self.handler.coordinator.engine.expirations_known_since_ms(),
+        );
+        let session_partitions: Vec<_> = self
+            .partition_states
+            .keys()
+            .copied()
+            .filter(|it| !self.is_policy_and_principal_partition(*it))
+            .collect();
         for partition in session_partitions {
             let Some(state) = self.partition_states.get_mut(&partition) else { continue };
             let has_missed = state.expiry_events_delivered_until < forgotten_until;
@@ -487,11 +494,12 @@ impl FeedWatcher {
                 state.next_expiry_at_ms = scan.next_expiry_at_ms;
             }
             self.work_queue.extend(
-                scan.expired_sessions
+                scan.expiry_times_and_session_keys
                     .into_iter()
                     .map(|expiry| WatcherWorkItem::ExpiredSession(partition, expiry)),
             );
-            self.work_queue.push_back(WatcherWorkItem::ExpiryScanCompleted(partition, scan.scanned_until));
+            self.work_queue
+                .push_back(WatcherWorkItem::ExpiryScanCompleted(partition, scan.scan_complete_up_to));
         }
         Ok(())
     }
@@ -515,7 +523,7 @@ impl FeedWatcher {
     async fn wait_for_work(&mut self) -> Result<(), Failure> {
         let engine = Arc::clone(&self.handler.coordinator.engine);
         tokio::select! {
-            () = engine.wait_for_log_change(self.log_tail_position, self.last_seen_unlogged_change_count) => {}
+            () = engine.wait_for_log_change(self.log_tail_position, self.known_changes_outside_log_count) => {}
             _ = self.expiry_scan_timer.tick() => self.queue_expired_sessions().await?,
             _ = self.cursor_send_timer.tick() => self.schedule_sending_changed_cursors(),
             changed = self.membership.changed() => {

@@ -51,7 +51,7 @@ impl Metrics {
         page.add_labeled_counter(
             "sojourn_call_errors",
             "Requests that were rejected or failed, by reason",
-            labeled_samples("reason", counters.errors()),
+            labeled_samples("reason", counters.error_counts_by_reason()),
         );
         page.add_counter(
             "sojourn_id_replays",
@@ -241,11 +241,11 @@ impl Metrics {
         page.add_gauge(
             "sojourn_differing_partitions",
             "Partitions whose records differ from another replica's even though the version vectors match",
-            count_to_f64(replication.differing_partition_count() as u64),
+            count_to_f64(replication.diverged_partition_count() as u64),
         );
-        let sent = replication.sent_bytes();
+        let sent = replication.sent_byte_counters();
         let sent = [
-            ("writes", sent.write_bytes()),
+            ("writes", sent.write_replication_bytes()),
             ("gossip", sent.gossip_bytes()),
             ("repair", sent.repair_bytes()),
         ];

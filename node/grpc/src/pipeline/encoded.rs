@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{WireType, encode_varint, encoded_len_varint, message};
-use sojourn_model::session::view::ContentEntry;
-use sojourn_model::session::{AuthView, DecodeError, Key, ValueKind, ValueView, varint};
+use sojourn_model::session::view::SessionFieldView;
+use sojourn_model::session::{AuthStateView, DecodeError, Key, ValueKind, ValueView, varint};
 use sojourn_proto::session::v1 as pb;
 use sojourn_service::coordinator::LiveSessionRecord;
 
@@ -26,12 +26,12 @@ pub(super) struct EncodedResponseBatch {
     buffer: Vec<u8>,
     /// The size of the previous message, in bytes. The buffer for the next message is preallocated to this
     /// size.
-    previous_message_bytes: usize,
+    previous_message_size_bytes: usize,
 }
 
 impl EncodedResponseBatch {
     fn preallocated_buffer(&mut self) -> &mut Vec<u8> {
-        self.buffer.reserve(std::mem::take(&mut self.previous_message_bytes));
+        self.buffer.reserve(std::mem::take(&mut self.previous_message_size_bytes));
         &mut self.buffer
     }
 }
@@ -62,7 +62,7 @@ impl ResponseBatch for EncodedResponseBatch {
 
     fn take_message(&mut self) -> Option<Bytes> {
         (!self.buffer.is_empty()).then(|| {
-            self.previous_message_bytes = self.buffer.len();
+            self.previous_message_size_bytes = self.buffer.len();
             std::mem::take(&mut self.buffer).into()
         })
     }
@@ -81,7 +81,7 @@ fn put_read_reply(
     replica_id: u32,
 ) -> Result<(), DecodeError> {
     let LiveSessionRecord { is_presented_id_replaced, checked_at_ms: answered_at_ms, .. } = record;
-    let staleness = std::mem::take(&mut record.revocation_lags);
+    let staleness = std::mem::take(&mut record.logout_replication_lags);
     put_nested_message(out, REPLIES_FIELD_NUMBER, |out| {
         put_nonzero_varint(out, 1, id);
         put_nested_message(out, 3, |out| {
@@ -114,10 +114,12 @@ fn put_session(out: &mut Vec<u8>, mut record: LiveSessionRecord<'_>, key: &Key) 
     let mut sets = BTreeMap::new();
     let mut skip_first_attribute = sojourn_model::injected_bug!(CopiedReadLacksAnAttribute);
     record.view.for_each_entry(record.selected_attributes, |entry| match entry {
-        ContentEntry::Attribute(..) if std::mem::take(&mut skip_first_attribute) => {}
-        ContentEntry::Attribute(name, value) => put_attribute(out, name, value),
-        ContentEntry::Counter(name, sum) => drop(counters.insert(name.to_owned(), sum)),
-        ContentEntry::Set(name, members) => drop(sets.insert(name.to_owned(), pb::SetMembers { members })),
+        SessionFieldView::Attribute(..) if std::mem::take(&mut skip_first_attribute) => {}
+        SessionFieldView::Attribute(name, value) => put_attribute(out, name, value),
+        SessionFieldView::Counter(name, sum) => drop(counters.insert(name.to_owned(), sum)),
+        SessionFieldView::Set(name, members) => {
+            drop(sets.insert(name.to_owned(), pb::SetMembers { members }))
+        }
     })?;
     // Counters and sets are collected and left to the generated encoder. Protobuf allows appending the fields
     // of a second message to the first.
@@ -129,7 +131,7 @@ fn put_session(out: &mut Vec<u8>, mut record: LiveSessionRecord<'_>, key: &Key) 
     Ok(())
 }
 
-fn put_auth(out: &mut Vec<u8>, auth: &AuthView<'_>) {
+fn put_auth(out: &mut Vec<u8>, auth: &AuthStateView<'_>) {
     put_nonempty_bytes(out, 1, auth.principal.as_bytes());
     put_nonzero_varint(out, 2, auth.assurance_level.into());
     auth.methods.iter().for_each(|method| put_bytes(out, 3, method.as_bytes()));
@@ -227,9 +229,9 @@ mod tests {
                     let mut view = SessionView::open(&record, &DecodeLimits::default()).unwrap();
                     let region = |&staleness_ms| RegionStaleness { region: "eu".into(), staleness_ms };
                     let staleness = staleness_ms.iter().map(region).collect();
-                    let auth = view.take_login().unwrap();
+                    let auth = view.take_auth_state().unwrap();
                     let expires_at_ms = view.expires_at_ms();
-                    LiveSessionRecord { view, auth, expires_at_ms, is_presented_id_replaced: id_replaced, checked_at_ms: 5, selected_attributes: &names, revocation_lags: staleness }
+                    LiveSessionRecord { view, auth, expires_at_ms, is_presented_id_replaced: id_replaced, checked_at_ms: 5, selected_attributes: &names, logout_replication_lags: staleness }
                 };
                 let mut copied = Vec::new();
                 put_read_reply(&mut copied, id, live(), &token, &key, 3).unwrap();

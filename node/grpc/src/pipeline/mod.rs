@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use prost::Message;
-use sojourn_base::transport::{BufferMemoryGuard, StreamBufferMeter};
+use sojourn_base::transport::{BufferMemoryGuard, StreamMemoryTracker};
 use sojourn_model::session::{DecodeError, Key};
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
@@ -68,19 +68,19 @@ pub(super) trait ResponseBatch: Default + Unpin {
 #[derive(Default)]
 pub(super) struct UnencodedResponseBatch {
     replies: Vec<pb::PipelineReply>,
-    encoded_bytes: usize,
+    size_when_encoded_bytes: usize,
 }
 
 impl ResponseBatch for UnencodedResponseBatch {
     type Message = pb::PipelineResponse;
 
     fn push(&mut self, reply: pb::PipelineReply) {
-        self.encoded_bytes += reply.encoded_len();
+        self.size_when_encoded_bytes += reply.encoded_len();
         self.replies.push(reply);
     }
 
     fn size_bytes(&self) -> usize {
-        self.encoded_bytes
+        self.size_when_encoded_bytes
     }
 
     fn take_message(&mut self) -> Option<pb::PipelineResponse> {
@@ -103,7 +103,7 @@ pub(super) struct PipelineResponseStream<S, R> {
     in_flight_requests: FuturesUnordered<BoxFuture<'static, pb::PipelineReply>>,
     shutdown_listener: ShutdownListener,
     /// Tracks the memory that the stream's buffered messages use. `None` on streams between nodes.
-    pub(super) memory_meter: Option<Arc<StreamBufferMeter>>,
+    pub(super) memory_meter: Option<Arc<StreamMemoryTracker>>,
     /// Counts the client's latest message toward the stream's memory usage. Each in-flight request from that
     /// message has a clone of this guard, because any one request keeps the whole message in memory.
     request_message_memory_guard: Option<Arc<BufferMemoryGuard>>,
@@ -143,7 +143,7 @@ where
 
     /// Refills the queue of unstarted requests from the client's next message, if the queue is empty. Returns
     /// `true` if the queue already had requests or a message was read.
-    fn refill_unstarted_requests(&mut self, cx: &mut Context<'_>) -> Result<bool, Status> {
+    fn read_requests_if_queue_empty(&mut self, cx: &mut Context<'_>) -> Result<bool, Status> {
         if !self.unstarted_requests.is_empty() {
             return Ok(true);
         }
@@ -193,9 +193,9 @@ where
         let timeout = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms.into()));
         let handler = Arc::clone(handler);
         let permit = permit.into_owned();
-        let retain = |meter: &Arc<StreamBufferMeter>| {
+        let retain = |meter: &Arc<StreamMemoryTracker>| {
             self.request_message_memory_guard
-                .get_or_insert_with(|| Arc::new(meter.track_latest_message_memory()))
+                .get_or_insert_with(|| Arc::new(meter.count_last_message_as_buffered()))
                 .clone()
         };
         let charge = self.memory_meter.as_ref().map(retain);
@@ -223,7 +223,7 @@ where
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;
-        let (bytes_max, in_flight_max) = this.handler.pipeline_limits();
+        let (bytes_max, in_flight_max) = this.handler.pipeline_size_and_request_limits();
         while this.response_batch.size_bytes() < bytes_max {
             // Most requests complete immediately, so the set is usually empty. Skip it then, because polling
             // it has a cost.
@@ -236,7 +236,7 @@ where
                 Poll::Ready(Some(reply)) => Some(reply),
                 // Stop reading at the in-flight limit, which applies backpressure to the client.
                 _ if this.in_flight_requests.len() >= in_flight_max => break,
-                _ => match this.refill_unstarted_requests(cx) {
+                _ => match this.read_requests_if_queue_empty(cx) {
                     Err(status) => return Poll::Ready(Some(Err(status))),
                     Ok(false) => break,
                     Ok(true) => this.start_next_request(cx),

@@ -12,7 +12,7 @@ use crate::{Node, NodeState};
 
 /// The highest version number that is accepted in a peer's address announcement. It is far below `u64::MAX`,
 /// so that a node can always correct a wrong announcement about itself by using a higher version.
-const ANNOUNCEMENT_VERSION_MAX: u64 = u64::MAX / 2;
+const ADDRESS_ANNOUNCEMENT_VERSION_MAX: u64 = u64::MAX / 2;
 /// The maximum length of a node's `host:port` address, in bytes. The same limit applies to the addresses that
 /// are committed in Raft.
 const ADDRESS_BYTES_MAX: usize = 255;
@@ -67,7 +67,7 @@ impl AddressBook {
     /// happens if this node started from an old copy of its disk, and so reused version numbers. This node
     /// then keeps its own entry and raises the entry's version, so that peers adopt the correct address.
     pub fn merge_announcement(&mut self, replica: ReplicaId, received: AddressAnnouncement) -> bool {
-        if received.number > ANNOUNCEMENT_VERSION_MAX
+        if received.number > ADDRESS_ANNOUNCEMENT_VERSION_MAX
             || !(1..=ADDRESS_BYTES_MAX).contains(&received.address.len())
         {
             return false;
@@ -96,7 +96,7 @@ impl AddressBook {
     /// Replaces the stored address of a node that was downgraded to an older release. Such a release sends no
     /// address announcements, so the node's entry would otherwise stay outdated. Returns whether the address
     /// book changed.
-    pub fn record_downgraded_node_address(&mut self, replica: ReplicaId, address: &str) -> bool {
+    pub fn set_address_after_release_downgrade(&mut self, replica: ReplicaId, address: &str) -> bool {
         let known = self.announcements.get_mut(&replica).filter(|_| self.local_replica_id != Some(replica));
         let Some(known) = known.filter(|known| known.address != address) else { return false };
         *known = AddressAnnouncement {
@@ -123,7 +123,10 @@ impl AddressBook {
     /// Returns the cluster key fingerprint that each node in `nodes` has reported. Removed nodes, and nodes
     /// that have not reported a fingerprint, are omitted.
     #[must_use]
-    pub fn key_fingerprints(&self, nodes: &BTreeMap<ReplicaId, Node>) -> BTreeMap<ReplicaId, KeyFingerprint> {
+    pub fn cluster_key_fingerprints(
+        &self,
+        nodes: &BTreeMap<ReplicaId, Node>,
+    ) -> BTreeMap<ReplicaId, KeyFingerprint> {
         let is_member =
             |replica: &ReplicaId| nodes.get(replica).is_some_and(|node| node.state != NodeState::Removed);
         let announced = self.announcements.iter().filter(|(replica, _)| is_member(replica));
@@ -137,7 +140,7 @@ impl AddressBook {
 
     /// Returns the version number of this node's own entry in the address book, or 0 if there is no such
     /// entry.
-    pub(crate) fn local_announcement_version(&self) -> u64 {
+    pub(crate) fn local_address_entry_version(&self) -> u64 {
         self.local_replica_id.and_then(|own| self.announcements.get(&own)).map_or(0, |own| own.number)
     }
 
@@ -154,10 +157,10 @@ impl AddressBook {
         self.merge_announcement(replica, received)
     }
 
-    #[deprecated(note = "renamed to `record_downgraded_node_address`")]
+    #[deprecated(note = "renamed to `set_address_after_release_downgrade`")]
     #[doc(hidden)]
     pub fn hear_unnumbered(&mut self, replica: ReplicaId, address: &str) -> bool {
-        self.record_downgraded_node_address(replica, address)
+        self.set_address_after_release_downgrade(replica, address)
     }
 
     #[deprecated(note = "renamed to `copy_addresses_into`")]
@@ -166,10 +169,10 @@ impl AddressBook {
         self.copy_addresses_into(nodes)
     }
 
-    #[deprecated(note = "renamed to `key_fingerprints`")]
+    #[deprecated(note = "renamed to `cluster_key_fingerprints`")]
     #[doc(hidden)]
     pub fn keys(&self, nodes: &BTreeMap<ReplicaId, Node>) -> BTreeMap<ReplicaId, KeyFingerprint> {
-        self.key_fingerprints(nodes)
+        self.cluster_key_fingerprints(nodes)
     }
 }
 
@@ -250,17 +253,22 @@ mod tests {
         assert!(!book.merge_announcement(PEER_REPLICA, announcement("nowhere:1", u64::MAX)));
         assert!(!book.merge_announcement(PEER_REPLICA, announcement("", 1)));
         assert!(!book.merge_announcement(PEER_REPLICA, announcement(&"x".repeat(256), 1)));
-        assert!(book.merge_announcement(LOCAL_REPLICA, announcement("nowhere:1", ANNOUNCEMENT_VERSION_MAX)));
+        assert!(
+            book.merge_announcement(
+                LOCAL_REPLICA,
+                announcement("nowhere:1", ADDRESS_ANNOUNCEMENT_VERSION_MAX)
+            )
+        );
         assert_eq!(announced_address(&book, LOCAL_REPLICA), "me:1");
     }
 
     #[test]
     fn unversioned_address_of_downgraded_node_overrides_announcement() {
         let mut book = new_address_book();
-        book.record_downgraded_node_address(PEER_REPLICA, "old:1");
+        book.set_address_after_release_downgrade(PEER_REPLICA, "old:1");
         assert_eq!(book.iter().count(), 1, "an address known from the membership must not add an entry");
         book.merge_announcement(PEER_REPLICA, announcement("a:1", 3));
-        book.record_downgraded_node_address(PEER_REPLICA, "b:1");
+        book.set_address_after_release_downgrade(PEER_REPLICA, "b:1");
         assert_eq!(
             book.announcements[&PEER_REPLICA],
             AddressAnnouncement { supports_zones: false, ..announcement("b:1", 4) }

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use sojourn_storage::store::keys::{self, MetaValue};
+use sojourn_storage::store::keys::{self, StoreMetadataValue};
 use sojourn_storage::store::{Batch, StoreError};
 
 use super::AddressBook;
-use crate::disk::{self, Disk};
+use crate::disk::{self, MembershipStore};
 
 /// The peer addresses that a node saves to disk, so that it can find its cluster after a restart.
 ///
@@ -33,7 +33,7 @@ pub(crate) struct SavedPeerAddresses {
 impl SavedPeerAddresses {
     /// Loads the saved peer addresses. Returns an empty value if none were saved or they cannot be decoded,
     /// which is safe because peers send their addresses again.
-    pub(crate) async fn load(disk: &Disk) -> Result<Self, StoreError> {
+    pub(crate) async fn load(disk: &MembershipStore) -> Result<Self, StoreError> {
         let Some(keys::SavedPeerAddresses(bytes)) = disk.run_on_store(keys::SavedPeerAddresses::get).await?
         else {
             return Ok(Self::default());
@@ -47,7 +47,7 @@ impl SavedPeerAddresses {
         }))
     }
 
-    pub(crate) async fn save(&self, disk: &Disk) -> Result<(), StoreError> {
+    pub(crate) async fn save(&self, disk: &MembershipStore) -> Result<(), StoreError> {
         let mut batch = Batch::default();
         keys::SavedPeerAddresses(disk::encode_json(self)?).put(&mut batch);
         disk.write_and_sync(batch).await

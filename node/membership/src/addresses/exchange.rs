@@ -18,7 +18,7 @@ use tokio::sync::{Notify, watch};
 
 use super::{AddressAnnouncement, AddressBook, SavedPeerAddresses};
 use crate::core::{Backoff, MembershipCore};
-use crate::disk::Disk;
+use crate::disk::MembershipStore;
 use crate::raft_types::RaftPeer;
 use crate::{Membership, NodeState};
 
@@ -32,13 +32,13 @@ pub(crate) struct AddressExchange {
     /// set when the connection to it is lost, so that it is contacted again.
     contacted_peers: Mutex<BTreeSet<ReplicaId>>,
     peer_disconnected_signal: Notify,
-    disk: Disk,
+    disk: MembershipStore,
     addresses_on_disk: tokio::sync::Mutex<SavedPeerAddresses>,
 }
 
 impl AddressExchange {
     /// Creates the state of the address exchange from the peer addresses that were loaded from disk.
-    pub(crate) fn new(disk: Disk, addresses_on_disk: SavedPeerAddresses) -> Self {
+    pub(crate) fn new(disk: MembershipStore, addresses_on_disk: SavedPeerAddresses) -> Self {
         let address_book = watch::Sender::new(addresses_on_disk.address_book.clone());
         let contacted_peers = Mutex::default();
         let peer_disconnected_signal = Notify::new();
@@ -62,8 +62,8 @@ impl AddressExchange {
 
     /// Merges the node addresses that the peer `from` has sent into the address book, and records that the
     /// exchange with that peer is complete.
-    pub(crate) fn receive_announcements(&self, from: ReplicaId, received: Vec<pb::Announcement>) {
-        let version_before = self.address_book.borrow().local_announcement_version();
+    pub(crate) fn receive_address_announcements(&self, from: ReplicaId, received: Vec<pb::Announcement>) {
+        let version_before = self.address_book.borrow().local_address_entry_version();
         self.address_book.send_if_modified(|book| {
             let received = received.into_iter().filter_map(decode_announcement);
             received.fold(false, |changed, (replica, received)| {
@@ -71,7 +71,7 @@ impl AddressExchange {
             })
         });
         let mut contacted = self.contacted_peers.lock();
-        if self.address_book.borrow().local_announcement_version() > version_before {
+        if self.address_book.borrow().local_address_entry_version() > version_before {
             // This node has just overridden a wrong announcement about itself, so every peer must be
             // contacted again.
             contacted.clear();
@@ -96,7 +96,7 @@ impl AddressExchange {
 }
 
 /// Converts all entries of the address book to protobuf messages, for sending to a peer.
-pub(crate) fn encode_announcements(book: &AddressBook) -> Vec<pb::Announcement> {
+pub(crate) fn encode_address_announcements(book: &AddressBook) -> Vec<pb::Announcement> {
     let encode = |(replica, announcement): (ReplicaId, &AddressAnnouncement)| pb::Announcement {
         replica_id: replica.0.into(),
         address: announcement.address.clone(),
@@ -186,15 +186,17 @@ impl MembershipCore {
         address: &str,
         expect: ExpectedPeerIdentity,
     ) -> Result<Option<MeetResponse>, crate::MembershipError> {
-        let outgoing = encode_announcements(&self.address_exchange.address_book.borrow());
+        let outgoing = encode_address_announcements(&self.address_exchange.address_book.borrow());
         self.peer_clients.exchange_addresses(address, expect, self.local_replica_id, outgoing).await
     }
 
     fn merge_received_address_book(&self, from: ReplicaId, response: Option<MeetResponse>) {
         // `None` comes from an earlier release without address exchange. The peer still counts as contacted,
         // so that it can be activated.
-        self.address_exchange
-            .receive_announcements(from, response.map(|response| response.announcements).unwrap_or_default());
+        self.address_exchange.receive_address_announcements(
+            from,
+            response.map(|response| response.announcements).unwrap_or_default(),
+        );
     }
 
     /// Saves the known peer addresses and their cached DNS results to disk, if they have changed since the

@@ -16,4 +16,4 @@ pub use self::book::{AddressAnnouncement, AddressBook};
 #[doc(hidden)]
 pub use self::book::Announcement;
 pub(super) use self::contacts::SavedPeerAddresses;
-pub(super) use self::exchange::{AddressExchange, encode_announcements};
+pub(super) use self::exchange::{AddressExchange, encode_address_announcements};

@@ -11,7 +11,7 @@ use super::decision::{BootstrapDecision, ClusterDiscoveryProgress, decide_bootst
 use super::startup_service::{ExistingClusterEvidence, StartupService};
 use crate::addresses::SavedPeerAddresses;
 use crate::core::Backoff;
-use crate::disk::Disk;
+use crate::disk::MembershipStore;
 use crate::peers::PeerClients;
 use crate::start::BOOTSTRAP_REPLICA_ID;
 use crate::{
@@ -32,8 +32,8 @@ pub(crate) struct BootstrapOrJoinContext<'a> {
     pub(crate) peer_clients: &'a PeerClients,
     pub(crate) config: &'a MembershipConfig,
     pub(crate) env: &'a Environment,
-    pub(crate) disk: &'a Disk,
-    pub(crate) startup_service: &'a StartupService,
+    pub(crate) disk: &'a MembershipStore,
+    pub(crate) pre_join_request_handler: &'a StartupService,
     /// Whether the cluster has already assigned a replica ID to this data directory.
     pub(crate) has_joined_before: bool,
 }
@@ -76,7 +76,7 @@ impl BootstrapOrJoinContext<'_> {
         let is_new = !self.has_joined_before && !contacts.cluster_exists;
         let may_bootstrap = self.local_node.bootstrap && is_new;
         if is_new {
-            self.startup_service.mark_as_never_joined(self.local_node, may_bootstrap);
+            self.pre_join_request_handler.mark_as_never_joined(self.local_node, may_bootstrap);
         }
         let mut member = None;
         if may_bootstrap {
@@ -137,7 +137,7 @@ impl BootstrapOrJoinContext<'_> {
             sojourn_base::info!(?wait, "checking whether the cluster already exists before bootstrapping it");
         }
         loop {
-            let evidence = self.startup_service.cluster_evidence();
+            let evidence = self.pre_join_request_handler.existing_cluster_evidence();
             let time_since_discovery_start = self.env.clock.monotonic().saturating_sub(started_at);
             let decision = decide_bootstrap(&ClusterDiscoveryProgress {
                 seed_count: seeds.len(),
@@ -193,7 +193,7 @@ impl BootstrapOrJoinContext<'_> {
                     }
                     Err(permanent_error) => return Err(permanent_error),
                 },
-                () = self.startup_service.wait_for_cluster_evidence() => {}
+                () = self.pre_join_request_handler.wait_until_cluster_detected() => {}
                 () = tokio::time::sleep(next_check) => {}
             }
         }

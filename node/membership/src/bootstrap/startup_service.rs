@@ -14,7 +14,7 @@ use sojourn_proto::membership::v1::{
 use tokio::sync::Notify;
 use tonic::{Code, Request, Response, Status, async_trait};
 
-use crate::service::{authenticate_node, refusal_to_status};
+use crate::service::{authenticate_node, change_rejection_to_grpc_status};
 use crate::{ChangeRejection, LocalNode};
 
 /// The gRPC status details that mark an error as coming from a node that is still starting. Such a node
@@ -30,19 +30,19 @@ pub struct StartupService {
 #[derive(Default)]
 struct SharedStartupState {
     state: Mutex<StartupState>,
-    evidence_changed_signal: Notify,
+    existing_cluster_detected_signal: Notify,
 }
 
 #[derive(Default)]
 struct StartupState {
     /// This node's settings, if it has never belonged to a cluster. `None` if it has, or if its data
     /// directory has not been checked yet.
-    settings_if_never_joined: Option<NewNodeSettings>,
-    cluster_evidence: ExistingClusterEvidence,
+    settings_if_never_joined: Option<UnjoinedNodeSettings>,
+    existing_cluster_evidence: ExistingClusterEvidence,
 }
 
 /// The settings of a node that has never belonged to a cluster.
-struct NewNodeSettings {
+struct UnjoinedNodeSettings {
     local_node: LocalNode,
     /// Whether this node is allowed to create a new cluster if it finds no existing one.
     may_bootstrap: bool,
@@ -73,24 +73,24 @@ impl StartupService {
     /// that no cluster exists yet.
     pub(crate) fn mark_as_never_joined(&self, local: &LocalNode, may_bootstrap: bool) {
         self.shared_state.state.lock().settings_if_never_joined =
-            Some(NewNodeSettings { local_node: local.clone(), may_bootstrap });
+            Some(UnjoinedNodeSettings { local_node: local.clone(), may_bootstrap });
     }
 
     /// Returns the evidence that a cluster already exists, as collected so far from other nodes' requests to
     /// this node.
-    pub(crate) fn cluster_evidence(&self) -> ExistingClusterEvidence {
-        self.shared_state.state.lock().cluster_evidence.clone()
+    pub(crate) fn existing_cluster_evidence(&self) -> ExistingClusterEvidence {
+        self.shared_state.state.lock().existing_cluster_evidence.clone()
     }
 
     /// Waits until an incoming request shows that a cluster exists, or that another node is bootstrapping
     /// one.
-    pub(crate) async fn wait_for_cluster_evidence(&self) {
-        self.shared_state.evidence_changed_signal.notified().await;
+    pub(crate) async fn wait_until_cluster_detected(&self) {
+        self.shared_state.existing_cluster_detected_signal.notified().await;
     }
 
     /// Records that a cluster member has contacted this node, which proves that the cluster exists. Returns
     /// the error to send to that member, because this node cannot serve requests yet.
-    fn record_and_reject_member_request<T>(
+    fn handle_request_before_joining<T>(
         &self,
         request: &Request<T>,
         cluster_id: &str,
@@ -106,12 +106,12 @@ impl StartupService {
             .as_ref()
             .is_some_and(|newcomer| newcomer.local_node.cluster_id == cluster_id)
         {
-            state.cluster_evidence.calling_member_name = Some(name);
+            state.existing_cluster_evidence.calling_member_name = Some(name);
             state
-                .cluster_evidence
+                .existing_cluster_evidence
                 .peer_addresses
                 .extend(addresses.into_iter().filter(|address| !address.is_empty()));
-            self.shared_state.evidence_changed_signal.notify_one();
+            self.shared_state.existing_cluster_detected_signal.notify_one();
         }
         node_starting_status()
     }
@@ -121,7 +121,7 @@ impl StartupService {
         request: &Request<RaftRequest>,
     ) -> Result<Response<RaftResponse>, Status> {
         let raft = request.get_ref();
-        Err(self.record_and_reject_member_request(request, &raft.cluster_id, vec![raft.address.clone()]))
+        Err(self.handle_request_before_joining(request, &raft.cluster_id, vec![raft.address.clone()]))
     }
 }
 
@@ -136,8 +136,8 @@ impl MembershipService for StartupService {
         let join_request = request.into_inner();
         let mut state = self.shared_state.state.lock();
         let StartupState {
-            settings_if_never_joined: Some(NewNodeSettings { local_node, may_bootstrap }),
-            cluster_evidence,
+            settings_if_never_joined: Some(UnjoinedNodeSettings { local_node, may_bootstrap }),
+            existing_cluster_evidence,
         } = &mut *state
         else {
             return Err(node_starting_status());
@@ -160,11 +160,11 @@ impl MembershipService for StartupService {
             if local_node.name < name {
                 return Err(Status::unavailable(format!("{} is bootstrapping the cluster", local_node.name)));
             }
-            cluster_evidence.is_other_node_bootstrapping = true;
-            cluster_evidence.peer_addresses.insert(join_request.address);
-            self.shared_state.evidence_changed_signal.notify_one();
+            existing_cluster_evidence.is_other_node_bootstrapping = true;
+            existing_cluster_evidence.peer_addresses.insert(join_request.address);
+            self.shared_state.existing_cluster_detected_signal.notify_one();
         }
-        Err(refusal_to_status(&ChangeRejection::NotFounded))
+        Err(change_rejection_to_grpc_status(&ChangeRejection::NotFounded))
     }
 
     async fn propose(&self, _: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
@@ -177,7 +177,7 @@ impl MembershipService for StartupService {
         if meet_request.replica_id > 0 {
             let addresses =
                 meet_request.announcements.iter().map(|announcement| announcement.address.clone()).collect();
-            return Err(self.record_and_reject_member_request(&request, &meet_request.cluster_id, addresses));
+            return Err(self.handle_request_before_joining(&request, &meet_request.cluster_id, addresses));
         }
         authenticate_node(&request)?;
         let state = self.shared_state.state.lock();

@@ -11,9 +11,9 @@ use openraft::ChangeMembers;
 use sojourn_model::session::ReplicaId;
 
 use super::core::MembershipCore;
-use super::publish::{is_caught_up, voter_status_by_member};
+use super::publish::{is_caught_up_with_leader, voter_status_by_member};
 use super::raft_types::{RaftPeer, to_raft_id};
-use super::{Change, JoinCandidate, Membership, Node, NodeState, desired_voters};
+use super::{JoinCandidate, Membership, MembershipChange, Node, NodeState, desired_voters};
 
 /// One action that the Raft leader takes to make Raft's voters and learners match the cluster's list of
 /// nodes.
@@ -38,7 +38,7 @@ struct ReconcileInput<'a> {
     is_bootstrapped: bool,
     nodes: &'a BTreeMap<ReplicaId, Node>,
     /// All Raft members, mapped to `true` for voters and `false` for learners.
-    voter_status_by_member: &'a BTreeMap<ReplicaId, bool>,
+    is_voter_by_member: &'a BTreeMap<ReplicaId, bool>,
     caught_up_replicas: &'a BTreeSet<ReplicaId>,
     voters_max: u32,
 }
@@ -46,12 +46,12 @@ struct ReconcileInput<'a> {
 /// Returns the next action that brings Raft's voters and learners in line with the cluster's list of nodes.
 /// Returns `None` if they already match, or if the leader must wait for a node to catch up.
 fn next_reconcile_step(input: &ReconcileInput<'_>) -> Option<ReconcileStep> {
-    let ReconcileInput { nodes, voter_status_by_member, caught_up_replicas, .. } = input;
+    let ReconcileInput { nodes, is_voter_by_member, caught_up_replicas, .. } = input;
     if !input.is_bootstrapped {
         return Some(ReconcileStep::Bootstrap);
     }
     let current_nodes = || nodes.values().filter(|node| node.state != NodeState::Removed);
-    if let Some(unknown) = current_nodes().find(|node| !voter_status_by_member.contains_key(&node.replica)) {
+    if let Some(unknown) = current_nodes().find(|node| !is_voter_by_member.contains_key(&node.replica)) {
         return Some(ReconcileStep::AddLearner(unknown.replica));
     }
     let mut joining = current_nodes().filter(|node| node.state == NodeState::Joining);
@@ -59,7 +59,7 @@ fn next_reconcile_step(input: &ReconcileInput<'_>) -> Option<ReconcileStep> {
         return Some(ReconcileStep::ActivateNode(ready.replica));
     }
     let voters: BTreeSet<ReplicaId> =
-        voter_status_by_member.iter().filter(|(_, votes)| **votes).map(|(id, _)| *id).collect();
+        is_voter_by_member.iter().filter(|(_, votes)| **votes).map(|(id, _)| *id).collect();
     let desired = desired_voters(nodes, input.voters_max);
     // Promote only nodes that have caught up, because an unresponsive voter could cost the cluster its
     // majority.
@@ -68,7 +68,7 @@ fn next_reconcile_step(input: &ReconcileInput<'_>) -> Option<ReconcileStep> {
         return Some(ReconcileStep::SetVoters(desired));
     }
     let is_removed = |id: &ReplicaId| nodes.get(id).is_some_and(|node| node.state == NodeState::Removed);
-    let mut learners = voter_status_by_member.iter().filter(|(_, votes)| !**votes).map(|(id, _)| *id);
+    let mut learners = is_voter_by_member.iter().filter(|(_, votes)| !**votes).map(|(id, _)| *id);
     // Keep replicating to a removed node until it has the whole log, which is how it learns of its removal.
     learners.find(|id| is_removed(id) && caught_up_replicas.contains(id)).map(ReconcileStep::RemoveLearner)
 }
@@ -85,7 +85,7 @@ struct RemovedNodesAwaitingNotification(BTreeMap<ReplicaId, Duration>);
 impl RemovedNodesAwaitingNotification {
     /// Recomputes which removed nodes have not yet received the Raft log entry for their removal. Returns the
     /// nodes that the leader has been trying to notify for at least `REMOVED_NODE_NOTIFICATION_TIMEOUT`.
-    fn refresh_and_return_timed_out(
+    fn update_and_list_timed_out_nodes(
         &mut self,
         nodes: &BTreeMap<ReplicaId, Node>,
         caught_up: &BTreeSet<ReplicaId>,
@@ -148,17 +148,18 @@ fn next_reconcile_step_if_leader(
         return None;
     }
     let members = voter_status_by_member(&metrics);
-    let is_ready = |id: &ReplicaId| is_caught_up(&metrics, *id) && core.passes_cluster_key_check(&view, *id);
+    let is_ready =
+        |id: &ReplicaId| is_caught_up_with_leader(&metrics, *id) && core.passes_cluster_key_check(&view, *id);
     let mut caught_up: BTreeSet<ReplicaId> = members.keys().copied().filter(is_ready).collect();
     // Treat unresponsive removed nodes as caught up, so that they are dropped from Raft. No other step
     // depends on removed nodes.
     let expired =
-        removal_notices.refresh_and_return_timed_out(&view.nodes, &caught_up, core.env.clock.monotonic());
+        removal_notices.update_and_list_timed_out_nodes(&view.nodes, &caught_up, core.env.clock.monotonic());
     caught_up.extend(expired);
     next_reconcile_step(&ReconcileInput {
         is_bootstrapped: !view.nodes.is_empty(),
         nodes: &view.nodes,
-        voter_status_by_member: &members,
+        is_voter_by_member: &members,
         caught_up_replicas: &caught_up,
         voters_max: core.config.voters_max,
     })
@@ -182,7 +183,7 @@ async fn execute_step(
     let raft_ids = |replicas: &[ReplicaId]| replicas.iter().copied().map(to_raft_id).collect::<BTreeSet<_>>();
     match step {
         ReconcileStep::Bootstrap => {
-            let change = Change::Found {
+            let change = MembershipChange::Found {
                 cluster_id: core.local_node.cluster_id.clone(),
                 partition_count: core.config.partition_count,
                 replicas_per_region: core.config.replicas_per_region,
@@ -191,7 +192,7 @@ async fn execute_step(
             core.propose_as_leader(&change).await.map(drop).map_err(|error| error.to_string())
         }
         ReconcileStep::ActivateNode(replica) => {
-            let change = Change::Activate { replica: *replica };
+            let change = MembershipChange::Activate { replica: *replica };
             core.propose_as_leader(&change).await.map(drop).map_err(|error| error.to_string())
         }
         ReconcileStep::AddLearner(replica) => {

@@ -30,7 +30,7 @@ fn next_step_for(
     next_reconcile_step(&ReconcileInput {
         is_bootstrapped: true,
         nodes: &nodes,
-        voter_status_by_member: &members,
+        is_voter_by_member: &members,
         caught_up_replicas: &replica_ids(caught_up),
         voters_max: 3,
     })

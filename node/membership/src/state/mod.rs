@@ -9,8 +9,8 @@ use sojourn_model::placement::{Layout, LayoutNode};
 use sojourn_model::session::ReplicaId;
 
 use super::{
-    Change, ChangeOutcome, ChangeRejection, JoinCandidate, Membership, Node, NodeState, REPLICA_ID_MAX,
-    WEIGHT_MAX,
+    ChangeOutcome, ChangeRejection, JoinCandidate, Membership, MembershipChange, NODE_WEIGHT_MAX, Node,
+    NodeState, REPLICA_ID_MAX,
 };
 
 mod recovery;
@@ -25,7 +25,7 @@ pub use transition::PreRebalanceLayout;
 pub use {self::recovery::Lineage, self::transition::Serving};
 
 /// The maximum length in bytes of a node name, region, zone, address or cluster ID.
-const TEXT_FIELD_BYTES_MAX: usize = 255;
+const NAME_OR_ADDRESS_BYTES_MAX: usize = 255;
 
 /// The cluster state that Raft replicates: the list of nodes, and the settings from which each node computes
 /// the assignment of partitions to nodes.
@@ -83,7 +83,7 @@ impl ClusterState {
         let newest = self.newest_layout();
         let Some(serving) = &self.serving else { return newest };
         let mut layout = self.compute_layout(serving.version, &serving.nodes);
-        layout.remove_fenced_nodes(|replica| self.is_removed_or_unknown(replica));
+        layout.remove_nodes_from_replica_lists(|replica| self.is_removed_or_unknown(replica));
         let mut layout = layout.with_next_layout(newest);
         if let Some(next) = &mut layout.next {
             next.unsynced.retain(|replica| !serving.synced.contains(replica));
@@ -101,7 +101,7 @@ impl ClusterState {
     /// Applies a membership change, and returns the new state and the outcome. A rejected change leaves the
     /// state unchanged.
     #[must_use]
-    pub fn apply(mut self, change: &Change) -> (Self, ChangeOutcome) {
+    pub fn apply(mut self, change: &MembershipChange) -> (Self, ChangeOutcome) {
         let active_before = active_nodes_for_placement(&self.nodes);
         let removed_before = self.removed_nodes_in_old_layout();
         let outcome = self.try_apply(change).unwrap_or_else(ChangeOutcome::Refused);
@@ -116,24 +116,24 @@ impl ClusterState {
         (self, outcome)
     }
 
-    fn try_apply(&mut self, change: &Change) -> Result<ChangeOutcome, ChangeRejection> {
-        if let Change::Found { cluster_id, partition_count, replicas_per_region, node } = change {
+    fn try_apply(&mut self, change: &MembershipChange) -> Result<ChangeOutcome, ChangeRejection> {
+        if let MembershipChange::Found { cluster_id, partition_count, replicas_per_region, node } = change {
             return self.bootstrap(cluster_id, *partition_count, *replicas_per_region, node);
         }
         if !self.is_bootstrapped() {
             return Err(ChangeRejection::NotFounded);
         }
         match change {
-            Change::Found { .. } => {
+            MembershipChange::Found { .. } => {
                 Err(ChangeRejection::AlreadyFounded { cluster_id: self.cluster_id.clone() })
             }
-            Change::Join(candidate) => self.admit_node(candidate, NodeState::Joining),
-            Change::Activate { replica } => self.activate_node(*replica),
-            Change::SetAddress { replica, address, weight } => {
+            MembershipChange::Join(candidate) => self.admit_node(candidate, NodeState::Joining),
+            MembershipChange::Activate { replica } => self.activate_node(*replica),
+            MembershipChange::SetAddress { replica, address, weight } => {
                 self.set_address_and_weight(*replica, address, *weight)
             }
-            Change::SetState { replica, state } => self.set_node_state(*replica, *state),
-            Change::Synced { replica, layout_version } => {
+            MembershipChange::SetState { replica, state } => self.set_node_state(*replica, *state),
+            MembershipChange::Synced { replica, layout_version } => {
                 self.record_partition_sync_complete(*replica, *layout_version)
             }
         }
@@ -316,13 +316,13 @@ fn check_text_length(field_name: &str, text: &str) -> Result<(), ChangeRejection
         what: field_name.to_owned(),
         rule: "must be 1 to 255 bytes long".to_owned(),
     };
-    if (1..=TEXT_FIELD_BYTES_MAX).contains(&text.len()) { Ok(()) } else { Err(rule()) }
+    if (1..=NAME_OR_ADDRESS_BYTES_MAX).contains(&text.len()) { Ok(()) } else { Err(rule()) }
 }
 
 fn check_weight(weight: u32) -> Result<(), ChangeRejection> {
     let rule =
         || ChangeRejection::Invalid { what: "weight".to_owned(), rule: "must be 1 to 1000".to_owned() };
-    if (1..=WEIGHT_MAX).contains(&weight) { Ok(()) } else { Err(rule()) }
+    if (1..=NODE_WEIGHT_MAX).contains(&weight) { Ok(()) } else { Err(rule()) }
 }
 
 impl ClusterState {

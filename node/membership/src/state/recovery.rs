@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 use sojourn_model::session::ReplicaId;
 
 use super::ClusterState;
-use crate::{Change, ChangeOutcome, ChangeRejection, NodeState, REPLICA_ID_MAX};
+use crate::{ChangeOutcome, ChangeRejection, MembershipChange, NodeState, REPLICA_ID_MAX};
 
 /// How many low bits of the 64-bit membership version (the epoch) count Raft log entries. The high bits store
 /// the `RecoveryGeneration`, which increases each time the cluster is recovered from the loss of its Raft
 /// majority.
-const EPOCH_LOG_INDEX_BIT_COUNT: u32 = 28;
+const RAFT_LOG_INDEX_BITS_IN_EPOCH: u32 = 28;
 
 /// The number of low bits in a `RecoveryGeneration` that contain the replica ID of the node that ran the
 /// recovery. The remaining high bits count the recoveries.
@@ -46,7 +46,7 @@ impl RecoveryGeneration {
     /// generation increases each time the cluster recovers from losing its Raft majority.
     #[must_use]
     pub fn from_epoch(epoch: u64) -> Self {
-        Self(epoch >> EPOCH_LOG_INDEX_BIT_COUNT)
+        Self(epoch >> RAFT_LOG_INDEX_BITS_IN_EPOCH)
     }
 
     /// Returns the generation number for the next recovery from a lost Raft majority. The number includes
@@ -57,8 +57,8 @@ impl RecoveryGeneration {
 
     /// Returns the first membership version (epoch) to use after this recovery from a lost Raft majority. It
     /// is higher than every version from before the recovery.
-    fn first_epoch(self) -> u64 {
-        self.0 << EPOCH_LOG_INDEX_BIT_COUNT
+    fn first_membership_epoch(self) -> u64 {
+        self.0 << RAFT_LOG_INDEX_BITS_IN_EPOCH
     }
 }
 
@@ -78,11 +78,17 @@ impl ClusterState {
         // The last active node cannot be removed, so activate the survivor first. `Activate` handles a
         // joining survivor, and `SetState` a draining one.
         if !active.any(|node| has_survived(&node.replica)) {
-            self = self.apply_or_fail(&Change::Activate { replica: survivor })?;
-            self = self.apply_or_fail(&Change::SetState { replica: survivor, state: NodeState::Active })?;
+            self = self.try_apply_change(&MembershipChange::Activate { replica: survivor })?;
+            self = self.try_apply_change(&MembershipChange::SetState {
+                replica: survivor,
+                state: NodeState::Active,
+            })?;
         }
         for replica in lost {
-            self = self.apply_or_fail(&Change::SetState { replica: *replica, state: NodeState::Removed })?;
+            self = self.try_apply_change(&MembershipChange::SetState {
+                replica: *replica,
+                state: NodeState::Removed,
+            })?;
         }
         self.last_replica_id.0 =
             self.last_replica_id.0.saturating_add(REPLICA_IDS_SKIPPED_BY_RECOVERY).min(REPLICA_ID_MAX);
@@ -90,11 +96,12 @@ impl ClusterState {
         if let Some(serving) = &mut self.serving {
             serving.version += LAYOUT_VERSIONS_SKIPPED_BY_RECOVERY;
         }
-        self.epoch = RecoveryGeneration::from_epoch(self.epoch).next_generation(survivor).first_epoch();
+        self.epoch =
+            RecoveryGeneration::from_epoch(self.epoch).next_generation(survivor).first_membership_epoch();
         Ok(self)
     }
 
-    fn apply_or_fail(self, change: &Change) -> Result<Self, ChangeRejection> {
+    fn try_apply_change(self, change: &MembershipChange) -> Result<Self, ChangeRejection> {
         match self.apply(change) {
             (_, ChangeOutcome::Refused(refusal)) => Err(refusal),
             (state, _) => Ok(state),

@@ -16,21 +16,26 @@ fn candidate(name: &str, region: &str, store: u32) -> JoinCandidate {
     }
 }
 
-fn bootstrap_change(node: JoinCandidate) -> Change {
-    Change::Found { cluster_id: "dev".to_owned(), partition_count: 16, replicas_per_region: 2, node }
+fn bootstrap_change(node: JoinCandidate) -> MembershipChange {
+    MembershipChange::Found {
+        cluster_id: "dev".to_owned(),
+        partition_count: 16,
+        replicas_per_region: 2,
+        node,
+    }
 }
 
 fn bootstrapped_state() -> ClusterState {
     ClusterState::default().apply(&bootstrap_change(candidate("eu-1", "eu", 1))).0
 }
 
-fn apply_accepted(state: ClusterState, change: Change) -> ClusterState {
+fn apply_accepted(state: ClusterState, change: MembershipChange) -> ClusterState {
     let (state, outcome) = state.apply(&change);
     assert!(!matches!(outcome, ChangeOutcome::Refused(_)), "{change:?}: {outcome:?}");
     state
 }
 
-fn expect_rejection(state: &ClusterState, change: Change) -> ChangeRejection {
+fn expect_rejection(state: &ClusterState, change: MembershipChange) -> ChangeRejection {
     let (after, outcome) = state.clone().apply(&change);
     assert_eq!(after, *state, "a rejected change must not modify the state");
     match outcome {
@@ -55,38 +60,42 @@ fn cluster_is_bootstrapped_only_once() {
     );
     let other = expect_rejection(&bootstrapped_state(), bootstrap_change(candidate("eu-1", "eu", 2)));
     assert_eq!(other, ChangeRejection::AlreadyFounded { cluster_id: "dev".to_owned() });
-    let early = expect_rejection(&ClusterState::default(), Change::Join(candidate("eu-2", "eu", 2)));
+    let early =
+        expect_rejection(&ClusterState::default(), MembershipChange::Join(candidate("eu-2", "eu", 2)));
     assert_eq!(early, ChangeRejection::NotFounded);
 }
 
 #[test]
 fn joining_twice_gives_the_same_id_and_the_newer_address() {
     let mut moved = candidate("eu-2", "eu", 2);
-    let state = apply_accepted(bootstrapped_state(), Change::Join(moved.clone()));
+    let state = apply_accepted(bootstrapped_state(), MembershipChange::Join(moved.clone()));
     moved.address = "elsewhere:7000".to_owned();
-    let (state, outcome) = state.apply(&Change::Join(moved));
+    let (state, outcome) = state.apply(&MembershipChange::Join(moved));
     assert_eq!(outcome, ChangeOutcome::Joined { replica: ReplicaId(2) });
     assert_eq!((state.nodes.len(), &*state.nodes[&ReplicaId(2)].address), (2, "elsewhere:7000"));
 }
 
 #[test]
 fn rejects_duplicate_name_and_cloned_disk() {
-    let taken = expect_rejection(&bootstrapped_state(), Change::Join(candidate("eu-1", "eu", 2)));
+    let taken = expect_rejection(&bootstrapped_state(), MembershipChange::Join(candidate("eu-1", "eu", 2)));
     assert_eq!(taken, ChangeRejection::NameTaken { name: "eu-1".to_owned(), replica: ReplicaId(1) });
-    let cloned = expect_rejection(&bootstrapped_state(), Change::Join(candidate("eu-2", "eu", 1)));
+    let cloned = expect_rejection(&bootstrapped_state(), MembershipChange::Join(candidate("eu-2", "eu", 1)));
     assert!(matches!(cloned, ChangeRejection::DiskTaken { replica: ReplicaId(1), .. }));
 }
 
 #[test]
 fn removed_replica_id_is_never_reused() {
-    let state = apply_accepted(bootstrapped_state(), Change::Join(candidate("eu-2", "eu", 2)));
-    let state = apply_accepted(state, Change::SetState { replica: ReplicaId(2), state: NodeState::Removed });
+    let state = apply_accepted(bootstrapped_state(), MembershipChange::Join(candidate("eu-2", "eu", 2)));
+    let state = apply_accepted(
+        state,
+        MembershipChange::SetState { replica: ReplicaId(2), state: NodeState::Removed },
+    );
     let removed = ChangeRejection::Removed { replica: ReplicaId(2) };
-    assert_eq!(expect_rejection(&state, Change::Join(candidate("eu-2", "eu", 2))), removed);
-    assert_eq!(expect_rejection(&state, Change::Activate { replica: ReplicaId(2) }), removed);
-    let back = Change::SetState { replica: ReplicaId(2), state: NodeState::Active };
+    assert_eq!(expect_rejection(&state, MembershipChange::Join(candidate("eu-2", "eu", 2))), removed);
+    assert_eq!(expect_rejection(&state, MembershipChange::Activate { replica: ReplicaId(2) }), removed);
+    let back = MembershipChange::SetState { replica: ReplicaId(2), state: NodeState::Active };
     assert_eq!(expect_rejection(&state, back), removed);
-    let (_, outcome) = state.apply(&Change::Join(candidate("eu-2", "eu", 3)));
+    let (_, outcome) = state.apply(&MembershipChange::Join(candidate("eu-2", "eu", 3)));
     assert_eq!(outcome, ChangeOutcome::Joined { replica: ReplicaId(3) });
 }
 
@@ -95,7 +104,7 @@ fn rejects_join_when_replica_ids_are_exhausted() {
     let mut state = bootstrapped_state();
     state.last_replica_id = ReplicaId(u16::MAX);
     assert_eq!(
-        expect_rejection(&state, Change::Join(candidate("eu-2", "eu", 2))),
+        expect_rejection(&state, MembershipChange::Join(candidate("eu-2", "eu", 2))),
         ChangeRejection::IdsExhausted
     );
 }
@@ -103,7 +112,7 @@ fn rejects_join_when_replica_ids_are_exhausted() {
 #[test]
 fn last_active_node_cannot_be_drained_or_removed() {
     for to in [NodeState::Draining, NodeState::Removed] {
-        let change = Change::SetState { replica: ReplicaId(1), state: to };
+        let change = MembershipChange::SetState { replica: ReplicaId(1), state: to };
         assert_eq!(
             expect_rejection(&bootstrapped_state(), change),
             ChangeRejection::LastActive { replica: ReplicaId(1) }
@@ -111,18 +120,19 @@ fn last_active_node_cannot_be_drained_or_removed() {
     }
 }
 
-fn set_state(replica: u16, state: NodeState) -> Change {
-    Change::SetState { replica: ReplicaId(replica), state }
+fn set_state(replica: u16, state: NodeState) -> MembershipChange {
+    MembershipChange::SetState { replica: ReplicaId(replica), state }
 }
 
-fn synced_change(replica: u16, layout_version: u64) -> Change {
-    Change::Synced { replica: ReplicaId(replica), layout_version }
+fn synced_change(replica: u16, layout_version: u64) -> MembershipChange {
+    MembershipChange::Synced { replica: ReplicaId(replica), layout_version }
 }
 
 /// Returns `state` after the node `eu-{id}` has joined and been activated.
 fn with_active_node(state: ClusterState, id: u16) -> ClusterState {
-    let state = apply_accepted(state, Change::Join(candidate(&format!("eu-{id}"), "eu", id.into())));
-    apply_accepted(state, Change::Activate { replica: ReplicaId(id) })
+    let state =
+        apply_accepted(state, MembershipChange::Join(candidate(&format!("eu-{id}"), "eu", id.into())));
+    apply_accepted(state, MembershipChange::Activate { replica: ReplicaId(id) })
 }
 
 /// Completes any rebalancing by reporting every pending node as synced.
@@ -151,14 +161,14 @@ fn first_layout_serves_immediately() {
 
 #[test]
 fn a_new_node_serves_once_it_has_synced() {
-    let joined = apply_accepted(bootstrapped_state(), Change::Join(candidate("us-1", "us", 2)));
+    let joined = apply_accepted(bootstrapped_state(), MembershipChange::Join(candidate("us-1", "us", 2)));
     assert_eq!(current_and_next_versions(&joined), (1, None), "a joining node must not be in any layout");
-    let active = apply_accepted(joined, Change::Activate { replica: ReplicaId(2) });
+    let active = apply_accepted(joined, MembershipChange::Activate { replica: ReplicaId(2) });
     assert_eq!(current_and_next_versions(&active), (1, Some(2)));
     let layout = active.layout();
     assert!(!layout.partitions[0].contains_key("us"));
     let partition = sojourn_model::session::Partition(0);
-    assert_eq!(layout.write_replicas(partition).unwrap()["us"], [ReplicaId(2)]);
+    assert_eq!(layout.replicas_for_writes(partition).unwrap()["us"], [ReplicaId(2)]);
     assert_eq!(layout.next.unwrap().unsynced, BTreeSet::from([ReplicaId(2)]));
     let after = apply_accepted(active, synced_change(2, 2));
     assert_eq!(current_and_next_versions(&after), (2, None));
@@ -182,7 +192,8 @@ fn change_during_rebalancing_resets_sync_reports() {
     let changing = with_active_node(with_active_node(bootstrapped_state(), 2), 3);
     let reported = apply_accepted(changing, synced_change(2, 3));
     assert_eq!(reported.layout().next.unwrap().unsynced, BTreeSet::from([ReplicaId(3)]));
-    let heavier = Change::SetAddress { replica: ReplicaId(2), address: "eu-2:7000".into(), weight: 5 };
+    let heavier =
+        MembershipChange::SetAddress { replica: ReplicaId(2), address: "eu-2:7000".into(), weight: 5 };
     let recomputed = apply_accepted(reported, heavier);
     assert_eq!(current_and_next_versions(&recomputed), (1, Some(4)));
     assert_eq!(recomputed.layout().next.unwrap().unsynced, BTreeSet::from([ReplicaId(2), ReplicaId(3)]));
@@ -190,7 +201,8 @@ fn change_during_rebalancing_resets_sync_reports() {
 
 #[test]
 fn address_change_does_not_start_rebalancing() {
-    let moved = Change::SetAddress { replica: ReplicaId(1), address: "elsewhere:1".to_owned(), weight: 1 };
+    let moved =
+        MembershipChange::SetAddress { replica: ReplicaId(1), address: "elsewhere:1".to_owned(), weight: 1 };
     assert_eq!(current_and_next_versions(&apply_accepted(bootstrapped_state(), moved)), (1, None));
 }
 
@@ -235,12 +247,13 @@ fn removed_node_stops_serving_immediately() {
 #[test]
 fn a_region_that_lost_its_replicas_is_served_by_others_until_it_has_synced() {
     let state = with_active_node(bootstrapped_state(), 2);
-    let state = apply_accepted(state, Change::Join(candidate("us-1", "us", 3)));
-    let state = finish_rebalancing(apply_accepted(state, Change::Activate { replica: ReplicaId(3) }));
-    let state = apply_accepted(state, Change::Join(candidate("us-2", "us", 4)));
+    let state = apply_accepted(state, MembershipChange::Join(candidate("us-1", "us", 3)));
+    let state =
+        finish_rebalancing(apply_accepted(state, MembershipChange::Activate { replica: ReplicaId(3) }));
+    let state = apply_accepted(state, MembershipChange::Join(candidate("us-2", "us", 4)));
     let removed = apply_accepted(state, set_state(3, NodeState::Removed));
     assert!(removed.layout().partitions.iter().all(|regions| !regions.contains_key("us")));
-    let active = apply_accepted(removed, Change::Activate { replica: ReplicaId(4) });
+    let active = apply_accepted(removed, MembershipChange::Activate { replica: ReplicaId(4) });
     assert!(active.layout().partitions.iter().all(|regions| regions["eu"].len() == 2));
     assert_eq!(active.layout().next.as_ref().unwrap().unsynced, BTreeSet::from([ReplicaId(4)]));
     assert!(
@@ -258,17 +271,17 @@ fn deserializes_legacy_state_without_serving_field() {
 #[test]
 fn rejects_out_of_range_values() {
     let mut heavy = candidate("eu-2", "eu", 2);
-    heavy.weight = WEIGHT_MAX + 1;
+    heavy.weight = NODE_WEIGHT_MAX + 1;
     let refused = [heavy, candidate("", "eu", 2), candidate(&"n".repeat(256), "eu", 2)];
     for candidate in refused {
         assert!(matches!(
-            expect_rejection(&bootstrapped_state(), Change::Join(candidate)),
+            expect_rejection(&bootstrapped_state(), MembershipChange::Join(candidate)),
             ChangeRejection::Invalid { .. }
         ));
     }
 }
 
-fn any_change() -> impl Strategy<Value = Change> {
+fn any_change() -> impl Strategy<Value = MembershipChange> {
     let states = prop_oneof![
         Just(NodeState::Joining),
         Just(NodeState::Active),
@@ -276,27 +289,27 @@ fn any_change() -> impl Strategy<Value = Change> {
         Just(NodeState::Removed)
     ];
     prop_oneof![
-        3 => (1u32..5, 1u32..9).prop_map(|(name, store)| Change::Join(candidate(
+        3 => (1u32..5, 1u32..9).prop_map(|(name, store)| MembershipChange::Join(candidate(
             &format!("n-{name}"),
             if store % 3 == 0 { "us" } else { "eu" },
             store,
         ))),
-        2 => (1u16..9).prop_map(|id| Change::Activate { replica: ReplicaId(id) }),
-        4 => (1u16..9, 0u64..3).prop_map(|(id, behind)| Change::Synced {
+        2 => (1u16..9).prop_map(|id| MembershipChange::Activate { replica: ReplicaId(id) }),
+        4 => (1u16..9, 0u64..3).prop_map(|(id, behind)| MembershipChange::Synced {
             replica: ReplicaId(id),
             layout_version: behind,
         }),
-        2 => (1u16..9, states).prop_map(|(id, state)| Change::SetState { replica: ReplicaId(id), state }),
+        2 => (1u16..9, states).prop_map(|(id, state)| MembershipChange::SetState { replica: ReplicaId(id), state }),
     ]
 }
 
 /// Converts the layout version in a generated `Synced` change, which is an offset behind the newest layout,
 /// to an absolute version.
-fn with_absolute_layout_version(state: &ClusterState, change: &Change) -> Change {
+fn with_absolute_layout_version(state: &ClusterState, change: &MembershipChange) -> MembershipChange {
     match change {
-        Change::Synced { replica, layout_version: behind } => {
+        MembershipChange::Synced { replica, layout_version: behind } => {
             let layout_version = state.layout_version.saturating_sub(*behind);
-            Change::Synced { replica: *replica, layout_version }
+            MembershipChange::Synced { replica: *replica, layout_version }
         }
         other => other.clone(),
     }
@@ -306,7 +319,7 @@ fn with_absolute_layout_version(state: &ClusterState, change: &Change) -> Change
 /// replica serves only after it has reported that it synced.
 fn check_serving_replicas(
     before: &ClusterState,
-    change: &Change,
+    change: &MembershipChange,
     after: &ClusterState,
 ) -> Result<(), TestCaseError> {
     let old = before.layout();
@@ -314,7 +327,7 @@ fn check_serving_replicas(
     prop_assert!(new.version >= old.version && new.newest_version() >= old.newest_version());
     prop_assert!(new.version > old.version || new.partitions == old.partitions);
     let mut reported = before.serving.as_ref().map(|serving| serving.synced.clone()).unwrap_or_default();
-    if let Change::Synced { replica, layout_version } = change
+    if let MembershipChange::Synced { replica, layout_version } = change
         && *layout_version == before.layout_version
     {
         reported.insert(*replica);

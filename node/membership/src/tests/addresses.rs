@@ -2,7 +2,7 @@ use sojourn_model::session::ReplicaId;
 
 use super::cluster::{active_count, leader_index, start_cluster};
 use super::harness::TestNode;
-use crate::{Change, NodeState};
+use crate::{MembershipChange, NodeState};
 
 fn change_address(machine: &mut TestNode) {
     machine.local_node.advertise = format!("{}-moved:7000", machine.local_node.name);
@@ -11,7 +11,7 @@ fn change_address(machine: &mut TestNode) {
 /// Asserts that the cluster commits changes, and that every node learns of the changes and of all current
 /// addresses.
 async fn assert_cluster_converges(machines: &[TestNode]) {
-    let drain = |state| Change::SetState { replica: ReplicaId(2), state };
+    let drain = |state| MembershipChange::SetState { replica: ReplicaId(2), state };
     for state in [NodeState::Draining, NodeState::Active] {
         let mut outcome = machines[3].membership().propose(&drain(state)).await;
         for _ in 0..10 {
@@ -63,7 +63,7 @@ async fn all_nodes_find_each_other_at_new_addresses_through_one_seed() {
     }
     for machine in &mut machines {
         machine.start().await.unwrap();
-        assert_eq!(active_count(&machine.membership().current()), 5);
+        assert_eq!(active_count(&machine.membership().current_membership()), 5);
     }
     assert_cluster_converges(&machines).await;
 }

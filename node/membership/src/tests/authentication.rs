@@ -10,7 +10,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use super::harness::{TestChannels, TestNetwork, TestNode};
-use crate::{Change, ChangeRejection, NodeState, disk};
+use crate::{ChangeRejection, MembershipChange, NodeState, disk};
 
 fn node_identity(name: &str, region: &str) -> PeerIdentity {
     PeerIdentity::Node { name: name.to_owned(), region: region.to_owned() }
@@ -60,13 +60,13 @@ async fn rejects_join_that_does_not_match_certificate() {
         let refused = client_as(&machine, identity).join(join_request("eu-2", "eu")).await.unwrap_err();
         assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
     }
-    assert_eq!(machine.membership().current().nodes.len(), 1);
+    assert_eq!(machine.membership().current_membership().nodes.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn rejects_proposal_from_non_member() {
     let machine = start_single_node().await;
-    let change = Change::SetState { replica: ReplicaId(1), state: NodeState::Draining };
+    let change = MembershipChange::SetState { replica: ReplicaId(1), state: NodeState::Draining };
     let request =
         ProposeRequest { cluster_id: "dev".to_owned(), change: disk::encode_json(&change).unwrap().into() };
     let refused = client_as(&machine, node_identity("eu-2", "eu")).propose(request).await.unwrap_err();
@@ -140,11 +140,11 @@ async fn accepts_unknown_replica_only_after_member_confirms_it() {
     let codes: Vec<Code> = refused.iter().map(tonic::Status::code).collect();
     assert_eq!(codes, [Code::Unavailable; 9], "{:?}", refused[0]);
     // Simulate the node list that a seed would return after this node restarts.
-    let mut nodes = machine.membership().current().nodes.clone();
+    let mut nodes = machine.membership().current_membership().nodes.clone();
     let mut newer = nodes[&ReplicaId(2)].clone();
     (newer.replica, newer.name) = (ReplicaId(3), "eu-3".to_owned());
     nodes.insert(newer.replica, newer);
-    machine.membership().core.record_confirmed_members(&nodes);
+    machine.membership().membership_core.record_confirmed_members(&nodes);
     let refused = stranger.vote(vote(3)).await.unwrap_err();
     assert!(refused.message().contains("missing field"), "{refused}");
     let refused = client_as(&machine, node_identity("eu-4", "eu")).vote(vote(3)).await.unwrap_err();
@@ -154,7 +154,7 @@ async fn accepts_unknown_replica_only_after_member_confirms_it() {
 #[tokio::test(start_paused = true)]
 async fn rejects_removed_node_under_any_replica_id() {
     let machine = start_with_second_member().await;
-    let remove = Change::SetState { replica: ReplicaId(2), state: NodeState::Removed };
+    let remove = MembershipChange::SetState { replica: ReplicaId(2), state: NodeState::Removed };
     machine.membership().propose(&remove).await.unwrap();
     let call = |replica_id, epoch| RaftRequest {
         cluster_id: "dev".to_owned(),

@@ -5,7 +5,7 @@ use sojourn_model::session::ReplicaId;
 
 use super::cluster::{active_count, start_cluster};
 use super::harness::{TestNetwork, TestNode, test_environment};
-use crate::{Change, ChangeRejection, MembershipError, NodeState};
+use crate::{ChangeRejection, MembershipChange, MembershipError, NodeState};
 
 /// Creates a bootstrap node that has no seeds.
 fn bootstrap_node_without_seeds(board: &Arc<TestNetwork>) -> TestNode {
@@ -44,7 +44,7 @@ async fn wiped_bootstrap_node_detects_cluster_when_members_contact_it() {
 
     // The node remembers that the cluster exists, although members stop contacting it once its old replica is
     // removed.
-    let gone = Change::SetState { replica: ReplicaId(1), state: NodeState::Removed };
+    let gone = MembershipChange::SetState { replica: ReplicaId(1), state: NodeState::Removed };
     machines[1].membership().propose(&gone).await.unwrap();
     wiped.start().await.unwrap();
     assert_eq!(wiped.membership().replica_id(), ReplicaId(4));
@@ -63,7 +63,7 @@ async fn duplicate_cluster_stops_when_original_member_contacts_it() {
     wiped.start().await.unwrap();
     let stop_reason = wiped.membership().wait_for_fatal_error().await;
     assert!(matches!(stop_reason, MembershipError::FoundedTwice { .. }), "{stop_reason}");
-    assert_eq!(active_count(&machines[1].membership().current()), 3);
+    assert_eq!(active_count(&machines[1].membership().current_membership()), 3);
 }
 
 #[tokio::test(start_paused = true)]

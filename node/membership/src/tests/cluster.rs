@@ -31,7 +31,7 @@ pub(super) async fn start_cluster(size: usize, voters_max: u32) -> Vec<TestNode>
             .wait_until("complete", |view| active_count(view) == size && view.voters.len() == voters)
             .await;
         // Wait until Raft leaves the joint configuration, in which losing one node could break a majority.
-        let mut metrics = machine.membership().core.raft.metrics();
+        let mut metrics = machine.membership().membership_core.raft.metrics();
         let uniform = |now: &RaftMetrics| now.membership_config.membership().get_joint_config().len() == 1;
         metrics.wait_for(uniform).await.unwrap();
     }
@@ -39,14 +39,14 @@ pub(super) async fn start_cluster(size: usize, voters_max: u32) -> Vec<TestNode>
 }
 
 pub(super) fn leader_index(machines: &[TestNode]) -> usize {
-    let leader = machines[0].membership().current().leader.unwrap();
+    let leader = machines[0].membership().current_membership().leader.unwrap();
     machines.iter().position(|machine| machine.membership().replica_id() == leader).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
 async fn five_nodes_join_and_agree() {
     let machines = start_cluster(5, 5).await;
-    let first = machines[0].membership().current();
+    let first = machines[0].membership().current_membership();
     let ids: BTreeSet<u16> = machines.iter().map(|machine| machine.membership().replica_id().0).collect();
     assert_eq!(ids, BTreeSet::from([1, 2, 3, 4, 5]));
     for machine in &machines {
@@ -60,7 +60,7 @@ async fn five_nodes_join_and_agree() {
 #[tokio::test(start_paused = true)]
 async fn voters_are_spread_over_regions() {
     let machines = start_cluster(5, 3).await;
-    let view = machines[4].membership().current();
+    let view = machines[4].membership().current_membership();
     let regions: BTreeSet<_> = view.voters.iter().map(|id| view.nodes[id].region.clone()).collect();
     assert_eq!(regions.len(), 3, "{:?}", view.voters);
 }
@@ -69,11 +69,11 @@ async fn voters_are_spread_over_regions() {
 async fn a_lost_leader_is_noticed_within_the_longest_election_timeout() {
     let mut machines = start_cluster(3, 3).await;
     let old = leader_index(&machines);
-    let clock = machines[(old + 1) % 3].membership().core.env.clock.clone();
+    let clock = machines[(old + 1) % 3].membership().membership_core.env.clock.clone();
     machines[old].stop().await;
     let lost_at = clock.monotonic();
     let elections = machines.iter().filter(|machine| machine.is_running()).map(|machine| {
-        let mut metrics = machine.membership().core.raft.metrics();
+        let mut metrics = machine.membership().membership_core.raft.metrics();
         Box::pin(async move { metrics.wait_for(|now| !now.state.is_follower()).await.map(drop) })
     });
     futures::future::select_all(elections).await.0.unwrap();
@@ -88,7 +88,7 @@ async fn a_lost_leader_is_noticed_within_the_longest_election_timeout() {
 async fn elects_new_leader_and_old_leader_rejoins() {
     let mut machines = start_cluster(5, 5).await;
     let old = leader_index(&machines);
-    let term = machines[old].membership().current().term;
+    let term = machines[old].membership().current_membership().term;
     machines[old].stop().await;
     let rest: Vec<usize> = (0..5).filter(|index| *index != old).collect();
     for index in &rest {
@@ -96,7 +96,7 @@ async fn elects_new_leader_and_old_leader_rejoins() {
         machines[*index].wait_until("a new leader is elected", newer).await;
     }
     let drained = machines[rest[0]].membership().replica_id();
-    let drain = Change::SetState { replica: drained, state: NodeState::Draining };
+    let drain = MembershipChange::SetState { replica: drained, state: NodeState::Draining };
     machines[rest[1]].membership().propose(&drain).await.unwrap();
     let id = machines[old].local_node.name.clone();
     machines[old].local_node.advertise = format!("{id}-moved:7000");
@@ -111,7 +111,7 @@ async fn elects_new_leader_and_old_leader_rejoins() {
 #[tokio::test(start_paused = true)]
 async fn all_nodes_restore_membership_from_disk() {
     let mut machines = start_cluster(5, 5).await;
-    let before = machines[0].membership().current();
+    let before = machines[0].membership().current_membership();
     for machine in &mut machines {
         machine.stop().await;
         machine.disk.crash(sojourn_storage::store::Crash::Clean);
@@ -119,7 +119,7 @@ async fn all_nodes_restore_membership_from_disk() {
     for machine in &mut machines {
         machine.start().await.unwrap();
         assert_eq!(
-            active_count(&machine.membership().current()),
+            active_count(&machine.membership().current_membership()),
             5,
             "membership must be restored from disk before an election"
         );
@@ -133,7 +133,7 @@ async fn all_nodes_restore_membership_from_disk() {
 #[tokio::test(start_paused = true)]
 async fn new_node_catches_up_from_snapshot_after_log_compaction() {
     let mut machines = start_cluster(3, 3).await;
-    let drain = |state| Change::SetState { replica: ReplicaId(2), state };
+    let drain = |state| MembershipChange::SetState { replica: ReplicaId(2), state };
     for _ in 0..100 {
         machines[2].membership().propose(&drain(NodeState::Draining)).await.unwrap();
         machines[2].membership().propose(&drain(NodeState::Active)).await.unwrap();
@@ -189,7 +189,7 @@ async fn rejects_disk_of_other_cluster_or_node() {
 async fn removed_node_stops_and_its_id_is_never_reused() {
     let mut machines = start_cluster(5, 5).await;
     let gone = machines[4].membership().replica_id();
-    let remove = Change::SetState { replica: gone, state: NodeState::Removed };
+    let remove = MembershipChange::SetState { replica: gone, state: NodeState::Removed };
     machines[1].membership().propose(&remove).await.unwrap();
     let stop_reason = machines[4].membership().wait_for_fatal_error().await;
     assert!(matches!(stop_reason, MembershipError::Removed { replica } if replica == gone), "{stop_reason}");
@@ -212,7 +212,7 @@ async fn removed_node_stops_and_its_id_is_never_reused() {
 async fn node_removed_while_down_stops_after_restart() {
     let mut machines = start_cluster(5, 5).await;
     machines[4].stop().await;
-    let gone = Change::SetState { replica: ReplicaId(5), state: NodeState::Removed };
+    let gone = MembershipChange::SetState { replica: ReplicaId(5), state: NodeState::Removed };
     machines[1].membership().propose(&gone).await.unwrap();
     machines[4].start().await.unwrap();
     let stop_reason = machines[4].membership().wait_for_fatal_error().await;
@@ -224,10 +224,10 @@ async fn lost_majority_blocks_changes_but_keeps_view() {
     let mut machines = start_cluster(3, 3).await;
     machines[0].stop().await;
     machines[1].stop().await;
-    let drain = Change::SetState { replica: ReplicaId(1), state: NodeState::Draining };
+    let drain = MembershipChange::SetState { replica: ReplicaId(1), state: NodeState::Draining };
     let refused = machines[2].membership().propose(&drain).await.unwrap_err();
     assert!(matches!(refused, MembershipError::NoLeader { .. }), "{refused}");
-    assert_eq!(active_count(&machines[2].membership().current()), 3);
+    assert_eq!(active_count(&machines[2].membership().current_membership()), 3);
 }
 
 #[tokio::test(start_paused = true)]

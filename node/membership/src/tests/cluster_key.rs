@@ -2,12 +2,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_model::session::ReplicaId;
-use sojourn_storage::store::keys::{MetaValue, StoreId};
+use sojourn_storage::store::keys::{StoreId, StoreMetadataValue};
 
 use super::cluster::{active_count, start_cluster};
 use super::harness::{TestNetwork, TestNode, test_fingerprint};
 use crate::identity::encode_hex;
-use crate::{Change, JoinCandidate, MembershipError, NodeState};
+use crate::{JoinCandidate, MembershipChange, MembershipError, NodeState};
 
 #[tokio::test(start_paused = true)]
 async fn rejects_new_node_with_wrong_key_and_names_key_file() {
@@ -17,7 +17,7 @@ async fn rejects_new_node_with_wrong_key_and_names_key_file() {
     let refused = stranger.start().await.unwrap_err();
     assert!(matches!(refused, MembershipError::WrongClusterKey { .. }), "{refused}");
     assert!(refused.to_string().contains("cluster.key"), "{refused}");
-    assert_eq!(machines[0].membership().current().nodes.len(), 3);
+    assert_eq!(machines[0].membership().current_membership().nodes.len(), 3);
     // With the correct key, the node can join with the same disk.
     stranger.local_node.key_fingerprint = Some(test_fingerprint(1));
     stranger.start().await.unwrap();
@@ -45,12 +45,12 @@ async fn wrong_key_node_that_bypassed_join_check_is_never_activated() {
         store_id: encode_hex(&store_id),
         keeps_weight: false,
     };
-    machines[0].membership().propose(&Change::Join(candidate)).await.unwrap();
+    machines[0].membership().propose(&MembershipChange::Join(candidate)).await.unwrap();
     stranger.start().await.unwrap();
     let stop_reason = stranger.membership().wait_for_fatal_error().await;
     assert!(matches!(stop_reason, MembershipError::WrongClusterKey { .. }), "{stop_reason}");
     tokio::time::sleep(Duration::from_secs(10)).await;
-    let state = machines[0].membership().current().nodes[&ReplicaId(4)].state;
+    let state = machines[0].membership().current_membership().nodes[&ReplicaId(4)].state;
     assert_eq!(state, NodeState::Joining);
 }
 
@@ -76,8 +76,12 @@ async fn reports_member_with_wrong_key_after_upgrade() {
     for machine in &machines {
         let view =
             machine.wait_until("all three key fingerprints are reported", |view| view.keys.len() == 3).await;
-        let foreign: Vec<u16> =
-            view.nodes.keys().filter(|id| view.key_mismatch(**id).is_some()).map(|id| id.0).collect();
+        let foreign: Vec<u16> = view
+            .nodes
+            .keys()
+            .filter(|id| view.find_cluster_key_mismatch(**id).is_some())
+            .map(|id| id.0)
+            .collect();
         assert_eq!(foreign, [2]);
     }
 }

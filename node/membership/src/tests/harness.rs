@@ -281,7 +281,7 @@ impl TestNode {
             Err(_) => panic!(
                 "{}: timed out waiting for '{what}': {:?}",
                 self.local_node.name,
-                self.membership().current()
+                self.membership().current_membership()
             ),
         }
     }

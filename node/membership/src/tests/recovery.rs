@@ -11,11 +11,11 @@ use super::harness::{TestNode, test_environment};
 use crate::recovery::{RecoveryError, RecoveryPeerStatus, SurvivorRaftState};
 use crate::*;
 
-fn open_disk(sim_disk: &SimDisk) -> Disk {
-    Disk::new(Arc::new(sim_disk.open()), test_environment(1).spawn)
+fn open_disk(sim_disk: &SimDisk) -> MembershipStore {
+    MembershipStore::new(Arc::new(sim_disk.open()), test_environment(1).spawn)
 }
 
-async fn read_survivor(machine: &TestNode) -> (Disk, SurvivorRaftState) {
+async fn read_survivor(machine: &TestNode) -> (MembershipStore, SurvivorRaftState) {
     let disk = open_disk(&machine.disk);
     let survivor = SurvivorRaftState::read(&disk).await.unwrap();
     (disk, survivor)
@@ -41,11 +41,11 @@ fn owned_names(names: &[&str]) -> Vec<String> {
 #[tokio::test(start_paused = true)]
 async fn recovers_lost_majority_and_other_survivors_follow() {
     let mut machines = start_cluster(5, 5).await;
-    let before = machines[3].membership().current();
+    let before = machines[3].membership().current_membership();
     for lost in &mut machines[..3] {
         lost.stop().await;
     }
-    let change = Change::SetState { replica: ReplicaId(5), state: NodeState::Draining };
+    let change = MembershipChange::SetState { replica: ReplicaId(5), state: NodeState::Draining };
     assert!(matches!(machines[3].membership().propose(&change).await, Err(MembershipError::NoLeader { .. })));
     machines[3].stop().await;
     machines[3].disk.crash(Crash::Clean);
@@ -125,7 +125,7 @@ async fn two_sides_that_both_recover_become_one_cluster_again() {
         machines[0].membership().wait_for_fatal_error(),
     )
     .await;
-    let winning_view = machines[1].membership().current();
+    let winning_view = machines[1].membership().current_membership();
     assert!(
         matches!(stop_reason, Ok(MembershipError::Removed { replica: ReplicaId(1) })),
         "{stop_reason:?}, {winning_view:?}"
@@ -139,7 +139,7 @@ async fn recovery_counts_voters_whose_removal_was_not_committed() {
     machines[1].stop().await;
     machines[2].stop().await;
     for replica in [2, 3].map(ReplicaId) {
-        let change = Change::SetState { replica, state: NodeState::Removed };
+        let change = MembershipChange::SetState { replica, state: NodeState::Removed };
         assert!(matches!(
             machines[0].membership().propose(&change).await,
             Err(MembershipError::NoLeader { .. })

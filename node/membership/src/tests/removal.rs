@@ -8,8 +8,8 @@ use super::cluster::start_cluster;
 use super::harness::TestNode;
 use crate::*;
 
-fn set_state(replica: u16, state: NodeState) -> Change {
-    Change::SetState { replica: ReplicaId(replica), state }
+fn set_state(replica: u16, state: NodeState) -> MembershipChange {
+    MembershipChange::SetState { replica: ReplicaId(replica), state }
 }
 
 #[tokio::test(start_paused = true)]
@@ -24,9 +24,9 @@ async fn removed_dead_voter_is_replaced_and_eventually_dropped_from_raft() {
         .await;
     let leader = machines.iter().find(|machine| {
         machine.local_node.name != "ap-1"
-            && machine.membership().current().leader == Some(machine.membership().replica_id())
+            && machine.membership().current_membership().leader == Some(machine.membership().replica_id())
     });
-    let mut metrics = leader.unwrap().membership().core.raft.metrics();
+    let mut metrics = leader.unwrap().membership().membership_core.raft.metrics();
     let is_forgotten = metrics.wait_for(|now| now.membership_config.membership().get_node(&3).is_none());
     tokio::time::timeout(Duration::from_secs(300), is_forgotten)
         .await
@@ -67,14 +67,14 @@ async fn operator_weight_survives_restart_until_config_changes() {
     let weight_is = |weight| move |view: &Membership| view.nodes[&ReplicaId(3)].weight == weight;
     machines[0]
         .membership()
-        .propose(&Change::SetAddress { replica: ReplicaId(3), address, weight: 7 })
+        .propose(&MembershipChange::SetAddress { replica: ReplicaId(3), address, weight: 7 })
         .await
         .unwrap();
     machines[0].wait_until("heavier", weight_is(7)).await;
     for (configured, expected) in [(1, 7), (5, 5), (5, 5)] {
         machines[2].stop().await;
         machines[2].local_node.weight = configured;
-        let epoch = machines[0].membership().current().epoch;
+        let epoch = machines[0].membership().current_membership().epoch;
         machines[2].start().await.unwrap();
         machines[0]
             .wait_until("the restarted node has the expected weight", |view| {

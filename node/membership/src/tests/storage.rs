@@ -8,7 +8,7 @@ use sojourn_storage::store::{Batch, SimDisk, Store, StoreError, Tree};
 
 use super::cluster::start_cluster;
 use super::harness::test_environment;
-use crate::disk::{self, Disk};
+use crate::disk::{self, MembershipStore};
 use crate::log_store::RaftLogStore;
 use crate::raft_types::{Entry, LogId, StorageError, TypeConfig};
 use crate::state_machine::StateMachine;
@@ -17,7 +17,7 @@ struct TestStoreBuilder;
 
 impl StoreBuilder<TypeConfig, RaftLogStore, StateMachine> for TestStoreBuilder {
     async fn build(&self) -> Result<((), RaftLogStore, StateMachine), StorageError> {
-        let disk = Disk::new(Arc::new(SimDisk::new().open()), test_environment(1).spawn);
+        let disk = MembershipStore::new(Arc::new(SimDisk::new().open()), test_environment(1).spawn);
         let (machine, _) = StateMachine::open(disk.clone()).await.unwrap();
         Ok(((), RaftLogStore::new(disk), machine))
     }
@@ -25,7 +25,7 @@ impl StoreBuilder<TypeConfig, RaftLogStore, StateMachine> for TestStoreBuilder {
 
 #[tokio::test]
 async fn returns_no_entries_if_range_start_was_purged() {
-    let disk = Disk::new(Arc::new(SimDisk::new().open()), test_environment(1).spawn);
+    let disk = MembershipStore::new(Arc::new(SimDisk::new().open()), test_environment(1).spawn);
     let entry = |index| {
         let log_id = LogId::new(CommittedLeaderId::new(3, 1), index);
         Entry { log_id, payload: EntryPayload::Blank }
@@ -52,7 +52,7 @@ async fn reports_disk_failure_from_any_store_operation() {
     ];
     for work in works {
         let sim = SimDisk::new();
-        let disk = Disk::new(Arc::new(sim.open()), test_environment(1).spawn);
+        let disk = MembershipStore::new(Arc::new(sim.open()), test_environment(1).spawn);
         let read_corrupt_value =
             |_: &dyn Store| Err::<(), _>(disk::decode_json::<Entry>(b"no entry").unwrap_err());
         disk.run_on_store(work).await.unwrap();

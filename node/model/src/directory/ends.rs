@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::policy::Policy;
+use super::policy::NamespacePolicy;
 use super::principal::{
     individually_ended_sessions, logout_ids, principal_name_and_write_time_ms, session_exempt_from_logout,
 };
@@ -41,7 +41,7 @@ pub struct GlobalLogout {
 #[must_use]
 pub fn sessions_ended_by_write(fragment: &Session, dot: Dot) -> Option<EndedSessions> {
     let body = fragment.body()?;
-    if let Some(at_ms) = Policy::namespace_logout_time_ms(body, dot) {
+    if let Some(at_ms) = NamespacePolicy::namespace_logout_time_ms(body, dot) {
         let everywhere = Some(GlobalLogout { kept: None });
         return Some(EndedSessions { principal: "".into(), at_ms, everywhere, by_name: Vec::new() });
     }
@@ -139,11 +139,13 @@ mod tests {
 
     #[test]
     fn policy_write_ends_sessions_only_on_namespace_logout() {
-        let policy = Policy { absolute_timeout_ms: Some(5_000), ..Policy::default() };
+        let policy = NamespacePolicy { absolute_timeout_ms: Some(5_000), ..NamespacePolicy::default() };
         let mut record = None;
-        assert!(apply_and_find_ended(&mut record, 1, policy.to_changes()).is_none());
-        let all = apply_and_find_ended(&mut record, 2, Policy::namespace_logout_changes(NOW_MS)).unwrap();
+        assert!(apply_and_find_ended(&mut record, 1, policy.to_stored_record_changes()).is_none());
+        let all =
+            apply_and_find_ended(&mut record, 2, NamespacePolicy::changes_to_log_out_all_sessions(NOW_MS))
+                .unwrap();
         assert!(all.everywhere.is_some() && all.principal.is_empty() && all.at_ms == NOW_MS + 2);
-        assert!(apply_and_find_ended(&mut record, 3, policy.to_changes()).is_none());
+        assert!(apply_and_find_ended(&mut record, 3, policy.to_stored_record_changes()).is_none());
     }
 }

@@ -36,7 +36,7 @@ impl fmt::Debug for SessionListEntry {
     }
 }
 
-const HEADER_BYTES: usize = 8 + 16 + 8;
+const SESSION_LIST_ENTRY_HEADER_BYTES: usize = 8 + 16 + 8;
 
 /// The fixed-size fields of a [`SessionListEntry`], which can be decoded without allocating.
 #[derive(Clone, Copy)]
@@ -63,7 +63,8 @@ impl SessionListEntry {
     /// returned bytes are one member of that set.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut bytes = Vec::with_capacity(HEADER_BYTES + 1 + self.region.len() + self.device.len());
+        let mut bytes =
+            Vec::with_capacity(SESSION_LIST_ENTRY_HEADER_BYTES + 1 + self.region.len() + self.device.len());
         bytes.extend(self.login_ms.to_be_bytes());
         bytes.extend(self.key.0);
         bytes.extend(self.deadline_ms.to_be_bytes());
@@ -79,7 +80,8 @@ impl SessionListEntry {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let SessionListEntryHeader { login_ms, session_key, absolute_deadline_ms } =
             SessionListEntryHeader::decode(bytes)?;
-        let (region, device) = std::str::from_utf8(bytes.get(HEADER_BYTES..)?).ok()?.split_once('\0')?;
+        let (region, device) =
+            std::str::from_utf8(bytes.get(SESSION_LIST_ENTRY_HEADER_BYTES..)?).ok()?.split_once('\0')?;
         Some(Self {
             login_ms,
             key: session_key,

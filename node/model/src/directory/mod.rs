@@ -15,7 +15,7 @@ mod testing;
 
 pub use ends::{EndedSessions, sessions_ended_by_write};
 pub use entry::SessionListEntry;
-pub use policy::{Policy, SessionLimitAction};
+pub use policy::{NamespacePolicy, SessionLimitAction};
 pub use principal::{Principal, SessionEndCause};
 
 // Former names of the items above.
@@ -24,6 +24,6 @@ pub use principal::{Principal, SessionEndCause};
 pub use {
     self::ends::{Ends, ends},
     self::entry::Entry,
-    self::policy::OnSessionsMax,
+    self::policy::{OnSessionsMax, Policy},
     self::principal::Ended,
 };

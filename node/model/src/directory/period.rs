@@ -11,13 +11,13 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use crate::session::limits::TIMEOUT_MS_CEILING;
+use crate::session::limits::SESSION_TIMEOUT_MS_CEILING;
 use crate::session::retention::has_unlimited_lifetime;
 use crate::session::{Key, SessionView};
 
 /// The length of each time bucket in a user's history of logins and logouts, in milliseconds. Each bucket is
 /// stored as a separate record, so that old history expires.
-pub const PRINCIPAL_RECORD_PERIOD_MS: u64 = TIMEOUT_MS_CEILING;
+pub const PRINCIPAL_RECORD_TIME_BUCKET_MS: u64 = SESSION_TIMEOUT_MS_CEILING;
 
 /// A generous upper bound on how far a writer's clock can be ahead of a reader's, in milliseconds.
 const CLOCK_SKEW_MS_MAX: u64 = 60_000;
@@ -30,8 +30,8 @@ const PRINCIPAL_RECORD_KIND: &str = "principal";
 ///
 /// The list starts empty every `PRINCIPAL_RECORD_PERIOD_MS`. A session without an absolute timeout can
 /// outlive its entry, so it is added again on its first use in each new period.
-pub fn needs_new_session_list_entry(view: &SessionView<'_>, now_ms: u64) -> bool {
-    view.last_seen_ms() / PRINCIPAL_RECORD_PERIOD_MS < now_ms / PRINCIPAL_RECORD_PERIOD_MS
+pub fn must_readd_to_user_session_list(view: &SessionView<'_>, now_ms: u64) -> bool {
+    view.last_seen_ms() / PRINCIPAL_RECORD_TIME_BUCKET_MS < now_ms / PRINCIPAL_RECORD_TIME_BUCKET_MS
         && has_unlimited_lifetime(view.created().wall_ms(), view.absolute_deadline_ms())
 }
 
@@ -52,25 +52,28 @@ impl PrincipalRecordLocator<'_> {
     /// the Unix epoch. A principal (user) gets a new record every 100 days, so that old logins and logouts
     /// expire.
     #[must_use]
-    pub fn current_key_and_deadline_ms(&self, now_ms: u64) -> (Key, u64) {
-        let period = now_ms / PRINCIPAL_RECORD_PERIOD_MS;
+    pub fn current_record_key_and_expiry_ms(&self, now_ms: u64) -> (Key, u64) {
+        let period = now_ms / PRINCIPAL_RECORD_TIME_BUCKET_MS;
         // The record lasts until the end of the next period, so it outlives every session that logs in during
         // this one.
-        (self.key_for_period(period), (period + 2).saturating_mul(PRINCIPAL_RECORD_PERIOD_MS))
+        (
+            self.record_key_for_time_period(period),
+            (period + 2).saturating_mul(PRINCIPAL_RECORD_TIME_BUCKET_MS),
+        )
     }
 
     /// Returns the keys of the records to read when validating one of this user's sessions at `now_ms`,
     /// oldest first. There are several, because a user's logins and logouts are stored in one record per time
     /// period.
     pub fn record_keys(self, now_ms: u64) -> impl Iterator<Item = Key> {
-        let first = now_ms.saturating_sub(PRINCIPAL_RECORD_PERIOD_MS) / PRINCIPAL_RECORD_PERIOD_MS;
+        let first = now_ms.saturating_sub(PRINCIPAL_RECORD_TIME_BUCKET_MS) / PRINCIPAL_RECORD_TIME_BUCKET_MS;
         // A writer whose clock is ahead may already be writing to the next period's record.
-        let last = now_ms.saturating_add(CLOCK_SKEW_MS_MAX) / PRINCIPAL_RECORD_PERIOD_MS;
-        (first..=last).map(move |period| self.key_for_period(period))
+        let last = now_ms.saturating_add(CLOCK_SKEW_MS_MAX) / PRINCIPAL_RECORD_TIME_BUCKET_MS;
+        (first..=last).map(move |period| self.record_key_for_time_period(period))
     }
 
-    fn key_for_period(&self, period: u64) -> Key {
-        Key::global(
+    fn record_key_for_time_period(&self, period: u64) -> Key {
+        Key::derive_for_cluster_wide_record(
             self.secret,
             PRINCIPAL_RECORD_KIND,
             &[self.namespace, self.principal, itoa::Buffer::new().format(period)],
@@ -83,16 +86,16 @@ impl PrincipalRecordLocator<'_> {
 pub type Place<'a> = PrincipalRecordLocator<'a>;
 
 impl PrincipalRecordLocator<'_> {
-    #[deprecated(note = "renamed to `current_key_and_deadline_ms`")]
+    #[deprecated(note = "renamed to `current_record_key_and_expiry_ms`")]
     #[doc(hidden)]
     pub fn current(&self, now_ms: u64) -> (Key, u64) {
-        self.current_key_and_deadline_ms(now_ms)
+        self.current_record_key_and_expiry_ms(now_ms)
     }
 }
 
-#[deprecated(note = "renamed to `PRINCIPAL_RECORD_PERIOD_MS`")]
+#[deprecated(note = "renamed to `PRINCIPAL_RECORD_TIME_BUCKET_MS`")]
 #[doc(hidden)]
-pub const PERIOD_MS: u64 = PRINCIPAL_RECORD_PERIOD_MS;
+pub const PERIOD_MS: u64 = PRINCIPAL_RECORD_TIME_BUCKET_MS;
 
 #[cfg(test)]
 mod tests {
@@ -108,9 +111,9 @@ mod tests {
     proptest! {
         #[test]
         fn record_stays_readable_for_the_longest_session_lifetime(
-            written_ms in 0..u64::MAX / 4, after_ms in 0..=PRINCIPAL_RECORD_PERIOD_MS, ahead_ms in 0..CLOCK_SKEW_MS_MAX,
+            written_ms in 0..u64::MAX / 4, after_ms in 0..=PRINCIPAL_RECORD_TIME_BUCKET_MS, ahead_ms in 0..CLOCK_SKEW_MS_MAX,
         ) {
-            let (key, ends_ms) = LOCATOR.current_key_and_deadline_ms(written_ms);
+            let (key, ends_ms) = LOCATOR.current_record_key_and_expiry_ms(written_ms);
             prop_assert!(LOCATOR.record_keys(written_ms + after_ms).any(|known| known == key));
             prop_assert!(LOCATOR.record_keys(written_ms.saturating_sub(ahead_ms)).any(|known| known == key));
             prop_assert!(written_ms + after_ms < ends_ms);
@@ -121,9 +124,11 @@ mod tests {
     fn keys_differ_by_principal_and_namespace() {
         let other = PrincipalRecordLocator { principal: "bob", ..LOCATOR };
         let foreign = PrincipalRecordLocator { namespace: "bank", ..LOCATOR };
-        let keys: BTreeSet<Key> =
-            [LOCATOR, other, foreign].iter().map(|place| place.current_key_and_deadline_ms(0).0).collect();
+        let keys: BTreeSet<Key> = [LOCATOR, other, foreign]
+            .iter()
+            .map(|place| place.current_record_key_and_expiry_ms(0).0)
+            .collect();
         assert_eq!(keys.len(), 3);
-        assert!(LOCATOR.record_keys(PRINCIPAL_RECORD_PERIOD_MS / 2).count() <= 2);
+        assert!(LOCATOR.record_keys(PRINCIPAL_RECORD_TIME_BUCKET_MS / 2).count() <= 2);
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn apply_changes(
             changes,
         }),
     };
-    let step = run_step(record.take(), &command, dot, now_ms, &SessionLimits::for_global_partition());
+    let step = run_step(record.take(), &command, dot, now_ms, &SessionLimits::for_policies_and_principals());
     *record = Some(step.state.clone());
     step
 }

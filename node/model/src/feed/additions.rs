@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use super::event::derive_event;
 use super::explain::{ExplainedWrite, WriteKind, WriteResolution};
-use crate::session::{Body, Counter, Dot, Name, Origin, Session};
+use crate::session::{Counter, Dot, LiveSessionBody, Origin, Session, SessionFieldName};
 
 /// Returns the individual counter increments and set changes in a session's log entries, in unspecified
 /// order.
@@ -25,14 +25,14 @@ pub fn explain_counter_and_set_writes(
     let verdict = if session.has_ended() { WriteResolution::LostToEnd } else { WriteResolution::Counts };
     // If the log includes the creation, every origin's total is known to start at 0.
     let includes_creation = entries.iter().any(|(_, fragment)| fragment.complete && !fragment.has_ended());
-    let mut sums: BTreeMap<(Name, Origin), i128> = BTreeMap::new();
+    let mut sums: BTreeMap<(SessionFieldName, Origin), i128> = BTreeMap::new();
     let mut writes = Vec::new();
     for (dot, fragment) in &entries {
         let Some(body) = fragment.body() else { continue };
         let at_ms = derive_event(fragment, *dot).map_or(0, |event| event.at_ms).max(body.last_seen_ms);
         let template = ExplainedWrite {
             kind: WriteKind::Set,
-            name: Name::from(""),
+            name: SessionFieldName::from(""),
             origin: Some(dot.origin),
             seq: dot.seq,
             at_ms,
@@ -61,7 +61,10 @@ pub fn explain_counter_and_set_writes(
 
 /// Returns the name of each counter in `body` that `origin` has changed, with the net amount that `origin`
 /// has added so far.
-fn counter_totals_for_origin(body: &Body, origin: Origin) -> impl Iterator<Item = (&Name, i128)> {
+fn counter_totals_for_origin(
+    body: &LiveSessionBody,
+    origin: Origin,
+) -> impl Iterator<Item = (&SessionFieldName, i128)> {
     let share = move |counter: &Counter| counter.contributions().find(|share| share.origin == origin);
     body.counters.iter().filter_map(move |(name, counter)| Some((name, share(counter)?.net_amount())))
 }
@@ -75,7 +78,7 @@ pub fn additions(session: &Session, entries: Vec<(Dot, Session)>) -> Vec<Explain
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Changes, Command, Create, SetChange, Update};
+    use crate::command::{Changes, Command, Create, SetMemberChanges, Update};
     use crate::session::SessionLimits;
     use crate::step::testing::{dot, run_step};
 
@@ -138,7 +141,8 @@ mod tests {
     #[test]
     fn set_change_reports_its_member_count() {
         let (state, created) = apply_command(None, 1, 1, &create());
-        let tags = SetChange { name: "tags".into(), add: vec!["a".into(), "b".into()], remove: Vec::new() };
+        let tags =
+            SetMemberChanges { name: "tags".into(), add: vec!["a".into(), "b".into()], remove: Vec::new() };
         let changes = Changes { change_sets: vec![tags], ..Changes::default() };
         let (state, changed) = apply_command(Some(state), 1, 2, &update(changes));
         let ended = apply_command(Some(state.clone()), 1, 3, &Command::Revoke { reason: "logout".into() }).0;

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::session::{AuthBlock, Body, Dot, Members, Name, Register, Session, SessionState, Value};
+use crate::session::{
+    AuthState, Dot, LiveSessionBody, Members, Register, Session, SessionFieldName, SessionState, Value,
+};
 
 /// A change feed event: what one write did to a session, and when.
 #[derive(Clone, PartialEq, Eq)]
@@ -44,20 +46,20 @@ pub enum WriteEventKind {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ContentChanges {
     /// The changed attributes with their new values. `None` means that the attribute was removed.
-    pub attributes: Vec<(Name, Option<Value>)>,
+    pub attributes: Vec<(SessionFieldName, Option<Value>)>,
     /// The names of the changed counters.
-    pub counters: Vec<Name>,
+    pub counters: Vec<SessionFieldName>,
     /// The changes to each set.
     pub sets: Vec<SetChange>,
     /// The session's new login data, or `None` if the write did not change the login.
-    pub login: Option<AuthBlock>,
+    pub login: Option<AuthState>,
 }
 
 /// The changes that one write made to a set.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SetChange {
     /// The name of the set.
-    pub name: Name,
+    pub name: SessionFieldName,
     /// The members that the write added to the set.
     pub added: Vec<Bytes>,
     /// The members that the write removed.
@@ -98,7 +100,7 @@ pub fn derive_event(fragment: &Session, dot: Dot) -> Option<WriteEvent> {
 
 /// Returns the changes in `body` that the write with the ID `dot` made, and the write's hybrid logical clock
 /// timestamp. The timestamp is 0 if none of the changes stores one.
-fn extract_changes(body: &Body, dot: Dot) -> (ContentChanges, u64) {
+fn extract_changes(body: &LiveSessionBody, dot: Dot) -> (ContentChanges, u64) {
     let mut changed = ContentChanges::default();
     let mut newest_hlc = 0;
     for (name, register) in &body.attributes {
@@ -122,7 +124,7 @@ fn find_write<T: Clone>(register: &Register<T>, dot: Dot) -> Option<(u64, Option
     Some((write.hlc, write.value.clone()))
 }
 
-fn to_set_change(name: &Name, members: &Members) -> SetChange {
+fn to_set_change(name: &SessionFieldName, members: &Members) -> SetChange {
     let (added, removed): (Vec<_>, Vec<_>) = members.iter().partition(|(_, presence)| presence.is_present());
     let members = |side: Vec<(&Bytes, _)>| side.into_iter().map(|(member, _)| member.clone()).collect();
     SetChange { name: name.clone(), added: members(added), removed: members(removed) }
@@ -153,8 +155,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::command::{Changes, Command, Create, Rotate, Update};
-    use crate::session::{SecretHash, SessionLimits, ValueKind};
+    use crate::command::{Changes, Command, Create, RotateSessionId, Update};
+    use crate::session::{SessionIdSecretHash, SessionLimits, ValueKind};
     use crate::step::testing::{dot, round_trip_fragment, run_step};
 
     const NOW_MS: u64 = 1_800_000_000_000;
@@ -204,7 +206,8 @@ mod tests {
         let changes = Changes { set_attributes: vec![("a".into(), text_value("1"))], ..Changes::default() };
         for (grace_ms, is_cut) in [(0, true), (10, false)] {
             let update = Update { changes: changes.clone(), touch: true, ..Update::default() };
-            let rotate = Command::Rotate(Rotate { secret: SecretHash([1; 16]), grace_ms, update });
+            let rotate =
+                Command::Rotate(RotateSessionId { secret: SessionIdSecretHash([1; 16]), grace_ms, update });
             let (state, event) = apply_and_derive_event(Some(new_session()), &rotate, 2);
             let event = event.unwrap();
             assert_eq!(event.at_ms, NOW_MS + 2);
@@ -263,8 +266,8 @@ mod tests {
                     set_attributes: set.iter().map(|name| (name.as_str().into(), text_value(name))).collect(),
                     remove_attributes: remove.iter().map(|name| name.as_str().into()).collect(),
                     add_counters: Vec::new(),
-                    change_sets: vec![crate::command::SetChange { name: "s".into(), add: add.clone(), remove: gone.clone() }],
-                    set_auth: login.then(|| AuthBlock { principal: "ada".into(), ..AuthBlock::default() }),
+                    change_sets: vec![crate::command::SetMemberChanges { name: "s".into(), add: add.clone(), remove: gone.clone() }],
+                    set_auth: login.then(|| AuthState { principal: "ada".into(), ..AuthState::default() }),
                 };
                 let command = Command::Update(Update { changes, touch: true, ..Update::default() });
                 let (after, told) = apply_and_derive_event(Some(state), &command, 2 + number as u64);

@@ -1,6 +1,6 @@
 //! Decides which sessions have expired since the change feed's previous scan.
 
-use super::ExpiryFrontier;
+use super::ExpiryEventPosition;
 use crate::session::{Key, SessionView};
 
 /// Whether the change feed's periodic scan for expired sessions should report a given session.
@@ -8,7 +8,7 @@ use crate::session::{Key, SessionView};
 pub enum ExpiryStatus {
     /// The session has expired since the previous scan, so the change feed must report it now. The value
     /// contains the session's expiry time and key.
-    Now(ExpiryFrontier),
+    Now(ExpiryEventPosition),
     /// The session has not expired yet. It will expire later, unless it is used again first.
     Later {
         /// The expiry time, in milliseconds since the Unix epoch.
@@ -28,14 +28,15 @@ pub enum ExpiryStatus {
 pub fn expiry_status(
     key: Key,
     view: &SessionView<'_>,
-    reported: ExpiryFrontier,
-    until: ExpiryFrontier,
+    reported: ExpiryEventPosition,
+    until: ExpiryEventPosition,
 ) -> ExpiryStatus {
     if view.revocation().is_some() {
         return ExpiryStatus::Never;
     }
-    let expires_at_ms = if view.is_complete() { view.expires_at_ms() } else { view.absolute_deadline_ms() };
-    let expiry = ExpiryFrontier { ms: expires_at_ms, key };
+    let expires_at_ms =
+        if view.has_full_session_state() { view.expires_at_ms() } else { view.absolute_deadline_ms() };
+    let expiry = ExpiryEventPosition { ms: expires_at_ms, key };
     if expiry <= reported {
         ExpiryStatus::Never
     } else if expiry <= until {
@@ -54,8 +55,8 @@ pub type Due = ExpiryStatus;
 pub fn due(
     key: Key,
     view: &SessionView<'_>,
-    reported: ExpiryFrontier,
-    until: ExpiryFrontier,
+    reported: ExpiryEventPosition,
+    until: ExpiryEventPosition,
 ) -> ExpiryStatus {
     expiry_status(key, view, reported, until)
 }
@@ -66,7 +67,7 @@ mod tests {
 
     use super::*;
     use crate::session::{
-        Body, CreationMetadata, DecodeLimits, Origin, Revocation, Session, SessionState, Stamp,
+        CreationMetadata, DecodeLimits, LiveSessionBody, Origin, Revocation, Session, SessionState, Stamp,
     };
 
     fn session(last_seen_ms: u64, idle_timeout_ms: u64, absolute_deadline_ms: u64) -> Session {
@@ -76,18 +77,18 @@ mod tests {
             created,
             absolute_deadline_ms,
             idle_timeout_ms,
-            generation: Default::default(),
-            redis_logout_rule_code: 0,
+            redis_key_generation: Default::default(),
+            redis_after_delete_rule_code: 0,
         };
-        let body = Body { last_seen_ms, ..Body::default() };
+        let body = LiveSessionBody { last_seen_ms, ..LiveSessionBody::default() };
         Session { birth, complete: true, root: SessionState::Live(body) }
     }
 
     fn status_of_session(
         session: &Session,
         key: Key,
-        reported: ExpiryFrontier,
-        until: ExpiryFrontier,
+        reported: ExpiryEventPosition,
+        until: ExpiryEventPosition,
     ) -> ExpiryStatus {
         let state = session.encode();
         expiry_status(key, &SessionView::open(&state, &DecodeLimits::default()).unwrap(), reported, until)
@@ -98,8 +99,8 @@ mod tests {
         let live = session(100, 50, 1_000);
         let stamp = Stamp { hlc: 2 << 16, origin: Origin::default() };
         let ended = live.to_tombstone(Revocation { stamp, seq: 1, reason: "logout".into() });
-        let reported = ExpiryFrontier::end_of_millisecond(0);
-        let until = ExpiryFrontier::end_of_millisecond(5_000);
+        let reported = ExpiryEventPosition::end_of_millisecond(0);
+        let until = ExpiryEventPosition::end_of_millisecond(5_000);
         assert!(matches!(status_of_session(&live, Key([1; 16]), reported, until), ExpiryStatus::Now(_)));
         assert_eq!(status_of_session(&ended, Key([1; 16]), reported, until), ExpiryStatus::Never);
     }
@@ -111,8 +112,8 @@ mod tests {
         let later = status_of_session(
             &partial,
             Key([1; 16]),
-            ExpiryFrontier::end_of_millisecond(0),
-            ExpiryFrontier::end_of_millisecond(500),
+            ExpiryEventPosition::end_of_millisecond(0),
+            ExpiryEventPosition::end_of_millisecond(500),
         );
         assert_eq!(later, ExpiryStatus::Later { expires_at_ms: 1_000 });
     }
@@ -128,9 +129,9 @@ mod tests {
             cuts.push((700, 255));
             cuts.sort_unstable();
             let mut times = vec![0; sessions.len()];
-            let mut told = ExpiryFrontier::end_of_millisecond(0);
+            let mut told = ExpiryEventPosition::end_of_millisecond(0);
             for (ms, key) in cuts {
-                let until = ExpiryFrontier { ms, key: Key([key; 16]) };
+                let until = ExpiryEventPosition { ms, key: Key([key; 16]) };
                 for (number, (seen, idle, absolute)) in sessions.iter().enumerate() {
                     let key = Key([number as u8; 16]);
                     if let ExpiryStatus::Now(_) = status_of_session(&session(*seen, *idle, *absolute), key, told, until) {

@@ -7,7 +7,9 @@
 use std::sync::Arc;
 
 use crate::session::counter::clamp_to_i64;
-use crate::session::{AuthBlock, Body, Origin, Register, Rotation, Session, SessionState, Value, Write};
+use crate::session::{
+    AuthState, LiveSessionBody, Origin, Register, RegisterWrite, Rotation, Session, SessionState, Value,
+};
 
 /// The kind of change that a write made to a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,7 +131,7 @@ pub struct ExplainedWrite {
 /// Describes each write that a session's state still records, and whether it is in effect. The result is
 /// sorted oldest first, and writes without a time come last.
 #[must_use]
-pub fn explain(session: &Session) -> Vec<ExplainedWrite> {
+pub fn explain_session_writes(session: &Session) -> Vec<ExplainedWrite> {
     let created = session.birth.created;
     let mut writes = vec![ExplainedWrite {
         kind: WriteKind::Create,
@@ -142,7 +144,7 @@ pub fn explain(session: &Session) -> Vec<ExplainedWrite> {
         amount: None,
     }];
     match &session.root {
-        SessionState::Live(body) => explain_body(body, &mut writes),
+        SessionState::Live(body) => explain_writes_in_session_body(body, &mut writes),
         SessionState::Revoked(revocation) => writes.push(ExplainedWrite {
             kind: WriteKind::Revoke,
             name: revocation.reason.clone(),
@@ -158,14 +160,14 @@ pub fn explain(session: &Session) -> Vec<ExplainedWrite> {
     writes
 }
 
-/// Describes the writes of an ended session, like [`explain`]. The result also includes the writes that were
+/// Describes the writes of an ended session, like [`explain_session_writes`]. The result also includes the writes that were
 /// discarded when the session ended, which are read from `before`, its last live state.
 #[must_use]
-pub fn explain_ended_session(ended: &Session, before: &Session) -> Vec<ExplainedWrite> {
-    let mut writes = explain(ended);
+pub fn explain_writes_of_ended_session(ended: &Session, before: &Session) -> Vec<ExplainedWrite> {
+    let mut writes = explain_session_writes(ended);
     if let (true, SessionState::Live(body)) = (ended.has_ended() && !before.has_ended(), &before.root) {
         let mut dropped = Vec::new();
-        explain_body(body, &mut dropped);
+        explain_writes_in_session_body(body, &mut dropped);
         writes.extend(
             dropped.into_iter().map(|write| ExplainedWrite { verdict: WriteResolution::LostToEnd, ..write }),
         );
@@ -199,7 +201,7 @@ pub fn sort_by_time(writes: &mut [ExplainedWrite]) {
     });
 }
 
-fn explain_body(body: &Body, writes: &mut Vec<ExplainedWrite>) {
+fn explain_writes_in_session_body(body: &LiveSessionBody, writes: &mut Vec<ExplainedWrite>) {
     writes.extend(body.lapsed.map(|lapsed| ExplainedWrite {
         kind: WriteKind::Lapse,
         name: Arc::from(""),
@@ -254,7 +256,7 @@ fn explain_body(body: &Body, writes: &mut Vec<ExplainedWrite>) {
 pub(super) fn explain_attribute_write(
     name: &Arc<str>,
     register: &Register<Value>,
-    write: &Write<Value>,
+    write: &RegisterWrite<Value>,
 ) -> ExplainedWrite {
     let winner = register.winner();
     let is_winner = winner.is_some_and(|winner| winner.dot == write.dot);
@@ -273,10 +275,15 @@ pub(super) fn explain_attribute_write(
     to_explained_write(kind, name.clone(), write, verdict, size)
 }
 
-pub(super) fn explain_rotation(register: &Register<Rotation>, write: &Write<Rotation>) -> ExplainedWrite {
-    let last_login_stamp = |write: &Write<Rotation>| write.value.as_ref().and_then(|rotation| rotation.cut);
+pub(super) fn explain_rotation(
+    register: &Register<Rotation>,
+    write: &RegisterWrite<Rotation>,
+) -> ExplainedWrite {
+    let last_login_stamp =
+        |write: &RegisterWrite<Rotation>| write.value.as_ref().and_then(|rotation| rotation.cut);
     let winner = register.winning_rotation();
-    let has_same_last_login = |other: &Write<Rotation>| last_login_stamp(other) == last_login_stamp(write);
+    let has_same_last_login =
+        |other: &RegisterWrite<Rotation>| last_login_stamp(other) == last_login_stamp(write);
     let mut others = register.writes().iter().filter(|other| other.dot != write.dot);
     let verdict = match winner.is_some_and(|winner| winner.dot == write.dot) {
         true if register.writes().len() < 2 => WriteResolution::Holds,
@@ -289,11 +296,14 @@ pub(super) fn explain_rotation(register: &Register<Rotation>, write: &Write<Rota
     to_explained_write(kind, Arc::from(""), write, verdict, 0)
 }
 
-pub(super) fn explain_login(register: &Register<AuthBlock>, write: &Write<AuthBlock>) -> ExplainedWrite {
-    let level = |write: &Write<AuthBlock>| write.value.as_ref().map(|auth| auth.level);
+pub(super) fn explain_login(
+    register: &Register<AuthState>,
+    write: &RegisterWrite<AuthState>,
+) -> ExplainedWrite {
+    let level = |write: &RegisterWrite<AuthState>| write.value.as_ref().map(|auth| auth.level);
     let winner = register.winning_login();
     let is_winner = winner.is_some_and(|winner| winner.dot == write.dot);
-    let has_same_level = |other: &Write<AuthBlock>| level(other) == level(write);
+    let has_same_level = |other: &RegisterWrite<AuthState>| level(other) == level(write);
     let mut others = register.writes().iter().filter(|other| other.dot != write.dot);
     let verdict = match is_winner {
         true if register.writes().len() < 2 => WriteResolution::Holds,
@@ -308,7 +318,7 @@ pub(super) fn explain_login(register: &Register<AuthBlock>, write: &Write<AuthBl
 fn to_explained_write<T>(
     kind: WriteKind,
     name: Arc<str>,
-    write: &Write<T>,
+    write: &RegisterWrite<T>,
     verdict: WriteResolution,
     size: u64,
 ) -> ExplainedWrite {
@@ -344,10 +354,16 @@ pub type Verdict = WriteResolution;
 #[doc(hidden)]
 pub type KnownWrite = ExplainedWrite;
 
-#[deprecated(note = "renamed to `explain_ended_session`")]
+#[deprecated(note = "renamed to `explain_writes_of_ended_session`")]
 #[doc(hidden)]
 pub fn explain_ended(ended: &Session, before: &Session) -> Vec<ExplainedWrite> {
-    explain_ended_session(ended, before)
+    explain_writes_of_ended_session(ended, before)
+}
+
+#[deprecated(note = "renamed to `explain_session_writes`")]
+#[doc(hidden)]
+pub fn explain(session: &Session) -> Vec<ExplainedWrite> {
+    explain_session_writes(session)
 }
 
 #[cfg(test)]
@@ -356,8 +372,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::command::{Changes, Command, Create, Rotate, Update};
-    use crate::session::{SecretHash, SessionLimits, ValueKind};
+    use crate::command::{Changes, Command, Create, RotateSessionId, Update};
+    use crate::session::{SessionIdSecretHash, SessionLimits, ValueKind};
     use crate::step::testing::{dot, run_step};
 
     const NOW_MS: u64 = 1_800_000_000_000;
@@ -381,7 +397,7 @@ mod tests {
     }
 
     fn login_at_level(level: u32) -> Command {
-        let auth = AuthBlock { principal: "ada".into(), level, ..AuthBlock::default() };
+        let auth = AuthState { principal: "ada".into(), level, ..AuthState::default() };
         update(Changes { set_auth: Some(auth), ..Changes::default() })
     }
 
@@ -403,7 +419,7 @@ mod tests {
 
     /// Returns the replica ID and verdict of each write of the given kinds, sorted by replica ID.
     fn verdicts(session: &Session, kinds: &[WriteKind]) -> Vec<(u16, WriteResolution)> {
-        let wanted = explain(session).into_iter().filter(|write| kinds.contains(&write.kind));
+        let wanted = explain_session_writes(session).into_iter().filter(|write| kinds.contains(&write.kind));
         let mut verdicts: Vec<_> =
             wanted.map(|write| (write.origin.unwrap().replica.0, write.verdict)).collect();
         verdicts.sort_by_key(|(replica, _)| *replica);
@@ -440,8 +456,8 @@ mod tests {
     }
 
     fn rotate(to: u8, grace_ms: u64) -> Command {
-        let secret = SecretHash([to; 16]);
-        Command::Rotate(Rotate { secret, grace_ms, update: Update::default() })
+        let secret = SessionIdSecretHash([to; 16]);
+        Command::Rotate(RotateSessionId { secret, grace_ms, update: Update::default() })
     }
 
     #[test]
@@ -464,14 +480,16 @@ mod tests {
     #[test]
     fn revoked_session_shows_dropped_writes_only_with_its_last_state() {
         let ended = apply_command(Some(new_session()), &Command::Revoke { reason: "logout".into() }, 2, 1);
-        let kinds: Vec<_> = explain(&ended).iter().map(|write| write.kind).collect();
+        let kinds: Vec<_> = explain_session_writes(&ended).iter().map(|write| write.kind).collect();
         assert_eq!(kinds, [WriteKind::Create, WriteKind::Revoke]);
         let before = apply_command(Some(new_session()), &set_attribute("x"), 1, 2);
-        let explained: Vec<_> =
-            explain_ended_session(&ended, &before).iter().map(|write| (write.kind, write.verdict)).collect();
+        let explained: Vec<_> = explain_writes_of_ended_session(&ended, &before)
+            .iter()
+            .map(|write| (write.kind, write.verdict))
+            .collect();
         let dropped = (WriteKind::SetAttribute, WriteResolution::LostToEnd);
         assert_eq!(explained.iter().filter(|it| **it == dropped).count(), 1);
-        assert!(explain_ended_session(&before, &before) == explain(&before));
+        assert!(explain_writes_of_ended_session(&before, &before) == explain_session_writes(&before));
     }
 
     proptest! {
@@ -496,7 +514,7 @@ mod tests {
             }
             let merged = replicas.into_iter().reduce(|mut one, other| { one.merge(other); one }).unwrap();
             let value = merged.body().unwrap().attributes.get("a").and_then(|register| register.value());
-            let writes = explain(&merged);
+            let writes = explain_session_writes(&merged);
             let attributes: Vec<_> = writes.iter().filter(|write| &*write.name == "a").collect();
             let holds = |write: &&&ExplainedWrite| matches!(
                 write.verdict, WriteResolution::Holds | WriteResolution::HoldsHigherStamp | WriteResolution::HoldsOverRemoval

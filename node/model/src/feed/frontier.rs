@@ -6,7 +6,7 @@ use crate::session::Key;
 ///
 /// Positions are ordered by expiry time and then by session key, so no two sessions have the same position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ExpiryFrontier {
+pub struct ExpiryEventPosition {
     /// The session expiry time that the change feed has reached, in milliseconds since the Unix epoch.
     pub ms: u64,
     /// The key of the last session whose expiry the change feed has reported. It breaks ties between sessions
@@ -14,7 +14,7 @@ pub struct ExpiryFrontier {
     pub key: Key,
 }
 
-impl ExpiryFrontier {
+impl ExpiryEventPosition {
     /// Returns the change feed position just after all sessions that expire at or before `ms` (Unix time in
     /// milliseconds).
     #[must_use]
@@ -23,11 +23,11 @@ impl ExpiryFrontier {
     }
 }
 
-#[deprecated(note = "renamed to `ExpiryFrontier`")]
+#[deprecated(note = "renamed to `ExpiryEventPosition`")]
 #[doc(hidden)]
-pub type Frontier = ExpiryFrontier;
+pub type Frontier = ExpiryEventPosition;
 
-impl ExpiryFrontier {
+impl ExpiryEventPosition {
     #[deprecated(note = "renamed to `end_of_millisecond`")]
     #[doc(hidden)]
     pub fn end_of(ms: u64) -> Self {

@@ -17,11 +17,11 @@ pub use additions::explain_counter_and_set_writes;
 pub use event::{ContentChanges, SetChange, WriteEvent, WriteEventKind, derive_event};
 pub use expiry::{ExpiryStatus, expiry_status};
 pub use explain::{
-    ExplainedWrite, WriteKind, WriteResolution, explain, explain_ended_session, explain_principal_logout,
-    sort_by_time,
+    ExplainedWrite, WriteKind, WriteResolution, explain_principal_logout, explain_session_writes,
+    explain_writes_of_ended_session, sort_by_time,
 };
-pub use frontier::ExpiryFrontier;
-pub use progress::{DeliveryDecision, ReaderProgress};
+pub use frontier::ExpiryEventPosition;
+pub use progress::{ChangeFeedReaderProgress, DeliveryDecision};
 pub use write_history::explain_writes_from_log;
 
 // Former names of the items above.
@@ -31,7 +31,7 @@ pub use {
     self::additions::additions,
     self::event::{Changed, Happened, Told, judge},
     self::expiry::{Due, due},
-    self::explain::{KnownWrite, Verdict, explain_ended},
+    self::explain::{KnownWrite, Verdict, explain, explain_ended},
     self::frontier::Frontier,
     self::progress::{Offer, Progress},
     self::write_history::journal,

@@ -5,7 +5,7 @@ use crate::session::{Dot, Origin, RetiredOrigins, VersionVector};
 /// The maximum number of gaps in the log (ranges of missing sequence numbers) that a change feed reader
 /// remembers, so that it can still deliver entries that arrive late. At the limit, the first gap in the list
 /// is forgotten.
-const SKIPPED_SEQ_RANGES_MAX: usize = 64;
+const REMEMBERED_LOG_GAPS_MAX: usize = 64;
 
 /// Whether a log entry should be delivered to a change feed reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub enum DeliveryDecision {
 /// A change feed reader's position in one partition's log. For each writing node and incarnation, it stores
 /// the sequence number of the last entry that was delivered to the reader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReaderProgress {
+pub struct ChangeFeedReaderProgress {
     delivered_vector: VersionVector,
     /// The past node incarnations that this reader no longer tracks, because they make no more writes and
     /// every replica has their entries. `delivered_vector` omits them.
@@ -35,7 +35,7 @@ pub struct ReaderProgress {
     skipped_seq_ranges: Vec<(Origin, u64, u64)>,
 }
 
-impl ReaderProgress {
+impl ChangeFeedReaderProgress {
     /// Creates the position of a reader that has already received the writes in `delivered_vector`, and all
     /// writes of the past node incarnations in `retired_origins`.
     #[must_use]
@@ -49,7 +49,7 @@ impl ReaderProgress {
     /// Returns the reader's position in the log, as a version vector. It covers every log entry that the
     /// reader has received or skipped.
     #[must_use]
-    pub fn vector(&self) -> &VersionVector {
+    pub fn delivered_vector(&self) -> &VersionVector {
         &self.delivered_vector
     }
 
@@ -62,7 +62,7 @@ impl ReaderProgress {
 
     /// Returns whether every write in `wanted` was already delivered or skipped.
     #[must_use]
-    pub fn covers(&self, wanted: &VersionVector) -> bool {
+    pub fn has_delivered_or_skipped_all(&self, wanted: &VersionVector) -> bool {
         let is_delivered = |(origin, seq): (&Origin, &u64)| {
             self.delivered_vector.get(origin) >= *seq
                 || *origin == Origin::RETIRED
@@ -119,7 +119,7 @@ impl ReaderProgress {
 
     /// Advances the reader past `origin`'s sequence numbers up to `last_seq`, for which the log has no
     /// entries. If such an entry arrives later, it is still delivered.
-    pub fn skip_seqs_without_entries(&mut self, origin: Origin, last_seq: u64) {
+    pub fn skip_missing_log_entries(&mut self, origin: Origin, last_seq: u64) {
         let delivered_seq = self.delivered_vector.get(&origin);
         if last_seq > delivered_seq {
             self.add_skipped_range(origin, delivered_seq + 1, last_seq);
@@ -140,7 +140,7 @@ impl ReaderProgress {
     }
 
     fn add_skipped_range(&mut self, origin: Origin, first: u64, last: u64) {
-        if self.skipped_seq_ranges.len() == SKIPPED_SEQ_RANGES_MAX {
+        if self.skipped_seq_ranges.len() == REMEMBERED_LOG_GAPS_MAX {
             self.skipped_seq_ranges.remove(0);
         }
         self.skipped_seq_ranges.push((origin, first, last));
@@ -168,11 +168,11 @@ impl ReaderProgress {
 #[doc(hidden)]
 pub type Offer = DeliveryDecision;
 
-#[deprecated(note = "renamed to `ReaderProgress`")]
+#[deprecated(note = "renamed to `ChangeFeedReaderProgress`")]
 #[doc(hidden)]
-pub type Progress = ReaderProgress;
+pub type Progress = ChangeFeedReaderProgress;
 
-impl ReaderProgress {
+impl ChangeFeedReaderProgress {
     #[deprecated(note = "renamed to `starting_after`")]
     #[doc(hidden)]
     pub fn after(vector: VersionVector, retired: RetiredOrigins) -> Self {
@@ -185,10 +185,10 @@ impl ReaderProgress {
         self.advance_to(dot)
     }
 
-    #[deprecated(note = "renamed to `skip_seqs_without_entries`")]
+    #[deprecated(note = "renamed to `skip_missing_log_entries`")]
     #[doc(hidden)]
     pub fn pass_over(&mut self, origin: Origin, last: u64) {
-        self.skip_seqs_without_entries(origin, last)
+        self.skip_missing_log_entries(origin, last)
     }
 
     #[deprecated(note = "renamed to `skip_seqs_deleted_from_log`")]
@@ -198,11 +198,19 @@ impl ReaderProgress {
     }
 }
 
-impl ReaderProgress {
+impl ChangeFeedReaderProgress {
     #[deprecated(note = "renamed to `decide_delivery`")]
     #[doc(hidden)]
     pub fn offer(&mut self, dot: Dot) -> DeliveryDecision {
         self.decide_delivery(dot)
+    }
+}
+
+impl ChangeFeedReaderProgress {
+    #[deprecated(note = "renamed to `delivered_vector`")]
+    #[doc(hidden)]
+    pub fn vector(&self) -> &VersionVector {
+        self.delivered_vector()
     }
 }
 
@@ -219,10 +227,10 @@ mod tests {
 
     #[test]
     fn delivers_a_late_entry_in_a_gap_once() {
-        let mut progress = ReaderProgress::default();
+        let mut progress = ChangeFeedReaderProgress::default();
         assert_eq!(progress.decide_delivery(dot(1, 1)), DeliveryDecision::Next);
         assert!(progress.advance_to(dot(1, 6)));
-        progress.skip_seqs_without_entries(dot(1, 0).origin, 9);
+        progress.skip_missing_log_entries(dot(1, 0).origin, 9);
         for (seq, offer) in [
             (4, DeliveryDecision::Next),
             (4, DeliveryDecision::Known),
@@ -238,13 +246,16 @@ mod tests {
 
     #[test]
     fn never_delivers_entries_that_were_skipped_as_lost() {
-        let mut progress = ReaderProgress::default();
+        let mut progress = ChangeFeedReaderProgress::default();
         progress.skip_seqs_deleted_from_log(dot(1, 0).origin, 9);
         assert_eq!(progress.decide_delivery(dot(1, 5)), DeliveryDecision::Known);
         assert_eq!(progress.decide_delivery(dot(1, 10)), DeliveryDecision::Next);
         assert_eq!(
-            ReaderProgress::starting_after(progress.vector().clone(), RetiredOrigins::default())
-                .decide_delivery(dot(1, 10)),
+            ChangeFeedReaderProgress::starting_after(
+                progress.delivered_vector().clone(),
+                RetiredOrigins::default()
+            )
+            .decide_delivery(dot(1, 10)),
             DeliveryDecision::Known
         );
     }
@@ -259,17 +270,17 @@ mod tests {
         ) {
             let arrivals: Vec<Dot> =
                 arrivals.into_iter().map(|number| dot(1 + (number % 2) as u16, 1 + number / 2)).collect();
-            let (mut progress, mut told) = (ReaderProgress::default(), Vec::new());
+            let (mut progress, mut told) = (ChangeFeedReaderProgress::default(), Vec::new());
             for (number, arrival) in arrivals.iter().enumerate() {
                 if replaced.contains(&number) {
-                    progress = ReaderProgress::starting_after(progress.vector().clone(), RetiredOrigins::default());
+                    progress = ChangeFeedReaderProgress::starting_after(progress.delivered_vector().clone(), RetiredOrigins::default());
                 }
                 if progress.decide_delivery(*arrival) == DeliveryDecision::Next {
                     told.push(*arrival);
                 }
                 // Catch up on the entries that are now contiguous in the log.
                 loop {
-                    let next = |dot: &&Dot| dot.seq == progress.vector().get(&dot.origin) + 1;
+                    let next = |dot: &&Dot| dot.seq == progress.delivered_vector().get(&dot.origin) + 1;
                     let Some(next) = arrivals[..=number].iter().find(next) else { break };
                     prop_assert!(progress.advance_to(*next));
                     told.push(*next);

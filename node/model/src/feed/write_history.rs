@@ -11,10 +11,12 @@ use std::collections::BTreeMap;
 use super::explain::{
     ExplainedWrite, WriteResolution, explain_attribute_write, explain_login, explain_rotation,
 };
-use crate::session::{AuthBlock, Body, Dot, Name, Register, Rotation, Session, Value, Write};
+use crate::session::{
+    AuthState, Dot, LiveSessionBody, Register, RegisterWrite, Rotation, Session, SessionFieldName, Value,
+};
 
 /// All known writes to one register (an attribute, the login or the session ID), indexed by write ID.
-struct RegisterHistory<T>(BTreeMap<Dot, Write<T>>);
+struct RegisterHistory<T>(BTreeMap<Dot, RegisterWrite<T>>);
 
 impl<T> Default for RegisterHistory<T> {
     fn default() -> Self {
@@ -25,8 +27,8 @@ impl<T> Default for RegisterHistory<T> {
 /// All writes to a session's attributes, login and ID that were found in its log entries and states.
 #[derive(Default)]
 struct SessionHistory {
-    attributes: BTreeMap<Name, RegisterHistory<Value>>,
-    logins: RegisterHistory<AuthBlock>,
+    attributes: BTreeMap<SessionFieldName, RegisterHistory<Value>>,
+    logins: RegisterHistory<AuthState>,
     rotations: RegisterHistory<Rotation>,
 }
 
@@ -46,7 +48,7 @@ pub fn explain_writes_from_log(
     let states = [Some(session), before];
     let fragments = entries.iter().map(|(_, fragment)| fragment);
     for body in fragments.chain(states.into_iter().flatten()).filter_map(Session::body) {
-        history.add_body(body);
+        history.add_writes_from_session_body(body);
     }
     let has_ended = session.has_ended();
     let mut explained = history.logins.explain_writes(has_ended, explain_login);
@@ -66,7 +68,7 @@ fn is_same_write(a: &ExplainedWrite, b: &ExplainedWrite) -> bool {
 }
 
 impl SessionHistory {
-    fn add_body(&mut self, body: &Body) {
+    fn add_writes_from_session_body(&mut self, body: &LiveSessionBody) {
         for (name, register) in &body.attributes {
             self.attributes.entry(name.clone()).or_default().add_register(register);
         }
@@ -86,9 +88,9 @@ impl<T: Clone + PartialEq> RegisterHistory<T> {
     fn explain_writes(
         &self,
         has_ended: bool,
-        explain: impl Fn(&Register<T>, &Write<T>) -> ExplainedWrite,
+        explain: impl Fn(&Register<T>, &RegisterWrite<T>) -> ExplainedWrite,
     ) -> Vec<ExplainedWrite> {
-        let outcome = |write: &Write<T>| {
+        let outcome = |write: &RegisterWrite<T>| {
             let uncontested = explain(&merge_into_register(vec![write.clone()]), write);
             // Replay each conflict in a register with only the two writes, so that the usual conflict rules
             // give the verdict.
@@ -110,14 +112,14 @@ impl<T: Clone + PartialEq> RegisterHistory<T> {
     }
 }
 
-impl<T> Write<T> {
+impl<T> RegisterWrite<T> {
     fn has_seen(&self, earlier: &Self) -> bool {
         self.dot != earlier.dot && self.clock().get(&earlier.dot.origin) >= earlier.dot.seq
     }
 }
 
 /// Returns the register that a replica would have after receiving all of these concurrent writes.
-fn merge_into_register<T: Clone + PartialEq>(writes: Vec<Write<T>>) -> Register<T> {
+fn merge_into_register<T: Clone + PartialEq>(writes: Vec<RegisterWrite<T>>) -> Register<T> {
     let mut register = Register::default();
     for write in writes {
         register.merge(Register::from_writes(vec![write]).unwrap_or_default());
@@ -140,7 +142,7 @@ pub fn journal(
 mod tests {
     use super::*;
     use crate::command::{Changes, Command, Create, Update};
-    use crate::feed::{WriteKind, explain, explain_ended_session};
+    use crate::feed::{WriteKind, explain_session_writes, explain_writes_of_ended_session};
     use crate::session::{SessionLimits, ValueKind};
     use crate::step::testing::{dot, round_trip_fragment, run_step};
 
@@ -178,7 +180,7 @@ mod tests {
     }
 
     fn login(level: u32) -> Command {
-        let auth = AuthBlock { principal: "ada".into(), level, ..AuthBlock::default() };
+        let auth = AuthState { principal: "ada".into(), level, ..AuthState::default() };
         let changes = Changes { set_auth: Some(auth), ..Changes::default() };
         Command::Update(Update { changes, ..Update::default() })
     }
@@ -214,7 +216,7 @@ mod tests {
         one.state = Some(merged_state(&one, &two));
         apply_and_log(&mut one, &mut log, 4, &set_cart("last"));
         let session = one.state.unwrap();
-        let known = explain(&session);
+        let known = explain_session_writes(&session);
         assert_eq!(verdicts(&known, WriteKind::SetAttribute), [(1, 4, WriteResolution::Holds)]);
         let from_log = explain_writes_from_log(&session, None, &log, &known);
         let expected = [
@@ -234,7 +236,7 @@ mod tests {
         one.state = Some(merged_state(&one, &two));
         apply_and_log(&mut one, &mut log, 3, &login(3));
         let session = one.state.unwrap();
-        let from_log = explain_writes_from_log(&session, None, &log, &explain(&session));
+        let from_log = explain_writes_from_log(&session, None, &log, &explain_session_writes(&session));
         let expected = [(1, 2, WriteResolution::Replaced), (2, 1, WriteResolution::LostHigherPrivilege)];
         assert_eq!(verdicts(&from_log, WriteKind::Login), expected);
     }
@@ -247,7 +249,7 @@ mod tests {
         apply_and_log(&mut one, &mut log, 3, &Command::Revoke { reason: "logout".into() });
         apply_and_log(&mut two, &mut log, 1, &set_cart("too late"));
         let session = merged_state(&one, &two);
-        let known = explain_ended_session(&session, &before);
+        let known = explain_writes_of_ended_session(&session, &before);
         assert_eq!(verdicts(&known, WriteKind::SetAttribute), [(1, 2, WriteResolution::LostToEnd)]);
         let from_log = explain_writes_from_log(&session, Some(&before), &log, &known);
         assert_eq!(verdicts(&from_log, WriteKind::SetAttribute), [(2, 1, WriteResolution::LostToEnd)]);

@@ -54,28 +54,28 @@ pub struct NextLayout {
     /// cannot take effect until the set is empty.
     pub unsynced: BTreeSet<ReplicaId>,
     /// The union of the current and next replicas, indexed by partition.
-    write_replicas: Vec<RegionReplicas>,
+    replicas_for_writes: Vec<RegionReplicas>,
 }
 
 impl Layout {
     /// Returns the current replicas of each partition that stores sessions. The extra partition for policies
     /// and users is omitted.
-    pub fn session_partitions(&self) -> impl Iterator<Item = &RegionReplicas> {
+    pub fn replicas_per_session_partition(&self) -> impl Iterator<Item = &RegionReplicas> {
         let count = usize::try_from(self.partition_count).unwrap_or(usize::MAX);
         self.partitions.iter().take(count)
     }
 
     /// Returns the replicas that serve a partition's reads, or `None` if there is no such partition.
     #[must_use]
-    pub fn read_replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
+    pub fn replicas_for_reads(&self, partition: Partition) -> Option<&RegionReplicas> {
         self.partitions.get(usize::from(partition.0))
     }
 
     /// Returns the replicas that must receive a partition's writes. During rebalancing, these include the
     /// replicas of the next layout.
     #[must_use]
-    pub fn write_replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
-        let partitions = self.next.as_ref().map_or(&self.partitions, |next| &next.write_replicas);
+    pub fn replicas_for_writes(&self, partition: Partition) -> Option<&RegionReplicas> {
+        let partitions = self.next.as_ref().map_or(&self.partitions, |next| &next.replicas_for_writes);
         partitions.get(usize::from(partition.0))
     }
 
@@ -85,7 +85,7 @@ impl Layout {
     /// This is a joint quorum, as in Raft's joint consensus.
     pub fn quorum_sets(&self, partition: Partition) -> impl Iterator<Item = &RegionReplicas> {
         let next = self.next.as_ref().and_then(|next| next.partitions.get(usize::from(partition.0)));
-        self.read_replicas(partition).into_iter().chain(next)
+        self.replicas_for_reads(partition).into_iter().chain(next)
     }
 
     /// Returns the version of the next layout during rebalancing, and the current version otherwise.
@@ -99,17 +99,23 @@ impl Layout {
     #[must_use]
     pub fn with_next_layout(mut self, next: Self) -> Self {
         let pairs = || self.partitions.iter().zip(&next.partitions);
-        let unsynced = pairs().flat_map(|(current, next)| transition::nodes_to_sync(current, next)).collect();
-        let write_replicas =
+        let unsynced = pairs()
+            .flat_map(|(current, next)| transition::nodes_that_must_copy_partition(current, next))
+            .collect();
+        let replicas_for_writes =
             pairs().map(|(current, next)| transition::replica_union(current, next)).collect();
-        self.next =
-            Some(NextLayout { version: next.version, partitions: next.partitions, unsynced, write_replicas });
+        self.next = Some(NextLayout {
+            version: next.version,
+            partitions: next.partitions,
+            unsynced,
+            replicas_for_writes,
+        });
         self
     }
 
     /// Removes the nodes for which `fenced` returns `true` from the current replicas of every partition, so
     /// that they no longer serve requests.
-    pub fn remove_fenced_nodes(&mut self, fenced: impl Fn(ReplicaId) -> bool) {
+    pub fn remove_nodes_from_replica_lists(&mut self, fenced: impl Fn(ReplicaId) -> bool) {
         for replicas in self.partitions.iter_mut().flat_map(BTreeMap::values_mut) {
             replicas.retain(|replica| !fenced(*replica));
         }
@@ -123,7 +129,7 @@ impl Layout {
     /// Each partition maps to the replica groups that the node may copy from. Copying from a majority of any
     /// one group is enough. The result is empty if the node has nothing left to copy.
     #[must_use]
-    pub fn partitions_to_sync(
+    pub fn partitions_node_must_copy(
         &self,
         node: ReplicaId,
         region: &str,
@@ -131,10 +137,13 @@ impl Layout {
         let next = self.next.iter().filter(|next| next.unsynced.contains(&node));
         let partitions = next.flat_map(|next| self.partitions.iter().zip(&next.partitions));
         let numbered = (0..=u16::MAX).map(Partition).zip(partitions);
-        let pending =
-            numbered.filter(|(_, (current, next))| transition::nodes_to_sync(current, next).contains(&node));
+        let pending = numbered.filter(|(_, (current, next))| {
+            transition::nodes_that_must_copy_partition(current, next).contains(&node)
+        });
         pending
-            .map(|(partition, (current, _))| (partition, transition::sync_source_groups(current, region)))
+            .map(|(partition, (current, _))| {
+                (partition, transition::replica_groups_to_copy_from(current, region))
+            })
             .collect()
     }
 }
@@ -146,17 +155,37 @@ impl Layout {
         self.with_next_layout(next)
     }
 
-    #[deprecated(note = "renamed to `partitions_to_sync`")]
+    #[deprecated(note = "renamed to `partitions_node_must_copy`")]
     #[doc(hidden)]
     pub fn to_sync(&self, node: ReplicaId, region: &str) -> BTreeMap<Partition, Vec<Vec<ReplicaId>>> {
-        self.partitions_to_sync(node, region)
+        self.partitions_node_must_copy(node, region)
     }
 }
 
 impl Layout {
-    #[deprecated(note = "renamed to `remove_fenced_nodes`")]
+    #[deprecated(note = "renamed to `remove_nodes_from_replica_lists`")]
     #[doc(hidden)]
     pub fn fence(&mut self, fenced: impl Fn(ReplicaId) -> bool) {
-        self.remove_fenced_nodes(fenced)
+        self.remove_nodes_from_replica_lists(fenced)
+    }
+}
+
+impl Layout {
+    #[deprecated(note = "renamed to `replicas_per_session_partition`")]
+    #[doc(hidden)]
+    pub fn session_partitions(&self) -> impl Iterator<Item = &RegionReplicas> {
+        self.replicas_per_session_partition()
+    }
+
+    #[deprecated(note = "renamed to `replicas_for_reads`")]
+    #[doc(hidden)]
+    pub fn read_replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
+        self.replicas_for_reads(partition)
+    }
+
+    #[deprecated(note = "renamed to `replicas_for_writes`")]
+    #[doc(hidden)]
+    pub fn write_replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
+        self.replicas_for_writes(partition)
     }
 }

@@ -9,10 +9,15 @@ mod rendezvous;
 mod transition;
 
 pub use layout::{Layout, LayoutNode, NextLayout, RegionReplicas};
-pub use moves::{Move, lowest_replica_count_by_region};
+pub use moves::{PartitionMove, lowest_replica_count_by_region};
 pub use transition::majority;
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use self::moves::fewest_replicas;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::moves::Move;

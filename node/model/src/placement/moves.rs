@@ -7,7 +7,7 @@ use crate::session::{Partition, ReplicaId};
 
 /// A change to the replicas of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Move {
+pub struct PartitionMove {
     /// The partition that moves.
     pub partition: Partition,
     /// The nodes that become replicas, and must fetch the partition.
@@ -21,7 +21,7 @@ pub struct Move {
 #[must_use]
 pub fn lowest_replica_count_by_region(layout: &Layout) -> BTreeMap<String, usize> {
     let mut fewest = BTreeMap::new();
-    for (region, replicas) in layout.session_partitions().flatten() {
+    for (region, replicas) in layout.replicas_per_session_partition().flatten() {
         let lowest = fewest.entry(region.clone()).or_insert(replicas.len());
         *lowest = replicas.len().min(*lowest);
     }
@@ -31,7 +31,7 @@ pub fn lowest_replica_count_by_region(layout: &Layout) -> BTreeMap<String, usize
 impl Layout {
     /// Returns the replica changes from this layout to `next`, with one element per affected partition.
     #[must_use]
-    pub fn moves_to(&self, next: &Self) -> Vec<Move> {
+    pub fn moves_to(&self, next: &Self) -> Vec<PartitionMove> {
         let replicas =
             |regions: &RegionReplicas| regions.values().flatten().copied().collect::<BTreeSet<_>>();
         let pairs = self.partitions.iter().zip(&next.partitions);
@@ -40,7 +40,7 @@ impl Layout {
             let next = replicas(next);
             let gaining = &next - &current;
             let leaving = &current - &next;
-            Move { partition, gaining, leaving }
+            PartitionMove { partition, gaining, leaving }
         });
         moves.filter(|moved| !moved.gaining.is_empty() || !moved.leaving.is_empty()).collect()
     }
@@ -51,6 +51,10 @@ impl Layout {
 pub fn fewest_replicas(layout: &Layout) -> BTreeMap<String, usize> {
     lowest_replica_count_by_region(layout)
 }
+
+#[deprecated(note = "renamed to `PartitionMove`")]
+#[doc(hidden)]
+pub type Move = PartitionMove;
 
 #[cfg(test)]
 mod tests {

@@ -20,7 +20,10 @@ pub fn majority(replicas: usize) -> usize {
 
 /// Returns the nodes that must copy a partition's data before the partition can switch from the `current` to
 /// the `next` replicas.
-pub(super) fn nodes_to_sync(current: &RegionReplicas, next: &RegionReplicas) -> BTreeSet<ReplicaId> {
+pub(super) fn nodes_that_must_copy_partition(
+    current: &RegionReplicas,
+    next: &RegionReplicas,
+) -> BTreeSet<ReplicaId> {
     let mut nodes = BTreeSet::new();
     if current.values().all(Vec::is_empty) {
         return nodes;
@@ -56,7 +59,7 @@ pub(super) fn replica_union(current: &RegionReplicas, next: &RegionReplicas) -> 
 /// Otherwise, every region with replicas is returned. The node then needs only the writes that were
 /// acknowledged by a quorum in *each* region. Any one region has those, so an unreachable region does not
 /// block the copy.
-pub(super) fn sync_source_groups(current: &RegionReplicas, region: &str) -> Vec<Vec<ReplicaId>> {
+pub(super) fn replica_groups_to_copy_from(current: &RegionReplicas, region: &str) -> Vec<Vec<ReplicaId>> {
     match current.get(region).filter(|local| !local.is_empty()) {
         Some(local) => vec![local.clone()],
         None => current.values().filter(|group| !group.is_empty()).cloned().collect(),
@@ -80,22 +83,29 @@ mod tests {
     fn added_replicas_must_sync() {
         let old = region_replicas(&[("eu", &[1, 2, 3]), ("us", &[4])]);
         assert_eq!(
-            nodes_to_sync(&old, &region_replicas(&[("eu", &[1, 2, 5]), ("us", &[4])])),
+            nodes_that_must_copy_partition(&old, &region_replicas(&[("eu", &[1, 2, 5]), ("us", &[4])])),
             replica_ids(&[5])
         );
         assert_eq!(
-            nodes_to_sync(&old, &region_replicas(&[("eu", &[1, 2, 3]), ("ap", &[6, 7])])),
+            nodes_that_must_copy_partition(&old, &region_replicas(&[("eu", &[1, 2, 3]), ("ap", &[6, 7])])),
             replica_ids(&[6, 7])
         );
-        assert_eq!(nodes_to_sync(&region_replicas(&[]), &old), replica_ids(&[]), "no node must need to sync");
+        assert_eq!(
+            nodes_that_must_copy_partition(&region_replicas(&[]), &old),
+            replica_ids(&[]),
+            "no node must need to sync"
+        );
     }
 
     #[test]
     fn remaining_replicas_must_sync_if_too_few_remain() {
         let old = region_replicas(&[("eu", &[1, 2, 3])]);
-        assert_eq!(nodes_to_sync(&old, &region_replicas(&[("eu", &[1, 2])])), replica_ids(&[]));
         assert_eq!(
-            nodes_to_sync(&old, &region_replicas(&[("eu", &[3])])),
+            nodes_that_must_copy_partition(&old, &region_replicas(&[("eu", &[1, 2])])),
+            replica_ids(&[])
+        );
+        assert_eq!(
+            nodes_that_must_copy_partition(&old, &region_replicas(&[("eu", &[3])])),
             replica_ids(&[3]),
             "node 3 must sync, as it may lack writes from 1 and 2"
         );
@@ -112,8 +122,10 @@ mod tests {
             for next in subsets(&[1, 2, 3, 4, 5, 6, 7, 8]).iter().filter(|next| (1..=5).contains(&next.len()))
             {
                 let next: Vec<u16> = next.iter().copied().collect();
-                let synced =
-                    nodes_to_sync(&region_replicas(&[("eu", &old)]), &region_replicas(&[("eu", &next)]));
+                let synced = nodes_that_must_copy_partition(
+                    &region_replicas(&[("eu", &old)]),
+                    &region_replicas(&[("eu", &next)]),
+                );
                 let acknowledged = subsets(&old).into_iter().filter(|w| w.len() == majority(old.len()));
                 for acknowledged in acknowledged {
                     let has = |id: &u16| acknowledged.contains(id) || synced.contains(&ReplicaId(*id));
@@ -127,7 +139,10 @@ mod tests {
     #[test]
     fn syncs_from_the_local_region_unless_the_region_is_new() {
         let old = region_replicas(&[("eu", &[1, 2]), ("us", &[4])]);
-        assert_eq!(sync_source_groups(&old, "us"), [[ReplicaId(4)]]);
-        assert_eq!(sync_source_groups(&old, "ap"), [vec![ReplicaId(1), ReplicaId(2)], vec![ReplicaId(4)]]);
+        assert_eq!(replica_groups_to_copy_from(&old, "us"), [[ReplicaId(4)]]);
+        assert_eq!(
+            replica_groups_to_copy_from(&old, "ap"),
+            [vec![ReplicaId(1), ReplicaId(2)], vec![ReplicaId(4)]]
+        );
     }
 }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::register::{Register, Write};
+use super::register::{Register, RegisterWrite};
 use super::{Stamp, VersionVector};
 
 /// A session's login. It is always replaced as a whole, so a merge never mixes two identities.
 #[derive(Clone, PartialEq, Eq, Default)]
-pub struct AuthBlock {
+pub struct AuthState {
     /// The application's name for the user or machine. Empty for an anonymous session.
     pub principal: Arc<str>,
     /// The assurance level. 0 means anonymous, and higher levels mean stronger authentication.
@@ -28,15 +28,15 @@ pub struct AuthBlock {
     pub epoch_seen: VersionVector,
 }
 
-impl fmt::Debug for AuthBlock {
+impl fmt::Debug for AuthState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Names, roles and the secret are user data, so they must not be logged.
         f.debug_struct("AuthBlock").field("level", &self.level).finish_non_exhaustive()
     }
 }
 
-/// An [`AuthBlock`] that borrows its strings from the encoded record.
-pub struct AuthView<'a> {
+/// An [`AuthState`] that borrows its strings from the encoded record.
+pub struct AuthStateView<'a> {
     /// The application's name for the user or machine. Empty for an anonymous session.
     pub principal: &'a str,
     /// The assurance level. 0 means anonymous, and higher levels mean stronger authentication.
@@ -53,8 +53,8 @@ pub struct AuthView<'a> {
     pub seen_global_logouts: VersionVector,
 }
 
-impl From<AuthView<'_>> for AuthBlock {
-    fn from(view: AuthView<'_>) -> Self {
+impl From<AuthStateView<'_>> for AuthState {
+    fn from(view: AuthStateView<'_>) -> Self {
         Self {
             principal: view.principal.into(),
             level: view.assurance_level,
@@ -67,8 +67,8 @@ impl From<AuthView<'_>> for AuthBlock {
     }
 }
 
-impl<'a> From<&'a AuthBlock> for AuthView<'a> {
-    fn from(auth: &'a AuthBlock) -> Self {
+impl<'a> From<&'a AuthState> for AuthStateView<'a> {
+    fn from(auth: &'a AuthState) -> Self {
         Self {
             principal: &auth.principal,
             assurance_level: auth.level,
@@ -81,24 +81,28 @@ impl<'a> From<&'a AuthBlock> for AuthView<'a> {
     }
 }
 
-impl Register<AuthBlock> {
+impl Register<AuthState> {
     /// Returns the login that is in effect. Among concurrent logins, the lowest assurance level wins, and
     /// then the earliest timestamp.
     #[must_use]
-    pub fn winning_login(&self) -> Option<&Write<AuthBlock>> {
-        self.writes().iter().min_by_key(|write| privilege_sort_key(write))
+    pub fn winning_login(&self) -> Option<&RegisterWrite<AuthState>> {
+        self.writes().iter().min_by_key(|write| assurance_level_sort_key(write))
     }
 }
 
-fn privilege_sort_key(write: &Write<AuthBlock>) -> (Option<u32>, Stamp) {
+fn assurance_level_sort_key(write: &RegisterWrite<AuthState>) -> (Option<u32>, Stamp) {
     // `None` sorts first, so a removed login ranks below level 0.
-    (write.value.as_ref().map(|auth| auth.level), write.stamp())
+    (write.value.as_ref().map(|auth| auth.level), write.timestamp())
 }
 
-impl Register<AuthBlock> {
+impl Register<AuthState> {
     #[deprecated(note = "renamed to `winning_login`")]
     #[doc(hidden)]
-    pub fn lowest_privilege(&self) -> Option<&Write<AuthBlock>> {
+    pub fn lowest_privilege(&self) -> Option<&RegisterWrite<AuthState>> {
         self.winning_login()
     }
 }
+
+#[deprecated(note = "renamed to `AuthState`")]
+#[doc(hidden)]
+pub type AuthBlock = AuthState;

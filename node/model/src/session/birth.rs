@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Generation, Stamp};
+use super::{RedisKeyGeneration, Stamp};
 
 /// The metadata that is fixed when a session is created.
 ///
@@ -20,10 +20,10 @@ pub struct CreationMetadata {
     /// The initial idle timeout, in milliseconds. A later write can override it.
     pub idle_timeout_ms: u64,
     /// The generation of a Redis key, which increases when the key is deleted or recreated.
-    pub generation: Generation,
+    pub redis_key_generation: RedisKeyGeneration,
     /// A two-bit code for the rule that decides whether this Redis key may be written again after a delete.
-    /// It is stored for statistics. It is 0 if the record has no key version (`Generation::NONE`).
-    pub redis_logout_rule_code: u8,
+    /// It is stored for statistics. It is 0 if the record has no key version (`RedisKeyGeneration::NONE`).
+    pub redis_after_delete_rule_code: u8,
 }
 
 impl CreationMetadata {
@@ -36,13 +36,14 @@ impl CreationMetadata {
     pub fn merge(&mut self, other: Self) {
         // Regions may create the same key concurrently. The later creation supplies the value, so it also
         // supplies the TTL.
-        if self.generation != Generation::NONE && self.created != other.created {
+        if self.redis_key_generation != RedisKeyGeneration::NONE && self.created != other.created {
             if other.created > self.created {
                 *self = other;
             }
             return;
         }
-        self.redis_logout_rule_code = self.redis_logout_rule_code.min(other.redis_logout_rule_code);
+        self.redis_after_delete_rule_code =
+            self.redis_after_delete_rule_code.min(other.redis_after_delete_rule_code);
         if other.namespace < self.namespace {
             self.namespace = other.namespace;
         }

@@ -3,21 +3,21 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::auth::AuthBlock;
+use super::auth::AuthState;
 use super::counter::Counter;
 use super::presence::Members;
 use super::register::Register;
-use super::replays::ReplayAttempts;
+use super::replays::InvalidatedIdUses;
 use super::rotation::Rotation;
 use super::stamp::Stamp;
-use super::value::{Name, Value};
+use super::value::{SessionFieldName, Value};
 
 /// The content of a live session. In a fragment (the replicated form of one write), it contains only what
 /// changed.
 ///
 /// Each field merges independently. An absent entry means "unknown to this copy", never "removed".
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Body {
+pub struct LiveSessionBody {
     /// The time of the session's last use, in milliseconds since the Unix epoch. A merge keeps the later
     /// time. It is 0 in a change that does not extend the idle deadline.
     pub last_seen_ms: u64,
@@ -30,18 +30,18 @@ pub struct Body {
     pub ids: Register<Rotation>,
     /// The most recent attempts to use one of this session's old IDs after it had been replaced and was no
     /// longer valid.
-    pub replays: ReplayAttempts,
+    pub replays: InvalidatedIdUses,
     /// The session's login. If several logins were concurrent, [`Register::winning_login`] picks one.
-    pub auth: Register<AuthBlock>,
+    pub auth: Register<AuthState>,
     /// The attributes by name. A removed attribute leaves a tombstone until the session ends.
-    pub attributes: BTreeMap<Name, Register<Value>>,
+    pub attributes: BTreeMap<SessionFieldName, Register<Value>>,
     /// The counters by name.
-    pub counters: BTreeMap<Name, Counter>,
+    pub counters: BTreeMap<SessionFieldName, Counter>,
     /// The session's sets, as a map from each set's name to its members.
-    pub sets: BTreeMap<Name, Members>,
+    pub sets: BTreeMap<SessionFieldName, Members>,
 }
 
-impl fmt::Debug for Body {
+impl fmt::Debug for LiveSessionBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Names and members are user data, so they must not be logged.
         f.debug_struct("Body")
@@ -58,12 +58,12 @@ impl fmt::Debug for Body {
     }
 }
 
-impl Body {
+impl LiveSessionBody {
     /// Returns the empty body that replaces a session's content after its idle timeout. The body keeps only
     /// two times: when the session was last used (`last_seen_ms`), and when its content was dropped
     /// (`lapsed`).
     #[must_use]
-    pub fn after_idle_expiry(last_seen_ms: u64, lapsed: Stamp) -> Self {
+    pub fn emptied_by_idle_timeout(last_seen_ms: u64, lapsed: Stamp) -> Self {
         Self { last_seen_ms, lapsed: Some(lapsed), ..Self::default() }
     }
 
@@ -79,7 +79,7 @@ impl Body {
         // A lapse wins over all content, including writes that arrive after it. Keeping the earliest lapse
         // makes the result independent of the merge order.
         if let Some(lapsed) = self.lapsed.into_iter().chain(other.lapsed).min() {
-            *self = Self::after_idle_expiry(self.last_seen_ms, lapsed);
+            *self = Self::emptied_by_idle_timeout(self.last_seen_ms, lapsed);
             return;
         }
         self.idle_timeout_ms.merge(other.idle_timeout_ms);
@@ -92,7 +92,7 @@ impl Body {
             return;
         }
         merge_maps(&mut self.sets, other.sets, |local, remote| {
-            merge_maps(local, remote, super::MemberPresence::merge)
+            merge_maps(local, remote, super::SetMemberPresence::merge)
         });
     }
 }
@@ -109,10 +109,14 @@ fn merge_maps<K: Ord, V>(local: &mut BTreeMap<K, V>, remote: BTreeMap<K, V>, mer
     }
 }
 
-impl Body {
-    #[deprecated(note = "renamed to `after_idle_expiry`")]
+impl LiveSessionBody {
+    #[deprecated(note = "renamed to `emptied_by_idle_timeout`")]
     #[doc(hidden)]
     pub fn lapsed(last_seen_ms: u64, lapsed: Stamp) -> Self {
-        Self::after_idle_expiry(last_seen_ms, lapsed)
+        Self::emptied_by_idle_timeout(last_seen_ms, lapsed)
     }
 }
+
+#[deprecated(note = "renamed to `LiveSessionBody`")]
+#[doc(hidden)]
+pub type Body = LiveSessionBody;

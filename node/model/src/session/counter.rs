@@ -8,13 +8,15 @@ use super::Origin;
 
 /// The maximum total that one node may add to a counter between restarts. The same limit applies to the total
 /// that it subtracts.
-pub const AMOUNT_MAX: u64 = i64::MAX as u64;
+pub const COUNTER_TOTAL_PER_WRITER_MAX: u64 = i64::MAX as u64;
 
 /// The error for a counter change that would make one node's total increments, or its total decrements,
 /// exceed `i64::MAX`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("one node's increments to a counter may total at most {AMOUNT_MAX}, and so may its decrements")]
-pub struct CounterFull;
+#[error(
+    "one node's increments to a counter may total at most {COUNTER_TOTAL_PER_WRITER_MAX}, and so may its decrements"
+)]
+pub struct CounterOverflow;
 
 /// The totals that one node has added to and subtracted from a counter during one incarnation (between two
 /// restarts).
@@ -48,8 +50,8 @@ impl Counter {
     /// The result contains only that origin's new totals. Merge it into the counter to apply it.
     ///
     /// # Errors
-    /// Returns [`CounterFull`] if the origin's total would exceed `AMOUNT_MAX`.
-    pub fn add(&self, origin: Origin, amount: i64) -> Result<Self, CounterFull> {
+    /// Returns [`CounterOverflow`] if the origin's total would exceed `AMOUNT_MAX`.
+    pub fn add(&self, origin: Origin, amount: i64) -> Result<Self, CounterOverflow> {
         // The fragment carries the origin's running total, not the increment, so merging it twice or out of
         // order is harmless.
         let mut share = self.contribution_of_origin(origin);
@@ -58,8 +60,8 @@ impl Counter {
         }
         let total = if amount >= 0 { &mut share.added } else { &mut share.subtracted };
         let sum = total.saturating_add(amount.unsigned_abs());
-        if sum > AMOUNT_MAX {
-            return Err(CounterFull);
+        if sum > COUNTER_TOTAL_PER_WRITER_MAX {
+            return Err(CounterOverflow);
         }
         *total = sum;
         let mut fragment = Self::default();
@@ -123,3 +125,11 @@ impl Counter {
         self.contributions()
     }
 }
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::CounterOverflow as CounterFull;
+
+#[deprecated(note = "renamed to `COUNTER_TOTAL_PER_WRITER_MAX`")]
+#[doc(hidden)]
+pub const AMOUNT_MAX: u64 = COUNTER_TOTAL_PER_WRITER_MAX;

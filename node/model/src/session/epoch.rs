@@ -9,15 +9,16 @@ use super::{DecodeError, DecodeLimits, Dot, SessionView, VersionVector};
 /// is stored in the user's record, with one member per logout.
 ///
 /// Each login stores the write IDs of the logouts that came before it.
-pub(crate) const GLOBAL_LOGOUTS_SET: &str = "logouts";
+pub(crate) const GLOBAL_LOGOUTS_SET_NAME: &str = "logouts";
 /// The name of the set in a user's record that lists the sessions that were ended one by one, rather than by
 /// a global logout. Each member is a session key followed by the reason why the session ended.
-pub(crate) const ENDED_SESSIONS_SET: &str = "ended";
+pub(crate) const REVOKED_SESSIONS_SET_NAME: &str = "ended";
 
 /// Returns whether a principal's record contains a global logout or an individually ended session, without
 /// decoding its content.
 pub fn contains_any_logout(record: &Bytes, limits: &DecodeLimits) -> Result<bool, DecodeError> {
-    SessionView::open(record, limits)?.has_set_with_any_name(&[ENDED_SESSIONS_SET, GLOBAL_LOGOUTS_SET])
+    SessionView::open(record, limits)?
+        .contains_any_of_named_sets(&[REVOKED_SESSIONS_SET_NAME, GLOBAL_LOGOUTS_SET_NAME])
 }
 
 /// A version vector of all global logouts ("log out everywhere") of one user.
@@ -27,45 +28,45 @@ pub fn contains_any_logout(record: &Bytes, limits: &DecodeLimits) -> Result<bool
 /// concurrent logins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GlobalLogoutVector {
-    vector: VersionVector,
+    logout_version_vector: VersionVector,
 }
 
 impl GlobalLogoutVector {
     /// Wraps a version vector that identifies every global logout ("log out of all sessions") of one user.
     #[must_use]
-    pub fn new(vector: VersionVector) -> Self {
-        Self { vector }
+    pub fn new(logout_version_vector: VersionVector) -> Self {
+        Self { logout_version_vector }
     }
 
     /// Returns the version vector that covers each time the user was logged out of all sessions. A new login
     /// stores a copy, so that those earlier logouts do not end it.
     #[must_use]
-    pub fn vector(&self) -> &VersionVector {
-        &self.vector
+    pub fn as_version_vector(&self) -> &VersionVector {
+        &self.logout_version_vector
     }
 
     /// Records a logout of all of a user's sessions. `dot` is the ID of the logout's write. A session
     /// survives only if this logout was already known when it logged in.
     pub fn record_global_logout(&mut self, dot: Dot) {
-        self.vector.apply(dot.into());
+        self.logout_version_vector.apply(dot.into());
     }
 
     /// Adds the global logouts that `other` has recorded, so that `self` covers the logouts of both.
     pub fn merge(&mut self, other: Self) {
-        self.vector.merge(other.vector);
+        self.logout_version_vector.merge(other.logout_version_vector);
     }
 
     /// Returns whether a login is unaffected by the user's "log out everywhere" requests. That is the case if
     /// all of them were already known at the time of the login. `seen_logouts` lists those that were known.
     #[must_use]
-    pub fn is_covered_by(&self, seen_logouts: &VersionVector) -> bool {
-        covers(seen_logouts, &self.vector)
+    pub fn are_all_logouts_included_in(&self, seen_logouts: &VersionVector) -> bool {
+        includes_all_writes(seen_logouts, &self.logout_version_vector)
     }
 }
 
 /// Returns whether `vector` includes every write in `needed`.
 #[must_use]
-pub fn covers(vector: &VersionVector, needed: &VersionVector) -> bool {
+pub fn includes_all_writes(vector: &VersionVector, needed: &VersionVector) -> bool {
     needed.dots.iter().all(|(origin, &seq)| vector.get(origin) >= seq)
 }
 
@@ -76,13 +77,27 @@ impl GlobalLogoutVector {
         self.record_global_logout(dot)
     }
 
-    #[deprecated(note = "renamed to `is_covered_by`")]
+    #[deprecated(note = "renamed to `are_all_logouts_included_in`")]
     #[doc(hidden)]
     pub fn covers(&self, epoch_seen: &VersionVector) -> bool {
-        self.is_covered_by(epoch_seen)
+        self.are_all_logouts_included_in(epoch_seen)
     }
 }
 
 #[deprecated(note = "renamed to `GlobalLogoutVector`")]
 #[doc(hidden)]
 pub type PrincipalEpoch = GlobalLogoutVector;
+
+#[deprecated(note = "renamed to `includes_all_writes`")]
+#[doc(hidden)]
+pub fn covers(vector: &VersionVector, needed: &VersionVector) -> bool {
+    includes_all_writes(vector, needed)
+}
+
+impl GlobalLogoutVector {
+    #[deprecated(note = "renamed to `as_version_vector`")]
+    #[doc(hidden)]
+    pub fn vector(&self) -> &VersionVector {
+        self.as_version_vector()
+    }
+}

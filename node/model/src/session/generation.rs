@@ -7,100 +7,100 @@
 //! A recreated key gets an epoch no lower than the *horizon*, a time 60 to 90 days in the past. It therefore
 //! wins over old records that some replicas have already garbage-collected.
 
-use super::hlc::from_wall_ms;
+use super::hlc::timestamp_from_wall_ms;
 use super::limits::DAY_MS;
-use super::retention::RECORD_RETENTION_MS;
+use super::retention::RETENTION_AFTER_LAST_USE_MS;
 
 /// The garbage collection horizon, a time 60 to 90 days ago, is rounded down to a multiple of this many
 /// milliseconds.
 ///
-/// A new Redis key's version (`epoch_hlc`) starts no lower than the horizon, so that the key wins over
+/// A new Redis key's version (`major_version_hlc`) starts no lower than the horizon, so that the key wins over
 /// records that were garbage-collected. The coarse rounding means that regions that create the same key
 /// concurrently almost always compute the same horizon.
-const GC_HORIZON_INTERVAL_MS: u64 = 30 * DAY_MS;
-const GC_HORIZON_INTERVAL_HLC: u64 = GC_HORIZON_INTERVAL_MS << 16;
+const GC_HORIZON_GRANULARITY_MS: u64 = 30 * DAY_MS;
+const GC_HORIZON_GRANULARITY_HLC: u64 = GC_HORIZON_GRANULARITY_MS << 16;
 
 /// Distinguishes successive uses of the same Redis key name. It increases when the key is deleted or
 /// recreated, so that old content cannot merge into the new key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Generation {
+pub struct RedisKeyGeneration {
     /// When the Redis key was last deleted, as a hybrid logical clock timestamp. This is the most significant
     /// part of the key's version.
     ///
     /// If no recent delete is known, it is a time 60 to 90 days before the key was created (the garbage
     /// collection horizon).
-    pub epoch_hlc: u64,
+    pub major_version_hlc: u64,
     /// How many times the Redis key was created or rewritten since its last delete, whose time is
-    /// `epoch_hlc`. Without a recent delete, it counts from when `epoch_hlc` was set. It is 0 for a deleted
+    /// `major_version_hlc`. Without a recent delete, it counts from when `major_version_hlc` was set. It is 0 for a deleted
     /// key.
-    pub rewrites_in_epoch: u32,
+    pub minor_version: u32,
 }
 
-impl Generation {
+impl RedisKeyGeneration {
     /// The value for records that have no version number: sessions created over gRPC, and Redis keys stored
     /// before on-disk format 6. Such a record cannot be recreated after a delete.
-    pub const NONE: Self = Self { epoch_hlc: 0, rewrites_in_epoch: 0 };
+    pub const NONE: Self = Self { major_version_hlc: 0, minor_version: 0 };
 
     /// Returns the generation (version number) that a Redis key has after a delete. `hlc` is the delete's
     /// hybrid logical clock timestamp.
     #[must_use]
-    pub fn next_after_delete(self, hlc: u64) -> Self {
+    pub fn next_after_key_delete(self, hlc: u64) -> Self {
         // The epoch must increase even if this node's clock is behind the previous delete's timestamp.
-        let epoch = hlc.max(self.epoch_hlc.saturating_add(1));
-        // Only horizons may be multiples of `GC_HORIZON_INTERVAL_HLC`, because `was_deleted_since` uses that
+        let epoch = hlc.max(self.major_version_hlc.saturating_add(1));
+        // Only horizons may be multiples of `GC_HORIZON_GRANULARITY_HLC`, because `was_deleted_since` uses that
         // to tell them from deletes.
         Self {
-            epoch_hlc: epoch + u64::from(epoch.is_multiple_of(GC_HORIZON_INTERVAL_HLC)),
-            rewrites_in_epoch: 0,
+            major_version_hlc: epoch + u64::from(epoch.is_multiple_of(GC_HORIZON_GRANULARITY_HLC)),
+            minor_version: 0,
         }
     }
 
     /// Returns the version that a Redis key gets when it is overwritten without being deleted first. It is
     /// lower than the version that a delete would assign, so a concurrent delete still wins.
     #[must_use]
-    pub fn next_after_rewrite(self) -> Self {
-        Self { rewrites_in_epoch: self.rewrites_in_epoch.saturating_add(1), ..self }
+    pub fn next_after_key_overwrite(self) -> Self {
+        Self { minor_version: self.minor_version.saturating_add(1), ..self }
     }
 
     /// Returns the generation (version) for a write that creates a Redis key that does not currently exist.
     ///
     /// Another replica may still store an old record of the key that this replica has garbage-collected. The
-    /// new key must win over that record, but lose to a recent delete. The result's `epoch_hlc` therefore has
+    /// new key must win over that record, but lose to a recent delete. The result's `major_version_hlc` therefore has
     /// a lower bound, which lies 60 to 90 days in the past. Every garbage-collected record is older than that
     /// bound.
     #[must_use]
-    pub fn next_for_absent_key(self, now_ms: u64) -> Self {
-        let horizon_ms = now_ms.saturating_sub(RECORD_RETENTION_MS - GC_HORIZON_INTERVAL_MS);
-        let epoch_hlc = from_wall_ms(horizon_ms - horizon_ms % GC_HORIZON_INTERVAL_MS);
+    pub fn next_for_key_creation(self, now_ms: u64) -> Self {
+        let horizon_ms = now_ms.saturating_sub(RETENTION_AFTER_LAST_USE_MS - GC_HORIZON_GRANULARITY_MS);
+        let major_version_hlc = timestamp_from_wall_ms(horizon_ms - horizon_ms % GC_HORIZON_GRANULARITY_MS);
         // On overflow, the renewal count carries into the epoch, so a key never runs out of generations.
-        let next = if self.rewrites_in_epoch == u32::MAX {
-            self.next_after_delete(0).next_after_rewrite()
+        let next = if self.minor_version == u32::MAX {
+            self.next_after_key_delete(0).next_after_key_overwrite()
         } else {
-            self.next_after_rewrite()
+            self.next_after_key_overwrite()
         };
-        next.max(Self { epoch_hlc, rewrites_in_epoch: 1 })
+        next.max(Self { major_version_hlc, minor_version: 1 })
     }
 
     /// Returns whether the Redis key was deleted at some point between its `earlier` version and this
     /// version.
     #[must_use]
     pub fn was_deleted_since(self, earlier: Self) -> bool {
-        self.epoch_hlc > earlier.epoch_hlc && self.epoch_as_gc_interval_count().is_none()
+        self.major_version_hlc > earlier.major_version_hlc && self.major_version_in_compact_form().is_none()
     }
 
-    /// Returns a shorter encoding of `epoch_hlc`: its value divided by `GC_HORIZON_INTERVAL_HLC` (30 days).
-    /// Returns `None` if `epoch_hlc` is the time of a delete, which is never an exact multiple.
-    pub(super) fn epoch_as_gc_interval_count(self) -> Option<u64> {
-        self.epoch_hlc
-            .is_multiple_of(GC_HORIZON_INTERVAL_HLC)
-            .then_some(self.epoch_hlc / GC_HORIZON_INTERVAL_HLC)
+    /// Returns a shorter encoding of `major_version_hlc`: its value divided by `GC_HORIZON_GRANULARITY_HLC` (30 days).
+    /// Returns `None` if `major_version_hlc` is the time of a delete, which is never an exact multiple.
+    pub(super) fn major_version_in_compact_form(self) -> Option<u64> {
+        self.major_version_hlc
+            .is_multiple_of(GC_HORIZON_GRANULARITY_HLC)
+            .then_some(self.major_version_hlc / GC_HORIZON_GRANULARITY_HLC)
     }
 
-    /// Converts a number of `GC_HORIZON_INTERVAL_HLC` steps to a hybrid logical clock timestamp, or returns
+    /// Converts a number of `GC_HORIZON_GRANULARITY_HLC` steps to a hybrid logical clock timestamp, or returns
     /// `None` on overflow. A Redis key's version stores its timestamp as such a number where possible, to
     /// save space.
-    pub(super) fn epoch_from_gc_interval_count(number: u64) -> Option<u64> {
-        number.checked_mul(GC_HORIZON_INTERVAL_HLC)
+    pub(super) fn gc_interval_count_to_hlc(number: u64) -> Option<u64> {
+        number.checked_mul(GC_HORIZON_GRANULARITY_HLC)
     }
 }
 
@@ -117,26 +117,29 @@ mod tests {
         fn recreated_key_wins_over_any_garbage_collected_record(
             ended_ms in NOW_MS..NOW_MS + 400 * DAY_MS, later_ms in 1..400 * DAY_MS, renewal: u32,
         ) {
-            let collected = Generation { rewrites_in_epoch: renewal, ..Generation::NONE.next_after_delete(from_wall_ms(ended_ms)) };
-            prop_assert!(Generation::NONE.next_for_absent_key(ended_ms + RECORD_RETENTION_MS + later_ms) > collected);
+            let collected = RedisKeyGeneration { minor_version: renewal, ..RedisKeyGeneration::NONE.next_after_key_delete(timestamp_from_wall_ms(ended_ms)) };
+            prop_assert!(RedisKeyGeneration::NONE.next_for_key_creation(ended_ms + RETENTION_AFTER_LAST_USE_MS + later_ms) > collected);
         }
 
         #[test]
         fn delete_wins_over_concurrent_recreation(
             deleted_ms in NOW_MS..NOW_MS + 400 * DAY_MS, later_ms in 0..60 * DAY_MS,
         ) {
-            let first = Generation::NONE.next_for_absent_key(deleted_ms);
-            let tombstone = first.next_after_delete(from_wall_ms(deleted_ms));
-            let unseen = first.next_after_rewrite().next_for_absent_key(deleted_ms + later_ms);
+            let first = RedisKeyGeneration::NONE.next_for_key_creation(deleted_ms);
+            let tombstone = first.next_after_key_delete(timestamp_from_wall_ms(deleted_ms));
+            let unseen = first.next_after_key_overwrite().next_for_key_creation(deleted_ms + later_ms);
             prop_assert!(tombstone > unseen);
-            prop_assert!(tombstone.next_for_absent_key(deleted_ms + later_ms).was_deleted_since(first));
+            prop_assert!(tombstone.next_for_key_creation(deleted_ms + later_ms).was_deleted_since(first));
             prop_assert!(!unseen.was_deleted_since(first));
         }
     }
 
     #[test]
     fn generation_still_increases_when_renewal_overflows() {
-        let last = Generation { rewrites_in_epoch: u32::MAX, ..Generation::NONE.next_for_absent_key(NOW_MS) };
-        assert!(last.next_for_absent_key(NOW_MS) > last);
+        let last = RedisKeyGeneration {
+            minor_version: u32::MAX,
+            ..RedisKeyGeneration::NONE.next_for_key_creation(NOW_MS)
+        };
+        assert!(last.next_for_key_creation(NOW_MS) > last);
     }
 }

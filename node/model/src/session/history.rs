@@ -9,8 +9,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use crate::session::{
-    AuthBlock, Body, CreationMetadata, Dot, Hlc, Name, Origin, ReplayAttempts, ReplicaId, Revocation,
-    SecretHash, Session, SessionState, Stamp, Value, ValueKind, VersionVector,
+    AuthState, CreationMetadata, Dot, Hlc, InvalidatedIdUses, LiveSessionBody, Origin, ReplicaId, Revocation,
+    Session, SessionFieldName, SessionIdSecretHash, SessionState, Stamp, Value, ValueKind, VersionVector,
 };
 
 pub(crate) const SESSION_CREATED_MS: u64 = 1_790_000_000_000;
@@ -18,17 +18,17 @@ pub(crate) const REPLICA_COUNT: usize = 3;
 
 #[derive(Clone, Debug)]
 pub enum HistoryEvent {
-    Write { replica: usize, wall_ms: u64, change: Change },
-    DeliverFragment { fragment: prop::sample::Index, replica: usize },
-    Restart { replica: usize },
+    Write { replica_index: usize, wall_ms: u64, change: SimulatedSessionChange },
+    DeliverFragment { fragment_index: prop::sample::Index, replica_index: usize },
+    Restart { replica_index: usize },
 }
 
 #[derive(Clone, Debug)]
-pub enum Change {
-    Attribute(Name, Option<Value>),
-    Auth(AuthBlock),
-    AddToCounter(Name, i64),
-    SetMembership(Name, Bytes, bool),
+pub enum SimulatedSessionChange {
+    Attribute(SessionFieldName, Option<Value>),
+    Login(AuthState),
+    AddToCounter(SessionFieldName, i64),
+    AddOrRemoveSetMember(SessionFieldName, Bytes, bool),
     Rotate { secret: u8, grace_ms: u64 },
     RecordReplayAttempt,
     Touch,
@@ -44,7 +44,7 @@ pub struct ReplicaSimulation {
     pub(crate) replica_states: Vec<Session>,
     pub(crate) fragments: Vec<Session>,
     origins: Vec<Origin>,
-    last_seqs: Vec<u64>,
+    last_write_seq_by_replica: Vec<u64>,
     clocks: Vec<Hlc>,
 }
 
@@ -54,12 +54,13 @@ impl ReplicaSimulation {
         let mut simulation = Self {
             // Use the middle origin as the creator, so that the origin table is not simply sorted.
             replica_states: vec![
-                Session::new(creation_metadata(origins[1])).fragment(Body::default());
+                Session::new(creation_metadata(origins[1]))
+                    .fragment_with_changes(LiveSessionBody::default());
                 REPLICA_COUNT
             ],
             fragments: Vec::new(),
             origins,
-            last_seqs: vec![0; REPLICA_COUNT],
+            last_write_seq_by_replica: vec![0; REPLICA_COUNT],
             clocks: vec![Hlc::starting_after(SESSION_CREATED_MS << 16); REPLICA_COUNT],
         };
         simulation.replica_states[1] = Session::new(creation_metadata(simulation.origins[1]));
@@ -75,21 +76,23 @@ impl ReplicaSimulation {
 
     fn apply_event(&mut self, event: &HistoryEvent) {
         match event {
-            HistoryEvent::Write { replica, wall_ms, change } => self.apply_write(*replica, *wall_ms, change),
-            HistoryEvent::DeliverFragment { fragment, replica } => {
-                let fragment = fragment.get(&self.fragments).clone();
-                self.replica_states[*replica].merge(fragment);
+            HistoryEvent::Write { replica_index, wall_ms, change } => {
+                self.apply_write(*replica_index, *wall_ms, change)
             }
-            HistoryEvent::Restart { replica } => {
-                self.origins[*replica].incarnation += 1;
-                self.last_seqs[*replica] = 0;
+            HistoryEvent::DeliverFragment { fragment_index, replica_index } => {
+                let fragment_index = fragment_index.get(&self.fragments).clone();
+                self.replica_states[*replica_index].merge(fragment_index);
+            }
+            HistoryEvent::Restart { replica_index } => {
+                self.origins[*replica_index].incarnation += 1;
+                self.last_write_seq_by_replica[*replica_index] = 0;
             }
         }
     }
 
-    fn apply_write(&mut self, replica: usize, wall_ms: u64, change: &Change) {
-        self.last_seqs[replica] += 1;
-        let dot = Dot { origin: self.origins[replica], seq: self.last_seqs[replica] };
+    fn apply_write(&mut self, replica: usize, wall_ms: u64, change: &SimulatedSessionChange) {
+        self.last_write_seq_by_replica[replica] += 1;
+        let dot = Dot { origin: self.origins[replica], seq: self.last_write_seq_by_replica[replica] };
         let hlc = self.clocks[replica].tick(SESSION_CREATED_MS + wall_ms);
         let state = &mut self.replica_states[replica];
         let Some(fragment) = build_fragment(state, change, dot, hlc) else { return };
@@ -100,47 +103,47 @@ impl ReplicaSimulation {
 
 /// Converts `change` into a CRDT delta, which other replicas merge to apply the change. Returns `None` if the
 /// session was revoked or a counter would overflow.
-fn build_fragment(state: &Session, change: &Change, dot: Dot, hlc: u64) -> Option<Session> {
+fn build_fragment(state: &Session, change: &SimulatedSessionChange, dot: Dot, hlc: u64) -> Option<Session> {
     let current = state.body()?;
-    let mut body = Body::default();
+    let mut body = LiveSessionBody::default();
     match change.clone() {
-        Change::Attribute(name, value) => {
+        SimulatedSessionChange::Attribute(name, value) => {
             let register = current.attributes.get(&name).cloned().unwrap_or_default().write(dot, hlc, value);
             body.attributes.insert(name, register);
         }
-        Change::Auth(auth) => body.auth = current.auth.write(dot, hlc, Some(auth)),
-        Change::AddToCounter(name, amount) => {
+        SimulatedSessionChange::Login(auth) => body.auth = current.auth.write(dot, hlc, Some(auth)),
+        SimulatedSessionChange::AddToCounter(name, amount) => {
             let counter = current.counters.get(&name).cloned().unwrap_or_default();
             body.counters.insert(name, counter.add(dot.origin, amount).ok()?);
         }
-        Change::SetMembership(name, member, add) => {
+        SimulatedSessionChange::AddOrRemoveSetMember(name, member, add) => {
             let members = current.sets.get(&name);
             let presence = members.and_then(|members| members.get(&member)).cloned().unwrap_or_default();
             let presence = if add { presence.add(dot) } else { presence.remove() };
             body.sets.entry(name).or_default().insert(member, presence);
         }
-        Change::Rotate { secret, grace_ms } => {
+        SimulatedSessionChange::Rotate { secret, grace_ms } => {
             let stamp = Stamp { hlc, origin: dot.origin };
-            let secret = SecretHash([secret; 16]);
+            let secret = SessionIdSecretHash([secret; 16]);
             body.ids = current.ids.rotate(dot, stamp, secret, grace_ms, hlc >> 16);
         }
-        Change::RecordReplayAttempt => {
-            body.replays = ReplayAttempts::from_attempt(dot, Stamp { hlc, origin: dot.origin })
+        SimulatedSessionChange::RecordReplayAttempt => {
+            body.replays = InvalidatedIdUses::from_single_use(dot, Stamp { hlc, origin: dot.origin })
         }
-        Change::Touch => body.last_seen_ms = hlc >> 16,
-        Change::IdleTimeout(timeout_ms) => {
+        SimulatedSessionChange::Touch => body.last_seen_ms = hlc >> 16,
+        SimulatedSessionChange::IdleTimeout(timeout_ms) => {
             body.last_seen_ms = hlc >> 16;
             body.idle_timeout_ms = current.idle_timeout_ms.write(dot, hlc, Some(timeout_ms));
         }
-        Change::ExpireIdleSession => {
+        SimulatedSessionChange::ExpireIdleSession => {
             return Some(state.to_idle_expired(current.last_seen_ms, Stamp { hlc, origin: dot.origin }));
         }
-        Change::Revoke => {
+        SimulatedSessionChange::Revoke => {
             let stamp = Stamp { hlc, origin: dot.origin };
             return Some(state.to_tombstone(Revocation { stamp, seq: dot.seq, reason: Arc::from("logout") }));
         }
     }
-    Some(state.fragment(body))
+    Some(state.fragment_with_changes(body))
 }
 
 pub(crate) fn origin(replica: u16, incarnation: u32) -> Origin {
@@ -153,8 +156,8 @@ pub(crate) fn creation_metadata(creator: Origin) -> CreationMetadata {
         created: Stamp { hlc: SESSION_CREATED_MS << 16, origin: creator },
         absolute_deadline_ms: SESSION_CREATED_MS + 12 * 3_600_000,
         idle_timeout_ms: 30 * 60_000,
-        generation: crate::session::Generation::NONE,
-        redis_logout_rule_code: 0,
+        redis_key_generation: crate::session::RedisKeyGeneration::NONE,
+        redis_after_delete_rule_code: 0,
     }
 }
 
@@ -171,53 +174,56 @@ pub fn is_revoked(session: &Session) -> bool {
 }
 
 pub fn any_history() -> impl Strategy<Value = Vec<HistoryEvent>> {
-    prop::collection::vec(any_event(any_change()), 0..40)
+    prop::collection::vec(arbitrary_history_event(any_change()), 0..40)
 }
 
 /// Generates histories in which the session is never revoked or dropped as idle, because either would discard
 /// the content under test.
 pub fn any_history_of_live_session() -> impl Strategy<Value = Vec<HistoryEvent>> {
-    prop::collection::vec(any_event(any_change_keeping_session_live()), 0..40)
+    prop::collection::vec(arbitrary_history_event(any_change_keeping_session_live()), 0..40)
 }
 
-fn any_event(change: impl Strategy<Value = Change>) -> impl Strategy<Value = HistoryEvent> {
-    let replica = 0..REPLICA_COUNT;
-    let write = (replica.clone(), 0..5_000_000_u64, change);
+fn arbitrary_history_event(
+    change: impl Strategy<Value = SimulatedSessionChange>,
+) -> impl Strategy<Value = HistoryEvent> {
+    let replica_index = 0..REPLICA_COUNT;
+    let write = (replica_index.clone(), 0..5_000_000_u64, change);
     prop_oneof![
-        10 => write.prop_map(|(replica, wall_ms, change)| HistoryEvent::Write { replica, wall_ms, change }),
-        12 => (any::<prop::sample::Index>(), replica.clone())
-            .prop_map(|(fragment, replica)| HistoryEvent::DeliverFragment { fragment, replica }),
-        1 => replica.prop_map(|replica| HistoryEvent::Restart { replica }),
+        10 => write.prop_map(|(replica_index, wall_ms, change)| HistoryEvent::Write { replica_index, wall_ms, change }),
+        12 => (any::<prop::sample::Index>(), replica_index.clone())
+            .prop_map(|(fragment_index, replica_index)| HistoryEvent::DeliverFragment { fragment_index, replica_index }),
+        1 => replica_index.prop_map(|replica_index| HistoryEvent::Restart { replica_index }),
     ]
 }
 
-fn any_change() -> impl Strategy<Value = Change> {
-    prop_oneof![30 => any_change_keeping_session_live(), 1 => Just(Change::ExpireIdleSession), 1 => Just(Change::Revoke)]
+fn any_change() -> impl Strategy<Value = SimulatedSessionChange> {
+    prop_oneof![30 => any_change_keeping_session_live(), 1 => Just(SimulatedSessionChange::ExpireIdleSession), 1 => Just(SimulatedSessionChange::Revoke)]
 }
 
-fn any_change_keeping_session_live() -> impl Strategy<Value = Change> {
-    let name = || prop_oneof![Just("a"), Just("b"), Just("a longer name, with ü")].prop_map(Name::from);
+fn any_change_keeping_session_live() -> impl Strategy<Value = SimulatedSessionChange> {
+    let name =
+        || prop_oneof![Just("a"), Just("b"), Just("a longer name, with ü")].prop_map(SessionFieldName::from);
     let bytes = || prop::collection::vec(any::<u8>(), 0..4).prop_map(Bytes::from);
     let member = prop_oneof![Just("x"), Just("y")].prop_map(Bytes::from);
     let kind = prop_oneof![Just(ValueKind::Data), Just(ValueKind::Text), Just(ValueKind::Json)];
     let value = (kind, bytes()).prop_map(|(kind, bytes)| Value { kind, bytes });
     prop_oneof![
-        4 => (name(), prop::option::of(value)).prop_map(|(name, value)| Change::Attribute(name, value)),
-        1 => any_auth_block().prop_map(Change::Auth),
-        2 => (name(), prop_oneof![-9..9_i64, any::<i64>()]).prop_map(|(name, by)| Change::AddToCounter(name, by)),
-        3 => (name(), member, any::<bool>()).prop_map(|(name, member, add)| Change::SetMembership(name, member, add)),
+        4 => (name(), prop::option::of(value)).prop_map(|(name, value)| SimulatedSessionChange::Attribute(name, value)),
+        1 => arbitrary_auth_state().prop_map(SimulatedSessionChange::Login),
+        2 => (name(), prop_oneof![-9..9_i64, any::<i64>()]).prop_map(|(name, by)| SimulatedSessionChange::AddToCounter(name, by)),
+        3 => (name(), member, any::<bool>()).prop_map(|(name, member, add)| SimulatedSessionChange::AddOrRemoveSetMember(name, member, add)),
         3 => (1..9_u8, prop_oneof![Just(0), Just(60_000_u64)])
-            .prop_map(|(secret, grace_ms)| Change::Rotate { secret, grace_ms }),
-        1 => Just(Change::RecordReplayAttempt),
-        1 => Just(Change::Touch),
-        2 => prop_oneof![0..9_000_000_u64, any::<u64>()].prop_map(Change::IdleTimeout),
+            .prop_map(|(secret, grace_ms)| SimulatedSessionChange::Rotate { secret, grace_ms }),
+        1 => Just(SimulatedSessionChange::RecordReplayAttempt),
+        1 => Just(SimulatedSessionChange::Touch),
+        2 => prop_oneof![0..9_000_000_u64, any::<u64>()].prop_map(SimulatedSessionChange::IdleTimeout),
     ]
 }
 
-fn any_auth_block() -> impl Strategy<Value = AuthBlock> {
+fn arbitrary_auth_state() -> impl Strategy<Value = AuthState> {
     let epoch = prop::collection::btree_map((1..4_u16).prop_map(|id| origin(id, 7)), 1..300_u64, 0..3);
     ("[a-c]", 0..3_u32, 0..2_usize, any::<u64>(), epoch).prop_map(|(principal, level, texts, at, dots)| {
-        AuthBlock {
+        AuthState {
             principal: Arc::from(principal),
             level,
             methods: vec![Arc::from("otp"); texts],
@@ -228,3 +234,7 @@ fn any_auth_block() -> impl Strategy<Value = AuthBlock> {
         }
     })
 }
+
+#[deprecated(note = "renamed to `SimulatedSessionChange`")]
+#[doc(hidden)]
+pub type Change = SimulatedSessionChange;

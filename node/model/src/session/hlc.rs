@@ -29,14 +29,14 @@ impl Hlc {
 
     /// Returns the highest timestamp that the clock has issued or observed.
     #[must_use]
-    pub fn last(&self) -> u64 {
+    pub fn last_timestamp(&self) -> u64 {
         self.last_timestamp
     }
 
     /// Returns a new timestamp that is greater than the last one. If the counter overflows, it carries into
     /// the milliseconds.
     pub fn tick(&mut self, wall_ms: u64) -> u64 {
-        self.last_timestamp = from_wall_ms(wall_ms).max(self.last_timestamp.saturating_add(1));
+        self.last_timestamp = timestamp_from_wall_ms(wall_ms).max(self.last_timestamp.saturating_add(1));
         self.last_timestamp
     }
 
@@ -45,7 +45,7 @@ impl Hlc {
     /// # Errors
     /// Returns [`TimestampTooFarAhead`] and leaves the clock unchanged if the timestamp is more than `offset_max_ms`
     /// ahead of `wall_ms`. This keeps one faulty clock from advancing all others.
-    pub fn observe(
+    pub fn observe_remote_timestamp(
         &mut self,
         remote: u64,
         wall_ms: u64,
@@ -70,14 +70,14 @@ impl Hlc {
     /// win over this node's later writes.
     pub fn rewind_if_ahead(&mut self, wall_ms: u64, offset_max_ms: u64) {
         if (self.last_timestamp >> 16).saturating_sub(wall_ms) > offset_max_ms {
-            self.last_timestamp = from_wall_ms(wall_ms);
+            self.last_timestamp = timestamp_from_wall_ms(wall_ms);
         }
     }
 }
 
 /// Returns the lowest HLC timestamp in the millisecond `wall_ms`. Times that exceed 48 bits are clamped.
 #[must_use]
-pub fn from_wall_ms(wall_ms: u64) -> u64 {
+pub fn timestamp_from_wall_ms(wall_ms: u64) -> u64 {
     wall_ms.min((1 << 48) - 1) << 16
 }
 
@@ -92,6 +92,31 @@ impl Hlc {
 #[deprecated(note = "renamed to `TimestampTooFarAhead`")]
 #[doc(hidden)]
 pub type TooFarAhead = TimestampTooFarAhead;
+
+#[deprecated(note = "renamed to `timestamp_from_wall_ms`")]
+#[doc(hidden)]
+pub fn from_wall_ms(wall_ms: u64) -> u64 {
+    timestamp_from_wall_ms(wall_ms)
+}
+
+impl Hlc {
+    #[deprecated(note = "renamed to `observe_remote_timestamp`")]
+    #[doc(hidden)]
+    pub fn observe(
+        &mut self,
+        remote: u64,
+        wall_ms: u64,
+        offset_max_ms: u64,
+    ) -> Result<(), TimestampTooFarAhead> {
+        self.observe_remote_timestamp(remote, wall_ms, offset_max_ms)
+    }
+
+    #[deprecated(note = "renamed to `last_timestamp`")]
+    #[doc(hidden)]
+    pub fn last(&self) -> u64 {
+        self.last_timestamp()
+    }
+}
 
 #[cfg(test)]
 mod tests {
@@ -112,23 +137,27 @@ mod tests {
     fn ticks_exceed_an_observed_timestamp() {
         let mut clock = Hlc::default();
         let remote = (1_400 << 16) + 7;
-        assert_eq!(clock.observe(remote, 1_000, 500), Ok(()));
+        assert_eq!(clock.observe_remote_timestamp(remote, 1_000, 500), Ok(()));
         assert!(clock.tick(1_000) > remote);
     }
 
     #[test]
     fn rejects_a_future_timestamp_without_advancing() {
         let mut clock = Hlc::starting_after(5);
-        let rejected = clock.observe(1_501 << 16, 1_000, 500);
+        let rejected = clock.observe_remote_timestamp(1_501 << 16, 1_000, 500);
         assert_eq!(rejected, Err(TimestampTooFarAhead { ahead_ms: 501, offset_max_ms: 500 }));
-        assert_eq!(clock.last(), 5);
+        assert_eq!(clock.last_timestamp(), 5);
     }
 
     #[test]
     fn rewinds_only_when_ahead_by_more_than_the_maximum_offset() {
         let mut clock = Hlc::starting_after(2_000 << 16);
         clock.rewind_if_ahead(1_500, 500);
-        assert_eq!(clock.last(), 2_000 << 16, "a clock within the maximum offset must not be rewound");
+        assert_eq!(
+            clock.last_timestamp(),
+            2_000 << 16,
+            "a clock within the maximum offset must not be rewound"
+        );
         clock.rewind_if_ahead(1_499, 500);
         assert_eq!(clock.tick(1_499), (1_499 << 16) + 1);
     }

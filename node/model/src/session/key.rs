@@ -48,12 +48,12 @@ impl PartialOrd for Key {
 type HashInput = SmallVec<[u8; 128]>;
 
 /// The BLAKE3 context string for hashing the first two bytes of a session key, which select its partition.
-const PARTITION_PREFIX_HASH_CONTEXT: &str = "sojourn 2026-11 session locator v1";
+const PARTITION_PREFIX_KDF_CONTEXT: &str = "sojourn 2026-11 session locator v1";
 
 /// The BLAKE3 context key used to compute a session key's first two bytes, which select the session's
 /// partition. It is cached because deriving it costs an extra hash.
-static PARTITION_PREFIX_CONTEXT_KEY: LazyLock<ContextKey> =
-    LazyLock::new(|| hash_derive_key_context(PARTITION_PREFIX_HASH_CONTEXT));
+static PARTITIONING_HASH_KEY: LazyLock<ContextKey> =
+    LazyLock::new(|| hash_derive_key_context(PARTITION_PREFIX_KDF_CONTEXT));
 
 /// The first two bytes of every key in the global partition, which stores the policies and each user's logins
 /// and logouts. No session key starts with these bytes.
@@ -73,7 +73,7 @@ impl Key {
         let mut input = HashInput::from_slice(namespace.as_bytes());
         input.push(0);
         input.extend_from_slice(session_id);
-        key[..2].copy_from_slice(&hash_partition_prefix(&input));
+        key[..2].copy_from_slice(&derive_partition_prefix(&input));
         key[2..].copy_from_slice(&blake3::keyed_hash(secret, &input).as_bytes()[..14]);
         Self(key)
     }
@@ -81,7 +81,7 @@ impl Key {
     /// Derives the key of a record that every node stores, such as a policy. `parts` identify the record, and
     /// `kind` distinguishes record types that have the same `parts`.
     #[must_use]
-    pub fn global(secret: &[u8; 32], kind: &str, parts: &[&str]) -> Self {
+    pub fn derive_for_cluster_wide_record(secret: &[u8; 32], kind: &str, parts: &[&str]) -> Self {
         let mut key = [0; 16];
         key[..2].copy_from_slice(&GLOBAL_PARTITION_KEY_PREFIX);
         let parts = std::iter::once(&kind).chain(parts);
@@ -114,8 +114,8 @@ impl Key {
 }
 
 /// Returns the first two bytes of a session key, which select its partition.
-fn hash_partition_prefix(input: &[u8]) -> [u8; 2] {
-    let hash = blake3::Hasher::new_from_context_key(&PARTITION_PREFIX_CONTEXT_KEY).update(input).finalize();
+fn derive_partition_prefix(input: &[u8]) -> [u8; 2] {
+    let hash = blake3::Hasher::new_from_context_key(&PARTITIONING_HASH_KEY).update(input).finalize();
     match [hash.as_bytes()[0], hash.as_bytes()[1]] {
         // This prefix is reserved. With at most 32,768 partitions, flipping the last bit does not change the
         // partition.
@@ -128,6 +128,14 @@ impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Two bytes are enough to distinguish records in a log, but too few to identify a session.
         write!(f, "Key({:02x}{:02x}..)", self.0[0], self.0[1])
+    }
+}
+
+impl Key {
+    #[deprecated(note = "renamed to `derive_for_cluster_wide_record`")]
+    #[doc(hidden)]
+    pub fn global(secret: &[u8; 32], kind: &str, parts: &[&str]) -> Self {
+        Self::derive_for_cluster_wide_record(secret, kind, parts)
     }
 }
 
@@ -145,7 +153,7 @@ mod tests {
                 part.as_bytes(),
             ]
             .concat();
-            let key = Key::global(&[7; 32], "user", &[&part]);
+            let key = Key::derive_for_cluster_wide_record(&[7; 32], "user", &[&part]);
             assert_eq!(key.0[2..], blake3::keyed_hash(&[7; 32], &input).as_bytes()[..14]);
         }
     }

@@ -71,7 +71,7 @@ impl SessionLimits {
     /// Returns the limits for the records that store a namespace policy or a user's logins. They are higher
     /// than for sessions, because policies never expire and a user can have many sessions.
     #[must_use]
-    pub fn for_global_partition() -> Self {
+    pub fn for_policies_and_principals() -> Self {
         const FOREVER_MS: u64 = 1_000 * 365 * DAY_MS;
         Self {
             set_members_max: 16_384,
@@ -86,7 +86,7 @@ impl SessionLimits {
 impl SessionLimits {
     /// Clamps an idle timeout to the allowed range, in milliseconds.
     #[must_use]
-    pub fn nearest_idle_timeout_ms(&self, wanted_ms: u64) -> u64 {
+    pub fn clamp_idle_timeout_ms(&self, wanted_ms: u64) -> u64 {
         // A policy can lower the maximum below the node's minimum. The maximum must then win, and `clamp`
         // would panic.
         wanted_ms.max(self.idle_timeout_ms_min).min(self.idle_timeout_ms_max)
@@ -94,7 +94,7 @@ impl SessionLimits {
 
     /// Clamps an absolute timeout to the allowed range, in milliseconds.
     #[must_use]
-    pub fn nearest_absolute_timeout_ms(&self, wanted_ms: u64) -> u64 {
+    pub fn clamp_absolute_timeout_ms(&self, wanted_ms: u64) -> u64 {
         wanted_ms.max(self.absolute_timeout_ms_min).min(self.absolute_timeout_ms_max)
     }
 }
@@ -115,13 +115,13 @@ pub struct LimitsError {
 
 /// The highest allowed value of `session_bytes_max`. Merging concurrent writes can grow a session beyond that
 /// setting, so this is only a quarter of the largest record that a node decodes by default (4 MiB).
-const SESSION_BYTES_CEILING: u64 = 1 << 20;
+const CONFIGURABLE_SESSION_BYTES_MAX: u64 = 1 << 20;
 
 /// The longest session timeout that can be configured, in milliseconds (100 days).
 ///
 /// This value also determines how long a user's logouts are stored, because a logout must be remembered until
 /// the sessions that it revoked have expired.
-pub const TIMEOUT_MS_CEILING: u64 = 100 * DAY_MS;
+pub const SESSION_TIMEOUT_MS_CEILING: u64 = 100 * DAY_MS;
 
 impl SessionLimits {
     /// Checks that the limits are consistent with each other, and within the ranges that a node supports.
@@ -130,7 +130,7 @@ impl SessionLimits {
     /// Returns a [`LimitsError`] for the first setting that is out of range.
     pub fn validate(&self) -> Result<(), LimitsError> {
         let session_bytes = self.session_bytes_max as u64;
-        check_range("session_bytes_max", session_bytes, 1_024, SESSION_BYTES_CEILING)?;
+        check_range("session_bytes_max", session_bytes, 1_024, CONFIGURABLE_SESSION_BYTES_MAX)?;
         for (field, count) in [
             ("attributes_max", self.attributes_max),
             ("counters_max", self.counters_max),
@@ -153,7 +153,7 @@ impl SessionLimits {
     fn validate_timeouts(&self) -> Result<(), LimitsError> {
         let idle_max = self.idle_timeout_ms_max;
         let absolute_max = self.absolute_timeout_ms_max;
-        check_range("idle_timeout_ms_max", idle_max, 1, TIMEOUT_MS_CEILING)?;
+        check_range("idle_timeout_ms_max", idle_max, 1, SESSION_TIMEOUT_MS_CEILING)?;
         check_range("idle_timeout_ms_min", self.idle_timeout_ms_min, 1, idle_max)?;
         check_range(
             "idle_timeout_ms_default",
@@ -161,7 +161,7 @@ impl SessionLimits {
             self.idle_timeout_ms_min,
             idle_max,
         )?;
-        check_range("absolute_timeout_ms_max", absolute_max, 1, TIMEOUT_MS_CEILING)?;
+        check_range("absolute_timeout_ms_max", absolute_max, 1, SESSION_TIMEOUT_MS_CEILING)?;
         check_range("absolute_timeout_ms_min", self.absolute_timeout_ms_min, 1, absolute_max)?;
         let absolute_min = self.absolute_timeout_ms_min;
         check_range(
@@ -178,10 +178,28 @@ fn check_range(field: &'static str, actual: u64, min: u64, max: u64) -> Result<(
 }
 
 impl SessionLimits {
-    #[deprecated(note = "renamed to `for_global_partition`")]
+    #[deprecated(note = "renamed to `for_policies_and_principals`")]
     #[doc(hidden)]
     pub fn global() -> Self {
-        Self::for_global_partition()
+        Self::for_policies_and_principals()
+    }
+}
+
+#[deprecated(note = "renamed to `SESSION_TIMEOUT_MS_CEILING`")]
+#[doc(hidden)]
+pub const TIMEOUT_MS_CEILING: u64 = SESSION_TIMEOUT_MS_CEILING;
+
+impl SessionLimits {
+    #[deprecated(note = "renamed to `clamp_absolute_timeout_ms`")]
+    #[doc(hidden)]
+    pub fn nearest_absolute_timeout_ms(&self, wanted_ms: u64) -> u64 {
+        self.clamp_absolute_timeout_ms(wanted_ms)
+    }
+
+    #[deprecated(note = "renamed to `clamp_idle_timeout_ms`")]
+    #[doc(hidden)]
+    pub fn nearest_idle_timeout_ms(&self, wanted_ms: u64) -> u64 {
+        self.clamp_idle_timeout_ms(wanted_ms)
     }
 }
 
@@ -205,7 +223,7 @@ mod tests {
     fn rejects_out_of_range_timeouts() {
         let limits = SessionLimits { idle_timeout_ms_default: 10, ..SessionLimits::default() };
         assert_eq!(limits.validate().unwrap_err().field, "idle_timeout_ms_default");
-        let limits = SessionLimits { absolute_timeout_ms_max: 10 * TIMEOUT_MS_CEILING, ..limits };
+        let limits = SessionLimits { absolute_timeout_ms_max: 10 * SESSION_TIMEOUT_MS_CEILING, ..limits };
         assert!(limits.validate().is_err());
     }
 }

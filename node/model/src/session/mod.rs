@@ -34,38 +34,43 @@ pub mod value;
 pub mod varint;
 pub mod view;
 
-pub use auth::{AuthBlock, AuthView};
+pub use auth::{AuthState, AuthStateView};
 pub use birth::CreationMetadata;
-pub use body::Body;
-pub use codec::{DecodeError, DecodeLimits, SkippedEntryCounts};
+pub use body::LiveSessionBody;
+pub use codec::{DecodeError, DecodeLimits, UndecodedSessionFieldCounts};
 pub use counter::Counter;
 pub use dot::{Dot, Origin, ReplicaId, VersionVector};
 pub use epoch::GlobalLogoutVector;
-pub use generation::Generation;
+pub use generation::RedisKeyGeneration;
 pub use hlc::Hlc;
 pub use key::{Key, Partition};
 pub use limits::SessionLimits;
-pub use presence::{MemberPresence, Members};
-pub use register::{Register, Write};
-pub use replays::{ReplayAttempt, ReplayAttempts};
+pub use presence::{Members, SetMemberPresence};
+pub use register::{Register, RegisterWrite};
+pub use replays::{InvalidatedIdUse, InvalidatedIdUses};
 pub use retired::RetiredOrigins;
 pub use revocation::Revocation;
 pub use rotation::{ReplacedId, Rotation, SessionIdStatus};
-pub use secret::SecretHash;
+pub use secret::SessionIdSecretHash;
 pub use stamp::Stamp;
-pub use state::{Liveness, Session, SessionState};
-pub use value::{AttributeRef, AttributeRefs, Name, Value, ValueKind, ValueView};
+pub use state::{Session, SessionState, SessionValidity};
+pub use value::{AttributeRef, AttributeRefs, SessionFieldName, Value, ValueKind, ValueView};
 pub use view::SessionView;
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use {
+    self::auth::AuthBlock,
     self::birth::Birth,
+    self::body::Body,
     self::codec::Unread,
     self::epoch::PrincipalEpoch,
     self::presence::Presence,
+    self::register::Write,
     self::replays::{Replay, Replays},
     self::rotation::{IdVerdict, Replaced},
-    self::state::Root,
+    self::secret::SecretHash,
+    self::state::{Liveness, Root},
+    self::value::Name,
 };

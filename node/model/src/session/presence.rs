@@ -8,24 +8,24 @@ use crdts::{CmRDT, CvRDT, Orswot, orswot};
 use super::{Dot, Origin, VersionVector};
 
 /// Every member that was ever added to a set, and whether it is still present.
-pub type Members = BTreeMap<Bytes, MemberPresence>;
+pub type Members = BTreeMap<Bytes, SetMemberPresence>;
 
 /// The CRDT that tracks whether one member is in a set.
 ///
 /// Each member has its own [`crdts::Orswot`], so that a write can replicate only the members that it changed.
 /// If the whole set shared one, a merge would treat the omitted members as removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MemberPresence {
+pub struct SetMemberPresence {
     crdt: Orswot<(), Origin>,
 }
 
-impl MemberPresence {
+impl SetMemberPresence {
     /// Returns the member's state after an addition. The result is also the change to replicate. `dot` is the
     /// ID of the adding write, and must be new.
     #[must_use]
     pub fn add(&self, dot: Dot) -> Self {
         let mut added = self.clone();
-        added.record_addition(dot, true);
+        added.record_member_addition(dot, true);
         added
     }
 
@@ -56,14 +56,14 @@ impl MemberPresence {
 
     /// Returns two version vectors: all writes that added this member to the set, and the additions that no
     /// removal has undone.
-    pub(crate) fn all_and_active_additions(&self) -> (VersionVector, VersionVector) {
+    pub(crate) fn all_and_unremoved_add_vectors(&self) -> (VersionVector, VersionVector) {
         let read = self.crdt.contains(&());
         (read.add_clock, read.rm_clock)
     }
 
     /// Records that the write with the ID `dot` added this member to its set. `is_active` is false if a later
     /// write has already undone that addition.
-    pub(crate) fn record_addition(&mut self, dot: Dot, is_active: bool) {
+    pub(crate) fn record_member_addition(&mut self, dot: Dot, is_active: bool) {
         // An `Add` without members advances only the clock, which is how an ORSWOT represents a removed
         // addition.
         let members = if is_active { vec![()] } else { Vec::new() };
@@ -71,6 +71,6 @@ impl MemberPresence {
     }
 }
 
-#[deprecated(note = "renamed to `MemberPresence`")]
+#[deprecated(note = "renamed to `SetMemberPresence`")]
 #[doc(hidden)]
-pub type Presence = MemberPresence;
+pub type Presence = SetMemberPresence;

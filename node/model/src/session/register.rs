@@ -6,7 +6,7 @@ use super::{Dot, Origin, Stamp, VersionVector};
 
 /// One write to a register, with its causal context.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Write<T> {
+pub struct RegisterWrite<T> {
     /// The unique ID of the write.
     pub dot: Dot,
     /// The write's hybrid logical clock timestamp.
@@ -18,10 +18,10 @@ pub struct Write<T> {
     pub value: Option<T>,
 }
 
-impl<T> Write<T> {
+impl<T> RegisterWrite<T> {
     /// Returns the timestamp that orders this write among concurrent writes.
     #[must_use]
-    pub fn stamp(&self) -> Stamp {
+    pub fn timestamp(&self) -> Stamp {
         Stamp { hlc: self.hlc, origin: self.dot.origin }
     }
 
@@ -35,16 +35,16 @@ impl<T> Write<T> {
     }
 
     /// Returns whether `dot` is the ID of this write, or of a write that this write had seen.
-    pub(super) fn covers_dot(&self, dot: Dot) -> bool {
+    pub(super) fn equals_or_has_seen(&self, dot: Dot) -> bool {
         let last = if dot.origin == self.dot.origin { self.dot.seq } else { self.seen.get(&dot.origin) };
         dot.seq <= last
     }
 
     /// Returns whether this write was made after seeing `other`, and therefore replaces it.
     fn supersedes(&self, other: &Self) -> bool {
-        !other.covers_dot(self.dot)
-            && self.covers_dot(other.dot)
-            && other.seen.dots.iter().all(|(&origin, &seq)| self.covers_dot(Dot { origin, seq }))
+        !other.equals_or_has_seen(self.dot)
+            && self.equals_or_has_seen(other.dot)
+            && other.seen.dots.iter().all(|(&origin, &seq)| self.equals_or_has_seen(Dot { origin, seq }))
     }
 
     fn canonical_sort_key(&self) -> impl Ord + '_ {
@@ -58,7 +58,7 @@ impl<T> Write<T> {
 /// equal and have the same encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Register<T> {
-    writes: Vec<Write<T>>,
+    writes: Vec<RegisterWrite<T>>,
 }
 
 impl<T> Default for Register<T> {
@@ -81,7 +81,7 @@ impl<T: Clone + PartialEq> Register<T> {
         // The dot already implies all earlier writes of its origin, and the canonical encoding requires
         // `seen` to omit them.
         seen.dots.remove(&dot.origin);
-        Self { writes: vec![Write { dot, hlc, seen, value }] }
+        Self { writes: vec![RegisterWrite { dot, hlc, seen, value }] }
     }
 
     /// Merges another copy into this one. A write is dropped if a write in either copy supersedes it.
@@ -104,8 +104,9 @@ impl<T: Clone + PartialEq> Register<T> {
     /// Merges another copy into this one by converting both to `crdts::MVReg`. This is the general case of
     /// `merge`, without its fast paths.
     pub(crate) fn merge_without_fast_paths(&mut self, other: Self) {
-        let is_concurrent =
-            |remote: &Write<T>| self.writes.iter().any(|local| local.clock().concurrent(&remote.clock()));
+        let is_concurrent = |remote: &RegisterWrite<T>| {
+            self.writes.iter().any(|local| local.clock().concurrent(&remote.clock()))
+        };
         if crate::injected_bug!(FirstValueStays) && other.writes.iter().any(is_concurrent) {
             return;
         }
@@ -119,7 +120,7 @@ impl<T: Clone + PartialEq> Register<T> {
 impl<T> Register<T> {
     /// Returns the concurrent writes that the register stores, sorted by write ID.
     #[must_use]
-    pub fn writes(&self) -> &[Write<T>] {
+    pub fn writes(&self) -> &[RegisterWrite<T>] {
         &self.writes
     }
 
@@ -132,8 +133,8 @@ impl<T> Register<T> {
     /// Returns the winning write. A value wins over a concurrent removal, and otherwise the highest timestamp
     /// wins.
     #[must_use]
-    pub fn winner(&self) -> Option<&Write<T>> {
-        self.writes.iter().max_by_key(|write| (write.value.is_some(), write.stamp()))
+    pub fn winner(&self) -> Option<&RegisterWrite<T>> {
+        self.writes.iter().max_by_key(|write| (write.value.is_some(), write.timestamp()))
     }
 
     /// Returns the value of the winning write, or `None` if the register is empty or its value was removed.
@@ -144,22 +145,34 @@ impl<T> Register<T> {
 
     /// Builds a register from its writes. Returns `None` unless the writes are sorted by ID and are all
     /// concurrent with each other.
-    pub(crate) fn from_writes(writes: Vec<Write<T>>) -> Option<Self> {
+    pub(crate) fn from_writes(writes: Vec<RegisterWrite<T>>) -> Option<Self> {
         let ascending =
             writes.windows(2).all(|pair| pair[0].canonical_sort_key() < pair[1].canonical_sort_key());
         let concurrent = || {
-            let clocks: Vec<_> = writes.iter().map(Write::clock).collect();
+            let clocks: Vec<_> = writes.iter().map(RegisterWrite::clock).collect();
             (1..clocks.len()).all(|i| clocks[..i].iter().all(|clock| clock.concurrent(&clocks[i])))
         };
         (ascending && (writes.len() < 2 || concurrent())).then_some(Self { writes })
     }
 }
 
-fn into_multi_value_register<T: Clone>(writes: Vec<Write<T>>) -> MVReg<Write<T>, Origin> {
+fn into_multi_value_register<T: Clone>(writes: Vec<RegisterWrite<T>>) -> MVReg<RegisterWrite<T>, Origin> {
     let mut register = MVReg::default();
     for write in writes {
         // Concurrent writes do not replace each other, so this rebuilds exactly the same register.
         register.apply(mvreg::Op::Put { clock: write.clock(), val: write });
     }
     register
+}
+
+#[deprecated(note = "renamed to `RegisterWrite`")]
+#[doc(hidden)]
+pub type Write<T> = RegisterWrite<T>;
+
+impl<T> RegisterWrite<T> {
+    #[deprecated(note = "renamed to `timestamp`")]
+    #[doc(hidden)]
+    pub fn stamp(&self) -> Stamp {
+        self.timestamp()
+    }
 }

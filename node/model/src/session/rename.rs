@@ -7,24 +7,24 @@
 use std::collections::BTreeMap;
 
 use super::counter::CounterContribution;
-use super::replays::{ReplayAttempt, ReplayAttempts};
+use super::replays::{InvalidatedIdUse, InvalidatedIdUses};
 use super::rotation::Rotation;
 use super::{
-    AuthBlock, Body, Counter, Dot, MemberPresence, Members, Origin, Register, ReplicaId, Session,
-    SessionState, Stamp, VersionVector, Write,
+    AuthState, Counter, Dot, LiveSessionBody, Members, Origin, Register, RegisterWrite, ReplicaId, Session,
+    SessionState, SetMemberPresence, Stamp, VersionVector,
 };
 
 /// The lowest replica ID that is reserved for writers from other clusters, which appear in imported sessions.
 /// IDs from this value up are never assigned to nodes.
-pub const FOREIGN_REPLICA_MIN: u16 = 0x8000;
+pub const IMPORTED_REPLICA_ID_MIN: u16 = 0x8000;
 
 const FOREIGN_ORIGIN_HASH_CONTEXT: &str = "sojourn 2026-11 foreign origin v1";
 
 impl Origin {
     /// Returns whether this writer ID belongs to a node of another cluster.
     #[must_use]
-    pub fn is_foreign(self) -> bool {
-        self.replica.0 >= FOREIGN_REPLICA_MIN
+    pub fn is_from_another_cluster(self) -> bool {
+        self.replica.0 >= IMPORTED_REPLICA_ID_MIN
     }
 
     /// Maps the ID of a writing node in another cluster to the ID that represents that node in imported
@@ -33,8 +33,8 @@ impl Origin {
     /// The mapping is deterministic. An ID that an earlier import already mapped is returned unchanged,
     /// regardless of `source_cluster_id`.
     #[must_use]
-    pub fn to_foreign(self, source_cluster_id: &[u8; 16]) -> Self {
-        if self.is_foreign() {
+    pub fn to_imported_origin(self, source_cluster_id: &[u8; 16]) -> Self {
+        if self.is_from_another_cluster() {
             return self;
         }
         let mut hasher = blake3::Hasher::new_derive_key(FOREIGN_ORIGIN_HASH_CONTEXT);
@@ -45,7 +45,7 @@ impl Origin {
         let hash = hasher.finalize();
         let [a, b, c, d, e, f, ..] = *hash.as_bytes();
         Self {
-            replica: ReplicaId(FOREIGN_REPLICA_MIN | u16::from_be_bytes([a, b])),
+            replica: ReplicaId(IMPORTED_REPLICA_ID_MIN | u16::from_be_bytes([a, b])),
             incarnation: u32::from_be_bytes([c, d, e, f]),
         }
     }
@@ -58,7 +58,7 @@ impl Session {
     pub fn with_renamed_origins(mut self, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Self> {
         self.birth.created = rename_stamp_origin(self.birth.created, map_origin);
         self.root = match self.root {
-            SessionState::Live(it) => SessionState::Live(rename_body_origins(&it, map_origin)?),
+            SessionState::Live(it) => SessionState::Live(remap_write_origins_in_content(&it, map_origin)?),
             SessionState::Revoked(mut revocation) => {
                 revocation.stamp = rename_stamp_origin(revocation.stamp, map_origin);
                 SessionState::Revoked(revocation)
@@ -72,23 +72,26 @@ fn rename_stamp_origin(stamp: Stamp, map_origin: &dyn Fn(Origin) -> Origin) -> S
     Stamp { origin: map_origin(stamp.origin), ..stamp }
 }
 
-fn rename_body_origins(body: &Body, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Body> {
-    let login = |auth: &AuthBlock| {
-        Some(AuthBlock { epoch_seen: rename_vector_origins(&auth.epoch_seen, map_origin)?, ..auth.clone() })
+fn remap_write_origins_in_content(
+    body: &LiveSessionBody,
+    map_origin: &dyn Fn(Origin) -> Origin,
+) -> Option<LiveSessionBody> {
+    let login = |auth: &AuthState| {
+        Some(AuthState { epoch_seen: rename_vector_origins(&auth.epoch_seen, map_origin)?, ..auth.clone() })
     };
-    Some(Body {
+    Some(LiveSessionBody {
         last_seen_ms: body.last_seen_ms,
-        idle_timeout_ms: rename_register_origins(&body.idle_timeout_ms, map_origin, |timeout_ms| {
+        idle_timeout_ms: remap_write_origins_in_register(&body.idle_timeout_ms, map_origin, |timeout_ms| {
             Some(*timeout_ms)
         })?,
         lapsed: body.lapsed.map(|lapsed| rename_stamp_origin(lapsed, map_origin)),
-        auth: rename_register_origins(&body.auth, map_origin, login)?,
+        auth: remap_write_origins_in_register(&body.auth, map_origin, login)?,
         attributes: try_map_values(&body.attributes, |it| {
-            rename_register_origins(it, map_origin, |value| Some(value.clone()))
+            remap_write_origins_in_register(it, map_origin, |value| Some(value.clone()))
         })?,
         counters: try_map_values(&body.counters, |it| rename_counter_origins(it, map_origin))?,
         sets: try_map_values(&body.sets, |it| rename_set_member_origins(it, map_origin))?,
-        ids: rename_register_origins(&body.ids, map_origin, |it| {
+        ids: remap_write_origins_in_register(&body.ids, map_origin, |it| {
             Some(rename_rotation_origin(it, map_origin))
         })?,
         replays: rename_replay_origins(&body.replays, map_origin)?,
@@ -100,19 +103,19 @@ fn rename_rotation_origin(original: &Rotation, map_origin: &dyn Fn(Origin) -> Or
 }
 
 fn rename_replay_origins(
-    original: &ReplayAttempts,
+    original: &InvalidatedIdUses,
     map_origin: &dyn Fn(Origin) -> Origin,
-) -> Option<ReplayAttempts> {
+) -> Option<InvalidatedIdUses> {
     if original.is_empty() {
-        return Some(ReplayAttempts::default());
+        return Some(InvalidatedIdUses::default());
     }
-    let renamed = |mark: &ReplayAttempt| {
+    let renamed = |mark: &InvalidatedIdUse| {
         let dot = Dot { origin: map_origin(mark.dot.origin), seq: mark.dot.seq };
-        ReplayAttempt { dot, ..*mark }
+        InvalidatedIdUse { dot, ..*mark }
     };
-    let mut marks: Vec<ReplayAttempt> = original.attempts().iter().map(renamed).collect();
+    let mut marks: Vec<InvalidatedIdUse> = original.attempts().iter().map(renamed).collect();
     marks.sort_unstable();
-    ReplayAttempts::from_sorted_attempts(marks)
+    InvalidatedIdUses::from_sorted_attempts(marks)
 }
 
 fn try_map_values<K: Ord + Clone, V>(
@@ -131,20 +134,25 @@ fn rename_vector_origins(
     (dots.len() == original.dots.len()).then_some(VersionVector { dots })
 }
 
-fn rename_register_origins<T: Clone + PartialEq>(
+fn remap_write_origins_in_register<T: Clone + PartialEq>(
     original: &Register<T>,
     map_origin: &dyn Fn(Origin) -> Origin,
     value: impl Fn(&T) -> Option<T>,
 ) -> Option<Register<T>> {
-    let renamed = |write: &Write<T>| {
+    let renamed = |write: &RegisterWrite<T>| {
         let value = match &write.value {
             Some(old_value) => Some(value(old_value)?),
             None => None,
         };
         let dot = Dot { origin: map_origin(write.dot.origin), seq: write.dot.seq };
-        Some(Write { dot, hlc: write.hlc, seen: rename_vector_origins(&write.seen, map_origin)?, value })
+        Some(RegisterWrite {
+            dot,
+            hlc: write.hlc,
+            seen: rename_vector_origins(&write.seen, map_origin)?,
+            value,
+        })
     };
-    let mut writes: Vec<Write<T>> = original.writes().iter().map(renamed).collect::<Option<_>>()?;
+    let mut writes: Vec<RegisterWrite<T>> = original.writes().iter().map(renamed).collect::<Option<_>>()?;
     // Renaming changes the order of the origins, so the canonical order must be restored.
     writes.sort_by(|a, b| (a.dot, &a.seen.dots).cmp(&(b.dot, &b.seen.dots)));
     Register::from_writes(writes)
@@ -161,22 +169,23 @@ fn rename_counter_origins(original: &Counter, map_origin: &dyn Fn(Origin) -> Ori
 
 fn rename_set_member_origins(original: &Members, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Members> {
     try_map_values(original, |presence| {
-        let (additions, active) = presence.all_and_active_additions();
+        let (additions, active) = presence.all_and_unremoved_add_vectors();
         // The result is unused: this only checks that no two origins collide.
         rename_vector_origins(&additions, map_origin)?;
-        let mut renamed = MemberPresence::default();
+        let mut renamed = SetMemberPresence::default();
         for (&origin, &seq) in &additions.dots {
-            renamed.record_addition(Dot { origin: map_origin(origin), seq }, active.get(&origin) == seq);
+            renamed
+                .record_member_addition(Dot { origin: map_origin(origin), seq }, active.get(&origin) == seq);
         }
         Some(renamed)
     })
 }
 
 impl Origin {
-    #[deprecated(note = "renamed to `to_foreign`")]
+    #[deprecated(note = "renamed to `to_imported_origin`")]
     #[doc(hidden)]
     pub fn of_cluster(self, lineage: &[u8; 16]) -> Self {
-        self.to_foreign(lineage)
+        self.to_imported_origin(lineage)
     }
 }
 
@@ -185,6 +194,18 @@ impl Session {
     #[doc(hidden)]
     pub fn renamed(self, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Self> {
         self.with_renamed_origins(map_origin)
+    }
+}
+
+#[deprecated(note = "renamed to `IMPORTED_REPLICA_ID_MIN`")]
+#[doc(hidden)]
+pub const FOREIGN_REPLICA_MIN: u16 = IMPORTED_REPLICA_ID_MIN;
+
+impl Origin {
+    #[deprecated(note = "renamed to `is_from_another_cluster`")]
+    #[doc(hidden)]
+    pub fn is_foreign(self) -> bool {
+        self.is_from_another_cluster()
     }
 }
 
@@ -198,7 +219,7 @@ mod tests {
     const LINEAGE: [u8; 16] = [7; 16];
 
     fn with_foreign_origins(session: &Session) -> Session {
-        session.clone().with_renamed_origins(&|origin| origin.to_foreign(&LINEAGE)).unwrap()
+        session.clone().with_renamed_origins(&|origin| origin.to_imported_origin(&LINEAGE)).unwrap()
     }
 
     proptest! {
@@ -221,7 +242,7 @@ mod tests {
             for session in ReplicaSimulation::run(&history).states_and_fragments() {
                 let all_foreign = std::cell::Cell::new(true);
                 let look = |origin: Origin| {
-                    all_foreign.set(all_foreign.get() && origin.is_foreign());
+                    all_foreign.set(all_foreign.get() && origin.is_from_another_cluster());
                     origin
                 };
                 prop_assert!(with_foreign_origins(&session).with_renamed_origins(&look).is_some());
@@ -252,11 +273,15 @@ mod tests {
     #[test]
     fn foreign_origins_differ_from_local_ones_and_between_clusters() {
         let origin = Origin { replica: ReplicaId(1), incarnation: 9 };
-        let one = origin.to_foreign(&LINEAGE);
-        let other = origin.to_foreign(&[8; 16]);
-        assert!(one.is_foreign() && other.is_foreign() && !origin.is_foreign());
+        let one = origin.to_imported_origin(&LINEAGE);
+        let other = origin.to_imported_origin(&[8; 16]);
+        assert!(
+            one.is_from_another_cluster()
+                && other.is_from_another_cluster()
+                && !origin.is_from_another_cluster()
+        );
         assert_ne!(one, other);
-        assert_eq!(one.to_foreign(&[8; 16]), one);
+        assert_eq!(one.to_imported_origin(&[8; 16]), one);
     }
 
     #[test]

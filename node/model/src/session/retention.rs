@@ -2,11 +2,11 @@
 //!
 //! Most sessions have an absolute deadline within 100 days, and their records are kept until then. An
 //! *open-ended* session lives for as long as it is used, like a Redis key. Its absolute deadline is a century
-//! away, so its record is deleted [`RECORD_RETENTION_MS`] after its last touch or its revocation, but never before
+//! away, so its record is deleted [`RETENTION_AFTER_LAST_USE_MS`] after its last touch or its revocation, but never before
 //! it expires. By then, every replica has the tombstone, unless it was unreachable for that whole time.
 
 use super::limits::DAY_MS;
-use super::{Generation, Session, SessionLimits, SessionState};
+use super::{RedisKeyGeneration, Session, SessionLimits, SessionState};
 
 /// The timeout that stands for "no timeout": 100 years, in milliseconds.
 ///
@@ -16,7 +16,7 @@ pub const UNLIMITED_TIMEOUT_MS: u64 = 100 * 365 * DAY_MS;
 
 /// How long the record of a Redis key, or of a session without an absolute timeout, is kept after its last
 /// use or revocation, in milliseconds.
-pub const RECORD_RETENTION_MS: u64 = 90 * DAY_MS;
+pub const RETENTION_AFTER_LAST_USE_MS: u64 = 90 * DAY_MS;
 
 /// Returns whether a session has no absolute timeout, so that it lives for as long as it is used. Such a
 /// session stores an absolute deadline that is about 100 years after its creation.
@@ -29,10 +29,10 @@ pub fn has_unlimited_lifetime(created_ms: u64, absolute_deadline_ms: u64) -> boo
 
 impl SessionLimits {
     /// Returns whether these limits allow sessions that have no absolute timeout. That requires a maximum
-    /// idle timeout of at most 90 days (`RECORD_RETENTION_MS`), and a maximum absolute timeout of at least 90
+    /// idle timeout of at most 90 days (`RETENTION_AFTER_LAST_USE_MS`), and a maximum absolute timeout of at least 90
     /// days.
     pub fn allows_unlimited_lifetime(&self) -> bool {
-        (self.idle_timeout_ms_max..=self.absolute_timeout_ms_max).contains(&RECORD_RETENTION_MS)
+        (self.idle_timeout_ms_max..=self.absolute_timeout_ms_max).contains(&RETENTION_AFTER_LAST_USE_MS)
     }
 }
 
@@ -44,19 +44,21 @@ impl Session {
         let created_ms = self.birth.created.wall_ms();
         // A record with a generation must be kept until the horizon has passed its epoch, regardless of its
         // deadline.
-        if self.birth.generation == Generation::NONE && !has_unlimited_lifetime(created_ms, deadline_ms) {
+        if self.birth.redis_key_generation == RedisKeyGeneration::NONE
+            && !has_unlimited_lifetime(created_ms, deadline_ms)
+        {
             return deadline_ms;
         }
-        // A partial record may lack the last touch, so the retention period cannot be counted from it.
+        // An incomplete record may lack the last touch, so the retention period cannot be counted from it.
         if !self.complete {
-            return deadline_ms.max(created_ms.saturating_add(RECORD_RETENTION_MS));
+            return deadline_ms.max(created_ms.saturating_add(RETENTION_AFTER_LAST_USE_MS));
         }
         match &self.root {
             SessionState::Revoked(revocation) => {
-                revocation.stamp.wall_ms().saturating_add(RECORD_RETENTION_MS)
+                revocation.stamp.wall_ms().saturating_add(RETENTION_AFTER_LAST_USE_MS)
             }
             SessionState::Live(body) => {
-                body.last_seen_ms.saturating_add(RECORD_RETENTION_MS).max(self.expires_at_ms())
+                body.last_seen_ms.saturating_add(RETENTION_AFTER_LAST_USE_MS).max(self.expires_at_ms())
             }
         }
     }
@@ -67,9 +69,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::session::Liveness;
+    use crate::session::SessionValidity;
     use crate::session::history::{ReplicaSimulation, SESSION_CREATED_MS, any_history};
-    use crate::session::limits::TIMEOUT_MS_CEILING;
+    use crate::session::limits::SESSION_TIMEOUT_MS_CEILING;
 
     proptest! {
         #[test]
@@ -77,16 +79,17 @@ mod tests {
             for mut session in ReplicaSimulation::run(&history).states_and_fragments() {
                 session.birth.absolute_deadline_ms = SESSION_CREATED_MS + UNLIMITED_TIMEOUT_MS;
                 let then = session.liveness(session.retained_until_ms());
-                prop_assert!(matches!(then, Liveness::Expired | Liveness::Revoked));
+                prop_assert!(matches!(then, SessionValidity::Expired | SessionValidity::Revoked));
             }
         }
     }
 
     #[test]
     fn principals_and_policies_are_not_open_ended() {
-        for lifetime_ms in
-            [2 * TIMEOUT_MS_CEILING, SessionLimits::for_global_partition().absolute_timeout_ms_max]
-        {
+        for lifetime_ms in [
+            2 * SESSION_TIMEOUT_MS_CEILING,
+            SessionLimits::for_policies_and_principals().absolute_timeout_ms_max,
+        ] {
             assert!(!has_unlimited_lifetime(SESSION_CREATED_MS, SESSION_CREATED_MS + lifetime_ms));
         }
     }

@@ -124,16 +124,16 @@ impl RetiredOrigins {
     /// node. Its key is the node's latest pruned incarnation, and its value is the number of log entries that
     /// all of the node's pruned incarnations wrote.
     #[must_use]
-    pub fn to_vector(&self) -> VersionVector {
+    pub fn to_version_vector(&self) -> VersionVector {
         let dot = |(replica, floor): (&ReplicaId, &RetiredIncarnations)| {
             (Origin { replica: *replica, incarnation: floor.highest_incarnation }, floor.log_entry_count)
         };
         VersionVector { dots: self.0.iter().map(dot).collect() }
     }
 
-    /// Decodes the set of past node incarnations from the version vector that [`Self::to_vector`] returns.
+    /// Decodes the set of past node incarnations from the version vector that [`Self::to_version_vector`] returns.
     #[must_use]
-    pub fn from_vector(vector: &VersionVector) -> Self {
+    pub fn from_version_vector(vector: &VersionVector) -> Self {
         let dots = vector.dots.iter().filter(|(origin, _)| origin.replica != Origin::RETIRED.replica);
         let floor = |(origin, entries): (&Origin, &u64)| {
             (
@@ -160,7 +160,7 @@ mod tests {
         let local = vector(&[(1, 5, 3), (1, 9, 4), (1, 20, 1), (2, 7, 8)]);
         let proposed =
             none.with_more_origins_retired(&local, |origin| origin.replica.0 == 1 && origin.incarnation < 20);
-        assert_eq!(proposed.to_vector(), vector(&[(1, 9, 7)]));
+        assert_eq!(proposed.to_version_vector(), vector(&[(1, 9, 7)]));
         assert!(none.can_accept_retirement_proposal(&vector(&[(1, 5, 3), (1, 9, 4)]), &proposed));
         assert!(
             !none.can_accept_retirement_proposal(&vector(&[(1, 5, 3), (1, 9, 3)]), &proposed),
@@ -172,7 +172,7 @@ mod tests {
         );
 
         let later = proposed.with_more_origins_retired(&vector(&[(0, 0, 7), (1, 20, 1)]), |_| true);
-        assert_eq!((later.to_vector(), later.total_log_entries()), (vector(&[(1, 20, 8)]), 8));
+        assert_eq!((later.to_version_vector(), later.total_log_entries()), (vector(&[(1, 20, 8)]), 8));
         assert!(
             none.can_accept_retirement_proposal(&local, &later),
             "a replica that missed a round must agree"

@@ -8,7 +8,7 @@ use std::fmt;
 use subtle::ConstantTimeEq;
 
 /// The length of the secret that a rotation appends to a session's original ID, in bytes.
-pub const SECRET_BYTES: usize = 16;
+pub const SESSION_ID_SECRET_BYTES: usize = 16;
 
 /// The character between the original ID and the secret in a rotated session ID.
 ///
@@ -27,9 +27,9 @@ pub fn has_only_session_id_characters(id: &[u8]) -> bool {
 /// hash, so a usable ID cannot be recovered from disks or from traffic between nodes.
 #[derive(Clone, Copy, Default, Eq, PartialOrd, Ord, Hash)]
 #[allow(clippy::derived_hash_with_manual_eq, reason = "equal values have equal bytes")]
-pub struct SecretHash(pub [u8; 16]);
+pub struct SessionIdSecretHash(pub [u8; 16]);
 
-impl PartialEq for SecretHash {
+impl PartialEq for SessionIdSecretHash {
     /// Compares the hashes in constant time.
     fn eq(&self, other: &Self) -> bool {
         u128::from_ne_bytes(self.0).ct_eq(&u128::from_ne_bytes(other.0)).into()
@@ -41,10 +41,10 @@ impl PartialEq for SecretHash {
 const SECRET_HASH_DOMAIN: [u8; 2] = [0xff, 1];
 const IDEMPOTENT_ROTATION_HASH_DOMAIN: [u8; 2] = [0xff, 2];
 
-impl SecretHash {
+impl SessionIdSecretHash {
     /// The value that stands for a session's original ID. Only IDs that a rotation creates have a secret part
     /// to hash.
-    pub const ORIGINAL_ID: Self = Self([0; 16]);
+    pub const FOR_UNROTATED_ID: Self = Self([0; 16]);
 
     /// Hashes the secret part of a rotated session ID, together with the session's namespace and its original
     /// ID, `first_id`.
@@ -53,7 +53,7 @@ impl SecretHash {
         cluster_secret: &[u8; 32],
         namespace: &str,
         first_id: &str,
-        secret: &[u8; SECRET_BYTES],
+        secret: &[u8; SESSION_ID_SECRET_BYTES],
     ) -> Self {
         Self(hash_with_domain_separation(cluster_secret, SECRET_HASH_DOMAIN, namespace, first_id, secret))
     }
@@ -69,7 +69,7 @@ pub fn derive_idempotent_rotation_secret(
     namespace: &str,
     presented_id: &str,
     idempotency_key: &[u8],
-) -> [u8; SECRET_BYTES] {
+) -> [u8; SESSION_ID_SECRET_BYTES] {
     hash_with_domain_separation(
         cluster_secret,
         IDEMPOTENT_ROTATION_HASH_DOMAIN,
@@ -95,9 +95,9 @@ fn hash_with_domain_separation(
     hash
 }
 
-impl fmt::Debug for SecretHash {
+impl fmt::Debug for SessionIdSecretHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if *self == Self::ORIGINAL_ID { "SecretHash(first)" } else { "SecretHash(..)" })
+        f.write_str(if *self == Self::FOR_UNROTATED_ID { "SecretHash(first)" } else { "SecretHash(..)" })
     }
 }
 
@@ -108,28 +108,36 @@ pub fn secret_of_retry(
     namespace: &str,
     presented_id: &str,
     idempotency_key: &[u8],
-) -> [u8; SECRET_BYTES] {
+) -> [u8; SESSION_ID_SECRET_BYTES] {
     derive_idempotent_rotation_secret(cluster_secret, namespace, presented_id, idempotency_key)
 }
 
-impl SecretHash {
+impl SessionIdSecretHash {
     #[deprecated(note = "renamed to `derive`")]
     #[doc(hidden)]
     pub fn of(
         cluster_secret: &[u8; 32],
         namespace: &str,
         first_id: &str,
-        secret: &[u8; SECRET_BYTES],
+        secret: &[u8; SESSION_ID_SECRET_BYTES],
     ) -> Self {
         Self::derive(cluster_secret, namespace, first_id, secret)
     }
 }
 
-impl SecretHash {
-    #[deprecated(note = "renamed to `ORIGINAL_ID`")]
+impl SessionIdSecretHash {
+    #[deprecated(note = "renamed to `FOR_UNROTATED_ID`")]
     #[doc(hidden)]
-    pub const FIRST: Self = Self::ORIGINAL_ID;
+    pub const FIRST: Self = Self::FOR_UNROTATED_ID;
 }
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::SessionIdSecretHash as SecretHash;
+
+#[deprecated(note = "renamed to `SESSION_ID_SECRET_BYTES`")]
+#[doc(hidden)]
+pub const SECRET_BYTES: usize = SESSION_ID_SECRET_BYTES;
 
 #[cfg(test)]
 mod tests {
@@ -138,7 +146,7 @@ mod tests {
     #[test]
     fn hash_depends_on_every_input_and_on_the_domain() {
         let of = |cluster: u8, namespace: &str, id: &str, secret: u8| {
-            SecretHash::derive(&[cluster; 32], namespace, id, &[secret; 16])
+            SessionIdSecretHash::derive(&[cluster; 32], namespace, id, &[secret; 16])
         };
         let one = of(1, "web", "id", 1);
         let others = [of(2, "web", "id", 1), of(1, "shop", "id", 1), of(1, "web", "other", 1)];
@@ -149,6 +157,6 @@ mod tests {
 
     #[test]
     fn debug_output_hides_the_hash() {
-        assert_eq!(format!("{:?}", SecretHash([7; 16])), "SecretHash(..)");
+        assert_eq!(format!("{:?}", SessionIdSecretHash([7; 16])), "SecretHash(..)");
     }
 }

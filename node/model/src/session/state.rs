@@ -5,9 +5,9 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 
 use super::birth::CreationMetadata;
-use super::body::Body;
+use super::body::LiveSessionBody;
 use super::codec::{DecodeError, DecodeLimits};
-use super::generation::Generation;
+use super::generation::RedisKeyGeneration;
 use super::revocation::Revocation;
 use super::stamp::Stamp;
 
@@ -30,14 +30,14 @@ pub struct Session {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionState {
     /// The session has not been revoked, although it may have expired.
-    Live(Body),
+    Live(LiveSessionBody),
     /// The session was revoked, and its content is gone.
     Revoked(Revocation),
 }
 
 /// Whether a session may be served at a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Liveness {
+pub enum SessionValidity {
     /// The session is valid and may be served.
     Live,
     /// This replica has received changes to the session but not its full state, which it must fetch first.
@@ -52,14 +52,14 @@ impl Session {
     /// Creates the full state of an empty session, whose last use is its creation time.
     #[must_use]
     pub fn new(birth: CreationMetadata) -> Self {
-        let body = Body { last_seen_ms: birth.created.wall_ms(), ..Body::default() };
+        let body = LiveSessionBody { last_seen_ms: birth.created.wall_ms(), ..LiveSessionBody::default() };
         Self { birth, complete: true, root: SessionState::Live(body) }
     }
 
     /// Returns a fragment: a partial state of this session that contains only the changes in `body`, for
     /// replication.
     #[must_use]
-    pub fn fragment(&self, body: Body) -> Self {
+    pub fn fragment_with_changes(&self, body: LiveSessionBody) -> Self {
         Self { birth: self.birth.clone(), complete: false, root: SessionState::Live(body) }
     }
 
@@ -70,8 +70,9 @@ impl Session {
         let mut birth = self.birth.clone();
         // A Redis key can be recreated, so its tombstone needs a higher generation to win over concurrent
         // recreations.
-        if birth.generation != Generation::NONE {
-            birth.generation = birth.generation.next_after_delete(revocation.stamp.hlc);
+        if birth.redis_key_generation != RedisKeyGeneration::NONE {
+            birth.redis_key_generation =
+                birth.redis_key_generation.next_after_key_delete(revocation.stamp.hlc);
         }
         Self { birth, complete: true, root: SessionState::Revoked(revocation) }
     }
@@ -90,7 +91,10 @@ impl Session {
         let idle_timeout_ms = self.idle_timeout_ms();
         let longer_ms = idle_timeout_ms.saturating_sub(birth.idle_timeout_ms);
         birth.idle_timeout_ms = birth.idle_timeout_ms.min(idle_timeout_ms);
-        let root = SessionState::Live(Body::after_idle_expiry(last_seen_ms.saturating_add(longer_ms), stamp));
+        let root = SessionState::Live(LiveSessionBody::emptied_by_idle_timeout(
+            last_seen_ms.saturating_add(longer_ms),
+            stamp,
+        ));
         Self { birth, complete: true, root }
     }
 
@@ -108,14 +112,14 @@ impl Session {
     /// changed, or it is a Redis key. Otherwise, both copies have the same timeouts, so the older copy has
     /// already expired.
     #[must_use]
-    pub fn may_invalidate_older_copies(&self) -> bool {
-        self.birth.generation != Generation::NONE
+    pub fn may_end_stale_copy_when_merged(&self) -> bool {
+        self.birth.redis_key_generation != RedisKeyGeneration::NONE
             || self.body().is_none_or(|body| body.lapsed.is_some() || !body.idle_timeout_ms.is_empty())
     }
 
     /// Returns the session's content, or `None` if the session was revoked.
     #[must_use]
-    pub fn body(&self) -> Option<&Body> {
+    pub fn body(&self) -> Option<&LiveSessionBody> {
         match &self.root {
             SessionState::Live(body) => Some(body),
             SessionState::Revoked(_) => None,
@@ -147,7 +151,7 @@ impl Session {
     /// A Redis key gets a higher version (generation) when it is deleted or recreated. If the versions
     /// differ, nothing is merged: the higher version replaces the lower one.
     pub fn merge(&mut self, other: Self) {
-        match other.birth.generation.cmp(&self.birth.generation) {
+        match other.birth.redis_key_generation.cmp(&self.birth.redis_key_generation) {
             Ordering::Less if crate::injected_bug!(MergeIgnoresGenerations) => {}
             Ordering::Less => return,
             Ordering::Greater => return *self = other,
@@ -173,11 +177,11 @@ impl Session {
     /// Returns the session's status (live, incomplete, expired or revoked) at `now_ms`, in milliseconds since
     /// the Unix epoch.
     #[must_use]
-    pub fn liveness(&self, now_ms: u64) -> Liveness {
-        LivenessInputs {
+    pub fn liveness(&self, now_ms: u64) -> SessionValidity {
+        SessionValidityFields {
             is_revoked: matches!(self.root, SessionState::Revoked(_)),
-            has_idle_expiry_stamp: self.body().is_some_and(|body| body.lapsed.is_some()),
-            is_complete: self.complete,
+            was_emptied_by_idle_timeout: self.body().is_some_and(|body| body.lapsed.is_some()),
+            has_full_session_state: self.complete,
             absolute_deadline_ms: self.birth.absolute_deadline_ms,
             expires_at_ms: self.expires_at_ms(),
         }
@@ -211,27 +215,27 @@ pub(crate) fn expires_at_ms(absolute_deadline_ms: u64, idle_timeout_ms: u64, las
 
 /// The fields that determine whether a session may be served. `Session` and `SessionView` share them, so that
 /// both apply the same rules.
-pub(crate) struct LivenessInputs {
+pub(crate) struct SessionValidityFields {
     pub(crate) is_revoked: bool,
-    pub(crate) has_idle_expiry_stamp: bool,
-    pub(crate) is_complete: bool,
+    pub(crate) was_emptied_by_idle_timeout: bool,
+    pub(crate) has_full_session_state: bool,
     pub(crate) absolute_deadline_ms: u64,
     pub(crate) expires_at_ms: u64,
 }
 
-impl LivenessInputs {
-    pub(crate) fn liveness_at(&self, now_ms: u64) -> Liveness {
+impl SessionValidityFields {
+    pub(crate) fn liveness_at(&self, now_ms: u64) -> SessionValidity {
         if self.is_revoked {
-            Liveness::Revoked
-        } else if self.has_idle_expiry_stamp || now_ms >= self.absolute_deadline_ms {
-            Liveness::Expired
-        } else if !self.is_complete && !crate::injected_bug!(PartialIsServed) {
+            SessionValidity::Revoked
+        } else if self.was_emptied_by_idle_timeout || now_ms >= self.absolute_deadline_ms {
+            SessionValidity::Expired
+        } else if !self.has_full_session_state && !crate::injected_bug!(PartialIsServed) {
             // Another replica may have a later touch, so only the absolute deadline can be checked here.
-            Liveness::Partial
+            SessionValidity::Partial
         } else if now_ms >= self.expires_at_ms && !crate::injected_bug!(IdleIsNotJudged) {
-            Liveness::Expired
+            SessionValidity::Expired
         } else {
-            Liveness::Live
+            SessionValidity::Live
         }
     }
 }
@@ -262,5 +266,17 @@ impl Session {
     #[doc(hidden)]
     pub fn lapsed(&self, last_seen_ms: u64, stamp: Stamp) -> Self {
         self.to_idle_expired(last_seen_ms, stamp)
+    }
+}
+
+#[deprecated(note = "renamed to `SessionValidity`")]
+#[doc(hidden)]
+pub type Liveness = SessionValidity;
+
+impl Session {
+    #[deprecated(note = "renamed to `fragment_with_changes`")]
+    #[doc(hidden)]
+    pub fn fragment(&self, body: LiveSessionBody) -> Self {
+        self.fragment_with_changes(body)
     }
 }

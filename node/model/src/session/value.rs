@@ -7,7 +7,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 /// The name of an attribute, counter or set.
-pub type Name = Arc<str>;
+pub type SessionFieldName = Arc<str>;
 
 /// The type of an attribute value, which says how to interpret its bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -48,7 +48,7 @@ pub struct ValueView<'a> {
 
 impl ValueView<'_> {
     /// Converts the view to a `Value` that shares the record's buffer, without copying.
-    pub(crate) fn to_shared_value(self) -> Value {
+    pub(crate) fn to_value_without_copying(self) -> Value {
         Value { kind: self.kind, bytes: self.record_buffer.slice_ref(self.bytes) }
     }
 }
@@ -67,7 +67,11 @@ pub struct AttributeRef<'a> {
 pub type AttributeRefs<'a> = SmallVec<[AttributeRef<'a>; 2]>;
 
 impl<'a> AttributeRef<'a> {
-    pub(crate) fn from_pair((name, value): &'a (Name, Value)) -> Self {
+    pub(crate) fn from_pair((name, value): &'a (SessionFieldName, Value)) -> Self {
         Self { name, kind: value.kind, bytes: &value.bytes }
     }
 }
+
+#[deprecated(note = "renamed to `SessionFieldName`")]
+#[doc(hidden)]
+pub type Name = SessionFieldName;

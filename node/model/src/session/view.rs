@@ -7,13 +7,14 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 
 use super::codec::{
-    self, DecodeError, DecodeLimits, Decoder, EntryNameReader, Reader, RecordHeader, RecordSection,
+    self, DecodeError, DecodeLimits, Decoder, Reader, RecordHeader, RecordSection, SortedFieldNameReader,
 };
 use super::presence::Members;
-use super::state::{LivenessInputs, expires_at_ms};
+use super::state::{SessionValidityFields, expires_at_ms};
 use super::{
-    AuthBlock, AuthView, Body, Generation, Liveness, Register, ReplayAttempts, Revocation, Rotation,
-    SecretHash, Session, SessionIdStatus, SessionState, Stamp, Value, ValueView, counter,
+    AuthState, AuthStateView, InvalidatedIdUses, LiveSessionBody, RedisKeyGeneration, Register, Revocation,
+    Rotation, Session, SessionIdSecretHash, SessionIdStatus, SessionState, SessionValidity, Stamp, Value,
+    ValueView, counter,
 };
 
 /// A zero-copy view of an encoded session.
@@ -30,28 +31,29 @@ pub struct SessionView<'a> {
     pub(super) section_mask: u8,
     pub(super) last_seen_ms: u64,
     /// The byte range in the record at which `last_seen_ms` is encoded.
-    pub(super) last_seen_byte_range: Range<usize>,
-    optional_metadata: Option<Box<OptionalMetadata>>,
+    pub(super) last_use_timestamp_byte_range: Range<usize>,
+    optional_metadata: Option<Box<OptionalSessionMetadata>>,
 }
 
-static EMPTY_OPTIONAL_METADATA: LazyLock<OptionalMetadata> = LazyLock::new(OptionalMetadata::default);
+static EMPTY_OPTIONAL_METADATA: LazyLock<OptionalSessionMetadata> =
+    LazyLock::new(OptionalSessionMetadata::default);
 
 /// Session metadata that many records do not have. It is boxed to keep `SessionView` small and cheap to
 /// create.
 #[derive(Clone, Default)]
-struct OptionalMetadata {
+struct OptionalSessionMetadata {
     idle_timeout_ms: Register<u64>,
     idle_expiry_stamp: Option<Stamp>,
-    rotations: Register<Rotation>,
-    replay_attempts: ReplayAttempts,
+    session_id_rotations: Register<Rotation>,
+    invalidated_id_uses: InvalidatedIdUses,
     revocation: Option<Revocation>,
 }
 
 /// A session's content as clients see it, with all conflicts resolved and all entries sorted by name.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Content<'a> {
+pub struct ResolvedContent<'a> {
     /// The login that is in effect, if any.
-    pub auth: Option<AuthBlock>,
+    pub auth: Option<AuthState>,
     /// The names and values of the attributes, without removed ones.
     pub attributes: Vec<(&'a str, Value)>,
     /// The names and values of the counters.
@@ -61,7 +63,7 @@ pub struct Content<'a> {
 }
 
 /// One attribute, counter or set of a session, with its name and resolved value.
-pub enum ContentEntry<'a> {
+pub enum SessionFieldView<'a> {
     /// An attribute's name and value.
     Attribute(&'a str, ValueView<'a>),
     /// A counter's name and total.
@@ -70,7 +72,7 @@ pub enum ContentEntry<'a> {
     Set(&'a str, Vec<Bytes>),
 }
 
-impl fmt::Debug for Content<'_> {
+impl fmt::Debug for ResolvedContent<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Names and members are user data, so only their counts may be logged.
         f.debug_struct("Content")
@@ -88,13 +90,13 @@ impl fmt::Debug for SessionView<'_> {
     }
 }
 
-impl OptionalMetadata {
+impl OptionalSessionMetadata {
     fn read(decoder: &mut Decoder<'_>, sections: u8, is_revoked: bool) -> Result<Box<Self>, DecodeError> {
         Ok(Box::new(Self {
             revocation: is_revoked.then(|| decoder.read_revocation()).transpose()?,
-            idle_expiry_stamp: decoder.read_idle_expiry_stamp(sections)?,
-            rotations: decoder.read_rotations(sections)?,
-            replay_attempts: decoder.read_replay_attempts(sections)?,
+            idle_expiry_stamp: decoder.read_idle_expiry_timestamp(sections)?,
+            session_id_rotations: decoder.read_rotations(sections)?,
+            invalidated_id_uses: decoder.read_invalidated_id_uses(sections)?,
             idle_timeout_ms: decoder.peek_idle_timeout_ms(sections)?,
         }))
     }
@@ -110,27 +112,34 @@ impl<'a> SessionView<'a> {
         let mut reader = Reader::new(record, limits.items_max);
         let (header, origin_table) = codec::read_header(&mut reader)?;
         let mut decoder =
-            Decoder { reader, origin_table, session_created_ms: header.creation_stamp.wall_ms() };
+            Decoder { reader, origin_table, session_created_ms: header.creation_timestamp.wall_ms() };
         let section_mask = if header.is_revoked { 0 } else { RecordSection::read_mask(&mut decoder.reader)? };
         let last_seen_at = decoder.reader.position();
         let last_seen_ms = decoder.read_last_seen_ms(section_mask)?;
-        let last_seen_byte_range = last_seen_at..decoder.reader.position();
+        let last_use_timestamp_byte_range = last_seen_at..decoder.reader.position();
         // A changed idle timeout has no section bit, because it is stored as an attribute. Only a lookahead
         // can detect it.
         let has_extras = header.is_revoked
-            || [RecordSection::IdleExpiry, RecordSection::Rotations, RecordSection::ReplayAttempts]
+            || [RecordSection::IdleExpiry, RecordSection::Rotations, RecordSection::InvalidatedIdUses]
                 .into_iter()
                 .any(|it| it.is_in_mask(section_mask))
-            || decoder.peek_idle_timeout_with(section_mask, |_| Ok(()))?.is_some();
+            || decoder.peek_changed_idle_timeout(section_mask, |_| Ok(()))?.is_some();
         let optional_metadata = if has_extras {
-            Some(OptionalMetadata::read(&mut decoder, section_mask, header.is_revoked)?)
+            Some(OptionalSessionMetadata::read(&mut decoder, section_mask, header.is_revoked)?)
         } else {
             None
         };
-        Ok(Self { header, decoder, section_mask, last_seen_ms, last_seen_byte_range, optional_metadata })
+        Ok(Self {
+            header,
+            decoder,
+            section_mask,
+            last_seen_ms,
+            last_use_timestamp_byte_range,
+            optional_metadata,
+        })
     }
 
-    fn optional_metadata(&self) -> &OptionalMetadata {
+    fn optional_metadata(&self) -> &OptionalSessionMetadata {
         self.optional_metadata.as_deref().unwrap_or_else(|| &EMPTY_OPTIONAL_METADATA)
     }
 
@@ -148,19 +157,19 @@ impl<'a> SessionView<'a> {
     /// Returns the timestamp of the session's creation, which also identifies the node that created it.
     #[must_use]
     pub fn created(&self) -> Stamp {
-        self.header.creation_stamp
+        self.header.creation_timestamp
     }
 
     /// Returns the generation of a Redis key, which increases when the key is deleted or recreated.
     #[must_use]
-    pub fn generation(&self) -> Generation {
-        self.header.generation
+    pub fn redis_key_generation(&self) -> RedisKeyGeneration {
+        self.header.redis_key_generation
     }
 
     /// Returns the rule for whether this Redis key may be written again after it is deleted, encoded in two
     /// bits.
-    pub fn redis_logout_rule_code(&self) -> u8 {
-        self.header.redis_logout_rule_code
+    pub fn redis_after_delete_rule_code(&self) -> u8 {
+        self.header.redis_after_delete_rule_code
     }
 
     /// Returns when the session expires even if it is in use, in milliseconds since the Unix epoch.
@@ -187,26 +196,26 @@ impl<'a> SessionView<'a> {
     ///
     /// A revoked session no longer stores its rotations, so only its original ID is recognized.
     #[must_use]
-    pub fn check_id(&self, presented: &SecretHash, now_ms: u64) -> SessionIdStatus {
-        self.optional_metadata().rotations.check_id(presented, now_ms)
+    pub fn check_id(&self, presented: &SessionIdSecretHash, now_ms: u64) -> SessionIdStatus {
+        self.optional_metadata().session_id_rotations.check_id(presented, now_ms)
     }
 
     /// Returns the register that stores the rotations of the session ID.
     #[must_use]
     pub fn rotations(&self) -> &Register<Rotation> {
-        &self.optional_metadata().rotations
+        &self.optional_metadata().session_id_rotations
     }
 
     /// Returns the latest attempts to use a session ID that a rotation had invalidated.
     #[must_use]
-    pub fn replays(&self) -> &ReplayAttempts {
-        &self.optional_metadata().replay_attempts
+    pub fn invalidated_id_uses(&self) -> &InvalidatedIdUses {
+        &self.optional_metadata().invalidated_id_uses
     }
 
     /// Returns whether the record is the session's full state, rather than only some changes to it.
     #[must_use]
-    pub fn is_complete(&self) -> bool {
-        self.header.is_complete
+    pub fn has_full_session_state(&self) -> bool {
+        self.header.has_full_session_state
     }
 
     /// Returns the revocation, if the session was revoked.
@@ -229,13 +238,13 @@ impl<'a> SessionView<'a> {
         let last_seen_ms = self.last_seen_ms;
         let lapsed = self.optional_metadata().idle_expiry_stamp;
         let idle_timeout_ms = self.optional_metadata().idle_timeout_ms.clone();
-        let body = Body { last_seen_ms, idle_timeout_ms, lapsed, ..Body::default() };
+        let body = LiveSessionBody { last_seen_ms, idle_timeout_ms, lapsed, ..LiveSessionBody::default() };
         let root = self
             .optional_metadata()
             .revocation
             .clone()
             .map_or(SessionState::Live(body), SessionState::Revoked);
-        Session { birth, complete: self.header.is_complete, root }
+        Session { birth, complete: self.header.has_full_session_state, root }
     }
 
     /// Returns whether the session was revoked, or its content was deleted after an idle timeout. The result
@@ -256,11 +265,11 @@ impl<'a> SessionView<'a> {
 
     /// Returns whether the session may be served at `now_ms`, like [`super::Session::liveness`].
     #[must_use]
-    pub fn liveness(&self, now_ms: u64) -> Liveness {
-        LivenessInputs {
+    pub fn liveness(&self, now_ms: u64) -> SessionValidity {
+        SessionValidityFields {
             is_revoked: self.header.is_revoked,
-            has_idle_expiry_stamp: self.optional_metadata().idle_expiry_stamp.is_some(),
-            is_complete: self.header.is_complete,
+            was_emptied_by_idle_timeout: self.optional_metadata().idle_expiry_stamp.is_some(),
+            has_full_session_state: self.header.has_full_session_state,
             absolute_deadline_ms: self.header.absolute_deadline_ms,
             expires_at_ms: self.expires_at_ms(),
         }
@@ -271,13 +280,13 @@ impl<'a> SessionView<'a> {
     ///
     /// # Errors
     /// Returns a [`DecodeError`] if the record is malformed.
-    pub fn login(mut self) -> Result<Option<AuthBlock>, DecodeError> {
-        Ok(self.take_login()?.map(AuthBlock::from))
+    pub fn into_auth_state(mut self) -> Result<Option<AuthState>, DecodeError> {
+        Ok(self.take_auth_state()?.map(AuthState::from))
     }
 
     /// Decodes the session's current login (its user and authentication details), without copying any
     /// strings. This consumes the login, so later calls return `None`.
-    pub fn take_login(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
+    pub fn take_auth_state(&mut self) -> Result<Option<AuthStateView<'a>>, DecodeError> {
         if !RecordSection::Auth.is_in_mask(self.section_mask) {
             return Ok(None);
         }
@@ -291,21 +300,26 @@ impl<'a> SessionView<'a> {
     /// # Errors
     /// Returns a [`DecodeError`] if the record is malformed. The view checks only the rules that it relies
     /// on, whereas [`super::Session::decode`] checks the whole format.
-    pub fn content(self) -> Result<Content<'a>, DecodeError> {
+    pub fn content(self) -> Result<ResolvedContent<'a>, DecodeError> {
         self.selected_content(&[])
     }
 
     /// Like [`Self::content`], but decodes only the named attributes and the session's authentication state.
     /// If `attributes` is empty, decodes all content.
-    pub fn selected_content(mut self, attributes: &[String]) -> Result<Content<'a>, DecodeError> {
-        let mut content = Content { auth: self.take_login()?.map(AuthBlock::from), ..Content::default() };
+    pub fn selected_content(mut self, attributes: &[String]) -> Result<ResolvedContent<'a>, DecodeError> {
+        let mut content = ResolvedContent {
+            auth: self.take_auth_state()?.map(AuthState::from),
+            ..ResolvedContent::default()
+        };
         if RecordSection::Attributes.is_in_mask(self.section_mask) {
             content.attributes.reserve(8);
         }
         self.for_each_entry(attributes, |entry| match entry {
-            ContentEntry::Attribute(name, value) => content.attributes.push((name, value.to_shared_value())),
-            ContentEntry::Counter(name, sum) => content.counters.push((name, sum)),
-            ContentEntry::Set(name, members) => content.sets.push((name, members)),
+            SessionFieldView::Attribute(name, value) => {
+                content.attributes.push((name, value.to_value_without_copying()))
+            }
+            SessionFieldView::Counter(name, sum) => content.counters.push((name, sum)),
+            SessionFieldView::Set(name, members) => content.sets.push((name, members)),
         })?;
         Ok(content)
     }
@@ -320,10 +334,10 @@ impl<'a> SessionView<'a> {
     pub fn for_each_entry(
         &mut self,
         attributes: &[impl AsRef<str>],
-        mut visit: impl FnMut(ContentEntry<'a>),
+        mut visit: impl FnMut(SessionFieldView<'a>),
     ) -> Result<(), DecodeError> {
         // The login is encoded before the entries, so the decoder must first advance past it.
-        self.take_login()?;
+        self.take_auth_state()?;
         if !attributes.is_empty() {
             return self.for_each_wanted_attribute(attributes, visit);
         }
@@ -331,19 +345,19 @@ impl<'a> SessionView<'a> {
             self.for_each_entry_name(|view, name| {
                 // The attribute with the empty name stores the idle timeout, and is not part of the content.
                 let value = view.read_winning_value()?.filter(|_| !name.is_empty());
-                value.into_iter().for_each(|value| visit(ContentEntry::Attribute(name, value)));
+                value.into_iter().for_each(|value| visit(SessionFieldView::Attribute(name, value)));
                 Ok(())
             })?;
         }
         if RecordSection::Counters.is_in_mask(self.section_mask) {
             self.for_each_entry_name(|view, name| {
-                visit(ContentEntry::Counter(name, view.read_counter_value()?));
+                visit(SessionFieldView::Counter(name, view.read_counter_value()?));
                 Ok(())
             })?;
         }
         if RecordSection::Sets.is_in_mask(self.section_mask) {
             self.for_each_entry_name(|view, name| {
-                visit(ContentEntry::Set(name, view.read_present_members()?));
+                visit(SessionFieldView::Set(name, view.read_present_members()?));
                 Ok(())
             })?;
         }
@@ -355,12 +369,12 @@ impl<'a> SessionView<'a> {
     ///
     /// # Errors
     /// Returns a `DecodeError` if the record is malformed, like [`Self::content`].
-    pub(crate) fn has_set_with_any_name(mut self, wanted: &[&str]) -> Result<bool, DecodeError> {
+    pub(crate) fn contains_any_of_named_sets(mut self, wanted: &[&str]) -> Result<bool, DecodeError> {
         if !RecordSection::Sets.is_in_mask(self.section_mask) {
             return Ok(false);
         }
         if RecordSection::Auth.is_in_mask(self.section_mask) {
-            self.decoder.skip_auth()?;
+            self.decoder.skip_auth_state()?;
         }
         if RecordSection::Attributes.is_in_mask(self.section_mask) {
             self.for_each_entry_name(|view, _| view.decoder.skip_attribute())?;
@@ -368,7 +382,7 @@ impl<'a> SessionView<'a> {
         if RecordSection::Counters.is_in_mask(self.section_mask) {
             self.for_each_entry_name(|view, _| view.decoder.for_each_counter_contribution(|_| {}))?;
         }
-        let mut names = EntryNameReader::default();
+        let mut names = SortedFieldNameReader::default();
         while let Some(name) = names.read_next_name(&mut self.decoder.reader)? {
             if wanted.contains(&name) {
                 return Ok(true);
@@ -382,7 +396,7 @@ impl<'a> SessionView<'a> {
         &mut self,
         mut read: impl FnMut(&mut Self, &'a str) -> Result<(), DecodeError>,
     ) -> Result<(), DecodeError> {
-        let mut names = EntryNameReader::default();
+        let mut names = SortedFieldNameReader::default();
         while let Some(name) = names.read_next_name(&mut self.decoder.reader)? {
             read(self, name)?;
         }
@@ -394,20 +408,20 @@ impl<'a> SessionView<'a> {
     fn for_each_wanted_attribute(
         &mut self,
         wanted: &[impl AsRef<str>],
-        mut visit: impl FnMut(ContentEntry<'a>),
+        mut visit: impl FnMut(SessionFieldView<'a>),
     ) -> Result<(), DecodeError> {
         let mut has_more = RecordSection::Attributes.is_in_mask(self.section_mask);
         let mut missing = wanted.len();
         while has_more && missing > 0 {
             let name;
-            (name, has_more) = self.decoder.reader.read_raw_name()?;
+            (name, has_more) = self.decoder.reader.read_name_without_utf8_check()?;
             if name.is_empty() || !wanted.iter().any(|wanted| codec::name_equals(name, wanted.as_ref())) {
                 self.decoder.skip_attribute()?;
                 continue;
             }
             missing -= 1;
             if let (Ok(name), Some(value)) = (str::from_utf8(name), self.read_winning_value()?) {
-                visit(ContentEntry::Attribute(name, value));
+                visit(SessionFieldView::Attribute(name, value));
             }
         }
         Ok(())
@@ -415,12 +429,12 @@ impl<'a> SessionView<'a> {
 
     /// Reads the login register and returns the winning login, by the same rule as
     /// [`Register::winning_login`].
-    fn read_winning_login(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
+    fn read_winning_login(&mut self) -> Result<Option<AuthStateView<'a>>, DecodeError> {
         let mut lowest = None;
         let mut login = None;
         loop {
-            let (stamp, has_more) = self.decoder.read_write_metadata()?;
-            let auth = self.decoder.read_auth_view()?;
+            let (stamp, has_more) = self.decoder.read_register_write_header()?;
+            let auth = self.decoder.read_auth_state_view()?;
             let privilege = (auth.as_ref().map(|auth| auth.assurance_level), stamp);
             if lowest.is_none_or(|lowest| privilege < lowest) {
                 (lowest, login) = (Some(privilege), auth);
@@ -436,7 +450,7 @@ impl<'a> SessionView<'a> {
     fn read_winning_value(&mut self) -> Result<Option<ValueView<'a>>, DecodeError> {
         let mut best: Option<(Stamp, ValueView<'a>)> = None;
         loop {
-            let (stamp, has_more) = self.decoder.read_write_metadata()?;
+            let (stamp, has_more) = self.decoder.read_register_write_header()?;
             if let Some(value) = self.decoder.read_value_view()?
                 && best.as_ref().is_none_or(|(highest, _)| stamp > *highest)
             {
@@ -466,10 +480,10 @@ impl<'a> SessionView<'a> {
     }
 }
 
-impl<'a> From<&'a super::Body> for Content<'a> {
+impl<'a> From<&'a super::LiveSessionBody> for ResolvedContent<'a> {
     /// Resolves the conflicts in a decoded `Body`. The result equals the content that a `SessionView` of the
     /// encoded session returns.
-    fn from(body: &'a super::Body) -> Self {
+    fn from(body: &'a super::LiveSessionBody) -> Self {
         let present = |members: &Members| -> Vec<Bytes> {
             members.iter().filter(|(_, it)| it.is_present()).map(|(member, _)| member.clone()).collect()
         };
@@ -489,7 +503,7 @@ impl<'a> From<&'a super::Body> for Content<'a> {
 impl<'a> SessionView<'a> {
     #[deprecated(note = "renamed to `check_id`")]
     #[doc(hidden)]
-    pub fn judge_id(&self, presented: &SecretHash, now_ms: u64) -> SessionIdStatus {
+    pub fn judge_id(&self, presented: &SessionIdSecretHash, now_ms: u64) -> SessionIdStatus {
         self.check_id(presented, now_ms)
     }
 
@@ -511,5 +525,29 @@ impl<'a> SessionView<'a> {
     #[doc(hidden)]
     pub fn lapsed(&self) -> Option<Stamp> {
         self.idle_expiry_stamp()
+    }
+}
+
+#[deprecated(note = "renamed to `ResolvedContent`")]
+#[doc(hidden)]
+pub type Content<'a> = ResolvedContent<'a>;
+
+impl<'a> SessionView<'a> {
+    #[deprecated(note = "renamed to `into_auth_state`")]
+    #[doc(hidden)]
+    pub fn login(self) -> Result<Option<AuthState>, DecodeError> {
+        self.into_auth_state()
+    }
+
+    #[deprecated(note = "renamed to `has_full_session_state`")]
+    #[doc(hidden)]
+    pub fn is_complete(&self) -> bool {
+        self.has_full_session_state()
+    }
+
+    #[deprecated(note = "renamed to `invalidated_id_uses`")]
+    #[doc(hidden)]
+    pub fn replays(&self) -> &InvalidatedIdUses {
+        self.invalidated_id_uses()
     }
 }

@@ -2,7 +2,7 @@
 
 /// The reason why a command was rejected. A rejected command leaves the session unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum StepError {
+pub enum SessionCommandError {
     /// The session does not exist.
     #[error("session not found")]
     NotFound,
@@ -50,3 +50,7 @@ pub enum StepError {
         detail: String,
     },
 }
+
+#[deprecated(note = "renamed to `SessionCommandError`")]
+#[doc(hidden)]
+pub type StepError = SessionCommandError;

@@ -1,12 +1,12 @@
 //! Imports an exported session by merging it into the local state. This module is pure: it uses no clock,
 //! randomness or I/O.
 
-use super::error::StepError;
+use super::error::SessionCommandError;
 use super::{StepContext, StepOutput};
 use crate::command::Reply;
-use crate::session::{Liveness, Session, SessionState};
+use crate::session::{Session, SessionState, SessionValidity};
 use crate::validate::limits::check_entry_counts;
-use crate::validate::replicated::{LocalWriteRange, check_no_forged_local_writes, newest_hlc};
+use crate::validate::replicated::{LocallyAssignedWriteIds, check_no_forged_local_writes, newest_hlc};
 
 /// Merges an exported session into the existing state. The entire imported state is replicated, because other
 /// replicas have no other way to receive its writes.
@@ -17,7 +17,7 @@ pub(super) fn import_session(
     existing: Option<Session>,
     imported: &Session,
     ctx: &StepContext<'_>,
-) -> Result<StepOutput, StepError> {
+) -> Result<StepOutput, SessionCommandError> {
     let mut imported = imported.clone();
     if let SessionState::Revoked(revocation) = &mut imported.root {
         // A receipt waits for the revocation's dot, so that dot must be a write that this cluster replicates.
@@ -27,18 +27,20 @@ pub(super) fn import_session(
     let Some(mut state) = existing else { return finish_import(imported.clone(), Some(imported), ctx) };
     let is_tombstone = imported.body().is_none();
     match state.liveness(ctx.now_ms) {
-        Liveness::Revoked if imported.birth.generation > state.birth.generation => {}
-        Liveness::Revoked => return Err(StepError::Revoked),
-        Liveness::Partial if !is_tombstone => return Err(StepError::Partial),
+        SessionValidity::Revoked
+            if imported.birth.redis_key_generation > state.birth.redis_key_generation => {}
+        SessionValidity::Revoked => return Err(SessionCommandError::Revoked),
+        SessionValidity::Partial if !is_tombstone => return Err(SessionCommandError::Partial),
         // Sessions that two clusters created independently under the same key must not be merged. The
         // exception is a tombstone with the same creation time: it is this session, imported into another
         // cluster and revoked there.
-        _ if state.birth.created.origin.is_foreign() != imported.birth.created.origin.is_foreign()
+        _ if state.birth.created.origin.is_from_another_cluster()
+            != imported.birth.created.origin.is_from_another_cluster()
             && !(is_tombstone && state.birth.created.hlc == imported.birth.created.hlc) =>
         {
-            return Err(StepError::AlreadyExists);
+            return Err(SessionCommandError::AlreadyExists);
         }
-        Liveness::Live | Liveness::Expired | Liveness::Partial => {}
+        SessionValidity::Live | SessionValidity::Expired | SessionValidity::Partial => {}
     }
     let before = state.clone();
     state.merge(imported.clone());
@@ -50,12 +52,12 @@ fn finish_import(
     state: Session,
     fragment: Option<Session>,
     ctx: &StepContext<'_>,
-) -> Result<StepOutput, StepError> {
-    let is_not_live = state.liveness(ctx.now_ms) != Liveness::Live;
+) -> Result<StepOutput, SessionCommandError> {
+    let is_not_live = state.liveness(ctx.now_ms) != SessionValidity::Live;
     // An ended session is worth storing only while it is retained, and only if it can end an older copy that
     // is still live.
-    if is_not_live && (state.retained_until_ms() <= ctx.now_ms || !state.may_invalidate_older_copies()) {
-        return Err(StepError::Expired);
+    if is_not_live && (state.retained_until_ms() <= ctx.now_ms || !state.may_end_stale_copy_when_merged()) {
+        return Err(SessionCommandError::Expired);
     }
     if let Some(body) = state.body() {
         check_entry_counts(body, &ctx.unread, ctx.limits)?;
@@ -63,14 +65,14 @@ fn finish_import(
     Ok(StepOutput { state, fragment, reply: Reply::Merged })
 }
 
-fn validate_import(imported: &Session, ctx: &StepContext<'_>) -> Result<(), StepError> {
-    let invalid_state = |detail: String| StepError::InvalidArgument { field: "state", detail };
+fn validate_import(imported: &Session, ctx: &StepContext<'_>) -> Result<(), SessionCommandError> {
+    let invalid_state = |detail: String| SessionCommandError::InvalidArgument { field: "state", detail };
     if !imported.complete {
         return Err(invalid_state("must be a complete session".into()));
     }
     if imported.body().is_some() {
         let local_writes =
-            LocalWriteRange { origin: ctx.dot.origin, last_seq: ctx.dot.seq.saturating_sub(1) };
+            LocallyAssignedWriteIds { origin: ctx.dot.origin, last_seq: ctx.dot.seq.saturating_sub(1) };
         check_no_forged_local_writes(imported, local_writes)
             .map_err(|invalid| invalid_state(invalid.to_string()))?;
     }

@@ -4,23 +4,31 @@
 use std::collections::BTreeMap;
 
 use crate::session::{
-    AuthBlock, Body, Counter, CreationMetadata, Dot, Generation, Liveness, MemberPresence, Members, Name,
-    Register, ReplayAttempts, Revocation, SecretHash, Session, SessionIdStatus, SessionLimits, SessionState,
-    SkippedEntryCounts, Stamp,
+    AuthState, Counter, CreationMetadata, Dot, InvalidatedIdUses, LiveSessionBody, Members,
+    RedisKeyGeneration, Register, Revocation, Session, SessionFieldName, SessionIdSecretHash,
+    SessionIdStatus, SessionLimits, SessionState, SessionValidity, SetMemberPresence, Stamp,
+    UndecodedSessionFieldCounts,
 };
 
-pub use self::error::StepError;
-use crate::command::{AttributePrecondition, Changes, Command, Create, Reply, Rotate, SetChange, Update};
+pub use self::error::SessionCommandError;
+use crate::command::{
+    AttributePrecondition, Changes, Command, Create, Reply, RotateSessionId, SetMemberChanges, Update,
+};
 use crate::validate::limits::{
     check_change_sizes, check_create_timeouts, check_entry_counts, check_grace_period, check_login_size,
 };
 use import::import_session;
-pub use overwrite::{OverwriteOutcome, overwritten_attributes, try_overwrite_attributes};
+pub use overwrite::{AttributeOverwriteOutcome, overwritten_attributes, try_overwrite_attributes};
 pub use redis_key::REDIS_DELETE_REASON;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::error::StepError;
 
 /// Limits how often activity on a session is written, to this many writes per idle timeout period. With 20,
 /// the idle deadline is extended only after 5% of the idle timeout has passed.
-const TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX: u64 = 20;
+const RENEWALS_PER_IDLE_TIMEOUT_MAX: u64 = 20;
 
 /// The upper bound on the tolerance for idle timeout changes, in milliseconds. Clients recompute the timeout
 /// for each request, so it varies slightly. A requested timeout counts as unchanged if it is within the
@@ -29,7 +37,7 @@ const IDLE_TIMEOUT_TOLERANCE_MS: u64 = 1_000;
 
 /// How far the stored idle deadline may differ from the requested one when an update sets `exact_deadline`,
 /// in milliseconds.
-const EXACT_DEADLINE_TOLERANCE_MS: u64 = 500;
+const IDLE_DEADLINE_TOLERANCE_MS: u64 = 500;
 
 /// The context in which a command is applied to a session, including the write's ID, the current time and the
 /// session limits.
@@ -42,12 +50,12 @@ pub struct StepContext<'a> {
     /// The wall clock, in milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// The hash of the secret part of the session ID that the client presented.
-    pub shown: SecretHash,
+    pub shown: SessionIdSecretHash,
     /// The limits on the session's size and timeouts.
     pub limits: &'a SessionLimits,
     /// Counts of the attributes, counters and sets that were skipped because the session was only partially
     /// decoded. They still count toward the limits.
-    pub unread: SkippedEntryCounts,
+    pub unread: UndecodedSessionFieldCounts,
 }
 
 /// The result of applying a command to a session.
@@ -64,20 +72,20 @@ pub struct StepOutput {
 /// Applies a command to a session. `state` is `None` if the session does not exist.
 ///
 /// # Errors
-/// Returns [`StepError`] if the command is rejected, in which case nothing changes.
+/// Returns [`SessionCommandError`] if the command is rejected, in which case nothing changes.
 pub fn step(
     state: Option<Session>,
     command: &Command,
     ctx: &StepContext<'_>,
-) -> Result<StepOutput, StepError> {
+) -> Result<StepOutput, SessionCommandError> {
     match command {
         Command::Create(create) => create_session(state.as_ref(), create, ctx),
         Command::Update(update) => {
-            update_session(require_accepted_id(require_live(state, ctx)?, ctx)?, update, ctx)
+            update_session(require_valid_session_id(require_live(state, ctx)?, ctx)?, update, ctx)
         }
-        Command::Touch => touch_session(require_accepted_id(require_live(state, ctx)?, ctx)?, ctx),
+        Command::Touch => touch_session(require_valid_session_id(require_live(state, ctx)?, ctx)?, ctx),
         Command::Rotate(rotate) => self::rotate_session_id(require_live(state, ctx)?, rotate, ctx),
-        Command::MarkReplay => record_replay_attempt(require_live(state, ctx)?, ctx),
+        Command::MarkReplay => record_session_id_replay(require_live(state, ctx)?, ctx),
         Command::Revoke { reason } => revoke_session(state, reason, ctx),
         Command::Lapse { last_seen_ms } => expire_idle_session(state, *last_seen_ms, ctx),
         Command::Merge(imported) => import_session(state, imported, ctx),
@@ -85,24 +93,24 @@ pub fn step(
     }
 }
 
-fn require_live(state: Option<Session>, ctx: &StepContext<'_>) -> Result<Session, StepError> {
-    let state = state.ok_or(StepError::NotFound)?;
+fn require_live(state: Option<Session>, ctx: &StepContext<'_>) -> Result<Session, SessionCommandError> {
+    let state = state.ok_or(SessionCommandError::NotFound)?;
     match state.liveness(ctx.now_ms) {
-        Liveness::Live => Ok(state),
-        Liveness::Partial => Err(StepError::Partial),
-        Liveness::Expired if crate::injected_bug!(ExpiredIsUpdated) => Ok(state),
-        Liveness::Expired => Err(StepError::Expired),
-        Liveness::Revoked => Err(StepError::Revoked),
+        SessionValidity::Live => Ok(state),
+        SessionValidity::Partial => Err(SessionCommandError::Partial),
+        SessionValidity::Expired if crate::injected_bug!(ExpiredIsUpdated) => Ok(state),
+        SessionValidity::Expired => Err(SessionCommandError::Expired),
+        SessionValidity::Revoked => Err(SessionCommandError::Revoked),
     }
 }
 
 /// Returns the session if the client presented its current ID, or an old ID that is still in its grace
 /// period.
-fn require_accepted_id(state: Session, ctx: &StepContext<'_>) -> Result<Session, StepError> {
+fn require_valid_session_id(state: Session, ctx: &StepContext<'_>) -> Result<Session, SessionCommandError> {
     match check_presented_id(&state, ctx) {
         SessionIdStatus::Current | SessionIdStatus::Alias => Ok(state),
-        SessionIdStatus::Replaced => Err(StepError::Rotated),
-        SessionIdStatus::Unknown => Err(StepError::NotFound),
+        SessionIdStatus::Replaced => Err(SessionCommandError::Rotated),
+        SessionIdStatus::Unknown => Err(SessionCommandError::NotFound),
     }
 }
 
@@ -112,12 +120,12 @@ fn check_presented_id(state: &Session, ctx: &StepContext<'_>) -> SessionIdStatus
 
 fn rotate_session_id(
     mut state: Session,
-    rotate: &Rotate,
+    rotate: &RotateSessionId,
     ctx: &StepContext<'_>,
-) -> Result<StepOutput, StepError> {
+) -> Result<StepOutput, SessionCommandError> {
     let reply = Reply::Rotated { secret: rotate.secret };
     let current_timeout_ms = state.idle_timeout_ms();
-    let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
+    let SessionState::Live(body) = &mut state.root else { return Err(SessionCommandError::Revoked) };
     // This is a retry of a rotation that already succeeded on some replica, because no other client can know
     // this secret.
     if body.ids.current_secret() == rotate.secret && !body.ids.is_empty() {
@@ -125,9 +133,9 @@ fn rotate_session_id(
     }
     match body.ids.check_id(&ctx.shown, ctx.now_ms) {
         SessionIdStatus::Current => {}
-        SessionIdStatus::Alias => return Err(StepError::AlreadyRotated),
-        SessionIdStatus::Replaced => return Err(StepError::Rotated),
-        SessionIdStatus::Unknown => return Err(StepError::NotFound),
+        SessionIdStatus::Alias => return Err(SessionCommandError::AlreadyRotated),
+        SessionIdStatus::Replaced => return Err(SessionCommandError::Rotated),
+        SessionIdStatus::Unknown => return Err(SessionCommandError::NotFound),
     }
     check_grace_period(rotate.grace_ms)?;
     let mut fragment = build_fragment(body, &rotate.update.changes, ctx)?;
@@ -135,22 +143,26 @@ fn rotate_session_id(
     fragment.ids = body.ids.rotate(ctx.dot, ctx.stamp, rotate.secret, rotate.grace_ms, ctx.now_ms);
     body.merge(fragment.clone());
     check_entry_counts(body, &ctx.unread, ctx.limits)?;
-    let fragment = Some(state.fragment(fragment));
+    let fragment = Some(state.fragment_with_changes(fragment));
     Ok(StepOutput { state, fragment, reply })
 }
 
-fn record_replay_attempt(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput, StepError> {
+fn record_session_id_replay(
+    mut state: Session,
+    ctx: &StepContext<'_>,
+) -> Result<StepOutput, SessionCommandError> {
     let reply = Reply::ReplayMarked;
     let is_replaced = check_presented_id(&state, ctx) == SessionIdStatus::Replaced;
-    let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
+    let SessionState::Live(body) = &mut state.root else { return Err(SessionCommandError::Revoked) };
     // Replay marks are rate-limited per replica, so that repeated use of an old ID does not cause a write
     // each time.
-    if !is_replaced || !body.replays.may_record_attempt(ctx.dot.origin.replica, ctx.now_ms) {
+    if !is_replaced || !body.replays.rate_limit_allows_recording(ctx.dot.origin.replica, ctx.now_ms) {
         return Ok(StepOutput { state, fragment: None, reply });
     }
-    let replays = ReplayAttempts::from_attempt(ctx.dot, ctx.stamp);
+    let replays = InvalidatedIdUses::from_single_use(ctx.dot, ctx.stamp);
     body.replays.merge(replays.clone());
-    let fragment = Some(state.fragment(Body { replays, ..Body::default() }));
+    let fragment =
+        Some(state.fragment_with_changes(LiveSessionBody { replays, ..LiveSessionBody::default() }));
     Ok(StepOutput { state, fragment, reply })
 }
 
@@ -158,14 +170,16 @@ fn create_session(
     state: Option<&Session>,
     create: &Create,
     ctx: &StepContext<'_>,
-) -> Result<StepOutput, StepError> {
+) -> Result<StepOutput, SessionCommandError> {
     match state.map(|state| state.liveness(ctx.now_ms)) {
         None => {}
-        Some(Liveness::Revoked) if crate::injected_bug!(CreateOverRevoked) => {}
-        Some(Liveness::Live) => return Err(StepError::AlreadyExists),
-        Some(Liveness::Partial) => return Err(StepError::Partial),
+        Some(SessionValidity::Revoked) if crate::injected_bug!(CreateOverRevoked) => {}
+        Some(SessionValidity::Live) => return Err(SessionCommandError::AlreadyExists),
+        Some(SessionValidity::Partial) => return Err(SessionCommandError::Partial),
         // An ID that belonged to an ended session is never reused.
-        Some(Liveness::Expired | Liveness::Revoked) => return Err(StepError::Revoked),
+        Some(SessionValidity::Expired | SessionValidity::Revoked) => {
+            return Err(SessionCommandError::Revoked);
+        }
     }
     check_create_timeouts(create, ctx.limits)?;
     let mut session = Session::new(CreationMetadata {
@@ -173,8 +187,8 @@ fn create_session(
         created: ctx.stamp,
         absolute_deadline_ms: ctx.now_ms.saturating_add(create.absolute_timeout_ms),
         idle_timeout_ms: create.idle_timeout_ms,
-        generation: Generation::NONE,
-        redis_logout_rule_code: 0,
+        redis_key_generation: RedisKeyGeneration::NONE,
+        redis_after_delete_rule_code: 0,
     });
     if let SessionState::Live(body) = &mut session.root {
         let fragment = build_fragment(body, &create.changes, ctx)?;
@@ -188,43 +202,46 @@ fn update_session(
     mut state: Session,
     update: &Update,
     ctx: &StepContext<'_>,
-) -> Result<StepOutput, StepError> {
+) -> Result<StepOutput, SessionCommandError> {
     let current_timeout_ms = state.idle_timeout_ms();
-    let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
+    let SessionState::Live(body) = &mut state.root else { return Err(SessionCommandError::Revoked) };
     check_preconditions(body, &update.expected)?;
     let mut fragment = build_fragment(body, &update.changes, ctx)?;
     add_touch_to_fragment(&mut fragment, body, current_timeout_ms, update, ctx);
-    if fragment == Body::default() {
+    if fragment == LiveSessionBody::default() {
         return Ok(StepOutput { state, fragment: None, reply: Reply::Updated });
     }
     body.merge(fragment.clone());
     check_entry_counts(body, &ctx.unread, ctx.limits)?;
-    let fragment = Some(state.fragment(fragment));
+    let fragment = Some(state.fragment_with_changes(fragment));
     Ok(StepOutput { state, fragment, reply: Reply::Updated })
 }
 
-fn check_preconditions(body: &Body, expected: &[AttributePrecondition]) -> Result<(), StepError> {
+fn check_preconditions(
+    body: &LiveSessionBody,
+    expected: &[AttributePrecondition],
+) -> Result<(), SessionCommandError> {
     let is_met = |expectation: &AttributePrecondition| {
         body.attributes.get(&expectation.name).and_then(Register::value) == expectation.value.as_ref()
     };
     match expected.iter().position(|expectation| !is_met(expectation)) {
-        Some(index) => Err(StepError::NotAsExpected { index }),
+        Some(index) => Err(SessionCommandError::NotAsExpected { index }),
         None => Ok(()),
     }
 }
 
-fn touch_session(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput, StepError> {
+fn touch_session(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput, SessionCommandError> {
     let idle_timeout_ms = state.idle_timeout_ms();
-    let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
+    let SessionState::Live(body) = &mut state.root else { return Err(SessionCommandError::Revoked) };
     let mut fragment = None;
     if is_touch_worth_writing(body.last_seen_ms, idle_timeout_ms, ctx.now_ms) {
         body.last_seen_ms = ctx.now_ms;
         if crate::injected_bug!(TouchExtendsAbsolute) {
             state.birth.absolute_deadline_ms += idle_timeout_ms;
         }
-        fragment = Some(Body { last_seen_ms: ctx.now_ms, ..Body::default() });
+        fragment = Some(LiveSessionBody { last_seen_ms: ctx.now_ms, ..LiveSessionBody::default() });
     }
-    let fragment = fragment.map(|body| state.fragment(body));
+    let fragment = fragment.map(|body| state.fragment_with_changes(body));
     let reply = Reply::Touched { expires_at_ms: state.expires_at_ms() };
     Ok(StepOutput { state, fragment, reply })
 }
@@ -234,8 +251,8 @@ fn touch_session(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput
 ///
 /// `current_timeout_ms` is the session's idle timeout before the update.
 fn add_touch_to_fragment(
-    fragment: &mut Body,
-    body: &Body,
+    fragment: &mut LiveSessionBody,
+    body: &LiveSessionBody,
     current_timeout_ms: u64,
     update: &Update,
     ctx: &StepContext<'_>,
@@ -264,15 +281,15 @@ fn idle_timeout_after_touch_ms(
         return None;
     }
     let requested_ms =
-        update.idle_timeout_ms.map_or(current_timeout_ms, |ms| ctx.limits.nearest_idle_timeout_ms(ms));
-    let tolerance_ms = (requested_ms / TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX).min(IDLE_TIMEOUT_TOLERANCE_MS);
+        update.idle_timeout_ms.map_or(current_timeout_ms, |ms| ctx.limits.clamp_idle_timeout_ms(ms));
+    let tolerance_ms = (requested_ms / RENEWALS_PER_IDLE_TIMEOUT_MAX).min(IDLE_TIMEOUT_TOLERANCE_MS);
     let new_deadline_ms = ctx.now_ms.saturating_add(requested_ms);
     // A client that wants a fixed deadline requests a shorter timeout each time, so compare the deadlines as
     // well as the timeouts.
     let deadline_shift_ms = new_deadline_ms.abs_diff(last_seen_ms.saturating_add(current_timeout_ms));
     let is_same =
         requested_ms.abs_diff(current_timeout_ms) <= tolerance_ms || deadline_shift_ms <= tolerance_ms;
-    let is_exact = !update.exact_deadline || deadline_shift_ms <= EXACT_DEADLINE_TOLERANCE_MS;
+    let is_exact = !update.exact_deadline || deadline_shift_ms <= IDLE_DEADLINE_TOLERANCE_MS;
     (!is_same
         || !is_exact
         || is_touch_worth_writing(last_seen_ms, requested_ms.min(current_timeout_ms), ctx.now_ms))
@@ -280,29 +297,31 @@ fn idle_timeout_after_touch_ms(
 }
 
 fn is_touch_worth_writing(last_seen_ms: u64, idle_timeout_ms: u64, now_ms: u64) -> bool {
-    now_ms.saturating_sub(last_seen_ms) > idle_timeout_ms / TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX
+    now_ms.saturating_sub(last_seen_ms) > idle_timeout_ms / RENEWALS_PER_IDLE_TIMEOUT_MAX
 }
 
 fn revoke_session(
     state: Option<Session>,
     reason: &std::sync::Arc<str>,
     ctx: &StepContext<'_>,
-) -> Result<StepOutput, StepError> {
-    let state = state.ok_or(StepError::NotFound)?;
+) -> Result<StepOutput, SessionCommandError> {
+    let state = state.ok_or(SessionCommandError::NotFound)?;
     if let SessionState::Revoked(existing) = &state.root {
         let reply = revocation_reply(existing);
         return Ok(StepOutput { state, fragment: None, reply });
     }
-    // A revocation needs no content, so even a partial record can be revoked as long as it has not expired.
+    // A revocation needs no content, so even an incomplete record can be revoked as long as it has not expired.
     let liveness = state.liveness(ctx.now_ms);
-    if liveness == Liveness::Expired {
-        return Err(StepError::Expired);
+    if liveness == SessionValidity::Expired {
+        return Err(SessionCommandError::Expired);
     }
     match check_presented_id(&state, ctx) {
         SessionIdStatus::Current | SessionIdStatus::Alias => {}
-        SessionIdStatus::Replaced => return Err(StepError::Rotated),
-        SessionIdStatus::Unknown if liveness == Liveness::Partial => return Err(StepError::Partial),
-        SessionIdStatus::Unknown => return Err(StepError::NotFound),
+        SessionIdStatus::Replaced => return Err(SessionCommandError::Rotated),
+        SessionIdStatus::Unknown if liveness == SessionValidity::Partial => {
+            return Err(SessionCommandError::Partial);
+        }
+        SessionIdStatus::Unknown => return Err(SessionCommandError::NotFound),
     }
     let revocation = Revocation { stamp: ctx.stamp, seq: ctx.dot.seq, reason: reason.clone() };
     let reply = revocation_reply(&revocation);
@@ -314,8 +333,8 @@ fn expire_idle_session(
     state: Option<Session>,
     last_seen_ms: u64,
     ctx: &StepContext<'_>,
-) -> Result<StepOutput, StepError> {
-    let state = state.ok_or(StepError::NotFound)?;
+) -> Result<StepOutput, SessionCommandError> {
+    let state = state.ok_or(SessionCommandError::NotFound)?;
     let lapsed = state.to_idle_expired(last_seen_ms, ctx.stamp);
     let was_touched_since = state.body().is_some_and(|body| body.last_seen_ms > last_seen_ms);
     let has_expired = lapsed.expires_at_ms() <= ctx.now_ms;
@@ -334,9 +353,13 @@ fn revocation_reply(revocation: &Revocation) -> Reply {
 
 /// Converts `changes` into a CRDT delta: a partial `Body` that applies them when it is merged into `body`.
 /// All changes share one write ID and one timestamp.
-fn build_fragment(body: &Body, changes: &Changes, ctx: &StepContext<'_>) -> Result<Body, StepError> {
+fn build_fragment(
+    body: &LiveSessionBody,
+    changes: &Changes,
+    ctx: &StepContext<'_>,
+) -> Result<LiveSessionBody, SessionCommandError> {
     check_change_sizes(changes, ctx.limits)?;
-    let mut fragment = Body::default();
+    let mut fragment = LiveSessionBody::default();
     for name in &changes.remove_attributes {
         let existing = body.attributes.get(name).filter(|register| register.value().is_some());
         if let Some(register) = existing {
@@ -357,16 +380,16 @@ fn build_fragment(body: &Body, changes: &Changes, ctx: &StepContext<'_>) -> Resu
         apply_set_change(body, &mut fragment.sets, change, ctx.dot);
     }
     if let Some(auth) = &changes.set_auth {
-        fragment.auth = write_login(body, auth, ctx)?;
+        fragment.auth = build_register_with_new_login(body, auth, ctx)?;
     }
     Ok(fragment)
 }
 
-fn write_login(
-    body: &Body,
-    auth: &AuthBlock,
+fn build_register_with_new_login(
+    body: &LiveSessionBody,
+    auth: &AuthState,
     ctx: &StepContext<'_>,
-) -> Result<Register<AuthBlock>, StepError> {
+) -> Result<Register<AuthState>, SessionCommandError> {
     check_login_size(auth, ctx.limits)?;
     if crate::injected_bug!(LoginKeepsTheOneBefore) {
         return Ok(Register::default().write(ctx.dot, ctx.stamp.hlc, Some(auth.clone())));
@@ -375,12 +398,12 @@ fn write_login(
 }
 
 fn increment_counter(
-    body: &Body,
-    counters: &mut BTreeMap<Name, Counter>,
-    name: &Name,
+    body: &LiveSessionBody,
+    counters: &mut BTreeMap<SessionFieldName, Counter>,
+    name: &SessionFieldName,
     amount: i64,
     ctx: &StepContext<'_>,
-) -> Result<(), StepError> {
+) -> Result<(), SessionCommandError> {
     let mut counter = body.counters.get(name).cloned().unwrap_or_default();
     // A command may increment the same counter twice, so build on the earlier increment in this fragment.
     if let Some(earlier) = counters.get(name) {
@@ -389,15 +412,19 @@ fn increment_counter(
     if amount == 0 {
         return Ok(());
     }
-    let added = counter.add(ctx.dot.origin, amount).map_err(|overflow| StepError::InvalidArgument {
-        field: "add_counters",
-        detail: overflow.to_string(),
+    let added = counter.add(ctx.dot.origin, amount).map_err(|overflow| {
+        SessionCommandError::InvalidArgument { field: "add_counters", detail: overflow.to_string() }
     })?;
     counters.insert(name.clone(), added);
     Ok(())
 }
 
-fn apply_set_change(body: &Body, sets: &mut BTreeMap<Name, Members>, change: &SetChange, dot: Dot) {
+fn apply_set_change(
+    body: &LiveSessionBody,
+    sets: &mut BTreeMap<SessionFieldName, Members>,
+    change: &SetMemberChanges,
+    dot: Dot,
+) {
     let existing = body.sets.get(&change.name);
     let mut members = Members::new();
     for member in &change.remove {
@@ -411,7 +438,7 @@ fn apply_set_change(body: &Body, sets: &mut BTreeMap<Name, Members>, change: &Se
         let presence = existing
             .and_then(|existing| existing.get(member))
             .cloned()
-            .unwrap_or_else(MemberPresence::default);
+            .unwrap_or_else(SetMemberPresence::default);
         members.insert(member.clone(), presence.add(dot));
     }
     if !members.is_empty() {

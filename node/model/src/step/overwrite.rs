@@ -4,18 +4,20 @@
 use super::redis_key::idle_timeout_for_ttl;
 use super::{StepContext, idle_timeout_after_touch_ms};
 use crate::command::{Changes, Command, RedisKeyAction, RedisKeyWrite, TtlChange};
-use crate::session::codec::patch::{Patch, PatchTarget};
-use crate::session::{AttributeRef, AttributeRefs, Body, Liveness, SessionIdStatus, SessionView};
+use crate::session::codec::patch::{EncodedRecordPatch, PatchableRecord};
+use crate::session::{
+    AttributeRef, AttributeRefs, LiveSessionBody, SessionIdStatus, SessionValidity, SessionView,
+};
 use crate::validate::limits::{check_attribute_size, check_encoded_size, check_entry_counts};
 
 /// The result of an update that overwrites attributes directly in the encoded record, without decoding the
 /// session.
-pub enum OverwriteOutcome {
+pub enum AttributeOverwriteOutcome {
     /// The update sets no attribute and does not move the idle deadline.
     Unchanged,
     /// The update changes the record. The patch contains the byte ranges to replace, and the encoded change
     /// to send to other replicas.
-    Patch(Patch),
+    RecordChanged(EncodedRecordPatch),
 }
 
 /// Returns the attributes that `command` sets, or `None` if it makes other changes or has compare-and-set
@@ -44,8 +46,8 @@ pub fn try_overwrite_attributes(
     attributes: &[AttributeRef<'_>],
     command: &Command,
     ctx: &StepContext<'_>,
-) -> Option<OverwriteOutcome> {
-    if view.liveness(ctx.now_ms) != Liveness::Live
+) -> Option<AttributeOverwriteOutcome> {
+    if view.liveness(ctx.now_ms) != SessionValidity::Live
         || view.check_id(&ctx.shown, ctx.now_ms) != SessionIdStatus::Current
     {
         return None;
@@ -58,29 +60,32 @@ pub fn try_overwrite_attributes(
             match idle_timeout_after_touch_ms(view.last_seen_ms(), current_timeout_ms, update, ctx) {
                 Some(new_timeout_ms) if new_timeout_ms == current_timeout_ms => ctx.now_ms,
                 Some(_) => return None,
-                None if attributes.is_empty() => return Some(OverwriteOutcome::Unchanged),
+                None if attributes.is_empty() => return Some(AttributeOverwriteOutcome::Unchanged),
                 None => 0,
             }
         }
-        Command::WriteRedisKey(write) if write.observed_generation == view.generation() => match write
-            .ttl_change
-        {
-            TtlChange::Keep if !attributes.is_empty() => 0,
-            TtlChange::Set(ttl_ms)
-                if idle_timeout_for_ttl(ttl_ms, write.now_ms, view.last_seen_ms()) == current_timeout_ms =>
-            {
-                write.now_ms
+        Command::WriteRedisKey(write) if write.observed_generation == view.redis_key_generation() => {
+            match write.ttl_change {
+                TtlChange::Keep if !attributes.is_empty() => 0,
+                TtlChange::Set(ttl_ms)
+                    if idle_timeout_for_ttl(ttl_ms, write.now_ms, view.last_seen_ms())
+                        == current_timeout_ms =>
+                {
+                    write.now_ms
+                }
+                _ => return None,
             }
-            _ => return None,
-        },
+        }
         _ => return None,
     };
     attributes.iter().try_for_each(|attribute| check_attribute_size(*attribute, ctx.limits)).ok()?;
     let record = view.record();
     let patch_target =
-        PatchTarget::locate_attributes(view, attributes.iter().map(|attribute| attribute.name)).ok()??;
-    check_entry_counts(&Body::default(), &patch_target.entry_counts, ctx.limits).ok()?;
-    let patch = patch_target.build_write_patch((ctx.dot, ctx.stamp.hlc), attributes, last_seen_ms)?;
+        PatchableRecord::locate_attributes(view, attributes.iter().map(|attribute| attribute.name))
+            .ok()??;
+    check_entry_counts(&LiveSessionBody::default(), &patch_target.session_field_counts, ctx.limits).ok()?;
+    let patch =
+        patch_target.build_attribute_overwrite_patch((ctx.dot, ctx.stamp.hlc), attributes, last_seen_ms)?;
     check_encoded_size(patch.patched_len(record), ctx.limits).ok()?;
-    Some(OverwriteOutcome::Patch(patch))
+    Some(AttributeOverwriteOutcome::RecordChanged(patch))
 }

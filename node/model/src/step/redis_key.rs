@@ -1,27 +1,31 @@
 //! Applies one write to a Redis key: an update of its current generation, a new generation, or a tombstone.
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use super::error::StepError;
+use super::error::SessionCommandError;
 use super::{StepContext, StepOutput, build_fragment, revocation_reply};
-use crate::command::{GenerationCause, NewGeneration, RedisKeyAction, RedisKeyWrite, Reply, TtlChange};
+use crate::command::{
+    NewRedisKeyProperties, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite, Reply, TtlChange,
+};
 use crate::session::retention::UNLIMITED_TIMEOUT_MS;
-use crate::session::{Body, CreationMetadata, Generation, Revocation, Session, SessionState};
+use crate::session::{
+    CreationMetadata, LiveSessionBody, RedisKeyGeneration, Revocation, Session, SessionState,
+};
 use crate::validate::limits::check_entry_counts;
 
 /// The revocation reason that is stored in the tombstone of a deleted Redis key.
 pub const REDIS_DELETE_REASON: &str = "redis.del";
 
-/// Applies a write to a Redis key. Returns [`StepError::Revoked`] if the key was deleted or replaced after
+/// Applies a write to a Redis key. Returns [`SessionCommandError::Revoked`] if the key was deleted or replaced after
 /// the writer read it.
 pub(super) fn apply_key_write(
     state: Option<Session>,
     write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
-) -> Result<StepOutput, StepError> {
+) -> Result<StepOutput, SessionCommandError> {
     match &write.action {
-        RedisKeyAction::Update => update_existing_key(state.ok_or(StepError::Revoked)?, write, ctx),
-        RedisKeyAction::StartGeneration(birth) => start_key_generation(state, birth, write, ctx),
-        RedisKeyAction::Delete { namespace, should_assign_generation } => {
+        RedisKeyAction::Update => update_existing_key(state.ok_or(SessionCommandError::Revoked)?, write, ctx),
+        RedisKeyAction::CreateOrReplace(birth) => create_or_replace_key(state, birth, write, ctx),
+        RedisKeyAction::Delete { namespace, allows_recreating_key } => {
             // Write a tombstone even if the key is unknown here, because another replica may have it.
             let mut birth = state.map_or_else(
                 || CreationMetadata {
@@ -29,13 +33,13 @@ pub(super) fn apply_key_write(
                     created: ctx.stamp,
                     absolute_deadline_ms: ctx.stamp.wall_ms().saturating_add(UNLIMITED_TIMEOUT_MS),
                     idle_timeout_ms: 0,
-                    generation: Generation::NONE,
-                    redis_logout_rule_code: 0,
+                    redis_key_generation: RedisKeyGeneration::NONE,
+                    redis_after_delete_rule_code: 0,
                 },
                 |state| state.birth,
             );
-            if *should_assign_generation || birth.generation != Generation::NONE {
-                birth.generation = birth.generation.next_after_delete(ctx.stamp.hlc);
+            if *allows_recreating_key || birth.redis_key_generation != RedisKeyGeneration::NONE {
+                birth.redis_key_generation = birth.redis_key_generation.next_after_key_delete(ctx.stamp.hlc);
             }
             let revocation =
                 Revocation { stamp: ctx.stamp, seq: ctx.dot.seq, reason: REDIS_DELETE_REASON.into() };
@@ -54,34 +58,36 @@ fn update_existing_key(
     mut state: Session,
     write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
-) -> Result<StepOutput, StepError> {
-    if state.birth.generation != write.observed_generation || state.has_ended() || !state.complete {
-        return Err(StepError::Revoked);
+) -> Result<StepOutput, SessionCommandError> {
+    if state.birth.redis_key_generation != write.observed_generation || state.has_ended() || !state.complete {
+        return Err(SessionCommandError::Revoked);
     }
     let idle_timeout_ms = state.idle_timeout_ms();
-    let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
+    let SessionState::Live(body) = &mut state.root else { return Err(SessionCommandError::Revoked) };
     let fragment = build_key_write_fragment(body, idle_timeout_ms, write, ctx)?;
     body.merge(fragment.clone());
     check_entry_counts(body, &ctx.unread, ctx.limits)?;
-    let fragment = Some(state.fragment(fragment));
+    let fragment = Some(state.fragment_with_changes(fragment));
     Ok(StepOutput { state, fragment, reply: Reply::Updated })
 }
 
-fn start_key_generation(
+fn create_or_replace_key(
     existing: Option<Session>,
-    birth: &NewGeneration,
+    birth: &NewRedisKeyProperties,
     write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
-) -> Result<StepOutput, StepError> {
-    let generation = match birth.cause {
-        GenerationCause::CreationWithoutGeneration => Generation::NONE,
-        GenerationCause::WriteToAbsentKey => write.observed_generation.next_for_absent_key(write.now_ms),
-        GenerationCause::Compaction => write.observed_generation.next_after_rewrite(),
-        GenerationCause::DeleteAndRecreate => {
-            write.observed_generation.next_after_delete(ctx.stamp.hlc).next_after_rewrite()
+) -> Result<StepOutput, SessionCommandError> {
+    let redis_key_generation = match birth.creation_cause {
+        RedisKeyCreationCause::UnversionedCreation => RedisKeyGeneration::NONE,
+        RedisKeyCreationCause::WriteToAbsentKey => {
+            write.observed_generation.next_for_key_creation(write.now_ms)
+        }
+        RedisKeyCreationCause::Compaction => write.observed_generation.next_after_key_overwrite(),
+        RedisKeyCreationCause::DeleteAndRecreate => {
+            write.observed_generation.next_after_key_delete(ctx.stamp.hlc).next_after_key_overwrite()
         }
     };
-    let mut body = Body { last_seen_ms: write.now_ms, ..Body::default() };
+    let mut body = LiveSessionBody { last_seen_ms: write.now_ms, ..LiveSessionBody::default() };
     body.merge(build_key_write_fragment(&body, birth.idle_timeout_ms, write, ctx)?);
     check_entry_counts(&body, &ctx.unread, ctx.limits)?;
     let birth = CreationMetadata {
@@ -89,8 +95,12 @@ fn start_key_generation(
         created: ctx.stamp,
         absolute_deadline_ms: ctx.stamp.wall_ms().saturating_add(birth.absolute_timeout_ms),
         idle_timeout_ms: birth.idle_timeout_ms,
-        generation,
-        redis_logout_rule_code: if generation == Generation::NONE { 0 } else { birth.redis_logout_rule_code },
+        redis_key_generation,
+        redis_after_delete_rule_code: if redis_key_generation == RedisKeyGeneration::NONE {
+            0
+        } else {
+            birth.redis_after_delete_rule_code
+        },
     };
     let created = Session { birth, complete: true, root: SessionState::Live(body) };
     let mut state = created.clone();
@@ -99,24 +109,24 @@ fn start_key_generation(
     if let Some(existing) = existing {
         state.merge(existing);
     }
-    if state.birth.generation != generation || state.has_ended() {
-        return Err(StepError::Revoked);
+    if state.birth.redis_key_generation != redis_key_generation || state.has_ended() {
+        return Err(SessionCommandError::Revoked);
     }
     Ok(StepOutput { state, fragment: Some(created), reply: Reply::Created })
 }
 
 fn build_key_write_fragment(
-    body: &Body,
+    body: &LiveSessionBody,
     idle_timeout_ms: u64,
     write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
-) -> Result<Body, StepError> {
+) -> Result<LiveSessionBody, SessionCommandError> {
     let mut fragment = build_fragment(body, &write.changes, ctx)?;
     let timeout_ms = match write.ttl_change {
         TtlChange::Keep => return Ok(fragment),
         TtlChange::Set(ttl_ms) => Some(idle_timeout_for_ttl(ttl_ms, write.now_ms, body.last_seen_ms)),
         TtlChange::Persist => Some(UNLIMITED_TIMEOUT_MS),
-        TtlChange::RestoreInitial => None,
+        TtlChange::ResetToCreationTtl => None,
     };
     fragment.last_seen_ms = write.now_ms;
     if timeout_ms != Some(idle_timeout_ms) || write.ttl_change == TtlChange::Persist {

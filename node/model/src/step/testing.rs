@@ -4,7 +4,8 @@
 
 use super::{Command, StepContext, StepOutput, step};
 use crate::session::{
-    DecodeLimits, Dot, Origin, ReplicaId, SecretHash, Session, SessionLimits, SkippedEntryCounts, Stamp,
+    DecodeLimits, Dot, Origin, ReplicaId, Session, SessionIdSecretHash, SessionLimits, Stamp,
+    UndecodedSessionFieldCounts,
 };
 
 /// Returns the dot with sequence number `seq` in a replica's first incarnation.
@@ -21,8 +22,8 @@ pub fn run_step(
     limits: &SessionLimits,
 ) -> StepOutput {
     let stamp = Stamp { hlc: now_ms << 16, origin: dot.origin };
-    let shown = SecretHash::ORIGINAL_ID;
-    let unread = SkippedEntryCounts::default();
+    let shown = SessionIdSecretHash::FOR_UNROTATED_ID;
+    let unread = UndecodedSessionFieldCounts::default();
     step(state, command, &StepContext { dot, stamp, now_ms, shown, limits, unread }).unwrap()
 }
 

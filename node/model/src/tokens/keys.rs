@@ -33,7 +33,7 @@ pub enum TokenAlgorithm {
 /// period and algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SigningKeyId {
-    pub(super) period_number: u64,
+    pub(super) key_rotation_period_number: u64,
     pub(super) algorithm: TokenAlgorithm,
 }
 
@@ -70,15 +70,15 @@ impl SigningKeyId {
             Some(period) => (period, TokenAlgorithm::Es256),
             None => (name, TokenAlgorithm::EdDsa),
         };
-        Some((Self { period_number: period.parse().ok()?, algorithm }, secret_name))
+        Some((Self { key_rotation_period_number: period.parse().ok()?, algorithm }, secret_name))
     }
 
     /// Formats the `kid` header for this key. `secret` is the name of the secret that the key is derived
     /// from.
-    pub(super) fn format_kid(self, secret: &str) -> String {
+    pub(super) fn format_jwt_key_id(self, secret: &str) -> String {
         let suffix = if self.algorithm == TokenAlgorithm::Es256 { ES256_KEY_ID_SUFFIX } else { "" };
         let point = if secret.is_empty() { "" } else { "." };
-        format!("{}{suffix}{point}{secret}", self.period_number)
+        format!("{}{suffix}{point}{secret}", self.key_rotation_period_number)
     }
 
     /// Derives the private key for signing. Returns `None` only if the crypto library rejects the key, which
@@ -120,7 +120,7 @@ impl SigningKeyId {
                 ("EC", "P-256", "ES256", x, Some(y))
             }
         };
-        Some(PublicJwk { kty, crv, r#use: "sig", alg, kid: self.format_kid(name), x, y })
+        Some(PublicJwk { kty, crv, r#use: "sig", alg, kid: self.format_jwt_key_id(name), x, y })
     }
 
     fn ed25519_key_pair(self, secret: &[u8; 32]) -> Option<Ed25519KeyPair> {
@@ -128,14 +128,18 @@ impl SigningKeyId {
     }
 
     fn ed25519_seed(self, secret: &[u8; 32]) -> [u8; 32] {
-        *blake3::keyed_hash(secret, &self.period_number.to_be_bytes()).as_bytes()
+        *blake3::keyed_hash(secret, &self.key_rotation_period_number.to_be_bytes()).as_bytes()
     }
 
     fn p256_secret_key(self, secret: &[u8; 32]) -> Option<SecretKey> {
         // About one hash in 2^32 is not a valid P-256 scalar, so retry with a counter until one is.
         (0..=u8::MAX).find_map(|attempt| {
-            let hash_input =
-                [&self.period_number.to_be_bytes()[..], ES256_KEY_ID_SUFFIX.as_bytes(), &[attempt]].concat();
+            let hash_input = [
+                &self.key_rotation_period_number.to_be_bytes()[..],
+                ES256_KEY_ID_SUFFIX.as_bytes(),
+                &[attempt],
+            ]
+            .concat();
             SecretKey::from_slice(blake3::keyed_hash(secret, &hash_input).as_bytes()).ok()
         })
     }

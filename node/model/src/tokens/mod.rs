@@ -18,7 +18,7 @@ pub use self::keys::TokenAlgorithm;
 use self::keys::{PublicJwk, SigningKeyId};
 
 /// How long each signing key is used before the next one takes over, in milliseconds (30 days).
-const SIGNING_KEY_PERIOD_MS: u64 = 30 * 24 * 3_600_000;
+const SIGNING_KEY_ROTATION_INTERVAL_MS: u64 = 30 * 24 * 3_600_000;
 /// The `typ` header of JWT access tokens (RFC 9068).
 const ACCESS_TOKEN_TYPE: &str = "at+jwt";
 /// The maximum length of an access token, in bytes. Nodes never issue longer tokens, so verification rejects
@@ -68,7 +68,7 @@ pub struct Claims {
 pub struct TokenIssuer {
     /// The secrets from which signing keys are derived, each with its name. The first secret is used for
     /// signing, and all are accepted for verification.
-    named_secrets: Vec<(String, [u8; 32])>,
+    signing_secrets_with_names: Vec<(String, [u8; 32])>,
     /// The algorithm that this node signs with. Verification accepts every supported algorithm.
     signing_algorithm: TokenAlgorithm,
     /// The value of the `iss` claim in this cluster's tokens.
@@ -81,15 +81,15 @@ struct JsonWebKeySet {
 }
 
 impl TokenIssuer {
-    /// Creates the token issuer of a cluster. `named_secrets` lists each secret with its name, starting with the
+    /// Creates the token issuer of a cluster. `signing_secrets_with_names` lists each secret with its name, starting with the
     /// one to sign with.
     #[must_use]
     pub fn new(
-        named_secrets: Vec<(String, [u8; 32])>,
+        signing_secrets_with_names: Vec<(String, [u8; 32])>,
         cluster_id: &str,
         signing_algorithm: TokenAlgorithm,
     ) -> Self {
-        Self { named_secrets, signing_algorithm, issuer: format!("sojourn://{cluster_id}") }
+        Self { signing_secrets_with_names, signing_algorithm, issuer: format!("sojourn://{cluster_id}") }
     }
 
     /// Signs `claims`, and returns the encoded JWT.
@@ -97,14 +97,15 @@ impl TokenIssuer {
     /// # Errors
     /// Fails if there is no usable signing key, or if the claims cannot be serialized as JSON.
     pub fn sign(&self, claims: &Claims) -> Result<String, Error> {
-        let (secret_name, secret) = self.named_secrets.first().ok_or(ErrorKind::InvalidKeyFormat)?;
+        let (secret_name, secret) =
+            self.signing_secrets_with_names.first().ok_or(ErrorKind::InvalidKeyFormat)?;
         let key_id = SigningKeyId {
-            period_number: claims.iat * 1_000 / SIGNING_KEY_PERIOD_MS,
+            key_rotation_period_number: claims.iat * 1_000 / SIGNING_KEY_ROTATION_INTERVAL_MS,
             algorithm: self.signing_algorithm,
         };
         let header = Header {
             typ: Some(ACCESS_TOKEN_TYPE.to_owned()),
-            kid: Some(key_id.format_kid(secret_name)),
+            kid: Some(key_id.format_jwt_key_id(secret_name)),
             ..Header::new(self.signing_algorithm.to_jwt_algorithm())
         };
         let key = key_id.signing_key(secret).ok_or(ErrorKind::InvalidKeyFormat)?;
@@ -120,10 +121,12 @@ impl TokenIssuer {
         }
         let header = jsonwebtoken::decode_header(token).ok()?;
         let kid = header.kid?;
-        let (key_id, secret_name) = SigningKeyId::parse(&kid)
-            .filter(|(key_id, _)| accepted_key_periods(now_ms).contains(&key_id.period_number))?;
-        let key =
-            key_id.verifying_key(&self.named_secrets.iter().find(|(known, _)| known == secret_name)?.1)?;
+        let (key_id, secret_name) = SigningKeyId::parse(&kid).filter(|(key_id, _)| {
+            accepted_key_rotation_periods(now_ms).contains(&key_id.key_rotation_period_number)
+        })?;
+        let key = key_id.verifying_key(
+            &self.signing_secrets_with_names.iter().find(|(known, _)| known == secret_name)?.1,
+        )?;
         // Accept only the algorithm of the identified key, so that the `alg` header cannot select a different
         // one.
         let mut validation = Validation::new(key_id.algorithm.to_jwt_algorithm());
@@ -139,13 +142,15 @@ impl TokenIssuer {
 
     /// Returns the public keys that are valid at `now_ms`, as a JSON Web Key Set (JWKS).
     #[must_use]
-    pub fn key_set(&self, now_ms: u64) -> String {
+    pub fn jwks_json(&self, now_ms: u64) -> String {
         let key_ids = TokenAlgorithm::ALL.iter().flat_map(|algorithm| {
-            accepted_key_periods(now_ms)
-                .map(|period_number| SigningKeyId { period_number, algorithm: *algorithm })
+            accepted_key_rotation_periods(now_ms).map(|key_rotation_period_number| SigningKeyId {
+                key_rotation_period_number,
+                algorithm: *algorithm,
+            })
         });
-        let with_secrets =
-            key_ids.flat_map(|key_id| self.named_secrets.iter().map(move |secret| (key_id, secret)));
+        let with_secrets = key_ids
+            .flat_map(|key_id| self.signing_secrets_with_names.iter().map(move |secret| (key_id, secret)));
         let set = JsonWebKeySet {
             keys: with_secrets.filter_map(|(key_id, secret)| key_id.public_jwk(secret)).collect(),
         };
@@ -155,8 +160,8 @@ impl TokenIssuer {
 
 /// Returns the numbers of the 30-day periods whose signing keys are accepted at `now_ms`: the previous, the
 /// current and the next period.
-fn accepted_key_periods(now_ms: u64) -> std::ops::RangeInclusive<u64> {
-    let now = now_ms / SIGNING_KEY_PERIOD_MS;
+fn accepted_key_rotation_periods(now_ms: u64) -> std::ops::RangeInclusive<u64> {
+    let now = now_ms / SIGNING_KEY_ROTATION_INTERVAL_MS;
     now.saturating_sub(1)..=now + 1
 }
 
@@ -169,6 +174,14 @@ impl TokenIssuer {
     #[doc(hidden)]
     pub fn check(&self, token: &str, now_ms: u64) -> Option<Claims> {
         self.verify(token, now_ms)
+    }
+}
+
+impl TokenIssuer {
+    #[deprecated(note = "renamed to `jwks_json`")]
+    #[doc(hidden)]
+    pub fn key_set(&self, now_ms: u64) -> String {
+        self.jwks_json(now_ms)
     }
 }
 
@@ -223,7 +236,7 @@ mod tests {
             for checking in &nodes[at.saturating_sub(1)..nodes.len().min(at + 2)] {
                 assert!(checking.verify(&token(signing), NOW_MS).is_some(), "step {at}");
                 let kid = jsonwebtoken::decode_header(&token(signing)).unwrap().kid.unwrap();
-                assert!(checking.key_set(NOW_MS).contains(&format!("\"{kid}\"")));
+                assert!(checking.jwks_json(NOW_MS).contains(&format!("\"{kid}\"")));
             }
         }
         assert!(
@@ -240,7 +253,7 @@ mod tests {
         let other = tokens.sign(&Claims { sub: "eve".into(), ..claims(&tokens) }).unwrap();
         let other = other.split('.').nth(1).unwrap();
         let header = |json: &str| URL_SAFE_NO_PAD.encode(json);
-        let kid = NOW_MS / SIGNING_KEY_PERIOD_MS;
+        let kid = NOW_MS / SIGNING_KEY_ROTATION_INTERVAL_MS;
         for forged in [
             format!("{}.{other}.{}", parts[0], parts[2]),
             format!("{}.{}.", header(r#"{"alg":"none","typ":"at+jwt"}"#), parts[1]),
@@ -282,14 +295,14 @@ mod tests {
     fn keys_are_published_one_period_before_and_after_use() {
         let tokens = issuer_with_secret(7, "dev");
         let kids = |now_ms| -> Vec<String> {
-            let set: serde_json::Value = serde_json::from_str(&tokens.key_set(now_ms)).unwrap();
+            let set: serde_json::Value = serde_json::from_str(&tokens.jwks_json(now_ms)).unwrap();
             let keys = set["keys"].as_array().unwrap();
             keys.iter().map(|key| key["kid"].as_str().unwrap().to_owned()).collect()
         };
-        let now = NOW_MS / SIGNING_KEY_PERIOD_MS;
+        let now = NOW_MS / SIGNING_KEY_ROTATION_INTERVAL_MS;
         for period in now - 1..=now + 1 {
-            assert!(kids(period * SIGNING_KEY_PERIOD_MS).contains(&now.to_string()));
+            assert!(kids(period * SIGNING_KEY_ROTATION_INTERVAL_MS).contains(&now.to_string()));
         }
-        assert!(!kids((now + 2) * SIGNING_KEY_PERIOD_MS).contains(&now.to_string()));
+        assert!(!kids((now + 2) * SIGNING_KEY_ROTATION_INTERVAL_MS).contains(&now.to_string()));
     }
 }

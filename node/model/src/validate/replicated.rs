@@ -25,7 +25,7 @@ pub enum InvalidStateError {
 
 /// The range of write IDs that this node has assigned in one partition since it started.
 #[derive(Debug, Clone, Copy)]
-pub struct LocalWriteRange {
+pub struct LocallyAssignedWriteIds {
     /// This node's replica ID and current incarnation (restart number).
     pub origin: Origin,
     /// The sequence number of this node's latest write in the partition.
@@ -37,7 +37,7 @@ pub struct LocalWriteRange {
 pub fn validate_fragment(
     fragment: &Session,
     entry_dot: Dot,
-    local_writes: LocalWriteRange,
+    local_writes: LocallyAssignedWriteIds,
 ) -> Result<(), InvalidStateError> {
     check_no_forged_local_writes(fragment, local_writes)?;
     let is_later_write = |dot: Dot| dot.origin == entry_dot.origin && dot.seq > entry_dot.seq;
@@ -63,7 +63,7 @@ pub fn validate_fragment(
 /// writer, but has a sequence number that this node has not used yet.
 pub fn check_no_forged_local_writes(
     state: &Session,
-    local_writes: LocalWriteRange,
+    local_writes: LocallyAssignedWriteIds,
 ) -> Result<(), InvalidStateError> {
     let is_forged = |dot: Dot| dot.origin == local_writes.origin && dot.seq > local_writes.last_seq;
     if has_matching_dot(state, is_forged) { Err(InvalidStateError::ForgedLocalWrite) } else { Ok(()) }
@@ -79,7 +79,7 @@ pub fn newest_hlc(session: &Session) -> u64 {
     let attributes = body.attributes.values().flat_map(|register| register.writes()).map(|write| write.hlc);
     let logins = body.auth.writes().iter().map(|write| write.hlc);
     let idle_timeouts = body.idle_timeout_ms.writes().iter().map(|write| write.hlc);
-    let last_touch = crate::session::hlc::from_wall_ms(body.last_seen_ms);
+    let last_touch = crate::session::hlc::timestamp_from_wall_ms(body.last_seen_ms);
     let lapsed = body.lapsed.map_or(0, |lapsed| lapsed.hlc);
     let rotations = body.ids.writes().iter().flat_map(|write| {
         let cut = write.value.as_ref().and_then(|rotation| rotation.cut);
@@ -117,5 +117,5 @@ fn has_matching_dot(session: &Session, predicate: impl Fn(Dot) -> bool) -> bool 
         || body.ids.writes().iter().any(|write| predicate(write.dot) || any_in_vector(&write.seen))
         || body.replays.attempts().iter().any(|mark| predicate(mark.dot))
         || body.auth.writes().iter().any(|write| predicate(write.dot) || any_in_vector(&write.seen))
-        || members.any(|presence| any_in_vector(&presence.all_and_active_additions().0))
+        || members.any(|presence| any_in_vector(&presence.all_and_unremoved_add_vectors().0))
 }

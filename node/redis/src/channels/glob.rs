@@ -31,7 +31,7 @@ pub(crate) fn glob_matches(pattern: &[u8], name: &[u8], steps_left: &mut usize) 
             pattern_index += 1;
             continue;
         }
-        match (match_first_element(&pattern[pattern_index..], name[name_index]), star) {
+        match (match_first_glob_token(&pattern[pattern_index..], name[name_index]), star) {
             (Some(length), _) => (pattern_index, name_index) = (pattern_index + length, name_index + 1),
             (None, Some((star_index, matched_until))) => {
                 // Backtrack: let the last `*` match one more byte. Earlier stars never need to be retried,
@@ -48,7 +48,7 @@ pub(crate) fn glob_matches(pattern: &[u8], name: &[u8], steps_left: &mut usize) 
 
 /// Matches `byte` against the first element of `pattern`, which is a literal, an escape, `?` or a character
 /// class. On a match, returns the element's length in bytes.
-fn match_first_element(pattern: &[u8], byte: u8) -> Option<usize> {
+fn match_first_glob_token(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,
         [b'?', ..] => Some(1),

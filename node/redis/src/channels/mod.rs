@@ -14,13 +14,13 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sojourn_replication::{Broadcast, Replication};
+use sojourn_replication::{PubSubBroadcast, Replication};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128_with_seed};
 
 pub(super) use self::glob::{GLOB_MATCH_STEPS_MAX, glob_matches};
 use self::subscriptions::SubscriptionTable;
 pub(super) use self::subscriptions::{Subscriber, SubscriptionKind};
-use super::error::{CommandResult, error};
+use super::error::{CommandResult, fail_with_reply};
 use super::protocol::Reply;
 
 /// The maximum length of a channel name or pattern, in bytes.
@@ -33,13 +33,13 @@ pub(super) const EXPIRED_EVENT: &str = "expired";
 
 /// How long another node's announcement that it has subscribers stays valid, in timer ticks of 100 ms. This
 /// node forwards published messages to the other nodes only while such an announcement is valid.
-const SUBSCRIBER_ANNOUNCEMENT_TTL_TICKS: u32 = 100;
+const REMOTE_SUBSCRIBER_TTL_TIMER_TICKS: u32 = 100;
 /// How often this node announces to the other nodes that it has subscribers, in timer ticks of 100 ms.
-const SUBSCRIBER_ANNOUNCEMENT_INTERVAL_TICKS: u32 = 20;
+const TIMER_TICKS_BETWEEN_ANNOUNCEMENTS: u32 = 20;
 /// How long repeats of an `expired` notification are dropped, in timer ticks of 100 ms. Repeats occur because
 /// several nodes may report the same expiry. If a key really expires twice within this window, its second
 /// notification is lost.
-const EXPIRED_EVENT_DEDUP_WINDOW_TICKS: u32 = 9;
+const EXPIRED_EVENT_DEDUP_TIMER_TICKS: u32 = 9;
 
 #[derive(Clone)]
 pub(super) struct PubSubMessage {
@@ -54,7 +54,8 @@ impl PubSubMessage {
     }
 
     pub(super) fn is_within_size_limits(&self) -> bool {
-        self.channel.len() <= CHANNEL_NAME_BYTES_MAX && self.size_bytes() <= Broadcast::MESSAGE_BYTES_MAX
+        self.channel.len() <= CHANNEL_NAME_BYTES_MAX
+            && self.size_bytes() <= PubSubBroadcast::MESSAGE_BYTES_MAX
     }
 }
 
@@ -75,14 +76,14 @@ pub(super) struct PubSubBroker {
     /// 100 ms. Each announcement from another node restarts the countdown.
     ticks_until_remote_subscribers_expire: AtomicU32,
     timer_tick_count: AtomicU32,
-    recent_expired_events: Mutex<RecentExpiredEvents>,
+    recent_expired_events: Mutex<RecentKeyExpiryNotifications>,
     /// Sends broadcasts to the other nodes. `None` in unit tests, which have no other nodes.
     replication: Option<Arc<Replication>>,
 }
 
 /// The hashes of recently delivered `expired` events, for deduplication.
 #[derive(Default)]
-struct RecentExpiredEvents {
+struct RecentKeyExpiryNotifications {
     /// The delivery time and the hash of each `expired` notification, oldest first. The time is a value of
     /// the broker's tick counter, which advances every 100 ms.
     events_by_age: VecDeque<(u32, u128)>,
@@ -111,20 +112,20 @@ impl PubSubBroker {
             decrement,
         );
         let ticks = self.timer_tick_count.fetch_add(1, Ordering::Relaxed);
-        if ticks.is_multiple_of(SUBSCRIBER_ANNOUNCEMENT_INTERVAL_TICKS)
+        if ticks.is_multiple_of(TIMER_TICKS_BETWEEN_ANNOUNCEMENTS)
             && self.has_local_subscribers.load(Ordering::Relaxed)
         {
-            self.broadcast_to_peers(Broadcast::Listening);
+            self.broadcast_to_peers(PubSubBroadcast::Listening);
         }
     }
 
     /// Handles a broadcast from another node, which is either a published message or an announcement that the
     /// node has subscribers. `namespaces` lists the namespace of each database.
-    pub(super) fn handle_broadcast(&self, broadcast: Broadcast, namespaces: &[String]) {
-        let Broadcast::Message { mut namespace, channel, message: payload } = broadcast else {
+    pub(super) fn handle_broadcast(&self, broadcast: PubSubBroadcast, namespaces: &[String]) {
+        let PubSubBroadcast::Message { mut namespace, channel, message: payload } = broadcast else {
             return self
                 .ticks_until_remote_subscribers_expire
-                .store(SUBSCRIBER_ANNOUNCEMENT_TTL_TICKS, Ordering::Relaxed);
+                .store(REMOTE_SUBSCRIBER_TTL_TIMER_TICKS, Ordering::Relaxed);
         };
         // Nodes of earlier releases send no namespace.
         if namespace.is_empty() {
@@ -134,25 +135,25 @@ impl PubSubBroker {
                 .unwrap_or_default();
         }
         let message = PubSubMessage { namespace, channel, payload };
-        if self.should_deliver(&message) {
+        if self.passes_expiry_deduplication(&message) {
             self.subscriptions.lock().deliver_message(&message);
         }
     }
 
     /// Publishes a message to the subscribers on all nodes. Returns the number of receivers on this node.
     pub(super) fn publish(&self, message: PubSubMessage) -> usize {
-        if !self.should_deliver(&message) {
+        if !self.passes_expiry_deduplication(&message) {
             return 0;
         }
         let received = self.subscriptions.lock().deliver_message(&message);
         if self.ticks_until_remote_subscribers_expire.load(Ordering::Relaxed) > 0 {
             let PubSubMessage { namespace, channel, payload } = message;
-            self.broadcast_to_peers(Broadcast::Message { namespace, channel, message: payload });
+            self.broadcast_to_peers(PubSubBroadcast::Message { namespace, channel, message: payload });
         }
         received
     }
 
-    fn broadcast_to_peers(&self, broadcast: Broadcast) {
+    fn broadcast_to_peers(&self, broadcast: PubSubBroadcast) {
         if let Some(replication) = &self.replication {
             replication.broadcast(broadcast);
         }
@@ -161,7 +162,10 @@ impl PubSubBroker {
     /// Returns `false` if the message repeats a recent `expired` keyspace notification, and `true` for every
     /// other message. Records each new `expired` notification, so that its repeats are detected. Repeats
     /// occur because every node that has set a key's TTL reports the key's expiry.
-    fn should_deliver(&self, PubSubMessage { namespace, channel, payload }: &PubSubMessage) -> bool {
+    fn passes_expiry_deduplication(
+        &self,
+        PubSubMessage { namespace, channel, payload }: &PubSubMessage,
+    ) -> bool {
         let is_expiry = channel.starts_with(b"__keyevent@") && channel.ends_with(b":expired")
             || channel.starts_with(b"__keyspace@") && payload == EXPIRED_EVENT;
         if !is_expiry {
@@ -171,7 +175,7 @@ impl PubSubBroker {
         let current_tick = self.timer_tick_count.load(Ordering::Relaxed);
         let mut expired = self.recent_expired_events.lock();
         while let Some(&(recorded_tick, old_event)) = expired.events_by_age.front()
-            && current_tick.wrapping_sub(recorded_tick) > EXPIRED_EVENT_DEDUP_WINDOW_TICKS
+            && current_tick.wrapping_sub(recorded_tick) > EXPIRED_EVENT_DEDUP_TIMER_TICKS
         {
             expired.events_by_age.pop_front();
             expired.event_hashes.remove(&old_event);
@@ -212,7 +216,7 @@ impl PubSubBroker {
         if name.len() > CHANNEL_NAME_BYTES_MAX
             || subscription_count(subscriber) >= SUBSCRIPTIONS_PER_CLIENT_MAX
         {
-            return error(format!(
+            return fail_with_reply(format!(
                 "ERR a client may subscribe to at most {SUBSCRIPTIONS_PER_CLIENT_MAX} channels, and a channel name may \
                  have at most {CHANNEL_NAME_BYTES_MAX} bytes"
             ));
@@ -222,7 +226,7 @@ impl PubSubBroker {
         });
         // Announce the subscriber immediately. Other nodes broadcast their messages only after an
         // announcement.
-        self.broadcast_to_peers(Broadcast::Listening);
+        self.broadcast_to_peers(PubSubBroadcast::Listening);
         Ok(subscription_reply(
             if kind == SubscriptionKind::Channel { "subscribe" } else { "psubscribe" },
             Some(name),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sojourn_base::transport::{BufferAccount, BufferMemoryGuard};
+use sojourn_base::transport::{BufferMemoryGuard, ConnectionMemoryAccount};
 use sojourn_service::access::{Caller, Role};
 use tokio::sync::mpsc;
 
@@ -17,11 +17,11 @@ use crate::protocol::Reply;
 const QUEUED_MESSAGES_PER_SUBSCRIBER_MAX: usize = 1_024;
 /// The maximum work for matching one subscriber's patterns against one message, in steps of about one byte
 /// comparison each. A subscriber that needs more is disconnected, because matching delays the publisher.
-const GLOB_STEPS_PER_SUBSCRIBER_MAX: usize = 1 << 20;
+const GLOB_MATCH_BUDGET_PER_SUBSCRIBER: usize = 1 << 20;
 /// The lower per-subscriber limit on glob matching steps, which applies to expensive messages. Once matching
 /// one message has taken [`GLOB_MATCH_STEPS_MAX`] steps in total, each subscriber that remains to be checked
 /// gets only this many steps.
-const REDUCED_GLOB_STEPS_PER_SUBSCRIBER_MAX: usize = 1 << 12;
+const THROTTLED_GLOB_MATCH_STEPS_MAX: usize = 1 << 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SubscriptionKind {
@@ -43,12 +43,16 @@ pub(crate) struct Subscriber {
 struct SubscriberMailbox {
     connection_id: i64,
     caller: Mutex<Caller>,
-    buffer_memory_account: BufferAccount,
+    buffer_memory_account: ConnectionMemoryAccount,
     message_tx: mpsc::Sender<(Reply, BufferMemoryGuard)>,
 }
 
 impl Subscriber {
-    pub(crate) fn new(connection_id: i64, caller: Caller, buffer_memory_account: BufferAccount) -> Self {
+    pub(crate) fn new(
+        connection_id: i64,
+        caller: Caller,
+        buffer_memory_account: ConnectionMemoryAccount,
+    ) -> Self {
         let (sender, message_rx) = mpsc::channel(QUEUED_MESSAGES_PER_SUBSCRIBER_MAX);
         let channel_names_memory_usage = buffer_memory_account.track_memory(0);
         let mailbox = Arc::new(SubscriberMailbox {
@@ -77,7 +81,7 @@ impl SubscriberMailbox {
     /// Messages can contain session IDs, which are credentials. Authorization is therefore checked for each
     /// message, so that revoking a user's access also affects existing subscriptions.
     fn may_receive_from(&self, namespace: &str) -> bool {
-        !self.buffer_memory_account.eviction_token().is_cancelled()
+        !self.buffer_memory_account.close_connection_token().is_cancelled()
             && self.caller.lock().has_role(Role::App, namespace)
     }
 
@@ -88,11 +92,11 @@ impl SubscriberMailbox {
         if self.message_tx.try_send((message, charge)).is_err() {
             self.disconnect();
         }
-        !self.buffer_memory_account.eviction_token().is_cancelled()
+        !self.buffer_memory_account.close_connection_token().is_cancelled()
     }
 
     fn disconnect(&self) {
-        self.buffer_memory_account.eviction_token().cancel();
+        self.buffer_memory_account.close_connection_token().cancel();
     }
 }
 
@@ -230,9 +234,9 @@ impl SubscriptionTable {
         let mut steps_spent = 0;
         for (mailbox, patterns) in self.pattern_subscribers(namespace) {
             let steps = if steps_spent < GLOB_MATCH_STEPS_MAX {
-                GLOB_STEPS_PER_SUBSCRIBER_MAX
+                GLOB_MATCH_BUDGET_PER_SUBSCRIBER
             } else {
-                REDUCED_GLOB_STEPS_PER_SUBSCRIBER_MAX
+                THROTTLED_GLOB_MATCH_STEPS_MAX
             };
             let mut steps_left = steps;
             for pattern in patterns {

@@ -1,5 +1,5 @@
 use sojourn_base::env::Environment;
-use sojourn_base::transport::{BufferAccount, ClientBufferBudget};
+use sojourn_base::transport::{ClientBufferBudget, ConnectionMemoryAccount};
 use sojourn_service::access::{AccessControl, Grants};
 
 use super::*;
@@ -18,9 +18,9 @@ fn subscribe(
     channels: &PubSubBroker,
     id: i64,
     subscriptions: &[(SubscriptionKind, &str)],
-) -> (Option<Subscriber>, BufferAccount) {
+) -> (Option<Subscriber>, ConnectionMemoryAccount) {
     let access = AccessControl::new(Some(Grants::parse(GRANTS).unwrap()), None, Environment::real().clock);
-    let account = ClientBufferBudget::new(1 << 20).open_account(0);
+    let account = ClientBufferBudget::new(1 << 20).register_connection(0);
     let mut subscriber = None;
     for (kind, name) in subscriptions {
         let create = || Subscriber::new(id, access.caller_for_client("app"), account.clone());
@@ -64,21 +64,24 @@ fn deduplicates_expired_events_only_within_window() {
     let expired = message("__keyevent@0__:expired", "key");
     // Nodes of earlier releases send an empty namespace.
     let hear = |channel: &'static str| {
-        let broadcast =
-            Broadcast::Message { namespace: String::new(), channel: channel.into(), message: "key".into() };
+        let broadcast = PubSubBroadcast::Message {
+            namespace: String::new(),
+            channel: channel.into(),
+            message: "key".into(),
+        };
         channels.handle_broadcast(broadcast, &["redis".into(), "redis.1".into()]);
     };
     assert_eq!(channels.publish(expired.clone()), 1);
     hear("__keyevent@0__:expired");
     hear("__keyevent@1__:expired");
     assert_eq!(channels.publish(expired), 0);
-    (0..=EXPIRED_EVENT_DEDUP_WINDOW_TICKS).for_each(|_| channels.advance_timers());
+    (0..=EXPIRED_EVENT_DEDUP_TIMER_TICKS).for_each(|_| channels.advance_timers());
     hear("__keyevent@0__:expired");
     assert_eq!(std::iter::from_fn(|| try_next_message(&mut subscriber)).count(), 2);
     channels.remove_subscriber(subscriber);
-    channels.handle_broadcast(Broadcast::Listening, &[]);
+    channels.handle_broadcast(PubSubBroadcast::Listening, &[]);
     assert!(!channels.has_no_subscribers(), "a subscriber on another node must count");
-    (0..SUBSCRIBER_ANNOUNCEMENT_TTL_TICKS).for_each(|_| channels.advance_timers());
+    (0..REMOTE_SUBSCRIBER_TTL_TIMER_TICKS).for_each(|_| channels.advance_timers());
     assert!(channels.has_no_subscribers());
 }
 
@@ -93,7 +96,7 @@ fn a_subscriber_that_is_too_far_behind_is_disconnected() {
         );
         let news = message("news", &"x".repeat(payload_bytes));
         assert_eq!((0..2_000).map(|_| channels.publish(news.clone())).sum::<usize>(), delivered);
-        assert!(account.eviction_token().is_cancelled());
+        assert!(account.close_connection_token().is_cancelled());
     }
 }
 
@@ -104,5 +107,5 @@ fn only_the_subscriber_with_the_expensive_pattern_is_disconnected() {
         subscribe(&channels, 1, &[(SubscriptionKind::Pattern, &format!("*{}b", "a".repeat(1_000)))]);
     let _cheap = subscribe(&channels, 2, &[(SubscriptionKind::Pattern, "*a")]);
     assert_eq!(channels.publish(message(&"a".repeat(CHANNEL_NAME_BYTES_MAX), "hi")), 1);
-    assert!(account.eviction_token().is_cancelled());
+    assert!(account.close_connection_token().is_cancelled());
 }

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use crate::error::{CommandResult, NOT_AN_INTEGER_ERROR, SYNTAX_ERROR, error};
+use crate::error::{CommandResult, NOT_AN_INTEGER_ERROR, SYNTAX_ERROR, fail_with_reply};
 use crate::protocol::Reply;
 
 /// The maximum number of bytes of client input that an error message quotes.
@@ -29,14 +29,14 @@ pub(super) fn count_to_reply(items: usize) -> Reply {
 }
 
 pub(super) fn wrong_arity_error<T>(command: &str) -> CommandResult<T> {
-    error(format!("ERR wrong number of arguments for '{command}' command"))
+    fail_with_reply(format!("ERR wrong number of arguments for '{command}' command"))
 }
 
 /// Parses a 64-bit integer in canonical form: without a plus sign, leading zeros or spaces.
 pub(super) fn parse_integer(argument: &[u8]) -> CommandResult<i64> {
     let is_canonical = matches!(argument, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
     let number = str::from_utf8(argument).ok().filter(|_| is_canonical).and_then(|text| text.parse().ok());
-    number.map_or_else(|| error(NOT_AN_INTEGER_ERROR), Ok)
+    number.map_or_else(|| fail_with_reply(NOT_AN_INTEGER_ERROR), Ok)
 }
 
 /// The format of an expiry argument: in seconds or milliseconds, and relative to now or to the Unix epoch.
@@ -73,14 +73,14 @@ impl ExpiryFormat {
 }
 
 fn invalid_expiry_error<T>(command: &str) -> CommandResult<T> {
-    error(format!("ERR invalid expire time in '{command}' command"))
+    fail_with_reply(format!("ERR invalid expire time in '{command}' command"))
 }
 
 /// The parsed options of a `SET` or `GETEX` command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct SetCommandOptions<'a> {
     /// `Some(true)` for `XX` (the key must exist), and `Some(false)` for `NX` (the key must not exist).
-    pub(super) key_must_exist: Option<bool>,
+    pub(super) required_key_existence: Option<bool>,
     pub(super) returns_old_value: bool,
     /// Whether the command has the `KEEPTTL` option (for `SET`) or the `PERSIST` option (for `GETEX`).
     pub(super) has_keepttl_or_persist_option: bool,
@@ -102,12 +102,14 @@ impl<'a> SetCommandOptions<'a> {
             if let Some((_, expiry_format)) = EXPIRY_OPTIONS.into_iter().find(|(name, _)| is_option(name)) {
                 let is_allowed = !options.has_keepttl_or_persist_option
                     && options.expiry_argument.is_none_or(|(earlier, _)| earlier == expiry_format);
-                let Some(time) = parts.next().filter(|_| is_allowed) else { return error(SYNTAX_ERROR) };
+                let Some(time) = parts.next().filter(|_| is_allowed) else {
+                    return fail_with_reply(SYNTAX_ERROR);
+                };
                 options.expiry_argument = Some((expiry_format, time));
-            } else if is_set_command && is_option("NX") && options.key_must_exist != Some(true) {
-                options.key_must_exist = Some(false);
-            } else if is_set_command && is_option("XX") && options.key_must_exist != Some(false) {
-                options.key_must_exist = Some(true);
+            } else if is_set_command && is_option("NX") && options.required_key_existence != Some(true) {
+                options.required_key_existence = Some(false);
+            } else if is_set_command && is_option("XX") && options.required_key_existence != Some(false) {
+                options.required_key_existence = Some(true);
             } else if is_set_command && is_option("GET") {
                 options.returns_old_value = true;
             } else if is_option(if is_set_command { "KEEPTTL" } else { "PERSIST" })
@@ -115,7 +117,7 @@ impl<'a> SetCommandOptions<'a> {
             {
                 options.has_keepttl_or_persist_option = true;
             } else {
-                return error(SYNTAX_ERROR);
+                return fail_with_reply(SYNTAX_ERROR);
             }
         }
         Ok(options)

@@ -2,13 +2,13 @@
 
 use sojourn_model::session::Key;
 use sojourn_service::access::Role;
-use sojourn_service::service::{Permit, Service};
+use sojourn_service::service::{RequestPermit, SessionRequestService};
 
 use super::Args;
 use super::arguments::{parse_integer, uppercase_keyword};
 use crate::channels::{GLOB_MATCH_STEPS_MAX, glob_matches};
 use crate::client::{ClientContext, DATABASE_COUNT};
-use crate::error::{CommandResult, SYNTAX_ERROR, error};
+use crate::error::{CommandResult, SYNTAX_ERROR, fail_with_reply};
 use crate::keyspace::check_reply_size;
 use crate::protocol::Reply;
 
@@ -42,7 +42,7 @@ impl ClientContext {
             }
             "script" => self.run_script_cache_command(args).await,
             "info" => self.run_info_command(&args[1..]).await,
-            _ if !are_valid_flush_options(&args[1..]) => error(SYNTAX_ERROR),
+            _ if !are_valid_flush_options(&args[1..]) => fail_with_reply(SYNTAX_ERROR),
             "flushdb" => {
                 self.flush_databases("FLUSHDB", self.selected_database..self.selected_database + 1).await
             }
@@ -56,7 +56,7 @@ impl ClientContext {
         databases: std::ops::Range<u32>,
     ) -> CommandResult {
         let clients: Vec<Self> = databases.map(|database| self.with_database(database)).collect();
-        let permits: Vec<Permit<'_>> = clients
+        let permits: Vec<RequestPermit<'_>> = clients
             .iter()
             .map(|client| client.acquire_permit(audit_name, Role::Admin))
             .collect::<CommandResult<_>>()?;
@@ -69,10 +69,11 @@ impl ClientContext {
 
     async fn run_keys_command(&self, pattern: &[u8]) -> CommandResult {
         let permit = self.acquire_permit("KEYS", Role::Export)?;
-        Service::run_audited(&permit, async { Ok(self.list_all_keys(&permit, pattern).await) }).await?
+        SessionRequestService::run_audited(&permit, async { Ok(self.list_all_keys(&permit, pattern).await) })
+            .await?
     }
 
-    async fn list_all_keys(&self, permit: &Permit<'_>, pattern: &[u8]) -> CommandResult {
+    async fn list_all_keys(&self, permit: &RequestPermit<'_>, pattern: &[u8]) -> CommandResult {
         let mut keys = Vec::new();
         let mut bytes = self.buffer_memory_account.track_memory(0);
         let mut after = None;
@@ -83,7 +84,9 @@ impl ClientContext {
             check_reply_size(bytes.bytes())?;
             keys.extend(names);
             if keys.len() > KEYS_PER_REPLY_MAX {
-                return error(format!("ERR KEYS returns at most {KEYS_PER_REPLY_MAX} keys; use SCAN"));
+                return fail_with_reply(format!(
+                    "ERR KEYS returns at most {KEYS_PER_REPLY_MAX} keys; use SCAN"
+                ));
             }
             if after.is_none() {
                 return Ok(Reply::Array(keys));
@@ -93,7 +96,7 @@ impl ClientContext {
 
     async fn run_scan_command(&self, cursor: &[u8], options: Args<'_>) -> CommandResult {
         let Some(cursor) = str::from_utf8(cursor).ok().and_then(|text| text.parse::<u64>().ok()) else {
-            return error("ERR invalid cursor");
+            return fail_with_reply("ERR invalid cursor");
         };
         let mut pattern: &[u8] = b"*";
         let mut count = SCAN_COUNT_DEFAULT;
@@ -102,10 +105,10 @@ impl ClientContext {
                 ("MATCH", Some(argument)) => pattern = argument,
                 ("COUNT", Some(argument)) => match usize::try_from(parse_integer(argument)?) {
                     Ok(argument @ 1..) => count = argument.min(SCAN_COUNT_MAX),
-                    _ => return error(SYNTAX_ERROR),
+                    _ => return fail_with_reply(SYNTAX_ERROR),
                 },
-                ("TYPE", Some(_)) => return error("ERR SCAN with TYPE is not supported"),
-                _ => return error(SYNTAX_ERROR),
+                ("TYPE", Some(_)) => return fail_with_reply("ERR SCAN with TYPE is not supported"),
+                _ => return fail_with_reply(SYNTAX_ERROR),
             }
         }
         let permit = self.acquire_permit("SCAN", Role::Export)?;
@@ -119,7 +122,7 @@ impl ClientContext {
                 )
                 .await)
         };
-        let (names, last) = Service::run_audited(&permit, list).await??;
+        let (names, last) = SessionRequestService::run_audited(&permit, list).await??;
         Ok(Reply::Array(vec![
             Reply::bulk(last.map_or(0, storage_key_to_scan_cursor).to_string()),
             Reply::Array(names),
@@ -134,7 +137,7 @@ impl ClientContext {
     /// incomplete list.
     async fn scan_key_page(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         pattern: &[u8],
         after: Option<Key>,
         count: usize,
@@ -143,7 +146,7 @@ impl ClientContext {
         if scanned.keys_without_stored_name > 0
             && !self.server_state.key_rules.stores_all_key_names_with_prefix(&literal_prefix(pattern))
         {
-            return error(
+            return fail_with_reply(
                 "ERR this pattern may match keys whose names are not stored; set `listed = true` in a \
                  [[redis.prefix]] section that covers it",
             );
@@ -152,7 +155,7 @@ impl ClientContext {
         let mut names = Vec::new();
         for name in scanned.key_names {
             let Some(is_match) = glob_matches(pattern, &name, &mut steps_left) else {
-                return error("ERR the pattern takes too long to match");
+                return fail_with_reply("ERR the pattern takes too long to match");
             };
             names.extend(is_match.then_some(Reply::BulkString(name)));
         }

@@ -5,7 +5,7 @@
 use super::arguments::{parse_integer, wrong_arity_error};
 use super::strings::INTEGER_OVERFLOW_ERROR;
 use super::{Args, KeyCommandResult, bulk_or_nil};
-use crate::error::{CommandResult, error};
+use crate::error::{CommandResult, fail_with_reply};
 use crate::keyspace::{HashFields, Transaction};
 use crate::protocol::Reply;
 
@@ -44,9 +44,9 @@ pub(super) fn hsetnx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCo
 pub(super) fn hincrby<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     let amount = parse_integer(args[3])?;
     let Ok(old) = read_hash_field(keys, args[1], args[2])?.map_or(Ok(0), parse_integer) else {
-        return error("ERR hash value is not an integer");
+        return fail_with_reply("ERR hash value is not an integer");
     };
-    let Some(sum) = old.checked_add(amount) else { return error(INTEGER_OVERFLOW_ERROR) };
+    let Some(sum) = old.checked_add(amount) else { return fail_with_reply(INTEGER_OVERFLOW_ERROR) };
     keys.key_mut(args[1]).set_hash_fields([(args[2], sum.to_string().as_bytes())].into())?;
     Ok(Reply::Integer(sum).into())
 }

@@ -11,7 +11,7 @@ use super::Args;
 use super::server::REDIS_VERSION;
 use crate::client::ClientContext;
 use crate::error::CommandResult;
-use crate::keyspace::LOGOUT_RULES_BY_STORED_CODE;
+use crate::keyspace::AFTER_DELETE_RULES_BY_STORED_CODE;
 use crate::protocol::Reply;
 
 /// The names of the `INFO` sections, in reply order. Each name is paired with `true` if a plain `INFO`
@@ -59,7 +59,7 @@ impl ClientContext {
         }
         // This section reads every record of the region, so even `INFO all` omits it.
         if is_requested("logout_rules") {
-            sections.push(self.build_logout_rules_section().await?);
+            sections.push(self.build_after_delete_rules_section().await?);
         }
         Ok(Reply::VerbatimString(sections.join("\r\n")))
     }
@@ -74,7 +74,7 @@ impl ClientContext {
                     .env
                     .clock
                     .monotonic()
-                    .saturating_sub(shared.info_command_stats.started_at)
+                    .saturating_sub(shared.info_command_stats.server_started_at)
                     .as_secs();
                 fields.add_field("redis_version", REDIS_VERSION);
                 fields.add_field("redis_mode", "standalone");
@@ -89,7 +89,7 @@ impl ClientContext {
                 fields.add_field("blocked_clients", 0);
             }
             "Memory" => {
-                let bytes = shared.key_service.cache_bytes();
+                let bytes = shared.key_service.record_cache_used_bytes();
                 fields.add_field("used_memory", bytes);
                 fields.add_field(
                     "used_memory_human",
@@ -153,12 +153,12 @@ impl ClientContext {
     /// Builds the `Logout_rules` section of the `INFO` reply. The section shows how many of this database's
     /// keys have each `after_delete` setting, which decides whether a deleted key can be written again. A key
     /// is counted under the setting that applied when it was created.
-    async fn build_logout_rules_section(&self) -> CommandResult<String> {
+    async fn build_after_delete_rules_section(&self) -> CommandResult<String> {
         let counted =
             self.server_state.key_service.count_keys(&self.acquire_permit("INFO", Role::Read)?).await?;
-        let [unrecorded, by_rule @ ..] = counted.key_counts_by_logout_rule;
+        let [unrecorded, by_rule @ ..] = counted.key_counts_by_after_delete_rule;
         let mut text = "# Logout_rules\r\n".to_owned();
-        for (rule, keys) in LOGOUT_RULES_BY_STORED_CODE.into_iter().zip(by_rule) {
+        for (rule, keys) in AFTER_DELETE_RULES_BY_STORED_CODE.into_iter().zip(by_rule) {
             let rule = match rule {
                 WriteAfterDeleteRule::Always => "always",
                 WriteAfterDeleteRule::IfSeenAbsent => "if_seen_absent",

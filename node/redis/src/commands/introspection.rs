@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::arguments::{count_to_reply, escape_for_error_message, uppercase_keyword};
 use super::table::{COMMANDS, Command, CommandKind, CommandSpec, KeyPositions};
-use crate::error::{CommandResult, error};
+use crate::error::{CommandResult, fail_with_reply};
 use crate::protocol::Reply;
 
 /// Runs the Redis command `COMMAND`, which describes the supported commands. `arguments` starts with the
@@ -27,7 +27,10 @@ pub(super) fn run_command_introspection(arguments: &[Bytes]) -> CommandResult {
             ))
         }
         ("DOCS", _) => Ok(Reply::Map(Vec::new())),
-        _ => error(format!("ERR unknown subcommand '{}' for COMMAND", escape_for_error_message(action))),
+        _ => fail_with_reply(format!(
+            "ERR unknown subcommand '{}' for COMMAND",
+            escape_for_error_message(action)
+        )),
     }
 }
 

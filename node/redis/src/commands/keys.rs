@@ -4,7 +4,7 @@
 
 use super::arguments::{ExpiryFormat, escape_for_error_message, parse_integer, uppercase_keyword};
 use super::{Args, KeyCommandResult};
-use crate::error::{CommandResult, error};
+use crate::error::{CommandResult, fail_with_reply};
 use crate::keyspace::{KeyContent, Transaction};
 use crate::protocol::Reply;
 
@@ -30,16 +30,16 @@ fn run_expire_command<'t>(
     let mut flags = [false; 4];
     for option in &args[3..] {
         let Some(index) = EXPIRE_CONDITIONS.iter().position(|flag| *flag == uppercase_keyword(option)) else {
-            return error(format!("ERR Unsupported option {}", escape_for_error_message(option)));
+            return fail_with_reply(format!("ERR Unsupported option {}", escape_for_error_message(option)));
         };
         flags[index] = true;
     }
     let [nx, xx, gt, lt] = flags;
     if nx && (xx || gt || lt) {
-        return error("ERR NX and XX, GT or LT options at the same time are not compatible");
+        return fail_with_reply("ERR NX and XX, GT or LT options at the same time are not compatible");
     }
     if gt && lt {
-        return error("ERR GT and LT options at the same time are not compatible");
+        return fail_with_reply("ERR GT and LT options at the same time are not compatible");
     }
     let now_ms = keys.now_ms();
     let at_ms =
@@ -123,7 +123,7 @@ pub(super) fn pexpiretime<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> 
 /// is false.
 fn rename_key(keys: &mut Transaction<'_>, from: &[u8], to: &[u8], overwrites: bool) -> CommandResult<bool> {
     if !keys.key_mut(from).exists() {
-        return error("ERR no such key");
+        return fail_with_reply("ERR no such key");
     }
     if from == to || !overwrites && keys.key_mut(to).exists() {
         return Ok(false);

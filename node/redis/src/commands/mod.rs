@@ -84,6 +84,6 @@ fn bulk_or_nil(value: Option<&[u8]>) -> Reply {
 }
 
 /// Borrows owned arguments as the byte slices that command handlers expect.
-pub(super) fn borrow_args(parts: &[Bytes]) -> Vec<&[u8]> {
+pub(super) fn args_as_byte_slices(parts: &[Bytes]) -> Vec<&[u8]> {
     parts.iter().map(|part| &**part).collect()
 }

@@ -11,13 +11,13 @@ use sojourn_service::access::Role;
 use sojourn_service::service::keys::RedisKeyAccessMode;
 
 use super::scripts::split_keys_and_argv;
-use super::{Args, Command, CommandKind, TransactionRunner, borrow_args};
+use super::{Args, Command, CommandKind, TransactionRunner, args_as_byte_slices};
 use crate::client::{ClientContext, WatchedKeyVersions};
 use crate::connection::Connection;
-use crate::error::{CommandResult, error};
+use crate::error::{CommandResult, fail_with_reply};
 use crate::keyspace::{Transaction, check_reply_size};
 use crate::protocol::Reply;
-use crate::script::ScriptSlot;
+use crate::script::ScriptExecutionPermit;
 
 const COMMANDS_PER_TRANSACTION_MAX: usize = 10_000;
 const TRANSACTION_BYTES_MAX: usize = 16 << 20;
@@ -98,11 +98,11 @@ impl MultiExecState {
             _ if queue.commands.len() >= COMMANDS_PER_TRANSACTION_MAX
                 || queue.total_bytes > TRANSACTION_BYTES_MAX =>
             {
-                error(format!(
+                fail_with_reply(format!(
                     "ERR a transaction may have at most {COMMANDS_PER_TRANSACTION_MAX} commands and {TRANSACTION_BYTES_MAX} bytes"
                 ))
             }
-            CommandKind::Subscription => error("ERR Command not allowed inside a transaction"),
+            CommandKind::Subscription => fail_with_reply("ERR Command not allowed inside a transaction"),
             // Each queued command counts against the rate limit. `EXEC` checks the grants again, for the
             // database that is selected when the command runs.
             CommandKind::KeyCommand(key_command) => {
@@ -126,14 +126,14 @@ impl Connection {
         parts: &[Bytes],
     ) -> CommandResult {
         match (name, self.multi_exec_state.is_in_multi_block()) {
-            ("multi", true) => error("ERR MULTI calls can not be nested"),
+            ("multi", true) => fail_with_reply("ERR MULTI calls can not be nested"),
             ("multi", false) => {
                 self.multi_exec_state.command_queue = Some(CommandQueue::default());
                 Ok(Reply::OK)
             }
-            ("watch", true) => error("ERR WATCH inside MULTI is not allowed"),
+            ("watch", true) => fail_with_reply("ERR WATCH inside MULTI is not allowed"),
             ("watch", false) => self.watch_keys(parts).await,
-            (_, false) => error(format!("ERR {} without MULTI", name.to_uppercase())),
+            (_, false) => fail_with_reply(format!("ERR {} without MULTI", name.to_uppercase())),
             ("discard", true) => {
                 self.multi_exec_state = MultiExecState::default();
                 Ok(Reply::OK)
@@ -144,7 +144,7 @@ impl Connection {
                 {
                     self.run_queued_commands(&queue.commands, watched_keys_by_database).await
                 }
-                _ => error("EXECABORT Transaction discarded because of previous errors."),
+                _ => fail_with_reply("EXECABORT Transaction discarded because of previous errors."),
             },
         }
     }
@@ -158,7 +158,7 @@ impl Connection {
             .chain(names);
         let (count, bytes) = watched.fold((0, 0), |(count, bytes), name| (count + 1, bytes + name.len()));
         if count > WATCHED_KEYS_PER_CONNECTION_MAX || bytes > TRANSACTION_BYTES_MAX {
-            return error(format!(
+            return fail_with_reply(format!(
                 "ERR a connection may watch at most {WATCHED_KEYS_PER_CONNECTION_MAX} keys, whose names may total at most \
                  {TRANSACTION_BYTES_MAX} bytes"
             ));
@@ -275,7 +275,8 @@ impl Connection {
         let commands = commands
             .iter()
             .filter(|(command, _)| matches!(command.kind, CommandKind::KeyCommand(_) | CommandKind::Eval));
-        let commands: Vec<_> = commands.map(|(command, parts)| (*command, borrow_args(parts))).collect();
+        let commands: Vec<_> =
+            commands.map(|(command, parts)| (*command, args_as_byte_slices(parts))).collect();
         if commands.is_empty() && watched.is_empty() {
             return Ok(Some(Vec::new()));
         }
@@ -304,7 +305,7 @@ impl Connection {
         let may_take_long = commands.len() > SMALL_TRANSACTION_COMMANDS_MAX
             || commands.iter().any(|(command, _)| matches!(command.kind, CommandKind::Eval));
         let slots = &client.server_state.script_limiter;
-        let mut script_slot: Option<ScriptSlot> = None;
+        let mut script_slot: Option<ScriptExecutionPermit> = None;
         let mut runner = TransactionRunner::new(client, &permit);
         let mut listings = 0;
         // Each iteration runs the whole transaction. It is repeated after waiting for a script slot, or after
@@ -317,7 +318,7 @@ impl Connection {
                 }
                 // The slot is kept if the run must be repeated with more keys. Otherwise, it is released
                 // before the commit.
-                script_slot = script_slot.take().or_else(|| slots.try_acquire_slot(client.user_name()));
+                script_slot = script_slot.take().or_else(|| slots.try_acquire_permit(client.user_name()));
                 lacks_slot = script_slot.is_none();
                 let mut replies = Err(Reply::Nil);
                 if !lacks_slot {
@@ -327,14 +328,14 @@ impl Connection {
                         .spawn
                         .run_cpu_bound(&mut || replies = runner.run_commands(keys, &commands));
                 }
-                script_slot.take_if(|_| keys.are_all_used_keys_loaded());
+                script_slot.take_if(|_| keys.accessed_only_loaded_keys());
                 replies
             };
             let outcome = client.run_transaction(&permit, names.clone(), (access, None), watched, run).await;
             if lacks_slot {
                 // Nothing has run and the keys are unlocked again, so waiting for a slot blocks no other
                 // transaction.
-                script_slot = Some(slots.acquire_slot(client.user_name()).await?);
+                script_slot = Some(slots.acquire_permit(client.user_name()).await?);
             } else if runner.run_pending_key_scan().await? {
                 listings += 1;
             } else {
@@ -342,7 +343,7 @@ impl Connection {
                 return outcome;
             }
         }
-        error(format!(
+        fail_with_reply(format!(
             "ERR a script may call KEYS, SCAN and DBSIZE at most {KEY_SCANS_PER_TRANSACTION_MAX} times"
         ))
     }

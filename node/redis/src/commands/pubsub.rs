@@ -1,9 +1,9 @@
 //! The pub/sub commands: `SUBSCRIBE` and its variants, `PUBLISH` and `PUBSUB`.
 
 use bytes::Bytes;
-use sojourn_replication::Broadcast;
+use sojourn_replication::PubSubBroadcast;
 use sojourn_service::access::Role;
-use sojourn_service::service::Permit;
+use sojourn_service::service::RequestPermit;
 
 use super::Command;
 use super::arguments::{count_to_reply, escape_for_error_message, uppercase_keyword, wrong_arity_error};
@@ -12,7 +12,7 @@ use crate::channels::{
 };
 use crate::client::ClientContext;
 use crate::connection::Connection;
-use crate::error::{CommandResult, error};
+use crate::error::{CommandResult, fail_with_reply};
 use crate::protocol::Reply;
 
 /// The commands that a RESP2 client may send while it is subscribed, in addition to `PING` and the
@@ -77,7 +77,7 @@ impl ClientContext {
             .namespace_by_database
             .iter()
             .find(|namespace| self.caller.has_role(Role::App, namespace));
-        Permit::acquire(
+        RequestPermit::acquire(
             &self.caller,
             command.name_for_audit_log(),
             Role::App,
@@ -105,10 +105,10 @@ impl ClientContext {
             payload,
         };
         if !message.is_within_size_limits() {
-            return error(format!(
+            return fail_with_reply(format!(
                 "ERR a message and its channel name may have at most {} bytes together, and the name at most \
                  {CHANNEL_NAME_BYTES_MAX}",
-                Broadcast::MESSAGE_BYTES_MAX
+                PubSubBroadcast::MESSAGE_BYTES_MAX
             ));
         }
         Ok(message)
@@ -119,7 +119,12 @@ impl ClientContext {
         let channels = &self.server_state.pubsub_broker;
         if let ("publish", [channel, payload]) = (command.name, parts) {
             let message = self.build_pubsub_message(channel.clone(), payload.clone())?;
-            Permit::acquire(&self.caller, command.name_for_audit_log(), Role::App, &message.namespace)?;
+            RequestPermit::acquire(
+                &self.caller,
+                command.name_for_audit_log(),
+                Role::App,
+                &message.namespace,
+            )?;
             return Ok(count_to_reply(channels.publish(message)));
         }
         self.acquire_permit(command.name_for_audit_log(), Role::App)?;
@@ -136,9 +141,10 @@ impl ClientContext {
                     };
                     Ok(Reply::Array(names.iter().flat_map(name_and_count).collect()))
                 }
-                _ => {
-                    error(format!("ERR unknown subcommand '{}' for PUBSUB", escape_for_error_message(action)))
-                }
+                _ => fail_with_reply(format!(
+                    "ERR unknown subcommand '{}' for PUBSUB",
+                    escape_for_error_message(action)
+                )),
             },
             [] => wrong_arity_error(command.name),
         }

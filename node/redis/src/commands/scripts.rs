@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_service::access::Role;
-use sojourn_service::service::Permit;
+use sojourn_service::service::RequestPermit;
 
 use super::arguments::{
     count_to_reply, escape_for_error_message, parse_integer, uppercase_keyword, wrong_arity_error,
 };
 use super::server::run_stateless_command;
-use super::{Args, Command, CommandKind, KeyCommand, KeyCommandReply, borrow_args};
+use super::{Args, Command, CommandKind, KeyCommand, KeyCommandReply, args_as_byte_slices};
 use crate::channels::PubSubMessage;
 use crate::client::ClientContext;
-use crate::error::{CommandResult, error};
+use crate::error::{CommandResult, fail_with_reply};
 use crate::keyspace::{Transaction, check_reply_size};
 use crate::protocol::Reply;
-use crate::script::{self, Deadline, ScriptInvocation, TRANSACTION_RUN_TIME_MAX};
+use crate::script::{self, ScriptDeadline, ScriptInvocation, TRANSACTION_EXECUTION_TIME_MAX};
 
 /// The maximum total size of the messages that one transaction's scripts may publish, in bytes.
 const PUBLISHED_BYTES_PER_TRANSACTION_MAX: usize = 16 << 20;
@@ -29,13 +29,13 @@ const PUBLISHED_BYTES_PER_TRANSACTION_MAX: usize = 16 << 20;
 /// `SCAN` and `DBSIZE` calls.
 pub(crate) struct TransactionRunner<'a> {
     client: &'a ClientContext,
-    permit: &'a Permit<'a>,
+    permit: &'a RequestPermit<'a>,
     /// The replies to a script's `KEYS`, `SCAN` and `DBSIZE` calls, each with the call's arguments.
     ///
     /// A script cannot await these async commands. It is therefore aborted while the command executes, and
     /// then rerun with the cached reply.
     cached_key_scan_replies: Vec<(Vec<Bytes>, Reply)>,
-    pending_key_scan_command: Option<(Command, Vec<Bytes>)>,
+    scan_command_awaited_by_script: Option<(Command, Vec<Bytes>)>,
     /// The messages that scripts have published. They are sent only after the commit.
     messages_to_publish: Vec<PubSubMessage>,
     bytes_to_publish: usize,
@@ -48,24 +48,24 @@ pub(crate) struct TransactionRunner<'a> {
 /// Splits the arguments of `EVAL` or `EVALSHA` into `KEYS` and `ARGV`.
 pub(super) fn split_keys_and_argv(args: Args<'_>) -> CommandResult<(Args<'_>, Args<'_>)> {
     let Ok(count) = usize::try_from(parse_integer(args[2])?) else {
-        return error("ERR Number of keys can't be negative");
+        return fail_with_reply("ERR Number of keys can't be negative");
     };
     args[3..]
         .split_at_checked(count)
-        .map_or_else(|| error("ERR Number of keys can't be greater than number of args"), Ok)
+        .map_or_else(|| fail_with_reply("ERR Number of keys can't be greater than number of args"), Ok)
 }
 
 impl<'a> TransactionRunner<'a> {
-    pub(super) fn new(client: &'a ClientContext, permit: &'a Permit<'a>) -> Self {
+    pub(super) fn new(client: &'a ClientContext, permit: &'a RequestPermit<'a>) -> Self {
         Self {
             client,
             permit,
             cached_key_scan_replies: Vec::new(),
-            pending_key_scan_command: None,
+            scan_command_awaited_by_script: None,
             messages_to_publish: Vec::new(),
             bytes_to_publish: 0,
             script_command_count: 0,
-            run_time_left: TRANSACTION_RUN_TIME_MAX,
+            run_time_left: TRANSACTION_EXECUTION_TIME_MAX,
         }
     }
 
@@ -79,14 +79,14 @@ impl<'a> TransactionRunner<'a> {
         keys: &mut Transaction<'_>,
         commands: &[(Command, Vec<&[u8]>)],
     ) -> CommandResult<Vec<Reply>> {
-        self.pending_key_scan_command = None;
+        self.scan_command_awaited_by_script = None;
         self.messages_to_publish.clear();
         self.bytes_to_publish = 0;
         self.script_command_count = 0;
         let clock = self.client.server_state.env.clock.clone();
-        let deadline = Deadline { expires_at: clock.monotonic() + self.run_time_left, clock };
+        let deadline = ScriptDeadline { expires_at: clock.monotonic() + self.run_time_left, clock };
         let run = |(command, args): &(Command, Vec<&[u8]>)| {
-            deadline.check_not_expired().or_else(|exceeded| error(format!("ERR {exceeded}")))?;
+            deadline.check_not_expired().or_else(|exceeded| fail_with_reply(format!("ERR {exceeded}")))?;
             keys.run_and_count_reply_bytes(|keys| match &command.kind {
                 CommandKind::KeyCommand(key_command) => self.run_key_command(keys, key_command, args),
                 _ => self.run_eval_command(keys, *command, args, &deadline),
@@ -101,15 +101,15 @@ impl<'a> TransactionRunner<'a> {
     }
 
     fn has_pending_key_scan(&self) -> bool {
-        self.pending_key_scan_command.is_some()
+        self.scan_command_awaited_by_script.is_some()
     }
 
     /// Runs the `KEYS`, `SCAN` or `DBSIZE` command that a script called but could not await. Caches the
     /// reply, so that the script receives it when the transaction is rerun. Returns `false` if no such
     /// command is pending.
     pub(super) async fn run_pending_key_scan(&mut self) -> CommandResult<bool> {
-        let Some((command, parts)) = self.pending_key_scan_command.take() else { return Ok(false) };
-        let reply = self.client.run_database_command(command.spec().name, &borrow_args(&parts)).await;
+        let Some((command, parts)) = self.scan_command_awaited_by_script.take() else { return Ok(false) };
+        let reply = self.client.run_database_command(command.spec().name, &args_as_byte_slices(&parts)).await;
         self.cached_key_scan_replies.push((parts, reply.unwrap_or_else(|error| error)));
         let bytes = |(parts, reply): &(Vec<Bytes>, Reply)| {
             parts.iter().map(Bytes::len).sum::<usize>() + reply.memory_bytes()
@@ -143,13 +143,13 @@ impl<'a> TransactionRunner<'a> {
             keys.key_mut(args[1]).as_string().ok().flatten().map_or(0, <[u8]>::len)
         };
         let argument_bytes = args.iter().map(|part| part.len() + size_of::<Bytes>()).sum();
-        keys.count_input_bytes_against_limit(argument_bytes)?;
+        keys.add_argument_bytes_and_check_limit(argument_bytes)?;
         let len_before = string_len(keys);
         let reply = key_command.run(keys, args).map_or_else(|error| error, KeyCommandReply::into_reply);
         // Short arguments can create a large string, for example with `SETRANGE`, so growth beyond the
         // argument size is charged too.
         let growth = string_len(keys).saturating_sub(len_before);
-        keys.count_input_bytes_against_limit(growth.saturating_sub(argument_bytes))?;
+        keys.add_argument_bytes_and_check_limit(growth.saturating_sub(argument_bytes))?;
         Ok(reply)
     }
 
@@ -160,7 +160,7 @@ impl<'a> TransactionRunner<'a> {
         keys: &mut Transaction<'_>,
         command: Command,
         args: Args<'_>,
-        deadline: &Deadline,
+        deadline: &ScriptDeadline,
     ) -> CommandResult {
         let scripts = &self.client.server_state.script_cache;
         let is_hash = command.name == "evalsha";
@@ -181,7 +181,7 @@ impl<'a> TransactionRunner<'a> {
         let reply = script::run_script(&script, deadline, &mut call)?;
         // Check the input limit again, because the script may have caught the error of a command that
         // exceeded it.
-        keys.count_input_bytes_against_limit(0)?;
+        keys.add_argument_bytes_and_check_limit(0)?;
         // A script that raised an error is still cached, provided that it compiles.
         if !is_hash && (!matches!(reply, Reply::Error(_)) || script::check_syntax(&text).is_ok()) {
             scripts.insert(&text);
@@ -195,9 +195,9 @@ impl<'a> TransactionRunner<'a> {
         let command = match Command::parse(args) {
             Ok(command) => command,
             Err(_) if args.first().is_some_and(|name| Command::find_by_name(name).is_some()) => {
-                return error("ERR Wrong number of args calling Redis command from script");
+                return fail_with_reply("ERR Wrong number of args calling Redis command from script");
             }
-            Err(_) => return error("ERR Unknown Redis command called from script"),
+            Err(_) => return fail_with_reply("ERR Unknown Redis command called from script"),
         };
         let owned_args = || args.iter().map(|part| Bytes::copy_from_slice(part)).collect::<Vec<_>>();
         match (&command.kind, command.name) {
@@ -208,7 +208,7 @@ impl<'a> TransactionRunner<'a> {
                     .build_pubsub_message(Bytes::copy_from_slice(args[1]), Bytes::copy_from_slice(args[2]))?;
                 self.permit.caller().require_role("PUBLISH", Role::App, &message.namespace)?;
                 if self.bytes_to_publish + message.size_bytes() > PUBLISHED_BYTES_PER_TRANSACTION_MAX {
-                    return error(format!(
+                    return fail_with_reply(format!(
                         "ERR a script may publish at most {PUBLISHED_BYTES_PER_TRANSACTION_MAX} bytes"
                     ));
                 }
@@ -222,13 +222,15 @@ impl<'a> TransactionRunner<'a> {
                 match self.cached_key_scan_replies.iter().find(|(parts, _)| parts == args) {
                     Some((_, reply)) => Ok(reply.clone()),
                     None => {
-                        self.pending_key_scan_command.get_or_insert_with(|| (command, owned_args()));
-                        error("ERR the script will be rerun once the result of this command is available")
+                        self.scan_command_awaited_by_script.get_or_insert_with(|| (command, owned_args()));
+                        fail_with_reply(
+                            "ERR the script will be rerun once the result of this command is available",
+                        )
                     }
                 }
             }
             (_, name) => run_stateless_command(name, &owned_args()[1..], keys.now_ms())
-                .unwrap_or_else(|| error("ERR This Redis command is not allowed from script")),
+                .unwrap_or_else(|| fail_with_reply("ERR This Redis command is not allowed from script")),
         }
     }
 }
@@ -243,7 +245,7 @@ impl ClientContext {
             ("LOAD", [text]) => {
                 // Compiling can be slow and cannot be interrupted, so it needs a slot like running a script
                 // does.
-                let _slot = self.server_state.script_limiter.acquire_slot(self.user_name()).await?;
+                let _slot = self.server_state.script_limiter.acquire_permit(self.user_name()).await?;
                 let mut checked = Ok(());
                 self.server_state.env.spawn.run_cpu_bound(&mut || checked = script::check_syntax(text));
                 checked?;
@@ -253,14 +255,14 @@ impl ClientContext {
                 hashes.iter().map(|hash| Reply::Integer(scripts.get(hash).is_some().into())).collect(),
             )),
             ("FLUSH", options) if !super::database::are_valid_flush_options(options) => {
-                error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+                fail_with_reply("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
             }
             ("FLUSH", _) => {
                 scripts.clear();
                 Ok(Reply::OK)
             }
             ("LOAD" | "EXISTS", _) => wrong_arity_error(&format!("script|{}", action.to_lowercase())),
-            _ => error(format!(
+            _ => fail_with_reply(format!(
                 "ERR unknown subcommand '{}'. Try SCRIPT HELP.",
                 escape_for_error_message(args[1])
             )),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::arguments::{escape_for_error_message, uppercase_keyword, wrong_arity_error};
 use crate::address::HostPort;
 use crate::connection::Connection;
-use crate::error::{CommandResult, error};
+use crate::error::{CommandResult, fail_with_reply};
 use crate::protocol::Reply;
 
 impl Connection {
@@ -26,7 +26,7 @@ impl Connection {
                 Reply::bulk(address.port.to_string()),
             ])),
             ("MASTER" | "REPLICAS" | "SLAVES" | "SENTINELS", [name]) if name != master_name => {
-                error("ERR No such master with that name")
+                fail_with_reply("ERR No such master with that name")
             }
             ("MASTER", [_]) => Ok(describe_master(master_name, address)),
             // A node does not know the Redis addresses of other nodes. After an empty reply, clients use
@@ -41,7 +41,10 @@ impl Connection {
                 | "SENTINELS"),
                 _,
             ) => wrong_arity_error(&format!("sentinel|{}", known.to_ascii_lowercase())),
-            _ => error(format!("ERR unknown subcommand '{}' for SENTINEL", escape_for_error_message(action))),
+            _ => fail_with_reply(format!(
+                "ERR unknown subcommand '{}' for SENTINEL",
+                escape_for_error_message(action)
+            )),
         }
     }
 }

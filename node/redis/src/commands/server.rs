@@ -11,7 +11,7 @@ use super::introspection;
 use crate::channels::{GLOB_MATCH_STEPS_MAX, glob_matches};
 use crate::client::DATABASE_COUNT;
 use crate::connection::Connection;
-use crate::error::{CommandResult, SYNTAX_ERROR, error};
+use crate::error::{CommandResult, SYNTAX_ERROR, fail_with_reply};
 use crate::protocol::{ProtocolVersion, Reply};
 
 /// The Redis version that the server reports. Clients use it to decide which commands are available.
@@ -63,9 +63,9 @@ impl Connection {
             {
                 Ok(Reply::OK)
             }
-            ("config", [action, ..]) => error(unknown_subcommand_message("CONFIG", action)),
+            ("config", [action, ..]) => fail_with_reply(unknown_subcommand_message("CONFIG", action)),
             _ => run_stateless_command(name, parts, self.client_context.server_state.env.clock.wall_ms())
-                .unwrap_or_else(|| error(SYNTAX_ERROR)),
+                .unwrap_or_else(|| fail_with_reply(SYNTAX_ERROR)),
         }
     }
 
@@ -75,7 +75,7 @@ impl Connection {
             None => self.protocol_version,
             Some(b"2") => ProtocolVersion::Resp2,
             Some(b"3") => ProtocolVersion::Resp3,
-            Some(_) => return error("NOPROTO unsupported protocol version"),
+            Some(_) => return fail_with_reply("NOPROTO unsupported protocol version"),
         };
         let mut rest = parts.get(1..).unwrap_or_default();
         while let [option, after @ ..] = rest {
@@ -88,11 +88,11 @@ impl Connection {
                     self.set_client_name(name)?;
                     after
                 }
-                _ => return error(SYNTAX_ERROR),
+                _ => return fail_with_reply(SYNTAX_ERROR),
             };
         }
         if !self.is_authenticated() {
-            return error(
+            return fail_with_reply(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
             );
         }
@@ -116,7 +116,7 @@ impl Connection {
                 self.client_context = Arc::new(self.client_context.with_database(database));
                 Ok(Reply::OK)
             }
-            _ => error("ERR DB index is out of range"),
+            _ => fail_with_reply("ERR DB index is out of range"),
         }
     }
 
@@ -128,16 +128,20 @@ impl Connection {
             ("ID", []) => Ok(Reply::Integer(self.id)),
             ("SETINFO", [_, _]) => Ok(Reply::OK),
             // Clients treat an error from any other subcommand as a missing feature.
-            _ => error(unknown_subcommand_message("CLIENT", action.as_bytes())),
+            _ => fail_with_reply(unknown_subcommand_message("CLIENT", action.as_bytes())),
         }
     }
 
     fn set_client_name(&mut self, name: &Bytes) -> CommandResult {
         if !name.iter().all(u8::is_ascii_graphic) {
-            return error("ERR Client names cannot contain spaces, newlines or special characters.");
+            return fail_with_reply(
+                "ERR Client names cannot contain spaces, newlines or special characters.",
+            );
         }
         if name.len() > CLIENT_NAME_BYTES_MAX {
-            return error(format!("ERR a client name may have at most {CLIENT_NAME_BYTES_MAX} bytes"));
+            return fail_with_reply(format!(
+                "ERR a client name may have at most {CLIENT_NAME_BYTES_MAX} bytes"
+            ));
         }
         self.client_name = name.clone();
         Ok(Reply::OK)

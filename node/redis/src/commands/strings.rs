@@ -5,7 +5,7 @@
 
 use super::arguments::{ExpiryFormat, SetCommandOptions, parse_integer, wrong_arity_error};
 use super::{Args, KeyCommandReply, KeyCommandResult, bulk_or_nil};
-use crate::error::{CommandResult, error};
+use crate::error::{CommandResult, fail_with_reply};
 use crate::keyspace::Transaction;
 use crate::protocol::Reply;
 
@@ -20,7 +20,7 @@ pub(super) fn set<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyComma
     let expiry_ms = options.expiry_ms(keys.now_ms(), "set")?;
     let key = keys.key_mut(args[1]);
     let old = options.returns_old_value.then(|| key.as_string().map(bulk_or_nil)).transpose()?;
-    if options.key_must_exist.is_some_and(|must_exist| must_exist != key.exists()) {
+    if options.required_key_existence.is_some_and(|must_exist| must_exist != key.exists()) {
         return Ok(old.unwrap_or(Reply::Nil).into());
     }
     key.set_string(args[2].to_vec())?;
@@ -147,7 +147,7 @@ pub(super) fn getrange<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Key
 
 pub(super) fn setrange<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     let Ok(offset) = usize::try_from(parse_integer(args[2])?) else {
-        return error("ERR offset is out of range");
+        return fail_with_reply("ERR offset is out of range");
     };
     let key = keys.key_mut(args[1]);
     let old = key.as_string()?.unwrap_or_default();
@@ -166,7 +166,7 @@ pub(super) fn setrange<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Key
 fn increment_by<'t>(keys: &mut Transaction<'_>, name: &[u8], amount: i64) -> KeyCommandResult<'t> {
     let key = keys.key_mut(name);
     let old = key.as_string()?.map_or(Ok(0), parse_integer)?;
-    let Some(sum) = old.checked_add(amount) else { return error(INTEGER_OVERFLOW_ERROR) };
+    let Some(sum) = old.checked_add(amount) else { return fail_with_reply(INTEGER_OVERFLOW_ERROR) };
     key.set_string(sum.to_string().into_bytes()).map(|()| Reply::Integer(sum).into())
 }
 
@@ -184,7 +184,7 @@ pub(super) fn incrby<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCo
 
 pub(super) fn decrby<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     let Some(amount) = parse_integer(args[2])?.checked_neg() else {
-        return error("ERR decrement would overflow");
+        return fail_with_reply("ERR decrement would overflow");
     };
     increment_by(keys, args[1], amount)
 }

@@ -12,7 +12,7 @@ use sojourn_service::service::keys::RedisKeyAccessMode;
 use self::KeyPositions::{AllArguments, FirstArgument, KeyValuePairs};
 use super::arguments::{escape_for_error_message, wrong_arity_error};
 use super::{Args, KeyCommandResult, hashes, keys, sets, strings};
-use crate::error::{CommandResult, error};
+use crate::error::{CommandResult, fail_with_reply};
 use crate::keyspace::Transaction;
 
 const READ_ACCESS: RedisKeyAccessMode =
@@ -190,7 +190,7 @@ impl Command {
         let name = args.first().copied().unwrap_or_default();
         let Some(command) = Self::find_by_name(name) else {
             // Redis quotes the arguments here. They are omitted because they may contain session IDs.
-            return error(format!(
+            return fail_with_reply(format!(
                 "ERR unknown command '{}', with args beginning with: ",
                 escape_for_error_message(name)
             ));

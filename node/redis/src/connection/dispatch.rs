@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::Connection;
-use crate::commands::{Command, CommandKind, borrow_args};
+use crate::commands::{Command, CommandKind, args_as_byte_slices};
 use crate::error::CommandResult;
 use crate::protocol::Reply;
 
@@ -12,7 +12,7 @@ const COMMANDS_ALLOWED_BEFORE_AUTH: [&str; 4] = ["auth", "hello", "quit", "reset
 
 impl Connection {
     pub(super) async fn dispatch_command(&mut self, parts: Vec<Bytes>) {
-        let args = borrow_args(&parts);
+        let args = args_as_byte_slices(&parts);
         // Close the connection on an HTTP request, as Redis does. A web page can make a browser send a
         // request to this port, and its body would run as commands.
         if args
@@ -76,8 +76,11 @@ impl Connection {
             }
             CommandKind::PubSub => self.client_context.run_pubsub_command(command, &parts[1..]),
             CommandKind::DatabaseWide => {
-                Box::pin(self.client_context.run_database_command(command.spec().name, &borrow_args(parts)))
-                    .await
+                Box::pin(
+                    self.client_context
+                        .run_database_command(command.spec().name, &args_as_byte_slices(parts)),
+                )
+                .await
             }
             CommandKind::TransactionControl => {
                 Box::pin(self.run_transaction_control_command(command.spec().name, &parts[1..])).await

@@ -7,14 +7,16 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use sojourn_base::telemetry::CommandCountBatch;
 use sojourn_model::session::Key;
-use sojourn_service::service::Permit;
-use sojourn_service::service::keys::{AttemptError, FastPathBatch, PREFETCH_BATCH_SIZE, SlowPathReason};
+use sojourn_service::service::RequestPermit;
+use sojourn_service::service::keys::{
+    AttemptError, PREFETCH_BATCH_SIZE, RedisFastPathContext, RedisSlowPathReason,
+};
 use tokio::sync::oneshot;
 
 use super::Connection;
 use super::pipeline::{InFlightKeyAccess, ReplyPipeline};
 use crate::client::{ClientContext, WatchedKeyVersions};
-use crate::commands::{Args, Command, KeyCommand, borrow_args};
+use crate::commands::{Args, Command, KeyCommand, args_as_byte_slices};
 use crate::error::CommandResult;
 use crate::keyspace::Transaction;
 use crate::protocol::{CommandReader, ProtocolVersion, RawCommand, Reply};
@@ -75,7 +77,7 @@ impl Connection {
         // short status for the others.
         let reply_bytes = |raw_command: RawCommand<'_>| if raw_command.iter().len() == 2 { 768 } else { 8 };
         self.pipeline.staged_replies.reserve(reader.commands().map(reply_bytes).sum());
-        let mut tally = keys.counters().redis().start_command_batch();
+        let mut tally = keys.counters().redis().start_command_count_batch();
         let mut started = 0;
         let mut commands = reader.commands();
         let mut is_exhausted = false;
@@ -161,7 +163,7 @@ impl Connection {
         if let [key] = keys[..]
             && let Some(mut batch) = client.server_state.key_service.begin_batch(client.namespace())
         {
-            let mut tally = client.server_state.key_service.counters().redis().start_command_batch();
+            let mut tally = client.server_state.key_service.counters().redis().start_command_count_batch();
             return run_inline_or_spawn_command(
                 client,
                 &mut self.pipeline,
@@ -192,7 +194,7 @@ fn run_inline_or_spawn_command(
     client: &Arc<ClientContext>,
     pipeline: &mut ReplyPipeline,
     version: ProtocolVersion,
-    (batch, tally): (&mut FastPathBatch<'_>, &mut CommandCountBatch<'_>),
+    (batch, tally): (&mut RedisFastPathContext<'_>, &mut CommandCountBatch<'_>),
     key: Key,
     request: KeyCommandInvocation<'_>,
 ) {
@@ -254,7 +256,7 @@ fn spawn_key_command(
     client: &Arc<ClientContext>,
     pipeline: &mut ReplyPipeline,
     version: ProtocolVersion,
-    (permit, wait): (Permit<'_>, Option<SlowPathReason>),
+    (permit, wait): (RequestPermit<'_>, Option<RedisSlowPathReason>),
     keys: SmallVec<[Key; 1]>,
     request: KeyCommandInvocation<'_>,
 ) {
@@ -265,7 +267,7 @@ fn spawn_key_command(
     let (reply_tx, reply) = oneshot::channel();
     let task_client = client.clone();
     let run = async move {
-        let args = borrow_args(&parts);
+        let args = args_as_byte_slices(&parts);
         let names: Vec<Bytes> = key_command.key_names(&args).map(Bytes::copy_from_slice).collect();
         let run = |keys: &mut Transaction<'_>| {
             Ok(key_command.run(keys, &args).map_or_else(|error| error, |output| output.into_reply()))

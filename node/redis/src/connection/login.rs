@@ -4,25 +4,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_base::transport::ConnectionSlot;
-use sojourn_service::access::{Caller, ConcurrencyGuard, LoginSource};
+use sojourn_service::access::{Caller, ClientConcurrencyPermit, LoginThrottleKey};
 use tokio_util::sync::CancellationToken;
 
 use super::Connection;
 use crate::client::ClientContext;
-use crate::error::{CommandResult, TOO_MANY_CLIENTS_ERROR, error};
+use crate::error::{CommandResult, TOO_MANY_CLIENTS_ERROR, fail_with_reply};
 use crate::protocol::Reply;
 
 /// The user name for a client that does not specify one.
 pub(super) const DEFAULT_USER: &str = "default";
 /// How long a new connection may take to log in.
-pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIME_TO_AUTHENTICATE_MAX: Duration = Duration::from_secs(30);
 
 /// The user that a connection last logged in as, and whose connection limit it counts against. This state
 /// survives `RESET`, so that a client cannot use `RESET` to evade the limit.
 #[derive(Default)]
 pub(super) struct LoginState {
     user_name: String,
-    _connection_limit_guard: Option<ConcurrencyGuard>,
+    _connection_limit_guard: Option<ClientConcurrencyPermit>,
     pub(super) password_change_signal: CancellationToken,
 }
 
@@ -38,7 +38,7 @@ pub(super) async fn wait_for_login_timeout_or_eviction(
             // not be interrupted.
             biased;
             () = first_login.cancelled() => {}
-            _ = tokio::time::timeout(LOGIN_TIMEOUT, slot.eviction_token.cancelled()) => return,
+            _ = tokio::time::timeout(TIME_TO_AUTHENTICATE_MAX, slot.eviction_token.cancelled()) => return,
         }
     }
     std::future::pending().await
@@ -56,7 +56,7 @@ impl Connection {
     pub(crate) async fn log_in(&mut self, user: &[u8], password: &[u8]) -> CommandResult {
         let shared = self.client_context.server_state.clone();
         if shared.passwords.is_empty() {
-            return error(
+            return fail_with_reply(
                 "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
             );
         }
@@ -66,9 +66,9 @@ impl Connection {
         let access = shared.key_service.access_control();
         let check = || shared.passwords.verify(configured_user.unwrap_or_default(), password);
         let Some(password_changed) =
-            access.run_password_check(LoginSource::new("AUTH", &self.peer_address, user), check).await
+            access.run_password_check(LoginThrottleKey::new("AUTH", &self.peer_address, user), check).await
         else {
-            return error("WRONGPASS invalid username-password pair or user is disabled.");
+            return fail_with_reply("WRONGPASS invalid username-password pair or user is disabled.");
         };
         let caller = access.caller_for_client(user);
         self.enforce_user_connection_limit(&caller)?;
@@ -79,7 +79,7 @@ impl Connection {
         self.client_context =
             Arc::new(ClientContext { caller, ..ClientContext::clone(&self.client_context) });
         self.has_authenticated = true;
-        self.first_login_signal.cancel();
+        self.canceled_on_first_login.cancel();
         Ok(Reply::OK)
     }
 
@@ -93,7 +93,7 @@ impl Connection {
         let Ok(guard) = caller.acquire_redis_connection_slot() else {
             self.is_closing = true;
             self.client_context.server_state.report_rejected_connection(user);
-            return error(TOO_MANY_CLIENTS_ERROR);
+            return fail_with_reply(TOO_MANY_CLIENTS_ERROR);
         };
         self.login_state = LoginState {
             user_name: user.to_owned(),

@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
 use self::key_commands::ActionAfterCommandBatch;
-use self::login::{DEFAULT_USER, LOGIN_TIMEOUT, LoginState, wait_for_login_timeout_or_eviction};
+use self::login::{DEFAULT_USER, LoginState, TIME_TO_AUTHENTICATE_MAX, wait_for_login_timeout_or_eviction};
 use self::pipeline::ReplyPipeline;
 use super::address::HostPort;
 use super::channels::Subscriber;
@@ -61,7 +61,7 @@ pub(super) struct Connection {
     has_authenticated: bool,
     /// A one-time signal that the client has authenticated, which stops the login timeout. The signal is sent
     /// by canceling this token.
-    first_login_signal: CancellationToken,
+    canceled_on_first_login: CancellationToken,
     /// The memory that the read buffer, the unsent replies and the `MULTI` queue use, as counted against the
     /// node's limit for client buffers.
     buffer_memory_usage: BufferMemoryGuard,
@@ -99,7 +99,7 @@ impl Connection {
             peer_address,
             login_state: LoginState::default(),
             has_authenticated: false,
-            first_login_signal: CancellationToken::new(),
+            canceled_on_first_login: CancellationToken::new(),
         };
         // Without passwords there is no `AUTH`, so the default user's connection limit is applied here.
         if connection.is_authenticated()
@@ -109,7 +109,7 @@ impl Connection {
         }
         tokio::select! {
             biased;
-            () = wait_for_login_timeout_or_eviction(unauthenticated_connection_slot, connection.first_login_signal.clone()) => {}
+            () = wait_for_login_timeout_or_eviction(unauthenticated_connection_slot, connection.canceled_on_first_login.clone()) => {}
             () = connection.run_command_loop(&mut stream, stopping) => {}
         }
         connection.client_context.server_state.pubsub_broker.remove_subscriber(connection.subscriber.take());
@@ -131,7 +131,7 @@ impl Connection {
         self.client_context = Arc::new(ClientContext {
             caller,
             selected_database: 0,
-            read_history: Arc::default(),
+            recently_read_keys: Arc::default(),
             ..ClientContext::clone(&self.client_context)
         });
         self.client_name = Bytes::new();
@@ -146,10 +146,10 @@ impl Connection {
         let mut stopped = pin!(stopping.child_token().cancelled_owned());
         // Eviction interrupts only waits for the client. It never interrupts a command, because a commit at
         // several owners must not stop halfway.
-        let evicted = self.client_context.buffer_memory_account.eviction_token().clone();
+        let evicted = self.client_context.buffer_memory_account.close_connection_token().clone();
         let mut eviction = pin!(evicted.cancelled());
         loop {
-            let has_commands = !self.is_closing && self.parse_input(&mut reader);
+            let has_commands = !self.is_closing && self.try_parse_commands(&mut reader);
             if has_commands && self.pipeline.has_capacity() {
                 match self.start_command_batch(&mut reader) {
                     ActionAfterCommandBatch::ContinueCommandLoop => {}
@@ -167,7 +167,7 @@ impl Connection {
                 continue;
             }
             // No further command can start now, so send the replies that are ready.
-            self.pipeline.enqueue_staged_replies(&self.client_context.server_state.key_service);
+            self.pipeline.queue_latest_replies_for_sending(&self.client_context.server_state.key_service);
             self.update_buffer_memory_usage(&reader);
             if !send_output(stream, self.pipeline.take_ready_replies(), &evicted).await
                 || self.is_closing && !self.pipeline.has_queued_replies()
@@ -194,7 +194,7 @@ impl Connection {
                 () = &mut stopped, if !self.is_closing => self.is_closing = true,
                 () = self.login_state.password_change_signal.cancelled(), if self.has_authenticated && !self.is_closing => self.is_closing = true,
                 () = &mut eviction => return,
-                () = async { tokio::time::sleep(LOGIN_TIMEOUT).await }, if !may_run_commands => return,
+                () = async { tokio::time::sleep(TIME_TO_AUTHENTICATE_MAX).await }, if !may_run_commands => return,
             }
         }
     }
@@ -207,7 +207,7 @@ impl Connection {
 
     /// Parses the received bytes, and returns whether a complete command is available. After a protocol
     /// error, queues the error reply and marks the connection as closing.
-    fn parse_input(&mut self, reader: &mut CommandReader) -> bool {
+    fn try_parse_commands(&mut self, reader: &mut CommandReader) -> bool {
         let limits = if self.is_authenticated() {
             self.client_context.server_state.command_limits
         } else {

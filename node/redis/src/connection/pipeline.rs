@@ -21,7 +21,7 @@ const REPLY_FLUSH_THRESHOLD_BYTES: usize = 64 << 10;
 
 /// The encoded replies of one or more commands. `None` means that the commands' writes may have been lost, so
 /// the connection must close instead of reporting success.
-type EncodedReplies = Option<Vec<u8>>;
+type EncodedRepliesOrDisconnect = Option<Vec<u8>>;
 
 /// The keys that an in-flight command uses, and whether it writes them.
 #[derive(Clone, Debug, Default)]
@@ -40,19 +40,19 @@ impl InFlightKeyAccess {
 
 /// The replies to one or more consecutive commands. They may still be pending, while a command runs or waits
 /// for its writes to reach the required durability and consistency level.
-struct ReplySegment {
+struct PipelinedReplyBatch {
     /// The encoded replies (`Ok`), or the future that will produce them (`Err`). Here, `Err` means pending
     /// and is not a failure.
-    replies_or_future: Result<EncodedReplies, BoxFuture<'static, EncodedReplies>>,
-    in_flight_key_access: InFlightKeyAccess,
+    replies_or_future: Result<EncodedRepliesOrDisconnect, BoxFuture<'static, EncodedRepliesOrDisconnect>>,
+    keys_used_by_running_command: InFlightKeyAccess,
     size_bytes: usize,
 }
 
-impl ReplySegment {
+impl PipelinedReplyBatch {
     async fn wait_until_complete(&mut self) {
         if let Err(pending) = &mut self.replies_or_future {
             self.replies_or_future = Ok(pending.await);
-            self.in_flight_key_access = InFlightKeyAccess::default();
+            self.keys_used_by_running_command = InFlightKeyAccess::default();
         }
     }
 }
@@ -67,7 +67,7 @@ impl ReplySegment {
 pub(super) struct ReplyPipeline {
     /// The encoded replies that can be sent now.
     ready_replies: Vec<u8>,
-    queued_segments: VecDeque<ReplySegment>,
+    queued_segments: VecDeque<PipelinedReplyBatch>,
     queued_reply_bytes: usize,
     /// The replies of the most recent commands. They must not be sent until the writes in
     /// `unacknowledged_writes` are acknowledged.
@@ -86,7 +86,7 @@ impl ReplyPipeline {
 
     /// Returns the memory that the unsent replies and the arguments of in-flight commands use, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
-        let segment_size = |segment: &ReplySegment| {
+        let segment_size = |segment: &PipelinedReplyBatch| {
             segment
                 .replies_or_future
                 .as_ref()
@@ -105,13 +105,15 @@ impl ReplyPipeline {
 
     #[inline]
     pub(super) fn has_conflicting_command(&self, keys: &[Key], writes: bool) -> bool {
-        self.queued_segments.iter().any(|segment| segment.in_flight_key_access.conflicts_with(keys, writes))
+        self.queued_segments
+            .iter()
+            .any(|segment| segment.keys_used_by_running_command.conflicts_with(keys, writes))
     }
 
     /// Moves the replies of the latest commands (`staged_replies`) to the end of the send queue. If those
     /// commands made writes that the replicas have not acknowledged yet, the replies are not sent until the
     /// acknowledgment arrives.
-    pub(super) fn enqueue_staged_replies(&mut self, service: &Arc<RedisKeyService>) {
+    pub(super) fn queue_latest_replies_for_sending(&mut self, service: &Arc<RedisKeyService>) {
         if self.staged_replies.is_empty() {
             return;
         }
@@ -120,9 +122,9 @@ impl ReplyPipeline {
         if self.unacknowledged_writes.is_empty() {
             match self.queued_segments.is_empty() {
                 true => self.append_ready_replies(replies),
-                false => self.push_segment(ReplySegment {
+                false => self.push_segment(PipelinedReplyBatch {
                     replies_or_future: Ok(Some(replies)),
-                    in_flight_key_access: InFlightKeyAccess::default(),
+                    keys_used_by_running_command: InFlightKeyAccess::default(),
                     size_bytes,
                 }),
             }
@@ -142,10 +144,10 @@ impl ReplyPipeline {
         };
         // The writes are already applied, so later commands on their keys need not wait. The write flag only
         // makes `wait_for_earlier_commands` wait for the acknowledgment.
-        let in_flight_key_access = InFlightKeyAccess { keys: SmallVec::new(), is_write: true };
-        self.push_segment(ReplySegment {
+        let keys_used_by_running_command = InFlightKeyAccess { keys: SmallVec::new(), is_write: true };
+        self.push_segment(PipelinedReplyBatch {
             replies_or_future: Err(Box::pin(acknowledge)),
-            in_flight_key_access,
+            keys_used_by_running_command,
             size_bytes,
         });
     }
@@ -155,15 +157,19 @@ impl ReplyPipeline {
     pub(super) fn enqueue_pending_reply(
         &mut self,
         service: &Arc<RedisKeyService>,
-        in_flight_key_access: InFlightKeyAccess,
+        keys_used_by_running_command: InFlightKeyAccess,
         size_bytes: usize,
-        reply: BoxFuture<'static, EncodedReplies>,
+        reply: BoxFuture<'static, EncodedRepliesOrDisconnect>,
     ) {
-        self.enqueue_staged_replies(service);
-        self.push_segment(ReplySegment { replies_or_future: Err(reply), in_flight_key_access, size_bytes });
+        self.queue_latest_replies_for_sending(service);
+        self.push_segment(PipelinedReplyBatch {
+            replies_or_future: Err(reply),
+            keys_used_by_running_command,
+            size_bytes,
+        });
     }
 
-    fn push_segment(&mut self, segment: ReplySegment) {
+    fn push_segment(&mut self, segment: PipelinedReplyBatch) {
         self.queued_reply_bytes += segment.size_bytes;
         self.queued_segments.push_back(segment);
     }
@@ -175,7 +181,7 @@ impl ReplyPipeline {
         for segment in self
             .queued_segments
             .iter_mut()
-            .filter(|segment| segment.in_flight_key_access.conflicts_with(keys, writes))
+            .filter(|segment| segment.keys_used_by_running_command.conflicts_with(keys, writes))
         {
             segment.wait_until_complete().await;
         }
@@ -188,11 +194,11 @@ impl ReplyPipeline {
         service: &Arc<RedisKeyService>,
         include_reads: bool,
     ) {
-        self.enqueue_staged_replies(service);
+        self.queue_latest_replies_for_sending(service);
         for segment in self
             .queued_segments
             .iter_mut()
-            .filter(|segment| segment.in_flight_key_access.is_write || include_reads)
+            .filter(|segment| segment.keys_used_by_running_command.is_write || include_reads)
         {
             segment.wait_until_complete().await;
         }
@@ -212,7 +218,7 @@ impl ReplyPipeline {
             if futures::poll!(std::pin::pin!(segment.wait_until_complete())).is_pending() {
                 break;
             }
-            let Some(ReplySegment { replies_or_future: Ok(Some(replies)), size_bytes, .. }) =
+            let Some(PipelinedReplyBatch { replies_or_future: Ok(Some(replies)), size_bytes, .. }) =
                 self.queued_segments.pop_front()
             else {
                 // Drop all later replies, because the client would match them to the wrong commands.

@@ -19,13 +19,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use sojourn_model::session::view::ContentEntry;
-use sojourn_model::session::{DecodeError, Name, SessionView, Value, ValueKind};
+use sojourn_model::session::view::SessionFieldView;
+use sojourn_model::session::{DecodeError, SessionFieldName, SessionView, Value, ValueKind};
 use sojourn_service::service::keys::{
-    JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, REDIS_SET_NAME, STRING_VALUE_ATTRIBUTE,
+    JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, REDIS_SET_STORAGE_NAME, STRING_VALUE_ATTRIBUTE,
 };
 
-use super::json::{extract_members_in_given_order, join_object, split_object};
+use super::json::{extract_members_in_given_order, join_json_object, split_json_object};
 
 /// The attribute names that are reserved for a Redis key's string value, the order of its JSON members, and
 /// its name. To avoid collisions, a hash field with such a name is escaped, and a JSON object with such a
@@ -37,7 +37,7 @@ const RESERVED_ATTRIBUTES: [&str; 3] =
 const ESCAPED_FIELD_PREFIX: &str = "redis.field:";
 /// The maximum number of members in a JSON object whose members are stored separately, so that concurrent
 /// changes to them can merge. A larger object is stored as one string.
-const MEMBERS_PER_SPLIT_JSON_OBJECT_MAX: usize = 200;
+const MERGEABLE_JSON_OBJECT_MEMBERS_MAX: usize = 200;
 
 pub(crate) type HashFields<'r> = BTreeMap<Cow<'r, [u8]>, Cow<'r, [u8]>>;
 pub(crate) type SetMembers = BTreeSet<Bytes>;
@@ -58,7 +58,7 @@ pub(super) struct KeyStorageFlags {
     /// Whether each write must compare the key's new content with the whole stored record, to find the stored
     /// entries that it must remove. This is needed in two cases: the record stores a JSON object member by
     /// member, or concurrent writes have left it with several Redis types, such as both a string and a hash.
-    pub(super) writes_must_diff_whole_record: bool,
+    pub(super) needs_full_comparison_on_write: bool,
 }
 
 impl<'r> KeyContent<'r> {
@@ -75,15 +75,15 @@ impl<'r> KeyContent<'r> {
         let mut attributes = Vec::new();
         let mut members = Vec::new();
         view.for_each_entry(&[""; 0], |entry| match entry {
-            ContentEntry::Attribute(STRING_VALUE_ATTRIBUTE, value) => string_value = Some(value.bytes),
-            ContentEntry::Attribute(KEY_NAME_ATTRIBUTE, _) => layout.stores_key_name = true,
-            ContentEntry::Attribute(JSON_MEMBER_ORDER_ATTRIBUTE, value) => order = Some(value.bytes),
-            ContentEntry::Attribute(name, value) => attributes.push((name, value.kind, value.bytes)),
-            ContentEntry::Set(REDIS_SET_NAME, present) => members = present,
-            ContentEntry::Set(..) | ContentEntry::Counter(..) => {}
+            SessionFieldView::Attribute(STRING_VALUE_ATTRIBUTE, value) => string_value = Some(value.bytes),
+            SessionFieldView::Attribute(KEY_NAME_ATTRIBUTE, _) => layout.stores_key_name = true,
+            SessionFieldView::Attribute(JSON_MEMBER_ORDER_ATTRIBUTE, value) => order = Some(value.bytes),
+            SessionFieldView::Attribute(name, value) => attributes.push((name, value.kind, value.bytes)),
+            SessionFieldView::Set(REDIS_SET_STORAGE_NAME, present) => members = present,
+            SessionFieldView::Set(..) | SessionFieldView::Counter(..) => {}
         })?;
         let types = [string_value.is_some(), !members.is_empty(), !attributes.is_empty()];
-        layout.writes_must_diff_whole_record =
+        layout.needs_full_comparison_on_write =
             order.is_some() || types.into_iter().filter(|is_present| *is_present).count() > 1;
         let content = match (string_value, order) {
             (Some(string_value), _) => Some(Self::String(string_value.into())),
@@ -94,7 +94,7 @@ impl<'r> KeyContent<'r> {
                 let mut others = json.map(|(name, _, value)| (name, value)).collect();
                 let ordered =
                     extract_members_in_given_order(str::from_utf8(order).unwrap_or_default(), &mut others);
-                Some(Self::String(join_object(ordered.iter().chain(&others).copied()).into()))
+                Some(Self::String(join_json_object(ordered.iter().chain(&others).copied()).into()))
             }
             _ if !members.is_empty() => Some(Self::Set(members.into_iter().collect())),
             _ if !attributes.is_empty() => Some(Self::Hash(
@@ -140,7 +140,7 @@ impl<'r> KeyContent<'r> {
 
     /// Converts the content to the record attributes (named values) that store it. Returns no attributes for
     /// a set, because a record stores set members separately.
-    pub(super) fn into_attributes(self, merges_json: bool) -> Vec<(Name, Value)> {
+    pub(super) fn into_attributes(self, merges_json: bool) -> Vec<(SessionFieldName, Value)> {
         match self {
             Self::String(value) => {
                 merges_json.then(|| json_object_to_attributes(&value)).flatten().unwrap_or_else(|| {
@@ -161,11 +161,11 @@ impl<'r> KeyContent<'r> {
 /// Splits a JSON object into one record attribute per member, plus an attribute that stores the member order.
 /// Returns `None` if `value` is not an object, is too large, has unusable member names, or could not be
 /// restored byte for byte.
-fn json_object_to_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
-    let members = split_object(value)?;
+fn json_object_to_attributes(value: &[u8]) -> Option<Vec<(SessionFieldName, Value)>> {
+    let members = split_json_object(value)?;
     let is_valid_name = |name: &str| !name.is_empty() && !RESERVED_ATTRIBUTES.contains(&name);
     let by_name = members.to_map().filter(|all| {
-        all.len() <= MEMBERS_PER_SPLIT_JSON_OBJECT_MAX && all.keys().all(|name| is_valid_name(name))
+        all.len() <= MERGEABLE_JSON_OBJECT_MEMBERS_MAX && all.keys().all(|name| is_valid_name(name))
     })?;
     let json = |text: String| Value { kind: ValueKind::Json, bytes: text.into() };
     let order = serde_json::Value::from_iter(members.0.iter().map(|(name, _)| &**name)).to_string();
@@ -180,7 +180,7 @@ fn json_object_to_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
 
 /// Converts a hash field to the name and the value under which a record stores it. A UTF-8 value is marked as
 /// text, so that gRPC clients receive a string instead of raw bytes.
-pub(super) fn field_to_attribute(field: &[u8], value: &[u8]) -> (Name, Value) {
+pub(super) fn field_to_attribute(field: &[u8], value: &[u8]) -> (SessionFieldName, Value) {
     let kind = if str::from_utf8(value).is_ok() { ValueKind::Text } else { ValueKind::Data };
     (field_to_attribute_name(field), Value { kind, bytes: Bytes::copy_from_slice(value) })
 }
@@ -193,9 +193,11 @@ fn field_as_valid_attribute_name(field: &[u8]) -> Option<&str> {
     })
 }
 
-pub(super) fn field_to_attribute_name(field: &[u8]) -> Name {
-    field_as_valid_attribute_name(field)
-        .map_or_else(|| format!("{ESCAPED_FIELD_PREFIX}{}", URL_SAFE_NO_PAD.encode(field)).into(), Name::from)
+pub(super) fn field_to_attribute_name(field: &[u8]) -> SessionFieldName {
+    field_as_valid_attribute_name(field).map_or_else(
+        || format!("{ESCAPED_FIELD_PREFIX}{}", URL_SAFE_NO_PAD.encode(field)).into(),
+        SessionFieldName::from,
+    )
 }
 
 /// Returns the length, in bytes, of the attribute name under which a hash field is stored. This includes any

@@ -15,13 +15,13 @@ use serde_json::value::RawValue;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct ObjectMembers<'a>(pub(super) Vec<(Cow<'a, str>, &'a str)>);
 
-/// Splits a JSON object into its members. Returns `None` if `text` is not an object, or if [`join_object`]
+/// Splits a JSON object into its members. Returns `None` if `text` is not an object, or if [`join_json_object`]
 /// would not reproduce it byte for byte.
-pub(super) fn split_object(text: &[u8]) -> Option<ObjectMembers<'_>> {
+pub(super) fn split_json_object(text: &[u8]) -> Option<ObjectMembers<'_>> {
     let text = std::str::from_utf8(text).ok()?;
     let members: ObjectMembers<'_> = serde_json::from_str(text).ok()?;
     let pairs = members.0.iter().map(|(name, value)| (&**name, value.as_bytes()));
-    (join_object(pairs) == text.as_bytes()).then_some(members)
+    (join_json_object(pairs) == text.as_bytes()).then_some(members)
 }
 
 /// The name of an object member, and its value as JSON text.
@@ -35,7 +35,7 @@ pub(super) fn extract_members_in_given_order<'a>(
     members: &mut Vec<JsonMember<'a>>,
 ) -> Vec<JsonMember<'a>> {
     let mut ordered = Vec::with_capacity(members.len());
-    for name in parse_name_array(order) {
+    for name in parse_string_array(order) {
         let Ok(index) = members.binary_search_by(|(candidate, _)| candidate.bytes().cmp(name.bytes())) else {
             continue;
         };
@@ -50,7 +50,7 @@ pub(super) fn extract_members_in_given_order<'a>(
 }
 
 /// Serializes members as a JSON object without whitespace, as `JSON.stringify` does.
-pub(super) fn join_object<'a>(members: impl Iterator<Item = JsonMember<'a>> + Clone) -> Vec<u8> {
+pub(super) fn join_json_object<'a>(members: impl Iterator<Item = JsonMember<'a>> + Clone) -> Vec<u8> {
     let bytes: usize = members.clone().map(|(name, value)| name.len() + value.len() + r#""":,"#.len()).sum();
     let mut text = Vec::with_capacity(bytes + 1);
     text.push(b'{');
@@ -89,7 +89,7 @@ pub(super) fn may_be_json(value: &[u8]) -> bool {
 struct MemberName<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Parses a JSON array of strings. Returns an empty list for any other input.
-pub(super) fn parse_name_array(array: &str) -> Vec<Cow<'_, str>> {
+pub(super) fn parse_string_array(array: &str) -> Vec<Cow<'_, str>> {
     let names: Vec<MemberName<'_>> = serde_json::from_str(array).unwrap_or_default();
     names.into_iter().map(|name| name.0).collect()
 }
@@ -132,27 +132,27 @@ mod tests {
     fn splits_only_objects_that_round_trip_exactly() {
         let express =
             r#"{"cookie":{"originalMaxAge":60000,"expires":"2026-12-21T18:00:00.000Z"},"n":1.50,"ü\"":[]}"#;
-        let members = split_object(express.as_bytes()).unwrap();
+        let members = split_json_object(express.as_bytes()).unwrap();
         assert_eq!(members.0.len(), 3);
         assert_eq!(members.to_map().unwrap()["n"], "1.50");
-        assert_eq!(split_object(b"{}").unwrap(), ObjectMembers::default());
+        assert_eq!(split_json_object(b"{}").unwrap(), ObjectMembers::default());
         let unsplittable =
             ["", "1", "[1]", "null", "{\"a\": 1}", "{\"a\":1} ", "{\"a\":1,}", "{\"\\u0061\":1}", "{\"a\":"];
         for text in unsplittable {
-            assert_eq!(split_object(text.as_bytes()), None, "{text}");
+            assert_eq!(split_json_object(text.as_bytes()), None, "{text}");
         }
-        assert!(split_object(b"{\"a\":\"\xff\"}").is_none());
-        assert!(split_object(br#"{"a":1,"a":2}"#).unwrap().to_map().is_none());
+        assert!(split_json_object(b"{\"a\":\"\xff\"}").is_none());
+        assert!(split_json_object(br#"{"a":1,"a":2}"#).unwrap().to_map().is_none());
     }
 
     #[test]
     fn escapes_and_parses_names_like_serde_json() {
         for name in ('\0'..='\u{ff}').map(|character| format!("a{character}")) {
             assert_eq!(
-                join_object([(&*name, &b"1"[..])].into_iter()),
+                join_json_object([(&*name, &b"1"[..])].into_iter()),
                 serde_json::json!({ &name: 1 }).to_string().as_bytes()
             );
-            assert_eq!(parse_name_array(&serde_json::json!([name]).to_string()), [name]);
+            assert_eq!(parse_string_array(&serde_json::json!([name]).to_string()), [name]);
         }
     }
 

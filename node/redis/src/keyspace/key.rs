@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use sojourn_base::status::Failure;
-use sojourn_model::session::Generation;
-use sojourn_service::service::keys::{KeyRequestContext, KeyStatus, RedisKeyView};
+use sojourn_model::session::RedisKeyGeneration;
+use sojourn_service::service::keys::{KeyRequestContext, RedisKeyStatus, RedisKeyView};
 
 use super::content::{HashFields, KeyContent, KeyStorageFlags, SetMembers, stored_field_name_len};
-use crate::error::{CommandResult, WRONG_TYPE_ERROR, error};
+use crate::error::{CommandResult, WRONG_TYPE_ERROR, fail_with_reply};
 
 /// The state of one Redis key during a transaction, including the changes that have not been committed yet.
-pub(crate) struct TransactionKey<'r> {
+pub(crate) struct KeyInTransaction<'r> {
     pub(super) name: &'r [u8],
     pub(super) request_context: &'r KeyRequestContext<'r>,
     pub(super) stored_state: StoredKeyState<'r>,
@@ -29,12 +29,12 @@ pub(crate) struct TransactionKey<'r> {
 
 /// The state of a key at the start of the transaction.
 pub(super) struct StoredKeyState<'r> {
-    pub(super) status: KeyStatus,
-    pub(super) generation: Generation,
+    pub(super) status: RedisKeyStatus,
+    pub(super) generation: RedisKeyGeneration,
     /// Whether the same storage record can be reused if the key is created again after a delete or an expiry.
     /// `false` if nodes on an older Sojourn release, which cannot decode a reused record, must still be able
     /// to read it.
-    pub(super) can_reuse_record_after_delete: bool,
+    pub(super) can_recreate_key_in_same_record: bool,
     /// The Redis key's encoded record, or `None` if the key is absent, for example because it has expired or
     /// was deleted. A hash or set whose last element was removed can still have a record, with no content.
     pub(super) encoded_record_if_live: Option<&'r Bytes>,
@@ -69,13 +69,13 @@ pub(super) struct PendingKeyChanges {
     pub(super) emits_del_event: bool,
 }
 
-impl<'r> TransactionKey<'r> {
+impl<'r> KeyInTransaction<'r> {
     #[inline(always)]
     pub(super) fn new_absent(name: &'r [u8], request_context: &'r KeyRequestContext<'r>) -> Self {
         let stored_state = StoredKeyState {
-            status: KeyStatus::NoRecord,
-            generation: Generation::NONE,
-            can_reuse_record_after_delete: true,
+            status: RedisKeyStatus::NoRecord,
+            generation: RedisKeyGeneration::NONE,
+            can_recreate_key_in_same_record: true,
             encoded_record_if_live: None,
             has_content: false,
             has_ttl: false,
@@ -98,9 +98,9 @@ impl<'r> TransactionKey<'r> {
     #[inline]
     pub(crate) fn load_stored_state<'o: 'r>(&mut self, key_view: &mut RedisKeyView<'o>) -> CommandResult<()> {
         self.stored_state.status = key_view.status;
-        self.stored_state.generation = key_view.generation;
-        self.stored_state.can_reuse_record_after_delete = key_view.can_recreate_key_in_same_record;
-        self.stored_state.absolute_deadline_ms = key_view.new_record_deadline_ms_max;
+        self.stored_state.generation = key_view.redis_key_generation;
+        self.stored_state.can_recreate_key_in_same_record = key_view.can_recreate_key_in_same_record;
+        self.stored_state.absolute_deadline_ms = key_view.expiry_limit_if_recreated_ms;
         if let Some(live) = &mut key_view.live_key {
             (self.content, self.stored_state.storage_flags) =
                 KeyContent::from_record(&mut live.record_view).map_err(Failure::from)?;
@@ -133,7 +133,7 @@ impl<'r> TransactionKey<'r> {
         match &self.content {
             None => Ok(None),
             Some(KeyContent::String(value)) => Ok(Some(value)),
-            Some(_) => error(WRONG_TYPE_ERROR),
+            Some(_) => fail_with_reply(WRONG_TYPE_ERROR),
         }
     }
 
@@ -141,7 +141,7 @@ impl<'r> TransactionKey<'r> {
         match &self.content {
             None => Ok(None),
             Some(KeyContent::Hash(fields)) => Ok(Some(fields)),
-            Some(_) => error(WRONG_TYPE_ERROR),
+            Some(_) => fail_with_reply(WRONG_TYPE_ERROR),
         }
     }
 
@@ -149,7 +149,7 @@ impl<'r> TransactionKey<'r> {
         match &self.content {
             None => Ok(None),
             Some(KeyContent::Set(members)) => Ok(Some(members)),
-            Some(_) => error(WRONG_TYPE_ERROR),
+            Some(_) => fail_with_reply(WRONG_TYPE_ERROR),
         }
     }
 
@@ -159,8 +159,8 @@ impl<'r> TransactionKey<'r> {
         let is_same_generation =
             self.stored_state.encoded_record_if_live.is_some() && !self.pending_changes.is_deleted;
         let by_policy = match self.stored_state.status {
-            KeyStatus::Live { policy_imposed_expiry_ms } if !self.pending_changes.is_ttl_changed => {
-                policy_imposed_expiry_ms
+            RedisKeyStatus::Live { policy_expires_at_ms } if !self.pending_changes.is_ttl_changed => {
+                policy_expires_at_ms
             }
             _ => None,
         };
@@ -326,7 +326,7 @@ impl<'r> TransactionKey<'r> {
 
 fn check_size_limit(subject: &str, actual: usize, limit: usize, unit: &str) -> CommandResult<()> {
     if actual > limit {
-        return error(format!(
+        return fail_with_reply(format!(
             "ERR {subject} may have at most {limit} {unit}, but this command would result in {actual} \
              (LIMIT_EXCEEDED)"
         ));

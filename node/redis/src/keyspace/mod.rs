@@ -25,11 +25,11 @@ use sojourn_model::command::RedisKeyWrite;
 use sojourn_service::service::keys::{CommandHandlerOutcome, KeyRequestContext, RedisKeyView};
 
 pub(super) use content::{HashFields, KeyContent, SetMembers};
-pub(super) use key::TransactionKey;
-pub(super) use plan::{CommitEffects, LOGOUT_RULES_BY_STORED_CODE, WritePlanner};
-pub(super) use read_history::ReadHistory;
+pub(super) use key::KeyInTransaction;
+pub(super) use plan::{AFTER_DELETE_RULES_BY_STORED_CODE, CommitEffects, WritePlanner};
+pub(super) use read_history::RecentlyReadKeys;
 
-use super::error::{CommandResult, error};
+use super::error::{CommandResult, fail_with_reply};
 use super::protocol::Reply;
 
 /// The maximum total size of the values that one command or transaction may return, in bytes.
@@ -42,7 +42,7 @@ const TRANSACTION_INPUT_BYTES_MAX: usize = 64 << 20;
 
 pub(super) fn check_reply_size(bytes: usize) -> CommandResult<()> {
     if bytes > REPLY_BYTES_MAX {
-        return error(format!("ERR a reply may have at most {REPLY_BYTES_MAX} bytes"));
+        return fail_with_reply(format!("ERR a reply may have at most {REPLY_BYTES_MAX} bytes"));
     }
     Ok(())
 }
@@ -51,12 +51,12 @@ pub(super) fn check_reply_size(bytes: usize) -> CommandResult<()> {
 /// transaction finishes.
 pub(super) struct Transaction<'r> {
     request_context: &'r KeyRequestContext<'r>,
-    keys: SmallVec<[TransactionKey<'r>; 1]>,
+    keys: SmallVec<[KeyInTransaction<'r>; 1]>,
     /// The position of each key in `keys`, by name. Empty if the transaction has only one key.
     key_index_by_name: BTreeMap<&'r [u8], usize>,
     /// The keys that a script used without declaring them in `KEYS`. They were not loaded and appear to be
     /// absent, so the transaction must be rerun with these keys loaded.
-    undeclared_keys: BTreeMap<Bytes, TransactionKey<'r>>,
+    keys_not_declared_by_script: BTreeMap<Bytes, KeyInTransaction<'r>>,
     total_reply_bytes: usize,
     total_input_bytes: usize,
 }
@@ -67,10 +67,10 @@ impl<'r> Transaction<'r> {
         request_context: &'r KeyRequestContext<'r>,
     ) -> CommandResult<Self> {
         let open = |(name, mut key_view)| {
-            let mut key = TransactionKey::new_absent(name, request_context);
+            let mut key = KeyInTransaction::new_absent(name, request_context);
             key.load_stored_state(&mut key_view).map(|()| key)
         };
-        let keys: SmallVec<[TransactionKey<'r>; 1]> =
+        let keys: SmallVec<[KeyInTransaction<'r>; 1]> =
             keys.into_iter().map(open).collect::<CommandResult<_>>()?;
         let key_index_by_name = match keys.len() {
             1 => BTreeMap::new(),
@@ -80,7 +80,7 @@ impl<'r> Transaction<'r> {
             request_context,
             keys,
             key_index_by_name,
-            undeclared_keys: BTreeMap::new(),
+            keys_not_declared_by_script: BTreeMap::new(),
             total_reply_bytes: 0,
             total_input_bytes: 0,
         })
@@ -90,12 +90,12 @@ impl<'r> Transaction<'r> {
     /// that state afterward. Loading it in place avoids moving a large struct, which would slow down `GET`.
     #[inline(always)]
     pub(super) fn for_single_key(name: &'r [u8], request_context: &'r KeyRequestContext<'r>) -> Self {
-        let keys = SmallVec::from_buf([TransactionKey::new_absent(name, request_context)]);
+        let keys = SmallVec::from_buf([KeyInTransaction::new_absent(name, request_context)]);
         Self {
             request_context,
             keys,
             key_index_by_name: BTreeMap::new(),
-            undeclared_keys: BTreeMap::new(),
+            keys_not_declared_by_script: BTreeMap::new(),
             total_reply_bytes: 0,
             total_input_bytes: 0,
         }
@@ -108,7 +108,7 @@ impl<'r> Transaction<'r> {
     }
 
     #[inline]
-    pub(super) fn key_mut(&mut self, name: &[u8]) -> &mut TransactionKey<'r> {
+    pub(super) fn key_mut(&mut self, name: &[u8]) -> &mut KeyInTransaction<'r> {
         let index = match &self.keys[..] {
             // Single-key commands usually pass the same slice, so the pointer comparison avoids comparing the
             // bytes.
@@ -118,9 +118,9 @@ impl<'r> Transaction<'r> {
         match index {
             Some(index) => &mut self.keys[index],
             None => self
-                .undeclared_keys
+                .keys_not_declared_by_script
                 .entry(Bytes::copy_from_slice(name))
-                .or_insert_with(|| TransactionKey::new_absent(&[], self.request_context)),
+                .or_insert_with(|| KeyInTransaction::new_absent(&[], self.request_context)),
         }
     }
 
@@ -132,10 +132,10 @@ impl<'r> Transaction<'r> {
 
     /// Counts `bytes` against the limit on the data that a script or `MULTI` block may pass to its commands.
     /// Fails if the limit is exceeded.
-    pub(super) fn count_input_bytes_against_limit(&mut self, bytes: usize) -> CommandResult<()> {
+    pub(super) fn add_argument_bytes_and_check_limit(&mut self, bytes: usize) -> CommandResult<()> {
         self.total_input_bytes += bytes;
         if self.total_input_bytes > TRANSACTION_INPUT_BYTES_MAX {
-            return error(format!(
+            return fail_with_reply(format!(
                 "ERR the commands in a script or transaction may have at most {TRANSACTION_INPUT_BYTES_MAX} bytes"
             ));
         }
@@ -163,15 +163,17 @@ impl<'r> Transaction<'r> {
 
     /// Returns whether every key that the commands used had been loaded. If a script used an undeclared key,
     /// the result is `false` and the transaction must be rerun.
-    pub(super) fn are_all_used_keys_loaded(&self) -> bool {
-        self.undeclared_keys.is_empty()
+    pub(super) fn accessed_only_loaded_keys(&self) -> bool {
+        self.keys_not_declared_by_script.is_empty()
     }
 
     /// Returns the storage writes that commit the transaction. If a script used keys that it did not declare,
     /// returns their names instead, so that the caller can load them and rerun the transaction.
     pub(super) fn plan_writes_to_commit(self, planner: &mut WritePlanner<'_>) -> CommandHandlerOutcome {
-        if !self.are_all_used_keys_loaded() {
-            return CommandHandlerOutcome::NeedsMoreKeys(self.undeclared_keys.into_keys().collect());
+        if !self.accessed_only_loaded_keys() {
+            return CommandHandlerOutcome::NeedsMoreKeys(
+                self.keys_not_declared_by_script.into_keys().collect(),
+            );
         }
         let mut keys = self.keys;
         CommandHandlerOutcome::Commit(

@@ -8,23 +8,24 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_config::WriteAfterDeleteRule;
 use sojourn_model::command::{
-    Changes, GenerationCause, NewGeneration, RedisKeyAction, RedisKeyWrite, SetChange, TtlChange,
+    Changes, NewRedisKeyProperties, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite, SetMemberChanges,
+    TtlChange,
 };
-use sojourn_model::session::retention::{RECORD_RETENTION_MS, UNLIMITED_TIMEOUT_MS};
-use sojourn_model::session::view::ContentEntry;
-use sojourn_model::session::{AuthBlock, DecodeLimits, SessionView, Value, ValueKind};
+use sojourn_model::session::retention::{RETENTION_AFTER_LAST_USE_MS, UNLIMITED_TIMEOUT_MS};
+use sojourn_model::session::view::SessionFieldView;
+use sojourn_model::session::{AuthState, DecodeLimits, SessionView, Value, ValueKind};
 use sojourn_service::coordinator::check_principal;
-use sojourn_service::service::keys::{KEY_NAME_ATTRIBUTE, KeyStatus, REDIS_SET_NAME};
+use sojourn_service::service::keys::{KEY_NAME_ATTRIBUTE, REDIS_SET_STORAGE_NAME, RedisKeyStatus};
 
 use super::content::{KeyContent, SetMembers, field_to_attribute, field_to_attribute_name};
-use super::key::TransactionKey;
+use super::key::KeyInTransaction;
 use super::principal::{extract_principal_from_hash_field, extract_principal_from_value};
-use super::read_history::ReadHistory;
-use crate::rules::{KeyPrefixCounter, KeyRules};
+use super::read_history::RecentlyReadKeys;
+use crate::rules::{KeyPrefixCounter, KeyPrefixRules};
 
 /// The rules for whether a deleted key can be written again, ordered by the code (1 to 3) that a key's record
 /// stores at creation. Code 0 means that the key was created before data format version 6.
-pub(crate) const LOGOUT_RULES_BY_STORED_CODE: [WriteAfterDeleteRule; 3] =
+pub(crate) const AFTER_DELETE_RULES_BY_STORED_CODE: [WriteAfterDeleteRule; 3] =
     [WriteAfterDeleteRule::Always, WriteAfterDeleteRule::IfSeenAbsent, WriteAfterDeleteRule::Never];
 /// The maximum size of the tombstones that removed hash fields and set members leave in one record, in bytes.
 /// Above this limit, the next write compacts the record by rewriting it without those tombstones.
@@ -38,7 +39,7 @@ const STORED_KEY_NAME_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct CommitEffects {
     /// One item for each discarded write, to report in the metrics and the log. The item is the
     /// `after_delete` setting that forbade writing the key after its deletion or its user's logout.
-    pub(crate) discarded_write_reasons: Vec<WriteAfterDeleteRule>,
+    pub(crate) rules_that_discarded_writes: Vec<WriteAfterDeleteRule>,
     pub(crate) deleted_keys: Vec<Bytes>,
     /// The names of the keys whose TTL was set, with their expiry times in milliseconds since the Unix epoch.
     pub(crate) expiring_keys: Vec<(Bytes, u64)>,
@@ -47,12 +48,12 @@ pub(crate) struct CommitEffects {
 /// Converts a transaction's in-memory changes to storage writes. Depending on a key's `after_delete` setting,
 /// it discards a write that would bring back a logged-out session.
 pub(crate) struct WritePlanner<'a> {
-    pub(crate) key_rules: &'a KeyRules,
-    pub(crate) key_prefix_counter: &'a Mutex<KeyPrefixCounter>,
+    pub(crate) key_rules: &'a KeyPrefixRules,
+    pub(crate) created_key_counts_by_prefix: &'a Mutex<KeyPrefixCounter>,
     /// The version of each key that this connection last read. It is used to detect a write to a key that was
     /// deleted after the read. Such a write is discarded if the key is configured with `after_delete =
     /// "if_seen_absent"`.
-    pub(crate) read_history: &'a Mutex<ReadHistory>,
+    pub(crate) recently_read_keys: &'a Mutex<RecentlyReadKeys>,
     pub(crate) selected_database: u32,
     /// Whether to collect keyspace notifications. They are needed only if some client is subscribed.
     pub(crate) collects_keyspace_events: bool,
@@ -67,13 +68,13 @@ impl WritePlanner<'_> {
     /// key this connection read. That allows a later write to be discarded if the key was deleted after the
     /// read.
     #[inline]
-    pub(super) fn plan_key_write(&mut self, key: &mut TransactionKey<'_>) -> Option<RedisKeyWrite> {
+    pub(super) fn plan_key_write(&mut self, key: &mut KeyInTransaction<'_>) -> Option<RedisKeyWrite> {
         let edits = &key.pending_changes;
         if (edits.was_read_before_write || edits.is_deleted)
-            && self.key_rules.logout_rule(key.name) == WriteAfterDeleteRule::IfSeenAbsent
+            && self.key_rules.write_after_delete_rule(key.name) == WriteAfterDeleteRule::IfSeenAbsent
         {
             let saw_content = key.stored_state.has_content && !edits.is_deleted;
-            self.read_history.lock().record_read(
+            self.recently_read_keys.lock().record_read(
                 self.selected_database,
                 key.name,
                 saw_content.then_some(key.stored_state.generation),
@@ -86,13 +87,13 @@ impl WritePlanner<'_> {
         }
     }
 
-    fn plan_write_for_changed_key(&mut self, key: &mut TransactionKey<'_>) -> Option<RedisKeyWrite> {
+    fn plan_write_for_changed_key(&mut self, key: &mut KeyInTransaction<'_>) -> Option<RedisKeyWrite> {
         // Deleting an absent key can still need a tombstone, which wins over writes that have not been
         // replicated here yet.
         let leaves_tombstone = key.pending_changes.existed_when_deleted
             || key.pending_changes.is_deleted && key.request_context.keys_may_exist_on_other_nodes;
         if let Some(rule) = self.find_rule_that_discards_write(key, leaves_tombstone) {
-            self.commit_effects.discarded_write_reasons.push(rule);
+            self.commit_effects.rules_that_discarded_writes.push(rule);
             if !leaves_tombstone {
                 return None;
             }
@@ -110,13 +111,13 @@ impl WritePlanner<'_> {
             None if leaves_tombstone => {
                 // A record in the previous release's format can be deleted only once.
                 let can_delete = key.stored_state.encoded_record_if_live.is_some()
-                    || key.stored_state.status == KeyStatus::NoRecord;
-                let namespace = (key.stored_state.can_reuse_record_after_delete || can_delete)
+                    || key.stored_state.status == RedisKeyStatus::NoRecord;
+                let namespace = (key.stored_state.can_recreate_key_in_same_record || can_delete)
                     .then(|| key.request_context.namespace.into())?;
                 (
                     RedisKeyAction::Delete {
                         namespace,
-                        should_assign_generation: key.stored_state.can_reuse_record_after_delete,
+                        allows_recreating_key: key.stored_state.can_recreate_key_in_same_record,
                     },
                     Changes::default(),
                     TtlChange::Keep,
@@ -130,7 +131,7 @@ impl WritePlanner<'_> {
             // concurrently survive.
             None => {
                 let ttl_change =
-                    if key.stored_state.has_ttl { TtlChange::Keep } else { TtlChange::RestoreInitial };
+                    if key.stored_state.has_ttl { TtlChange::Keep } else { TtlChange::ResetToCreationTtl };
                 let changes = Changes {
                     set_auth: build_auth_state_if_user_changed(key, Some(String::new())),
                     ..build_changes_to_replace_content(key, None, false)
@@ -151,21 +152,24 @@ impl WritePlanner<'_> {
     /// back a deleted or logged-out key. Returns `None` if the write is allowed, as deletes always are.
     fn find_rule_that_discards_write(
         &self,
-        key: &TransactionKey<'_>,
+        key: &KeyInTransaction<'_>,
         leaves_tombstone: bool,
     ) -> Option<WriteAfterDeleteRule> {
         if leaves_tombstone && !key.exists() || sojourn_model::injected_bug!(LateSaveBeginsAnew) {
             return None;
         }
-        let is_logged_out = matches!(key.stored_state.status, KeyStatus::Deleted | KeyStatus::LoggedOut);
+        let is_logged_out = matches!(
+            key.stored_state.status,
+            RedisKeyStatus::Deleted | RedisKeyStatus::InvalidatedByLogoutOrRotation
+        );
         if key.exists()
             && (is_logged_out || leaves_tombstone)
-            && self.logout_rule(key.name, key.content()) == WriteAfterDeleteRule::Never
+            && self.write_after_delete_rule(key.name, key.content()) == WriteAfterDeleteRule::Never
         {
             return Some(WriteAfterDeleteRule::Never);
         }
         if !key.exists() && !key.stored_state.has_content
-            || self.key_rules.logout_rule(key.name) != WriteAfterDeleteRule::IfSeenAbsent
+            || self.key_rules.write_after_delete_rule(key.name) != WriteAfterDeleteRule::IfSeenAbsent
             || sojourn_model::injected_bug!(StaleSaveIsStored)
         {
             return None;
@@ -173,15 +177,15 @@ impl WritePlanner<'_> {
         // The write is stale only if this connection saw the key's content, and the key was deleted or logged
         // out afterward.
         let read_generation =
-            self.read_history.lock().last_read_generation(self.selected_database, key.name)?;
+            self.recently_read_keys.lock().key_generation_at_last_read(self.selected_database, key.name)?;
         (is_logged_out || key.stored_state.generation.was_deleted_since(read_generation))
             .then_some(WriteAfterDeleteRule::IfSeenAbsent)
     }
 
-    fn logout_rule(&self, name: &[u8], content: Option<&KeyContent<'_>>) -> WriteAfterDeleteRule {
+    fn write_after_delete_rule(&self, name: &[u8], content: Option<&KeyContent<'_>>) -> WriteAfterDeleteRule {
         match content {
-            Some(KeyContent::String(value)) => self.key_rules.logout_rule_for_value(name, value),
-            _ => self.key_rules.logout_rule(name),
+            Some(KeyContent::String(value)) => self.key_rules.write_after_delete_rule_for_value(name, value),
+            _ => self.key_rules.write_after_delete_rule(name),
         }
     }
 
@@ -190,11 +194,11 @@ impl WritePlanner<'_> {
     /// inherits no old content).
     fn plan_content_write(
         &self,
-        key: &TransactionKey<'_>,
+        key: &KeyInTransaction<'_>,
         content: KeyContent<'_>,
         follows_delete: bool,
     ) -> (RedisKeyAction, Changes, TtlChange) {
-        let generation_cause = find_cause_for_new_generation(key, &content, follows_delete);
+        let generation_cause = find_reason_to_replace_record(key, &content, follows_delete);
         let is_collection = !matches!(content, KeyContent::String(_));
         let ttl_ms = key.expires_at_ms.map(|at_ms| {
             // A TTL of exactly `UNLIMITED_TIMEOUT_MS` would mean "no TTL", so add one millisecond in that case.
@@ -213,25 +217,25 @@ impl WritePlanner<'_> {
                 };
                 let changes = Changes {
                     set_auth: build_auth_state_if_user_changed(key, principal),
-                    ..build_changes_to_update_content(key, content, merges_json)
+                    ..diff_against_stored_content(key, content, merges_json)
                 };
                 (RedisKeyAction::Update, changes, ttl)
             }
             Some(generation_cause) => {
-                let new_generation = self.plan_new_key_generation(key, &content, generation_cause, ttl_ms);
+                let new_generation = self.build_new_key_properties(key, &content, generation_cause, ttl_ms);
                 let ttl =
                     if ttl_ms.is_none() && is_collection { TtlChange::Persist } else { TtlChange::Keep };
                 // Compaction only rewrites the record, so the key keeps its principal unless the content
                 // names one.
-                let previous_principal = (generation_cause == GenerationCause::Compaction)
+                let previous_principal = (generation_cause == RedisKeyCreationCause::Compaction)
                     .then(|| key.stored_state.principal.to_owned());
                 let set_auth = principal
                     .or(previous_principal)
                     .filter(|name| !name.is_empty())
                     .and_then(|name| build_auth_state(key, name));
                 (
-                    RedisKeyAction::StartGeneration(new_generation),
-                    Changes { set_auth, ..build_changes_to_write_content(content, merges_json) },
+                    RedisKeyAction::CreateOrReplace(new_generation),
+                    Changes { set_auth, ..key_content_to_changes(content, merges_json) },
                     ttl,
                 )
             }
@@ -239,7 +243,7 @@ impl WritePlanner<'_> {
         let has_name = generation_cause.is_none() && key.stored_state.storage_flags.stores_key_name;
         if !has_name
             && key.name.len() <= STORED_KEY_NAME_BYTES_MAX
-            && self.key_rules.stores_key_name(key.name)
+            && self.key_rules.should_store_key_name(key.name)
         {
             let name = Value { kind: ValueKind::Data, bytes: Bytes::copy_from_slice(key.name) };
             changes.set_attributes.push((KEY_NAME_ATTRIBUTE.into(), name));
@@ -247,37 +251,42 @@ impl WritePlanner<'_> {
         (action, changes, ttl)
     }
 
-    fn plan_new_key_generation(
+    fn build_new_key_properties(
         &self,
-        key: &TransactionKey<'_>,
+        key: &KeyInTransaction<'_>,
         content: &KeyContent<'_>,
-        cause: GenerationCause,
+        creation_cause: RedisKeyCreationCause,
         ttl_ms: Option<u64>,
-    ) -> NewGeneration {
-        let rule = self.logout_rule(key.name, Some(content));
+    ) -> NewRedisKeyProperties {
+        let rule = self.write_after_delete_rule(key.name, Some(content));
         // This is only a statistic, so skip the key instead of waiting for the lock.
         if rule == WriteAfterDeleteRule::Always
-            && !self.key_rules.has_configured_logout_rule(key.name)
-            && let Some(mut families) = self.key_prefix_counter.try_lock()
+            && !self.key_rules.has_configured_after_delete_rule(key.name)
+            && let Some(mut families) = self.created_key_counts_by_prefix.try_lock()
         {
             families.record_created_key(key.name);
         }
-        let inherits_deadline =
-            matches!(cause, GenerationCause::Compaction | GenerationCause::CreationWithoutGeneration);
+        let inherits_deadline = matches!(
+            creation_cause,
+            RedisKeyCreationCause::Compaction | RedisKeyCreationCause::UnversionedCreation
+        );
         let deadline_ms = key.stored_state.absolute_deadline_ms.filter(|_| inherits_deadline);
         let remaining_ms =
             deadline_ms.map_or(u64::MAX, |at_ms| at_ms.saturating_sub(key.request_context.now_ms).max(1));
         // A hash or set without a TTL is pinned. Its idle timeout applies only once it is empty, and sets how
         // long the record is kept.
-        let default_idle_timeout_ms =
-            if matches!(content, KeyContent::String(_)) { UNLIMITED_TIMEOUT_MS } else { RECORD_RETENTION_MS };
-        NewGeneration {
+        let default_idle_timeout_ms = if matches!(content, KeyContent::String(_)) {
+            UNLIMITED_TIMEOUT_MS
+        } else {
+            RETENTION_AFTER_LAST_USE_MS
+        };
+        NewRedisKeyProperties {
             namespace: key.request_context.namespace.into(),
-            cause,
+            creation_cause,
             idle_timeout_ms: ttl_ms.unwrap_or(default_idle_timeout_ms),
             absolute_timeout_ms: remaining_ms.min(key.request_context.limits.absolute_timeout_ms),
-            redis_logout_rule_code: (1..)
-                .zip(LOGOUT_RULES_BY_STORED_CODE)
+            redis_after_delete_rule_code: (1..)
+                .zip(AFTER_DELETE_RULES_BY_STORED_CODE)
                 .find(|(_, tagged)| *tagged == rule)
                 .map_or(0, |(tag, _)| tag),
         }
@@ -288,7 +297,7 @@ impl WritePlanner<'_> {
     /// the field that contains the user name.
     fn extract_principal(
         &self,
-        key: &TransactionKey<'_>,
+        key: &KeyInTransaction<'_>,
         content: &KeyContent<'_>,
         is_new_generation: bool,
     ) -> Option<String> {
@@ -297,11 +306,11 @@ impl WritePlanner<'_> {
         }
         match content {
             KeyContent::String(value) => {
-                let path = self.key_rules.user_field_path(key.name, Some(value));
+                let path = self.key_rules.path_to_username_field(key.name, Some(value));
                 if path.is_empty() { None } else { extract_principal_from_value(value, path) }
             }
             KeyContent::Hash(fields) => {
-                let (field, path) = self.key_rules.user_field_path(key.name, None).split_first()?;
+                let (field, path) = self.key_rules.path_to_username_field(key.name, None).split_first()?;
                 if !is_new_generation
                     && !key.pending_changes.is_content_fully_replaced
                     && !key.pending_changes.changed_fields_or_members.contains(field.as_bytes())
@@ -320,19 +329,19 @@ impl WritePlanner<'_> {
 /// Returns the reason why this write must replace the key's whole record with a fresh version (a new
 /// *generation*). For example, the key may be new, or its record may need compaction. Returns `None` if the
 /// write can update the existing record.
-fn find_cause_for_new_generation(
-    key: &TransactionKey<'_>,
+fn find_reason_to_replace_record(
+    key: &KeyInTransaction<'_>,
     content: &KeyContent<'_>,
     follows_delete: bool,
-) -> Option<GenerationCause> {
+) -> Option<RedisKeyCreationCause> {
     let stored = &key.stored_state;
     match stored.encoded_record_if_live {
-        Some(_) if !stored.can_reuse_record_after_delete => None,
-        None if !stored.can_reuse_record_after_delete => Some(GenerationCause::CreationWithoutGeneration),
-        _ if follows_delete || stored.status == KeyStatus::LoggedOut => {
-            Some(GenerationCause::DeleteAndRecreate)
+        Some(_) if !stored.can_recreate_key_in_same_record => None,
+        None if !stored.can_recreate_key_in_same_record => Some(RedisKeyCreationCause::UnversionedCreation),
+        _ if follows_delete || stored.status == RedisKeyStatus::InvalidatedByLogoutOrRotation => {
+            Some(RedisKeyCreationCause::DeleteAndRecreate)
         }
-        None => Some(GenerationCause::WriteToAbsentKey),
+        None => Some(RedisKeyCreationCause::WriteToAbsentKey),
         Some(record) => {
             // Removed fields leave markers that other regions need, and so does replacing large content.
             // Compact the record once the markers take too much space.
@@ -350,7 +359,7 @@ fn find_cause_for_new_generation(
                     > live_bytes
                         + FIELD_TOMBSTONE_BYTES_MAX
                         + sum_stored_bytes_of_changed_fields(key, record);
-            has_garbage.then_some(GenerationCause::Compaction)
+            has_garbage.then_some(RedisKeyCreationCause::Compaction)
         }
     }
 }
@@ -358,8 +367,8 @@ fn find_cause_for_new_generation(
 /// Returns whether the record of a string key needs compaction, because its tombstones exceed
 /// `FIELD_TOMBSTONE_BYTES_MAX`. A string key can have tombstones if it stores a JSON object member by member,
 /// or if it used to be a hash.
-fn has_excess_field_tombstones(key: &TransactionKey<'_>, record: &Bytes) -> bool {
-    (key.stored_state.storage_flags.writes_must_diff_whole_record
+fn has_excess_field_tombstones(key: &KeyInTransaction<'_>, record: &Bytes) -> bool {
+    (key.stored_state.storage_flags.needs_full_comparison_on_write
         || key.pending_changes.is_content_fully_replaced)
         && record.len() > sum_attribute_bytes(record, |_| true) + FIELD_TOMBSTONE_BYTES_MAX
 }
@@ -368,7 +377,7 @@ fn has_excess_field_tombstones(key: &TransactionKey<'_>, record: &Bytes) -> bool
 ///
 /// These bytes must not count as wasted space in `record`, or an ordinary overwrite could trigger a
 /// compaction.
-fn sum_stored_bytes_of_changed_fields(key: &TransactionKey<'_>, record: &Bytes) -> usize {
+fn sum_stored_bytes_of_changed_fields(key: &KeyInTransaction<'_>, record: &Bytes) -> usize {
     sum_attribute_bytes(record, |name| {
         key.pending_changes.changed_fields_or_members.contains(name.as_bytes())
     })
@@ -377,13 +386,15 @@ fn sum_stored_bytes_of_changed_fields(key: &TransactionKey<'_>, record: &Bytes) 
 fn sum_attribute_bytes(record: &Bytes, is_included: impl Fn(&str) -> bool) -> usize {
     let mut bytes = 0;
     for_each_record_entry(record, |entry| match entry {
-        ContentEntry::Attribute(name, value) if is_included(name) => bytes += name.len() + value.bytes.len(),
+        SessionFieldView::Attribute(name, value) if is_included(name) => {
+            bytes += name.len() + value.bytes.len()
+        }
         _ => {}
     });
     bytes
 }
 
-fn for_each_record_entry<'r>(record: &'r Bytes, visit: impl FnMut(ContentEntry<'r>)) {
+fn for_each_record_entry<'r>(record: &'r Bytes, visit: impl FnMut(SessionFieldView<'r>)) {
     let read = SessionView::open(record, &DecodeLimits::default())
         .and_then(|mut view| view.for_each_entry(&[""; 0], visit));
     debug_assert!(read.is_ok(), "the same record was read when the key was opened");
@@ -391,7 +402,7 @@ fn for_each_record_entry<'r>(record: &'r Bytes, visit: impl FnMut(ContentEntry<'
 
 /// Converts a Redis key's `content` into the changes that store it in a record. The changes remove nothing
 /// from the record. If `merges_json` is true, each member of a JSON object is stored separately.
-fn build_changes_to_write_content(content: KeyContent<'_>, merges_json: bool) -> Changes {
+fn key_content_to_changes(content: KeyContent<'_>, merges_json: bool) -> Changes {
     match content {
         KeyContent::Set(members) => build_set_member_changes(members.into_iter().collect(), Vec::new()),
         content => Changes { set_attributes: content.into_attributes(merges_json), ..Changes::default() },
@@ -400,8 +411,8 @@ fn build_changes_to_write_content(content: KeyContent<'_>, merges_json: bool) ->
 
 /// Returns the changes that turn the stored content into `content`. Unchanged fields are omitted, so that
 /// concurrent changes from other regions survive.
-fn build_changes_to_update_content(
-    key: &TransactionKey<'_>,
+fn diff_against_stored_content(
+    key: &KeyInTransaction<'_>,
     content: KeyContent<'_>,
     merges_json: bool,
 ) -> Changes {
@@ -410,12 +421,12 @@ fn build_changes_to_update_content(
         _ if !key.pending_changes.is_content_written => Changes::default(),
         content
             if key.pending_changes.is_content_fully_replaced
-                || key.stored_state.storage_flags.writes_must_diff_whole_record
+                || key.stored_state.storage_flags.needs_full_comparison_on_write
                 || merges_json =>
         {
             build_changes_to_replace_content(key, Some(content), merges_json)
         }
-        KeyContent::String(_) => build_changes_to_write_content(content, false),
+        KeyContent::String(_) => key_content_to_changes(content, false),
         KeyContent::Hash(fields) => {
             let mut changes = Changes::default();
             for field in touched {
@@ -436,7 +447,7 @@ fn build_changes_to_update_content(
 /// Returns the changes that write `content` and remove all other content from the key's record. If a JSON
 /// object is stored member by member, members whose values are unchanged are not rewritten.
 fn build_changes_to_replace_content(
-    key: &TransactionKey<'_>,
+    key: &KeyInTransaction<'_>,
     content: Option<KeyContent<'_>>,
     merges_json: bool,
 ) -> Changes {
@@ -444,15 +455,14 @@ fn build_changes_to_replace_content(
     let mut members = SetMembers::new();
     if let Some(record) = key.stored_state.encoded_record_if_live {
         for_each_record_entry(record, |entry| match entry {
-            ContentEntry::Attribute(name, value) if name != KEY_NAME_ATTRIBUTE => {
+            SessionFieldView::Attribute(name, value) if name != KEY_NAME_ATTRIBUTE => {
                 attributes.insert(name, (value.kind, value.bytes));
             }
-            ContentEntry::Set(REDIS_SET_NAME, present) => members = present.into_iter().collect(),
+            SessionFieldView::Set(REDIS_SET_STORAGE_NAME, present) => members = present.into_iter().collect(),
             _ => {}
         });
     }
-    let mut changes =
-        content.map(|content| build_changes_to_write_content(content, merges_json)).unwrap_or_default();
+    let mut changes = content.map(|content| key_content_to_changes(content, merges_json)).unwrap_or_default();
     // This also removes every new attribute from `attributes`, which leaves only the stored attributes that
     // must be deleted.
     changes.set_attributes.retain(|(name, value)| {
@@ -471,8 +481,8 @@ fn build_changes_to_replace_content(
 }
 
 fn build_set_member_changes(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
-    let change = (!add.is_empty() || !remove.is_empty()).then(|| SetChange {
-        name: REDIS_SET_NAME.into(),
+    let change = (!add.is_empty() || !remove.is_empty()).then(|| SetMemberChanges {
+        name: REDIS_SET_STORAGE_NAME.into(),
         add,
         remove,
     });
@@ -482,19 +492,19 @@ fn build_set_member_changes(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
 /// Builds the authentication state that records `principal` as the session's logged-in user. Returns `None`
 /// if `principal` is missing or invalid, or if the session already belongs to that user.
 fn build_auth_state_if_user_changed(
-    key: &TransactionKey<'_>,
+    key: &KeyInTransaction<'_>,
     principal: Option<String>,
-) -> Option<AuthBlock> {
+) -> Option<AuthState> {
     build_auth_state(key, principal.filter(|name| name != key.stored_state.principal)?)
 }
 
 /// Builds a session's authentication state for the user `principal`. An empty name means that nobody is
 /// logged in. Returns `None` if the name is not a valid principal name.
-fn build_auth_state(key: &TransactionKey<'_>, principal: String) -> Option<AuthBlock> {
-    (principal.is_empty() || check_principal(&principal).is_ok()).then(|| AuthBlock {
+fn build_auth_state(key: &KeyInTransaction<'_>, principal: String) -> Option<AuthState> {
+    (principal.is_empty() || check_principal(&principal).is_ok()).then(|| AuthState {
         level: u32::from(!principal.is_empty()),
         principal: principal.into(),
         auth_time_ms: key.request_context.now_ms,
-        ..AuthBlock::default()
+        ..AuthState::default()
     })
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use sojourn_model::session::Generation;
+use sojourn_model::session::RedisKeyGeneration;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// The minimum number of recently read keys that each connection remembers. The history is used to detect
@@ -15,34 +15,38 @@ const READ_HISTORY_CAPACITY_MIN: usize = 1_024;
 /// The keys that one connection has recently read, each with the version (generation) that the connection
 /// saw.
 #[derive(Debug, Default)]
-pub(crate) struct ReadHistory {
-    recent_reads: BTreeMap<u128, Generation>,
-    /// The keys that the connection read before those in `recent_reads`. When `recent_reads` is full, its
+pub(crate) struct RecentlyReadKeys {
+    recent_reads_by_key_hash: BTreeMap<u128, RedisKeyGeneration>,
+    /// The keys that the connection read before those in `recent_reads_by_key_hash`. When `recent_reads_by_key_hash` is full, its
     /// contents replace this map. Evicting old keys in bulk is cheaper than tracking the age of each key.
-    older_reads: BTreeMap<u128, Generation>,
+    reads_evicted_next: BTreeMap<u128, RedisKeyGeneration>,
 }
 
-impl ReadHistory {
+impl RecentlyReadKeys {
     /// Records which generation (version) of a key the connection has read. `None` means that the connection
     /// found the key absent, or deleted it.
-    pub(super) fn record_read(&mut self, database: u32, name: &[u8], generation: Option<Generation>) {
-        let id = hash_key_name(database, name);
-        self.older_reads.remove(&id);
+    pub(super) fn record_read(&mut self, database: u32, name: &[u8], generation: Option<RedisKeyGeneration>) {
+        let id = compute_key_name_hash(database, name);
+        self.reads_evicted_next.remove(&id);
         match generation {
-            Some(generation) => self.recent_reads.insert(id, generation),
-            None => self.recent_reads.remove(&id),
+            Some(generation) => self.recent_reads_by_key_hash.insert(id, generation),
+            None => self.recent_reads_by_key_hash.remove(&id),
         };
-        if self.recent_reads.len() >= READ_HISTORY_CAPACITY_MIN {
-            self.older_reads = std::mem::take(&mut self.recent_reads);
+        if self.recent_reads_by_key_hash.len() >= READ_HISTORY_CAPACITY_MIN {
+            self.reads_evicted_next = std::mem::take(&mut self.recent_reads_by_key_hash);
         }
     }
 
-    pub(super) fn last_read_generation(&self, database: u32, name: &[u8]) -> Option<Generation> {
-        let id = hash_key_name(database, name);
-        self.recent_reads.get(&id).or_else(|| self.older_reads.get(&id)).copied()
+    pub(super) fn key_generation_at_last_read(
+        &self,
+        database: u32,
+        name: &[u8],
+    ) -> Option<RedisKeyGeneration> {
+        let id = compute_key_name_hash(database, name);
+        self.recent_reads_by_key_hash.get(&id).or_else(|| self.reads_evicted_next.get(&id)).copied()
     }
 }
 
-fn hash_key_name(database: u32, name: &[u8]) -> u128 {
+fn compute_key_name_hash(database: u32, name: &[u8]) -> u128 {
     xxh3_128_with_seed(name, database.into())
 }

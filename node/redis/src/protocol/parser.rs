@@ -15,7 +15,7 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 /// fill the buffer with leading zeros.
 const LENGTH_HEADER_DIGITS_MAX: usize = 18;
 /// The capacity to which the parser shrinks its list of argument positions when a connection becomes idle.
-const IDLE_ARGUMENT_LIST_CAPACITY: usize = 128;
+const ARGUMENT_LIST_CAPACITY_WHEN_IDLE: usize = 128;
 const RECEIVE_BUFFER_BYTES: usize = 12 << 10;
 
 /// The limits that the parser enforces on incoming commands.
@@ -43,7 +43,7 @@ pub(crate) struct CommandReader {
     complete_commands: VecDeque<Range<usize>>,
     /// The number of entries in `argument_ranges` that belong to complete commands. Any later entries belong
     /// to a command that is still being received.
-    partial_command_first_arg_index: usize,
+    args_in_complete_commands: usize,
     /// The number of arguments that have yet to be parsed for the command that is still being received.
     arguments_left_to_parse: usize,
     partial_command_bytes: usize,
@@ -85,7 +85,7 @@ impl CommandReader {
         let received = receive(&mut self.receive_buffer);
         if self.receive_buffer.is_empty() {
             self.receive_buffer = Vec::new();
-            self.argument_ranges.shrink_to(IDLE_ARGUMENT_LIST_CAPACITY);
+            self.argument_ranges.shrink_to(ARGUMENT_LIST_CAPACITY_WHEN_IDLE);
         }
         received
     }
@@ -97,7 +97,7 @@ impl CommandReader {
     /// cannot be parsed after an error.
     pub(crate) fn parse_commands(&mut self, limits: CommandLimits) -> Result<bool, String> {
         if self.complete_commands.is_empty() && self.pending_protocol_error.is_none() {
-            self.argument_ranges.drain(..std::mem::take(&mut self.partial_command_first_arg_index));
+            self.argument_ranges.drain(..std::mem::take(&mut self.args_in_complete_commands));
             self.pending_protocol_error = self.parse_buffered_commands(limits).err();
         }
         if self.complete_commands.is_empty() {
@@ -135,14 +135,13 @@ impl CommandReader {
 
     fn parse_buffered_commands(&mut self, limits: CommandLimits) -> Result<(), String> {
         while self.complete_commands.len() < limits.read_ahead_commands_max
-            && (self.arguments_left_to_parse > 0 || self.parse_first_command_line(limits)?)
+            && (self.arguments_left_to_parse > 0 || self.parse_first_line_of_command(limits)?)
             && self.parse_bulk_strings(limits)?
         {
             // Redis ignores empty commands.
-            if self.partial_command_first_arg_index < self.argument_ranges.len() {
-                self.complete_commands
-                    .push_back(self.partial_command_first_arg_index..self.argument_ranges.len());
-                self.partial_command_first_arg_index = self.argument_ranges.len();
+            if self.args_in_complete_commands < self.argument_ranges.len() {
+                self.complete_commands.push_back(self.args_in_complete_commands..self.argument_ranges.len());
+                self.args_in_complete_commands = self.argument_ranges.len();
             }
         }
         Ok(())
@@ -150,7 +149,7 @@ impl CommandReader {
 
     /// Parses the first line of a command, which is either a RESP array header or a whole plain-text (inline)
     /// command. Returns `false` if the line is incomplete.
-    fn parse_first_command_line(&mut self, limits: CommandLimits) -> Result<bool, String> {
+    fn parse_first_line_of_command(&mut self, limits: CommandLimits) -> Result<bool, String> {
         let Some((line, line_bytes)) = first_line(&self.receive_buffer[self.parse_offset..])? else {
             return Ok(false);
         };

@@ -59,7 +59,7 @@ impl SessionLibrary {
             .or_else(|| detect_by_json_structure(name, value))
     }
 
-    pub(super) fn logout_rule(self) -> WriteAfterDeleteRule {
+    pub(super) fn write_after_delete_rule(self) -> WriteAfterDeleteRule {
         match self {
             // These libraries generate a new ID when the cookie's session is missing, so only a stale request
             // writes a deleted key.
@@ -188,7 +188,7 @@ fn detect_by_json_structure(name: &[u8], value: &[u8]) -> Option<SessionLibrary>
         Some(SessionLibrary::Express)
     } else if ends_with_koa_expiry_fields(value) {
         Some(SessionLibrary::Koa)
-    } else if is_better_auth_library_session(name, start) {
+    } else if is_session_from_better_auth_library(name, start) {
         Some(SessionLibrary::BetterAuth)
     } else {
         None
@@ -219,7 +219,7 @@ fn strip_trailing_digits(text: &[u8]) -> &[u8] {
 
 /// Returns whether `value` is a session of the Better Auth library. The `token` member of such a session
 /// equals the last 32 bytes of the key's `name`.
-fn is_better_auth_library_session(name: &[u8], value: &[u8]) -> bool {
+fn is_session_from_better_auth_library(name: &[u8], value: &[u8]) -> bool {
     const TOKEN_MEMBER_PREFIX: &[u8] = br#""token":""#;
     const TOKEN_LEN: usize = 32;
     let Some(session) = value.strip_prefix(br#"{"session":{"#) else { return false };
@@ -230,32 +230,36 @@ fn is_better_auth_library_session(name: &[u8], value: &[u8]) -> bool {
 }
 
 /// The field paths at which Passport, Django and Spring Security store the logged-in user in a session.
-pub(super) struct BuiltinUserFieldPaths {
-    passport_js_path: Vec<String>,
-    django_path: Vec<String>,
-    spring_path: Vec<String>,
+pub(super) struct FrameworkUserIdPaths {
+    passport_js_user_path: Vec<String>,
+    django_user_path: Vec<String>,
+    spring_security_user_path: Vec<String>,
 }
 
-impl BuiltinUserFieldPaths {
+impl FrameworkUserIdPaths {
     pub(super) fn new() -> Self {
         let path = |parts: &[&str]| parts.iter().map(|part| (*part).to_owned()).collect();
         Self {
-            passport_js_path: path(&["passport", "user"]),
-            django_path: path(&["_auth_user_id"]),
-            spring_path: path(&["sessionAttr:SPRING_SECURITY_CONTEXT", "authentication", "principal"]),
+            passport_js_user_path: path(&["passport", "user"]),
+            django_user_path: path(&["_auth_user_id"]),
+            spring_security_user_path: path(&[
+                "sessionAttr:SPRING_SECURITY_CONTEXT",
+                "authentication",
+                "principal",
+            ]),
         }
     }
 
-    pub(super) fn path_for_key(&self, name: &[u8], value: &[u8]) -> &[String] {
+    pub(super) fn user_id_path_for_key(&self, name: &[u8], value: &[u8]) -> &[String] {
         match SessionLibrary::detect(name, value) {
-            Some(SessionLibrary::Express) => &self.passport_js_path,
-            Some(SessionLibrary::Django) => &self.django_path,
-            Some(SessionLibrary::Spring) => &self.spring_path,
+            Some(SessionLibrary::Express) => &self.passport_js_user_path,
+            Some(SessionLibrary::Django) => &self.django_user_path,
+            Some(SessionLibrary::Spring) => &self.spring_security_user_path,
             // A default prefix is enough here, because extracting a user never discards a write. A global
             // logout must also find sessions with custom IDs.
-            _ if name.starts_with(EXPRESS_KEY_PREFIX) => &self.passport_js_path,
-            _ if name.starts_with(b":1:django.contrib.sessions.") => &self.django_path,
-            _ if name.starts_with(SPRING_KEY_PREFIX) => &self.spring_path,
+            _ if name.starts_with(EXPRESS_KEY_PREFIX) => &self.passport_js_user_path,
+            _ if name.starts_with(b":1:django.contrib.sessions.") => &self.django_user_path,
+            _ if name.starts_with(SPRING_KEY_PREFIX) => &self.spring_security_user_path,
             _ => &[],
         }
     }

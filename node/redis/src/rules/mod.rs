@@ -14,84 +14,88 @@ mod tests;
 
 pub(crate) use self::families::KeyPrefixCounter;
 
-use sojourn_config::{PrefixConfig, WriteAfterDeleteRule};
+use sojourn_config::{RedisKeyPrefixConfig, WriteAfterDeleteRule};
 
-use self::builtin::{BuiltinUserFieldPaths, SessionLibrary};
+use self::builtin::{FrameworkUserIdPaths, SessionLibrary};
 
 /// The settings that apply to each Redis key, such as whether it can be written again after a delete. They
 /// come from the `[[redis.prefix]]` configuration sections, with built-in defaults for well-known session
 /// libraries.
-pub(crate) struct KeyRules {
-    logout_rule_by_prefix: PrefixTable<WriteAfterDeleteRule>,
-    merges_json_by_prefix: PrefixTable<bool>,
-    user_field_path_by_prefix: PrefixTable<Vec<String>>,
-    stores_key_name_by_prefix: PrefixTable<bool>,
-    builtin_user_field_paths: BuiltinUserFieldPaths,
+pub(crate) struct KeyPrefixRules {
+    after_delete_rule_by_prefix: SettingByKeyPrefix<WriteAfterDeleteRule>,
+    json_merge_enabled_by_prefix: SettingByKeyPrefix<bool>,
+    user_field_path_by_prefix: SettingByKeyPrefix<Vec<String>>,
+    is_listable_by_prefix: SettingByKeyPrefix<bool>,
+    framework_user_id_paths: FrameworkUserIdPaths,
 }
 
-impl KeyRules {
-    pub(crate) fn new(configured: &[PrefixConfig]) -> Self {
+impl KeyPrefixRules {
+    pub(crate) fn new(configured: &[RedisKeyPrefixConfig]) -> Self {
         Self {
-            logout_rule_by_prefix: PrefixTable::new(configured, |prefix| prefix.after_delete),
-            merges_json_by_prefix: PrefixTable::new(configured, |prefix| prefix.json),
-            user_field_path_by_prefix: PrefixTable::new(configured, |prefix| {
+            after_delete_rule_by_prefix: SettingByKeyPrefix::new(configured, |prefix| prefix.after_delete),
+            json_merge_enabled_by_prefix: SettingByKeyPrefix::new(configured, |prefix| prefix.json),
+            user_field_path_by_prefix: SettingByKeyPrefix::new(configured, |prefix| {
                 prefix.principal.as_deref().map(split_dotted_path)
             }),
-            stores_key_name_by_prefix: PrefixTable::new(configured, |prefix| Some(prefix.listed)),
-            builtin_user_field_paths: BuiltinUserFieldPaths::new(),
+            is_listable_by_prefix: SettingByKeyPrefix::new(configured, |prefix| Some(prefix.listed)),
+            framework_user_id_paths: FrameworkUserIdPaths::new(),
         }
     }
 
     /// Returns the rule that decides whether the key `name` can be written again after it is deleted. The
     /// key's value is not considered. This runs on every read, so it must not allocate.
-    pub(crate) fn logout_rule(&self, name: &[u8]) -> WriteAfterDeleteRule {
-        self.logout_rule_for_value(name, &[])
+    pub(crate) fn write_after_delete_rule(&self, name: &[u8]) -> WriteAfterDeleteRule {
+        self.write_after_delete_rule_for_value(name, &[])
     }
 
     /// Returns the logout rule of a string key, which decides whether the key can be written again after a
     /// delete. The rule depends on the key's name, and on whether `value` has the format of a known session
     /// library.
-    pub(crate) fn logout_rule_for_value(&self, name: &[u8], value: &[u8]) -> WriteAfterDeleteRule {
-        match self.logout_rule_by_prefix.get(name) {
+    pub(crate) fn write_after_delete_rule_for_value(
+        &self,
+        name: &[u8],
+        value: &[u8],
+    ) -> WriteAfterDeleteRule {
+        match self.after_delete_rule_by_prefix.get(name) {
             Some(configured) => *configured,
             None => SessionLibrary::detect(name, value)
-                .map_or(WriteAfterDeleteRule::Always, SessionLibrary::logout_rule),
+                .map_or(WriteAfterDeleteRule::Always, SessionLibrary::write_after_delete_rule),
         }
     }
 
     /// Returns whether the configuration has an explicit `after_delete` rule for a prefix of this key, even
     /// if that rule is the default, `always`. The rule decides whether a deleted key can be written again.
-    pub(crate) fn has_configured_logout_rule(&self, name: &[u8]) -> bool {
-        self.logout_rule_by_prefix.get(name).is_some()
+    pub(crate) fn has_configured_after_delete_rule(&self, name: &[u8]) -> bool {
+        self.after_delete_rule_by_prefix.get(name).is_some()
     }
 
     /// Returns whether the key's JSON object is stored member by member, so that concurrent changes to
     /// different members are all kept. Only the configuration can enable this.
     pub(crate) fn merges_json_members(&self, name: &[u8]) -> bool {
-        self.merges_json_by_prefix.get(name).is_some_and(|merges| *merges)
+        self.json_merge_enabled_by_prefix.get(name).is_some_and(|merges| *merges)
     }
 
     /// Returns the nested field names that lead to the logged-in user's name within the key's content, such
     /// as `["passport", "user"]`. Returns an empty path if the location is unknown. For a hash, the first
     /// name is a hash field. `value` is the key's string value, or `None` for a hash.
-    pub(crate) fn user_field_path(&self, name: &[u8], value: Option<&[u8]>) -> &[String] {
+    pub(crate) fn path_to_username_field(&self, name: &[u8], value: Option<&[u8]>) -> &[String] {
         match self.user_field_path_by_prefix.get(name) {
             Some(configured) => configured,
-            None => self.builtin_user_field_paths.path_for_key(name, value.unwrap_or_default()),
+            None => self.framework_user_id_paths.user_id_path_for_key(name, value.unwrap_or_default()),
         }
     }
 
     /// Returns whether the key's name is stored in its record, so that `KEYS` and `SCAN` can return it. This
     /// is configured per key prefix, with the `listed` setting. If several prefixes match, the first in the
     /// configuration wins: `app:secret:` overrides a later `app:`.
-    pub(crate) fn stores_key_name(&self, name: &[u8]) -> bool {
-        self.stores_key_name_by_prefix.get(name).is_some_and(|listed| *listed)
+    pub(crate) fn should_store_key_name(&self, name: &[u8]) -> bool {
+        self.is_listable_by_prefix.get(name).is_some_and(|listed| *listed)
     }
 
     /// Returns whether the names of all keys that start with `prefix` are stored, so that `KEYS` and `SCAN`
     /// can return all of them.
     pub(crate) fn stores_all_key_names_with_prefix(&self, prefix: &[u8]) -> bool {
-        for (configured, listed) in &self.stores_key_name_by_prefix.0 {
+        for (configured, listed) in &self.is_listable_by_prefix.0 {
             if prefix.starts_with(configured.as_bytes()) {
                 return *listed;
             }
@@ -106,11 +110,14 @@ impl KeyRules {
 
 /// A lookup table from key prefixes to the values of one configuration setting. The entries are in
 /// configuration order, and the first prefix that matches a key wins.
-struct PrefixTable<T>(Vec<(String, T)>);
+struct SettingByKeyPrefix<T>(Vec<(String, T)>);
 
-impl<T> PrefixTable<T> {
-    fn new(configured: &[PrefixConfig], setting: impl Fn(&PrefixConfig) -> Option<T>) -> Self {
-        let entry = |prefix: &PrefixConfig| Some((prefix.starts_with.clone(), setting(prefix)?));
+impl<T> SettingByKeyPrefix<T> {
+    fn new(
+        configured: &[RedisKeyPrefixConfig],
+        setting: impl Fn(&RedisKeyPrefixConfig) -> Option<T>,
+    ) -> Self {
+        let entry = |prefix: &RedisKeyPrefixConfig| Some((prefix.starts_with.clone(), setting(prefix)?));
         Self(configured.iter().filter_map(entry).collect())
     }
 

@@ -45,15 +45,15 @@ const SESSION_KEYS: [(&str, &str, WriteAfterDeleteRule); 27] = [
 ];
 
 fn builtin_rule(name: &str) -> WriteAfterDeleteRule {
-    KeyRules::new(&[]).logout_rule(name.as_bytes())
+    KeyPrefixRules::new(&[]).write_after_delete_rule(name.as_bytes())
 }
 
 fn builtin_rule_for_value(name: &str, value: &str) -> WriteAfterDeleteRule {
-    KeyRules::new(&[]).logout_rule_for_value(name.as_bytes(), value.as_bytes())
+    KeyPrefixRules::new(&[]).write_after_delete_rule_for_value(name.as_bytes(), value.as_bytes())
 }
 
-fn prefix_config(starts_with: &str) -> PrefixConfig {
-    PrefixConfig { starts_with: starts_with.to_owned(), ..PrefixConfig::default() }
+fn prefix_config(starts_with: &str) -> RedisKeyPrefixConfig {
+    RedisKeyPrefixConfig { starts_with: starts_with.to_owned(), ..RedisKeyPrefixConfig::default() }
 }
 
 #[test]
@@ -127,40 +127,51 @@ fn a_signature_identifies_a_session_under_any_prefix() {
 
 #[test]
 fn configured_logout_rule_overrides_builtin_detection() {
-    let rules = KeyRules::new(&[
-        PrefixConfig { after_delete: Some(Always), ..prefix_config("sess:") },
-        PrefixConfig { after_delete: Some(Never), ..prefix_config("s") },
+    let rules = KeyPrefixRules::new(&[
+        RedisKeyPrefixConfig { after_delete: Some(Always), ..prefix_config("sess:") },
+        RedisKeyPrefixConfig { after_delete: Some(Never), ..prefix_config("s") },
     ]);
     let name = format!("sess:{BASE64_ID_32}");
-    assert_eq!(rules.logout_rule(name.as_bytes()), Always);
-    assert_eq!(rules.logout_rule_for_value(name.as_bytes(), EXPRESS_SESSION_JSON.as_bytes()), Always);
-    assert_eq!(rules.logout_rule(b"s:1"), Never);
-    assert!(rules.has_configured_logout_rule(name.as_bytes()));
-    assert!(!rules.has_configured_logout_rule(b"cart:1"));
+    assert_eq!(rules.write_after_delete_rule(name.as_bytes()), Always);
+    assert_eq!(
+        rules.write_after_delete_rule_for_value(name.as_bytes(), EXPRESS_SESSION_JSON.as_bytes()),
+        Always
+    );
+    assert_eq!(rules.write_after_delete_rule(b"s:1"), Never);
+    assert!(rules.has_configured_after_delete_rule(name.as_bytes()));
+    assert!(!rules.has_configured_after_delete_rule(b"cart:1"));
 }
 
 #[test]
 fn resolves_each_setting_independently() {
-    let rules = KeyRules::new(&[
-        PrefixConfig { listed: true, ..prefix_config("") },
-        PrefixConfig { json: Some(false), principal: Some(String::new()), ..prefix_config("sess:guest:") },
-        PrefixConfig { json: Some(true), principal: Some("user.id".to_owned()), ..prefix_config("sess:") },
+    let rules = KeyPrefixRules::new(&[
+        RedisKeyPrefixConfig { listed: true, ..prefix_config("") },
+        RedisKeyPrefixConfig {
+            json: Some(false),
+            principal: Some(String::new()),
+            ..prefix_config("sess:guest:")
+        },
+        RedisKeyPrefixConfig {
+            json: Some(true),
+            principal: Some("user.id".to_owned()),
+            ..prefix_config("sess:")
+        },
     ]);
     let name = format!("sess:{BASE64_ID_32}");
-    assert_eq!(rules.logout_rule(name.as_bytes()), Never);
-    assert!(rules.stores_key_name(name.as_bytes()));
+    assert_eq!(rules.write_after_delete_rule(name.as_bytes()), Never);
+    assert!(rules.should_store_key_name(name.as_bytes()));
     assert!(rules.merges_json_members(name.as_bytes()));
-    assert_eq!(rules.user_field_path(name.as_bytes(), None), ["user", "id"]);
+    assert_eq!(rules.path_to_username_field(name.as_bytes(), None), ["user", "id"]);
     assert!(!rules.merges_json_members(b"sess:guest:1"));
-    assert!(rules.user_field_path(b"sess:guest:1", None).is_empty());
-    assert!(!KeyRules::new(&[]).merges_json_members(name.as_bytes()));
+    assert!(rules.path_to_username_field(b"sess:guest:1", None).is_empty());
+    assert!(!KeyPrefixRules::new(&[]).merges_json_members(name.as_bytes()));
 }
 
 #[test]
 fn finds_principal_path_by_key_format_signature_or_default_prefix() {
-    let rules = KeyRules::new(&[]);
+    let rules = KeyPrefixRules::new(&[]);
     let field = |name: &str, value: Option<&str>| {
-        rules.user_field_path(name.as_bytes(), value.map(str::as_bytes)).first().map(String::as_str)
+        rules.path_to_username_field(name.as_bytes(), value.map(str::as_bytes)).first().map(String::as_str)
     };
     assert_eq!(field("sess:1", Some("{}")), Some("passport"));
     assert_eq!(field(&format!("shop:{BASE64_ID_32}"), Some(EXPRESS_SESSION_JSON)), Some("passport"));
@@ -174,15 +185,15 @@ fn finds_principal_path_by_key_format_signature_or_default_prefix() {
 
 #[test]
 fn a_prefix_is_fully_listed_only_if_no_earlier_prefix_opts_out() {
-    let rules = KeyRules::new(&[
+    let rules = KeyPrefixRules::new(&[
         prefix_config("sess:admin:"),
-        PrefixConfig { listed: true, ..prefix_config("sess:") },
+        RedisKeyPrefixConfig { listed: true, ..prefix_config("sess:") },
     ]);
     assert!(rules.stores_all_key_names_with_prefix(b"sess:user:"));
     assert!(!rules.stores_all_key_names_with_prefix(b"sess:"));
     assert!(!rules.stores_all_key_names_with_prefix(b"sess:admin:"));
-    assert!(!rules.stores_key_name(b"sess:admin:1"));
+    assert!(!rules.should_store_key_name(b"sess:admin:1"));
     assert!(!rules.stores_all_key_names_with_prefix(b"sess"));
     assert!(!rules.stores_all_key_names_with_prefix(b""));
-    assert!(!rules.stores_key_name(b"cart:1"));
+    assert!(!rules.should_store_key_name(b"cart:1"));
 }

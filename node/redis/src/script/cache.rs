@@ -13,10 +13,10 @@ const SCRIPT_CACHE_BYTES_MAX: usize = 4 << 20;
 
 /// The source code of the scripts that clients can run by SHA-1 hash.
 #[derive(Default)]
-pub(crate) struct ScriptCache(Mutex<CacheEntries>);
+pub(crate) struct ScriptCache(Mutex<CachedScripts>);
 
 #[derive(Default)]
-struct CacheEntries {
+struct CachedScripts {
     source_by_hash: HashMap<String, Bytes>,
     total_bytes: usize,
 }
@@ -28,7 +28,7 @@ impl ScriptCache {
         let mut entries = self.0.lock();
         if !entries.source_by_hash.contains_key(&hash) {
             if entries.total_bytes + text.len() > SCRIPT_CACHE_BYTES_MAX {
-                *entries = CacheEntries::default();
+                *entries = CachedScripts::default();
             }
             entries.total_bytes += text.len();
             entries.source_by_hash.insert(hash.clone(), text.clone());
@@ -44,7 +44,7 @@ impl ScriptCache {
     }
 
     pub(crate) fn clear(&self) {
-        *self.0.lock() = CacheEntries::default();
+        *self.0.lock() = CachedScripts::default();
     }
 }
 

@@ -9,7 +9,7 @@ use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value};
 
 use super::values::{lua_to_reply, reply_to_lua, to_command_argument};
-use super::{Deadline, SCRIPT_MEMORY_BYTES_MAX, errors, library, limits, sha1_hex, shebang};
+use super::{SCRIPT_MEMORY_BYTES_MAX, ScriptDeadline, errors, library, limits, sha1_hex, shebang};
 use crate::protocol::Reply;
 
 const COMMANDS_PER_SCRIPT_MAX: usize = 10_000;
@@ -40,7 +40,7 @@ pub(crate) struct ScriptInvocation<'a> {
 /// the script itself raises is returned as `Ok` with an error reply, and its writes are kept.
 pub(crate) fn run_script(
     script: &ScriptInvocation<'_>,
-    deadline: &Deadline,
+    deadline: &ScriptDeadline,
     call: &mut dyn FnMut(&[&[u8]]) -> Reply,
 ) -> Result<Reply, Reply> {
     with_interpreter(|interpreter| {
@@ -77,7 +77,7 @@ fn lua_error_to_reply(error: mlua::Error) -> Reply {
 struct Interpreter {
     /// The Lua function, defined in `sandbox.lua`, that runs a compiled script in isolation from other
     /// scripts.
-    sandbox_runner: Function,
+    run_script_in_sandbox_fn: Function,
     /// The cache of compiled scripts, keyed by source code. It is a Lua table, so it counts toward the
     /// interpreter's heap limit (`REUSED_INTERPRETER_HEAP_BYTES_MAX`).
     compiled_scripts: Table,
@@ -88,7 +88,7 @@ impl Interpreter {
     fn new() -> mlua::Result<Self> {
         let lua = Lua::new_with(StdLib::MATH | StdLib::STRING | StdLib::TABLE, LuaOptions::default())?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
-        let sandbox_runner = sandbox.call((
+        let run_script_in_sandbox_fn = sandbox.call((
             library::create_all_libraries(&lua)?,
             library::create_search(&lua)?,
             lua.create_function(errors::convert_caught_error)?,
@@ -96,7 +96,7 @@ impl Interpreter {
         ))?;
         let compiled_scripts = lua.create_table()?;
         lua.set_memory_limit(SCRIPT_MEMORY_BYTES_MAX)?;
-        Ok(Self { sandbox_runner, compiled_scripts, lua })
+        Ok(Self { run_script_in_sandbox_fn, compiled_scripts, lua })
     }
 
     fn validate_and_compile_script(&self, text: &[u8]) -> Result<Function, Reply> {
@@ -144,7 +144,7 @@ impl Interpreter {
             let protected_call = scope.create_function(|lua, parts| {
                 reply_to_lua(lua, &commands.borrow_mut().execute_command(parts))
             })?;
-            self.sandbox_runner.call((function, keys, arguments, command_callback, protected_call))
+            self.run_script_in_sandbox_fn.call((function, keys, arguments, command_callback, protected_call))
         });
         // Check the count here too, because the script may have caught the error with `pcall`.
         if commands.into_inner().command_count > COMMANDS_PER_SCRIPT_MAX {

@@ -12,7 +12,7 @@ use sojourn_base::env::Clock;
 
 /// The maximum total running time of one transaction's scripts and commands. It must be well below the TTL of
 /// the transaction's key locks, so that the locks do not expire before the commit.
-pub(crate) const TRANSACTION_RUN_TIME_MAX: Duration = Duration::from_secs(1);
+pub(crate) const TRANSACTION_EXECUTION_TIME_MAX: Duration = Duration::from_secs(1);
 const INSTRUCTIONS_PER_SCRIPT_MAX: u32 = 20_000_000;
 /// The number of Lua instructions that run between two checks of a script's time and instruction limits. It
 /// is small enough that even the slowest instructions overshoot the deadline by less than a second.
@@ -20,13 +20,13 @@ const INSTRUCTIONS_PER_LIMIT_CHECK: u32 = 32;
 
 /// The time at which a transaction's scripts and commands must stop running.
 #[derive(Clone)]
-pub(crate) struct Deadline {
+pub(crate) struct ScriptDeadline {
     pub(crate) clock: Arc<dyn Clock>,
     /// The monotonic time at which the transaction's scripts and commands must stop running.
     pub(crate) expires_at: Duration,
 }
 
-impl Deadline {
+impl ScriptDeadline {
     pub(crate) fn time_left(&self) -> Duration {
         self.expires_at.saturating_sub(self.clock.monotonic())
     }
@@ -36,7 +36,7 @@ impl Deadline {
         if self.time_left().is_zero() {
             return Err(format!(
                 "a script or transaction may run for at most {} ms",
-                TRANSACTION_RUN_TIME_MAX.as_millis()
+                TRANSACTION_EXECUTION_TIME_MAX.as_millis()
             ));
         }
         Ok(())
@@ -45,13 +45,13 @@ impl Deadline {
 
 /// The deadline and the remaining instruction budget of the running script.
 struct ScriptBudget {
-    deadline: Deadline,
-    instruction_budget_in_batches: Cell<u32>,
+    deadline: ScriptDeadline,
+    remaining_instruction_batches: Cell<u32>,
 }
 
 impl ScriptBudget {
     fn check_not_exhausted(&self) -> mlua::Result<()> {
-        if self.instruction_budget_in_batches.get() == 0 {
+        if self.remaining_instruction_batches.get() == 0 {
             return Err(mlua::Error::runtime(format!(
                 "the script exceeded the limit of {INSTRUCTIONS_PER_SCRIPT_MAX} instructions"
             )));
@@ -61,12 +61,12 @@ impl ScriptBudget {
 }
 
 /// Starts enforcing the instruction limit and `deadline` on `lua`.
-pub(super) fn start_enforcing_limits(lua: &Lua, deadline: &Deadline) -> mlua::Result<()> {
-    let instruction_budget_in_batches = Cell::new(INSTRUCTIONS_PER_SCRIPT_MAX / INSTRUCTIONS_PER_LIMIT_CHECK);
-    lua.set_app_data(ScriptBudget { deadline: deadline.clone(), instruction_budget_in_batches });
+pub(super) fn start_enforcing_limits(lua: &Lua, deadline: &ScriptDeadline) -> mlua::Result<()> {
+    let remaining_instruction_batches = Cell::new(INSTRUCTIONS_PER_SCRIPT_MAX / INSTRUCTIONS_PER_LIMIT_CHECK);
+    lua.set_app_data(ScriptBudget { deadline: deadline.clone(), remaining_instruction_batches });
     lua.set_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_LIMIT_CHECK), |lua, _| {
         if let Some(limits) = lua.app_data_ref::<ScriptBudget>() {
-            limits.instruction_budget_in_batches.update(|left| left.saturating_sub(1));
+            limits.remaining_instruction_batches.update(|left| left.saturating_sub(1));
         }
         if let Err(exceeded) = check_limits(lua) {
             // The script can catch the error with `pcall`, so raise it again on every following instruction.

@@ -16,8 +16,8 @@ use std::fmt::Write as _;
 
 pub(crate) use cache::ScriptCache;
 pub(crate) use interpreter::{ScriptInvocation, check_syntax, run_script};
-pub(crate) use limits::{Deadline, TRANSACTION_RUN_TIME_MAX};
-pub(crate) use slots::{ScriptConcurrencyLimiter, ScriptSlot};
+pub(crate) use limits::{ScriptDeadline, TRANSACTION_EXECUTION_TIME_MAX};
+pub(crate) use slots::{ScriptConcurrencyLimiter, ScriptExecutionPermit};
 
 /// The memory limit of a Lua script, in bytes. The same limit applies separately to the script's reply, and
 /// to each buffer that a library such as `cjson` builds outside Lua's heap.

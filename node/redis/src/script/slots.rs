@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::error::{CommandResult, error};
+use crate::error::{CommandResult, fail_with_reply};
 
 const CONCURRENT_SCRIPTS_PER_NODE_MAX: usize = 8;
 /// The maximum number of scripts that one user can run concurrently. It is below the limit per node, so that
@@ -17,7 +17,7 @@ const CONCURRENT_SCRIPTS_PER_USER_MAX: usize = 4;
 const SCRIPT_SLOT_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct ScriptConcurrencyLimiter {
-    node_semaphore: Arc<Semaphore>,
+    node_wide_permits: Arc<Semaphore>,
     /// The semaphore that limits each user's concurrent scripts, by user name. The map cannot grow without
     /// bound, because only configured users can log in.
     user_semaphores: Mutex<BTreeMap<String, Arc<Semaphore>>>,
@@ -25,42 +25,42 @@ pub(crate) struct ScriptConcurrencyLimiter {
 
 /// A permit to run one script, which counts against the concurrency limits of the user and the node until it
 /// is dropped.
-pub(crate) struct ScriptSlot {
+pub(crate) struct ScriptExecutionPermit {
     _user_and_node_permits: [OwnedSemaphorePermit; 2],
 }
 
 impl Default for ScriptConcurrencyLimiter {
     fn default() -> Self {
         Self {
-            node_semaphore: Arc::new(Semaphore::new(CONCURRENT_SCRIPTS_PER_NODE_MAX)),
+            node_wide_permits: Arc::new(Semaphore::new(CONCURRENT_SCRIPTS_PER_NODE_MAX)),
             user_semaphores: Mutex::default(),
         }
     }
 }
 
 impl ScriptConcurrencyLimiter {
-    pub(crate) fn try_acquire_slot(&self, user: &str) -> Option<ScriptSlot> {
+    pub(crate) fn try_acquire_permit(&self, user: &str) -> Option<ScriptExecutionPermit> {
         let user_permit = self.user_semaphore(user).try_acquire_owned().ok()?;
-        Some(ScriptSlot {
-            _user_and_node_permits: [user_permit, self.node_semaphore.clone().try_acquire_owned().ok()?],
+        Some(ScriptExecutionPermit {
+            _user_and_node_permits: [user_permit, self.node_wide_permits.clone().try_acquire_owned().ok()?],
         })
     }
 
-    pub(crate) async fn acquire_slot(&self, user: &str) -> CommandResult<ScriptSlot> {
+    pub(crate) async fn acquire_permit(&self, user: &str) -> CommandResult<ScriptExecutionPermit> {
         let acquire = async {
             // Acquire the user's permit first, so that a user at the limit does not occupy node slots while
             // waiting.
             let user_permit = self.user_semaphore(user).acquire_owned().await.ok()?;
-            Some(ScriptSlot {
+            Some(ScriptExecutionPermit {
                 _user_and_node_permits: [
                     user_permit,
-                    self.node_semaphore.clone().acquire_owned().await.ok()?,
+                    self.node_wide_permits.clone().acquire_owned().await.ok()?,
                 ],
             })
         };
         match tokio::time::timeout(SCRIPT_SLOT_WAIT_TIMEOUT, acquire).await {
             Ok(Some(slot)) => Ok(slot),
-            _ => error("TRYAGAIN too many scripts are running on this node (OVERLOADED)"),
+            _ => fail_with_reply("TRYAGAIN too many scripts are running on this node (OVERLOADED)"),
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use sojourn_base::env::Clock;
 
-use super::{Deadline, ScriptInvocation, check_syntax, run_script};
+use super::{ScriptDeadline, ScriptInvocation, check_syntax, run_script};
 use crate::protocol::{ProtocolVersion, Reply};
 
 /// A clock that advances by one second each time it is read.
@@ -21,8 +21,11 @@ impl Clock for TickingClock {
     }
 }
 
-fn deadline_after_checks(checks: u64) -> Deadline {
-    Deadline { clock: Arc::new(TickingClock(AtomicU64::new(0))), expires_at: Duration::from_secs(checks) }
+fn deadline_after_checks(checks: u64) -> ScriptDeadline {
+    ScriptDeadline {
+        clock: Arc::new(TickingClock(AtomicU64::new(0))),
+        expires_at: Duration::from_secs(checks),
+    }
 }
 
 fn execute_fake_command(parts: &[&[u8]]) -> Reply {
@@ -41,7 +44,7 @@ fn eval(text: &str) -> String {
     eval_with_deadline(text, &deadline_after_checks(u64::MAX))
 }
 
-fn eval_with_deadline(text: &str, deadline: &Deadline) -> String {
+fn eval_with_deadline(text: &str, deadline: &ScriptDeadline) -> String {
     let script = ScriptInvocation { source: text.as_bytes(), keys: &[b"k"], arguments: &[b"a", b"17"] };
     let mut out = Vec::new();
     run_script(&script, deadline, &mut execute_fake_command)

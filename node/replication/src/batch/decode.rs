@@ -1,32 +1,32 @@
 //! Decodes batches of log entries that were received on a link.
 
 use bytes::Bytes;
-use sojourn_model::session::codec::split_into_template_and_values;
+use sojourn_model::session::codec::extract_compression_template;
 use sojourn_model::session::{Key, Origin, ReplicaId};
 use sojourn_storage::engine::LogEntry;
 
 use super::history::CompressionHistory;
 use super::{
-    BATCH_FLAG_COMPRESSED, BATCH_FLAG_HAS_ORIGIN_TABLE, BATCH_FLAG_RELAY_REQUESTED, BatchContext, BatchError,
-    BatchLimits, DecodedBatch, ENTRY_FLAG_CONFIRMATION_REQUESTED, ENTRY_FLAG_HAS_TEMPLATE_ID,
-    ENTRY_FLAG_LAST_IN_BATCH, ENTRY_FLAG_SAME_KEY_AS_PREVIOUS, ENTRY_FLAGS_ORIGIN_INDEX_SHIFT, VERSION,
-    entry_fields,
+    BATCH_FLAG_COMPRESSED, BATCH_FLAG_HAS_ORIGIN_TABLE, BATCH_FLAG_RELAY_REQUESTED, BATCH_FORMAT_VERSION,
+    BatchCodecParams, BatchError, BatchLimits, DecodedBatch, ENTRY_FLAG_CONFIRMATION_REQUESTED,
+    ENTRY_FLAG_HAS_TEMPLATE_ID, ENTRY_FLAG_LAST_IN_BATCH, ENTRY_FLAG_SAME_KEY_AS_PREVIOUS,
+    ENTRY_FLAGS_ORIGIN_INDEX_SHIFT, entry_fields,
 };
-use crate::varint::{self, Reader};
+use crate::varint::{self, BufferReader};
 
 /// Decodes the batches of log entries that arrive on one replication link. Batches must be decoded in the
 /// order in which they were sent.
 ///
 /// After an error, the link must be closed, because the decoder's state may no longer match the encoder's.
-pub struct Decoder {
-    context: BatchContext,
+pub struct LogBatchDecoder {
+    context: BatchCodecParams,
     compression_history: CompressionHistory,
 }
 
-impl Decoder {
+impl LogBatchDecoder {
     /// Creates a decoder for a newly opened link.
     #[must_use]
-    pub fn new(context: BatchContext) -> Self {
+    pub fn new(context: BatchCodecParams) -> Self {
         Self { context, compression_history: CompressionHistory::default() }
     }
 
@@ -35,9 +35,9 @@ impl Decoder {
     /// # Errors
     /// [`BatchError`] if the batch exceeds `limits`, is malformed, or has an unsupported version.
     pub fn decode(&mut self, bytes: Bytes, limits: BatchLimits) -> Result<DecodedBatch, BatchError> {
-        let mut reader = Reader::new(bytes);
+        let mut reader = BufferReader::new(bytes);
         let first_byte = reader.read_byte()?;
-        if first_byte >> 4 != VERSION {
+        if first_byte >> 4 != BATCH_FORMAT_VERSION {
             return Err(BatchError::Version(first_byte >> 4));
         }
         let body = if first_byte & BATCH_FLAG_COMPRESSED == 0 {
@@ -46,7 +46,7 @@ impl Decoder {
             decompress(&mut reader, limits)?
         };
         check_size_limit("bytes", body.len() as u64, limits.raw_bytes_max)?;
-        let mut reader = Reader::new(body);
+        let mut reader = BufferReader::new(body);
         let mut origins = vec![self.context.sender];
         if first_byte & BATCH_FLAG_HAS_ORIGIN_TABLE != 0 {
             read_origin_table(&mut reader, &mut origins)?;
@@ -57,7 +57,7 @@ impl Decoder {
 
     fn decode_entries(
         &mut self,
-        reader: &mut Reader,
+        reader: &mut BufferReader,
         origins: &[Origin],
         limits: BatchLimits,
     ) -> Result<Vec<LogEntry>, BatchError> {
@@ -77,7 +77,7 @@ impl Decoder {
 
     fn decode_entry(
         &mut self,
-        reader: &mut Reader,
+        reader: &mut BufferReader,
         header: &EntryHeader,
         key: Key,
     ) -> Result<LogEntry, BatchError> {
@@ -91,7 +91,7 @@ impl Decoder {
             return Err(BatchError::Malformed);
         }
         self.compression_history.replace_last_seq(origin, partition, seq);
-        let fragment = match header.template_id {
+        let fragment = match header.compression_template_id {
             Some(template_id) => {
                 self.decode_fragment_from_template(reader, template_id, seq, header.content_length_bytes)?
             }
@@ -112,13 +112,13 @@ impl Decoder {
 
     fn decode_fragment_from_template(
         &mut self,
-        reader: &mut Reader,
+        reader: &mut BufferReader,
         template: u64,
         seq: u64,
         length: Option<usize>,
     ) -> Result<Bytes, BatchError> {
         let template = self.compression_history.template_by_id(template).ok_or(BatchError::Malformed)?;
-        let fields = entry_fields::read_placeholder_values(
+        let fields = entry_fields::decode_template_values(
             reader,
             template,
             seq,
@@ -133,7 +133,7 @@ impl Decoder {
     /// Adds a log entry's payload that was sent in full to the link's compression history, so that the
     /// history keeps matching the encoder's. Returns the payload unchanged.
     fn add_fragment_to_history(&mut self, fragment: Bytes, seq: u64) -> Bytes {
-        if let Some((template, fields)) = split_into_template_and_values(&fragment, seq) {
+        if let Some((template, fields)) = extract_compression_template(&fragment, seq) {
             self.compression_history.last_timestamp_hlc = fields.timestamp_hlc;
             self.compression_history.cache_template(template);
         }
@@ -145,7 +145,7 @@ fn check_size_limit(unit: &'static str, actual: u64, limit: usize) -> Result<(),
     if actual > limit as u64 { Err(BatchError::TooBig { what: unit, actual, limit }) } else { Ok(()) }
 }
 
-fn decompress(reader: &mut Reader, limits: BatchLimits) -> Result<Bytes, BatchError> {
+fn decompress(reader: &mut BufferReader, limits: BatchLimits) -> Result<Bytes, BatchError> {
     let raw_bytes = reader.read_varint()?;
     // Check the declared size first, so that a small batch cannot force a large allocation.
     check_size_limit("bytes", raw_bytes, limits.raw_bytes_max)?;
@@ -155,7 +155,7 @@ fn decompress(reader: &mut Reader, limits: BatchLimits) -> Result<Bytes, BatchEr
     if raw.len() == capacity { Ok(Bytes::from(raw)) } else { Err(BatchError::Malformed) }
 }
 
-fn read_origin_table(reader: &mut Reader, origins: &mut Vec<Origin>) -> Result<(), BatchError> {
+fn read_origin_table(reader: &mut BufferReader, origins: &mut Vec<Origin>) -> Result<(), BatchError> {
     let count: usize = reader.read_varint_as()?;
     // Each origin takes at least two bytes. This check keeps a forged count from causing a large allocation.
     if count > reader.remaining_len() / 2 {
@@ -174,7 +174,7 @@ struct EntryHeader {
     flags: u64,
     origin: Origin,
     seq_delta: u64,
-    template_id: Option<u64>,
+    compression_template_id: Option<u64>,
     /// The length of the entry's payload in bytes. `None` for the batch's last entry, which extends to the
     /// end of the batch.
     ///
@@ -184,7 +184,7 @@ struct EntryHeader {
 }
 
 fn read_headers(
-    reader: &mut Reader,
+    reader: &mut BufferReader,
     origins: &[Origin],
     limits: BatchLimits,
 ) -> Result<Vec<EntryHeader>, BatchError> {
@@ -198,16 +198,16 @@ fn read_headers(
             usize::try_from(flags >> ENTRY_FLAGS_ORIGIN_INDEX_SHIFT).map_err(|_| BatchError::Malformed)?;
         let origin = *origins.get(origin_index).ok_or(BatchError::Malformed)?;
         let seq_delta = varint::zigzag_decode(reader.read_varint()?) as u64;
-        let template_id =
+        let compression_template_id =
             if flags & ENTRY_FLAG_HAS_TEMPLATE_ID != 0 { Some(reader.read_varint()?) } else { None };
         let content_length_bytes =
             if flags & ENTRY_FLAG_LAST_IN_BATCH != 0 { None } else { Some(reader.read_varint_as()?) };
-        headers.push(EntryHeader { flags, origin, seq_delta, template_id, content_length_bytes });
+        headers.push(EntryHeader { flags, origin, seq_delta, compression_template_id, content_length_bytes });
     }
     Ok(headers)
 }
 
-fn read_keys(reader: &mut Reader, headers: &[EntryHeader]) -> Result<Vec<Key>, BatchError> {
+fn read_keys(reader: &mut BufferReader, headers: &[EntryHeader]) -> Result<Vec<Key>, BatchError> {
     let mut keys: Vec<Key> = Vec::with_capacity(headers.len());
     for header in headers {
         let key = match keys.last() {
@@ -221,3 +221,7 @@ fn read_keys(reader: &mut Reader, headers: &[EntryHeader]) -> Result<Vec<Key>, B
     }
     Ok(keys)
 }
+
+#[deprecated(note = "renamed to `LogBatchDecoder`")]
+#[doc(hidden)]
+pub type Decoder = LogBatchDecoder;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_model::session::Origin;
-use sojourn_model::session::codec::split_into_template_and_values;
+use sojourn_model::session::codec::extract_compression_template;
 use sojourn_storage::engine::LogEntry;
 
 use super::history::CompressionHistory;
 use super::{
-    BATCH_FLAG_COMPRESSED, BATCH_FLAG_HAS_ORIGIN_TABLE, BATCH_FLAG_RELAY_REQUESTED, BatchContext,
-    ENTRY_FLAG_CONFIRMATION_REQUESTED, ENTRY_FLAG_HAS_TEMPLATE_ID, ENTRY_FLAG_LAST_IN_BATCH,
-    ENTRY_FLAG_SAME_KEY_AS_PREVIOUS, ENTRY_FLAGS_ORIGIN_INDEX_SHIFT, VERSION, entry_fields,
+    BATCH_FLAG_COMPRESSED, BATCH_FLAG_HAS_ORIGIN_TABLE, BATCH_FLAG_RELAY_REQUESTED, BATCH_FORMAT_VERSION,
+    BatchCodecParams, ENTRY_FLAG_CONFIRMATION_REQUESTED, ENTRY_FLAG_HAS_TEMPLATE_ID,
+    ENTRY_FLAG_LAST_IN_BATCH, ENTRY_FLAG_SAME_KEY_AS_PREVIOUS, ENTRY_FLAGS_ORIGIN_INDEX_SHIFT, entry_fields,
 };
 use crate::varint;
 
@@ -22,15 +22,15 @@ const COMPRESSION_LEVEL: i32 = 1;
 
 /// Encodes the batches of log entries that this node sends on one replication link. Batches must be sent in
 /// the order in which they were encoded.
-pub struct Encoder {
-    context: BatchContext,
+pub struct LogBatchEncoder {
+    context: BatchCodecParams,
     compression_history: CompressionHistory,
 }
 
-impl Encoder {
+impl LogBatchEncoder {
     /// Creates an encoder for a newly opened link.
     #[must_use]
-    pub fn new(context: BatchContext) -> Self {
+    pub fn new(context: BatchCodecParams) -> Self {
         Self { context, compression_history: CompressionHistory::default() }
     }
 
@@ -39,7 +39,7 @@ impl Encoder {
     #[must_use]
     pub fn encode(&mut self, entries: &[Arc<LogEntry>], relay: bool, compress_bytes_min: usize) -> Vec<u8> {
         let (has_table, body) = self.encode_body(entries);
-        let mut first_byte = VERSION << 4;
+        let mut first_byte = BATCH_FORMAT_VERSION << 4;
         first_byte |= if relay { BATCH_FLAG_RELAY_REQUESTED } else { 0 };
         first_byte |= if has_table { BATCH_FLAG_HAS_ORIGIN_TABLE } else { 0 };
         // A compressed batch also carries the uncompressed length, so compression must save more than those
@@ -110,11 +110,11 @@ impl Encoder {
     ///
     /// Returns the template ID, if one was used, and the length to write in the entry's header.
     fn encode_fragment(&mut self, out: &mut Vec<u8>, entry: &LogEntry) -> (Option<u64>, usize) {
-        if let Some((template, fields)) = split_into_template_and_values(&entry.fragment, entry.seq) {
+        if let Some((template, fields)) = extract_compression_template(&entry.fragment, entry.seq) {
             let previous_hlc =
                 std::mem::replace(&mut self.compression_history.last_timestamp_hlc, fields.timestamp_hlc);
-            if let Some(cached_template_id) = self.compression_history.template_id(&template) {
-                entry_fields::write_placeholder_values(out, &template, &fields, previous_hlc);
+            if let Some(cached_template_id) = self.compression_history.find_cached_template_id(&template) {
+                entry_fields::encode_template_values(out, &template, &fields, previous_hlc);
                 return (
                     Some(cached_template_id),
                     fields.attribute_values.last().map(Bytes::len).unwrap_or_default(),
@@ -149,3 +149,7 @@ fn write_origin_table(out: &mut Vec<u8>, origins: &BTreeMap<Origin, u64>) {
         varint::write_varint(out, u64::from(origin.incarnation));
     }
 }
+
+#[deprecated(note = "renamed to `LogBatchEncoder`")]
+#[doc(hidden)]
+pub type Encoder = LogBatchEncoder;

@@ -12,9 +12,9 @@
 //! zigzag-encoded. Each value is prefixed with its length, except for the last value, whose length is in the
 //! entry's header.
 
-use sojourn_model::session::codec::{FragmentTemplate, PlaceholderValues};
+use sojourn_model::session::codec::{FragmentTemplate, WriteTemplateValues};
 
-use crate::varint::{self, ReadError, Reader};
+use crate::varint::{self, BufferReader, ReadError};
 
 /// The mask for the 48 bits of wall-clock milliseconds in a timestamp.
 const WALL_CLOCK_MS_MASK: u64 = (1 << 48) - 1;
@@ -28,16 +28,16 @@ const SINGLE_VARINT_TIMESTAMP_DELTA_MAX: u64 = 0x3fff;
 /// values. `template` has the bytes that those writes share.
 ///
 /// The write's timestamp is encoded relative to `previous_hlc`, the last timestamp sent on the connection.
-pub(super) fn write_placeholder_values(
+pub(super) fn encode_template_values(
     out: &mut Vec<u8>,
     template: &FragmentTemplate,
-    fields: &PlaceholderValues,
+    fields: &WriteTemplateValues,
     previous_hlc: u64,
 ) {
     write_timestamp(out, fields.timestamp_hlc, previous_hlc);
     let age_ms = (fields.timestamp_hlc >> 16).wrapping_sub(fields.created_hlc >> 16) & WALL_CLOCK_MS_MASK;
-    write_varint_and_hlc_counter(out, age_ms << 1, 0, fields.created_hlc & 0xffff);
-    if template.has_last_seen_placeholder() {
+    write_with_optional_hlc_counter(out, age_ms << 1, 0, fields.created_hlc & 0xffff);
+    if template.has_last_seen_time_placeholder() {
         varint::write_varint(
             out,
             varint::zigzag_encode(fields.last_seen_ms.wrapping_sub(fields.timestamp_hlc >> 16) as i64),
@@ -53,24 +53,24 @@ pub(super) fn write_placeholder_values(
 }
 
 /// Decodes a write's timestamps, sequence numbers and attribute values, as encoded by
-/// [`write_placeholder_values`]. `length` is the size of the last attribute value in bytes. If it is `None`,
+/// [`encode_template_values`]. `length` is the size of the last attribute value in bytes. If it is `None`,
 /// that value extends to the end of the input.
-pub(super) fn read_placeholder_values(
-    reader: &mut Reader,
+pub(super) fn decode_template_values(
+    reader: &mut BufferReader,
     template: &FragmentTemplate,
     write_seq: u64,
     previous_hlc: u64,
     length: Option<usize>,
-) -> Result<PlaceholderValues, ReadError> {
-    let mut fields = PlaceholderValues {
+) -> Result<WriteTemplateValues, ReadError> {
+    let mut fields = WriteTemplateValues {
         write_seq,
         timestamp_hlc: read_timestamp(reader, previous_hlc)?,
-        ..PlaceholderValues::default()
+        ..WriteTemplateValues::default()
     };
     let age = reader.read_varint()?;
     let created_ms = (fields.timestamp_hlc >> 16).wrapping_sub(age >> 1) & WALL_CLOCK_MS_MASK;
     fields.created_hlc = created_ms << 16 | read_optional_hlc_counter(reader, age & 1 != 0)?;
-    if template.has_last_seen_placeholder() {
+    if template.has_last_seen_time_placeholder() {
         let after_ms = varint::zigzag_decode(reader.read_varint()?) as u64;
         fields.last_seen_ms = (fields.timestamp_hlc >> 16).wrapping_add(after_ms);
     }
@@ -93,10 +93,10 @@ fn write_timestamp(out: &mut Vec<u8>, stamp: u64, previous_hlc: u64) {
     }
     // The delta is signed, because entries from different origins are not in timestamp order.
     let after_ms = varint::zigzag_encode((stamp >> 16) as i64 - (previous_hlc >> 16) as i64);
-    write_varint_and_hlc_counter(out, after_ms << 2 | 1, 1, stamp & 0xffff);
+    write_with_optional_hlc_counter(out, after_ms << 2 | 1, 1, stamp & 0xffff);
 }
 
-fn read_timestamp(reader: &mut Reader, previous_hlc: u64) -> Result<u64, ReadError> {
+fn read_timestamp(reader: &mut BufferReader, previous_hlc: u64) -> Result<u64, ReadError> {
     let head = reader.read_varint()?;
     if head & 1 == 0 {
         return Ok(previous_hlc.wrapping_add(head >> 1));
@@ -110,13 +110,13 @@ fn read_timestamp(reader: &mut Reader, previous_hlc: u64) -> Result<u64, ReadErr
 ///
 /// Bit `presence_bit` of the first varint signals whether the counter follows, so that bit must be clear in
 /// `number`.
-fn write_varint_and_hlc_counter(out: &mut Vec<u8>, number: u64, presence_bit: u32, counter: u64) {
+fn write_with_optional_hlc_counter(out: &mut Vec<u8>, number: u64, presence_bit: u32, counter: u64) {
     varint::write_varint(out, number | u64::from(counter != 0) << presence_bit);
     if counter != 0 {
         varint::write_varint(out, counter);
     }
 }
 
-fn read_optional_hlc_counter(reader: &mut Reader, is_present: bool) -> Result<u64, ReadError> {
+fn read_optional_hlc_counter(reader: &mut BufferReader, is_present: bool) -> Result<u64, ReadError> {
     Ok(if is_present { u64::from(reader.read_varint_as::<u16>()?) } else { 0 })
 }

@@ -11,7 +11,7 @@ use sojourn_model::session::{Origin, Partition};
 /// The maximum number of templates that a link caches for compression. A template contains the bytes that
 /// similar writes share, such as their attribute names. A full cache takes at most 1 MiB, and about 100 KiB
 /// with typical attribute names.
-const CACHED_TEMPLATES_MAX: usize = 1024;
+const COMPRESSION_TEMPLATES_PER_LINK_MAX: usize = 1024;
 
 /// The maximum number of sequence numbers that a connection remembers for delta encoding. It remembers the
 /// latest one for each pair of partition and writing node.
@@ -28,7 +28,7 @@ pub(super) struct CompressionHistory {
     last_seq_by_origin_and_partition: BTreeMap<(Origin, Partition), u64>,
     templates_by_id: Vec<FragmentTemplate>,
     ids_by_template: BTreeMap<FragmentTemplate, usize>,
-    total_templates_inserted: usize,
+    template_cache_insert_count: usize,
 }
 
 impl CompressionHistory {
@@ -50,7 +50,7 @@ impl CompressionHistory {
         self.last_seq_by_origin_and_partition.get(&(origin, partition)).copied().unwrap_or_default()
     }
 
-    pub(super) fn template_id(&self, template: &FragmentTemplate) -> Option<u64> {
+    pub(super) fn find_cached_template_id(&self, template: &FragmentTemplate) -> Option<u64> {
         self.ids_by_template.get(template).map(|&number| number as u64)
     }
 
@@ -65,8 +65,8 @@ impl CompressionHistory {
         if self.ids_by_template.contains_key(&template) {
             return;
         }
-        let id = self.total_templates_inserted % CACHED_TEMPLATES_MAX;
-        self.total_templates_inserted += 1;
+        let id = self.template_cache_insert_count % COMPRESSION_TEMPLATES_PER_LINK_MAX;
+        self.template_cache_insert_count += 1;
         self.ids_by_template.insert(template.clone(), id);
         match self.templates_by_id.get_mut(id) {
             Some(slot) => {
@@ -80,7 +80,7 @@ impl CompressionHistory {
 
 #[cfg(test)]
 mod tests {
-    use sojourn_model::session::codec::split_into_template_and_values;
+    use sojourn_model::session::codec::extract_compression_template;
     use sojourn_model::session::{CreationMetadata, ReplicaId, Session, Stamp};
 
     use super::*;
@@ -91,27 +91,30 @@ mod tests {
             created: Stamp::default(),
             absolute_deadline_ms: 1,
             idle_timeout_ms: 1,
-            generation: sojourn_model::session::Generation::NONE,
-            redis_logout_rule_code: 0,
+            redis_key_generation: sojourn_model::session::RedisKeyGeneration::NONE,
+            redis_after_delete_rule_code: 0,
         };
-        split_into_template_and_values(&Session::new(birth).encode(), 1).unwrap().0
+        extract_compression_template(&Session::new(birth).encode(), 1).unwrap().0
     }
 
     #[test]
     fn evicts_oldest_shape_when_full() {
         let mut history = CompressionHistory::default();
-        for namespace in 0..=CACHED_TEMPLATES_MAX {
+        for namespace in 0..=COMPRESSION_TEMPLATES_PER_LINK_MAX {
             history.cache_template(shape_for_namespace(namespace));
             history.cache_template(shape_for_namespace(namespace));
         }
         assert_eq!(
             (history.templates_by_id.len(), history.ids_by_template.len()),
-            (CACHED_TEMPLATES_MAX, CACHED_TEMPLATES_MAX)
+            (COMPRESSION_TEMPLATES_PER_LINK_MAX, COMPRESSION_TEMPLATES_PER_LINK_MAX)
         );
-        assert_eq!(history.template_id(&shape_for_namespace(0)), None);
-        assert_eq!(history.template_id(&shape_for_namespace(1)), Some(1));
-        assert_eq!(history.template_id(&shape_for_namespace(CACHED_TEMPLATES_MAX)), Some(0));
-        assert!(history.template_by_id(0) == Some(&shape_for_namespace(CACHED_TEMPLATES_MAX)));
+        assert_eq!(history.find_cached_template_id(&shape_for_namespace(0)), None);
+        assert_eq!(history.find_cached_template_id(&shape_for_namespace(1)), Some(1));
+        assert_eq!(
+            history.find_cached_template_id(&shape_for_namespace(COMPRESSION_TEMPLATES_PER_LINK_MAX)),
+            Some(0)
+        );
+        assert!(history.template_by_id(0) == Some(&shape_for_namespace(COMPRESSION_TEMPLATES_PER_LINK_MAX)));
     }
 
     #[test]

@@ -32,11 +32,16 @@ mod encode;
 mod entry_fields;
 mod history;
 
-pub use decode::Decoder;
-pub use encode::Encoder;
+pub use decode::LogBatchDecoder;
+pub use encode::LogBatchEncoder;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {self::decode::Decoder, self::encode::Encoder};
 
 /// The version of the batch format, stored in the high four bits of the first byte.
-const VERSION: u8 = 1;
+const BATCH_FORMAT_VERSION: u8 = 1;
 const BATCH_FLAG_RELAY_REQUESTED: u8 = 1;
 const BATCH_FLAG_COMPRESSED: u8 = 2;
 const BATCH_FLAG_HAS_ORIGIN_TABLE: u8 = 4;
@@ -50,7 +55,7 @@ const ENTRY_FLAGS_ORIGIN_INDEX_SHIFT: u32 = 4;
 /// The parameters for encoding and decoding batches of log entries. Both ends of a replication link know them
 /// in advance, so batches omit them.
 #[derive(Clone, Copy, Debug)]
-pub struct BatchContext {
+pub struct BatchCodecParams {
     /// The sending node's replica ID and current incarnation (a number that increases with each restart).
     pub sender: Origin,
     /// The number of partitions in the cluster.
@@ -70,7 +75,7 @@ pub struct BatchLimits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The batch has a format version that this node does not support.
-    #[error("the batch has version {0}, but this node supports version {VERSION}")]
+    #[error("the batch has version {0}, but this node supports version {BATCH_FORMAT_VERSION}")]
     Version(u8),
     /// The batch is truncated, or contains an invalid value.
     #[error("the batch is malformed")]
@@ -101,6 +106,10 @@ pub struct DecodedBatch {
     /// The log entries, in the order in which they were sent.
     pub entries: Vec<LogEntry>,
 }
+
+#[deprecated(note = "renamed to `BatchCodecParams`")]
+#[doc(hidden)]
+pub type BatchContext = BatchCodecParams;
 
 #[cfg(test)]
 mod tests;

@@ -3,28 +3,29 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proptest::prelude::*;
 use sojourn_model::session::{
-    Body, CreationMetadata, Dot, Key, Register, ReplicaId, Session, SessionState, Stamp, Value, ValueKind,
+    CreationMetadata, Dot, Key, LiveSessionBody, Register, ReplicaId, Session, SessionState, Stamp, Value,
+    ValueKind,
 };
 
 use super::*;
 use crate::varint;
 
 const NOW_MS: u64 = 1_790_000_000_000;
-const CONTEXT: BatchContext =
-    BatchContext { sender: Origin { replica: ReplicaId(3), incarnation: 7 }, partition_count: 256 };
+const CONTEXT: BatchCodecParams =
+    BatchCodecParams { sender: Origin { replica: ReplicaId(3), incarnation: 7 }, partition_count: 256 };
 const LIMITS: BatchLimits = BatchLimits { raw_bytes_max: 1 << 20, entries_max: 1000 };
 
 fn encode(
     entries: &[Arc<LogEntry>],
     relay: bool,
-    context: BatchContext,
+    context: BatchCodecParams,
     compress_bytes_min: usize,
 ) -> Vec<u8> {
-    Encoder::new(context).encode(entries, relay, compress_bytes_min)
+    LogBatchEncoder::new(context).encode(entries, relay, compress_bytes_min)
 }
 
-fn decode(bytes: Bytes, context: BatchContext, limits: BatchLimits) -> Result<DecodedBatch, BatchError> {
-    Decoder::new(context).decode(bytes, limits)
+fn decode(bytes: Bytes, context: BatchCodecParams, limits: BatchLimits) -> Result<DecodedBatch, BatchError> {
+    LogBatchDecoder::new(context).decode(bytes, limits)
 }
 
 fn entry(replica: u16, seq: u64, key: u8, fragment: &[u8]) -> Arc<LogEntry> {
@@ -65,7 +66,7 @@ impl TestWrite {
         if let Some(seq) = self.overwritten_seq {
             before = before.write(Dot { origin: other, seq }, 1, None);
         }
-        let mut body = Body { last_seen_ms: self.last_seen_ms, ..Body::default() };
+        let mut body = LiveSessionBody { last_seen_ms: self.last_seen_ms, ..LiveSessionBody::default() };
         for (name, value) in self.attributes {
             let value = value.map(|bytes| Value { kind: ValueKind::Text, bytes: bytes.into() });
             body.attributes.insert(name.into(), before.write(dot, self.written_hlc, value));
@@ -75,8 +76,8 @@ impl TestWrite {
             created: Stamp { hlc: self.created_hlc, origin: other },
             absolute_deadline_ms: (self.created_hlc >> 16) + 86_400_000,
             idle_timeout_ms: 1_800_000,
-            generation: sojourn_model::session::Generation::NONE,
-            redis_logout_rule_code: 0,
+            redis_key_generation: sojourn_model::session::RedisKeyGeneration::NONE,
+            redis_after_delete_rule_code: 0,
         };
         Session { birth, complete: false, root: SessionState::Live(body) }.encode()
     }
@@ -107,7 +108,7 @@ proptest! {
         batches in proptest::collection::vec((proptest::collection::vec(any_entry(), 0..20), any::<bool>()), 1..4),
         compress_bytes_min in prop_oneof![Just(0usize), Just(usize::MAX)],
     ) {
-        let (mut encoder, mut decoder) = (Encoder::new(CONTEXT), Decoder::new(CONTEXT));
+        let (mut encoder, mut decoder) = (LogBatchEncoder::new(CONTEXT), LogBatchDecoder::new(CONTEXT));
         for (entries, relay) in batches {
             let bytes = encoder.encode(&entries, relay, compress_bytes_min);
             let decoded = decoder.decode(bytes.into(), LIMITS).unwrap();
@@ -133,13 +134,13 @@ proptest! {
         byte: u8,
         compress_bytes_min in prop_oneof![Just(0usize), Just(usize::MAX)],
     ) {
-        let mut encoder = Encoder::new(CONTEXT);
+        let mut encoder = LogBatchEncoder::new(CONTEXT);
         let before = Bytes::from(encoder.encode(&before, false, usize::MAX));
         let mut bytes = encoder.encode(&entries, false, compress_bytes_min);
         let position = position.index(bytes.len());
         bytes[position] = byte;
         for bytes in [bytes.clone(), bytes[..position].to_vec()] {
-            let mut decoder = Decoder::new(CONTEXT);
+            let mut decoder = LogBatchDecoder::new(CONTEXT);
             decoder.decode(before.clone(), LIMITS).unwrap();
             let _ = decoder.decode(bytes.into(), LIMITS);
         }
@@ -205,8 +206,8 @@ fn attribute_write_entry(seq: u64, key: u8, name: &'static str, bytes: &[u8]) ->
 
 #[test]
 fn sends_each_shape_once_per_link() {
-    let mut encoder = Encoder::new(CONTEXT);
-    let mut decoder = Decoder::new(CONTEXT);
+    let mut encoder = LogBatchEncoder::new(CONTEXT);
+    let mut decoder = LogBatchDecoder::new(CONTEXT);
     let mut send = |entry: Arc<LogEntry>| {
         let bytes = encoder.encode(std::slice::from_ref(&entry), true, usize::MAX);
         let decoded = decoder.decode(bytes.clone().into(), LIMITS).unwrap();
@@ -225,7 +226,7 @@ fn sends_each_shape_once_per_link() {
 
 #[test]
 fn rejects_unknown_shape_id() {
-    let mut encoder = Encoder::new(CONTEXT);
+    let mut encoder = LogBatchEncoder::new(CONTEXT);
     let _ = encoder.encode(&[attribute_write_entry(1, 1, "cart", &[1])], true, usize::MAX);
     let bytes = encoder.encode(&[attribute_write_entry(2, 1, "cart", &[1])], true, usize::MAX);
     assert_eq!(decode(bytes.into(), CONTEXT, LIMITS), Err(BatchError::Malformed));

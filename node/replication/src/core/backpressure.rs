@@ -13,7 +13,7 @@ use super::{Effect, EventContext, LEASE_DURATION, ReplicationCore};
 
 impl ReplicationCore {
     pub(super) fn update_write_throttle(&mut self, context: &mut EventContext<'_>) {
-        let links = self.neighbors().filter_map(|id| self.peers.get(&id)?.link.as_ref());
+        let links = self.same_region_peers().filter_map(|id| self.peers.get(&id)?.link.as_ref());
         let until =
             links.filter_map(|link| write_throttle_deadline(link, self.config.backlog_bytes_max)).max();
         let until = until.filter(|until| *until > context.now).unwrap_or_default();

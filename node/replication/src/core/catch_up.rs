@@ -7,7 +7,7 @@ use sojourn_model::session::{Origin, Partition, ReplicaId};
 use sojourn_storage::engine::{LogEntry, LogPage, LogRange};
 
 use super::link::{CatchUpRange, OutboundEntry, entry_size_bytes};
-use super::{Effect, EventContext, Message, ReplicationCore};
+use super::{Effect, EventContext, PeerControlMessage, ReplicationCore};
 
 impl ReplicationCore {
     /// Requests a log read for the next entries that `peer` is missing, if the link's flow-control window has
@@ -32,7 +32,7 @@ impl ReplicationCore {
             partition,
             origin,
             after_seq: range.after_seq,
-            last_seq: range.until_seq,
+            last_seq_inclusive: range.last_seq,
         };
         let missing_ranges = link.catch_up_ranges.iter().map(range).collect();
         context.effects.push(Effect::ReadLog { peer, link: link.id, missing_ranges, bytes_max });
@@ -55,20 +55,21 @@ impl ReplicationCore {
         for (key, reached) in page.last_seq_read {
             let Some(range) = link.catch_up_ranges.get_mut(&key) else { continue };
             range.after_seq = range.after_seq.max(reached);
-            if range.after_seq >= range.until_seq {
+            if range.after_seq >= range.last_seq {
                 link.catch_up_ranges.remove(&key);
             }
         }
         // A partial page means that the peer has nearly caught up, so pushing resumes. Waiting for all ranges
         // to close would not work: under constant writes, some range is always open.
-        if !page.is_full {
+        if !page.has_reached_size_limit {
             link.buffer_overflowed_at = None;
         }
         if !page.partitions_with_truncated_log.is_empty() {
             link.catch_up_ranges
                 .retain(|(partition, _), _| !page.partitions_with_truncated_log.contains(partition));
             if !sojourn_model::injected_bug!(TruncationIsNotTold) {
-                context.send_message(to, Message::LogTruncated(page.partitions_with_truncated_log));
+                context
+                    .send_message(to, PeerControlMessage::LogTruncated(page.partitions_with_truncated_log));
             }
         }
         self.send_queued_entries(to, context);
@@ -82,22 +83,34 @@ impl ReplicationCore {
             let partition = entry.key.partition(partition_count);
             let range =
                 peer.link.as_ref().and_then(|link| link.catch_up_ranges.get(&(partition, entry.origin)));
-            if let Some(&CatchUpRange { peer_should_relay, missing_since: queued_at, .. }) = range
+            if let Some(&CatchUpRange { peer_should_relay_to_its_region, missing_since: queued_at, .. }) =
+                range
                 && !peer.is_entry_delivered(partition, entry.origin, entry.seq)
             {
-                outbound.push(OutboundEntry { entry: Arc::new(entry), peer_should_relay, queued_at });
+                outbound.push(OutboundEntry {
+                    entry: Arc::new(entry),
+                    peer_should_relay_to_its_region,
+                    queued_at,
+                });
             }
         }
         let Some(link) = &mut peer.link else { return };
         // A batch has one relay flag. The sort is stable, so each range stays in order.
-        outbound.sort_by_key(|outbound| outbound.peer_should_relay);
-        for group in outbound.chunk_by(|one, next| one.peer_should_relay == next.peer_should_relay) {
+        outbound.sort_by_key(|outbound| outbound.peer_should_relay_to_its_region);
+        for group in outbound
+            .chunk_by(|one, next| one.peer_should_relay_to_its_region == next.peer_should_relay_to_its_region)
+        {
             group.iter().for_each(|outbound| link.mark_in_flight(outbound.clone()));
-            let peer_should_relay = group.iter().any(|outbound| outbound.peer_should_relay);
+            let peer_should_relay_to_its_region =
+                group.iter().any(|outbound| outbound.peer_should_relay_to_its_region);
             for entries in
                 split_into_batches(group, self.config.batch_bytes_max, self.config.batch_entries_max)
             {
-                context.effects.push(Effect::SendEntries { to, entries, relay: peer_should_relay });
+                context.effects.push(Effect::SendEntries {
+                    to,
+                    entries,
+                    relay: peer_should_relay_to_its_region,
+                });
             }
         }
     }
@@ -109,27 +122,27 @@ impl ReplicationCore {
         peer: ReplicaId,
         key: (Partition, Origin),
         after_seq: u64,
-        until_seq: u64,
+        last_seq: u64,
         missing_since: Duration,
     ) {
-        let peer_should_relay = self.should_peer_relay(peer, key.0);
+        let peer_should_relay_to_its_region = self.should_peer_relay(peer, key.0);
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
         // An existing range keeps its start, so that entries in flight are not sent twice. A later gossip
         // round finds any earlier entries that are still missing.
         let range = link.catch_up_ranges.entry(key).or_insert(CatchUpRange {
             after_seq,
-            until_seq,
-            peer_should_relay,
+            last_seq,
+            peer_should_relay_to_its_region,
             missing_since,
         });
-        range.until_seq = range.until_seq.max(until_seq);
+        range.last_seq = range.last_seq.max(last_seq);
     }
 
     /// Returns whether `peer` must forward the partition's entries to the other replicas in its region. That
     /// is the case if the peer is in a remote region that has more than one replica.
     fn should_peer_relay(&self, peer: ReplicaId, partition: Partition) -> bool {
         let Some(region) = self.topology.region_of(peer) else { return false };
-        let replicas = self.topology.write_replicas(partition).and_then(|regions| regions.get(region));
+        let replicas = self.topology.replicas_for_writes(partition).and_then(|regions| regions.get(region));
         region != self.topology.region() && replicas.is_some_and(|replicas| replicas.len() > 1)
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use sojourn_model::session::{Dot, Origin, Partition};
 
-use super::{EventContext, Message, ReplicationCore, WriteConfirmation};
+use super::{EventContext, PeerControlMessage, ReplicationCore, WriteConfirmation};
 
 /// How many write confirmations this node keeps per peer, to resend them after a reconnect. Each takes ten
 /// bytes. The limit is higher than the number of writes that a peer has waiting for confirmation at one time.
@@ -19,12 +19,12 @@ const RECENT_CONFIRMATIONS_MAX: usize = 1_024;
 /// that peer is synced to this node's disk. They are resent after a reconnect, and all refer to the same
 /// incarnation of the peer.
 #[derive(Debug, Default)]
-pub(super) struct RecentConfirmations {
+pub(super) struct RecentlyConfirmedWrites {
     peer_incarnation: u32,
     confirmed_writes: VecDeque<(Partition, u64)>,
 }
 
-impl RecentConfirmations {
+impl RecentlyConfirmedWrites {
     fn record_confirmed_writes(&mut self, peer_incarnation: u32, dots: &[(Partition, u64)]) {
         if peer_incarnation != self.peer_incarnation {
             // Writes of an earlier incarnation are no longer waiting for confirmations.
@@ -61,10 +61,10 @@ impl ReplicationCore {
         }
         for (origin, dots) in by_origin {
             let Some(peer) = self.peers.get_mut(&origin.replica) else { continue };
-            peer.recent_confirmations.record_confirmed_writes(origin.incarnation, &dots);
+            peer.recently_sent_write_confirmations.record_confirmed_writes(origin.incarnation, &dots);
             if peer.link.is_some() {
                 let applied = WriteConfirmation { incarnation: origin.incarnation, dots };
-                context.send_message(origin.replica, Message::Applied(applied));
+                context.send_message(origin.replica, PeerControlMessage::Applied(applied));
             }
         }
     }
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn resends_recent_confirmations_of_latest_incarnation() {
-        let mut recent = RecentConfirmations::default();
+        let mut recent = RecentlyConfirmedWrites::default();
         assert_eq!(recent.confirmation_to_resend(origin(1)), None);
         for seq in 0..RECENT_CONFIRMATIONS_MAX as u64 + 7 {
             recent.record_confirmed_writes(1, &[(Partition(0), seq)]);

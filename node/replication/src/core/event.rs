@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_model::session::{Dot, Origin, Partition, ReplicaId};
-use sojourn_storage::engine::{ClockVerdict, DiskWatermark, Gap, LogEntry, LogPage, LogRange};
+use sojourn_storage::engine::{ClockSkewCheckResult, DiskHighWaterMark, LogEntry, LogGap, LogPage, LogRange};
 
 use super::{LeaseGrant, LeaseRequest, PartitionDigests, RetiredOriginsByPartition, Topology};
 use crate::vectors::PartitionVectors;
@@ -56,7 +56,7 @@ pub enum Event {
         /// The ID of the link on which the message arrived.
         link: u64,
         /// The decoded control message.
-        message: Message,
+        message: PeerControlMessage,
     },
     /// The log read that [`Effect::ReadLog`] requested has completed.
     LogRead {
@@ -88,7 +88,7 @@ pub enum Event {
         /// Whether the peer's release supports the recovery protocol. That protocol prunes old node
         /// incarnations from version vectors, transfers only the records that differ, and detects disk
         /// rollbacks.
-        supports_recovery_protocol: bool,
+        supports_data_format_7: bool,
     },
     /// Reports whether this node can dial a peer. Being connected does not imply this, because the peer may
     /// have dialed this node.
@@ -126,7 +126,7 @@ pub enum RecordComparisonOutcome {
 
 /// A control message between two nodes: anything on a link other than a batch of entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Message {
+pub enum PeerControlMessage {
     /// A cumulative acknowledgment of the entries received on this link.
     BatchAck {
         /// The number of entries received since the link was opened.
@@ -137,7 +137,7 @@ pub enum Message {
     Applied(WriteConfirmation),
     /// Starts a gossip exchange. It carries hashes of the sender's version vectors and records, which the
     /// receiver compares with its own.
-    Hashes(GossipHashes),
+    Hashes(SharedPartitionHashes),
     /// The sender's hash of the records in each partition that both nodes replicate. Gossip sends these
     /// hashes when the two nodes have equal version vectors but different records. An empty map means that
     /// the records now match.
@@ -174,10 +174,10 @@ pub enum Message {
         vectors: PartitionVectors,
     },
     /// Asks whether the receiver has any of the log entries in these ranges, which the sender is missing.
-    GapsAsked(Vec<Gap>),
+    GapsAsked(Vec<LogGap>),
     /// Responds to a `GapsAsked` query for missing log entries. Lists the ranges of entries that both nodes
     /// are missing.
-    GapsShared(Vec<Gap>),
+    GapsShared(Vec<LogGap>),
     /// Reports the sender's highest sequence numbers in the shared partitions, so that the receiver can tell
     /// how stale its data is. Includes only the numbers that changed since the last report on this link. A
     /// heartbeat follows this message.
@@ -194,7 +194,7 @@ pub enum Message {
     /// vote.
     OriginRetirementProposal {
         /// Identifies this proposal to prune version vectors. The receiver copies the number into its vote.
-        round: u64,
+        voting_round: u64,
         /// The past node incarnations to remove from each partition's version vector if the peers accept this
         /// proposal. The set is cumulative: it includes those that earlier proposals removed.
         retired_origins: RetiredOriginsByPartition,
@@ -203,7 +203,7 @@ pub enum Message {
     /// restarted.
     OriginRetirementVote {
         /// Identifies the proposal that this vote responds to. It is copied from the proposal.
-        round: u64,
+        voting_round: u64,
         /// The partitions in which the sender votes against pruning old entries from the version vector,
         /// because its log entries differ from those that the proposing node expects.
         rejected_partitions: Vec<Partition>,
@@ -212,12 +212,12 @@ pub enum Message {
     OriginsRetired(RetiredOriginsByPartition),
     /// Tells a restarted node the last synced log position that it reported before the restart. If the node's
     /// log now ends earlier, its disk was restored from an old snapshot.
-    DiskWatermarkBeforeRestart(DiskWatermark),
+    DiskPositionBeforeRestart(DiskHighWaterMark),
 }
 
 /// Hashes that let two nodes check cheaply whether their shared partitions are identical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GossipHashes {
+pub struct SharedPartitionHashes {
     /// A single hash over the sender's version vectors for all partitions that both nodes replicate. Equal
     /// hashes mean that both nodes have received the same writes.
     pub vectors: u128,
@@ -255,12 +255,12 @@ pub struct Heartbeat {
     pub wall_ms: u64,
     /// How far the sender has synced its write-ahead log to disk, as the number of the first unsynced block.
     /// It is 0 if the sender did not report it.
-    pub first_unsynced_log_block: u64,
+    pub first_log_block_not_fsynced: u64,
 }
 
 /// The reason why this node closes a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CloseReason {
+pub enum LocalLinkCloseReason {
     /// No message arrived within the heartbeat timeout.
     Silent,
     /// This process was suspended for so long that the messages queued on the link are stale.
@@ -288,7 +288,7 @@ pub enum Effect {
         /// The peer that receives the message.
         to: ReplicaId,
         /// The control message to send.
-        message: Message,
+        message: PeerControlMessage,
     },
     /// Read one page of entries from the log for a lagging peer, then report [`Event::LogRead`].
     ReadLog {
@@ -330,15 +330,15 @@ pub enum Effect {
     /// Check whether this node's disk was restored from an old snapshot. The value is the disk's last write
     /// position that a peer saw before this node restarted. A disk that is now behind that position was
     /// rolled back.
-    CheckDiskRollback(DiskWatermark),
+    CheckDiskRollback(DiskHighWaterMark),
     /// Skip a range of log entries that every node has lost, so that the version vector can advance past
     /// them.
-    PassOver(Gap),
+    PassOver(LogGap),
     /// Set the time until which this node's local data is recent enough to serve requests.
-    SetServingDeadline {
+    AllowServingRequestsUntil {
         /// The monotonic time after which this node's data may be too stale to serve client requests. See
-        /// [`super::ReplicationCore::serving_deadline`].
-        until: Duration,
+        /// [`super::ReplicationCore::may_serve_local_data_until`].
+        serve_until: Duration,
     },
     /// Block local writes while the region's replicas catch up.
     ThrottleWrites {
@@ -347,13 +347,13 @@ pub enum Effect {
     },
     /// Notify the storage engine of the new result of the clock skew check, which determines whether this
     /// node's wall clock can be trusted.
-    Clock(ClockVerdict),
+    Clock(ClockSkewCheckResult),
     /// Close the link to a peer. The link may be reopened later.
     Close {
         /// The peer whose link to close.
         peer: ReplicaId,
         /// The reason for closing the link.
-        reason: CloseReason,
+        reason: LocalLinkCloseReason,
     },
 }
 
@@ -361,9 +361,9 @@ pub enum Effect {
 #[doc(hidden)]
 pub type Contained = RecordComparisonOutcome;
 
-#[deprecated(note = "renamed to `GossipHashes`")]
+#[deprecated(note = "renamed to `SharedPartitionHashes`")]
 #[doc(hidden)]
-pub type Hashes = GossipHashes;
+pub type Hashes = SharedPartitionHashes;
 
 #[deprecated(note = "renamed to `WriteConfirmation`")]
 #[doc(hidden)]
@@ -372,3 +372,11 @@ pub type Applied = WriteConfirmation;
 #[deprecated(note = "renamed to `Heartbeat`")]
 #[doc(hidden)]
 pub type Beat = Heartbeat;
+
+#[deprecated(note = "renamed to `PeerControlMessage`")]
+#[doc(hidden)]
+pub type Message = PeerControlMessage;
+
+#[deprecated(note = "renamed to `LocalLinkCloseReason`")]
+#[doc(hidden)]
+pub type CloseReason = LocalLinkCloseReason;

@@ -15,7 +15,10 @@ use sojourn_base::env::Rng;
 use sojourn_model::session::{Origin, Partition, ReplicaId};
 
 use super::topology::pick_by_rendezvous_hash;
-use super::{EventContext, GossipHashes, LocalState, Message, PeerStallTracker, ReplicationCore};
+use super::{
+    EventContext, LocalStorageView, PeerControlMessage, PeerStallTracker, ReplicationCore,
+    SharedPartitionHashes,
+};
 use crate::vectors::{self, PartitionVectors};
 
 impl ReplicationCore {
@@ -34,10 +37,13 @@ impl ReplicationCore {
             .collect();
         for _ in 0..self.config.gossip_fanout.min(candidates.len()) {
             let chosen = candidates.swap_remove(context.rng.random_range(0..candidates.len()));
-            let vectors = vectors::hash(&self.vectors_of_shared_partitions(chosen, context.local_state));
+            let vectors = vectors::hash(&self.shared_partition_version_vectors(chosen, context.local_state));
             let digests = self.hash_of_shared_partition_digests(chosen, context.local_state);
             let differed = self.has_digest_mismatch(chosen);
-            context.send_message(chosen, Message::Hashes(GossipHashes { vectors, digests, differed }));
+            context.send_message(
+                chosen,
+                PeerControlMessage::Hashes(SharedPartitionHashes { vectors, digests, differed }),
+            );
         }
         self.advance_handover(context);
     }
@@ -51,24 +57,24 @@ impl ReplicationCore {
         reply_wanted: bool,
         context: &mut EventContext<'_>,
     ) {
-        let vectors = self.vectors_of_shared_partitions(peer, context.local_state);
+        let vectors = self.shared_partition_version_vectors(peer, context.local_state);
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
         link.has_compared_version_vectors = false;
-        context.send_message(peer, Message::Vectors { vectors, reply_wanted });
+        context.send_message(peer, PeerControlMessage::Vectors { vectors, reply_wanted });
     }
 
     /// Sends this node's version vectors to every connected peer, and asks each peer to reply with its own.
-    pub(super) fn exchange_vectors_with_all_peers(&mut self, context: &mut EventContext<'_>) {
+    pub(super) fn exchange_version_vectors_with_peers(&mut self, context: &mut EventContext<'_>) {
         let peers: Vec<ReplicaId> = self.peers.keys().copied().collect();
         for peer in peers {
             self.start_version_vector_exchange(peer, true, context);
         }
     }
 
-    pub(super) fn vectors_of_shared_partitions(
+    pub(super) fn shared_partition_version_vectors(
         &self,
         peer: ReplicaId,
-        local_state: &dyn LocalState,
+        local_state: &dyn LocalStorageView,
     ) -> PartitionVectors {
         let shared = self.peers.get(&peer).map_or(&[][..], |peer| &peer.shared_partitions);
         shared.iter().map(|partition| (*partition, local_state.vector(*partition))).collect()
@@ -80,20 +86,20 @@ impl ReplicationCore {
     pub(super) fn on_gossip_hashes(
         &mut self,
         from: ReplicaId,
-        peer_hashes: GossipHashes,
+        peer_hashes: SharedPartitionHashes,
         context: &mut EventContext<'_>,
     ) {
-        let vectors = self.vectors_of_shared_partitions(from, context.local_state);
+        let vectors = self.shared_partition_version_vectors(from, context.local_state);
         let Some(peer) = self.peers.get_mut(&from) else { return };
         if vectors::hash(&vectors) == peer_hashes.vectors || sojourn_model::injected_bug!(GossipTrustsAnyHash)
         {
             // Equal hashes mean equal vectors, so the local vectors also describe what the peer has.
             peer.applied_version_vectors.clone_from(&vectors);
-            peer.delivered_version_vectors = vectors;
+            peer.writes_known_to_be_received = vectors;
             peer.stall_trackers.clear();
             self.compare_digests(from, peer_hashes, context);
         } else {
-            context.send_message(from, Message::Vectors { vectors, reply_wanted: true });
+            context.send_message(from, PeerControlMessage::Vectors { vectors, reply_wanted: true });
         }
     }
 
@@ -106,9 +112,9 @@ impl ReplicationCore {
         context: &mut EventContext<'_>,
     ) {
         if reply_wanted {
-            let mut vectors = self.vectors_of_shared_partitions(from, context.local_state);
-            vectors.extend(self.vectors_for_handover_reply(from, &peer_vectors, context.local_state));
-            context.send_message(from, Message::Vectors { vectors, reply_wanted: false });
+            let mut vectors = self.shared_partition_version_vectors(from, context.local_state);
+            vectors.extend(self.version_vectors_for_reply(from, &peer_vectors, context.local_state));
+            context.send_message(from, PeerControlMessage::Vectors { vectors, reply_wanted: false });
         }
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Some(link) = &mut peer.link else { return };
@@ -149,11 +155,11 @@ impl ReplicationCore {
             }
             if let Some(peer) = self.peers.get_mut(&from) {
                 peer.applied_version_vectors.insert(partition, vector.clone());
-                peer.delivered_version_vectors.insert(partition, vector);
+                peer.writes_known_to_be_received.insert(partition, vector);
             }
         }
         if is_first {
-            self.queue_missed_urgent_entries(from, context);
+            self.queue_missed_high_priority_entries(from, context);
         }
         self.send_queued_entries(from, context);
     }
@@ -201,9 +207,9 @@ impl ReplicationCore {
         let local_region = self.topology.region();
         let peer_region = self.topology.region_of(to);
         let Some(peer_region) = peer_region.filter(|peer_region| *peer_region != local_region) else {
-            return self.should_send_entries_within_region(to, partition, origin);
+            return self.is_chosen_sender_for_origin(to, partition, origin);
         };
-        let regions = self.topology.write_replicas(partition);
+        let regions = self.topology.replicas_for_writes(partition);
         // One copy per region is enough: send only to the relay, and only if no other replica there is
         // already catching up.
         let is_relay = regions.and_then(|regions| regions.get(peer_region)).is_some_and(|replicas| {
@@ -217,7 +223,7 @@ impl ReplicationCore {
 
     /// Returns whether this node should send the entries written by `origin` to `to`, a node in the same
     /// region. The writer sends them if it can. Otherwise, another replica in the region is chosen by hash.
-    fn should_send_entries_within_region(&self, to: ReplicaId, partition: Partition, origin: Origin) -> bool {
+    fn is_chosen_sender_for_origin(&self, to: ReplicaId, partition: Partition, origin: Origin) -> bool {
         let me = self.topology.local_origin().replica;
         if origin.replica == me || !self.topology.serves_reads(me, partition) {
             return true;

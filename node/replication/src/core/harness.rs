@@ -11,13 +11,14 @@ use bytes::Bytes;
 use sojourn_base::env::{Rng, SeedableRng};
 use sojourn_model::placement::Layout;
 use sojourn_model::session::Key;
-use sojourn_storage::engine::{ClockState, Gap, LogEntry, LogPage, LogRange};
+use sojourn_storage::engine::{ClockState, LogEntry, LogGap, LogPage, LogRange};
 
 use super::*;
 
 pub(super) const PARTITION_COUNT: u32 = 4;
 
-pub(super) const CLOCK_BOUNDS: ClockBounds = ClockBounds { offset_max_ms: 500, wall_ms_min: 0 };
+pub(super) const CLOCK_BOUNDS: WallClockSanityLimits =
+    WallClockSanityLimits { offset_max_ms: 500, wall_ms_min: 0 };
 
 /// Returns a clock reading for the given monotonic time, with a correct wall clock.
 pub(super) fn clock_at(monotonic: Duration) -> ClockReading {
@@ -95,23 +96,26 @@ impl FakeEngine {
     fn read_page(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage {
         let mut page = LogPage::default();
         let mut bytes = 0;
-        for &LogRange { partition, origin, after_seq, last_seq } in ranges {
+        for &LogRange { partition, origin, after_seq, last_seq_inclusive } in ranges {
             let key = (partition, origin);
             if self.truncated_through.get(&key).is_some_and(|first| after_seq < *first) {
                 page.partitions_with_truncated_log.push(partition);
                 continue;
             }
-            for (seq, entry) in
-                self.entries.get(&key).into_iter().flat_map(|all| all.range(after_seq + 1..=last_seq))
+            for (seq, entry) in self
+                .entries
+                .get(&key)
+                .into_iter()
+                .flat_map(|all| all.range(after_seq + 1..=last_seq_inclusive))
             {
                 bytes += link::entry_size_bytes(entry);
                 if bytes > bytes_max {
-                    return LogPage { is_full: true, ..page };
+                    return LogPage { has_reached_size_limit: true, ..page };
                 }
                 page.last_seq_read.insert(key, *seq);
                 page.entries.push(LogEntry::clone(entry));
             }
-            page.last_seq_read.insert(key, last_seq);
+            page.last_seq_read.insert(key, last_seq_inclusive);
         }
         page
     }
@@ -157,7 +161,7 @@ impl FakeEngine {
     }
 }
 
-impl LocalState for FakeEngine {
+impl LocalStorageView for FakeEngine {
     fn vector(&self, partition: Partition) -> VersionVector {
         let mut vector = self.base_vectors.get(&partition).cloned().unwrap_or_default();
         for ((entry_partition, origin), entries) in &self.entries {
@@ -183,16 +187,16 @@ impl LocalState for FakeEngine {
         seen
     }
 
-    fn gaps(&self) -> Vec<Gap> {
+    fn gaps(&self) -> Vec<LogGap> {
         let gap = |((partition, origin), entries): (&(Partition, Origin), &BTreeMap<u64, _>)| {
             let contiguous_seq = self.vector(*partition).get(origin);
             let (next, _) = entries.range(contiguous_seq + 1..).next()?;
-            Some(Gap { partition: *partition, origin: *origin, first: contiguous_seq + 1, last: next - 1 })
+            Some(LogGap { partition: *partition, origin: *origin, first: contiguous_seq + 1, last: next - 1 })
         };
         self.entries.iter().filter_map(gap).collect()
     }
 
-    fn holds_any(&self, gap: Gap) -> bool {
+    fn holds_any(&self, gap: LogGap) -> bool {
         let entries = self.entries.get(&(gap.partition, gap.origin));
         entries.is_some_and(|entries| entries.range(gap.first..=gap.last).next().is_some())
     }
@@ -205,7 +209,7 @@ impl LocalState for FakeEngine {
         self.deferred_origins.clone()
     }
 
-    fn first_unsynced_log_block(&self) -> u64 {
+    fn first_log_block_not_fsynced(&self) -> u64 {
         0
     }
 
@@ -222,7 +226,7 @@ impl LocalState for FakeEngine {
 
 enum Frame {
     Entries(Vec<Arc<LogEntry>>, bool),
-    Message(Message),
+    Message(PeerControlMessage),
 }
 
 pub(super) struct TestNode {
@@ -423,7 +427,7 @@ impl TestCluster {
                 let page = node.engine.read_page(&missing_ranges, bytes_max);
                 node.pending_events.push_back(Event::LogRead { peer, link, page });
             }
-            Effect::SetServingDeadline { .. } => {}
+            Effect::AllowServingRequestsUntil { .. } => {}
             Effect::RetireOrigins(floors) => {
                 let log = &mut self.nodes.get_mut(&node_id).unwrap().engine;
                 floors.iter().for_each(|(partition, floors)| log.retire_origins(*partition, floors));
@@ -453,7 +457,7 @@ impl TestCluster {
                 let held = self.vectors(node_id);
                 self.nodes.get_mut(&node_id).unwrap().sync_reports.push((layout_version, held));
             }
-            Effect::PassOver(Gap { partition, origin, last, .. }) => {
+            Effect::PassOver(LogGap { partition, origin, last, .. }) => {
                 let node = self.nodes.get_mut(&node_id).unwrap();
                 node.engine.base_vectors.entry(partition).or_default().dots.insert(origin, last);
             }
@@ -625,7 +629,7 @@ impl TestCluster {
 /// A fake engine that reports the same version vector for every partition.
 pub(super) struct FixedVectorEngine(pub(super) VersionVector);
 
-impl LocalState for FixedVectorEngine {
+impl LocalStorageView for FixedVectorEngine {
     fn vector(&self, _: Partition) -> VersionVector {
         self.0.clone()
     }
@@ -634,11 +638,11 @@ impl LocalState for FixedVectorEngine {
         self.0.clone()
     }
 
-    fn gaps(&self) -> Vec<sojourn_storage::engine::Gap> {
+    fn gaps(&self) -> Vec<sojourn_storage::engine::LogGap> {
         Vec::new()
     }
 
-    fn holds_any(&self, _: sojourn_storage::engine::Gap) -> bool {
+    fn holds_any(&self, _: sojourn_storage::engine::LogGap) -> bool {
         false
     }
 
@@ -654,7 +658,7 @@ impl LocalState for FixedVectorEngine {
         Default::default()
     }
 
-    fn first_unsynced_log_block(&self) -> u64 {
+    fn first_log_block_not_fsynced(&self) -> u64 {
         0
     }
 

@@ -8,7 +8,7 @@ use sojourn_base::env::ClockReading;
 use sojourn_model::session::{Origin, Partition};
 use sojourn_storage::engine::LogEntry;
 
-use super::{Heartbeat, LocalState};
+use super::{Heartbeat, LocalStorageView};
 use crate::config::ReplicationConfig;
 use crate::vectors::PartitionVectors;
 
@@ -25,7 +25,7 @@ pub(super) fn entry_size_bytes(entry: &LogEntry) -> usize {
 #[derive(Clone)]
 pub(super) struct OutboundEntry {
     pub(super) entry: Arc<LogEntry>,
-    pub(super) peer_should_relay: bool,
+    pub(super) peer_should_relay_to_its_region: bool,
     pub(super) queued_at: Duration,
 }
 
@@ -43,8 +43,8 @@ pub(super) struct CatchUpRange {
     /// The exclusive start of the range, as a sequence number. It advances as entries are sent.
     pub(super) after_seq: u64,
     /// The last sequence number in the range.
-    pub(super) until_seq: u64,
-    pub(super) peer_should_relay: bool,
+    pub(super) last_seq: u64,
+    pub(super) peer_should_relay_to_its_region: bool,
     /// The monotonic time at which this node first noticed that the peer lacks an entry in this range.
     pub(super) missing_since: Duration,
 }
@@ -81,7 +81,7 @@ impl SendQueue {
         }
     }
 
-    /// Removes and returns the next batch of entries, which all have the same `peer_should_relay` value and
+    /// Removes and returns the next batch of entries, which all have the same `peer_should_relay_to_its_region` value and
     /// total at most `bytes_max` bytes. If `may_exceed` is `true`, the first entry is taken even if it is
     /// larger than that.
     fn take_batch(
@@ -97,7 +97,7 @@ impl SendQueue {
             let fits = match batch.first() {
                 None => may_exceed || with_next <= bytes_max,
                 Some(first) => {
-                    first.peer_should_relay == next.peer_should_relay
+                    first.peer_should_relay_to_its_region == next.peer_should_relay_to_its_region
                         && with_next <= bytes_max.min(config.batch_bytes_max)
                         && batch.len() < config.batch_entries_max
                 }
@@ -136,7 +136,7 @@ pub(super) struct Link {
     pub(super) bytes_reserved_for_log_read: Option<usize>,
     /// This node's replication progress, as last reported to the peer in the link's heartbeats: the highest
     /// sequence number received, per partition and writing node.
-    pub(super) latest_seqs_reported_to_peer: PartitionVectors,
+    pub(super) last_vectors_reported_to_peer: PartitionVectors,
     /// Whether this node has received and compared the peer's version vectors in the current exchange. It is
     /// reset when this node starts a new exchange.
     pub(super) has_compared_version_vectors: bool,
@@ -149,7 +149,7 @@ pub(super) struct Link {
     pub(super) round_trip_time: Option<Duration>,
     /// When the peer's last heartbeat was sent (in microseconds on the peer's clock) and when it arrived (on
     /// the local monotonic clock). `None` before the first heartbeat.
-    last_peer_heartbeat_times: Option<(u64, Duration)>,
+    last_heartbeat_sent_and_received_at: Option<(u64, Duration)>,
 }
 
 impl Link {
@@ -166,13 +166,13 @@ impl Link {
             buffer_overflowed_at: None,
             catch_up_ranges: BTreeMap::new(),
             bytes_reserved_for_log_read: None,
-            latest_seqs_reported_to_peer: PartitionVectors::new(),
+            last_vectors_reported_to_peer: PartitionVectors::new(),
             has_compared_version_vectors: false,
             has_received_version_vectors: false,
             is_dialable: true,
             last_message_at: now,
             round_trip_time: None,
-            last_peer_heartbeat_times: None,
+            last_heartbeat_sent_and_received_at: None,
         }
     }
 
@@ -214,16 +214,16 @@ impl Link {
     /// Adds an entry's sequence number to the ranges that must be read from the log and sent to the peer.
     fn add_to_catch_up_ranges(&mut self, partition: Partition, outbound: &OutboundEntry) {
         let seq = outbound.entry.seq;
-        let peer_should_relay = outbound.peer_should_relay;
+        let peer_should_relay_to_its_region = outbound.peer_should_relay_to_its_region;
         let range = self.catch_up_ranges.entry((partition, outbound.entry.origin)).or_insert(CatchUpRange {
             after_seq: seq.saturating_sub(1),
-            until_seq: seq,
-            peer_should_relay,
+            last_seq: seq,
+            peer_should_relay_to_its_region,
             missing_since: outbound.queued_at,
         });
         range.after_seq = range.after_seq.min(seq.saturating_sub(1));
-        range.until_seq = range.until_seq.max(seq);
-        range.peer_should_relay |= peer_should_relay;
+        range.last_seq = range.last_seq.max(seq);
+        range.peer_should_relay_to_its_region |= peer_should_relay_to_its_region;
     }
 
     /// Removes the next batch that may be sent, and marks it as in flight. Returns its entries, and whether
@@ -238,7 +238,7 @@ impl Link {
             // never be sent.
             self.send_queue.take_batch(window_bytes_free, self.in_flight_bytes == 0, config)
         };
-        let relay = batch.first()?.peer_should_relay;
+        let relay = batch.first()?.peer_should_relay_to_its_region;
         let entries = batch.iter().map(|outbound| outbound.entry.clone()).collect();
         batch.into_iter().for_each(|outbound| self.mark_in_flight(outbound));
         Some((entries, relay))
@@ -266,24 +266,24 @@ impl Link {
 
     /// Builds the next heartbeat for this link. It includes the send time of the peer's last heartbeat, so
     /// that the peer can measure the round-trip time.
-    pub(super) fn build_heartbeat(&self, now: ClockReading, engine: &dyn LocalState) -> Heartbeat {
+    pub(super) fn build_heartbeat(&self, now: ClockReading, engine: &dyn LocalStorageView) -> Heartbeat {
         let echo_delay = |at: Duration| now.monotonic.saturating_sub(at);
         let (echo_us, echo_delay) = self
-            .last_peer_heartbeat_times
+            .last_heartbeat_sent_and_received_at
             .map_or((0, Duration::ZERO), |(sent_us, at)| (sent_us, echo_delay(at)));
         Heartbeat {
             sent_us: duration_to_micros(now.monotonic),
             echo_us,
             held_us: duration_to_micros(echo_delay),
             wall_ms: now.wall_ms,
-            first_unsynced_log_block: engine.first_unsynced_log_block(),
+            first_log_block_not_fsynced: engine.first_log_block_not_fsynced(),
         }
     }
 
     /// Records a received heartbeat, and returns the measured round-trip time. Returns `None` if the peer has
     /// not yet received a heartbeat from this node, because the measurement needs one.
     pub(super) fn record_heartbeat(&mut self, heartbeat: Heartbeat, now: Duration) -> Option<Duration> {
-        self.last_peer_heartbeat_times = Some((heartbeat.sent_us, now));
+        self.last_heartbeat_sent_and_received_at = Some((heartbeat.sent_us, now));
         if heartbeat.echo_us == 0 {
             return None;
         }
@@ -297,7 +297,7 @@ impl Link {
 
     /// Returns whether no heartbeat has arrived on this link yet.
     pub(super) fn is_awaiting_first_heartbeat(&self) -> bool {
-        self.last_peer_heartbeat_times.is_none()
+        self.last_heartbeat_sent_and_received_at.is_none()
     }
 
     /// Consumes the link and returns its in-flight and queued entries, so that they can be sent through

@@ -24,7 +24,7 @@
 //!
 //! This module is pure: it uses no clock, tasks, I/O or randomized iteration order, so the same inputs
 //! produce the same effects. The engine owns the version vectors, and the core reads them through
-//! [`LocalState`].
+//! [`LocalStorageView`].
 
 mod backpressure;
 mod catch_up;
@@ -52,14 +52,17 @@ mod transfer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub use clock::ClockBounds;
+pub use clock::WallClockSanityLimits;
 pub use connectivity::RegionConnectivity;
 pub(crate) use digests::PartitionDigests;
 pub use event::{
-    CloseReason, Effect, Event, GossipHashes, Heartbeat, Message, RecordComparisonOutcome, WriteConfirmation,
+    Effect, Event, Heartbeat, LocalLinkCloseReason, PeerControlMessage, RecordComparisonOutcome,
+    SharedPartitionHashes, WriteConfirmation,
 };
 pub use handover::HandoverProgress;
-pub use lease::{LEASE_DURATION, LeaseGrant, LeaseRequest, LeaseState, NEIGHBOR_TIMEOUT, WriteAckStatus};
+pub use lease::{
+    LEASE_DURATION, LeaseGrant, LeaseRequest, NEIGHBOR_TIMEOUT, RedisLeaseState, WriteAckStatus,
+};
 pub use peer_status::PeerState;
 pub use retire::RetiredOriginsByPartition;
 pub use topology::Topology;
@@ -68,8 +71,9 @@ pub use topology::Topology;
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use {
+    self::clock::ClockBounds,
     self::connectivity::Company,
-    self::event::{Applied, Beat, Contained, Hashes},
+    self::event::{Applied, Beat, CloseReason, Contained, Hashes, Message},
 };
 
 // Former names of the items above.
@@ -79,16 +83,16 @@ pub use self::handover::Handover;
 
 use sojourn_base::env::{ClockReading, StdRng};
 use sojourn_model::session::{Origin, Partition, ReplicaId, RetiredOrigins, VersionVector};
-use sojourn_storage::engine::{ClockVerdict, DiskWatermark, Gap};
+use sojourn_storage::engine::{ClockSkewCheckResult, DiskHighWaterMark, LogGap};
 
 use self::clock::ClockMonitor;
-use self::confirm::RecentConfirmations;
-use self::digests::{DigestMismatch, RepairState};
+use self::confirm::RecentlyConfirmedWrites;
+use self::digests::{DigestMismatch, PartitionRepairState};
 use self::gaps::UnfilledGap;
 use self::lease::LeaseTracker;
 use self::link::Link;
-use self::priority::RecentUrgentEntries;
-use self::readiness::Readiness;
+use self::priority::RecentHighPriorityLogEntries;
+use self::readiness::NodeReadinessTracker;
 use self::retire::OriginRetirementVotingRound;
 use self::staleness::PeerStalenessTracker;
 use self::sync::RebalancingSyncProgress;
@@ -96,7 +100,7 @@ use super::config::ReplicationConfig;
 use super::vectors::PartitionVectors;
 
 /// A read-only view of the data in this node's storage engine.
-pub trait LocalState {
+pub trait LocalStorageView {
     /// Returns the partition's version vector. For each incarnation of a writing node, it contains the
     /// sequence number up to which this node has received every entry.
     fn vector(&self, partition: Partition) -> VersionVector;
@@ -124,17 +128,17 @@ pub trait LocalState {
 
     /// Returns the first range of missing log entries for each partition and origin (writing node). A range
     /// counts only if a later entry has arrived.
-    fn gaps(&self) -> Vec<Gap>;
+    fn gaps(&self) -> Vec<LogGap>;
 
     /// Returns whether this node has any of the log entries in `gap`, a range that a peer is missing.
-    fn holds_any(&self, gap: Gap) -> bool;
+    fn holds_any(&self, gap: LogGap) -> bool;
 
     /// Returns a hash of all records in the partition.
     fn digest(&self, partition: Partition) -> u128;
 
     /// Returns the number of the first log block that is not yet synced to disk. All earlier blocks survive a
     /// power loss.
-    fn first_unsynced_log_block(&self) -> u64;
+    fn first_log_block_not_fsynced(&self) -> u64;
 
     /// Returns whether this node still keeps any of the partition's data in its local storage.
     fn is_kept(&self, partition: Partition) -> bool;
@@ -146,7 +150,7 @@ pub struct ReplicationCore {
     topology: Topology,
     peers: BTreeMap<ReplicaId, Peer>,
     /// The partitions that this node is currently copying from a peer, each with the ID of that peer.
-    active_transfer_sources: BTreeMap<Partition, ReplicaId>,
+    source_peer_by_incoming_partition: BTreeMap<Partition, ReplicaId>,
     /// The partitions to copy from a peer once fewer than `transfers_max` transfers are running, each with
     /// the ID of that peer.
     queued_transfer_sources: BTreeMap<Partition, ReplicaId>,
@@ -154,20 +158,20 @@ pub struct ReplicationCore {
     /// such partitions.
     rebalancing_sync: Option<RebalancingSyncProgress>,
     /// The ranges of log entries that this node still lacks, although later entries have arrived.
-    unfilled_log_gaps: BTreeMap<Gap, UnfilledGap>,
+    unfilled_log_gaps: BTreeMap<LogGap, UnfilledGap>,
     /// The partitions whose record hashes differ from a peer's although both nodes have received the same
     /// writes, keyed by peer and partition.
     digest_mismatches: BTreeMap<(ReplicaId, Partition), DigestMismatch>,
     /// The progress and backoff of each partition's anti-entropy repair. A repair copies the partition from a
     /// peer whose hash of the records differs from this node's.
-    digest_repairs: BTreeMap<Partition, RepairState>,
+    anti_entropy_repairs: BTreeMap<Partition, PartitionRepairState>,
     /// When each partition's handover was confirmed, in monotonic time. The handover of a partition that has
     /// moved away is confirmed once all its replicas have this node's log entries. If that stops being true,
     /// the partition is removed from the map.
-    handover_confirmed_since: BTreeMap<Partition, Duration>,
+    new_replicas_caught_up_since: BTreeMap<Partition, Duration>,
     /// Whether a safety check is running before this node deletes partitions that have moved away. The check
     /// verifies that another replica has all of their records.
-    is_comparing_records: bool,
+    is_pre_deletion_check_running: bool,
     next_gossip_at: Duration,
     next_heartbeat_at: Duration,
     clock_monitor: ClockMonitor,
@@ -177,9 +181,9 @@ pub struct ReplicationCore {
     /// region.
     region_majority_wait_deadline: Duration,
     leases: LeaseTracker,
-    readiness: Readiness,
+    readiness: NodeReadinessTracker,
     origin_retirement_round: OriginRetirementVotingRound,
-    recent_urgent_entries: RecentUrgentEntries,
+    recent_high_priority_entries: RecentHighPriorityLogEntries,
     /// The monotonic time until which local writes are blocked, as last emitted in [`Effect::ThrottleWrites`].
     writes_throttled_until: Duration,
 }
@@ -191,14 +195,14 @@ struct Peer {
     last_known_origin: Option<Origin>,
     /// Whether the peer's release supports three features that together form the recovery protocol: pruning
     /// version vectors, transferring only the records that differ, and detecting disk rollbacks.
-    supports_recovery_protocol: bool,
+    supports_data_format_7: bool,
     /// The first log block that the peer has not yet synced to disk, according to its latest heartbeat. Reset
     /// when the peer restarts.
-    first_unsynced_log_block: u64,
+    first_log_block_not_fsynced: u64,
     /// The high-water mark of the data on the peer's disk, from before the peer's last restart. This node
     /// sends it back to the peer. If the peer's disk is behind the mark, it was restored from an old
     /// snapshot.
-    disk_watermark_before_restart: DiskWatermark,
+    log_position_before_restart: DiskHighWaterMark,
     /// The monotonic time of the last message on the previous connection to the peer. Connections that closed
     /// before the peer sent its version vectors do not update this time.
     last_contact_before_disconnect_at: Duration,
@@ -206,7 +210,7 @@ struct Peer {
     shared_partitions: Vec<Partition>,
     /// The version vector of each partition's log entries that were delivered to the peer, and need not be
     /// resent. An entry counts as delivered once the peer has acknowledged it or reported having it.
-    delivered_version_vectors: PartitionVectors,
+    writes_known_to_be_received: PartitionVectors,
     /// The log entries that the peer has applied, according to the version vectors that it sent. An
     /// acknowledgment does not update this field, because the peer also acknowledges entries that it defers
     /// or rejects.
@@ -218,7 +222,7 @@ struct Peer {
     stall_trackers: BTreeMap<(Partition, Origin), PeerStallTracker>,
     /// The latest confirmations sent to the peer, each reporting that this node has synced some of the peer's
     /// writes to disk. They are resent after a reconnect.
-    recent_confirmations: RecentConfirmations,
+    recently_sent_write_confirmations: RecentlyConfirmedWrites,
     disconnected_since: Duration,
 }
 
@@ -233,13 +237,13 @@ struct PeerStallTracker {
 struct EventContext<'a> {
     now: Duration,
     wall_clock_ms: u64,
-    local_state: &'a dyn LocalState,
+    local_state: &'a dyn LocalStorageView,
     rng: &'a mut StdRng,
     effects: Vec<Effect>,
 }
 
 impl EventContext<'_> {
-    fn send_message(&mut self, to: ReplicaId, message: Message) {
+    fn send_message(&mut self, to: ReplicaId, message: PeerControlMessage) {
         self.effects.push(Effect::Send { to, message });
     }
 
@@ -254,7 +258,7 @@ impl ReplicationCore {
     pub fn new(
         config: ReplicationConfig,
         topology: Topology,
-        clock_bounds: ClockBounds,
+        clock_bounds: WallClockSanityLimits,
         now: ClockReading,
     ) -> Self {
         let started_at = now.monotonic;
@@ -267,19 +271,19 @@ impl ReplicationCore {
             region_majority_wait_deadline,
             now,
         );
-        let readiness = Readiness::new(&config, started_at);
+        let readiness = NodeReadinessTracker::new(&config, started_at);
         let mut core = Self {
             config,
             topology,
             peers: BTreeMap::new(),
-            active_transfer_sources: BTreeMap::new(),
+            source_peer_by_incoming_partition: BTreeMap::new(),
             queued_transfer_sources: BTreeMap::new(),
             rebalancing_sync: None,
             unfilled_log_gaps: BTreeMap::new(),
             digest_mismatches: BTreeMap::new(),
-            digest_repairs: BTreeMap::new(),
-            handover_confirmed_since: BTreeMap::new(),
-            is_comparing_records: false,
+            anti_entropy_repairs: BTreeMap::new(),
+            new_replicas_caught_up_since: BTreeMap::new(),
+            is_pre_deletion_check_running: false,
             next_gossip_at,
             next_heartbeat_at,
             clock_monitor,
@@ -288,11 +292,11 @@ impl ReplicationCore {
             leases: LeaseTracker::new(started_at),
             readiness,
             origin_retirement_round: OriginRetirementVotingRound::new(started_at),
-            recent_urgent_entries: RecentUrgentEntries::default(),
+            recent_high_priority_entries: RecentHighPriorityLogEntries::default(),
             writes_throttled_until: Duration::ZERO,
         };
-        core.update_shared_partitions(started_at);
-        core.update_lease_neighbors(false, started_at);
+        core.update_partitions_shared_with_peers(started_at);
+        core.update_peers_for_redis_leases(false, started_at);
         core.plan_rebalancing_sync();
         core.finish_initial_catch_up_if_done(started_at);
         core.clock_monitor.evaluate_local_clock(now, core.peers.is_empty());
@@ -303,15 +307,15 @@ impl ReplicationCore {
     /// estimated offset. The caller passes it to the storage engine at startup. Later changes are emitted as
     /// [`Effect::Clock`].
     #[must_use]
-    pub fn clock_verdict(&self) -> ClockVerdict {
-        self.clock_monitor.local_clock_status()
+    pub fn clock_verdict(&self) -> ClockSkewCheckResult {
+        self.clock_monitor.last_skew_check_result()
     }
 
     /// Returns the monotonic time at which the core's next timer expires. The caller must then deliver
     /// [`Event::Tick`].
     #[must_use]
     pub fn next_tick_at(&self) -> Duration {
-        self.next_gossip_at.min(self.next_heartbeat_at).min(self.leases.next_renewal_time())
+        self.next_gossip_at.min(self.next_heartbeat_at).min(self.leases.next_lease_renewal_time())
     }
 
     /// Returns this node's view of the cluster's members and of the partitions that each one stores.
@@ -324,7 +328,7 @@ impl ReplicationCore {
         &mut self,
         event: Event,
         now: ClockReading,
-        local_state: &dyn LocalState,
+        local_state: &dyn LocalStorageView,
         rng: &mut StdRng,
     ) -> Vec<Effect> {
         let ClockReading { monotonic, wall_ms: wall_clock_ms } = now;
@@ -338,10 +342,10 @@ impl ReplicationCore {
             Event::Connected { peer, link: link_id } => self.on_connected(peer, link_id, &mut context),
             Event::Disconnected { peer, link: link_id } => self.on_disconnected(peer, link_id, &mut context),
             Event::Committed(entries) => self.push_local_writes(entries, &mut context),
-            Event::CommitsSkipped => self.exchange_vectors_with_all_peers(&mut context),
+            Event::CommitsSkipped => self.exchange_version_vectors_with_peers(&mut context),
             Event::EntriesApplied { from, link: link_id, taken, pass_on } => {
                 self.acknowledge_batch(from, link_id, taken, &mut context);
-                self.relay_to_neighbors(from, pass_on, &mut context);
+                self.relay_entries_within_region(from, pass_on, &mut context);
                 self.activate_pending_leases(&mut context);
             }
             Event::EntriesSynced(dots) => self.send_write_confirmations(dots, &mut context),
@@ -355,11 +359,11 @@ impl ReplicationCore {
                 self.on_transfer_ended(partition, brought, &mut context);
             }
             Event::RecordsCompared(compared) => self.on_records_compared(compared, &mut context),
-            Event::PeerCapabilitiesReported { peer, lacks_lease_support, supports_recovery_protocol } => {
+            Event::PeerCapabilitiesReported { peer, lacks_lease_support, supports_data_format_7 } => {
                 self.set_lacks_lease_support(peer, lacks_lease_support);
                 self.peers
                     .entry(peer)
-                    .and_modify(|peer| peer.supports_recovery_protocol = supports_recovery_protocol);
+                    .and_modify(|peer| peer.supports_data_format_7 = supports_data_format_7);
             }
             Event::OutboundConnectivityChanged { peer, link_id, is_dialable } => {
                 self.current_link(peer, link_id)
@@ -381,16 +385,16 @@ impl ReplicationCore {
         let known_version = self.topology.newest_layout_version();
         let is_new_placement = topology.region_placement_hash() != self.topology.region_placement_hash();
         self.topology = topology;
-        self.update_lease_neighbors(is_new_placement, context.now);
+        self.update_peers_for_redis_leases(is_new_placement, context.now);
         if self.topology.newest_layout_version() > known_version {
-            self.handover_confirmed_since.clear();
-            self.announce_layout_version(context);
+            self.new_replicas_caught_up_since.clear();
+            self.announce_partition_layout_version(context);
         }
         let removed_peers: Vec<ReplicaId> =
             self.peers.keys().copied().filter(|peer| !self.topology.is_peer(*peer)).collect();
         for peer in removed_peers {
             if self.peers.remove(&peer).is_some_and(|peer| peer.link.is_some()) {
-                context.effects.push(Effect::Close { peer, reason: CloseReason::Removed });
+                context.effects.push(Effect::Close { peer, reason: LocalLinkCloseReason::Removed });
             }
         }
         self.clock_monitor.retain_peer_estimates(|peer| self.topology.is_peer(peer));
@@ -398,23 +402,24 @@ impl ReplicationCore {
         self.unfilled_log_gaps.clear();
         self.digest_mismatches.clear();
         self.origin_retirement_round.cancel();
-        for peer in self.update_shared_partitions(context.now) {
+        for peer in self.update_partitions_shared_with_peers(context.now) {
             self.start_version_vector_exchange(peer, true, context);
         }
         self.plan_rebalancing_sync();
-        self.request_sync_target_vectors(context);
+        self.request_sync_source_positions(context);
     }
 
     /// Recomputes which partitions this node shares with each peer, and starts tracking new peers. Returns
     /// the peers whose shared partitions changed.
-    fn update_shared_partitions(&mut self, now: Duration) -> Vec<ReplicaId> {
+    fn update_partitions_shared_with_peers(&mut self, now: Duration) -> Vec<ReplicaId> {
         let mut changed = Vec::new();
         for id in self.topology.peers() {
             let shared = self.topology.shared_partitions(id);
             let peer = self.peers.entry(id).or_insert_with(|| Peer::new(now));
             if peer.shared_partitions != shared {
                 let topology = &self.topology;
-                peer.delivered_version_vectors.retain(|partition, _| topology.is_replica_of(id, *partition));
+                peer.writes_known_to_be_received
+                    .retain(|partition, _| topology.is_replica_of(id, *partition));
                 peer.applied_version_vectors.retain(|partition, _| topology.is_replica_of(id, *partition));
                 peer.shared_partitions = shared;
                 changed.push(id);
@@ -424,9 +429,11 @@ impl ReplicationCore {
     }
 
     fn on_connected(&mut self, origin: Origin, link_id: u64, context: &mut EventContext<'_>) {
-        self.send_previous_disk_watermark(origin, context);
+        self.send_pre_restart_disk_position(origin, context);
         let Some(peer) = self.peers.get_mut(&origin.replica) else {
-            context.effects.push(Effect::Close { peer: origin.replica, reason: CloseReason::Removed });
+            context
+                .effects
+                .push(Effect::Close { peer: origin.replica, reason: LocalLinkCloseReason::Removed });
             return;
         };
         let link = Link::new(link_id, context.now);
@@ -434,7 +441,7 @@ impl ReplicationCore {
         // long.
         context.send_message(
             origin.replica,
-            Message::Heartbeat(link.build_heartbeat(context.clock_reading(), context.local_state)),
+            PeerControlMessage::Heartbeat(link.build_heartbeat(context.clock_reading(), context.local_state)),
         );
         if let Some(replaced) =
             peer.link.replace(link).filter(|replaced| replaced.has_received_version_vectors)
@@ -443,19 +450,22 @@ impl ReplicationCore {
         }
         peer.last_known_origin = Some(origin);
         // The peer may have crashed and lost unsynced entries, so its earlier reports no longer apply.
-        peer.delivered_version_vectors.clear();
+        peer.writes_known_to_be_received.clear();
         peer.applied_version_vectors.clear();
         peer.staleness_tracker.reset_for_new_link(context.local_state);
         peer.stall_trackers.clear();
-        let confirmation_to_resend = peer.recent_confirmations.confirmation_to_resend(origin);
-        context.send_message(origin.replica, Message::LayoutVersion(self.topology.newest_layout_version()));
+        let confirmation_to_resend = peer.recently_sent_write_confirmations.confirmation_to_resend(origin);
+        context.send_message(
+            origin.replica,
+            PeerControlMessage::LayoutVersion(self.topology.newest_layout_version()),
+        );
         if let Some(applied) = confirmation_to_resend {
-            context.send_message(origin.replica, Message::Applied(applied));
+            context.send_message(origin.replica, PeerControlMessage::Applied(applied));
         }
         // The peer also sends its vectors when the link opens, so no reply is needed.
         self.start_version_vector_exchange(origin.replica, false, context);
-        self.reset_neighbor_lease_state(origin.replica, true, context.now);
-        self.request_sync_target_vectors(context);
+        self.reset_read_leases_with_peer(origin.replica, true, context.now);
+        self.request_sync_source_positions(context);
     }
 
     fn on_disconnected(&mut self, replica: ReplicaId, link_id: u64, context: &mut EventContext<'_>) {
@@ -467,7 +477,7 @@ impl ReplicationCore {
         }
         self.stop_waiting_for_peer_entries(replica);
         self.digest_mismatches.retain(|(other, _), _| *other != replica);
-        self.reset_neighbor_lease_state(replica, false, context.now);
+        self.reset_read_leases_with_peer(replica, false, context.now);
         self.reroute_relayed_entries(replica, link, context);
     }
 
@@ -475,47 +485,47 @@ impl ReplicationCore {
         &mut self,
         from: ReplicaId,
         link_id: u64,
-        message: Message,
+        message: PeerControlMessage,
         context: &mut EventContext<'_>,
     ) {
         let Some(link) = self.current_link(from, link_id) else { return };
         link.last_message_at = context.now;
         match message {
-            Message::BatchAck { entries } => self.on_batch_ack(from, entries, context),
-            Message::Hashes(peer_hashes) => self.on_gossip_hashes(from, peer_hashes, context),
-            Message::Digests(digests) => self.on_digests(from, &digests, context),
-            Message::Vectors { vectors, reply_wanted } => {
+            PeerControlMessage::BatchAck { entries } => self.on_batch_ack(from, entries, context),
+            PeerControlMessage::Hashes(peer_hashes) => self.on_gossip_hashes(from, peer_hashes, context),
+            PeerControlMessage::Digests(digests) => self.on_digests(from, &digests, context),
+            PeerControlMessage::Vectors { vectors, reply_wanted } => {
                 self.on_version_vectors(from, vectors, reply_wanted, context);
             }
-            Message::LogTruncated(partitions) => self.queue_transfers(from, partitions, context),
-            Message::LayoutVersion(_) => self.request_sync_target_vectors(context),
-            Message::SyncRequest { layout_version, partitions } => {
+            PeerControlMessage::LogTruncated(partitions) => self.queue_transfers(from, partitions, context),
+            PeerControlMessage::LayoutVersion(_) => self.request_sync_source_positions(context),
+            PeerControlMessage::SyncRequest { layout_version, partitions } => {
                 self.on_sync_request(from, layout_version, partitions, context);
             }
-            Message::SyncPoint { layout_version, vectors } => {
-                self.on_sync_target_vectors(from, layout_version, vectors, context);
+            PeerControlMessage::SyncPoint { layout_version, vectors } => {
+                self.on_catch_up_targets_received(from, layout_version, vectors, context);
             }
-            Message::GapsAsked(gaps) => Self::on_gap_query(from, gaps, context),
-            Message::GapsShared(gaps) => self.on_gap_response(from, &gaps, context),
-            Message::Seen(vectors) => self.on_peer_latest_seqs(from, vectors, context),
-            Message::Heartbeat(beat) => self.on_heartbeat(from, beat, context),
-            Message::LeaseRequest(request) => self.on_lease_request(from, request, context),
-            Message::LeaseGrant(grant) => self.on_lease_grant(from, grant, context),
-            Message::OriginRetirementProposal { round, retired_origins } => {
-                self.on_retirement_proposal(from, round, &retired_origins, context)
+            PeerControlMessage::GapsAsked(gaps) => Self::on_gap_query(from, gaps, context),
+            PeerControlMessage::GapsShared(gaps) => self.on_gap_response(from, &gaps, context),
+            PeerControlMessage::Seen(vectors) => self.on_peer_latest_seqs(from, vectors, context),
+            PeerControlMessage::Heartbeat(beat) => self.on_heartbeat(from, beat, context),
+            PeerControlMessage::LeaseRequest(request) => self.on_lease_request(from, request, context),
+            PeerControlMessage::LeaseGrant(grant) => self.on_lease_grant(from, grant, context),
+            PeerControlMessage::OriginRetirementProposal { voting_round, retired_origins } => {
+                self.on_origin_retirement_proposal(from, voting_round, &retired_origins, context)
             }
-            Message::OriginRetirementVote { round, rejected_partitions } => {
-                self.on_retirement_vote(from, round, &rejected_partitions, context)
+            PeerControlMessage::OriginRetirementVote { voting_round, rejected_partitions } => {
+                self.on_origin_retirement_vote(from, voting_round, &rejected_partitions, context)
             }
-            Message::OriginsRetired(retired_origins) => {
+            PeerControlMessage::OriginsRetired(retired_origins) => {
                 self.on_origins_retired(from, retired_origins, context)
             }
-            Message::DiskWatermarkBeforeRestart(mark) => {
+            PeerControlMessage::DiskPositionBeforeRestart(mark) => {
                 context.effects.push(Effect::CheckDiskRollback(mark))
             }
             // Confirmations matter only to the writes that wait for them. They do not change the core's
             // state.
-            Message::Applied(_) => {}
+            PeerControlMessage::Applied(_) => {}
         }
     }
 
@@ -525,23 +535,23 @@ impl ReplicationCore {
         vectors: PartitionVectors,
         context: &EventContext<'_>,
     ) {
-        self.add_peer_writes_as_catch_up_target(from, &vectors, context);
+        self.schedule_catch_up_on_peer_writes(from, &vectors, context);
         if let Some(peer) = self.peers.get_mut(&from) {
-            peer.staleness_tracker.record_peer_latest_seqs(vectors);
+            peer.staleness_tracker.record_peer_version_vectors(vectors);
         }
     }
 
     fn on_heartbeat(&mut self, from: ReplicaId, heartbeat: Heartbeat, context: &mut EventContext<'_>) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Some(link) = &mut peer.link else { return };
-        peer.first_unsynced_log_block = heartbeat.first_unsynced_log_block;
+        peer.first_log_block_not_fsynced = heartbeat.first_log_block_not_fsynced;
         let is_first = link.is_awaiting_first_heartbeat();
         let round_trip = link.record_heartbeat(heartbeat, context.now);
         let echoed_sent_at = Duration::from_micros(heartbeat.echo_us);
         // The link is ordered, so the peer has by now reported everything that it had when it received the
         // echoed heartbeat.
         if round_trip.is_some() && echoed_sent_at <= context.now {
-            peer.staleness_tracker.mark_peer_seqs_current_as_of(echoed_sent_at, context.local_state);
+            peer.staleness_tracker.mark_peer_vectors_up_to_date_at(echoed_sent_at, context.local_state);
         }
         // Echo the first heartbeat immediately, so that the peer can measure the round trip without waiting
         // for the next interval.
@@ -578,7 +588,7 @@ impl ReplicationCore {
         for (id, peer) in &self.peers {
             let Some(link) = &peer.link else { continue };
             if context.now.saturating_sub(link.last_message_at) > silence_max {
-                context.effects.push(Effect::Close { peer: *id, reason: CloseReason::Silent });
+                context.effects.push(Effect::Close { peer: *id, reason: LocalLinkCloseReason::Silent });
             } else {
                 live_peers.push(*id);
             }
@@ -592,7 +602,7 @@ impl ReplicationCore {
         }
         if context.now >= self.next_gossip_at {
             self.start_gossip_round(context);
-            self.request_sync_target_vectors(context);
+            self.request_sync_source_positions(context);
             self.check_sync_progress(context);
             self.detect_and_resolve_log_gaps(context);
             self.propose_origin_retirement(context);
@@ -625,22 +635,22 @@ impl Peer {
         Self {
             link: None,
             last_known_origin: None,
-            supports_recovery_protocol: true,
-            first_unsynced_log_block: 0,
-            disk_watermark_before_restart: DiskWatermark::default(),
+            supports_data_format_7: true,
+            first_log_block_not_fsynced: 0,
+            log_position_before_restart: DiskHighWaterMark::default(),
             last_contact_before_disconnect_at: now,
             shared_partitions: Vec::new(),
-            delivered_version_vectors: PartitionVectors::new(),
+            writes_known_to_be_received: PartitionVectors::new(),
             applied_version_vectors: PartitionVectors::new(),
             staleness_tracker: PeerStalenessTracker::default(),
             stall_trackers: BTreeMap::new(),
-            recent_confirmations: RecentConfirmations::default(),
+            recently_sent_write_confirmations: RecentlyConfirmedWrites::default(),
             disconnected_since: now,
         }
     }
 
     fn is_entry_delivered(&self, partition: Partition, origin: Origin, seq: u64) -> bool {
-        self.delivered_version_vectors.get(&partition).is_some_and(|vector| vector.get(&origin) >= seq)
+        self.writes_known_to_be_received.get(&partition).is_some_and(|vector| vector.get(&origin) >= seq)
     }
 }
 
@@ -649,7 +659,7 @@ mod harness;
 
 // Deprecated. A type alias cannot stand in for a trait or a constructor.
 #[doc(hidden)]
-pub use self::LocalState as Held;
+pub use self::LocalStorageView as Held;
 
 #[deprecated(note = "renamed to `ReplicationCore`")]
 #[doc(hidden)]
@@ -668,7 +678,7 @@ impl ReplicationCore {
         &mut self,
         event: Event,
         now: ClockReading,
-        local_state: &dyn LocalState,
+        local_state: &dyn LocalStorageView,
         rng: &mut StdRng,
     ) -> Vec<Effect> {
         self.handle_event(event, now, local_state, rng)

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sojourn_model::session::epoch::covers;
+use sojourn_model::session::epoch::includes_all_writes;
 use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 
-use super::{LocalState, Peer, ReplicationCore};
+use super::{LocalStorageView, Peer, ReplicationCore};
 
 /// A peer that has had no link for this long is considered down. The delay gives links time to open after
 /// startup.
@@ -48,7 +48,9 @@ impl ReplicationCore {
         wanted: &VersionVector,
     ) -> bool {
         let holds = |peer: &Peer| {
-            peer.applied_version_vectors.get(&partition).is_some_and(|confirmed| covers(confirmed, wanted))
+            peer.applied_version_vectors
+                .get(&partition)
+                .is_some_and(|confirmed| includes_all_writes(confirmed, wanted))
         };
         self.peers.get(&peer).is_some_and(|peer| peer.link.is_some() && holds(peer))
     }
@@ -89,7 +91,7 @@ impl ReplicationCore {
 
     /// Returns the replication status of every peer, ordered by replica ID.
     #[must_use]
-    pub fn peer_states(&self, now: Duration, local_state: &dyn LocalState) -> Vec<PeerState> {
+    pub fn peer_states(&self, now: Duration, local_state: &dyn LocalStorageView) -> Vec<PeerState> {
         self.peers.iter().map(|(id, peer)| peer.replication_status(*id, now, local_state)).collect()
     }
 }
@@ -99,7 +101,7 @@ impl Peer {
         &self,
         replica: ReplicaId,
         now: Duration,
-        local_state: &dyn LocalState,
+        local_state: &dyn LocalStorageView,
     ) -> PeerState {
         let Some(link) = &self.link else {
             return PeerState {
@@ -113,7 +115,7 @@ impl Peer {
             };
         };
         let catch_up_entries: u64 =
-            link.catch_up_ranges.values().map(|range| range.until_seq.saturating_sub(range.after_seq)).sum();
+            link.catch_up_ranges.values().map(|range| range.last_seq.saturating_sub(range.after_seq)).sum();
         // Check all in-flight entries, not only the first: an entry from the log can be older than entries
         // sent before it.
         let queued_times =
@@ -133,9 +135,9 @@ impl Peer {
         }
     }
 
-    fn count_undelivered_entries(&self, local_state: &dyn LocalState) -> u64 {
+    fn count_undelivered_entries(&self, local_state: &dyn LocalStorageView) -> u64 {
         let count_in_partition = |partition| {
-            let known = self.delivered_version_vectors.get(partition);
+            let known = self.writes_known_to_be_received.get(partition);
             let local_dots = local_state.vector(*partition).dots.into_iter();
             local_dots
                 .map(move |(origin, seq)| seq.saturating_sub(known.map_or(0, |known| known.get(&origin))))
@@ -178,7 +180,7 @@ impl ReplicationCore {
 
     #[deprecated(note = "renamed to `peer_states`")]
     #[doc(hidden)]
-    pub fn peers(&self, now: Duration, local_state: &dyn LocalState) -> Vec<PeerState> {
+    pub fn peers(&self, now: Duration, local_state: &dyn LocalStorageView) -> Vec<PeerState> {
         self.peer_states(now, local_state)
     }
 }

@@ -8,7 +8,7 @@ use sojourn_storage::engine::LogEntry;
 
 use super::link::{DeliveryPath, Link, OutboundEntry};
 use super::topology::pick_by_rendezvous_hash;
-use super::{CloseReason, Effect, EventContext, Message, ReplicationCore};
+use super::{Effect, EventContext, LocalLinkCloseReason, PeerControlMessage, ReplicationCore};
 
 impl ReplicationCore {
     /// Sends this node's new writes to the other replicas in its region, and to one replica in each remote
@@ -17,8 +17,8 @@ impl ReplicationCore {
         let mut peers_to_flush = BTreeSet::new();
         for entry in entries {
             let partition = entry.key.partition(self.topology.partition_count());
-            if entry.is_urgent() {
-                self.recent_urgent_entries
+            if entry.has_replication_priority() {
+                self.recent_high_priority_entries
                     .push_and_evict_oldest(&entry, self.bytes_reserved_for_urgent_entries());
             }
             for (to, relay) in self.push_destinations(partition, entry.origin.replica) {
@@ -32,7 +32,7 @@ impl ReplicationCore {
     /// Returns the peers to which a new entry of the partition is sent. Each peer is paired with a flag that
     /// is `true` if it must forward the entry within its region.
     fn push_destinations(&self, partition: Partition, origin: ReplicaId) -> Vec<(ReplicaId, bool)> {
-        let Some(regions) = self.topology.write_replicas(partition) else { return Vec::new() };
+        let Some(regions) = self.topology.replicas_for_writes(partition) else { return Vec::new() };
         let mut destinations: Vec<(ReplicaId, bool)> =
             self.topology.other_replicas_in_region(partition).map(|neighbor| (neighbor, false)).collect();
         for (region, replicas) in regions {
@@ -71,12 +71,12 @@ impl ReplicationCore {
         to: ReplicaId,
         partition: Partition,
         entry: &Arc<LogEntry>,
-        peer_should_relay: bool,
+        peer_should_relay_to_its_region: bool,
         context: &EventContext<'_>,
     ) {
         // Keep a neighbor's entries in order: its acknowledgments count only without gaps, and Redis writes
         // wait for them.
-        let in_order = self.topology.is_neighbor(to);
+        let in_order = self.topology.is_peer_in_same_region(to);
         let urgent_bytes_max = self.bytes_reserved_for_urgent_entries();
         let config = &self.config;
         let Some(peer) = self.peers.get_mut(&to) else { return };
@@ -84,15 +84,20 @@ impl ReplicationCore {
             return;
         }
         let Some(link) = &mut peer.link else { return };
-        let outbound = OutboundEntry { entry: entry.clone(), peer_should_relay, queued_at: context.now };
+        let outbound =
+            OutboundEntry { entry: entry.clone(), peer_should_relay_to_its_region, queued_at: context.now };
         let bulk_bytes_max = config.buffer_bytes_max - urgent_bytes_max;
         let is_delayed = link.enqueue(partition, outbound, in_order, bulk_bytes_max)
             == DeliveryPath::CatchUpFromLog
             || link.in_flight_bytes + link.send_queue.size_bytes() > config.in_flight_bytes_max;
         // An urgent entry that would be delayed gets a second copy, which is sent ahead of the backlog.
-        if is_delayed && entry.is_urgent() {
+        if is_delayed && entry.has_replication_priority() {
             let bytes_free = config.buffer_bytes_max.saturating_sub(link.buffered_bytes());
-            let outbound = OutboundEntry { entry: entry.clone(), peer_should_relay, queued_at: context.now };
+            let outbound = OutboundEntry {
+                entry: entry.clone(),
+                peer_should_relay_to_its_region,
+                queued_at: context.now,
+            };
             link.urgent_queue.push_if_fits(outbound, link.urgent_queue.size_bytes() + bytes_free);
         }
     }
@@ -127,11 +132,11 @@ impl ReplicationCore {
         link.last_message_at = context.now;
         link.received_entry_count += entry_count;
         let entry_count = link.received_entry_count;
-        context.send_message(from, Message::BatchAck { entries: entry_count });
+        context.send_message(from, PeerControlMessage::BatchAck { entries: entry_count });
     }
 
     /// Forwards entries that arrived from another region to the other replicas in this region.
-    pub(super) fn relay_to_neighbors(
+    pub(super) fn relay_entries_within_region(
         &mut self,
         from: ReplicaId,
         entries: Vec<Arc<LogEntry>>,
@@ -156,13 +161,13 @@ impl ReplicationCore {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Some(link) = &mut peer.link else { return };
         let Some(acked) = link.apply_ack(entries, context.now) else {
-            context.effects.push(Effect::Close { peer: from, reason: CloseReason::Protocol });
+            context.effects.push(Effect::Close { peer: from, reason: LocalLinkCloseReason::Protocol });
             return;
         };
         for outbound in acked {
             let entry = outbound.entry;
             let vector =
-                peer.delivered_version_vectors.entry(entry.key.partition(partition_count)).or_default();
+                peer.writes_known_to_be_received.entry(entry.key.partition(partition_count)).or_default();
             // A version vector has no gaps, so an entry that was delivered out of order, such as an urgent
             // copy, cannot advance it.
             if vector.get(&entry.origin) + 1 == entry.seq {
@@ -182,11 +187,14 @@ impl ReplicationCore {
         context: &mut EventContext<'_>,
     ) {
         let mut peers_to_flush = BTreeSet::new();
-        for outbound in link.into_unacked_entries().filter(|outbound| outbound.peer_should_relay) {
+        for outbound in
+            link.into_unacked_entries().filter(|outbound| outbound.peer_should_relay_to_its_region)
+        {
             let entry = outbound.entry;
             let partition = entry.key.partition(self.topology.partition_count());
             let region = self.topology.region_of(old_relay);
-            let replicas = region.and_then(|region| self.topology.write_replicas(partition)?.get(region));
+            let replicas =
+                region.and_then(|region| self.topology.replicas_for_writes(partition)?.get(region));
             let new_relay =
                 replicas.and_then(|replicas| self.choose_relay(partition, entry.origin.replica, replicas));
             if let Some(to) = new_relay {

@@ -4,9 +4,9 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use sojourn_model::session::Origin;
-use sojourn_storage::engine::DiskWatermark;
+use sojourn_storage::engine::DiskHighWaterMark;
 
-use super::{EventContext, Message, ReplicationCore};
+use super::{EventContext, PeerControlMessage, ReplicationCore};
 
 impl ReplicationCore {
     /// Sends a connecting peer the log position that the peer had reached before its last restart. The peer
@@ -14,7 +14,7 @@ impl ReplicationCore {
     ///
     /// Call this before updating `Peer::last_known_origin`, because a restart is detected by comparing that
     /// field with `new_origin`.
-    pub(super) fn send_previous_disk_watermark(
+    pub(super) fn send_pre_restart_disk_position(
         &mut self,
         new_origin: Origin,
         context: &mut EventContext<'_>,
@@ -38,16 +38,16 @@ impl ReplicationCore {
                 .chain(peer.last_known_origin.map(|origin| origin.incarnation))
                 .max()
                 .unwrap_or(0);
-            peer.disk_watermark_before_restart = DiskWatermark {
+            peer.log_position_before_restart = DiskHighWaterMark {
                 incarnation,
-                first_unsynced_block: std::mem::take(&mut peer.first_unsynced_log_block),
+                first_unsynced_block: std::mem::take(&mut peer.first_log_block_not_fsynced),
             };
         }
         // Send the mark on every link, because the first link may break before the message arrives.
-        if peer.supports_recovery_protocol && peer.disk_watermark_before_restart != DiskWatermark::default() {
+        if peer.supports_data_format_7 && peer.log_position_before_restart != DiskHighWaterMark::default() {
             context.send_message(
                 new_origin.replica,
-                Message::DiskWatermarkBeforeRestart(peer.disk_watermark_before_restart),
+                PeerControlMessage::DiskPositionBeforeRestart(peer.log_position_before_restart),
             );
         }
     }

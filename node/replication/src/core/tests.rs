@@ -41,7 +41,7 @@ impl StandaloneNode {
     fn handle_at(&mut self, ms: u64, event: Event) -> Vec<Effect> {
         let mut effects =
             self.core.handle_event(event, clock_at(Duration::from_millis(ms)), &self.engine, &mut self.rng);
-        effects.retain(|effect| !matches!(effect, Effect::SetServingDeadline { .. }));
+        effects.retain(|effect| !matches!(effect, Effect::AllowServingRequestsUntil { .. }));
         effects
     }
 
@@ -49,10 +49,10 @@ impl StandaloneNode {
         let link = peer.into();
         self.handle_at(0, Event::Connected { peer: origin(peer), link });
         let vectors = (0..4).map(|partition| (Partition(partition), VersionVector::default())).collect();
-        self.receive(0, peer, Message::Vectors { vectors, reply_wanted: false });
+        self.receive(0, peer, PeerControlMessage::Vectors { vectors, reply_wanted: false });
     }
 
-    fn receive(&mut self, ms: u64, peer: u16, message: Message) -> Vec<Effect> {
+    fn receive(&mut self, ms: u64, peer: u16, message: PeerControlMessage) -> Vec<Effect> {
         self.handle_at(ms, Event::Received { from: ReplicaId(peer), link: peer.into(), message })
     }
 }
@@ -119,13 +119,13 @@ fn relay_forwards_to_neighbors_and_confirms_to_origin() {
     let event = Event::EntriesApplied { from: ReplicaId(1), link: 1, taken: 2, pass_on: vec![entry(1, 1)] };
     let applied = WriteConfirmation { incarnation: 1, dots: vec![(Partition(0), 1)] };
     let expected = [
-        Effect::Send { to: ReplicaId(1), message: Message::BatchAck { entries: 2 } },
+        Effect::Send { to: ReplicaId(1), message: PeerControlMessage::BatchAck { entries: 2 } },
         send_entries_effect(5, &[entry(1, 1)], false),
         send_entries_effect(6, &[entry(1, 1)], false),
     ];
     assert_eq!(node.handle_at(1, event), expected);
     let synced = Event::EntriesSynced(vec![(Partition(0), Dot { origin: origin(1), seq: 1 })]);
-    let confirmation = Effect::Send { to: ReplicaId(1), message: Message::Applied(applied) };
+    let confirmation = Effect::Send { to: ReplicaId(1), message: PeerControlMessage::Applied(applied) };
     assert_eq!(node.handle_at(1, synced), [confirmation]);
 }
 
@@ -134,7 +134,7 @@ fn skips_entries_that_peer_already_has() {
     let mut node = StandaloneNode::new(1, &[2]);
     node.connect(2);
     let vectors = BTreeMap::from([(Partition(0), VersionVector::from(crdts::Dot::new(origin(1), 5)))]);
-    node.receive(1, 2, Message::Vectors { vectors, reply_wanted: false });
+    node.receive(1, 2, PeerControlMessage::Vectors { vectors, reply_wanted: false });
     let effects = node.handle_at(2, Event::Committed(vec![entry(1, 5), entry(1, 6)]));
     assert_eq!(effects, [send_entries_effect(2, &[entry(1, 6)], false)]);
 }
@@ -147,10 +147,10 @@ fn batch_ack_does_not_prove_that_peer_stores_entry() {
     let holds =
         |node: &StandaloneNode| node.core.is_peer_known_to_have_entries(ReplicaId(2), Partition(0), &vector);
     node.handle_at(1, Event::Committed(vec![entry(1, 1)]));
-    node.receive(2, 2, Message::BatchAck { entries: 1 });
+    node.receive(2, 2, PeerControlMessage::BatchAck { entries: 1 });
     assert!(!holds(&node), "a batch ack must not prove that the peer stores the entry");
     let vectors = BTreeMap::from([(Partition(0), vector.clone())]);
-    node.receive(3, 2, Message::Vectors { vectors, reply_wanted: false });
+    node.receive(3, 2, PeerControlMessage::Vectors { vectors, reply_wanted: false });
     assert!(holds(&node));
     node.handle_at(4, Event::Disconnected { peer: ReplicaId(2), link: 2 });
     assert!(!holds(&node), "a disconnected peer must not be assumed to have the entry");
@@ -167,23 +167,31 @@ fn replies_to_gossip_only_when_hashes_differ() {
     let hashes = |other, others| {
         let vectors = hash ^ other;
         let digests = digests_hash ^ others;
-        Message::Hashes(GossipHashes { vectors, digests, differed: false })
+        PeerControlMessage::Hashes(SharedPartitionHashes { vectors, digests, differed: false })
     };
     assert_eq!(node.receive(1, 2, hashes(0, 0)), []);
     let sent = |message| [Effect::Send { to: ReplicaId(2), message }];
-    assert_eq!(node.receive(1, 2, hashes(1, 1)), sent(Message::Vectors { vectors, reply_wanted: true }));
+    assert_eq!(
+        node.receive(1, 2, hashes(1, 1)),
+        sent(PeerControlMessage::Vectors { vectors, reply_wanted: true })
+    );
     let digests = (0..4).map(|number| (Partition(number), node.engine.digest(Partition(number)))).collect();
-    assert_eq!(node.receive(1, 2, hashes(0, 1)), sent(Message::Digests(digests)));
+    assert_eq!(node.receive(1, 2, hashes(0, 1)), sent(PeerControlMessage::Digests(digests)));
 }
 
 #[test]
 fn closes_link_after_heartbeat_timeout() {
     let mut node = StandaloneNode::new(1, &[2]);
     node.connect(2);
-    let beat = Message::Heartbeat(Heartbeat { sent_us: 1, echo_us: 0, held_us: 0, ..Heartbeat::default() });
+    let beat = PeerControlMessage::Heartbeat(Heartbeat {
+        sent_us: 1,
+        echo_us: 0,
+        held_us: 0,
+        ..Heartbeat::default()
+    });
     node.receive(2_000, 2, beat);
     node.handle_at(2_500, Event::Tick);
-    let close = Effect::Close { peer: ReplicaId(2), reason: CloseReason::Silent };
+    let close = Effect::Close { peer: ReplicaId(2), reason: LocalLinkCloseReason::Silent };
     assert!(!node.handle_at(5_000, Event::Tick).contains(&close));
     assert!(node.handle_at(5_001, Event::Tick).contains(&close));
 }
@@ -192,8 +200,8 @@ fn closes_link_after_heartbeat_timeout() {
 fn closes_link_when_peer_acks_unsent_entries() {
     let mut node = StandaloneNode::new(1, &[2]);
     node.connect(2);
-    let close = Effect::Close { peer: ReplicaId(2), reason: CloseReason::Protocol };
-    assert_eq!(node.receive(1, 2, Message::BatchAck { entries: 1 }), [close]);
+    let close = Effect::Close { peer: ReplicaId(2), reason: LocalLinkCloseReason::Protocol };
+    assert_eq!(node.receive(1, 2, PeerControlMessage::BatchAck { entries: 1 }), [close]);
 }
 
 #[test]
@@ -203,7 +211,7 @@ fn round_trip_excludes_echo_delay() {
     node.receive(
         50,
         2,
-        Message::Heartbeat(Heartbeat {
+        PeerControlMessage::Heartbeat(Heartbeat {
             sent_us: 9,
             echo_us: 10_000,
             held_us: 30_000,
@@ -339,14 +347,14 @@ fn disconnected_peer_is_considered_down_after_timeout() {
     assert_eq!(round_trips_at(&node, 4_999).into_keys().collect::<Vec<_>>(), [ReplicaId(2), ReplicaId(3)]);
     assert_eq!(round_trips_at(&node, 5_000).into_keys().collect::<Vec<_>>(), [ReplicaId(2)]);
     let beat = Heartbeat { sent_us: 1, echo_us: 60_000, held_us: 0, ..Heartbeat::default() };
-    node.receive(100, 2, Message::Heartbeat(beat));
+    node.receive(100, 2, PeerControlMessage::Heartbeat(beat));
     assert_eq!(
         round_trips_at(&node, 5_000)[&ReplicaId(2)],
         Duration::from_millis(40),
         "the measured round-trip time must be reported"
     );
     for ms in [2_000, 4_000] {
-        node.receive(ms, 2, Message::LayoutVersion(1));
+        node.receive(ms, 2, PeerControlMessage::LayoutVersion(1));
         node.handle_at(ms, Event::Tick);
     }
     node.handle_at(6_000, Event::Disconnected { peer: ReplicaId(2), link: 2 });

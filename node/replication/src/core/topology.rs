@@ -107,21 +107,21 @@ impl Topology {
 
     /// Returns the replicas that receive a partition's writes, by region.
     #[must_use]
-    pub fn write_replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
-        self.layout.write_replicas(partition)
+    pub fn replicas_for_writes(&self, partition: Partition) -> Option<&RegionReplicas> {
+        self.layout.replicas_for_writes(partition)
     }
 
     /// Returns whether `replica` serves reads for the partition.
     #[must_use]
     pub fn serves_reads(&self, replica: ReplicaId, partition: Partition) -> bool {
         self.layout
-            .read_replicas(partition)
+            .replicas_for_reads(partition)
             .is_some_and(|regions| regions.values().any(|replicas| replicas.contains(&replica)))
     }
 
     /// Returns the replicas that serve reads for a partition, in all regions.
     pub(super) fn serving_replicas(&self, partition: Partition) -> impl Iterator<Item = ReplicaId> {
-        let regions = self.layout.read_replicas(partition).into_iter().flat_map(BTreeMap::values);
+        let regions = self.layout.replicas_for_reads(partition).into_iter().flat_map(BTreeMap::values);
         regions.flatten().copied()
     }
 
@@ -133,7 +133,7 @@ impl Topology {
     /// Returns the partitions that this node must copy before rebalancing can complete. Each partition maps
     /// to its possible sources, as lists of replicas. Copying from a majority of any one list is enough.
     pub(super) fn partitions_to_sync(&self) -> BTreeMap<Partition, Vec<Vec<ReplicaId>>> {
-        self.layout.partitions_to_sync(self.local_origin.replica, &self.local_region)
+        self.layout.partitions_node_must_copy(self.local_origin.replica, &self.local_region)
     }
 
     /// Returns the partitions that are not assigned to this node.
@@ -160,12 +160,12 @@ impl Topology {
     /// new replicas do.
     #[must_use]
     pub fn is_replica_of(&self, replica: ReplicaId, partition: Partition) -> bool {
-        self.write_replicas(partition)
+        self.replicas_for_writes(partition)
             .is_some_and(|regions| regions.values().any(|replicas| replicas.contains(&replica)))
     }
 
     /// Returns whether `replica` is another member of this node's region.
-    pub(crate) fn is_neighbor(&self, replica: ReplicaId) -> bool {
+    pub(crate) fn is_peer_in_same_region(&self, replica: ReplicaId) -> bool {
         replica != self.local_origin.replica && self.region_of(replica) == Some(&self.local_region)
     }
 
@@ -185,7 +185,8 @@ impl Topology {
 
     /// Returns the other replicas of a partition in this node's region.
     pub(super) fn other_replicas_in_region(&self, partition: Partition) -> impl Iterator<Item = ReplicaId> {
-        let replicas = self.write_replicas(partition).and_then(|regions| regions.get(&self.local_region));
+        let replicas =
+            self.replicas_for_writes(partition).and_then(|regions| regions.get(&self.local_region));
         replicas.into_iter().flatten().copied().filter(|replica| *replica != self.local_origin.replica)
     }
 
@@ -259,10 +260,10 @@ impl Topology {
         self.newest_layout_version()
     }
 
-    #[deprecated(note = "renamed to `write_replicas`")]
+    #[deprecated(note = "renamed to `replicas_for_writes`")]
     #[doc(hidden)]
     pub fn replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
-        self.write_replicas(partition)
+        self.replicas_for_writes(partition)
     }
 
     #[deprecated(note = "renamed to `serves_reads`")]

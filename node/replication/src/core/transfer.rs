@@ -18,7 +18,7 @@ impl ReplicationCore {
         let me = self.topology.local_origin().replica;
         for partition in partitions {
             if self.topology.is_replica_of(me, partition)
-                && !self.active_transfer_sources.contains_key(&partition)
+                && !self.source_peer_by_incoming_partition.contains_key(&partition)
             {
                 self.queued_transfer_sources.entry(partition).or_insert(from);
             }
@@ -43,8 +43,8 @@ impl ReplicationCore {
         if !sojourn_model::injected_bug!(TransferIsNotConfirmed) {
             self.send_write_confirmations(transferred_writes.unwrap_or_default(), context);
         }
-        if let Some(from) = self.active_transfer_sources.remove(&partition) {
-            self.record_sync_transfer_end(partition, from, complete);
+        if let Some(from) = self.source_peer_by_incoming_partition.remove(&partition) {
+            self.mark_partition_transfer_ended(partition, from, complete);
             if complete {
                 self.start_version_vector_exchange(from, true, context);
             }
@@ -53,11 +53,11 @@ impl ReplicationCore {
     }
 
     pub(super) fn start_queued_transfers(&mut self, context: &mut EventContext<'_>) {
-        while self.active_transfer_sources.len() < self.config.transfers_max {
+        while self.source_peer_by_incoming_partition.len() < self.config.transfers_max {
             let Some((partition, from)) = self.queued_transfer_sources.pop_first() else { return };
             if self.is_connected(from) {
-                self.active_transfer_sources.insert(partition, from);
-                self.record_sync_transfer_start(partition, from);
+                self.source_peer_by_incoming_partition.insert(partition, from);
+                self.mark_partition_transfer_started(partition, from);
                 context.effects.push(Effect::StartTransfer { from, partition });
             } else {
                 self.cancel_repair(partition);

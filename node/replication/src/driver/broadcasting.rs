@@ -9,7 +9,7 @@ use tokio::sync::{broadcast, mpsc};
 
 use super::{Replication, ReplicationContext};
 use crate::broadcast::{
-    Broadcast, BroadcastQueues, MESSAGES_PER_REQUEST_MAX, QueuedBroadcast, group_into_requests,
+    BroadcastQueues, MESSAGES_PER_REQUEST_MAX, PubSubBroadcast, QueuedBroadcast, group_into_requests,
 };
 
 /// Timeout for sending one pub/sub broadcast request to a peer. Requests to a peer are sent one at a time,
@@ -19,7 +19,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 impl Replication {
     /// Queues a broadcast for all connected peers, which receive broadcasts in order. Drops the broadcast if
     /// the queue is full.
-    pub fn broadcast(&self, broadcast: Broadcast) {
+    pub fn broadcast(&self, broadcast: PubSubBroadcast) {
         let BroadcastQueues { outgoing, outgoing_byte_budget, .. } = &self.context.broadcast_queues;
         if QueuedBroadcast::new(broadcast, outgoing_byte_budget)
             .is_none_or(|queued| outgoing.try_send(queued).is_err())

@@ -7,7 +7,7 @@ use sojourn_model::session::{Dot, Partition, ReplicaId};
 use super::Replication;
 use crate::Consistency;
 use crate::acks::AckShortfall;
-use crate::reachability::{UNRESPONSIVE_PEER_WAIT_MAX, wait_for_confirmations};
+use crate::reachability::{UNRESPONSIVE_PEER_WAIT_MAX, wait_for_replicas_to_confirm_write};
 
 impl Replication {
     /// Waits until enough replicas to satisfy `level` have synced the write `dot` to disk. This node counts
@@ -26,7 +26,7 @@ impl Replication {
     ) -> Result<(), AckShortfall> {
         let shared = &self.context;
         let write = (partition, dot);
-        wait_for_confirmations(
+        wait_for_replicas_to_confirm_write(
             &shared.confirmation_tracker,
             &shared.membership,
             write,

@@ -40,7 +40,7 @@ impl LinkIdentity {
     /// the node with the lower replica ID wins, so that two nodes that dial concurrently keep the same one.
     /// If the winner is dead, missed heartbeats close it, and the other node dials again.
     #[must_use]
-    pub fn should_replace(self, open: Self) -> bool {
+    pub fn should_replace_open_link(self, open: Self) -> bool {
         self.peer != open.peer || self.dialer <= open.dialer
     }
 }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use sojourn_model::session::{Partition, ReplicaId};
 use sojourn_storage::engine::LogRange;
 
-use super::outgoing::OutgoingItem;
-use super::{DriverState, ReplicationContext};
-use crate::core::{CloseReason, Effect, Event, Message};
+use super::outgoing::PeerSendQueueItem;
+use super::{ReplicationContext, ReplicationDriverState};
+use crate::core::{Effect, Event, LocalLinkCloseReason, PeerControlMessage};
 use crate::replica::Replica;
 
 /// An action that the replication core has requested and that needs I/O, so it runs in its own task.
 enum AsyncEffect {
-    ReadLog { peer: ReplicaId, link: u64, ranges: Vec<LogRange>, bytes_max: usize },
+    ReadLog { peer: ReplicaId, link_id: u64, ranges: Vec<LogRange>, bytes_max: usize },
     ReceivePartition { from: ReplicaId, partition: Partition },
     ReportPartitionsSynced { layout_version: u64, partitions: Vec<Partition> },
     CompareRecords { partitions: Vec<Partition> },
@@ -28,21 +28,27 @@ impl ReplicationContext {
         // affect.
         let is_new_topology = matches!(event, Event::Topology(_));
         let may_confirm = !matches!(event, Event::Committed(_) | Event::EntriesApplied { .. });
-        let may_change_leases =
-            !matches!(event, Event::Committed(_) | Event::Received { message: Message::BatchAck { .. }, .. });
+        let may_change_leases = !matches!(
+            event,
+            Event::Committed(_) | Event::Received { message: PeerControlMessage::BatchAck { .. }, .. }
+        );
         {
             use Event::{Connected, Disconnected, Tick, Topology};
             let may_change_connectivity =
                 matches!(event, Connected { .. } | Disconnected { .. } | Tick | Topology(_));
             let mut state = self.state.lock();
-            let DriverState { core, rng, .. } = &mut *state;
+            let ReplicationDriverState { core, rng, .. } = &mut *state;
             let scheduled_wake_at = core.next_tick_at();
             let effects = core.handle_event(event, now, &*self.local_replica, rng);
             if core.next_tick_at() < scheduled_wake_at {
-                self.region_ownership.timer_reschedule_notifier.notify_one();
+                self.partition_ownership.timer_reschedule_notifier.notify_one();
             }
             if may_change_leases {
-                self.region_ownership.publish_view(core.lease_state(), core.topology(), is_new_topology);
+                self.partition_ownership.publish_leases_and_owners(
+                    core.redis_lease_state(),
+                    core.topology(),
+                    is_new_topology,
+                );
             }
             if may_change_connectivity {
                 let connectivity = core.region_connectivity(now.monotonic);
@@ -58,9 +64,9 @@ impl ReplicationContext {
                 async_effects.extend(state.execute_effect(effect, &*self.local_replica));
             }
         }
-        self.peer_state_notifier.notify_waiters();
+        self.peer_progress_notifier.notify_waiters();
         if may_confirm {
-            self.region_ownership.write_ack_notifier.notify_waiters();
+            self.partition_ownership.write_ack_notifier.notify_waiters();
         }
         for work in async_effects {
             self.spawn_effect(work);
@@ -70,10 +76,10 @@ impl ReplicationContext {
     fn spawn_effect(self: &Arc<Self>, effect: AsyncEffect) {
         let shared = self.clone();
         match effect {
-            AsyncEffect::ReadLog { peer, link, ranges, bytes_max } => {
+            AsyncEffect::ReadLog { peer, link_id, ranges, bytes_max } => {
                 self.spawn("replication.read_log", async move {
                     let page = shared.local_replica.read_log(&ranges, bytes_max).await;
-                    shared.handle_event(Event::LogRead { peer, link, page });
+                    shared.handle_event(Event::LogRead { peer, link: link_id, page });
                 });
             }
             AsyncEffect::ReportPartitionsSynced { layout_version, partitions } => {
@@ -100,27 +106,28 @@ impl ReplicationContext {
     }
 }
 
-impl DriverState {
+impl ReplicationDriverState {
     /// Executes `effect` immediately, or returns it if it must run in its own task.
     fn execute_effect(&mut self, effect: Effect, replica: &dyn Replica) -> Option<AsyncEffect> {
         match effect {
-            Effect::SendEntries { to, entries, relay: peer_should_relay } => {
-                self.enqueue_on_link(to, OutgoingItem::Entries { entries, peer_should_relay })
-            }
-            Effect::Send { to, message } => self.enqueue_on_link(to, OutgoingItem::Message(message)),
+            Effect::SendEntries { to, entries, relay: peer_should_relay_to_its_region } => self
+                .enqueue_on_link(to, PeerSendQueueItem::Entries { entries, peer_should_relay_to_its_region }),
+            Effect::Send { to, message } => self.enqueue_on_link(to, PeerSendQueueItem::Message(message)),
             Effect::Clock(verdict) => replica.set_clock(verdict),
-            Effect::SetServingDeadline { until } => replica.set_serving_deadline(until),
+            Effect::AllowServingRequestsUntil { serve_until } => {
+                replica.allow_serving_requests_until(serve_until)
+            }
             Effect::RetireOrigins(floors) => floors.into_iter().for_each(|(partition, partition_floors)| {
                 replica.retire_origins(partition, partition_floors)
             }),
             Effect::CheckDiskRollback(remembered) => replica.check_for_disk_rollback(remembered),
-            Effect::ThrottleWrites { until } => replica.throttle_writes(until),
+            Effect::ThrottleWrites { until: serve_until } => replica.throttle_writes(serve_until),
             Effect::PassOver(gap) => replica.pass_over(gap),
             Effect::Release(partitions) => replica.release(partitions),
             Effect::CompareRecords(partitions) => return Some(AsyncEffect::CompareRecords { partitions }),
             Effect::Close { peer, reason } => self.close_link(peer, reason),
-            Effect::ReadLog { peer, link, missing_ranges, bytes_max } => {
-                return Some(AsyncEffect::ReadLog { peer, link, ranges: missing_ranges, bytes_max });
+            Effect::ReadLog { peer, link: link_id, missing_ranges, bytes_max } => {
+                return Some(AsyncEffect::ReadLog { peer, link_id, ranges: missing_ranges, bytes_max });
             }
             Effect::StartTransfer { from, partition } => {
                 return Some(AsyncEffect::ReceivePartition { from, partition });
@@ -132,7 +139,7 @@ impl DriverState {
         None
     }
 
-    fn enqueue_on_link(&self, to: ReplicaId, outgoing: OutgoingItem) {
+    fn enqueue_on_link(&self, to: ReplicaId, outgoing: PeerSendQueueItem) {
         let Some(link) = self.links.get(&to) else { return };
         // Close the link if its queue is full. Acknowledgments count the entries on a link, so none may be
         // dropped silently.
@@ -141,7 +148,7 @@ impl DriverState {
         }
     }
 
-    fn close_link(&self, peer: ReplicaId, reason: CloseReason) {
+    fn close_link(&self, peer: ReplicaId, reason: LocalLinkCloseReason) {
         if let Some(link) = self.links.get(&peer) {
             sojourn_base::warn!(peer = %peer, ?reason, "closing a replication link");
             link.close_token.cancel();

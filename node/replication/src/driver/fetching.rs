@@ -10,10 +10,10 @@ use sojourn_proto::replication::v1 as pb;
 use super::{Replication, ReplicationContext};
 use crate::Consistency;
 use crate::fetch::{
-    FetchError, FetchScope, PeerRecord, ReadShortfall, decode_fetch_response, read_from_quorum,
+    FetchError, FetchScope, PeerRecord, ReadQuorumNotReached, decode_fetch_response, read_from_quorum,
     replicas_nearest_first,
 };
-use crate::reachability::await_with_timeout_if_disconnected;
+use crate::reachability::await_replica_response;
 
 impl Replication {
     /// Fetches a record from enough replicas to satisfy the consistency `level`, counting this node as one of
@@ -33,7 +33,7 @@ impl Replication {
         key: Key,
         level: Consistency,
         timeout: Duration,
-    ) -> Result<Vec<PeerRecord>, ReadShortfall> {
+    ) -> Result<Vec<PeerRecord>, ReadQuorumNotReached> {
         let shared = &self.context;
         let me = self.context.local_origin.replica;
         let partition = shared.partition_for_key(key);
@@ -87,7 +87,7 @@ impl Replication {
         key: Key,
         level: Consistency,
         timeout: Duration,
-    ) -> Result<Vec<PeerRecord>, ReadShortfall> {
+    ) -> Result<Vec<PeerRecord>, ReadQuorumNotReached> {
         self.fetch_from_quorum(key, level, timeout).await
     }
 
@@ -108,6 +108,6 @@ impl ReplicationContext {
     ) -> Option<(u64, Vec<PeerRecord>)> {
         let keys = [key];
         let fetched = async { self.fetch_from_replica(replica, &keys, FetchScope::State).await.ok() };
-        await_with_timeout_if_disconnected(self.connected_peers().contains(&replica), fetched).await
+        await_replica_response(self.connected_peers().contains(&replica), fetched).await
     }
 }

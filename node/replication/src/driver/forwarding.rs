@@ -30,7 +30,7 @@ impl StreamingRpc for ForwardRpc {
         call.id = id;
     }
 
-    fn split_responses(message: PipelineResponse) -> impl Iterator<Item = (u64, Reply)> {
+    fn unpack_response_batch(message: PipelineResponse) -> impl Iterator<Item = (u64, Reply)> {
         message.replies.into_iter().filter_map(|PipelineReply { id, reply }| Some((id, reply?)))
     }
 

@@ -116,7 +116,7 @@ pub fn build_hello_frame(membership: &Membership, me: Origin) -> pb::Frame {
 ///
 /// # Errors
 /// Returns the reason why the caller may not replicate with this node.
-pub fn check_caller(
+pub fn authenticate_calling_node(
     membership: &Membership,
     me: ReplicaId,
     caller: Option<&pb::Caller>,
@@ -149,7 +149,7 @@ pub fn check_caller(
 pub(super) struct PeerFeatures {
     pub(super) supports_encrypted_session_ids: bool,
     pub(super) supports_redis_key_generations: bool,
-    pub(super) supports_recovery_protocol: bool,
+    pub(super) supports_data_format_7: bool,
 }
 
 impl PeerFeatures {
@@ -158,7 +158,7 @@ impl PeerFeatures {
             Some(pb::frame::Kind::Hello(hello)) => Self {
                 supports_encrypted_session_ids: hello.opens_sealed_ids,
                 supports_redis_key_generations: hello.supports_generations,
-                supports_recovery_protocol: hello.supports_recovery,
+                supports_data_format_7: hello.supports_recovery,
             },
             _ => Self::default(),
         }
@@ -179,7 +179,7 @@ pub fn check_hello(
     let Some(pb::frame::Kind::Hello(hello)) = first.and_then(|frame| frame.kind) else {
         return Err(PeerRejection::Nameless);
     };
-    let origin = check_caller(membership, me, hello.caller.as_ref(), identity)?;
+    let origin = authenticate_calling_node(membership, me, hello.caller.as_ref(), identity)?;
     // Nodes of older releases send no fingerprint, and are accepted without this check.
     let theirs = KeyFingerprint::from_bytes(&hello.key_fingerprint);
     if let (Some(ours), Some(theirs)) = (membership.keys.get(&me).copied(), theirs)
@@ -208,6 +208,17 @@ pub fn caller(membership: &Membership, me: Origin) -> pb::Caller {
 #[doc(hidden)]
 pub fn hello(membership: &Membership, me: Origin) -> pb::Frame {
     build_hello_frame(membership, me)
+}
+
+#[deprecated(note = "renamed to `authenticate_calling_node`")]
+#[doc(hidden)]
+pub fn check_caller(
+    membership: &Membership,
+    me: ReplicaId,
+    caller: Option<&pb::Caller>,
+    identity: &PeerIdentity,
+) -> Result<Origin, PeerRejection> {
+    authenticate_calling_node(membership, me, caller, identity)
 }
 
 #[cfg(test)]
@@ -249,7 +260,7 @@ mod tests {
     fn check_test_caller(cluster: &str, replica_id: u32, name: &str) -> Result<Origin, PeerRejection> {
         let caller = pb::Caller { cluster_id: cluster.into(), replica_id, incarnation: 5, epoch: 1 };
         let identity = PeerIdentity::Node { name: name.into(), region: "eu".into() };
-        check_caller(&test_membership(), ReplicaId(1), Some(&caller), &identity)
+        authenticate_calling_node(&test_membership(), ReplicaId(1), Some(&caller), &identity)
     }
 
     #[test]

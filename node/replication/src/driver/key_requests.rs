@@ -36,7 +36,7 @@ impl StreamingRpc for RedisKeysRpc {
         request.id = id;
     }
 
-    fn split_responses(message: pb::KeyResponses) -> impl Iterator<Item = (u64, pb::KeyResponse)> {
+    fn unpack_response_batch(message: pb::KeyResponses) -> impl Iterator<Item = (u64, pb::KeyResponse)> {
         message.responses.into_iter().map(|response| (response.id, response))
     }
 

@@ -14,10 +14,10 @@ use tonic::{Status, Streaming};
 use tracing::Span;
 
 use super::hello::{PeerFeatures, build_hello_frame};
-use super::outgoing::{LinkWriter, OutgoingItem, outgoing_frames};
+use super::outgoing::{LinkWriter, PeerSendQueueItem, outgoing_frames};
 use super::wire::{self, InboundFrame};
 use super::{LinkIdentity, OpenLink, ReplicationContext};
-use crate::batch::{self, BatchContext, BatchLimits};
+use crate::batch::{self, BatchCodecParams, BatchLimits};
 use crate::core::Event;
 use crate::incoming_batch::IncomingBatch;
 
@@ -47,7 +47,7 @@ pub(super) enum LinkCloseReason {
 pub(super) struct PendingLink {
     pub(super) peer_features: PeerFeatures,
     dialer: ReplicaId,
-    outgoing_sender: mpsc::Sender<OutgoingItem>,
+    outgoing_sender: mpsc::Sender<PeerSendQueueItem>,
     close_token: CancellationToken,
 }
 
@@ -65,7 +65,7 @@ impl ReplicationContext {
         let region = |replica: ReplicaId| membership.nodes.get(&replica).map(|node| node.region.as_str());
         let is_cross_region = region(to) != region(self.local_origin.replica);
         let writer = LinkWriter {
-            encoder: batch::Encoder::new(BatchContext {
+            encoder: batch::LogBatchEncoder::new(BatchCodecParams {
                 sender: self.local_origin,
                 partition_count: membership.layout.partition_count,
             }),
@@ -124,12 +124,12 @@ impl ReplicationContext {
         let id = {
             let mut state = self.state.lock();
             let open = state.links.get(&peer.replica).filter(|open| !open.close_token.is_cancelled());
-            if open.is_some_and(|open| !identity.should_replace(open.identity)) {
+            if open.is_some_and(|open| !identity.should_replace_open_link(open.identity)) {
                 return None;
             }
             state.peer_lacks_redis_key_generations.insert(peer.replica, lacks_lease_support);
-            state.last_link_id += 1;
-            let id = state.last_link_id;
+            state.last_assigned_link_id += 1;
+            let id = state.last_assigned_link_id;
             let link = OpenLink {
                 id,
                 identity,
@@ -147,7 +147,7 @@ impl ReplicationContext {
         self.handle_event(Event::PeerCapabilitiesReported {
             peer: peer.replica,
             lacks_lease_support,
-            supports_recovery_protocol: peer_features.supports_recovery_protocol,
+            supports_data_format_7: peer_features.supports_data_format_7,
         });
         self.handle_event(Event::Connected { peer, link: id });
         // The peer dialed this link, which does not prove that this node can dial the peer. A probe checks
@@ -175,7 +175,7 @@ impl ReplicationContext {
                 link.close_token.cancel();
             }
         }
-        self.membership_reporter.link_lost(peer);
+        self.sync_and_link_loss_reporter.link_lost(peer);
         self.handle_event(Event::Disconnected { peer, link: id });
     }
 
@@ -186,7 +186,7 @@ impl ReplicationContext {
         inbound: &mut Streaming<pb::Frame>,
     ) -> LinkCloseReason {
         let partition_count = self.membership.borrow().layout.partition_count;
-        let mut decoder = batch::Decoder::new(BatchContext { sender: peer, partition_count });
+        let mut decoder = batch::LogBatchDecoder::new(BatchCodecParams { sender: peer, partition_count });
         loop {
             let frame = match inbound.message().await {
                 Ok(Some(frame)) => frame,
@@ -204,11 +204,11 @@ impl ReplicationContext {
         peer: Origin,
         id: u64,
         mut frame: pb::Frame,
-        decoder: &mut batch::Decoder,
+        decoder: &mut batch::LogBatchDecoder,
     ) -> Result<(), LinkCloseReason> {
         let traces = std::mem::take(&mut frame.traces);
         match wire::decode_frame(frame)? {
-            InboundFrame::Batch(bytes) => {
+            InboundFrame::LogEntryBatch(bytes) => {
                 let limits = BatchLimits {
                     // Accept twice this node's own limits, so that a rolling restart can change the settings.
                     // Accept at least 2 MiB, because one large Redis key can exceed the limit and is sent in
@@ -220,7 +220,7 @@ impl ReplicationContext {
                 wire::attach_traces(&mut decoded.entries, traces);
                 self.apply_batch(peer, id, decoded).await
             }
-            InboundFrame::Message(message) => {
+            InboundFrame::ControlMessage(message) => {
                 // Record confirmations before handling the event, which wakes the tasks that wait for
                 // coverage.
                 self.confirmation_tracker.record_peer_message(self.local_origin, peer.replica, &message);
@@ -242,7 +242,7 @@ impl ReplicationContext {
         let spans: Vec<Span> = traced.map(traces::replicated_write_span).collect();
         let applied = self.local_replica.apply(decoded.entries).await?;
         drop(spans);
-        let (event, dots_to_confirm) = incoming.into_event_and_writes_to_confirm(peer.replica, id, applied);
+        let (event, dots_to_confirm) = incoming.into_event_and_confirmations(peer.replica, id, applied);
         self.handle_event(event);
         if !dots_to_confirm.is_empty() {
             self.spawn("replication.confirm", self.clone().confirm_writes_after_disk_sync(dots_to_confirm));

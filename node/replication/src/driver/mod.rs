@@ -36,16 +36,20 @@ use tokio_util::sync::CancellationToken;
 
 pub use dial::LinkIdentity;
 pub use hello::{
-    PROTOCOL_VERSION, PeerRejection, build_caller_identity, build_hello_frame, check_caller, check_hello,
+    PROTOCOL_VERSION, PeerRejection, authenticate_calling_node, build_caller_identity, build_hello_frame,
+    check_hello,
 };
 pub use sent_bytes::SentBytes;
 pub use service::ReplicationServer;
-pub use sync_report::repair_partial_records_in_partition;
+pub use sync_report::repair_incomplete_records_in_partition;
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {self::hello::Refusal, self::sync_report::complete_all};
+pub use {
+    self::hello::{Refusal, check_caller},
+    self::sync_report::complete_all,
+};
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
@@ -54,16 +58,16 @@ pub use self::hello::{caller, hello};
 
 use self::forwarding::ForwardRpc;
 use self::key_requests::{RedisKeyRequestHandler, RedisKeysRpc};
-use self::outgoing::OutgoingItem;
+use self::outgoing::PeerSendQueueItem;
 use self::request_stream::RequestStreams;
 use super::acks::ConfirmationTracker;
 use super::config::ReplicationConfig;
 use super::core::{HandoverProgress, PeerState, RegionConnectivity, ReplicationCore, Topology};
-use super::region::RegionOwnershipState;
+use super::region::PartitionOwnershipState;
 use super::replica::{MembershipReporter, Replica};
 
 /// How often a node that is shutting down checks whether its peers have received its writes.
-const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const SHUTDOWN_FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The handle to a node's replication subsystem. Dropping it stops replication.
 pub struct Replication {
@@ -80,11 +84,11 @@ pub(crate) struct ReplicationContext {
     pub(crate) confirmation_tracker: ConfirmationTracker,
     /// Notified after each event that the replication core handles, because any event may change which writes
     /// the peers are known to have.
-    pub(crate) peer_state_notifier: Notify,
+    pub(crate) peer_progress_notifier: Notify,
     forwarded_request_streams: RequestStreams<ForwardRpc>,
     redis_key_request_streams: RequestStreams<RedisKeysRpc>,
     pub(crate) redis_key_request_handler: OnceLock<Weak<dyn RedisKeyRequestHandler>>,
-    pub(crate) region_ownership: RegionOwnershipState,
+    pub(crate) partition_ownership: PartitionOwnershipState,
     /// Whether peers must support versioned Redis keys, whose version increases when a key is deleted and
     /// created again. Set once the cluster stores such keys, because the previous release cannot read them.
     requires_redis_key_generations: AtomicBool,
@@ -94,22 +98,22 @@ pub(crate) struct ReplicationContext {
     /// the task signals once it has pushed all committed writes.
     flush_request_sender: mpsc::UnboundedSender<oneshot::Sender<()>>,
     peer_channels: Arc<dyn PeerChannels>,
-    membership_reporter: Arc<dyn MembershipReporter>,
+    sync_and_link_loss_reporter: Arc<dyn MembershipReporter>,
     /// Whether this node is currently reporting to the membership module that it has synced its new
     /// partitions.
     is_reporting_partitions_synced: AtomicBool,
     pub(crate) sent_byte_counters: Arc<SentBytes>,
     link_registration_lock: Mutex<()>,
     region_connectivity_sender: watch::Sender<RegionConnectivity>,
-    pub(crate) state: Mutex<DriverState>,
+    pub(crate) state: Mutex<ReplicationDriverState>,
 }
 
 /// The replication state machine and the open connections to peers, guarded by one lock.
-pub(crate) struct DriverState {
+pub(crate) struct ReplicationDriverState {
     pub(crate) core: ReplicationCore,
     rng: StdRng,
     links: BTreeMap<ReplicaId, OpenLink>,
-    last_link_id: u64,
+    last_assigned_link_id: u64,
     /// Whether each peer runs a release that is too old to version Redis keys across a delete and
     /// re-creation. The value is from the peer's latest connection. Peers that have not connected since this
     /// node started are absent.
@@ -120,7 +124,7 @@ struct OpenLink {
     id: u64,
     identity: LinkIdentity,
     peer_features: hello::PeerFeatures,
-    outgoing_sender: mpsc::Sender<OutgoingItem>,
+    outgoing_sender: mpsc::Sender<PeerSendQueueItem>,
     close_token: CancellationToken,
     /// The monotonic time at which the peer last responded to a forwarded request or a health check.
     last_response_at: Duration,
@@ -135,7 +139,7 @@ impl Replication {
         local_replica: Arc<dyn Replica>,
         membership: MembershipWatch,
         peer_channels: Arc<dyn PeerChannels>,
-        membership_reporter: Arc<dyn MembershipReporter>,
+        sync_and_link_loss_reporter: Arc<dyn MembershipReporter>,
         config: ReplicationConfig,
         env: Environment,
     ) -> Arc<Self> {
@@ -145,15 +149,15 @@ impl Replication {
         let mut core = ReplicationCore::new(config.clone(), topology, local_replica.clock_bounds(), now);
         let region_connectivity_sender = watch::Sender::new(core.region_connectivity(now.monotonic));
         local_replica.set_clock(core.clock_verdict());
-        local_replica.set_serving_deadline(core.serving_deadline());
+        local_replica.allow_serving_requests_until(core.may_serve_local_data_until());
         let rng = env.rng.fork("replication.core");
-        let region_ownership = RegionOwnershipState::default();
-        region_ownership.publish_view(core.lease_state(), core.topology(), true);
-        let state = DriverState {
+        let partition_ownership = PartitionOwnershipState::default();
+        partition_ownership.publish_leases_and_owners(core.redis_lease_state(), core.topology(), true);
+        let state = ReplicationDriverState {
             core,
             rng,
             links: BTreeMap::new(),
-            last_link_id: 0,
+            last_assigned_link_id: 0,
             peer_lacks_redis_key_generations: BTreeMap::new(),
         };
         let (flush_request_sender, barriers) = mpsc::unbounded_channel();
@@ -165,17 +169,17 @@ impl Replication {
             config,
             env,
             confirmation_tracker: ConfirmationTracker::default(),
-            peer_state_notifier: Notify::new(),
+            peer_progress_notifier: Notify::new(),
             forwarded_request_streams: RequestStreams::default(),
             redis_key_request_streams: RequestStreams::default(),
             redis_key_request_handler: OnceLock::new(),
-            region_ownership,
+            partition_ownership,
             requires_redis_key_generations: AtomicBool::new(false),
             broadcast_queues,
             shutdown_token: CancellationToken::new(),
             flush_request_sender,
             peer_channels,
-            membership_reporter,
+            sync_and_link_loss_reporter,
             is_reporting_partitions_synced: AtomicBool::new(false),
             sent_byte_counters: Arc::default(),
             link_registration_lock: Mutex::new(()),
@@ -184,8 +188,8 @@ impl Replication {
         });
         context.spawn("replication.membership", context.clone().watch_membership());
         context.spawn("replication.timer", context.clone().run_tick_loop());
-        context.spawn("replication.push", context.clone().run_push_loop(barriers));
-        context.spawn("replication.partials", context.clone().run_partial_record_repair());
+        context.spawn("replication.push", context.clone().push_local_writes_to_peers(barriers));
+        context.spawn("replication.partials", context.clone().run_incomplete_record_repair());
         context.spawn("replication.lapse", context.clone().run_idle_session_expiry_loop());
         context.spawn("replication.broadcast", context.clone().send_broadcasts(broadcast_queue));
         Arc::new(Self { context })
@@ -236,8 +240,8 @@ impl Replication {
     /// Returns the number of partitions whose records differ from a peer's even though both nodes have
     /// received the same writes.
     #[must_use]
-    pub fn differing_partition_count(&self) -> usize {
-        self.context.state.lock().core.differing_partition_count()
+    pub fn diverged_partition_count(&self) -> usize {
+        self.context.state.lock().core.diverged_partition_count()
     }
 
     /// Returns the handover progress of the partitions that are no longer assigned to this node.
@@ -249,8 +253,8 @@ impl Replication {
     /// Returns the number of partitions that rebalancing requires this node to sync, and how many of them are
     /// synced. Returns `None` if no sync is in progress.
     #[must_use]
-    pub fn sync_progress(&self) -> Option<(usize, usize)> {
-        self.context.state.lock().core.sync_progress()
+    pub fn total_and_synced_partition_counts(&self) -> Option<(usize, usize)> {
+        self.context.state.lock().core.total_and_synced_partition_counts()
     }
 
     /// Subscribes to changes in this node's connectivity to the other nodes of its region.
@@ -267,7 +271,7 @@ impl Replication {
 
     /// Returns the counters of bytes sent to other nodes, by traffic type.
     #[must_use]
-    pub fn sent_bytes(&self) -> &SentBytes {
+    pub fn sent_byte_counters(&self) -> &SentBytes {
         &self.context.sent_byte_counters
     }
 
@@ -293,7 +297,7 @@ impl Replication {
             if !self.peer_states().iter().any(|peer| peer.connected && lacks_earlier_entries(peer)) {
                 return;
             }
-            tokio::time::sleep(FLUSH_POLL_INTERVAL).await;
+            tokio::time::sleep(SHUTDOWN_FLUSH_POLL_INTERVAL).await;
         }
     }
 
@@ -343,7 +347,7 @@ impl ReplicationContext {
     /// Returns whether `peer` has an open link and implements the `Reconcile` RPC, which transfers only the
     /// records that differ.
     pub(crate) fn peer_supports_incremental_transfer(&self, peer: ReplicaId) -> bool {
-        self.state.lock().links.get(&peer).is_some_and(|link| link.peer_features.supports_recovery_protocol)
+        self.state.lock().links.get(&peer).is_some_and(|link| link.peer_features.supports_data_format_7)
     }
 
     /// Returns whether `peer` has an open link and reported in its handshake that it can decrypt encrypted
@@ -391,16 +395,30 @@ impl Replication {
         self.peer_states()
     }
 
-    #[deprecated(note = "renamed to `differing_partition_count`")]
+    #[deprecated(note = "renamed to `diverged_partition_count`")]
     #[doc(hidden)]
     pub fn differing_partitions(&self) -> usize {
-        self.differing_partition_count()
+        self.diverged_partition_count()
     }
 
     #[deprecated(note = "renamed to `handover_progress`")]
     #[doc(hidden)]
     pub fn handover(&self) -> HandoverProgress {
         self.handover_progress()
+    }
+}
+
+impl Replication {
+    #[deprecated(note = "renamed to `total_and_synced_partition_counts`")]
+    #[doc(hidden)]
+    pub fn sync_progress(&self) -> Option<(usize, usize)> {
+        self.total_and_synced_partition_counts()
+    }
+
+    #[deprecated(note = "renamed to `sent_byte_counters`")]
+    #[doc(hidden)]
+    pub fn sent_bytes(&self) -> &SentBytes {
+        self.sent_byte_counters()
     }
 }
 

@@ -12,17 +12,17 @@ use tokio_util::sync::CancellationToken;
 use super::sent_bytes::SentBytes;
 use super::wire;
 use crate::batch;
-use crate::core::Message;
+use crate::core::PeerControlMessage;
 
 /// An item in a link's send queue: either log entries or a protocol message.
-pub(super) enum OutgoingItem {
-    Entries { entries: Vec<Arc<LogEntry>>, peer_should_relay: bool },
-    Message(Message),
+pub(super) enum PeerSendQueueItem {
+    Entries { entries: Vec<Arc<LogEntry>>, peer_should_relay_to_its_region: bool },
+    Message(PeerControlMessage),
 }
 
 /// The encoder, batch limits and byte counters for the sending side of one link.
 pub(super) struct LinkWriter {
-    pub(super) encoder: batch::Encoder,
+    pub(super) encoder: batch::LogBatchEncoder,
     pub(super) batch_entries_max: usize,
     pub(super) batch_bytes_max: usize,
     pub(super) compress_bytes_min: usize,
@@ -32,9 +32,9 @@ pub(super) struct LinkWriter {
 }
 
 struct OutgoingFrameStreamState {
-    queue: mpsc::Receiver<OutgoingItem>,
+    queue: mpsc::Receiver<PeerSendQueueItem>,
     /// An item that was dequeued but could not join the previous batch. It is sent next.
-    item_deferred_to_next_frame: Option<OutgoingItem>,
+    item_deferred_to_next_frame: Option<PeerSendQueueItem>,
     writer: LinkWriter,
     close_token: CancellationToken,
 }
@@ -43,7 +43,7 @@ struct OutgoingFrameStreamState {
 /// closed.
 pub(super) fn outgoing_frames(
     first: pb::Frame,
-    queue: mpsc::Receiver<OutgoingItem>,
+    queue: mpsc::Receiver<PeerSendQueueItem>,
     writer: LinkWriter,
     close_token: CancellationToken,
 ) -> impl Stream<Item = pb::Frame> + Send + 'static {
@@ -66,9 +66,9 @@ impl OutgoingFrameStreamState {
             },
         };
         Some(match outgoing {
-            OutgoingItem::Message(message) => wire::encode_message(message),
-            OutgoingItem::Entries { entries, peer_should_relay } => {
-                self.build_batch_frame(entries, peer_should_relay)
+            PeerSendQueueItem::Message(message) => wire::encode_message(message),
+            PeerSendQueueItem::Entries { entries, peer_should_relay_to_its_region } => {
+                self.build_batch_frame(entries, peer_should_relay_to_its_region)
             }
         })
     }
@@ -81,10 +81,12 @@ impl OutgoingFrameStreamState {
         let mut bytes = estimate_bytes(&entries);
         while let Ok(outgoing) = self.queue.try_recv() {
             match outgoing {
-                OutgoingItem::Entries { entries: more_entries, peer_should_relay: other_relay }
-                    if other_relay == relay
-                        && bytes + estimate_bytes(&more_entries) <= self.writer.batch_bytes_max
-                        && entries.len() + more_entries.len() <= self.writer.batch_entries_max =>
+                PeerSendQueueItem::Entries {
+                    entries: more_entries,
+                    peer_should_relay_to_its_region: other_relay,
+                } if other_relay == relay
+                    && bytes + estimate_bytes(&more_entries) <= self.writer.batch_bytes_max
+                    && entries.len() + more_entries.len() <= self.writer.batch_entries_max =>
                 {
                     bytes += estimate_bytes(&more_entries);
                     entries.extend(more_entries);
@@ -99,6 +101,6 @@ impl OutgoingFrameStreamState {
         }
         let compress_bytes_min = self.writer.compress_bytes_min;
         let bytes = self.writer.encoder.encode(&entries, relay, compress_bytes_min);
-        wire::build_batch_frame(bytes.into(), &entries)
+        wire::build_frame_for_log_entries(bytes.into(), &entries)
     }
 }

@@ -20,7 +20,7 @@ use crate::reachability::UNRESPONSIVE_PEER_WAIT_MAX;
 
 /// Before forwarding a request to a peer in the same region, this node probes the peer if it has been silent
 /// for longer than this. So if a peer freezes, only the writes forwarded within this time can hang.
-const SAME_REGION_SILENCE_BEFORE_PROBE_MAX: Duration = Duration::from_millis(20);
+const SAME_REGION_PEER_SILENCE_THRESHOLD: Duration = Duration::from_millis(20);
 
 /// The initial backoff between health checks of a peer. It is short because a starting peer connects just
 /// before it accepts requests, so an early failure soon clears.
@@ -30,7 +30,7 @@ const INITIAL_PROBE_RETRY_DELAY: Duration = Duration::from_millis(10);
 #[derive(Clone)]
 pub(crate) struct PeerHealthProbe {
     /// The monotonic time since which this node has been waiting for a response from the peer.
-    waiting_since: Duration,
+    awaiting_response_since: Duration,
     pub(super) has_failed_attempt: bool,
     success_signal: CancellationToken,
 }
@@ -46,8 +46,8 @@ impl Replication {
             let Some(link) = state.links.get(&peer) else { return false };
             // A probe would double the latency of a cross-region request, so probe such a peer only after a
             // missed heartbeat.
-            let silence_max = match state.core.topology().is_neighbor(peer) {
-                true => SAME_REGION_SILENCE_BEFORE_PROBE_MAX,
+            let silence_max = match state.core.topology().is_peer_in_same_region(peer) {
+                true => SAME_REGION_PEER_SILENCE_THRESHOLD,
                 false => Duration::from_millis(shared.config.heartbeat_ms) + UNRESPONSIVE_PEER_WAIT_MAX,
             };
             let last_seen_at =
@@ -58,7 +58,8 @@ impl Replication {
         }
         let Some(probe) = shared.get_or_start_probe(peer, now) else { return false };
         // The timeout runs from the start of the probe, so later requests do not each wait for the full time.
-        let time_left = (probe.waiting_since + self.failure_suspicion_timeout(peer)).saturating_sub(now);
+        let time_left =
+            (probe.awaiting_response_since + self.failure_suspicion_timeout(peer)).saturating_sub(now);
         tokio::time::timeout(time_left, probe.success_signal.cancelled()).await.is_ok()
     }
 
@@ -78,7 +79,7 @@ impl Replication {
             .lock()
             .links
             .get(&peer)
-            .and_then(|link| Some(link.active_probe.as_ref()?.waiting_since));
+            .and_then(|link| Some(link.active_probe.as_ref()?.awaiting_response_since));
         since.is_some_and(|since| {
             self.context.env.clock.monotonic() >= since + self.failure_suspicion_timeout(peer)
         })
@@ -117,18 +118,20 @@ impl ReplicationContext {
     pub(crate) fn get_or_start_probe(
         self: &Arc<Self>,
         peer: ReplicaId,
-        waiting_since: Duration,
+        awaiting_response_since: Duration,
     ) -> Option<PeerHealthProbe> {
         let mut state = self.state.lock();
         let link = state.links.get_mut(&peer)?;
         if link.active_probe.is_none() {
             link.active_probe = Some(PeerHealthProbe {
-                waiting_since,
+                awaiting_response_since,
                 has_failed_attempt: false,
                 success_signal: CancellationToken::new(),
             });
-            let probing =
-                link.close_token.clone().run_until_cancelled_owned(self.clone().run_probe(peer, link.id));
+            let probing = link
+                .close_token
+                .clone()
+                .run_until_cancelled_owned(self.clone().probe_peer_until_it_responds(peer, link.id));
             self.spawn("replication.probe", async move {
                 probing.await;
             });
@@ -138,7 +141,7 @@ impl ReplicationContext {
 
     /// Checks the health of `peer` by sending it fetch requests without keys, with exponential backoff, until
     /// one succeeds.
-    async fn run_probe(self: Arc<Self>, peer: ReplicaId, link_id: u64) {
+    async fn probe_peer_until_it_responds(self: Arc<Self>, peer: ReplicaId, link_id: u64) {
         let mut retry_delay = INITIAL_PROBE_RETRY_DELAY;
         while let Err(error) = self.fetch_from_replica(peer, &[], FetchScope::State).await {
             sojourn_base::debug!(%peer, %error, "a connected peer is not responding to requests");

@@ -9,7 +9,7 @@ use tokio::sync::futures::Notified;
 
 use super::Replication;
 use crate::core::Event;
-use crate::region::{LEASE_RENEWAL_LEAD_TIME, RegionOwnershipView};
+use crate::region::{LEASE_RENEWAL_LEAD_TIME, PartitionOwnershipView};
 
 impl Replication {
     /// Sets whether this node serves requests. Only a serving node may become the owner that commits a
@@ -24,17 +24,17 @@ impl Replication {
     ///
     /// Do not hold the guard across an await, or while calling any other method of `Replication`. Those
     /// methods may need the write lock to update the view.
-    pub fn region_ownership_view(&self, now: Duration) -> RwLockReadGuard<'_, RegionOwnershipView> {
-        let region = &self.context.region_ownership;
-        let view = region.view.read();
-        if now + LEASE_RENEWAL_LEAD_TIME < view.leases.renew_leases_until {
+    pub fn partition_owners_and_leases(&self, now: Duration) -> RwLockReadGuard<'_, PartitionOwnershipView> {
+        let region = &self.context.partition_ownership;
+        let view = region.owners_and_leases.read();
+        if now + LEASE_RENEWAL_LEAD_TIME < view.read_and_write_leases.renew_leases_until {
             return view;
         }
         // Release the read lock first, because handling the event takes the write lock to publish the new
         // view.
         drop(view);
         self.context.handle_event(Event::ReadLeasesNeeded);
-        region.view.read()
+        region.owners_and_leases.read()
     }
 
     /// Returns whether this node has an open link to `peer`.
@@ -52,8 +52,8 @@ impl Replication {
 
     /// Returns a future that completes the next time the region's partition owners or this node's leases
     /// change.
-    pub fn wait_for_region_ownership_change(&self) -> Notified<'_> {
-        self.context.region_ownership.view_change_notifier.notified()
+    pub fn wait_for_owner_or_lease_change(&self) -> Notified<'_> {
+        self.context.partition_ownership.view_change_notifier.notified()
     }
 
     /// Waits until every later read in this region is guaranteed to see `writes`. Each of them is a write
@@ -66,7 +66,7 @@ impl Replication {
         let mut is_replicated = true;
         loop {
             // Create the notification before checking, so that no acknowledgment is missed in between.
-            let confirmed = shared.region_ownership.write_ack_notifier.notified();
+            let confirmed = shared.partition_ownership.write_ack_notifier.notified();
             let now = shared.env.clock.monotonic();
             let until = {
                 let state = shared.state.lock();
@@ -75,14 +75,14 @@ impl Replication {
                         return is_replicated;
                     };
                     let awaiting = state.core.write_ack_status(*partition, *seq, written_at, now);
-                    if awaiting.wait_until > now {
-                        break awaiting.wait_until;
+                    if awaiting.replication_wait_deadline > now {
+                        break awaiting.replication_wait_deadline;
                     }
                     is_replicated &= awaiting.is_replicated;
                     remaining = rest;
                 }
             };
-            shared.region_ownership.immediate_push_notifier.notify_one();
+            shared.partition_ownership.replicate_now_notifier.notify_one();
             // The next iteration checks again, whether an acknowledgment arrived or the wait timed out.
             let _ = tokio::time::timeout(until - now, confirmed).await;
         }

@@ -33,7 +33,7 @@ pub(super) trait StreamingRpc: Send + Sync + 'static {
 
     fn set_request_id(request: &mut Self::Request, id: u64);
     /// Splits a message into its responses, each paired with its request ID.
-    fn split_responses(responses: Self::Responses) -> impl Iterator<Item = (u64, Self::Response)>;
+    fn unpack_response_batch(responses: Self::Responses) -> impl Iterator<Item = (u64, Self::Response)>;
     /// Opens the gRPC stream, which then sends the requests from `queue`.
     fn open_stream(
         client: ReplicationServiceClient<Channel>,
@@ -215,7 +215,7 @@ impl<M: StreamingRpc> RequestStream<M> {
         let mut messages = M::open_stream(client, queue).await?.into_inner();
         while let Some(responses) = messages.message().await? {
             let mut waiting = self.waiters.lock();
-            for (id, response) in M::split_responses(responses) {
+            for (id, response) in M::unpack_response_batch(responses) {
                 if let Some(waiter) = waiting.response_senders_by_request_id.remove(&id) {
                     // An error only means that the caller has just stopped waiting.
                     let _ = waiter.send(response);

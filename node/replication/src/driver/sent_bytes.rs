@@ -12,7 +12,7 @@ pub(super) const FRAMING_BYTES: u64 = 5 + 9;
 /// The bytes sent to other nodes since startup, by traffic type and excluding TLS overhead.
 #[derive(Debug, Default)]
 pub struct SentBytes {
-    write_bytes: AtomicU64,
+    write_replication_bytes: AtomicU64,
     gossip_bytes: AtomicU64,
     repair_bytes: AtomicU64,
     /// The bytes of replicated writes and control messages that were sent to other regions.
@@ -23,8 +23,8 @@ impl SentBytes {
     /// Returns the bytes sent to replicate writes: log entries, acknowledgments of receipt, and confirmations
     /// of disk syncs.
     #[must_use]
-    pub fn write_bytes(&self) -> u64 {
-        self.write_bytes.load(Ordering::Relaxed)
+    pub fn write_replication_bytes(&self) -> u64 {
+        self.write_replication_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the bytes sent for heartbeats, version vectors, record hashes and other control messages.
@@ -47,7 +47,7 @@ impl SentBytes {
     pub(super) fn record_sent_frame(&self, frame: &pb::Frame, is_cross_region: bool) {
         let bytes = frame.encoded_len() as u64 + FRAMING_BYTES;
         let kind = match &frame.kind {
-            Some(Kind::Batch(_) | Kind::BatchAck(_) | Kind::Applied(_)) => &self.write_bytes,
+            Some(Kind::Batch(_) | Kind::BatchAck(_) | Kind::Applied(_)) => &self.write_replication_bytes,
             _ => &self.gossip_bytes,
         };
         kind.fetch_add(bytes, Ordering::Relaxed);
@@ -62,10 +62,10 @@ impl SentBytes {
 }
 
 impl SentBytes {
-    #[deprecated(note = "renamed to `write_bytes`")]
+    #[deprecated(note = "renamed to `write_replication_bytes`")]
     #[doc(hidden)]
     pub fn writes(&self) -> u64 {
-        self.write_bytes()
+        self.write_replication_bytes()
     }
 
     #[deprecated(note = "renamed to `gossip_bytes`")]

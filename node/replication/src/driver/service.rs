@@ -14,17 +14,17 @@ use sojourn_proto::replication::v1::replication_service_server::{
 use sojourn_proto::session::v1::{PipelineRequest, PipelineResponse};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::hello::{self, PeerRejection, check_caller, check_hello};
+use super::hello::{self, PeerRejection, authenticate_calling_node, check_hello};
 use super::{Replication, ReplicationContext};
 use crate::fetch::{self, FetchScope};
 use crate::forward::ForwardHandler;
 use crate::transfer::OutgoingTransfer;
 
 /// The tonic server for the replication service.
-pub type ReplicationServer = ReplicationServiceServer<Service>;
+pub type ReplicationServer = ReplicationServiceServer<ReplicationRpcHandler>;
 
 /// The request handlers behind [`ReplicationServer`].
-pub struct Service {
+pub struct ReplicationRpcHandler {
     context: Arc<ReplicationContext>,
     forward_handler: Arc<dyn ForwardHandler>,
 }
@@ -36,7 +36,7 @@ impl Replication {
     /// forward.
     #[must_use]
     pub fn grpc_service(&self, forward_handler: Arc<dyn ForwardHandler>) -> ReplicationServer {
-        let service = Service { context: self.context.clone(), forward_handler };
+        let service = ReplicationRpcHandler { context: self.context.clone(), forward_handler };
         ReplicationServiceServer::new(service)
             .max_decoding_message_size(self.context.grpc_message_bytes_max())
     }
@@ -47,13 +47,18 @@ fn peer_identity<T>(request: &Request<T>) -> Result<PeerIdentity, Status> {
     identity.ok_or_else(|| Status::unauthenticated("a node certificate is required"))
 }
 
-impl Service {
+impl ReplicationRpcHandler {
     fn authorize_caller(
         &self,
         caller: Option<&pb::Caller>,
         identity: &PeerIdentity,
     ) -> Result<Origin, PeerRejection> {
-        check_caller(&self.context.membership(), self.context.local_origin.replica, caller, identity)
+        authenticate_calling_node(
+            &self.context.membership(),
+            self.context.local_origin.replica,
+            caller,
+            identity,
+        )
     }
 
     /// Starts sending a partition's records to the calling peer. Fails if the caller is not authorized, or
@@ -102,7 +107,7 @@ impl Service {
 }
 
 #[async_trait::async_trait]
-impl ReplicationService for Service {
+impl ReplicationService for ReplicationRpcHandler {
     type LinkStream = ResponseStream<pb::Frame>;
 
     async fn link(
@@ -167,7 +172,7 @@ impl ReplicationService for Service {
         let identity = peer_identity(&request)?;
         let pb::TransferRequest { caller, partition } = request.into_inner();
         let outgoing = self.begin_outgoing_transfer(caller.as_ref(), &identity, partition)?;
-        Ok(Response::new(Box::pin(self.context.outgoing_chunks(outgoing, None))))
+        Ok(Response::new(Box::pin(self.context.stream_partition_transfer_chunks(outgoing, None))))
     }
 
     type ReconcileStream = ResponseStream<pb::TransferChunk>;
@@ -183,7 +188,7 @@ impl ReplicationService for Service {
         outgoing
             .handle_reconcile_request(&first)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Ok(Response::new(Box::pin(self.context.outgoing_chunks(outgoing, Some(requests)))))
+        Ok(Response::new(Box::pin(self.context.stream_partition_transfer_chunks(outgoing, Some(requests)))))
     }
 
     type ForwardStream = ResponseStream<PipelineResponse>;

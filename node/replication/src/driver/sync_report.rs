@@ -9,12 +9,12 @@ use sojourn_model::placement::majority;
 use sojourn_model::session::{Key, Partition, ReplicaId};
 
 use super::ReplicationContext;
-use crate::fetch::PARTIAL_RECORDS_PER_FETCH_MAX;
+use crate::fetch::RECORDS_REPAIRED_PER_FETCH_MAX;
 use crate::replica::Replica;
 
 /// The maximum number of records with missing writes that a new replica repairs, per partition, in one
 /// attempt to finish syncing. The rest wait for the next attempt.
-const PARTIAL_RECORDS_PER_ATTEMPT_MAX: usize = 1_024;
+const RECORD_REPAIRS_PER_ATTEMPT_MAX: usize = 1_024;
 
 impl ReplicationContext {
     /// Finishes the sync of the `partitions` that this node gains in layout `layout_version`. Repairs
@@ -51,7 +51,7 @@ impl ReplicationContext {
     ) -> Result<(), String> {
         for partition in partitions {
             let complete = |keys| self.fetch_missing_records(*partition, keys);
-            repair_partial_records_in_partition(
+            repair_incomplete_records_in_partition(
                 &*self.local_replica,
                 &self.membership(),
                 self.local_origin.replica,
@@ -62,7 +62,10 @@ impl ReplicationContext {
         }
         // Persist before reporting, because the report allows the next layout to serve from this node's copy.
         self.local_replica.persist().await.map_err(|error| error.to_string())?;
-        self.membership_reporter.report_synced(layout_version).await.map_err(|error| error.to_string())
+        self.sync_and_link_loss_reporter
+            .report_synced(layout_version)
+            .await
+            .map_err(|error| error.to_string())
     }
 }
 
@@ -76,23 +79,25 @@ impl ReplicationContext {
 ///
 /// # Errors
 /// Returns the reason why this node (`me`) cannot serve the partition yet.
-pub async fn repair_partial_records_in_partition<Completed: Future<Output = (Vec<Key>, Vec<ReplicaId>)>>(
+pub async fn repair_incomplete_records_in_partition<
+    Completed: Future<Output = (Vec<Key>, Vec<ReplicaId>)>,
+>(
     replica: &dyn Replica,
     membership: &Membership,
     me: ReplicaId,
     partition: Partition,
     fetch_batch: impl Fn(Vec<Key>) -> Completed,
 ) -> Result<(), String> {
-    let partials = replica.partials(partition, PARTIAL_RECORDS_PER_ATTEMPT_MAX);
-    for keys in partials.chunks(PARTIAL_RECORDS_PER_FETCH_MAX) {
+    let partials = replica.partials(partition, RECORD_REPAIRS_PER_ATTEMPT_MAX);
+    for keys in partials.chunks(RECORDS_REPAIRED_PER_FETCH_MAX) {
         let (missing, responders) = fetch_batch(keys.to_vec()).await;
         if !missing.is_empty() && !has_replica_majority_responded(membership, me, partition, &responders) {
             return Err(format!("{partition:?} has incomplete records, and too few replicas are responding"));
         }
     }
-    // A list of the maximum length may be truncated, so there may be partial records that were not tried.
-    if partials.len() < PARTIAL_RECORDS_PER_ATTEMPT_MAX
-        || are_partial_records_repaired(replica, partition, &partials)
+    // A list of the maximum length may be truncated, so there may be incomplete records that were not tried.
+    if partials.len() < RECORD_REPAIRS_PER_ATTEMPT_MAX
+        || are_incomplete_records_repaired(replica, partition, &partials)
     {
         return Ok(());
     }
@@ -100,10 +105,10 @@ pub async fn repair_partial_records_in_partition<Completed: Future<Output = (Vec
 }
 
 /// Returns whether this node now has a full copy of every record in `keys`. Also returns `false` if the
-/// partition still has at least `PARTIAL_RECORDS_PER_ATTEMPT_MAX` partly replicated records.
-fn are_partial_records_repaired(replica: &dyn Replica, partition: Partition, keys: &[Key]) -> bool {
-    let remaining = replica.partials(partition, PARTIAL_RECORDS_PER_ATTEMPT_MAX);
-    !remaining.iter().any(|key| keys.contains(key)) && remaining.len() < PARTIAL_RECORDS_PER_ATTEMPT_MAX
+/// partition still has at least `RECORD_REPAIRS_PER_ATTEMPT_MAX` partly replicated records.
+fn are_incomplete_records_repaired(replica: &dyn Replica, partition: Partition, keys: &[Key]) -> bool {
+    let remaining = replica.partials(partition, RECORD_REPAIRS_PER_ATTEMPT_MAX);
+    !remaining.iter().any(|key| keys.contains(key)) && remaining.len() < RECORD_REPAIRS_PER_ATTEMPT_MAX
 }
 
 /// Returns whether `responders` and `me` together are a majority of the partition's replicas in the local
@@ -114,7 +119,7 @@ fn has_replica_majority_responded(
     partition: Partition,
     responders: &[ReplicaId],
 ) -> bool {
-    let Some(regions) = membership.layout.read_replicas(partition) else { return true };
+    let Some(regions) = membership.layout.replicas_for_reads(partition) else { return true };
     let local_replicas = membership.nodes.get(&me).and_then(|node| regions.get(&node.region));
     let has_majority = |group: &Vec<ReplicaId>| {
         let responders = group.iter().filter(|id| responders.contains(id) || **id == me);
@@ -123,7 +128,7 @@ fn has_replica_majority_responded(
     local_replicas.map_or_else(|| regions.values().any(has_majority), has_majority)
 }
 
-#[deprecated(note = "renamed to `repair_partial_records_in_partition`")]
+#[deprecated(note = "renamed to `repair_incomplete_records_in_partition`")]
 #[doc(hidden)]
 pub async fn complete_all<Completed: Future<Output = (Vec<Key>, Vec<ReplicaId>)>>(
     replica: &dyn Replica,
@@ -132,5 +137,5 @@ pub async fn complete_all<Completed: Future<Output = (Vec<Key>, Vec<ReplicaId>)>
     partition: Partition,
     complete: impl Fn(Vec<Key>) -> Completed,
 ) -> Result<(), String> {
-    repair_partial_records_in_partition(replica, membership, me, partition, complete).await
+    repair_incomplete_records_in_partition(replica, membership, me, partition, complete).await
 }

@@ -7,11 +7,11 @@ use sojourn_base::telemetry::traces;
 use sojourn_model::session::{Origin, Partition, ReplicaId, RetiredOrigins};
 use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::frame::Kind;
-use sojourn_storage::engine::{DiskWatermark, Gap, LogEntry};
+use sojourn_storage::engine::{DiskHighWaterMark, LogEntry, LogGap};
 
 use crate::core::{
-    GossipHashes, Heartbeat, LeaseGrant, LeaseRequest, Message, PartitionDigests, RetiredOriginsByPartition,
-    WriteConfirmation,
+    Heartbeat, LeaseGrant, LeaseRequest, PartitionDigests, PeerControlMessage, RetiredOriginsByPartition,
+    SharedPartitionHashes, WriteConfirmation,
 };
 use crate::vectors;
 
@@ -23,8 +23,8 @@ pub(super) struct FrameError;
 /// The content of a frame received after the handshake.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum InboundFrame {
-    Batch(Bytes),
-    Message(Message),
+    LogEntryBatch(Bytes),
+    ControlMessage(PeerControlMessage),
 }
 
 pub(super) fn frame_without_traces(kind: Kind) -> pb::Frame {
@@ -32,7 +32,7 @@ pub(super) fn frame_without_traces(kind: Kind) -> pb::Frame {
 }
 
 /// Builds a frame from an encoded batch, and attaches the trace context of each traced entry.
-pub(super) fn build_batch_frame(encoded: Bytes, entries: &[Arc<LogEntry>]) -> pb::Frame {
+pub(super) fn build_frame_for_log_entries(encoded: Bytes, entries: &[Arc<LogEntry>]) -> pb::Frame {
     let trace = |(index, entry): (usize, &Arc<LogEntry>)| {
         let (entry, traceparent) = (u32::try_from(index).ok()?, entry.trace.as_ref()?.to_string());
         Some(pb::EntryTrace { entry, traceparent })
@@ -51,87 +51,93 @@ pub(super) fn attach_traces(entries: &mut [LogEntry], entry_traces: Vec<pb::Entr
     }
 }
 
-pub(super) fn encode_message(message: Message) -> pb::Frame {
+pub(super) fn encode_message(message: PeerControlMessage) -> pb::Frame {
     frame_without_traces(match message {
-        Message::BatchAck { entries } => Kind::BatchAck(pb::BatchAck { entries }),
-        Message::Applied(WriteConfirmation { incarnation, dots }) => {
+        PeerControlMessage::BatchAck { entries } => Kind::BatchAck(pb::BatchAck { entries }),
+        PeerControlMessage::Applied(WriteConfirmation { incarnation, dots }) => {
             let pair = |(partition, seq): (Partition, u64)| [partition.0.into(), seq];
             Kind::Applied(pb::Applied { incarnation, dots: dots.into_iter().flat_map(pair).collect() })
         }
-        Message::Hashes(GossipHashes { vectors, digests, differed }) => Kind::Hashes(pb::Hashes {
-            vectors: encode_hash(vectors),
-            digests: encode_hash(digests),
-            differed,
-        }),
-        Message::Digests(digests) => Kind::Digests(pb::Digests { digests: encode_digests(&digests) }),
-        Message::Vectors { vectors, reply_wanted } => {
+        PeerControlMessage::Hashes(SharedPartitionHashes { vectors, digests, differed }) => {
+            Kind::Hashes(pb::Hashes {
+                vectors: encode_hash(vectors),
+                digests: encode_hash(digests),
+                differed,
+            })
+        }
+        PeerControlMessage::Digests(digests) => {
+            Kind::Digests(pb::Digests { digests: encode_digests(&digests) })
+        }
+        PeerControlMessage::Vectors { vectors, reply_wanted } => {
             Kind::Vectors(pb::Vectors { partitions: vectors::encode(&vectors).into(), reply_wanted })
         }
-        Message::LogTruncated(partitions) => {
+        PeerControlMessage::LogTruncated(partitions) => {
             let partitions = partitions.into_iter().map(|partition| partition.0.into()).collect();
             Kind::LogTruncated(pb::LogTruncated { partitions })
         }
-        Message::LayoutVersion(version) => Kind::LayoutVersion(pb::LayoutVersion { version }),
-        Message::SyncRequest { layout_version, partitions } => {
+        PeerControlMessage::LayoutVersion(version) => Kind::LayoutVersion(pb::LayoutVersion { version }),
+        PeerControlMessage::SyncRequest { layout_version, partitions } => {
             let partitions = partitions.into_iter().map(|partition| partition.0.into()).collect();
             Kind::SyncRequest(pb::SyncRequest { layout_version, partitions })
         }
-        Message::SyncPoint { layout_version, vectors } => {
+        PeerControlMessage::SyncPoint { layout_version, vectors } => {
             let partitions = vectors::encode(&vectors).into();
             Kind::SyncPoint(pb::SyncPoint { layout_version, partitions })
         }
-        Message::GapsAsked(gaps) => Kind::GapsAsked(pb::GapsAsked { gaps: encode_gaps(gaps) }),
-        Message::GapsShared(gaps) => Kind::GapsShared(pb::GapsShared { gaps: encode_gaps(gaps) }),
-        Message::LeaseRequest(LeaseRequest {
+        PeerControlMessage::GapsAsked(gaps) => Kind::GapsAsked(pb::GapsAsked { gaps: encode_log_gaps(gaps) }),
+        PeerControlMessage::GapsShared(gaps) => {
+            Kind::GapsShared(pb::GapsShared { gaps: encode_log_gaps(gaps) })
+        }
+        PeerControlMessage::LeaseRequest(LeaseRequest {
             sent_at_us,
-            ownership_claim_id,
-            lagging_partition_version_vectors,
+            partition_ownership_claim_id,
+            vectors_of_lagging_partitions,
         }) => Kind::LeaseRequest(pb::LeaseRequest {
             sent_us: sent_at_us,
-            claim: ownership_claim_id,
-            lacking: vectors::encode(&lagging_partition_version_vectors).into(),
+            claim: partition_ownership_claim_id,
+            lacking: vectors::encode(&vectors_of_lagging_partitions).into(),
         }),
-        Message::LeaseGrant(grant) => Kind::LeaseGrant(pb::LeaseGrant {
+        PeerControlMessage::LeaseGrant(grant) => Kind::LeaseGrant(pb::LeaseGrant {
             requested_us: grant.request_sent_at_us,
             cannot_dial: grant.cannot_dial_requester,
             is_granted: grant.is_granted,
-            respected_claim: grant.acked_ownership_claim_id,
-            claim: grant.grantor_ownership_claim_id,
+            respected_claim: grant.acked_partition_ownership_claim_id,
+            claim: grant.grantor_partition_claim_id,
             layout_version: grant.layout_version,
             placement: grant.region_placement_hash,
             held: vectors::encode(&grant.writes_required_before_use).into(),
         }),
-        Message::OriginRetirementProposal { round, retired_origins } => {
+        PeerControlMessage::OriginRetirementProposal { voting_round, retired_origins } => {
             Kind::RetireProposal(pb::RetireProposal {
-                round,
+                round: voting_round,
                 floors: encode_retired_origins(&retired_origins),
             })
         }
-        Message::OriginRetirementVote { round, rejected_partitions } => {
+        PeerControlMessage::OriginRetirementVote { voting_round, rejected_partitions } => {
             let rejected_partitions =
                 rejected_partitions.into_iter().map(|partition| partition.0.into()).collect();
-            Kind::RetireVote(pb::RetireVote { round, rejected: rejected_partitions })
+            Kind::RetireVote(pb::RetireVote { round: voting_round, rejected: rejected_partitions })
         }
-        Message::OriginsRetired(retired_origins) => {
+        PeerControlMessage::OriginsRetired(retired_origins) => {
             Kind::Retired(pb::Retired { floors: encode_retired_origins(&retired_origins) })
         }
-        Message::DiskWatermarkBeforeRestart(DiskWatermark {
+        PeerControlMessage::DiskPositionBeforeRestart(DiskHighWaterMark {
             incarnation,
-            first_unsynced_block: first_unsynced_log_block,
-        }) => Kind::Remembered(pb::Remembered { incarnation, synced_block: first_unsynced_log_block }),
-        Message::Seen(seen) => Kind::Seen(pb::Seen { partitions: vectors::encode(&seen).into() }),
-        Message::Heartbeat(Heartbeat {
+            first_unsynced_block: first_log_block_not_fsynced,
+        }) => Kind::Remembered(pb::Remembered { incarnation, synced_block: first_log_block_not_fsynced }),
+        PeerControlMessage::Seen(seen) => Kind::Seen(pb::Seen { partitions: vectors::encode(&seen).into() }),
+        PeerControlMessage::Heartbeat(Heartbeat {
             sent_us: sent_at_us,
             echo_us,
             held_us,
             wall_ms,
-            first_unsynced_log_block,
+            first_log_block_not_fsynced,
         }) => Kind::Heartbeat(pb::Heartbeat {
             sent_us: sent_at_us,
             echo_us,
             held_us,
             wall_ms,
-            synced_block: first_unsynced_log_block,
+            synced_block: first_log_block_not_fsynced,
         }),
     })
 }
@@ -140,101 +146,111 @@ pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError>
     let message = match frame.kind.ok_or(FrameError)? {
         // `Hello` is valid only as the first frame, which the handshake has already consumed.
         Kind::Hello(_) => return Err(FrameError),
-        Kind::Batch(bytes) => return Ok(InboundFrame::Batch(bytes)),
-        Kind::BatchAck(pb::BatchAck { entries }) => Message::BatchAck { entries },
+        Kind::Batch(bytes) => return Ok(InboundFrame::LogEntryBatch(bytes)),
+        Kind::BatchAck(pb::BatchAck { entries }) => PeerControlMessage::BatchAck { entries },
         Kind::Applied(pb::Applied { incarnation, dots }) => {
             // The list is flat: partition numbers alternate with sequence numbers.
             let pairs = dots.as_chunks::<2>().0.iter();
             let dots = pairs.map(|[number, seq]| Ok((decode_partition(*number)?, *seq)));
-            Message::Applied(WriteConfirmation {
+            PeerControlMessage::Applied(WriteConfirmation {
                 incarnation,
                 dots: dots.collect::<Result<_, FrameError>>()?,
             })
         }
-        Kind::Hashes(pb::Hashes { vectors, digests, differed }) => Message::Hashes(GossipHashes {
-            vectors: decode_hash(&vectors)?,
-            digests: decode_hash(&digests)?,
-            differed,
-        }),
-        Kind::Digests(pb::Digests { digests }) => Message::Digests(decode_digests(&digests)?),
+        Kind::Hashes(pb::Hashes { vectors, digests, differed }) => {
+            PeerControlMessage::Hashes(SharedPartitionHashes {
+                vectors: decode_hash(&vectors)?,
+                digests: decode_hash(&digests)?,
+                differed,
+            })
+        }
+        Kind::Digests(pb::Digests { digests }) => PeerControlMessage::Digests(decode_digests(&digests)?),
         Kind::Vectors(pb::Vectors { partitions, reply_wanted }) => {
             let vectors = vectors::decode(partitions).map_err(|_| FrameError)?;
-            Message::Vectors { vectors, reply_wanted }
+            PeerControlMessage::Vectors { vectors, reply_wanted }
         }
         Kind::LogTruncated(pb::LogTruncated { partitions }) => {
-            Message::LogTruncated(decode_partitions(partitions)?)
+            PeerControlMessage::LogTruncated(decode_partitions(partitions)?)
         }
-        Kind::LayoutVersion(pb::LayoutVersion { version }) => Message::LayoutVersion(version),
+        Kind::LayoutVersion(pb::LayoutVersion { version }) => PeerControlMessage::LayoutVersion(version),
         Kind::SyncRequest(pb::SyncRequest { layout_version, partitions }) => {
-            Message::SyncRequest { layout_version, partitions: decode_partitions(partitions)? }
+            PeerControlMessage::SyncRequest { layout_version, partitions: decode_partitions(partitions)? }
         }
         Kind::SyncPoint(pb::SyncPoint { layout_version, partitions }) => {
             let vectors = vectors::decode(partitions).map_err(|_| FrameError)?;
-            Message::SyncPoint { layout_version, vectors }
+            PeerControlMessage::SyncPoint { layout_version, vectors }
         }
-        Kind::GapsAsked(pb::GapsAsked { gaps }) => Message::GapsAsked(decode_gaps(gaps)?),
-        Kind::GapsShared(pb::GapsShared { gaps }) => Message::GapsShared(decode_gaps(gaps)?),
+        Kind::GapsAsked(pb::GapsAsked { gaps }) => PeerControlMessage::GapsAsked(decode_log_gaps(gaps)?),
+        Kind::GapsShared(pb::GapsShared { gaps }) => PeerControlMessage::GapsShared(decode_log_gaps(gaps)?),
         Kind::LeaseRequest(pb::LeaseRequest {
             sent_us: sent_at_us,
-            claim: ownership_claim_id,
-            lacking: lagging_partition_version_vectors,
+            claim: partition_ownership_claim_id,
+            lacking: vectors_of_lagging_partitions,
         }) => {
-            let lagging_partition_version_vectors =
-                vectors::decode(lagging_partition_version_vectors).map_err(|_| FrameError)?;
-            Message::LeaseRequest(LeaseRequest {
+            let vectors_of_lagging_partitions =
+                vectors::decode(vectors_of_lagging_partitions).map_err(|_| FrameError)?;
+            PeerControlMessage::LeaseRequest(LeaseRequest {
                 sent_at_us,
-                ownership_claim_id,
-                lagging_partition_version_vectors,
+                partition_ownership_claim_id,
+                vectors_of_lagging_partitions,
             })
         }
-        Kind::LeaseGrant(grant) => Message::LeaseGrant(LeaseGrant {
+        Kind::LeaseGrant(grant) => PeerControlMessage::LeaseGrant(LeaseGrant {
             request_sent_at_us: grant.requested_us,
             cannot_dial_requester: grant.cannot_dial,
             is_granted: grant.is_granted,
-            acked_ownership_claim_id: grant.respected_claim,
-            grantor_ownership_claim_id: grant.claim,
+            acked_partition_ownership_claim_id: grant.respected_claim,
+            grantor_partition_claim_id: grant.claim,
             layout_version: grant.layout_version,
             region_placement_hash: grant.placement,
             writes_required_before_use: vectors::decode(grant.held).map_err(|_| FrameError)?,
         }),
-        Kind::RetireProposal(pb::RetireProposal { round, floors }) => {
-            Message::OriginRetirementProposal { round, retired_origins: decode_retired_origins(floors)? }
+        Kind::RetireProposal(pb::RetireProposal { round: voting_round, floors }) => {
+            PeerControlMessage::OriginRetirementProposal {
+                voting_round,
+                retired_origins: decode_retired_origins(floors)?,
+            }
         }
-        Kind::RetireVote(pb::RetireVote { round, rejected }) => {
-            Message::OriginRetirementVote { round, rejected_partitions: decode_partitions(rejected)? }
+        Kind::RetireVote(pb::RetireVote { round: voting_round, rejected }) => {
+            PeerControlMessage::OriginRetirementVote {
+                voting_round,
+                rejected_partitions: decode_partitions(rejected)?,
+            }
         }
-        Kind::Retired(pb::Retired { floors }) => Message::OriginsRetired(decode_retired_origins(floors)?),
-        Kind::Remembered(pb::Remembered { incarnation, synced_block: first_unsynced_log_block }) => {
-            Message::DiskWatermarkBeforeRestart(DiskWatermark {
+        Kind::Retired(pb::Retired { floors }) => {
+            PeerControlMessage::OriginsRetired(decode_retired_origins(floors)?)
+        }
+        Kind::Remembered(pb::Remembered { incarnation, synced_block: first_log_block_not_fsynced }) => {
+            PeerControlMessage::DiskPositionBeforeRestart(DiskHighWaterMark {
                 incarnation,
-                first_unsynced_block: first_unsynced_log_block,
+                first_unsynced_block: first_log_block_not_fsynced,
             })
         }
         Kind::Seen(pb::Seen { partitions }) => {
-            Message::Seen(vectors::decode(partitions).map_err(|_| FrameError)?)
+            PeerControlMessage::Seen(vectors::decode(partitions).map_err(|_| FrameError)?)
         }
         Kind::Heartbeat(pb::Heartbeat {
             sent_us: sent_at_us,
             echo_us,
             held_us,
             wall_ms,
-            synced_block: first_unsynced_log_block,
-        }) => Message::Heartbeat(Heartbeat {
+            synced_block: first_log_block_not_fsynced,
+        }) => PeerControlMessage::Heartbeat(Heartbeat {
             sent_us: sent_at_us,
             echo_us,
             held_us,
             wall_ms,
-            first_unsynced_log_block,
+            first_log_block_not_fsynced,
         }),
     };
-    Ok(InboundFrame::Message(message))
+    Ok(InboundFrame::ControlMessage(message))
 }
 
 fn encode_retired_origins(retired_origins: &RetiredOriginsByPartition) -> Bytes {
     vectors::encode(
         &retired_origins
             .iter()
-            .map(|(partition, retired_origins)| (*partition, retired_origins.to_vector()))
+            .map(|(partition, retired_origins)| (*partition, retired_origins.to_version_vector()))
             .collect(),
     )
     .into()
@@ -242,7 +258,10 @@ fn encode_retired_origins(retired_origins: &RetiredOriginsByPartition) -> Bytes 
 
 fn decode_retired_origins(bytes: Bytes) -> Result<RetiredOriginsByPartition, FrameError> {
     let vectors = vectors::decode(bytes).map_err(|_| FrameError)?;
-    Ok(vectors.iter().map(|(partition, vector)| (*partition, RetiredOrigins::from_vector(vector))).collect())
+    Ok(vectors
+        .iter()
+        .map(|(partition, vector)| (*partition, RetiredOrigins::from_version_vector(vector)))
+        .collect())
 }
 
 fn encode_hash(hash: u128) -> Bytes {
@@ -268,8 +287,8 @@ fn decode_digests(digests: &[pb::Digest]) -> Result<PartitionDigests, FrameError
     digests.iter().map(decode).collect()
 }
 
-fn encode_gaps(gaps: Vec<Gap>) -> Vec<pb::Gap> {
-    let encode = |Gap { partition, origin, first, last }| pb::Gap {
+fn encode_log_gaps(gaps: Vec<LogGap>) -> Vec<pb::Gap> {
+    let encode = |LogGap { partition, origin, first, last }| pb::Gap {
         partition: u32::from(partition.0),
         replica_id: u32::from(origin.replica.0),
         incarnation: origin.incarnation,
@@ -279,11 +298,11 @@ fn encode_gaps(gaps: Vec<Gap>) -> Vec<pb::Gap> {
     gaps.into_iter().map(encode).collect()
 }
 
-fn decode_gaps(gaps: Vec<pb::Gap>) -> Result<Vec<Gap>, FrameError> {
+fn decode_log_gaps(gaps: Vec<pb::Gap>) -> Result<Vec<LogGap>, FrameError> {
     let decode = |pb::Gap { partition: number, replica_id, incarnation, first, last }| {
         let replica = u16::try_from(replica_id).map(ReplicaId).map_err(|_| FrameError)?;
         let origin = Origin { replica, incarnation };
-        let gap = Gap { partition: decode_partition(number.into())?, origin, first, last };
+        let gap = LogGap { partition: decode_partition(number.into())?, origin, first, last };
         if 0 < first && first <= last { Ok(gap) } else { Err(FrameError) }
     };
     gaps.into_iter().map(decode).collect()
@@ -309,39 +328,58 @@ mod tests {
     fn messages_round_trip() {
         let origin = Origin { replica: ReplicaId(3), incarnation: 4 };
         let vector: VersionVector = crdts::Dot::new(origin, 77).into();
-        let floors: RetiredOriginsByPartition = [(Partition(5), RetiredOrigins::from_vector(&vector))].into();
+        let floors: RetiredOriginsByPartition =
+            [(Partition(5), RetiredOrigins::from_version_vector(&vector))].into();
         let vectors: PartitionVectors =
             [(Partition(5), vector), (Partition(6), VersionVector::default())].into();
         let messages = [
-            Message::BatchAck { entries: 12 },
-            Message::Applied(WriteConfirmation {
+            PeerControlMessage::BatchAck { entries: 12 },
+            PeerControlMessage::Applied(WriteConfirmation {
                 incarnation: 2,
                 dots: vec![(Partition(1), 9), (Partition(2), 8)],
             }),
-            Message::Hashes(GossipHashes { vectors: u128::MAX - 5, digests: 1, differed: true }),
-            Message::Digests([(Partition(5), 7), (Partition(6), u128::MAX)].into()),
-            Message::Vectors { vectors: vectors.clone(), reply_wanted: true },
-            Message::LayoutVersion(9),
-            Message::OriginRetirementProposal { round: 3, retired_origins: floors.clone() },
-            Message::OriginRetirementVote { round: 3, rejected_partitions: vec![Partition(5)] },
-            Message::OriginsRetired(floors),
-            Message::SyncRequest { layout_version: 9, partitions: vec![Partition(3)] },
-            Message::SyncPoint { layout_version: 9, vectors: vectors.clone() },
-            Message::Seen(vectors),
-            Message::LogTruncated(vec![Partition(65_535)]),
-            Message::GapsAsked(vec![Gap { partition: Partition(5), origin, first: 1, last: 7 }]),
-            Message::GapsShared(Vec::new()),
-            Message::Heartbeat(Heartbeat {
+            PeerControlMessage::Hashes(SharedPartitionHashes {
+                vectors: u128::MAX - 5,
+                digests: 1,
+                differed: true,
+            }),
+            PeerControlMessage::Digests([(Partition(5), 7), (Partition(6), u128::MAX)].into()),
+            PeerControlMessage::Vectors { vectors: vectors.clone(), reply_wanted: true },
+            PeerControlMessage::LayoutVersion(9),
+            PeerControlMessage::OriginRetirementProposal { voting_round: 3, retired_origins: floors.clone() },
+            PeerControlMessage::OriginRetirementVote {
+                voting_round: 3,
+                rejected_partitions: vec![Partition(5)],
+            },
+            PeerControlMessage::OriginsRetired(floors),
+            PeerControlMessage::SyncRequest { layout_version: 9, partitions: vec![Partition(3)] },
+            PeerControlMessage::SyncPoint { layout_version: 9, vectors: vectors.clone() },
+            PeerControlMessage::Seen(vectors),
+            PeerControlMessage::LogTruncated(vec![Partition(65_535)]),
+            PeerControlMessage::GapsAsked(vec![LogGap {
+                partition: Partition(5),
+                origin,
+                first: 1,
+                last: 7,
+            }]),
+            PeerControlMessage::GapsShared(Vec::new()),
+            PeerControlMessage::Heartbeat(Heartbeat {
                 sent_us: 1,
                 echo_us: 2,
                 held_us: 3,
                 wall_ms: 4,
-                first_unsynced_log_block: 5,
+                first_log_block_not_fsynced: 5,
             }),
-            Message::DiskWatermarkBeforeRestart(DiskWatermark { incarnation: 7, first_unsynced_block: 8 }),
+            PeerControlMessage::DiskPositionBeforeRestart(DiskHighWaterMark {
+                incarnation: 7,
+                first_unsynced_block: 8,
+            }),
         ];
         for message in messages {
-            assert_eq!(decode_frame(encode_message(message.clone())), Ok(InboundFrame::Message(message)));
+            assert_eq!(
+                decode_frame(encode_message(message.clone())),
+                Ok(InboundFrame::ControlMessage(message))
+            );
         }
     }
 

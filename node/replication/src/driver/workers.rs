@@ -1,4 +1,4 @@
-//! The background tasks of replication: ticking the core, pushing writes, completing partial records and
+//! The background tasks of replication: ticking the core, pushing writes, completing incomplete records and
 //! expiring idle sessions.
 
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::ReplicationContext;
 use crate::core::Event;
 use crate::fetch::{
-    FetchScope, PARTIAL_RECORDS_PER_FETCH_MAX, group_keys_by_partition, repair_partial_records,
+    FetchScope, RECORDS_REPAIRED_PER_FETCH_MAX, group_keys_by_partition, repair_lost_or_incomplete_records,
     replicas_nearest_first,
 };
 use crate::idle_expiry::expire_idle_sessions;
@@ -19,7 +19,7 @@ use crate::record_comparison::compare_records_with_nearest_replica;
 
 /// How often this node retries fetching the records that it has received only in part. The timer restarts
 /// whenever another such record appears.
-const PARTIAL_RECORD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const INCOMPLETE_RECORD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long to collect writes into one batch before sending them to peers, if no request is waiting for them
 /// to replicate.
@@ -35,14 +35,14 @@ impl ReplicationContext {
             tokio::select! {
                 () = self.shutdown_token.cancelled() => return,
                 () = tokio::time::sleep(wait.max(Duration::from_millis(1))) => {}
-                () = self.region_ownership.timer_reschedule_notifier.notified() => continue,
+                () = self.partition_ownership.timer_reschedule_notifier.notified() => continue,
             }
             self.handle_event(Event::Tick);
         }
     }
 
     /// Pushes this node's writes to its peers as they are committed, until shutdown.
-    pub(super) async fn run_push_loop(
+    pub(super) async fn push_local_writes_to_peers(
         self: Arc<Self>,
         mut flush_requests: mpsc::UnboundedReceiver<oneshot::Sender<()>>,
     ) {
@@ -78,7 +78,7 @@ impl ReplicationContext {
             // do.
             tokio::select! {
                 () = commits.urgent() => {}
-                () = self.region_ownership.immediate_push_notifier.notified() => {}
+                () = self.partition_ownership.replicate_now_notifier.notified() => {}
                 () = tokio::time::sleep(PUSH_BATCHING_DELAY) => {}
             }
         }
@@ -104,9 +104,9 @@ impl ReplicationContext {
         }
     }
 
-    /// Repairs partial records until shutdown, by fetching their full state from other replicas. A record is
+    /// Repairs incomplete records until shutdown, by fetching their full state from other replicas. A record is
     /// partial if this node has only some of its writes.
-    pub(super) async fn run_partial_record_repair(self: Arc<Self>) {
+    pub(super) async fn run_incomplete_record_repair(self: Arc<Self>) {
         let mut partials = self.local_replica.partial_keys();
         loop {
             let keys = tokio::select! {
@@ -114,10 +114,10 @@ impl ReplicationContext {
                 keys = partials.next() => keys,
                 // Retry the records that no replica could complete so far, and those from before the last
                 // restart.
-                () = tokio::time::sleep(PARTIAL_RECORD_RETRY_INTERVAL) => self.list_partial_record_keys(),
+                () = tokio::time::sleep(INCOMPLETE_RECORD_RETRY_INTERVAL) => self.list_incomplete_record_keys(),
             };
             for (partition, keys) in group_keys_by_partition(&self.membership, keys) {
-                for keys in keys.chunks(PARTIAL_RECORDS_PER_FETCH_MAX) {
+                for keys in keys.chunks(RECORDS_REPAIRED_PER_FETCH_MAX) {
                     self.fetch_missing_records(partition, keys.to_vec()).await;
                 }
             }
@@ -159,11 +159,11 @@ impl ReplicationContext {
         self.handle_event(Event::RecordsCompared(compared));
     }
 
-    fn list_partial_record_keys(&self) -> Vec<Key> {
+    fn list_incomplete_record_keys(&self) -> Vec<Key> {
         let partition_count = self.membership.borrow().layout.partitions.len();
         let partitions = (0..partition_count).filter_map(|number| u16::try_from(number).ok());
         partitions
-            .flat_map(|number| self.local_replica.partials(Partition(number), PARTIAL_RECORDS_PER_FETCH_MAX))
+            .flat_map(|number| self.local_replica.partials(Partition(number), RECORDS_REPAIRED_PER_FETCH_MAX))
             .collect()
     }
 
@@ -185,7 +185,8 @@ impl ReplicationContext {
                 )
                 .ok()
         };
-        repair_partial_records(&*self.local_replica, partition, missing, replicas, fetch_from).await
+        repair_lost_or_incomplete_records(&*self.local_replica, partition, missing, replicas, fetch_from)
+            .await
     }
 
     pub(crate) fn partition_for_key(&self, key: Key) -> Partition {

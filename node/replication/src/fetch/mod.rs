@@ -8,19 +8,19 @@ use bytes::Bytes;
 use sojourn_membership::MembershipWatch;
 use sojourn_model::session::{Key, Partition, ReplicaId, VersionVector};
 use sojourn_proto::replication::v1 as pb;
-use sojourn_storage::engine::WriteCoverage;
+use sojourn_storage::engine::WritesInPeerRecords;
 use tonic::Status;
 
 pub use order::{group_keys_by_partition, replicas_nearest_first};
-pub use partial_records::{PARTIAL_RECORDS_PER_FETCH_MAX, repair_partial_records};
-pub use quorum_read::{ReadShortfall, read_from_quorum};
+pub use partial_records::{RECORDS_REPAIRED_PER_FETCH_MAX, repair_lost_or_incomplete_records};
+pub use quorum_read::{ReadQuorumNotReached, read_from_quorum};
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use {
     self::partial_records::{COMPLETED_KEYS_MAX, complete},
-    self::quorum_read::gather,
+    self::quorum_read::{ReadShortfall, gather},
 };
 
 // Former names of the items above.
@@ -28,7 +28,7 @@ pub use {
 #[doc(hidden)]
 pub use self::order::{by_partition, nearest_first};
 
-use super::replica::{FullState, Replica, ReplicaError};
+use super::replica::{RecordWithVersionVectors, Replica, ReplicaError};
 use super::vectors;
 
 /// The maximum number of keys in one fetch request.
@@ -67,8 +67,8 @@ impl PeerRecord {
     /// Returns the encoded record and a description of the writes that it contains, ready for merging.
     /// Returns `None` if the replica did not return the record.
     #[must_use]
-    pub fn into_record_and_included_writes(self) -> Option<(Bytes, WriteCoverage)> {
-        Some((self.state?, WriteCoverage::EachRecord { whole: self.vector, seen: self.seen }))
+    pub fn into_record_and_included_writes(self) -> Option<(Bytes, WritesInPeerRecords)> {
+        Some((self.state?, WritesInPeerRecords::EachRecord { whole: self.vector, seen: self.seen }))
     }
 }
 
@@ -147,9 +147,12 @@ pub async fn serve_fetch_request(
     let mut records = Vec::with_capacity(keys.len());
     let mut bytes_left = bytes_max;
     for key in keys {
-        let FullState { state, vector, seen, mut held_in_part } = match scope {
+        let RecordWithVersionVectors { state, vector, seen, mut held_in_part } = match scope {
             FetchScope::State => replica.read(key).await?,
-            FetchScope::Head => FullState { state: replica.head(key).await?, ..FullState::default() },
+            FetchScope::Head => RecordWithVersionVectors {
+                state: replica.head(key).await?,
+                ..RecordWithVersionVectors::default()
+            },
         };
         let state = match state {
             Some(state) if state.len() <= bytes_left => state,
@@ -208,7 +211,7 @@ pub async fn answer(
 impl PeerRecord {
     #[deprecated(note = "renamed to `into_record_and_included_writes`")]
     #[doc(hidden)]
-    pub fn into_state(self) -> Option<(Bytes, WriteCoverage)> {
+    pub fn into_state(self) -> Option<(Bytes, WritesInPeerRecords)> {
         self.into_record_and_included_writes()
     }
 }

@@ -27,7 +27,7 @@ pub fn replicas_nearest_first(
     partition: Partition,
 ) -> Vec<ReplicaId> {
     let local_region = membership.nodes.get(&me).map(|node| &node.region);
-    let Some(regions) = membership.layout.read_replicas(partition) else { return Vec::new() };
+    let Some(regions) = membership.layout.replicas_for_reads(partition) else { return Vec::new() };
     let near = regions.iter().filter(|(region, _)| Some(*region) == local_region);
     let far = regions.iter().filter(|(region, _)| Some(*region) != local_region);
     near.chain(far).flat_map(|(_, replicas)| replicas).copied().collect()

@@ -8,7 +8,7 @@ use super::PeerRecord;
 use crate::replica::Replica;
 
 /// The maximum number of records with missing writes whose full state is fetched in one request.
-pub const PARTIAL_RECORDS_PER_FETCH_MAX: usize = 64;
+pub const RECORDS_REPAIRED_PER_FETCH_MAX: usize = 64;
 
 /// Repairs the records in `missing`, which this node has lost or which lack some of their writes. Fetches
 /// them from one replica after another and merges the copies, until all are repaired. Returns the keys that
@@ -16,7 +16,9 @@ pub const PARTIAL_RECORDS_PER_FETCH_MAX: usize = 64;
 ///
 /// The repair of a lost record is abandoned if no replica returns the record and one of them has provably
 /// deleted it.
-pub async fn repair_partial_records<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+pub async fn repair_lost_or_incomplete_records<
+    FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>,
+>(
     engine: &dyn Replica,
     partition: Partition,
     mut missing: Vec<Key>,
@@ -47,14 +49,18 @@ pub async fn repair_partial_records<FetchFuture: Future<Output = Option<(u64, Ve
     // Abandon a repair only after all replicas have been tried, because a later replica may still have the
     // record.
     for (key, vector) in absent_at_peer {
-        if missing.contains(&key) && abandon_repair_if_deleted_on_peer(engine, key, &vector).await {
+        if missing.contains(&key) && cancel_record_repair_if_peer_deleted(engine, key, &vector).await {
             missing.retain(|still_missing| *still_missing != key);
         }
     }
     (missing, responded)
 }
 
-async fn abandon_repair_if_deleted_on_peer(engine: &dyn Replica, key: Key, vector: &VersionVector) -> bool {
+async fn cancel_record_repair_if_peer_deleted(
+    engine: &dyn Replica,
+    key: Key,
+    vector: &VersionVector,
+) -> bool {
     let result = engine.forgo(key, vector).await;
     result
         .inspect_err(
@@ -63,11 +69,11 @@ async fn abandon_repair_if_deleted_on_peer(engine: &dyn Replica, key: Key, vecto
         .unwrap_or(false)
 }
 
-#[deprecated(note = "renamed to `PARTIAL_RECORDS_PER_FETCH_MAX`")]
+#[deprecated(note = "renamed to `RECORDS_REPAIRED_PER_FETCH_MAX`")]
 #[doc(hidden)]
-pub const COMPLETED_KEYS_MAX: usize = PARTIAL_RECORDS_PER_FETCH_MAX;
+pub const COMPLETED_KEYS_MAX: usize = RECORDS_REPAIRED_PER_FETCH_MAX;
 
-#[deprecated(note = "renamed to `repair_partial_records`")]
+#[deprecated(note = "renamed to `repair_lost_or_incomplete_records`")]
 #[doc(hidden)]
 pub async fn complete<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     engine: &dyn Replica,
@@ -76,5 +82,5 @@ pub async fn complete<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)
     replicas: Vec<ReplicaId>,
     fetch_from: impl Fn(ReplicaId, Vec<Key>) -> FetchFuture,
 ) -> (Vec<Key>, Vec<ReplicaId>) {
-    repair_partial_records(engine, partition, missing, replicas, fetch_from).await
+    repair_lost_or_incomplete_records(engine, partition, missing, replicas, fetch_from).await
 }

@@ -15,7 +15,7 @@ use crate::quorum::{QuorumRequirements, QuorumTally};
 /// The error for a read to which too few replicas responded in time.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too few replicas responded in time; missing by region: {missing:?}, reached: {reached:?}")]
-pub struct ReadShortfall {
+pub struct ReadQuorumNotReached {
     /// The number of replicas that responded in each region, including this node.
     pub reached: BTreeMap<String, usize>,
     /// How many more replica responses each region needed to reach its quorum. Regions that reached it are
@@ -38,7 +38,7 @@ pub async fn read_from_quorum<FetchFuture: Future<Output = Option<(u64, Vec<Peer
     level: Consistency,
     timeout: Duration,
     fetch_from: impl Fn(ReplicaId) -> FetchFuture,
-) -> Result<Vec<PeerRecord>, ReadShortfall> {
+) -> Result<Vec<PeerRecord>, ReadQuorumNotReached> {
     let query = |replica| {
         let response = fetch_from(replica);
         async move { (replica, response.await) }
@@ -55,11 +55,11 @@ pub async fn read_from_quorum<FetchFuture: Future<Output = Option<(u64, Vec<Peer
             let Some(quorums) = QuorumRequirements::new(level, me, &current, partition) else { return };
             let known = |replica| responder_layouts.get(&replica).copied().unwrap_or_default();
             last_tally = quorums.count_responses(|replica| responder_layouts.contains_key(&replica), known);
-            if last_tally.missing_count_by_region.is_empty() {
+            if last_tally.replicas_still_needed_by_region.is_empty() {
                 return;
             }
             in_flight
-                .extend(quorums.candidate_replicas().filter(|replica| queried.insert(*replica)).map(query));
+                .extend(quorums.replicas_to_query().filter(|replica| queried.insert(*replica)).map(query));
             let is_behind = responder_layouts.values().any(|known| *known > current.layout.newest_version());
             // If a responder knows a newer layout, keep waiting even with no request in flight: that layout
             // may add replicas to query.
@@ -79,12 +79,12 @@ pub async fn read_from_quorum<FetchFuture: Future<Output = Option<(u64, Vec<Peer
         }
     };
     let in_time = tokio::time::timeout(timeout, wait_for_quorum).await;
-    if last_tally.missing_count_by_region.is_empty() && in_time.is_ok() {
+    if last_tally.replicas_still_needed_by_region.is_empty() && in_time.is_ok() {
         Ok(states)
     } else {
-        Err(ReadShortfall {
+        Err(ReadQuorumNotReached {
             reached: last_tally.responded_count_by_region,
-            missing: last_tally.missing_count_by_region,
+            missing: last_tally.replicas_still_needed_by_region,
         })
     }
 }
@@ -98,6 +98,10 @@ pub async fn gather<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>
     level: Consistency,
     timeout: Duration,
     fetch_from: impl Fn(ReplicaId) -> FetchFuture,
-) -> Result<Vec<PeerRecord>, ReadShortfall> {
+) -> Result<Vec<PeerRecord>, ReadQuorumNotReached> {
     read_from_quorum(membership, me, partition, level, timeout, fetch_from).await
 }
+
+#[deprecated(note = "renamed to `ReadQuorumNotReached`")]
+#[doc(hidden)]
+pub type ReadShortfall = ReadQuorumNotReached;

@@ -1,6 +1,6 @@
 //! Converts an unsuccessful lookup to the failure that a client receives.
 
-use sojourn_base::status::{Failure, Reason, UNREACHABLE_REGIONS_KEY};
+use sojourn_base::status::{Failure, Reason, UNREACHABLE_REGIONS_METADATA_KEY};
 
 use super::LookupMiss;
 
@@ -14,7 +14,8 @@ impl From<LookupMiss> for Failure {
                      queried: {}",
                     regions.join(", ")
                 );
-                Self::new(Reason::NotYet, message).with_metadata(UNREACHABLE_REGIONS_KEY, regions.join(","))
+                Self::new(Reason::NotYet, message)
+                    .with_metadata(UNREACHABLE_REGIONS_METADATA_KEY, regions.join(","))
             }
             LookupMiss::TooMany => {
                 let message = "no live session with this ID was found locally, and lookups on other replicas \

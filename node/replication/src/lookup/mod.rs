@@ -23,12 +23,12 @@ use parking_lot::Mutex;
 use sojourn_base::env::Environment;
 use sojourn_base::rate_limiter::RateLimiter;
 use sojourn_membership::MembershipWatch;
-use sojourn_model::session::{Key, Partition, ReplicaId, SecretHash};
+use sojourn_model::session::{Key, Partition, ReplicaId, SessionIdSecretHash};
 use tokio::sync::watch;
 
-pub use peers::LookupPeerClient;
+pub use peers::RemoteSessionLookupClient;
 pub use response_tracker::{LookupMiss, ReplicaResponseTracker};
-pub use stale_denial::{PossiblyStaleDenial, detect_possibly_stale_denial};
+pub use stale_denial::{UnconfirmedSessionRejection, check_if_rejection_may_be_outdated};
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
@@ -51,7 +51,7 @@ use super::replica::Replica;
 /// Identifies a session lookup by the session's key and the hash of the secret in the presented session ID.
 /// Different secrets do not share a lookup, because a lookup that started before an ID rotation may not find
 /// the new ID.
-type LookupKey = (Key, SecretHash);
+type LookupKey = (Key, SessionIdSecretHash);
 
 /// The maximum number of sessions that this node looks up on other replicas concurrently.
 const LOOKUPS_IN_FLIGHT_MAX: usize = 4_096;
@@ -64,9 +64,9 @@ const CONCURRENT_REQUESTS_PER_REPLICA_MAX: usize = 8;
 
 /// Looks up sessions on other replicas before this node reports them as unknown or expired. Concurrent
 /// lookups of the same ID are shared, and new lookups are rate limited.
-pub struct LookupService {
+pub struct RemoteSessionLookupService {
     local_replica: Arc<dyn Replica>,
-    peer_client: Arc<dyn LookupPeerClient>,
+    peer_client: Arc<dyn RemoteSessionLookupClient>,
     membership: MembershipWatch,
     env: Environment,
     state: Mutex<LookupServiceState>,
@@ -101,12 +101,12 @@ struct LookupProgress {
     merged_record_count: usize,
 }
 
-impl LookupService {
+impl RemoteSessionLookupService {
     /// Creates the lookup service, which starts at most `lookups_per_second_max` lookups per second.
     #[must_use]
     pub fn new(
         local_replica: Arc<dyn Replica>,
-        peer_client: Arc<dyn LookupPeerClient>,
+        peer_client: Arc<dyn RemoteSessionLookupClient>,
         membership: MembershipWatch,
         env: Environment,
         lookups_per_second_max: u32,
@@ -131,13 +131,13 @@ impl LookupService {
     /// # Errors
     /// Fails if the session is still rejected after all replicas have responded, or after `timeout`. Also
     /// fails if too many lookups are in flight, or if their rate limit is exceeded.
-    pub async fn recheck_rejected_session_on_replicas<
-        Judged: Future<Output = Option<PossiblyStaleDenial>>,
+    pub async fn look_up_unknown_or_expired_session<
+        CheckFuture: Future<Output = Option<UnconfirmedSessionRejection>>,
     >(
         self: &Arc<Self>,
         id: LookupKey,
         timeout: Duration,
-        check_denial: impl Fn() -> Judged,
+        check_denial: impl Fn() -> CheckFuture,
     ) -> Result<(), LookupMiss> {
         if sojourn_model::injected_bug!(DenialIsNotAsked) {
             return Err(LookupMiss::Everywhere);
@@ -147,13 +147,13 @@ impl LookupService {
         // An idle session needs no lookup if this node is known to have every region's writes up to the
         // expiry.
         if denial.idle_from_ms.is_some()
-            && self.exclude_up_to_date_regions(unqueried.outcome_without_queries(), partition, denial)
+            && self.exclude_up_to_date_regions(unqueried.outcome_if_no_replica_queried(), partition, denial)
                 == LookupMiss::Everywhere
         {
             return Err(LookupMiss::Everywhere);
         }
         let lookup = self.join_or_start_lookup_within_limits(id)?;
-        let outcome = lookup.wait_until_resolved(timeout, &mut denial, check_denial).await;
+        let outcome = lookup.wait_until_validity_is_known(timeout, &mut denial, check_denial).await;
         let outcome = outcome.map_err(|miss| self.exclude_up_to_date_regions(miss, partition, denial));
         // Cache only a definite miss. A region that did not respond may still have the session.
         if outcome == Err(LookupMiss::Everywhere) {
@@ -165,24 +165,24 @@ impl LookupService {
     /// Completes a record for which this node has received some changes, but not the full state. Queries all
     /// other replicas and merges their responses. Returns as soon as the record is complete, all replicas
     /// have responded, or `timeout` has elapsed.
-    pub async fn repair_partial_record<Judged: Future<Output = bool>>(
+    pub async fn repair_incomplete_record<CheckFuture: Future<Output = bool>>(
         self: &Arc<Self>,
         id: LookupKey,
         timeout: Duration,
-        is_partial: impl Fn() -> Judged,
+        is_partial: impl Fn() -> CheckFuture,
     ) {
-        let is_partial = || async { is_partial().await.then(PossiblyStaleDenial::default) };
+        let is_partial = || async { is_partial().await.then(UnconfirmedSessionRejection::default) };
         // Ignore the outcome, because the caller checks for itself whether the record is now complete.
         let _ = self
             .join_or_start_lookup(id, false)
-            .wait_until_resolved(timeout, &mut PossiblyStaleDenial::default(), is_partial)
+            .wait_until_validity_is_known(timeout, &mut UnconfirmedSessionRejection::default(), is_partial)
             .await;
     }
 
     /// Returns why a lookup of `id` would fail without querying any replica: a recent lookup found nothing,
     /// or the lookup limits are exceeded. Returns `None` if the lookup may proceed.
     #[must_use]
-    pub fn check_negative_cache_and_limits(&self, id: &LookupKey) -> Option<LookupMiss> {
+    pub fn reason_to_skip_lookup(&self, id: &LookupKey) -> Option<LookupMiss> {
         self.state.lock().find_running_lookup_or_admit_new(id, self.env.clock.monotonic()).err()
     }
 
@@ -271,7 +271,7 @@ impl LookupService {
         &self,
         miss: LookupMiss,
         partition: Partition,
-        denial: PossiblyStaleDenial,
+        denial: UnconfirmedSessionRejection,
     ) -> LookupMiss {
         let Some(idle_from_ms) = denial.idle_from_ms else { return miss };
         let fresh_times = self.peer_client.fresh_as_of(partition);
@@ -280,7 +280,7 @@ impl LookupService {
         // off.
         let latest_touch_ms =
             idle_from_ms.saturating_add(2 * self.local_replica.clock_bounds().offset_max_ms);
-        miss.exclude_regions(|region| {
+        miss.exclude_regions_without_session(|region| {
             fresh_times.get(region).copied().flatten().is_some_and(|as_of| {
                 let age_ms = now.monotonic.saturating_sub(as_of).as_millis();
                 now.wall_ms.saturating_sub(u64::try_from(age_ms).unwrap_or(u64::MAX)) > latest_touch_ms
@@ -374,7 +374,7 @@ impl LookupService {
         lookup.progress.send_modify(|progress| {
             progress.response_tracker.record_response(replica, has_responded);
             progress.merged_record_count += usize::from(has_merged);
-            is_finished = progress.response_tracker.final_outcome().is_some();
+            is_finished = progress.response_tracker.miss_reason_if_finished().is_some();
         });
         if is_finished {
             self.state.lock().in_flight_lookups.remove(&lookup.lookup_key);
@@ -391,11 +391,13 @@ impl InFlightSessionLookup {
     /// # Errors
     /// Returns why the session was not found, if it still looks unknown or expired after all replicas have
     /// responded or `timeout` has elapsed.
-    async fn wait_until_resolved<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
+    async fn wait_until_validity_is_known<
+        CheckFuture: Future<Output = Option<UnconfirmedSessionRejection>>,
+    >(
         &self,
         timeout: Duration,
-        last_denial: &mut PossiblyStaleDenial,
-        check_denial: impl Fn() -> Judged,
+        last_denial: &mut UnconfirmedSessionRejection,
+        check_denial: impl Fn() -> CheckFuture,
     ) -> Result<(), LookupMiss> {
         let mut progress = self.progress.subscribe();
         let mut checked_merges = 0;
@@ -403,7 +405,7 @@ impl InFlightSessionLookup {
             loop {
                 let (merged, outcome) = {
                     let progress = progress.borrow_and_update();
-                    (progress.merged_record_count, progress.response_tracker.final_outcome())
+                    (progress.merged_record_count, progress.response_tracker.miss_reason_if_finished())
                 };
                 // Also check once all replicas have responded, because regular replication may have delivered
                 // the record in the meantime.
@@ -444,36 +446,36 @@ impl LookupServiceState {
     }
 }
 
-impl LookupService {
-    #[deprecated(note = "renamed to `recheck_rejected_session_on_replicas`")]
+impl RemoteSessionLookupService {
+    #[deprecated(note = "renamed to `look_up_unknown_or_expired_session`")]
     #[doc(hidden)]
-    pub async fn ask<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
+    pub async fn ask<CheckFuture: Future<Output = Option<UnconfirmedSessionRejection>>>(
         self: &Arc<Self>,
         id: LookupKey,
         timeout: Duration,
-        check_denial: impl Fn() -> Judged,
+        check_denial: impl Fn() -> CheckFuture,
     ) -> Result<(), LookupMiss> {
-        self.recheck_rejected_session_on_replicas(id, timeout, check_denial).await
+        self.look_up_unknown_or_expired_session(id, timeout, check_denial).await
     }
 
-    #[deprecated(note = "renamed to `repair_partial_record`")]
+    #[deprecated(note = "renamed to `repair_incomplete_record`")]
     #[doc(hidden)]
-    pub async fn complete<Judged: Future<Output = bool>>(
+    pub async fn complete<CheckFuture: Future<Output = bool>>(
         self: &Arc<Self>,
         id: LookupKey,
         timeout: Duration,
-        is_partial: impl Fn() -> Judged,
+        is_partial: impl Fn() -> CheckFuture,
     ) {
-        self.repair_partial_record(id, timeout, is_partial).await
+        self.repair_incomplete_record(id, timeout, is_partial).await
     }
 
-    #[deprecated(note = "renamed to `check_negative_cache_and_limits`")]
+    #[deprecated(note = "renamed to `reason_to_skip_lookup`")]
     #[doc(hidden)]
     pub fn known(&self, id: &LookupKey) -> Option<LookupMiss> {
-        self.check_negative_cache_and_limits(id)
+        self.reason_to_skip_lookup(id)
     }
 }
 
-#[deprecated(note = "renamed to `LookupService`")]
+#[deprecated(note = "renamed to `RemoteSessionLookupService`")]
 #[doc(hidden)]
-pub type Lookups = LookupService;
+pub type Lookups = RemoteSessionLookupService;

@@ -52,14 +52,14 @@ impl NegativeCache {
 
 #[cfg(test)]
 mod tests {
-    use sojourn_model::session::{Key, SecretHash};
+    use sojourn_model::session::{Key, SessionIdSecretHash};
 
     use super::*;
 
     fn lookup_key(number: usize) -> LookupKey {
         let mut key = Key([0; 16]);
         key.0[..8].copy_from_slice(&number.to_be_bytes());
-        (key, SecretHash::ORIGINAL_ID)
+        (key, SessionIdSecretHash::FOR_UNROTATED_ID)
     }
 
     #[test]
@@ -69,7 +69,7 @@ mod tests {
         cache.insert(lookup_key(1), now);
         assert!(cache.contains(&lookup_key(1), now) && !cache.contains(&lookup_key(2), now));
         assert!(
-            !cache.contains(&(lookup_key(1).0, SecretHash([1; 16])), now),
+            !cache.contains(&(lookup_key(1).0, SessionIdSecretHash([1; 16])), now),
             "a cached miss must not apply to a rotated ID"
         );
         assert!(!cache.contains(&lookup_key(1), now + NEGATIVE_CACHE_TTL));

@@ -12,7 +12,7 @@ use crate::fetch::{FetchScope, PeerRecord};
 /// Gives session lookups access to other replicas: their round-trip times, their records, and how recently
 /// this node was up to date with them.
 #[async_trait]
-pub trait LookupPeerClient: Send + Sync + 'static {
+pub trait RemoteSessionLookupClient: Send + Sync + 'static {
     /// Returns the expected round-trip time to each peer that is not considered down.
     fn round_trips(&self) -> BTreeMap<ReplicaId, Duration>;
 
@@ -27,7 +27,7 @@ pub trait LookupPeerClient: Send + Sync + 'static {
 }
 
 #[async_trait]
-impl LookupPeerClient for Replication {
+impl RemoteSessionLookupClient for Replication {
     fn round_trips(&self) -> BTreeMap<ReplicaId, Duration> {
         let now = self.context.env.clock.monotonic();
         self.context.state.lock().core.round_trip_times(now)
@@ -47,4 +47,4 @@ impl LookupPeerClient for Replication {
 
 // Deprecated. A type alias cannot stand in for a trait or a constructor.
 #[doc(hidden)]
-pub use self::LookupPeerClient as Peers;
+pub use self::RemoteSessionLookupClient as Peers;

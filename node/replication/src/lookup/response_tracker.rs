@@ -22,7 +22,7 @@ impl LookupMiss {
     /// Narrows the list of regions that may have the session, by removing those for which `has_nothing`
     /// returns `true`. If no region remains, the result says that the session does not exist (`Everywhere`).
     #[must_use]
-    pub fn exclude_regions(self, has_nothing: impl Fn(&str) -> bool) -> Self {
+    pub fn exclude_regions_without_session(self, has_nothing: impl Fn(&str) -> bool) -> Self {
         let Self::Unasked(mut regions) = self else { return self };
         regions.retain(|region| !has_nothing(region));
         if regions.is_empty() { Self::Everywhere } else { Self::Unasked(regions) }
@@ -56,7 +56,7 @@ impl ReplicaResponseTracker {
         me: ReplicaId,
         is_reachable: impl Fn(ReplicaId) -> bool,
     ) -> Self {
-        let serving = layout.read_replicas(partition);
+        let serving = layout.replicas_for_reads(partition);
         let serves = |region: &String| serving.is_some_and(|serving| serving.contains_key(region));
         let initial_state = |replica: &ReplicaId| match *replica {
             replica if replica == me => (replica, QueryState::Responded),
@@ -65,7 +65,7 @@ impl ReplicaResponseTracker {
         };
         // During a layout change, include the new replicas too, because other nodes may already be writing to
         // them.
-        let replicas = layout.write_replicas(partition).into_iter().flatten();
+        let replicas = layout.replicas_for_writes(partition).into_iter().flatten();
         let replicas = replicas.filter(|(region, replicas)| serves(region) && !replicas.is_empty());
         let regions =
             replicas.map(|(region, replicas)| (region.clone(), replicas.iter().map(initial_state).collect()));
@@ -75,7 +75,7 @@ impl ReplicaResponseTracker {
     /// Returns the result of a lookup in which no replica was queried, so that every region is still
     /// unchecked.
     #[must_use]
-    pub fn outcome_without_queries(&self) -> LookupMiss {
+    pub fn outcome_if_no_replica_queried(&self) -> LookupMiss {
         LookupMiss::Unasked(self.query_states_by_region.keys().cloned().collect())
     }
 
@@ -97,7 +97,7 @@ impl ReplicaResponseTracker {
     /// Returns the result of an unsuccessful lookup once every replica has responded or failed. Returns
     /// `None` while responses are pending.
     #[must_use]
-    pub fn final_outcome(&self) -> Option<LookupMiss> {
+    pub fn miss_reason_if_finished(&self) -> Option<LookupMiss> {
         self.pending_replicas().next().is_none().then(|| self.outcome_so_far())
     }
 
@@ -127,18 +127,18 @@ pub type Unknown = LookupMiss;
 pub type Poll = ReplicaResponseTracker;
 
 impl LookupMiss {
-    #[deprecated(note = "renamed to `exclude_regions`")]
+    #[deprecated(note = "renamed to `exclude_regions_without_session`")]
     #[doc(hidden)]
     pub fn but_for(self, has_nothing: impl Fn(&str) -> bool) -> Self {
-        self.exclude_regions(has_nothing)
+        self.exclude_regions_without_session(has_nothing)
     }
 }
 
 impl ReplicaResponseTracker {
-    #[deprecated(note = "renamed to `outcome_without_queries`")]
+    #[deprecated(note = "renamed to `outcome_if_no_replica_queried`")]
     #[doc(hidden)]
     pub fn unasked(&self) -> LookupMiss {
-        self.outcome_without_queries()
+        self.outcome_if_no_replica_queried()
     }
 
     #[deprecated(note = "renamed to `pending_replicas`")]
@@ -161,10 +161,10 @@ impl ReplicaResponseTracker {
 }
 
 impl ReplicaResponseTracker {
-    #[deprecated(note = "renamed to `final_outcome`")]
+    #[deprecated(note = "renamed to `miss_reason_if_finished`")]
     #[doc(hidden)]
     pub fn outcome(&self) -> Option<LookupMiss> {
-        self.final_outcome()
+        self.miss_reason_if_finished()
     }
 }
 
@@ -198,25 +198,28 @@ mod tests {
         assert_eq!(poll.pending_replicas().collect::<Vec<_>>(), [ReplicaId(3), ReplicaId(4)]);
         poll.record_response(ReplicaId(3), true);
         assert_eq!(
-            (poll.final_outcome(), poll.outcome_so_far()),
+            (poll.miss_reason_if_finished(), poll.outcome_so_far()),
             (None, unchecked_regions(&["us"])),
             "the outcome must stay open until the other replica responds"
         );
         poll.record_response(ReplicaId(4), false);
-        assert_eq!(poll.final_outcome(), Some(LookupMiss::Everywhere));
+        assert_eq!(poll.miss_reason_if_finished(), Some(LookupMiss::Everywhere));
     }
 
     #[test]
     fn region_without_responses_stays_unchecked() {
-        assert_eq!(new_poll(&[2, 3, 4]).final_outcome(), Some(unchecked_regions(&["us"])));
+        assert_eq!(new_poll(&[2, 3, 4]).miss_reason_if_finished(), Some(unchecked_regions(&["us"])));
         let mut silent = new_poll(&[]);
         silent.record_response(ReplicaId(2), true);
         silent.record_response(ReplicaId(3), false);
         silent.record_response(ReplicaId(4), false);
-        assert_eq!(silent.final_outcome(), Some(unchecked_regions(&["us"])));
-        assert_eq!(silent.outcome_so_far().exclude_regions(|region| region == "us"), LookupMiss::Everywhere);
+        assert_eq!(silent.miss_reason_if_finished(), Some(unchecked_regions(&["us"])));
         assert_eq!(
-            silent.outcome_without_queries().exclude_regions(|region| region == "us"),
+            silent.outcome_so_far().exclude_regions_without_session(|region| region == "us"),
+            LookupMiss::Everywhere
+        );
+        assert_eq!(
+            silent.outcome_if_no_replica_queried().exclude_regions_without_session(|region| region == "us"),
             unchecked_regions(&["eu"])
         );
     }
@@ -232,6 +235,6 @@ mod tests {
     #[test]
     fn single_node_cluster_needs_no_queries() {
         let alone = ReplicaResponseTracker::new(&layout(1, &[("eu", &[1])]), Partition(0), ME, |_| true);
-        assert_eq!(alone.final_outcome(), Some(LookupMiss::Everywhere));
+        assert_eq!(alone.miss_reason_if_finished(), Some(LookupMiss::Everywhere));
     }
 }

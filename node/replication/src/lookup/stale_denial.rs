@@ -2,12 +2,12 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use sojourn_model::session::{SecretHash, SessionIdStatus, SessionView};
+use sojourn_model::session::{SessionIdSecretHash, SessionIdStatus, SessionView};
 
 /// Indicates that this replica considers a session unknown or expired, but that another replica may have
 /// newer data that shows it to be valid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PossiblyStaleDenial {
+pub struct UnconfirmedSessionRejection {
     /// When the session expired from inactivity according to this replica, in milliseconds since the Unix
     /// epoch. Another replica may have seen a later use. `None` if this replica does not know the session or
     /// the ID that the client sent.
@@ -27,42 +27,42 @@ pub struct PossiblyStaleDenial {
 ///
 /// `policy_deadline_ms` maps the time of the session's last use to its expiry time under the namespace's
 /// current policy. All times are in milliseconds since the Unix epoch.
-pub fn detect_possibly_stale_denial(
+pub fn check_if_rejection_may_be_outdated(
     record: Option<&SessionView<'_>>,
-    presented: &SecretHash,
+    presented: &SessionIdSecretHash,
     now_ms: u64,
     policy_deadline_ms: impl Fn(u64) -> Option<u64>,
-) -> Option<PossiblyStaleDenial> {
-    let Some(view) = record else { return Some(PossiblyStaleDenial::default()) };
+) -> Option<UnconfirmedSessionRejection> {
+    let Some(view) = record else { return Some(UnconfirmedSessionRejection::default()) };
     let policy_deadline_ms = |last_seen_ms| policy_deadline_ms(last_seen_ms).unwrap_or(u64::MAX);
     // Compute the deadline that applies no matter how recently the session was touched.
     let final_deadline_ms = view.absolute_deadline_ms().min(policy_deadline_ms(u64::MAX));
-    if now_ms >= final_deadline_ms || view.has_ended() || !view.is_complete() {
+    if now_ms >= final_deadline_ms || view.has_ended() || !view.has_full_session_state() {
         return None;
     }
     let idle_from_ms = view.expires_at_ms().min(policy_deadline_ms(view.last_seen_ms()));
     match view.check_id(presented, now_ms) {
-        SessionIdStatus::Unknown => Some(PossiblyStaleDenial::default()),
+        SessionIdStatus::Unknown => Some(UnconfirmedSessionRejection::default()),
         SessionIdStatus::Current | SessionIdStatus::Alias if now_ms >= idle_from_ms => {
-            Some(PossiblyStaleDenial { idle_from_ms: Some(idle_from_ms) })
+            Some(UnconfirmedSessionRejection { idle_from_ms: Some(idle_from_ms) })
         }
         SessionIdStatus::Replaced | SessionIdStatus::Current | SessionIdStatus::Alias => None,
     }
 }
 
-#[deprecated(note = "renamed to `PossiblyStaleDenial`")]
+#[deprecated(note = "renamed to `UnconfirmedSessionRejection`")]
 #[doc(hidden)]
-pub type Doubt = PossiblyStaleDenial;
+pub type Doubt = UnconfirmedSessionRejection;
 
-#[deprecated(note = "renamed to `detect_possibly_stale_denial`")]
+#[deprecated(note = "renamed to `check_if_rejection_may_be_outdated`")]
 #[doc(hidden)]
 pub fn doubt(
     record: Option<&SessionView<'_>>,
-    presented: &SecretHash,
+    presented: &SessionIdSecretHash,
     now_ms: u64,
     policy_deadline_ms: impl Fn(u64) -> Option<u64>,
-) -> Option<PossiblyStaleDenial> {
-    detect_possibly_stale_denial(record, presented, now_ms, policy_deadline_ms)
+) -> Option<UnconfirmedSessionRejection> {
+    check_if_rejection_may_be_outdated(record, presented, now_ms, policy_deadline_ms)
 }
 
 #[cfg(test)]
@@ -77,7 +77,7 @@ mod tests {
 
     const ORIGIN: Origin = Origin { replica: ReplicaId(1), incarnation: 1 };
     const CREATED_AT: Stamp = Stamp { hlc: 1_000 << 16, origin: ORIGIN };
-    const SECRET: SecretHash = SecretHash([7; 16]);
+    const SECRET: SessionIdSecretHash = SessionIdSecretHash([7; 16]);
 
     /// Returns a session created at 1,000 ms, with its idle deadline at 2,000 ms and its absolute deadline at
     /// 9,000 ms.
@@ -89,8 +89,8 @@ mod tests {
             created: CREATED_AT,
             absolute_deadline_ms,
             idle_timeout_ms,
-            generation: Default::default(),
-            redis_logout_rule_code: 0,
+            redis_key_generation: Default::default(),
+            redis_after_delete_rule_code: 0,
         };
         Session::new(birth)
     }
@@ -105,7 +105,7 @@ mod tests {
 
     fn is_possibly_stale(
         session: &Session,
-        presented: &SecretHash,
+        presented: &SessionIdSecretHash,
         now_ms: u64,
         timeout_ms: Option<u64>,
     ) -> bool {
@@ -113,14 +113,14 @@ mod tests {
         let limits = DecodeLimits::default();
         let view = SessionView::open(&record, &limits).unwrap();
         let tightened_ms = |last_seen_ms: u64| Some(last_seen_ms.saturating_add(timeout_ms?));
-        detect_possibly_stale_denial(Some(&view), presented, now_ms, tightened_ms).is_some()
+        check_if_rejection_may_be_outdated(Some(&view), presented, now_ms, tightened_ms).is_some()
     }
 
     #[test]
     fn denial_is_possibly_stale_only_if_a_peer_could_overturn_it() {
-        let first = SecretHash::ORIGINAL_ID;
+        let first = SessionIdSecretHash::FOR_UNROTATED_ID;
         assert!(
-            detect_possibly_stale_denial(None, &first, 0, |_| None).is_some(),
+            check_if_rejection_may_be_outdated(None, &first, 0, |_| None).is_some(),
             "a missing record must be possibly stale"
         );
         assert!(
@@ -147,22 +147,27 @@ mod tests {
         let part = Session { complete: false, ..session() };
         assert!(
             !is_possibly_stale(&part, &first, 2_000, None),
-            "a partial record must not count as a stale denial"
+            "an incomplete record must not count as a stale denial"
         );
     }
 
     #[test]
     fn tightened_policy_denial_is_possibly_stale_only_for_idle_timeout() {
-        assert!(is_possibly_stale(&session(), &SecretHash::ORIGINAL_ID, 1_500, Some(500)));
-        assert!(!is_possibly_stale(&session(), &SecretHash::ORIGINAL_ID, 1_499, Some(500)));
+        assert!(is_possibly_stale(&session(), &SessionIdSecretHash::FOR_UNROTATED_ID, 1_500, Some(500)));
+        assert!(!is_possibly_stale(&session(), &SessionIdSecretHash::FOR_UNROTATED_ID, 1_499, Some(500)));
         let record = session().encode();
         let limits = DecodeLimits::default();
         let view = SessionView::open(&record, &limits).unwrap();
         let doubt = |ends_ms: fn(u64) -> Option<u64>| {
-            detect_possibly_stale_denial(Some(&view), &SecretHash::ORIGINAL_ID, 1_500, ends_ms)
+            check_if_rejection_may_be_outdated(
+                Some(&view),
+                &SessionIdSecretHash::FOR_UNROTATED_ID,
+                1_500,
+                ends_ms,
+            )
         };
         assert_eq!(doubt(|_| Some(1_500)), None, "an expiry that ignores the last use must be final");
         let idle = |last_seen_ms: u64| Some(last_seen_ms.saturating_add(400));
-        assert_eq!(doubt(idle), Some(PossiblyStaleDenial { idle_from_ms: Some(1_400) }));
+        assert_eq!(doubt(idle), Some(UnconfirmedSessionRejection { idle_from_ms: Some(1_400) }));
     }
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use sojourn_model::session::{Dot, Key, Partition, RetiredOrigins, VersionVector};
 use sojourn_proto::replication::v1 as pb;
-use sojourn_storage::engine::WriteCoverage;
+use sojourn_storage::engine::WritesInPeerRecords;
 
-use super::RECORDS_PER_SKETCH_SCAN;
+use super::RECORDS_PER_RECONCILIATION_PAGE;
 use super::sketch::{ENCODED_SKETCH_SYMBOL_BYTES, SYMBOLS_PER_SKETCH_MIN, SetReconciliationSketch};
 use crate::fetch::FetchError;
 use crate::replica::Replica;
@@ -16,13 +16,13 @@ use crate::vectors;
 /// After receiving a copy of a partition, a node confirms the copied writes to the nodes that made them. This
 /// is the maximum number of confirmations per writer. Only the newest writes are confirmed, because clients
 /// are unlikely to be waiting for older ones.
-const CONFIRMATIONS_PER_ORIGIN_MAX: u64 = 1_024;
+const WRITES_TO_CONFIRM_PER_ORIGIN_MAX: u64 = 1_024;
 
 /// The receiving side of a partition transfer.
 pub struct IncomingTransfer<'a> {
     local_replica: &'a dyn Replica,
     partition: Partition,
-    vector_before_transfer: VersionVector,
+    local_version_vector_at_start: VersionVector,
     /// The compact summary (sketch) of this replica's records, and how many of its cells (symbols) have been
     /// sent to the peer. `None` if no summary was built.
     sketch_and_sent_symbol_count: Option<(SetReconciliationSketch, usize)>,
@@ -35,7 +35,7 @@ impl<'a> IncomingTransfer<'a> {
         Self {
             local_replica,
             partition,
-            vector_before_transfer: local_replica.vector(partition),
+            local_version_vector_at_start: local_replica.vector(partition),
             sketch_and_sent_symbol_count: None,
         }
     }
@@ -50,25 +50,27 @@ impl<'a> IncomingTransfer<'a> {
         if records == 0 {
             return Ok(None);
         }
-        // Leave partial records out of the sketch, so that the peer sends them. A record that was lost on
+        // Leave incomplete records out of the sketch, so that the peer sends them. A record that was lost on
         // disk counts as restored only once a peer has sent it, even if the bytes are equal.
         let partials: BTreeSet<Key> =
             self.local_replica.partials(self.partition, usize::MAX).into_iter().collect();
         let mut sketch = SetReconciliationSketch::new(seed, records);
         let mut after = None;
         loop {
-            let page = self.local_replica.scan(self.partition, after, RECORDS_PER_SKETCH_SCAN).await?;
+            let page =
+                self.local_replica.scan(self.partition, after, RECORDS_PER_RECONCILIATION_PAGE).await?;
             page.iter()
                 .filter(|(key, _)| !partials.contains(key))
                 .for_each(|(key, record)| sketch.add_record(*key, record));
-            after = page.last().filter(|_| page.len() == RECORDS_PER_SKETCH_SCAN).map(|(key, _)| *key);
+            after =
+                page.last().filter(|_| page.len() == RECORDS_PER_RECONCILIATION_PAGE).map(|(key, _)| *key);
             if after.is_none() {
                 break;
             }
         }
         self.sketch_and_sent_symbol_count = Some((sketch, 0));
         let partition = self.partition.0.into();
-        Ok(self.build_next_sketch_part(SYMBOLS_PER_SKETCH_MIN).map(|request| pb::ReconcileRequest {
+        Ok(self.build_next_sketch_symbols(SYMBOLS_PER_SKETCH_MIN).map(|request| pb::ReconcileRequest {
             partition,
             seed,
             records,
@@ -78,11 +80,16 @@ impl<'a> IncomingTransfer<'a> {
 
     /// Builds a request with more of this replica's set reconciliation sketch, which the sender uses to find
     /// the records that differ. Returns `None` if `chunk` does not ask for more.
-    pub fn build_requested_sketch_part(&mut self, chunk: &pb::TransferChunk) -> Option<pb::ReconcileRequest> {
-        self.build_next_sketch_part(usize::try_from(chunk.symbols_wanted).ok().filter(|wanted| *wanted > 0)?)
+    pub fn build_requested_sketch_symbols(
+        &mut self,
+        chunk: &pb::TransferChunk,
+    ) -> Option<pb::ReconcileRequest> {
+        self.build_next_sketch_symbols(
+            usize::try_from(chunk.symbols_wanted).ok().filter(|wanted| *wanted > 0)?,
+        )
     }
 
-    fn build_next_sketch_part(&mut self, count: usize) -> Option<pb::ReconcileRequest> {
+    fn build_next_sketch_symbols(&mut self, count: usize) -> Option<pb::ReconcileRequest> {
         let (sketch, sent_count) = self.sketch_and_sent_symbol_count.as_mut()?;
         let symbols = sketch.encode_symbols(*sent_count, count);
         *sent_count += symbols.len() / ENCODED_SKETCH_SYMBOL_BYTES;
@@ -109,28 +116,28 @@ impl<'a> IncomingTransfer<'a> {
         // Only the last chunk advances the version vector, because the sender's vector describes the transfer
         // as a whole.
         let covered = match chunk.last {
-            true => WriteCoverage::Partition { whole: decode(chunk.vector)?, seen },
-            false => WriteCoverage::Unknown { seen },
+            true => WritesInPeerRecords::Partition { whole: decode(chunk.vector)?, seen },
+            false => WritesInPeerRecords::Unknown { seen },
         };
         self.local_replica.merge_states(self.partition, states, covered).await?;
         if !chunk.last {
             return Ok(None);
         }
         self.local_replica
-            .retire_origins(self.partition, RetiredOrigins::from_vector(&decode(chunk.floors)?));
+            .retire_origins(self.partition, RetiredOrigins::from_version_vector(&decode(chunk.floors)?));
         // Persist before confirming. Transferred records are not in the log, so a log sync does not make them
         // durable.
         self.local_replica.persist().await?;
-        Ok(Some(self.writes_to_confirm()))
+        Ok(Some(self.transferred_writes_to_acknowledge()))
     }
 
-    fn writes_to_confirm(&self) -> Vec<(Partition, Dot)> {
+    fn transferred_writes_to_acknowledge(&self) -> Vec<(Partition, Dot)> {
         let current_vector = self.local_replica.vector(self.partition);
         let newest = current_vector.dots.into_iter().flat_map(|(origin, last)| {
             let first = self
-                .vector_before_transfer
+                .local_version_vector_at_start
                 .get(&origin)
-                .max(last.saturating_sub(CONFIRMATIONS_PER_ORIGIN_MAX))
+                .max(last.saturating_sub(WRITES_TO_CONFIRM_PER_ORIGIN_MAX))
                 + 1;
             (first..=last).map(move |seq| (self.partition, Dot { origin, seq }))
         });

@@ -21,7 +21,7 @@ pub use {self::incoming::TransferIn, self::outgoing::TransferOut};
 
 /// The number of records read from the engine per scan while building a sketch, the compact summary that
 /// replicas compare to find differing records.
-const RECORDS_PER_SKETCH_SCAN: usize = 256;
+const RECORDS_PER_RECONCILIATION_PAGE: usize = 256;
 
 /// An error that makes the sender abort a transfer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

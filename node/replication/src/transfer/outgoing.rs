@@ -8,7 +8,7 @@ use sojourn_model::session::{Key, Partition, RetiredOrigins, VersionVector};
 use sojourn_proto::replication::v1 as pb;
 
 use super::sketch::SetReconciliationSketch;
-use super::{RECORDS_PER_SKETCH_SCAN, TransferError};
+use super::{RECORDS_PER_RECONCILIATION_PAGE, TransferError};
 use crate::replica::{Replica, ReplicaError};
 use crate::vectors;
 
@@ -17,7 +17,7 @@ const RECORDS_PER_SCAN: usize = 64;
 
 /// How many pages of records the sender scans between keepalives, while it works out which records the
 /// receiver needs. A keepalive is an empty chunk that keeps the receiver from timing out.
-const SCANS_BETWEEN_KEEPALIVES: usize = 64;
+const RECORD_SCANS_BETWEEN_KEEPALIVES: usize = 64;
 
 /// How fast the sender's requests for reconciliation data grow during a transfer.
 ///
@@ -31,7 +31,7 @@ pub struct OutgoingTransfer {
     local_replica: Arc<dyn Replica>,
     partition: Partition,
     chunk_bytes_max: usize,
-    vector_before_transfer: VersionVector,
+    local_version_vector_at_start: VersionVector,
     retired_origins: RetiredOrigins,
     phase: TransferPhase,
     /// Records that have been read from the engine but not yet sent.
@@ -41,7 +41,7 @@ pub struct OutgoingTransfer {
     /// The keys of the records for which this node was missing some writes during the transfer. The transfer
     /// may have skipped these records, so its last chunk lists their keys. The receiver then fetches them
     /// from another replica.
-    partial_record_keys: BTreeSet<Key>,
+    incomplete_record_keys: BTreeSet<Key>,
 }
 
 enum TransferPhase {
@@ -69,22 +69,22 @@ impl OutgoingTransfer {
     pub fn new(local_replica: Arc<dyn Replica>, partition: Partition, chunk_bytes_max: usize) -> Self {
         // Read the vector before the first record, so that the records contain every write that the vector
         // includes.
-        let vector_before_transfer = local_replica.vector(partition);
+        let local_version_vector_at_start = local_replica.vector(partition);
         // Read the retired origins after the vector, so that an origin that is retired in between appears in
         // both rather than in neither.
         let retired_origins = local_replica.retired_origins(partition);
-        let partial_record_keys = local_replica.partials(partition, usize::MAX).into_iter().collect();
+        let incomplete_record_keys = local_replica.partials(partition, usize::MAX).into_iter().collect();
         let buffered_records = VecDeque::new();
         Self {
             local_replica,
             partition,
             chunk_bytes_max,
-            vector_before_transfer,
+            local_version_vector_at_start,
             retired_origins,
             phase: TransferPhase::SendingAllRecords,
             buffered_records,
             scan_cursor: None,
-            partial_record_keys,
+            incomplete_record_keys,
         }
     }
 
@@ -122,7 +122,7 @@ impl OutgoingTransfer {
         self.phase = if is_first {
             TransferPhase::BuildingSketch { sketch, received_symbol_count }
         } else {
-            decode_sketch_and_pick_next_phase(sketch, received_symbol_count)
+            diff_records_and_pick_next_phase(sketch, received_symbol_count)
         };
         Ok(())
     }
@@ -158,22 +158,22 @@ impl OutgoingTransfer {
     }
 
     async fn continue_building_sketch(&mut self) -> Result<(), ReplicaError> {
-        for _ in 0..SCANS_BETWEEN_KEEPALIVES {
+        for _ in 0..RECORD_SCANS_BETWEEN_KEEPALIVES {
             if !matches!(self.phase, TransferPhase::BuildingSketch { .. }) {
                 break;
             }
-            let page = self.scan_next_page(RECORDS_PER_SKETCH_SCAN).await?;
+            let page = self.scan_next_page(RECORDS_PER_RECONCILIATION_PAGE).await?;
             let TransferPhase::BuildingSketch { mut sketch, received_symbol_count } =
                 std::mem::replace(&mut self.phase, TransferPhase::Done)
             else {
                 break;
             };
             page.iter().for_each(|(key, record)| sketch.add_record(*key, record));
-            self.phase = if page.len() < RECORDS_PER_SKETCH_SCAN {
+            self.phase = if page.len() < RECORDS_PER_RECONCILIATION_PAGE {
                 // The scan is complete. Reset the cursor, in case the transfer falls back to sending all
                 // records.
                 self.scan_cursor = None;
-                decode_sketch_and_pick_next_phase(sketch, received_symbol_count)
+                diff_records_and_pick_next_phase(sketch, received_symbol_count)
             } else {
                 TransferPhase::BuildingSketch { sketch, received_symbol_count }
             };
@@ -186,7 +186,7 @@ impl OutgoingTransfer {
         let mut bytes = 0;
         while bytes < self.chunk_bytes_max && !chunk.last {
             if self.buffered_records.is_empty() {
-                self.refill_buffer().await?;
+                self.refill_buffered_records().await?;
             }
             match self.buffered_records.pop_front() {
                 Some((key, state)) => {
@@ -201,10 +201,10 @@ impl OutgoingTransfer {
         // then.
         chunk.seen = encode(&self.local_replica.seen_in_records(self.partition));
         if chunk.last {
-            chunk.vector = encode(&self.vector_before_transfer);
-            chunk.floors = encode(&self.retired_origins.to_vector());
+            chunk.vector = encode(&self.local_version_vector_at_start);
+            chunk.floors = encode(&self.retired_origins.to_version_vector());
             // An empty state tells the receiver to fetch that record from another replica.
-            for key in std::mem::take(&mut self.partial_record_keys) {
+            for key in std::mem::take(&mut self.incomplete_record_keys) {
                 chunk.keys_and_states.extend([Bytes::copy_from_slice(&key.0), Bytes::new()]);
             }
             self.phase = TransferPhase::Done;
@@ -213,7 +213,7 @@ impl OutgoingTransfer {
     }
 
     /// Reads at least one record into `buffered_records`, unless no record is left.
-    async fn refill_buffer(&mut self) -> Result<(), ReplicaError> {
+    async fn refill_buffered_records(&mut self) -> Result<(), ReplicaError> {
         let TransferPhase::SendingDifferingRecords(keys) = &mut self.phase else {
             self.buffered_records = self.scan_next_page(RECORDS_PER_SCAN).await?.into();
             return Ok(());
@@ -225,7 +225,7 @@ impl OutgoingTransfer {
             self.buffered_records
                 .extend(self.local_replica.encoded_record(key).await?.map(|record| (key, record)));
         }
-        self.partial_record_keys.extend(self.local_replica.partials(self.partition, usize::MAX));
+        self.incomplete_record_keys.extend(self.local_replica.partials(self.partition, usize::MAX));
         Ok(())
     }
 
@@ -234,7 +234,7 @@ impl OutgoingTransfer {
         self.scan_cursor = page.last().map(|(key, _)| *key).or(self.scan_cursor);
         // A record can become partial at any time during the transfer, so collect the partial keys after
         // every page.
-        self.partial_record_keys.extend(self.local_replica.partials(self.partition, usize::MAX));
+        self.incomplete_record_keys.extend(self.local_replica.partials(self.partition, usize::MAX));
         Ok(page)
     }
 }
@@ -245,13 +245,13 @@ impl OutgoingTransfer {
 ///
 /// Only the first `received_symbol_count` symbols are used. The peer's symbols must already be combined into
 /// them.
-fn decode_sketch_and_pick_next_phase(
+fn diff_records_and_pick_next_phase(
     sketch: SetReconciliationSketch,
     received_symbol_count: usize,
 ) -> TransferPhase {
     match sketch.differing_keys(received_symbol_count) {
         Some(keys) => TransferPhase::SendingDifferingRecords(keys),
-        None if received_symbol_count < sketch.len() => {
+        None if received_symbol_count < sketch.cell_count() => {
             TransferPhase::AwaitingSketchSymbols { sketch, received_symbol_count }
         }
         None => TransferPhase::SendingAllRecords,

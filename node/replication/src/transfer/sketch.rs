@@ -89,7 +89,7 @@ impl SetReconciliationSketch {
         Self { seed, symbols: vec![SketchSymbol::default(); len] }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(super) fn cell_count(&self) -> usize {
         self.symbols.len()
     }
 
@@ -98,7 +98,7 @@ impl SetReconciliationSketch {
             u128::from_be_bytes(key.0),
             xxh3_64_with_seed(record, self.seed),
         );
-        let len = self.len();
+        let len = self.cell_count();
         item.sketch_positions_of_item()
             .take_while(|index| *index < len)
             .for_each(|index| self.symbols[index].xor(item));

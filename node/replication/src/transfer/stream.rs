@@ -54,7 +54,7 @@ impl ReplicationContext {
             let chunk =
                 tokio::time::timeout(stall_timeout, chunks.message()).await.map_err(timeout_error)??;
             let chunk = chunk.ok_or(FetchError::Incomplete)?;
-            incoming.build_requested_sketch_part(&chunk).into_iter().for_each(send);
+            incoming.build_requested_sketch_symbols(&chunk).into_iter().for_each(send);
             if let Some(dots_to_confirm) = incoming.merge_chunk(chunk).await? {
                 sojourn_base::debug!(peer = %from, partition = partition.0, "received a partition");
                 return Ok(dots_to_confirm);
@@ -66,7 +66,7 @@ impl ReplicationContext {
     ///
     /// If only the records that differ are sent, `requests` delivers the set reconciliation data that
     /// identifies them.
-    pub(crate) fn outgoing_chunks(
+    pub(crate) fn stream_partition_transfer_chunks(
         &self,
         outgoing: OutgoingTransfer,
         requests: Option<Streaming<pb::ReconcileRequest>>,

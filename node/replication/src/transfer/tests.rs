@@ -30,13 +30,13 @@ async fn transfer(from: &Arc<Engine>, to: &Engine) -> usize {
         outgoing.next_chunk().await.unwrap()
     } {
         sent += chunk.keys_and_states.len() / 2;
-        request = incoming.build_requested_sketch_part(&chunk);
+        request = incoming.build_requested_sketch_symbols(&chunk);
         assert_eq!(request.is_some(), outgoing.is_awaiting_sketch_symbols());
         incoming.merge_chunk(chunk).await.unwrap();
     }
     assert_eq!(
-        (to.digest(PARTITION), to.advertised_vector(PARTITION)),
-        (from.digest(PARTITION), from.advertised_vector(PARTITION))
+        (to.digest(PARTITION), to.version_vector_for_peers(PARTITION)),
+        (from.digest(PARTITION), from.version_vector_for_peers(PARTITION))
     );
     sent
 }
@@ -77,7 +77,7 @@ async fn token_covers_writes_from_unfinished_transfer() {
     assert_eq!(incoming.merge_chunk(first).await.unwrap(), None);
     let seen = |engine: &Engine| engine.writes_visible_in_partition(Partition(0)).get(&from.origin());
     assert_eq!((to.read(key(1)).await.unwrap().unwrap().vector.get(&from.origin()), seen(&to)), (3, 3));
-    assert!(to.advertised_vector(Partition(0)).is_empty());
+    assert!(to.version_vector_for_peers(Partition(0)).is_empty());
     to.persist().await.unwrap();
     let to = two.crash_and_reopen(to);
     assert_eq!(to.read(key(1)).await.unwrap().unwrap().vector.get(&from.origin()), 3);
@@ -86,7 +86,7 @@ async fn token_covers_writes_from_unfinished_transfer() {
     while let Some(chunk) = outgoing.next_chunk().await.unwrap() {
         incoming.merge_chunk(chunk).await.unwrap();
     }
-    assert_eq!((to.advertised_vector(Partition(0)).get(&from.origin()), seen(&to)), (3, 4));
+    assert_eq!((to.version_vector_for_peers(Partition(0)).get(&from.origin()), seen(&to)), (3, 4));
     assert_eq!(
         to.read(key(3)).await.unwrap().unwrap().vector.get(&from.origin()),
         4,
@@ -139,7 +139,7 @@ async fn replica_with_rejected_or_skipped_entries_reports_absent_record_as_parti
     let other = TestNode::new(3).open();
     other.apply_remote_entries(vec![entries[1].clone()]).await.unwrap();
     assert!(!reports_partial(&other).await, "a gap visible in the vector must not report partial");
-    other.gaps().into_iter().for_each(|gap| other.skip_gap(gap));
+    other.log_gaps().into_iter().for_each(|gap| other.skip_lost_log_entries(gap));
     assert!(reports_partial(&other).await, "a replica that skipped an entry must report partial");
 }
 
@@ -164,7 +164,7 @@ async fn transfer_marks_records_lost_by_sender_as_partial() {
     while let Some(chunk) = outgoing.next_chunk().await.unwrap() {
         incoming.merge_chunk(chunk).await.unwrap();
     }
-    assert_eq!(to.list_partial_record_keys(Partition(0), 9), [key(2)]);
-    assert!(matches!(to.read(key(2)).await, Err(EngineError::Refused(StepError::Partial))));
+    assert_eq!(to.list_incomplete_record_keys(Partition(0), 9), [key(2)]);
+    assert!(matches!(to.read(key(2)).await, Err(EngineError::Refused(SessionCommandError::Partial))));
     assert!(to.read(key(1)).await.unwrap().is_some());
 }

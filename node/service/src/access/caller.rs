@@ -8,9 +8,9 @@ use sojourn_base::status::{Failure, Reason};
 
 use super::grants::Quota;
 use super::methods::audited_method_name;
-use super::usage::ClientUsage;
-use super::{AccessControl, ConcurrencyGuard, Grants, OUTCOME_OK, Role, sanitize_namespace};
-use crate::audit::Entry;
+use super::usage::PerClientLimiters;
+use super::{AccessControl, ClientConcurrencyPermit, Grants, OUTCOME_OK, Role, sanitize_namespace};
+use crate::audit::AuditEntry;
 
 /// The sender of a request. Its methods enforce the sender's grants and limits.
 #[derive(Clone)]
@@ -18,7 +18,7 @@ pub struct Caller {
     pub(super) access_control: Arc<AccessControl>,
     /// The client's name, or `None` if the sender is another node or this process.
     pub(super) client_name: Option<Arc<str>>,
-    pub(super) usage: Option<Arc<ClientUsage>>,
+    pub(super) usage: Option<Arc<PerClientLimiters>>,
 }
 
 impl Caller {
@@ -97,7 +97,7 @@ impl Caller {
 
     /// Counts a new Redis connection until the returned guard is dropped. Fails if the client has reached its
     /// connection limit.
-    pub fn acquire_redis_connection_slot(&self) -> Result<Option<ConcurrencyGuard>, Failure> {
+    pub fn acquire_redis_connection_slot(&self) -> Result<Option<ClientConcurrencyPermit>, Failure> {
         let Some(((client, grants), usage)) = self.client_and_grants().zip(self.usage.as_ref()) else {
             return Ok(None);
         };
@@ -131,7 +131,9 @@ impl Caller {
 
     /// Counts a request against the client's limit on in-flight requests until the returned guard is dropped.
     /// Returns `None` if the client has no such limit, and fails if the limit is reached.
-    pub(crate) fn acquire_in_flight_slot(&self) -> Result<Option<ConcurrencyGuard>, Failure> {
+    pub(crate) fn acquire_concurrent_request_permit(
+        &self,
+    ) -> Result<Option<ClientConcurrencyPermit>, Failure> {
         let Some((client, grants)) = self.client_and_grants() else { return Ok(None) };
         let Some((usage, limit)) = self.usage.as_ref().zip(grants.in_flight_requests_max(client)) else {
             return Ok(None);
@@ -178,7 +180,7 @@ impl Caller {
     ///
     /// # Errors
     /// Fails if the audit log cannot be written and `audit.on_failure` is `refuse`.
-    pub fn begin_audit(&self, method: &str, namespace: &str) -> Result<Option<Entry>, Failure> {
+    pub fn begin_audit(&self, method: &str, namespace: &str) -> Result<Option<AuditEntry>, Failure> {
         let (Some(audit), Some(method)) = (&self.access_control.audit_log, audited_method_name(method))
         else {
             return Ok(None);
@@ -187,13 +189,13 @@ impl Caller {
         let client = self.client_name.as_deref().unwrap_or_default().to_owned();
         let method = method.to_owned();
         let namespace = sanitize_namespace(namespace).to_owned();
-        Ok(Some(Entry { client, method, namespace, ..Entry::default() }))
+        Ok(Some(AuditEntry { client, method, namespace, ..AuditEntry::default() }))
     }
 
     /// Writes the audit entry of a completed request. `error_reason` is `None` if the request succeeded.
-    pub fn finish_audit(&self, entry: Option<Entry>, error_reason: Option<&str>) {
+    pub fn finish_audit(&self, entry: Option<AuditEntry>, error_reason: Option<&str>) {
         if let Some(entry) = entry {
-            self.access_control.record_audit_entry(Entry {
+            self.access_control.record_audit_entry(AuditEntry {
                 outcome: error_reason.unwrap_or(OUTCOME_OK).to_owned(),
                 ..entry
             });
@@ -209,8 +211,10 @@ impl Caller {
 
     /// Returns the client's name and the current grants, or `None` if the caller is unrestricted.
     fn client_and_grants(&self) -> Option<(&str, Arc<Grants>)> {
-        let client =
-            self.client_name.as_deref().filter(|_| self.access_control.has_grants.load(Ordering::Acquire))?;
+        let client = self
+            .client_name
+            .as_deref()
+            .filter(|_| self.access_control.is_grants_file_loaded.load(Ordering::Acquire))?;
         Some((client, self.access_control.grants.read().clone()?))
     }
 }
@@ -218,13 +222,13 @@ impl Caller {
 impl Caller {
     #[deprecated(note = "renamed to `begin_audit`")]
     #[doc(hidden)]
-    pub fn begin(&self, method: &str, namespace: &str) -> Result<Option<Entry>, Failure> {
+    pub fn begin(&self, method: &str, namespace: &str) -> Result<Option<AuditEntry>, Failure> {
         self.begin_audit(method, namespace)
     }
 
     #[deprecated(note = "renamed to `finish_audit`")]
     #[doc(hidden)]
-    pub fn ended(&self, entry: Option<Entry>, error_reason: Option<&str>) {
+    pub fn ended(&self, entry: Option<AuditEntry>, error_reason: Option<&str>) {
         self.finish_audit(entry, error_reason)
     }
 

@@ -39,7 +39,8 @@ struct GrantsFile {
     #[serde(default)]
     grant: Vec<Grant>,
     #[serde(default)]
-    limit: Vec<ClientLimits>,
+    #[serde(rename = "limit")]
+    client_limits: Vec<ClientLimits>,
     #[serde(default)]
     quota: Vec<Quota>,
 }
@@ -102,7 +103,7 @@ impl Grants {
     /// Fails if the text is invalid. The error names the offending line or entry.
     pub fn parse(text: &str) -> Result<Self, GrantsError> {
         let file: GrantsFile = sojourn_base::toml_file::parse(text)?;
-        if file.grant.len() + file.limit.len() + file.quota.len() > GRANTS_FILE_ENTRIES_MAX {
+        if file.grant.len() + file.client_limits.len() + file.quota.len() > GRANTS_FILE_ENTRIES_MAX {
             let detail =
                 format!("the file has more than {GRANTS_FILE_ENTRIES_MAX} grants, limits and quotas");
             return Err(ConfigError::Malformed { line: 1, detail }.into());
@@ -112,10 +113,10 @@ impl Grants {
             grant.validate(number)?;
             grants.grants_by_client.entry(grant.client.clone()).or_default().push(grant);
         }
-        for (number, limit) in (1..).zip(file.limit) {
+        for (number, limit) in (1..).zip(file.client_limits) {
             limit.validate(number)?;
             let earlier = grants.limits_by_client.remove(&limit.client).unwrap_or_default();
-            grants.limits_by_client.insert(limit.client.clone(), limit.with_unset_limits_from(&earlier));
+            grants.limits_by_client.insert(limit.client.clone(), limit.with_defaults_from(&earlier));
         }
         for (number, quota) in (1..).zip(file.quota) {
             let namespace = &quota.namespace;
@@ -213,7 +214,7 @@ impl Grants {
 impl ClientLimits {
     /// Returns these limits, with each unset limit taken from `earlier`, a previous `[[limit]]` entry for the
     /// same client.
-    fn with_unset_limits_from(self, earlier: &Self) -> Self {
+    fn with_defaults_from(self, earlier: &Self) -> Self {
         Self {
             calls_per_second_max: self.calls_per_second_max.or(earlier.calls_per_second_max),
             in_flight_requests_max: self.in_flight_requests_max.or(earlier.in_flight_requests_max),

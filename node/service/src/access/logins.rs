@@ -15,19 +15,19 @@ use super::AccessControl;
 const FAILED_LOGINS_BEFORE_DELAY: u64 = 5;
 const THROTTLED_LOGIN_DELAY: Duration = Duration::from_secs(1);
 /// The time without a failed login after which the failure count of a host and user is reset.
-const FAILURE_COUNT_TTL: Duration = Duration::from_secs(60);
-const TRACKED_LOGIN_SOURCES_MAX: usize = 4_096;
+const FAILED_LOGIN_COUNT_TTL: Duration = Duration::from_secs(60);
+const FAILED_LOGIN_COUNTERS_MAX: usize = 4_096;
 
 /// The key under which failed logins are counted: the kind of login, the remote host and the user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LoginSource {
+pub struct LoginThrottleKey {
     /// The kind of login, such as `console login`. The audit log records it as the method.
     login_kind: &'static str,
     remote_host: String,
     user: String,
 }
 
-impl LoginSource {
+impl LoginThrottleKey {
     /// Identifies the source of a login attempt. `address` is the remote `host:port`. Pass an empty `user`
     /// unless the name belongs to a configured user: the name is logged, and people sometimes type their
     /// password into that field.
@@ -37,23 +37,23 @@ impl LoginSource {
     }
 }
 
-/// The number of failed logins for each `LoginSource`, and the monotonic time of its latest failure.
+/// The number of failed logins for each `LoginThrottleKey`, and the monotonic time of its latest failure.
 #[derive(Default)]
-pub(super) struct FailedLogins(Mutex<BTreeMap<LoginSource, (u64, Duration)>>);
+pub(super) struct FailedLogins(Mutex<BTreeMap<LoginThrottleKey, (u64, Duration)>>);
 
 impl FailedLogins {
-    fn recent_failure_count(&self, source: &LoginSource, now: Duration) -> u64 {
+    fn recent_failure_count(&self, source: &LoginThrottleKey, now: Duration) -> u64 {
         let failures = self.0.lock().get(source).copied();
         failures
-            .filter(|(_, failed_at)| now.saturating_sub(*failed_at) < FAILURE_COUNT_TTL)
+            .filter(|(_, failed_at)| now.saturating_sub(*failed_at) < FAILED_LOGIN_COUNT_TTL)
             .map_or(0, |(count, _)| count)
     }
 
-    fn record_failure(&self, source: &LoginSource, now: Duration) -> u64 {
+    fn record_failure(&self, source: &LoginThrottleKey, now: Duration) -> u64 {
         let count = self.recent_failure_count(source, now) + 1;
         let mut sources = self.0.lock();
         sources.insert(source.clone(), (count, now));
-        if sources.len() > TRACKED_LOGIN_SOURCES_MAX
+        if sources.len() > FAILED_LOGIN_COUNTERS_MAX
             && let Some(oldest) =
                 sources.iter().min_by_key(|(_, (_, at))| *at).map(|(source, _)| source.clone())
         {
@@ -69,7 +69,7 @@ impl AccessControl {
     /// (`source`) has had too many recent failures.
     pub async fn run_password_check<T>(
         &self,
-        source: LoginSource,
+        source: LoginThrottleKey,
         check: impl FnOnce() -> Option<T>,
     ) -> Option<T> {
         if self.failed_logins.recent_failure_count(&source, self.clock.monotonic())
@@ -80,7 +80,7 @@ impl AccessControl {
         let login = check();
         if login.is_none() {
             let failures = self.failed_logins.record_failure(&source, self.clock.monotonic());
-            let LoginSource { login_kind: method, remote_host, user } = &source;
+            let LoginThrottleKey { login_kind: method, remote_host, user } = &source;
             // Log exponentially less often, so that an attacker cannot flood the log.
             if failures.is_power_of_two() {
                 sojourn_base::warn!(

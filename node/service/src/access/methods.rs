@@ -117,7 +117,7 @@ pub(super) fn audited_method_name(path: &str) -> Option<&str> {
 
 /// Returns a form of `path` that is safe to write to the audit log. The client controls the path, so anything
 /// other than a known method or `/metrics` is replaced by a placeholder.
-pub(super) fn sanitize_path(path: &str) -> &str {
+pub(super) fn sanitize_request_path_for_audit(path: &str) -> &str {
     let is_known = METHOD_ROLES.iter().any(|(known, _)| *known == path) || path == "/metrics";
     if is_known { path } else { "(other)" }
 }

@@ -19,9 +19,9 @@ use tokio::sync::watch;
 
 pub use caller::Caller;
 pub use grants::{Grants, GrantsError};
-pub use logins::LoginSource;
+pub use logins::LoginThrottleKey;
 pub use methods::{METHOD_ROLES, Role, resolve_method_path, role_for_method};
-pub use usage::ConcurrencyGuard;
+pub use usage::ClientConcurrencyPermit;
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
@@ -34,12 +34,12 @@ pub use self::methods::method;
 pub use self::methods::{METHODS, role_of};
 
 use self::logins::FailedLogins;
-use self::methods::{sanitize_path, short_method_name};
-use self::usage::ClientUsage;
-use crate::audit::{AuditLog, Entry};
+use self::methods::{sanitize_request_path_for_audit, short_method_name};
+use self::usage::PerClientLimiters;
+use crate::audit::{AuditEntry, AuditLog};
 
 /// The maximum number of clients whose usage is tracked. When it is exceeded, all usage counters are reset.
-const TRACKED_CLIENTS_MAX: usize = 10_000;
+const CLIENTS_WITH_USAGE_COUNTERS_MAX: usize = 10_000;
 
 /// The number of denied requests per client that may be audited in a burst. After the burst, one denial per
 /// second is audited. Without this limit, a client with no grants could flood the audit log until file
@@ -54,10 +54,10 @@ pub struct AccessControl {
     grants: RwLock<Option<Arc<Grants>>>,
     /// Whether a grants file is loaded. Requests check this flag to skip the `grants` lock while access
     /// control is disabled. The flag is never cleared, because grants can be replaced but not removed.
-    has_grants: AtomicBool,
+    is_grants_file_loaded: AtomicBool,
     /// Signaled when the grants are replaced, to wake the streams and connections that depend on them.
     grants_change_sender: watch::Sender<()>,
-    usage_by_client: Mutex<HashMap<Arc<str>, Arc<ClientUsage>>>,
+    usage_by_client: Mutex<HashMap<Arc<str>, Arc<PerClientLimiters>>>,
     failed_logins: FailedLogins,
     audit_log: Option<Arc<AuditLog>>,
     clock: Arc<dyn Clock>,
@@ -68,11 +68,11 @@ impl AccessControl {
     /// is `None`, nothing is audited.
     #[must_use]
     pub fn new(grants: Option<Grants>, audit_log: Option<Arc<AuditLog>>, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let has_grants = AtomicBool::new(grants.is_some());
+        let is_grants_file_loaded = AtomicBool::new(grants.is_some());
         let grants = RwLock::new(grants.map(Arc::new));
         Arc::new(Self {
             grants,
-            has_grants,
+            is_grants_file_loaded,
             grants_change_sender: watch::Sender::new(()),
             usage_by_client: Mutex::default(),
             failed_logins: FailedLogins::default(),
@@ -84,16 +84,16 @@ impl AccessControl {
     /// Replaces the grants. The new grants apply immediately, including to open streams and connections.
     pub fn replace_grants(&self, grants: Grants) {
         *self.grants.write() = Some(Arc::new(grants));
-        self.has_grants.store(true, Ordering::Release);
+        self.is_grants_file_loaded.store(true, Ordering::Release);
         self.grants_change_sender.send_replace(());
-        self.record_audit_entry(Entry {
+        self.record_audit_entry(AuditEntry {
             method: "grants".to_owned(),
             outcome: OUTCOME_OK.to_owned(),
-            ..Entry::default()
+            ..AuditEntry::default()
         });
     }
 
-    fn record_audit_entry(&self, entry: Entry) {
+    fn record_audit_entry(&self, entry: AuditEntry) {
         if let Some(audit) = &self.audit_log {
             audit.record(entry);
         }
@@ -117,12 +117,12 @@ impl AccessControl {
         {
             return audit.count_unlogged_denial();
         }
-        audit.record(Entry {
+        audit.record(AuditEntry {
             client: client.to_owned(),
             method: short_method_name(method).to_owned(),
             namespace: namespace.to_owned(),
             outcome: outcome.to_owned(),
-            ..Entry::default()
+            ..AuditEntry::default()
         });
     }
 
@@ -166,9 +166,9 @@ impl AccessControl {
         Caller { access_control: self.clone(), client_name: Some(client), usage }
     }
 
-    fn client_usage(&self, client: &Arc<str>) -> Arc<ClientUsage> {
+    fn client_usage(&self, client: &Arc<str>) -> Arc<PerClientLimiters> {
         let mut usages = self.usage_by_client.lock();
-        if usages.len() >= TRACKED_CLIENTS_MAX && !usages.contains_key(client) {
+        if usages.len() >= CLIENTS_WITH_USAGE_COUNTERS_MAX && !usages.contains_key(client) {
             usages.clear();
         }
         usages.entry(client.clone()).or_default().clone()
@@ -194,10 +194,15 @@ impl AccessControl {
         let role = role_for_method(path);
         match role {
             Some(Role::Operate) if !grants.allows(name, Role::Operate, None) => {
-                Err(self.deny_request(name, sanitize_path(path), Role::Operate, None))
+                Err(self.deny_request(name, sanitize_request_path_for_audit(path), Role::Operate, None))
             }
             _ if grants.has_any_grant(name) => Ok(()),
-            role => Err(self.deny_request(name, sanitize_path(path), role.unwrap_or(Role::Operate), None)),
+            role => Err(self.deny_request(
+                name,
+                sanitize_request_path_for_audit(path),
+                role.unwrap_or(Role::Operate),
+                None,
+            )),
         }
     }
 }

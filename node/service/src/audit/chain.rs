@@ -22,7 +22,7 @@ const FORMAT_VERSION: u32 = 2;
 
 /// The audit record of one request.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Entry {
+pub struct AuditEntry {
     /// When the request completed, in milliseconds since the Unix epoch.
     pub at_ms: u64,
     /// Who sent the request: the name in the client's certificate, or the Redis user name. Empty if the
@@ -63,26 +63,30 @@ fn is_zero(count: &u64) -> bool {
 /// The JSON form of an audit log line before its MAC (keyed hash) is appended: the entry, and its position in
 /// the hash chain.
 #[derive(Serialize)]
-struct LineWithoutMac<'a> {
-    number: u64,
+struct UnsignedAuditLine<'a> {
+    #[serde(rename = "number")]
+    line_number: u64,
     node: &'a str,
-    format: u32,
+    #[serde(rename = "format")]
+    format_version: u32,
     #[serde(flatten)]
-    entry: &'a Entry,
+    entry: &'a AuditEntry,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "previous")]
     previous_line_mac: Option<&'a str>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "after_format_1")]
-    follows_legacy_format_lines: bool,
+    follows_format_v1_lines: bool,
 }
 
 /// A line that was parsed from the audit log. Its fields cannot be trusted until its MAC (keyed hash) has
 /// been verified.
 #[derive(Deserialize)]
 pub(super) struct ParsedLine<'a> {
-    pub(super) number: u64,
-    format: Option<u32>,
+    #[serde(rename = "number")]
+    pub(super) line_number: u64,
+    #[serde(rename = "format")]
+    format_version: Option<u32>,
     /// The previous line's keyed hash. The first line of each file includes it, so that the file can be
     /// verified after older files are deleted.
     #[serde(rename = "previous")]
@@ -91,7 +95,7 @@ pub(super) struct ParsedLine<'a> {
     /// strictly. The line's MAC covers this flag, so an attacker cannot set it to hide edits.
     #[serde(default)]
     #[serde(rename = "after_format_1")]
-    pub(super) follows_legacy_format_lines: bool,
+    pub(super) follows_format_v1_lines: bool,
     /// The text that the line's keyed hash authenticates: everything before the `seal` field.
     #[serde(skip)]
     authenticated_text: &'a str,
@@ -111,8 +115,8 @@ impl<'a> ParsedLine<'a> {
         is_well_formed_mac.then_some(Self { authenticated_text, mac, ..serde_json::from_str(line).ok()? })
     }
 
-    pub(super) fn has_legacy_format(&self) -> bool {
-        self.format.is_none()
+    pub(super) fn has_format_v1(&self) -> bool {
+        self.format_version.is_none()
     }
 }
 
@@ -133,7 +137,7 @@ pub(super) struct HashChain {
     node_name: String,
     pub(super) last_line_number: u64,
     last_line_mac: String,
-    pub(super) last_line_has_legacy_format: bool,
+    pub(super) last_line_has_format_v1: bool,
 }
 
 impl HashChain {
@@ -144,22 +148,22 @@ impl HashChain {
             node_name: node.to_owned(),
             last_line_number: 0,
             last_line_mac: String::new(),
-            last_line_has_legacy_format: false,
+            last_line_has_format_v1: false,
         }
     }
 
     /// Formats `entry` as the next audit log line, including its MAC and line break, and makes that line the
     /// end of the hash chain. Set `starts_file` for a file's first line, which must also include the previous
     /// line's MAC.
-    pub(super) fn append_line(&mut self, entry: &Entry, starts_file: bool) -> String {
+    pub(super) fn append_line(&mut self, entry: &AuditEntry, starts_file: bool) -> String {
         self.last_line_number += 1;
-        let line = LineWithoutMac {
-            number: self.last_line_number,
+        let line = UnsignedAuditLine {
+            line_number: self.last_line_number,
             node: &self.node_name,
-            format: FORMAT_VERSION,
+            format_version: FORMAT_VERSION,
             entry,
             previous_line_mac: (starts_file && self.last_line_number > 1).then_some(&self.last_line_mac),
-            follows_legacy_format_lines: std::mem::take(&mut self.last_line_has_legacy_format),
+            follows_format_v1_lines: std::mem::take(&mut self.last_line_has_format_v1),
         };
         let mut text = serde_json::to_string(&line).unwrap_or_default();
         // Remove the closing brace, which is added back after the MAC.
@@ -179,14 +183,14 @@ impl HashChain {
     pub(super) fn verify_first_line(&mut self, line: &ParsedLine<'_>) -> bool {
         if let Some(previous) = line.previous_line_mac {
             previous.clone_into(&mut self.last_line_mac);
-            self.last_line_number = line.number.saturating_sub(1);
+            self.last_line_number = line.line_number.saturating_sub(1);
         }
         self.verify_next_line(line)
     }
 
     /// Advances the chain to `line`. Returns whether the line has the expected number and a valid keyed hash.
     pub(super) fn verify_next_line(&mut self, line: &ParsedLine<'_>) -> bool {
-        let is_valid = self.last_line_number.checked_add(1) == Some(line.number)
+        let is_valid = self.last_line_number.checked_add(1) == Some(line.line_number)
             && self.compute_line_mac(line.authenticated_text) == line.mac;
         self.resume_after_line(line);
         is_valid
@@ -195,7 +199,11 @@ impl HashChain {
     /// Makes `line` the last line of the hash chain without verifying it, so that the next line links to it.
     pub(super) fn resume_after_line(&mut self, line: &ParsedLine<'_>) {
         line.mac.clone_into(&mut self.last_line_mac);
-        self.last_line_number = line.number;
-        self.last_line_has_legacy_format = line.has_legacy_format();
+        self.last_line_number = line.line_number;
+        self.last_line_has_format_v1 = line.has_format_v1();
     }
 }
+
+#[deprecated(note = "renamed to `AuditEntry`")]
+#[doc(hidden)]
+pub type Entry = AuditEntry;

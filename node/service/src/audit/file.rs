@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use super::AuditConfig;
-use super::chain::{Entry, HashChain, ParsedLine, is_torn_line};
+use super::chain::{AuditEntry, HashChain, ParsedLine, is_torn_line};
 
 /// The number of bytes that are first read from the end of a file to find its last line. More are read if
 /// needed, because earlier releases could write longer lines.
@@ -19,7 +19,7 @@ pub(super) struct AuditFileWriter {
     chain: HashChain,
     /// Whether the current file already has a complete line. If not, the next line must include the previous
     /// line's hash, so that the file can be verified without older files.
-    has_complete_line: bool,
+    current_file_has_complete_line: bool,
     /// Whether the file ended with an incomplete line from a crash, which was removed when the file was
     /// opened. If so, the audit log records that one entry was lost.
     pub(super) has_removed_torn_line: bool,
@@ -42,7 +42,7 @@ impl AuditFileWriter {
             config: config.clone(),
             file: None,
             chain,
-            has_complete_line: false,
+            current_file_has_complete_line: false,
             has_removed_torn_line: false,
         };
         log.resume_chain().map_err(|error| {
@@ -65,11 +65,11 @@ impl AuditFileWriter {
             has_torn_lines |= tail.has_torn_lines;
             if let Some(line) = tail.last_complete_line.as_deref().and_then(ParsedLine::parse) {
                 self.chain.resume_after_line(&line);
-                self.has_complete_line = index == 0;
+                self.current_file_has_complete_line = index == 0;
                 break;
             }
         }
-        self.chain.last_line_has_legacy_format |= has_torn_lines;
+        self.chain.last_line_has_format_v1 |= has_torn_lines;
         Ok(())
     }
 
@@ -77,10 +77,10 @@ impl AuditFileWriter {
     /// line.
     fn repair_tail(&mut self, path: &Path, tail: &FileTail) -> io::Result<()> {
         let open = || OpenOptions::new().append(true).open(path);
-        match tail.ending {
-            FileEnding::LineBreak => Ok(()),
-            FileEnding::MissingLineBreak => open()?.write_all(b"\n"),
-            FileEnding::TornLine { start_offset } => {
+        match tail.last_line_ending {
+            LastLineEnding::LineBreak => Ok(()),
+            LastLineEnding::MissingLineBreak => open()?.write_all(b"\n"),
+            LastLineEnding::TornLine { start_offset } => {
                 self.has_removed_torn_line = true;
                 open()?.set_len(start_offset)
             }
@@ -89,10 +89,10 @@ impl AuditFileWriter {
 
     /// Appends a line for each entry, rotating the file first if needed. Either all lines are written, or
     /// none.
-    pub(super) fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
+    pub(super) fn append(&mut self, entries: &[AuditEntry]) -> io::Result<()> {
         let mut file_bytes = self.ensure_open()?.metadata()?.len();
         let (mut text, mut chain) =
-            self.format_chained_lines(entries, file_bytes == 0 || !self.has_complete_line);
+            self.format_chained_lines(entries, file_bytes == 0 || !self.current_file_has_complete_line);
         if file_bytes > 0 && file_bytes + text.len() as u64 > self.config.file_bytes_max {
             self.rotate_files()?;
             file_bytes = 0;
@@ -108,13 +108,13 @@ impl AuditFileWriter {
             return Err(error);
         }
         self.chain = chain;
-        self.has_complete_line = true;
+        self.current_file_has_complete_line = true;
         Ok(())
     }
 
     /// Formats `entries` as hash-chained lines, and returns the lines and the advanced chain. Works on a copy
     /// of the chain, so that a failed write leaves `self.chain` unchanged.
-    fn format_chained_lines(&self, entries: &[Entry], starts_file: bool) -> (String, HashChain) {
+    fn format_chained_lines(&self, entries: &[AuditEntry], starts_file: bool) -> (String, HashChain) {
         let mut chain = self.chain.clone();
         let lines = entries
             .iter()
@@ -163,10 +163,10 @@ struct FileTail {
     /// Whether the last complete line is followed by lines that were cut short, but still end with a line
     /// break. Only the legacy log format (version 1) left such lines after a crash.
     has_torn_lines: bool,
-    ending: FileEnding,
+    last_line_ending: LastLineEnding,
 }
 
-enum FileEnding {
+enum LastLineEnding {
     LineBreak,
     /// The last line is complete except for its line break.
     MissingLineBreak,
@@ -208,15 +208,15 @@ impl FileTail {
             let problem = "its last line is not an audit log entry; move the file away to start a new log";
             return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
         }
-        let ending = match rest.last() {
-            None => FileEnding::MissingLineBreak,
-            Some([]) => FileEnding::LineBreak,
-            Some(torn) => FileEnding::TornLine { start_offset: length - torn.len() as u64 },
+        let last_line_ending = match rest.last() {
+            None => LastLineEnding::MissingLineBreak,
+            Some([]) => LastLineEnding::LineBreak,
+            Some(torn) => LastLineEnding::TornLine { start_offset: length - torn.len() as u64 },
         };
         Ok(Self {
             last_complete_line: last_complete_index.map(|index| lines[index].to_vec()),
             has_torn_lines: rest.len() > 1,
-            ending,
+            last_line_ending,
         })
     }
 }

@@ -12,7 +12,7 @@ use sojourn_base::env::{Clock, Environment};
 use sojourn_base::status::{Failure, Reason};
 use tokio::sync::mpsc;
 
-pub use chain::Entry;
+pub use chain::AuditEntry;
 pub use sojourn_config::{AuditConfig, AuditFailureAction};
 pub use verify::{VerifiedLog, VerifyError, verify};
 
@@ -26,6 +26,11 @@ pub use self::verify::Verified;
 #[doc(hidden)]
 pub use sojourn_config::OnFailure;
 
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::chain::Entry;
+
 use self::chain::HashChain;
 use self::file::AuditFileWriter;
 
@@ -38,7 +43,7 @@ const WRITE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A handle to the audit log. It queues entries for a background thread, so requests never wait for the disk.
 pub struct AuditLog {
-    queue: mpsc::Sender<Entry>,
+    queue: mpsc::Sender<AuditEntry>,
     writer_state: Arc<WriterState>,
     write_failure_policy: AuditFailureAction,
     clock: Arc<dyn Clock>,
@@ -71,7 +76,7 @@ impl AuditLog {
         });
         let writer_state = state.clone();
         let clock = env.clock.clone();
-        env.spawn.blocking(Box::new(move || run_writer(receiver, file, &writer_state, &*clock)));
+        env.spawn.blocking(Box::new(move || run_audit_log_writer(receiver, file, &writer_state, &*clock)));
         Ok(Arc::new(Self {
             queue,
             writer_state: state,
@@ -103,9 +108,9 @@ impl AuditLog {
 
     /// Timestamps an entry and queues it for writing. If the queue is full, the entry is dropped and counted
     /// as lost.
-    pub fn record(&self, entry: Entry) {
+    pub fn record(&self, entry: AuditEntry) {
         let unlogged_denial_count = self.writer_state.unlogged_denial_count.swap(0, Ordering::Relaxed);
-        let entry = Entry { at_ms: self.clock.wall_ms(), unlogged_denial_count, ..entry };
+        let entry = AuditEntry { at_ms: self.clock.wall_ms(), unlogged_denial_count, ..entry };
         if self.queue.try_send(entry).is_err() {
             self.writer_state.lost_line_count.fetch_add(1, Ordering::Relaxed);
             self.writer_state.is_failing.store(true, Ordering::Relaxed);
@@ -117,14 +122,14 @@ impl Drop for AuditLog {
     fn drop(&mut self) {
         // Write a final line, so that the count of omitted denials is not lost.
         if self.writer_state.unlogged_denial_count.load(Ordering::Relaxed) > 0 {
-            self.record(Entry::default());
+            self.record(AuditEntry::default());
         }
     }
 }
 
 /// Writes queued entries in batches, and retries failed writes, until the `AuditLog` is dropped.
-fn run_writer(
-    mut receiver: mpsc::Receiver<Entry>,
+fn run_audit_log_writer(
+    mut receiver: mpsc::Receiver<AuditEntry>,
     mut file: AuditFileWriter,
     state: &WriterState,
     clock: &dyn Clock,
@@ -139,7 +144,7 @@ fn run_writer(
         }
         let lost = state.lost_line_count.swap(0, Ordering::Relaxed);
         if lost > 0 {
-            entries.push(Entry { at_ms: clock.wall_ms(), lost, ..Entry::default() });
+            entries.push(AuditEntry { at_ms: clock.wall_ms(), lost, ..AuditEntry::default() });
         }
         while let Err(error) = file.append(&entries) {
             if !state.is_failing.swap(true, Ordering::Relaxed) {

@@ -2,8 +2,8 @@ use super::*;
 
 const KEY: [u8; 32] = [7; 32];
 
-fn sample_entry(method: &str) -> Entry {
-    Entry { client: "shop".into(), method: method.into(), outcome: "OK".into(), ..Entry::default() }
+fn sample_entry(method: &str) -> AuditEntry {
+    AuditEntry { client: "shop".into(), method: method.into(), outcome: "OK".into(), ..AuditEntry::default() }
 }
 
 fn test_config(dir: &tempfile::TempDir) -> AuditConfig {

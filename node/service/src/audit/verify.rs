@@ -62,14 +62,14 @@ pub fn verify(path: &Path, key: [u8; 32]) -> Result<VerifiedLog, VerifyError> {
     let paths: Vec<PathBuf> = older_files.chain([path.to_owned()]).collect();
     let summary =
         VerifiedLog { first: 0, last: 0, files: paths.len() as u32, torn: 0, is_first_line_verified: true };
-    let mut verifier = Verifier { chain: HashChain::new(key, ""), summary, deferred_error: None };
+    let mut verifier = AuditLogVerifier { chain: HashChain::new(key, ""), summary, deferred_error: None };
     for path in &paths {
         verifier.verify_file(path)?;
     }
     verifier.finish()
 }
 
-struct Verifier {
+struct AuditLogVerifier {
     chain: HashChain,
     summary: VerifiedLog,
     /// An error that is held back until the audit log's format version is known. Version 1 allows some
@@ -78,7 +78,7 @@ struct Verifier {
     deferred_error: Option<VerifyError>,
 }
 
-impl Verifier {
+impl AuditLogVerifier {
     fn verify_file(&mut self, path: &Path) -> Result<(), VerifyError> {
         let unreadable = |error| VerifyError::Unreadable { path: path.display().to_string(), error };
         let mut file = BufReader::new(File::open(path).map_err(unreadable)?);
@@ -113,17 +113,17 @@ impl Verifier {
         };
         let is_first = self.summary.first == 0;
         if is_first {
-            self.summary.first = line.number;
+            self.summary.first = line.line_number;
         }
         let is_authentic =
             if is_first { self.chain.verify_first_line(&line) } else { self.chain.verify_next_line(&line) };
         if is_authentic {
-            let proves_format_1 = line.has_legacy_format() || line.follows_legacy_format_lines;
+            let proves_format_1 = line.has_format_v1() || line.follows_format_v1_lines;
             return self.deferred_error.take().filter(|_| !proves_format_1).map_or(Ok(()), Err);
         }
         // The only line that may fail verification is the first line of a rotated format 1 log, which lacks
         // the previous line's MAC.
-        if !(is_first && line.has_legacy_format() && line.number > 1) {
+        if !(is_first && line.has_format_v1() && line.line_number > 1) {
             return Err(tamper_error());
         }
         self.summary.is_first_line_verified = false;
@@ -135,7 +135,7 @@ impl Verifier {
         let verified = VerifiedLog { last: self.chain.last_line_number, ..self.summary };
         let has_authentic_line = verified.is_first_line_verified || verified.last > verified.first;
         match self.deferred_error {
-            Some(error) if !(self.chain.last_line_has_legacy_format && has_authentic_line) => Err(error),
+            Some(error) if !(self.chain.last_line_has_format_v1 && has_authentic_line) => Err(error),
             _ => Ok(verified),
         }
     }

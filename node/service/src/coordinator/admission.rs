@@ -6,13 +6,13 @@ use std::time::Duration;
 use sojourn_base::status::{Failure, Reason};
 use tokio::sync::SemaphorePermit;
 
-use super::{Attempt, Coordinator, Deadline, RequestProgress, SessionTarget};
+use super::{AttemptResult, Deadline, RequestCoordinator, RequestedSession, ResumableRequestState};
 
 /// The maximum time that a request waits for this node to catch up on replicated writes. It is long enough
 /// for one round trip between regions.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Runs a request with a deadline, if this node is ready and has a free in-flight slot.
     ///
     /// # Errors
@@ -29,7 +29,7 @@ impl Coordinator {
     /// Acquires one of this node's slots for in-flight requests. A graceful shutdown waits until the slot is
     /// released. Fails if the node is not ready or has no free slot.
     pub(crate) fn acquire_in_flight_slot(&self) -> Result<SemaphorePermit<'_>, Failure> {
-        let slot = self.in_flight_slots.try_acquire();
+        let slot = self.in_flight_request_permits.try_acquire();
         // Shutdown marks the node as not ready and then waits for all slots. Taking the slot before the
         // readiness check ensures that no write is accepted after the final flush to disk.
         self.check_ready()?;
@@ -44,7 +44,7 @@ impl Coordinator {
     ///
     /// If the request has not passed admission control yet, the failure is `MustWait`, so that admission
     /// control runs and rejects the request.
-    pub(super) fn trusted_now_ms(&self, progress: &RequestProgress) -> Attempt<u64> {
+    pub(super) fn now_ms_if_clock_trusted(&self, progress: &ResumableRequestState) -> AttemptResult<u64> {
         self.engine.trusted_wall_ms().or_else(|error| {
             progress.require_admission()?;
             Err(error.into())
@@ -74,12 +74,12 @@ impl Coordinator {
     /// # Errors
     /// The node is starting or shutting down, or its clock cannot be trusted.
     pub fn check_ready(&self) -> Result<(), Failure> {
-        self.wall_ms_if_ready().map(drop)
+        self.wall_clock_ms_if_node_ready().map(drop)
     }
 
     /// Returns the wall-clock time in milliseconds since the Unix epoch, or an error if this node is not
     /// ready.
-    pub(crate) fn wall_ms_if_ready(&self) -> Result<u64, Failure> {
+    pub(crate) fn wall_clock_ms_if_node_ready(&self) -> Result<u64, Failure> {
         let now_ms = self.engine.trusted_wall_ms()?;
         if self.readiness.is_ready() {
             return Ok(now_ms);
@@ -92,7 +92,7 @@ impl Coordinator {
         if self.engine.is_caught_up() {
             return Ok(());
         }
-        let caught_up = tokio::time::timeout(timeout, self.engine.wait_for_caught_up_state(true));
+        let caught_up = tokio::time::timeout(timeout, self.engine.wait_until_caught_up_or_behind(true));
         match self.shutdown_token.run_until_cancelled(caught_up).await {
             Some(Ok(())) => Ok(()),
             _ => Err(Failure::new(Reason::NotReady, "this node is catching up with its peers")),
@@ -108,7 +108,7 @@ impl Coordinator {
     /// Returns whether this node has recently applied a write with this idempotency key to the `target`
     /// session.
     #[must_use]
-    pub fn has_applied_write(&self, target: SessionTarget, idempotency_key: &[u8]) -> bool {
+    pub fn has_applied_write(&self, target: RequestedSession, idempotency_key: &[u8]) -> bool {
         self.engine.is_duplicate_request(&target.key, idempotency_key)
     }
 
@@ -117,11 +117,11 @@ impl Coordinator {
     pub async fn wait_until_idle(&self) {
         let slot_count = u32::try_from(self.config.calls_max).unwrap_or(u32::MAX);
         // Acquiring fails only if the semaphore is closed, and it is never closed.
-        let _ = self.in_flight_slots.acquire_many(slot_count).await;
+        let _ = self.in_flight_request_permits.acquire_many(slot_count).await;
     }
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     #[deprecated(note = "renamed to `run_with_in_flight_slot`")]
     #[doc(hidden)]
     pub async fn admitted<T, Outcome: Future<Output = Result<T, Failure>>>(
@@ -150,7 +150,7 @@ impl Coordinator {
 
     #[deprecated(note = "renamed to `has_applied_write`")]
     #[doc(hidden)]
-    pub fn has_done(&self, target: SessionTarget, idempotency_key: &[u8]) -> bool {
+    pub fn has_done(&self, target: RequestedSession, idempotency_key: &[u8]) -> bool {
         self.has_applied_write(target, idempotency_key)
     }
 

@@ -6,14 +6,14 @@ use sojourn_model::session::{DecodeError, Key, Partition, VersionVector};
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::{ClockError, EngineError};
 
-use super::SessionTarget;
+use super::RequestedSession;
 use super::commit::{PendingCommit, PendingConfirmation};
-use super::principals::{PendingEviction, PendingLogin, SessionListEntryId};
-use super::receipt::AwaitedRegions;
+use super::principals::{PendingLogin, PendingSessionLimitEviction, SessionListEntryId};
+use super::receipt::RegionsToConfirmRevocation;
 
 /// The result of one non-blocking attempt at a request: a value, a failure, or what the request must wait
 /// for. The last two are both errors, so that `?` propagates either.
-pub type Attempt<T, W = WaitReason> = Result<T, AttemptError<W>>;
+pub type AttemptResult<T, W = WaitReason> = Result<T, AttemptError<W>>;
 
 /// The reason why an attempt produced no value: the request either failed or must wait.
 pub enum AttemptError<W = WaitReason> {
@@ -24,56 +24,56 @@ pub enum AttemptError<W = WaitReason> {
 }
 
 /// What a request must wait for before its next attempt.
-/// [`Coordinator::resume_request`](super::Coordinator::resume_request) does the waiting.
+/// [`RequestCoordinator::resume_request`](super::Coordinator::resume_request) does the waiting.
 pub enum WaitReason {
     /// Waits for admission control, which counts the request against the in-flight limit and sets its
     /// deadline. Admission never happens after a write has committed, so an overload error always means that
     /// nothing was changed.
-    Admission,
+    AdmissionControl,
     /// Waits for a session's record to load from disk.
     SessionRecordLoad(Key),
     /// Waits until a namespace's policy, or a user's logins and logouts, are loaded from disk or from another
     /// replica.
-    GlobalRecordLoad(Key),
+    PolicyOrPrincipalLoad(Key),
     /// Waits until this replica has the writes that a causal token covers.
-    CatchUpToCausalToken(SessionTarget, Bytes),
+    CatchUpToCausalToken(RequestedSession, Bytes),
     /// Waits for the session's state from as many other replicas as the read's consistency level requires.
-    QuorumRead(SessionTarget, Consistency),
+    QuorumRead(RequestedSession, Consistency),
     /// Waits while the other replicas are queried for a session that is unknown or expired on this replica.
     /// The `Bytes` are the request's causal token.
-    ReplicaLookup(SessionTarget, Bytes),
+    SessionLookupOnReplicas(RequestedSession, Bytes),
     /// Waits to fetch a session's full record from other replicas, because this replica has only some of the
     /// session's writes.
-    PartialRecordFetch(SessionTarget),
+    IncompleteRecordFetch(RequestedSession),
     /// The client used a session ID that a rotation has replaced. Waits until this use is recorded in the
     /// session, and then fails the request with the given error.
-    RecordUseOfReplacedId(SessionTarget, Box<Failure>),
+    PersistUseOfOldSessionId(RequestedSession, Box<Failure>),
     /// A principal (user) has more sessions than its limit allows. Waits for the write that permanently
     /// revokes the excess sessions.
-    SessionEviction(Box<PendingEviction>),
+    SessionEviction(Box<PendingSessionLimitEviction>),
     /// Waits until a session that is logging in has been added to the list of its principal's (user's)
     /// sessions.
-    SessionListAddition(Box<PendingLogin>),
+    AddToUserSessionList(Box<PendingLogin>),
     /// Waits while a long-lived session is added to its user's current session list. Each user gets a new
     /// list every 100 days, so older sessions must be added again.
-    SessionListEntryRenewal(Box<SessionListEntryId>),
+    RenewUserSessionListEntry(Box<SessionListEntryId>),
     /// Waits for the write that removes a session from its principal's session list.
     SessionListRemoval(Box<SessionListEntryId>),
     /// Waits for a write that the storage engine could not commit immediately, for example because the log is
     /// full or the record must be loaded from disk. The write is executed again, this time with waiting
     /// allowed. Rejected writes also take this path, because another replica may have the session.
-    SlowPathCommit(Box<PendingCommit>),
+    CommitWaitingForStorage(Box<PendingCommit>),
     /// Waits for the fsync of the log block with this number.
     LogBlockSync(u64),
     /// Waits for other replicas to confirm a write.
     ReplicaConfirmations(Box<PendingConfirmation>),
     /// Waits until the requested regions have applied a revocation.
-    RevocationReceipt(Partition, VersionVector, AwaitedRegions),
+    RevocationReplication(Partition, VersionVector, RegionsToConfirmRevocation),
 }
 
 impl<W> AttemptError<W> {
     /// Converts the reason in a `MustWait` error with `convert`. Returns a `Failed` error unchanged.
-    pub(crate) fn map_wait<V>(self, convert: impl FnOnce(W) -> V) -> AttemptError<V> {
+    pub(crate) fn map_wait_reason<V>(self, convert: impl FnOnce(W) -> V) -> AttemptError<V> {
         match self {
             Self::Failed(failure) => AttemptError::Failed(failure),
             Self::MustWait(wait) => AttemptError::MustWait(convert(wait)),
@@ -83,7 +83,9 @@ impl<W> AttemptError<W> {
 
 /// Moves a `Failed` error into an inner `Result`. The caller can then use `?` to propagate only `MustWait`,
 /// and handle the failure itself.
-pub(super) fn catch_failure<T>(attempt: Attempt<T>) -> Attempt<Result<T, Failure>> {
+pub(super) fn move_failure_to_inner_result<T>(
+    attempt: AttemptResult<T>,
+) -> AttemptResult<Result<T, Failure>> {
     match attempt {
         Ok(value) => Ok(Ok(value)),
         Err(AttemptError::Failed(failure)) => Ok(Err(failure)),

@@ -7,14 +7,14 @@ use sojourn_base::status::Failure;
 use sojourn_base::telemetry::traces;
 use sojourn_model::command::Command;
 use sojourn_model::session::{SessionLimits, SessionView};
-use sojourn_model::step::StepError;
+use sojourn_model::step::SessionCommandError;
 use sojourn_replication::Consistency;
-use sojourn_storage::engine::{Committed, Durability, EngineError, ExecuteOptions};
+use sojourn_storage::engine::{CommittedWrite, Durability, EngineError, ExecuteOptions};
 
 use super::validation::check_idempotency_key;
 use super::{
-    Attempt, AttemptError, Coordinator, Deadline, DenialReason, RequestProgress, SessionTarget, WaitReason,
-    WriteOptions,
+    AttemptError, AttemptResult, Deadline, DenialReason, RequestCoordinator, RequestedSession,
+    ResumableRequestState, WaitReason, WriteOptions,
 };
 
 /// The options of one write: the client's options with defaults from the namespace's policy, and internal
@@ -30,14 +30,14 @@ pub struct ResolvedWriteOptions {
     pub(crate) needs_revocation_receipt: bool,
     /// Whether the session ID was randomly generated for this write. No record can exist for such an ID, so
     /// the engine skips the disk read.
-    pub(crate) is_newly_generated_id: bool,
+    pub(crate) is_session_id_newly_generated: bool,
 }
 
 impl ResolvedWriteOptions {
     /// Builds the storage engine's options for a write to the session `target`. They request confirmations
     /// from other replicas only if the consistency level needs them, or if the response must report which
     /// regions have applied a logout.
-    pub(super) fn to_execute_options(&self, target: SessionTarget) -> ExecuteOptions {
+    pub(super) fn to_execute_options(&self, target: RequestedSession) -> ExecuteOptions {
         let WriteOptions { consistency, durability, idempotency_key, .. } = &self.client_options;
         ExecuteOptions {
             durability: durability.unwrap_or_default(),
@@ -46,7 +46,7 @@ impl ResolvedWriteOptions {
             shown: target.shown,
             limits: self.session_limits.clone(),
             trace: traces::current_traceparent(),
-            is_new_key: self.is_newly_generated_id,
+            is_new_key: self.is_session_id_newly_generated,
         }
     }
 }
@@ -54,7 +54,7 @@ impl ResolvedWriteOptions {
 /// A command that the engine could not commit without waiting, with everything needed to commit it on the
 /// slow path.
 pub struct PendingCommit {
-    target: SessionTarget,
+    target_session: RequestedSession,
     command: Command,
     options: ExecuteOptions,
     causal_token: Bytes,
@@ -62,55 +62,55 @@ pub struct PendingCommit {
 
 /// A committed write that is waiting for confirmations from other replicas.
 pub struct PendingConfirmation {
-    pub(super) target: SessionTarget,
-    pub(super) committed_write: Committed,
+    pub(super) target_session: RequestedSession,
+    pub(super) committed_write: CommittedWrite,
     pub(super) consistency: Consistency,
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Commits a command without checking that the session is valid, and waits for the required durability
     /// and consistency. Used for principal records, policy records and imports.
     pub async fn write_without_validity_check(
         &self,
-        target: SessionTarget,
+        target: RequestedSession,
         command: Command,
         resolved_options: ResolvedWriteOptions,
         deadline: Deadline,
-    ) -> Result<Committed, Failure> {
-        let attempt = |progress: &mut RequestProgress| {
+    ) -> Result<CommittedWrite, Failure> {
+        let attempt = |progress: &mut ResumableRequestState| {
             self.try_commit_command(target, &command, &resolved_options, progress)?;
-            Self::require_write_acknowledged(target, &resolved_options, progress).cloned()
+            Self::check_write_synced_and_replicated(target, &resolved_options, progress).cloned()
         };
-        self.drive_to_completion(WaitReason::Admission, deadline, attempt).await
+        self.run_request_to_completion(WaitReason::AdmissionControl, deadline, attempt).await
     }
 
     /// Commits `command` on this replica, and stores the result in `progress`. Does nothing if an earlier
-    /// attempt of the same request has already committed it. [`Self::require_write_acknowledged`] returns the
+    /// attempt of the same request has already committed it. [`Self::check_write_synced_and_replicated`] returns the
     /// stored result.
     pub(super) fn try_commit_command(
         &self,
-        target: SessionTarget,
+        target_session: RequestedSession,
         command: &Command,
         resolved_options: &ResolvedWriteOptions,
-        progress: &mut RequestProgress,
-    ) -> Attempt<()> {
+        progress: &mut ResumableRequestState,
+    ) -> AttemptResult<()> {
         if progress.commit_result.is_finished() {
             return Ok(());
         }
         check_idempotency_key(&resolved_options.client_options.idempotency_key)?;
         Self::require_caught_up_to_causal_token(
             &resolved_options.client_options.causal_token,
-            target,
+            target_session,
             progress,
         )?;
-        let options = resolved_options.to_execute_options(target);
-        let Some((committed, block)) = self.engine.try_execute(target.key, command, &options) else {
+        let options = resolved_options.to_execute_options(target_session);
+        let Some((committed, block)) = self.engine.try_execute(target_session.key, command, &options) else {
             progress.require_admission()?;
             let causal_token = resolved_options.client_options.causal_token.clone();
-            let commit = PendingCommit { target, command: command.clone(), options, causal_token };
-            return Err(AttemptError::MustWait(WaitReason::SlowPathCommit(Box::new(commit))));
+            let commit = PendingCommit { target_session, command: command.clone(), options, causal_token };
+            return Err(AttemptError::MustWait(WaitReason::CommitWaitingForStorage(Box::new(commit))));
         };
-        self.counters.add_write();
+        self.counters.add_served_write();
         progress.unsynced_log_block = block.filter(|_| options.durability == Durability::Synced);
         progress.commit_result.set_result(Ok(committed));
         Ok(())
@@ -119,22 +119,22 @@ impl Coordinator {
     /// Returns the committed write once it meets the requested durability and consistency level. Until then,
     /// returns `MustWait`, so that the caller waits for the fsync or for confirmations from other replicas.
     /// Call this after [`Self::try_commit_command`].
-    pub(super) fn require_write_acknowledged<'p>(
-        target: SessionTarget,
+    pub(super) fn check_write_synced_and_replicated<'p>(
+        target_session: RequestedSession,
         resolved_options: &ResolvedWriteOptions,
-        progress: &'p RequestProgress,
-    ) -> Attempt<&'p Committed> {
-        let committed = progress.commit_result.get_or_wait(|| WaitReason::Admission)?;
+        progress: &'p ResumableRequestState,
+    ) -> AttemptResult<&'p CommittedWrite> {
+        let committed = progress.commit_result.result_or_must_wait_error(|| WaitReason::AdmissionControl)?;
         if let Some(block) = progress.unsynced_log_block {
-            progress.log_sync_result.get_or_wait(|| WaitReason::LogBlockSync(block))?;
+            progress.log_sync_result.result_or_must_wait_error(|| WaitReason::LogBlockSync(block))?;
         }
         let consistency = resolved_options.client_options.consistency.unwrap_or_default();
         if consistency != Consistency::LocalOne {
             let confirmation =
-                || PendingConfirmation { target, committed_write: committed.clone(), consistency };
+                || PendingConfirmation { target_session, committed_write: committed.clone(), consistency };
             progress
                 .replica_confirmation_result
-                .get_or_wait(|| WaitReason::ReplicaConfirmations(Box::new(confirmation())))?;
+                .result_or_must_wait_error(|| WaitReason::ReplicaConfirmations(Box::new(confirmation())))?;
         }
         Ok(committed)
     }
@@ -142,40 +142,46 @@ impl Coordinator {
     /// Commits a command, waiting as needed for log space, disk reads and the fsync. If this node finds the
     /// session missing or expired, or lacks some of its writes, it queries the other replicas and retries
     /// once.
-    pub(super) async fn commit_on_slow_path(
+    pub(super) async fn commit_waiting_for_io(
         &self,
         commit: PendingCommit,
         deadline: Deadline,
-    ) -> Result<Committed, Failure> {
-        let PendingCommit { target, command, options, causal_token } = commit;
-        self.counters.add_write();
-        let is_session_record = target.partition != self.global_partition();
-        let committed = match self.engine.execute(target.key, command.clone(), &options).await {
-            Err(EngineError::Refused(StepError::Partial)) => {
-                self.fetch_rest_of_partial_record(target, deadline).await;
-                self.engine.execute(target.key, command, &options).await
+    ) -> Result<CommittedWrite, Failure> {
+        let PendingCommit { target_session, command, options, causal_token } = commit;
+        self.counters.add_served_write();
+        let is_session_record = target_session.partition != self.policy_and_principal_partition();
+        let committed = match self.engine.execute(target_session.key, command.clone(), &options).await {
+            Err(EngineError::Refused(SessionCommandError::Partial)) => {
+                self.fetch_rest_of_incomplete_record(target_session, deadline).await;
+                self.engine.execute(target_session.key, command, &options).await
             }
-            Err(EngineError::Refused(StepError::NotFound | StepError::Expired)) if is_session_record => {
-                self.look_up_session_on_replicas(target, &causal_token, deadline).await?;
-                self.engine.execute(target.key, command, &options).await
+            Err(EngineError::Refused(SessionCommandError::NotFound | SessionCommandError::Expired))
+                if is_session_record =>
+            {
+                self.look_up_session_on_replicas(target_session, &causal_token, deadline).await?;
+                self.engine.execute(target_session.key, command, &options).await
             }
             outcome => outcome,
         };
         match committed {
             Ok(committed) => Ok(committed),
-            Err(error) => Err(self.handle_rejected_write(target, error).await),
+            Err(error) => Err(self.handle_rejected_write(target_session, error).await),
         }
     }
 
     /// Converts the engine's rejection of a write into the error for the client. If the write used a session
     /// ID that a rotation has replaced, records that use in the session.
-    pub(super) async fn handle_rejected_write(&self, target: SessionTarget, error: EngineError) -> Failure {
+    pub(super) async fn handle_rejected_write(
+        &self,
+        target: RequestedSession,
+        error: EngineError,
+    ) -> Failure {
         match error {
             // The engine reports only that the session was revoked. The time and the reason are in the
             // record.
-            EngineError::Refused(StepError::Revoked) => self.revoked_or_rotated_error(target).await,
-            EngineError::Refused(StepError::Rotated) => {
-                self.record_replaced_id_use(target).await;
+            EngineError::Refused(SessionCommandError::Revoked) => self.revoked_or_rotated_error(target).await,
+            EngineError::Refused(SessionCommandError::Rotated) => {
+                self.record_use_of_old_session_id(target).await;
                 self.revoked_or_rotated_error(target).await
             }
             error => error.into(),
@@ -183,8 +189,10 @@ impl Coordinator {
     }
 
     /// Builds the error for a revoked session or a replaced session ID, with the details from the record.
-    async fn revoked_or_rotated_error(&self, target: SessionTarget) -> Failure {
-        let Ok(Some(record)) = self.engine.read(target.key).await else { return StepError::Revoked.into() };
+    async fn revoked_or_rotated_error(&self, target: RequestedSession) -> Failure {
+        let Ok(Some(record)) = self.engine.read(target.key).await else {
+            return SessionCommandError::Revoked.into();
+        };
         let now_ms = self.env.clock.wall_ms();
         match SessionView::open(&record.state, &self.decode_limits) {
             Ok(view) if view.revocation().is_some() => {

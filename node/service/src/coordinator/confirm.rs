@@ -6,11 +6,11 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::session::epoch::covers;
+use sojourn_model::session::epoch::includes_all_writes;
 use sojourn_replication::{Consistency, PeerRecord};
-use sojourn_storage::engine::Committed;
+use sojourn_storage::engine::CommittedWrite;
 
-use super::{CausalToken, Coordinator, Deadline, SessionTarget};
+use super::{CausalToken, Deadline, RequestCoordinator, RequestedSession};
 
 /// The number of replicas in each region.
 type ReplicaCountsByRegion = BTreeMap<String, usize>;
@@ -18,12 +18,12 @@ type ReplicaCountsByRegion = BTreeMap<String, usize>;
 /// The interval between polls that check whether other replicas have received a write.
 const REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Waits until as many replicas have confirmed a write as its consistency level requires.
     pub(super) async fn wait_for_confirmations(
         &self,
-        target: SessionTarget,
-        committed: &Committed,
+        target: RequestedSession,
+        committed: &CommittedWrite,
         level: Consistency,
         deadline: Deadline,
     ) -> Result<(), Failure> {
@@ -48,13 +48,13 @@ impl Coordinator {
     /// to confirm.
     async fn poll_until_replicated(
         &self,
-        target: SessionTarget,
-        committed: &Committed,
+        target: RequestedSession,
+        committed: &CommittedWrite,
         level: Consistency,
         wait: Duration,
     ) -> Result<(), Failure> {
         let all_replicated = |fetched: &[PeerRecord]| {
-            fetched.iter().all(|fetched| peer_has_committed_writes(fetched, committed))
+            fetched.iter().all(|fetched| peer_record_includes_commit(fetched, committed))
         };
         let mut reached = BTreeMap::new();
         let mut missing = BTreeMap::new();
@@ -83,16 +83,16 @@ impl Coordinator {
     fn count_up_to_date_replicas(
         &self,
         fetched: &[PeerRecord],
-        committed: &Committed,
+        committed: &CommittedWrite,
     ) -> (ReplicaCountsByRegion, ReplicaCountsByRegion) {
         let membership = self.router.membership();
         let mut up_to_date = ReplicaCountsByRegion::new();
         let mut behind = ReplicaCountsByRegion::new();
-        up_to_date.insert(self.router.region().to_owned(), 1);
+        up_to_date.insert(self.router.local_region().to_owned(), 1);
         for fetched in fetched {
             let Some(node) = membership.nodes.get(&fetched.replica) else { continue };
             let counts =
-                if peer_has_committed_writes(fetched, committed) { &mut up_to_date } else { &mut behind };
+                if peer_record_includes_commit(fetched, committed) { &mut up_to_date } else { &mut behind };
             *counts.entry(node.region.clone()).or_default() += 1;
         }
         (up_to_date, behind)
@@ -102,14 +102,14 @@ impl Coordinator {
     /// level requires.
     fn partial_success_error(
         &self,
-        target: SessionTarget,
-        committed: &Committed,
+        target: RequestedSession,
+        committed: &CommittedWrite,
         level: Consistency,
         reached: &ReplicaCountsByRegion,
         missing: &ReplicaCountsByRegion,
     ) -> Failure {
         let token = CausalToken::encode(target.partition, &committed.vector);
-        let only_region = (level == Consistency::LocalQuorum).then(|| self.router.region());
+        let only_region = (level == Consistency::LocalQuorum).then(|| self.router.local_region());
         consistency_not_reached_error(reached, missing, only_region)
             .with_metadata("replica_id", self.router.local_replica().0)
             .with_metadata("causal_token", URL_SAFE_NO_PAD.encode(token))
@@ -118,8 +118,8 @@ impl Coordinator {
 
 /// Returns whether the record fetched from another replica includes all the writes in `committed`. The record
 /// may also include newer writes, because the two states might never be equal while clients keep writing.
-fn peer_has_committed_writes(fetched: &PeerRecord, committed: &Committed) -> bool {
-    let covers_writes = || !fetched.held_in_part && covers(&fetched.vector, &committed.vector);
+fn peer_record_includes_commit(fetched: &PeerRecord, committed: &CommittedWrite) -> bool {
+    let covers_writes = || !fetched.held_in_part && includes_all_writes(&fetched.vector, &committed.vector);
     fetched.state.as_ref() == Some(&committed.state) || covers_writes()
 }
 

@@ -6,15 +6,15 @@ use sojourn_model::command::{Command, Create};
 use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
 
 use super::principals::check_device_name;
-use super::write::{StateBeforeWrite, WritePlan, get_or_create_plan};
+use super::write::{StateBeforeWrite, WritePlan, get_or_create_write_plan};
 use super::{
-    Attempt, Coordinator, RequestContext, RequestProgress, ResolvedWriteOptions, SessionChanges,
-    WriteOptions, WriteResult,
+    AttemptResult, RequestContext, RequestCoordinator, ResolvedWriteOptions, ResumableRequestState,
+    SessionChanges, WriteOptions, WriteResult,
 };
 
 /// A request to create a session.
 #[derive(Clone, Default)]
-pub struct CreateSession {
+pub struct CreateSessionRequest {
     /// The idle timeout in milliseconds, or 0 for the policy's default.
     pub idle_timeout_ms: u64,
     /// The absolute timeout in milliseconds, or 0 for the policy's default.
@@ -32,27 +32,30 @@ pub struct CreateSession {
     pub options: WriteOptions,
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     pub(super) fn try_create_session<'a>(
         &self,
         context: RequestContext<'a>,
-        request: &'a CreateSession,
+        request: &'a CreateSessionRequest,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut RequestProgress,
-    ) -> Attempt<WriteResult> {
+        progress: &mut ResumableRequestState,
+    ) -> AttemptResult<WriteResult> {
         progress.require_admission()?;
-        let plan = get_or_create_plan(plan, || self.plan_session_creation(context, request, progress))?;
-        let (committed, progress) = self.commit_plan(context.namespace, plan, progress)?;
+        let plan = get_or_create_write_plan(plan, || self.plan_session_creation(context, request, progress))?;
+        let (committed, progress) = self.commit_planned_write(context.namespace, plan, progress)?;
         self.build_write_result(context, committed, true, progress)
     }
 
     fn plan_session_creation<'a>(
         &self,
         context: RequestContext<'_>,
-        request: &'a CreateSession,
-        progress: &RequestProgress,
-    ) -> Attempt<WritePlan<'a>> {
-        let policy = &self.global_records.try_get_policy(context.namespace, &progress.loaded_records)?.policy;
+        request: &'a CreateSessionRequest,
+        progress: &ResumableRequestState,
+    ) -> AttemptResult<WritePlan<'a>> {
+        let policy = &self
+            .principals_and_policies
+            .try_get_namespace_policy(context.namespace, &progress.loaded_records)?
+            .policy;
         let client_options = request.options.clone().with_policy_defaults(policy);
         let mut limits = policy.effective_limits(&self.session_limits);
         let mut create = Create {
@@ -65,8 +68,8 @@ impl Coordinator {
             changes: request.changes.changes.clone(),
         };
         if request.clamp_timeouts {
-            create.idle_timeout_ms = limits.nearest_idle_timeout_ms(create.idle_timeout_ms);
-            create.absolute_timeout_ms = limits.nearest_absolute_timeout_ms(create.absolute_timeout_ms);
+            create.idle_timeout_ms = limits.clamp_idle_timeout_ms(create.idle_timeout_ms);
+            create.absolute_timeout_ms = limits.clamp_absolute_timeout_ms(create.absolute_timeout_ms);
         }
         if request.open_ended && policy.absolute_timeout_ms.is_none() && limits.allows_unlimited_lifetime() {
             (create.absolute_timeout_ms, limits.absolute_timeout_ms_max) =
@@ -75,13 +78,13 @@ impl Coordinator {
         let absolute_deadline_ms = self.engine.trusted_wall_ms()?.saturating_add(create.absolute_timeout_ms);
         check_device_name(&request.changes.device)?;
         Ok(WritePlan {
-            target: context.target,
+            target_session: context.target_session,
             command: Cow::Owned(Command::Create(create)),
             resolved_options: ResolvedWriteOptions {
                 client_options,
                 session_limits: Some(limits.into()),
                 needs_revocation_receipt: false,
-                is_newly_generated_id: request.is_new_id,
+                is_session_id_newly_generated: request.is_new_id,
             },
             device_name: &request.changes.device,
             state_before_write: StateBeforeWrite { principal: None, absolute_deadline_ms },
@@ -93,3 +96,7 @@ impl Coordinator {
 fn timeout_or_default(requested_ms: u64, default_ms: u64) -> u64 {
     if requested_ms == 0 { default_ms } else { requested_ms }
 }
+
+#[deprecated(note = "renamed to `CreateSessionRequest`")]
+#[doc(hidden)]
+pub type CreateSession = CreateSessionRequest;

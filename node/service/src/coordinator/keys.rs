@@ -5,41 +5,43 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::command::{Changes, Create};
-use sojourn_model::directory::{Policy, period};
-use sojourn_model::session::{AuthBlock, Key, Liveness, SecretHash, SessionLimits, SessionView};
+use sojourn_model::directory::{NamespacePolicy, period};
+use sojourn_model::session::{
+    AuthState, Key, SessionIdSecretHash, SessionLimits, SessionValidity, SessionView,
+};
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
-use super::denial::DenialHandler;
+use super::denial::InvalidSessionHandler;
 use super::principals::{EffectivePolicy, SessionListEntryId};
 use super::progress::LoadedRecords;
 use super::validity::AccessKind;
 use super::{
-    Attempt, AttemptError, Coordinator, Deadline, DenialReason, ReadOptions, RequestProgress,
-    ResolvedWriteOptions, WaitReason, WriteOptions,
+    AttemptError, AttemptResult, Deadline, DenialReason, ReadOptions, RequestCoordinator,
+    ResolvedWriteOptions, ResumableRequestState, WaitReason, WriteOptions,
 };
 
 /// Whether a Redis key exists, and if not, why. It also reflects logouts of the key's user, and the
 /// namespace's timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyStatus {
+pub enum RedisKeyStatus {
     /// The key exists and has not expired.
     Live {
         /// When the key expires under its namespace's current timeouts, in milliseconds since the Unix epoch.
         /// `None` if the namespace's policy sets no timeouts, or does not apply them retroactively.
-        policy_imposed_expiry_ms: Option<u64>,
+        policy_expires_at_ms: Option<u64>,
     },
     /// This replica has no record for the key.
     NoRecord,
     /// Only part of the key's record has been replicated here.
-    PartiallyReplicated,
+    LocalRecordIncomplete,
     /// The key's TTL has elapsed, or its database was flushed.
     Expired,
     /// The key's record is a tombstone.
     Deleted,
     /// The Redis key is no longer valid, because its user was logged out or a gRPC client rotated the
     /// session's ID. The key has not expired or been deleted.
-    LoggedOut,
+    InvalidatedByLogoutOrRotation,
 }
 
 /// A namespace's policy, as it applies to Redis keys.
@@ -47,7 +49,7 @@ pub enum KeyStatus {
 pub struct RedisKeyPolicy(Arc<EffectivePolicy>);
 
 impl RedisKeyPolicy {
-    pub(crate) fn namespace_policy(&self) -> &Policy {
+    pub(crate) fn namespace_policy(&self) -> &NamespacePolicy {
         &self.0.policy
     }
 
@@ -61,21 +63,29 @@ impl RedisKeyPolicy {
         ReadOptions::default().effective_consistency(&self.0.policy)
     }
 
-    pub(crate) fn write_consistency_and_durability(&self) -> (Consistency, Durability) {
+    pub(crate) fn default_consistency_and_durability(&self) -> (Consistency, Durability) {
         let options = WriteOptions::default().with_policy_defaults(&self.0.policy);
         (options.consistency.unwrap_or_default(), options.durability.unwrap_or_default())
     }
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Returns the namespace's policy without waiting, or `None` if it is not in memory.
-    pub(crate) fn key_policy_if_in_memory(&self, namespace: &str) -> Option<RedisKeyPolicy> {
-        self.global_records.try_get_policy(namespace, &LoadedRecords::default()).ok().map(RedisKeyPolicy)
+    pub(crate) fn cached_policy_for_redis_keys(&self, namespace: &str) -> Option<RedisKeyPolicy> {
+        self.principals_and_policies
+            .try_get_namespace_policy(namespace, &LoadedRecords::default())
+            .ok()
+            .map(RedisKeyPolicy)
     }
 
-    pub(crate) async fn load_key_policy(&self, namespace: &str) -> Result<RedisKeyPolicy, Failure> {
-        self.drive_with_default_deadline(|progress| {
-            self.global_records.try_get_policy(namespace, &progress.loaded_records).map(RedisKeyPolicy)
+    pub(crate) async fn load_namespace_policy_for_redis(
+        &self,
+        namespace: &str,
+    ) -> Result<RedisKeyPolicy, Failure> {
+        self.run_request_with_default_deadline(|progress| {
+            self.principals_and_policies
+                .try_get_namespace_policy(namespace, &progress.loaded_records)
+                .map(RedisKeyPolicy)
         })
         .await
     }
@@ -89,7 +99,7 @@ impl Coordinator {
         view: &mut SessionView<'r>,
         policy: &RedisKeyPolicy,
         now_ms: u64,
-    ) -> Attempt<(KeyStatus, &'r str)> {
+    ) -> AttemptResult<(RedisKeyStatus, &'r str)> {
         self.check_key_status(key, view, policy, now_ms, &LoadedRecords::default())
     }
 
@@ -101,16 +111,16 @@ impl Coordinator {
         record: &Bytes,
         policy: &RedisKeyPolicy,
         now_ms: u64,
-    ) -> Result<KeyStatus, Failure> {
-        let attempt = |progress: &RequestProgress| {
+    ) -> Result<RedisKeyStatus, Failure> {
+        let attempt = |progress: &ResumableRequestState| {
             // The only denial that the driver can record here is an eviction, which logs the key out.
-            if progress.final_denial_error.is_some() {
-                return Ok(KeyStatus::LoggedOut);
+            if progress.saved_rejection_error.is_some() {
+                return Ok(RedisKeyStatus::InvalidatedByLogoutOrRotation);
             }
             let mut view = SessionView::open(record, &self.decode_limits)?;
             Ok(self.check_key_status(key, &mut view, policy, now_ms, &progress.loaded_records)?.0)
         };
-        self.drive_with_default_deadline(attempt).await
+        self.run_request_with_default_deadline(attempt).await
     }
 
     /// Returns whether a Redis key is live, expired, deleted or logged out, by checking the session record in
@@ -123,53 +133,59 @@ impl Coordinator {
         policy: &RedisKeyPolicy,
         now_ms: u64,
         loaded: &LoadedRecords,
-    ) -> Attempt<(KeyStatus, &'r str)> {
+    ) -> AttemptResult<(RedisKeyStatus, &'r str)> {
         // A key's name maps to its session's original ID.
-        let purpose = AccessKind::Read(SecretHash::ORIGINAL_ID);
-        let status =
-            match self.check_validity(view, key, purpose, policy.namespace_policy(), now_ms, loaded)? {
-                Ok(valid) => {
-                    let status = KeyStatus::Live { policy_imposed_expiry_ms: valid.policy_imposed_expiry_ms };
-                    return Ok((status, valid.principal().unwrap_or_default()));
-                }
-                Err(DenialReason::PartiallyReplicated) => KeyStatus::PartiallyReplicated,
-                Err(DenialReason::Expired | DenialReason::NamespaceRevoked) => KeyStatus::Expired,
-                Err(DenialReason::Revoked(_)) => KeyStatus::Deleted,
-                // A gRPC client may have rotated the session ID, so that the key's name no longer gives access to
-                // the session.
-                Err(
-                    DenialReason::ReplacedId { .. }
-                    | DenialReason::UnknownSessionId
-                    | DenialReason::RevokedViaPrincipalRecord(_),
-                ) => KeyStatus::LoggedOut,
-                Err(DenialReason::OverSessionLimit(eviction)) => {
-                    return Err(AttemptError::MustWait(WaitReason::SessionEviction(eviction)));
-                }
-            };
+        let purpose = AccessKind::Read(SessionIdSecretHash::FOR_UNROTATED_ID);
+        let status = match self.check_session_validity(
+            view,
+            key,
+            purpose,
+            policy.namespace_policy(),
+            now_ms,
+            loaded,
+        )? {
+            Ok(valid) => {
+                let status = RedisKeyStatus::Live { policy_expires_at_ms: valid.policy_expires_at_ms };
+                return Ok((status, valid.principal().unwrap_or_default()));
+            }
+            Err(DenialReason::LocalRecordIncomplete) => RedisKeyStatus::LocalRecordIncomplete,
+            Err(DenialReason::Expired | DenialReason::NamespaceRevoked) => RedisKeyStatus::Expired,
+            Err(DenialReason::Revoked(_)) => RedisKeyStatus::Deleted,
+            // A gRPC client may have rotated the session ID, so that the key's name no longer gives access to
+            // the session.
+            Err(
+                DenialReason::ReplacedId { .. }
+                | DenialReason::UnknownSessionId
+                | DenialReason::RevokedViaPrincipalRecord(_),
+            ) => RedisKeyStatus::InvalidatedByLogoutOrRotation,
+            Err(DenialReason::OverSessionLimit(eviction)) => {
+                return Err(AttemptError::MustWait(WaitReason::SessionEviction(eviction)));
+            }
+        };
         Ok((status, ""))
     }
 
     /// Returns this replica's record of a Redis key, or empty bytes if there is none. If the record is only
     /// partly replicated, first tries to fetch the rest from other replicas.
     pub(crate) async fn load_key_record(&self, key: Key, deadline: Deadline) -> Result<Bytes, Failure> {
-        let target = self.target_for_key(key);
-        let attempt = |progress: &mut RequestProgress| {
-            let denials = DenialHandler { target, causal_token: &Bytes::new(), progress };
+        let requested_session = self.session_target_from_key(key);
+        let attempt = |progress: &mut ResumableRequestState| {
+            let denials = InvalidSessionHandler { requested_session, causal_token: &Bytes::new(), progress };
             let state = progress
                 .loaded_records
                 .try_get_encoded_state(&self.engine, key)
                 .map_err(|error| denials.handle_read_error(error))?;
             let state = state.unwrap_or_default();
             let is_partial =
-                |view: SessionView<'_>| view.liveness(self.env.clock.wall_ms()) == Liveness::Partial;
+                |view: SessionView<'_>| view.liveness(self.env.clock.wall_ms()) == SessionValidity::Partial;
             if SessionView::open(&state, &self.decode_limits).is_ok_and(is_partial) {
                 progress
-                    .partial_record_fetch_result
-                    .get_or_wait(|| WaitReason::PartialRecordFetch(target))?;
+                    .incomplete_record_fetch_result
+                    .result_or_must_wait_error(|| WaitReason::IncompleteRecordFetch(requested_session))?;
             }
             Ok(state)
         };
-        self.drive_to_completion(WaitReason::Admission, deadline, attempt).await
+        self.run_request_to_completion(WaitReason::AdmissionControl, deadline, attempt).await
     }
 
     /// Fetches a Redis key from as many other replicas as the namespace's read consistency level requires,
@@ -183,13 +199,19 @@ impl Coordinator {
         deadline: Deadline,
     ) -> Result<(), Failure> {
         if policy.read_consistency() != Consistency::LocalOne {
-            self.merge_state_from_replicas(self.target_for_key(key), policy.read_consistency(), deadline)
-                .await?;
+            self.merge_state_from_replicas(
+                self.session_target_from_key(key),
+                policy.read_consistency(),
+                deadline,
+            )
+            .await?;
         }
         let is_unknown = || async { matches!(self.engine.read(key).await, Ok(None)) };
         if look_up_if_unknown && is_unknown().await {
             let wait = deadline.remaining_wait_time(&*self.env.clock) / 2;
-            self.lookups.repair_partial_record((key, SecretHash::ORIGINAL_ID), wait, is_unknown).await;
+            self.replica_lookup_service
+                .repair_incomplete_record((key, SessionIdSecretHash::FOR_UNROTATED_ID), wait, is_unknown)
+                .await;
         }
         Ok(())
     }
@@ -197,12 +219,12 @@ impl Coordinator {
     /// Registers a login that is stored in a Redis key, by adding the key to the user's list of sessions.
     /// `auth` identifies the user. It is updated with the user's earlier global logouts, so that they do not
     /// revoke the new login.
-    pub(crate) async fn add_key_to_session_list(
+    pub(crate) async fn add_redis_key_to_user_sessions(
         &self,
         namespace: &str,
         key: Key,
         absolute_deadline_ms: u64,
-        auth: &mut AuthBlock,
+        auth: &mut AuthState,
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let listing = SessionListEntryId::new(namespace, &auth.principal, key);
@@ -216,7 +238,7 @@ impl Coordinator {
         &self,
         namespace: &str,
         key: Key,
-        auth: &AuthBlock,
+        auth: &AuthState,
         deadline: Deadline,
     ) {
         if !auth.principal.is_empty() {
@@ -231,14 +253,15 @@ impl Coordinator {
     /// Adds a Redis key to its user's session list again, if necessary. A new list is started every 100 days,
     /// so a key without an absolute timeout can outlive its list. The key is added if it was last used before
     /// the current list was started.
-    pub(crate) async fn renew_key_in_session_list(
+    pub(crate) async fn keep_redis_key_in_user_session_list(
         &self,
         key: Key,
         view: &SessionView<'_>,
         principal: &str,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        if principal.is_empty() || !period::needs_new_session_list_entry(view, self.engine.trusted_wall_ms()?)
+        if principal.is_empty()
+            || !period::must_readd_to_user_session_list(view, self.engine.trusted_wall_ms()?)
         {
             return Ok(());
         }
@@ -248,15 +271,17 @@ impl Coordinator {
 
     /// Sets a cluster-wide flag, by creating a permanent, empty record that is replicated to every node. The
     /// flag is set if the record exists.
-    pub(crate) async fn create_cluster_flag_record(
+    pub(crate) async fn set_cluster_wide_flag(
         &self,
         key: Key,
         namespace: &str,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let create =
-            Policy::default().to_create_command(namespace.into(), &SessionLimits::for_global_partition());
+        let create = NamespacePolicy::default()
+            .to_create_command(namespace.into(), &SessionLimits::for_policies_and_principals());
         let create = Create { changes: Changes::default(), ..create };
-        self.upsert_global_record(key, create, ResolvedWriteOptions::default(), deadline).await.map(drop)
+        self.upsert_principal_or_policy(key, create, ResolvedWriteOptions::default(), deadline)
+            .await
+            .map(drop)
     }
 }

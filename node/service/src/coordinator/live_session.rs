@@ -3,7 +3,9 @@
 use std::fmt;
 
 use bytes::Bytes;
-use sojourn_model::session::{AuthBlock, AuthView, DecodeError, SecretHash, SessionView, Value};
+use sojourn_model::session::{
+    AuthState, AuthStateView, DecodeError, SessionIdSecretHash, SessionView, Value,
+};
 
 use super::RegionStaleness;
 
@@ -29,9 +31,9 @@ pub struct LiveSession {
     pub rotated_at_ms: u64,
     /// The hash that identifies the session's current ID, which changes with each ID rotation. `None` if the
     /// request was forwarded to another node, because that node's response omits the hash.
-    pub id: Option<SecretHash>,
+    pub id: Option<SessionIdSecretHash>,
     /// The session's current login, if any.
-    pub auth: Option<AuthBlock>,
+    pub auth: Option<AuthState>,
     /// The attributes that have a value, sorted by name.
     pub attributes: Vec<(String, Value)>,
     /// The counters, sorted by name.
@@ -52,14 +54,14 @@ impl LiveSession {
     ///
     /// # Errors
     /// The record is malformed.
-    pub fn read(mut view: SessionView<'_>) -> Result<Self, DecodeError> {
-        let auth = view.take_login()?;
+    pub fn from_view(mut view: SessionView<'_>) -> Result<Self, DecodeError> {
+        let auth = view.take_auth_state()?;
         Self::from_view_and_login(view, auth, &[])
     }
 
     fn from_view_and_login(
         view: SessionView<'_>,
-        auth: Option<AuthView<'_>>,
+        auth: Option<AuthStateView<'_>>,
         attributes: &[String],
     ) -> Result<Self, DecodeError> {
         let mut session = Self {
@@ -71,7 +73,7 @@ impl LiveSession {
             expires_at_ms: view.expires_at_ms(),
             rotated_at_ms: rotated_at_ms(&view),
             id: Some(view.rotations().current_secret()),
-            auth: auth.map(AuthBlock::from),
+            auth: auth.map(AuthState::from),
             attributes: Vec::new(),
             counters: Vec::new(),
             sets: Vec::new(),
@@ -96,7 +98,7 @@ pub struct LiveSessionRecord<'r> {
     /// `auth`.
     pub view: SessionView<'r>,
     /// The session's current login, if any.
-    pub auth: Option<AuthView<'r>>,
+    pub auth: Option<AuthStateView<'r>>,
     /// When the session expires unless it is touched again, in milliseconds since the Unix epoch.
     pub expires_at_ms: u64,
     /// Whether a rotation has replaced the session ID that the client presented. Such an ID is accepted only
@@ -108,7 +110,7 @@ pub struct LiveSessionRecord<'r> {
     pub selected_attributes: &'r [String],
     /// The replication lag of revocations from each region to this node. Empty unless the request asked for
     /// this lag or set a limit on it.
-    pub revocation_lags: Vec<RegionStaleness>,
+    pub logout_replication_lags: Vec<RegionStaleness>,
 }
 
 impl<'r> LiveSessionRecord<'r> {
@@ -134,9 +136,17 @@ impl<'r> LiveSessionRecord<'r> {
 }
 
 fn rotated_at_ms(view: &SessionView<'_>) -> u64 {
-    view.rotations().winning_rotation().map_or(0, |rotation| rotation.stamp().wall_ms())
+    view.rotations().winning_rotation().map_or(0, |rotation| rotation.timestamp().wall_ms())
 }
 
 fn with_owned_names<T>(entries: Vec<(&str, T)>) -> Vec<(String, T)> {
     entries.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+impl LiveSession {
+    #[deprecated(note = "renamed to `from_view`")]
+    #[doc(hidden)]
+    pub fn read(view: SessionView<'_>) -> Result<Self, DecodeError> {
+        Self::from_view(view)
+    }
 }

@@ -3,7 +3,7 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::session::AuthView;
+use sojourn_model::session::AuthStateView;
 
 use super::ReadOptions;
 
@@ -15,7 +15,7 @@ impl ReadOptions {
     /// metadata is `login`, `level` or `age`, respectively.
     pub(super) fn check_login_requirements(
         &self,
-        auth: Option<&AuthView<'_>>,
+        auth: Option<&AuthStateView<'_>>,
         now_ms: u64,
     ) -> Result<(), Failure> {
         if self.login_level_min == 0 && self.login_age_ms_max.is_none() {
@@ -46,14 +46,14 @@ impl ReadOptions {
 
 #[cfg(test)]
 mod tests {
-    use sojourn_model::session::AuthBlock;
+    use sojourn_model::session::AuthState;
 
     use super::*;
 
     #[test]
     fn reports_unmet_login_requirement() {
         let login =
-            |level| AuthBlock { principal: "ada".into(), level, auth_time_ms: 1_000, ..AuthBlock::default() };
+            |level| AuthState { principal: "ada".into(), level, auth_time_ms: 1_000, ..AuthState::default() };
         let requiring = |login_level_min, login_age_ms_max| ReadOptions {
             login_level_min,
             login_age_ms_max,
@@ -62,14 +62,15 @@ mod tests {
         for (options, auth, now_ms, missing) in [
             (requiring(0, None), None, 9_000, None),
             (requiring(1, None), None, 9_000, Some("login")),
-            (requiring(0, Some(5)), Some(AuthBlock::default()), 9_000, Some("login")),
+            (requiring(0, Some(5)), Some(AuthState::default()), 9_000, Some("login")),
             (requiring(2, None), Some(login(1)), 9_000, Some("level")),
             (requiring(2, Some(500)), Some(login(2)), 1_500, None),
             (requiring(2, Some(500)), Some(login(2)), 1_501, Some("age")),
             (requiring(2, Some(500)), Some(login(2)), 900, None),
         ] {
-            let rejection =
-                options.check_login_requirements(auth.as_ref().map(AuthView::from).as_ref(), now_ms).err();
+            let rejection = options
+                .check_login_requirements(auth.as_ref().map(AuthStateView::from).as_ref(), now_ms)
+                .err();
             assert_eq!(rejection.as_ref().and_then(|failure| failure.metadata_value("missing")), missing);
         }
     }

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use sojourn_base::status::{Failure, UNREACHABLE_REGIONS_KEY};
-use sojourn_model::session::{Liveness, SessionView};
-use sojourn_model::step::StepError;
-use sojourn_replication::{LookupMiss, PossiblyStaleDenial, detect_possibly_stale_denial};
+use sojourn_base::status::{Failure, UNREACHABLE_REGIONS_METADATA_KEY};
+use sojourn_model::session::{SessionValidity, SessionView};
+use sojourn_model::step::SessionCommandError;
+use sojourn_replication::{LookupMiss, UnconfirmedSessionRejection, check_if_rejection_may_be_outdated};
 use sojourn_storage::engine::EngineError;
 
-use super::{CausalToken, Coordinator, Deadline, SessionTarget};
+use super::{CausalToken, Deadline, RequestCoordinator, RequestedSession};
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Looks for newer state on all other replicas before a session is reported as unknown or expired, and
     /// merges that state into this replica. Does nothing if newer state could not make the session valid. On
     /// success, the caller must check the session's validity again.
@@ -19,11 +19,11 @@ impl Coordinator {
     /// No replica has a valid session, or the query could not be completed.
     pub(super) async fn look_up_session_on_replicas(
         &self,
-        target: SessionTarget,
+        target: RequestedSession,
         causal_token: &[u8],
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        if self.find_possibly_stale_denial(target).await.is_none() {
+        if self.check_if_rejection_may_be_outdated(target).await.is_none() {
             return Ok(());
         }
         // A node that cannot write also cannot merge the other replicas' states, so the client must try
@@ -31,9 +31,9 @@ impl Coordinator {
         self.engine.check_writable()?;
         let wait = deadline.remaining_wait_time(&*self.env.clock);
         let lookup = self
-            .lookups
-            .recheck_rejected_session_on_replicas((target.key, target.shown), wait, || {
-                self.find_possibly_stale_denial(target)
+            .replica_lookup_service
+            .look_up_unknown_or_expired_session((target.key, target.shown), wait, || {
+                self.check_if_rejection_may_be_outdated(target)
             })
             .await;
         if lookup.is_err() {
@@ -47,7 +47,7 @@ impl Coordinator {
             Err(LookupMiss::Unasked(regions))
                 if self.is_caught_up_to_causal_token(target, causal_token).await =>
             {
-                Err(Failure::not_found().with_metadata(UNREACHABLE_REGIONS_KEY, regions.join(",")))
+                Err(Failure::not_found().with_metadata(UNREACHABLE_REGIONS_METADATA_KEY, regions.join(",")))
             }
             lookup => Ok(lookup?),
         }
@@ -56,39 +56,44 @@ impl Coordinator {
     /// Returns `Some` if this replica would reject the session, but might be wrong because it has not
     /// received all writes yet. If the record or the policy cannot be read, returns `None` and leaves it to
     /// the request to report that error.
-    async fn find_possibly_stale_denial(&self, target: SessionTarget) -> Option<PossiblyStaleDenial> {
+    async fn check_if_rejection_may_be_outdated(
+        &self,
+        target: RequestedSession,
+    ) -> Option<UnconfirmedSessionRejection> {
         let now_ms = self.engine.trusted_wall_ms().ok()?;
         let Some(record) = self.engine.read(target.key).await.ok()? else {
-            return Some(PossiblyStaleDenial::default());
+            return Some(UnconfirmedSessionRejection::default());
         };
         let view = SessionView::open(&record.state, &self.decode_limits).ok()?;
         let policy = self.load_policy(view.namespace()).await.ok()?;
         let policy_expiry_ms =
-            |last_seen_ms| policy.existing_session_deadline_ms(view.created().wall_ms(), last_seen_ms);
-        detect_possibly_stale_denial(Some(&view), &target.shown, now_ms, policy_expiry_ms)
+            |last_seen_ms| policy.expiry_of_existing_session_ms(view.created().wall_ms(), last_seen_ms);
+        check_if_rejection_may_be_outdated(Some(&view), &target.shown, now_ms, policy_expiry_ms)
     }
 
     /// Fetches the rest of a record that this replica has received only in part. If no other replica has the
     /// record, it stays incomplete, and the request's next attempt reports the error.
-    pub(super) async fn fetch_rest_of_partial_record(&self, target: SessionTarget, deadline: Deadline) {
+    pub(super) async fn fetch_rest_of_incomplete_record(&self, target: RequestedSession, deadline: Deadline) {
         let wait = deadline.remaining_wait_time(&*self.env.clock);
-        self.lookups
-            .repair_partial_record((target.key, target.shown), wait, || self.has_partial_record(target))
+        self.replica_lookup_service
+            .repair_incomplete_record((target.key, target.shown), wait, || {
+                self.is_local_record_incomplete(target)
+            })
             .await;
     }
 
-    async fn has_partial_record(&self, target: SessionTarget) -> bool {
+    async fn is_local_record_incomplete(&self, target: RequestedSession) -> bool {
         match self.engine.read(target.key).await {
             Ok(Some(record)) => SessionView::open(&record.state, &self.decode_limits)
-                .is_ok_and(|view| view.liveness(self.env.clock.wall_ms()) == Liveness::Partial),
+                .is_ok_and(|view| view.liveness(self.env.clock.wall_ms()) == SessionValidity::Partial),
             Ok(None) => false,
-            Err(error) => matches!(error, EngineError::Refused(StepError::Partial)),
+            Err(error) => matches!(error, EngineError::Refused(SessionCommandError::Partial)),
         }
     }
 
     /// Returns whether this replica has all the writes that `causal_token` covers. Returns `false` if the
     /// token is empty or malformed, or belongs to another partition than the session.
-    async fn is_caught_up_to_causal_token(&self, target: SessionTarget, causal_token: &[u8]) -> bool {
+    async fn is_caught_up_to_causal_token(&self, target: RequestedSession, causal_token: &[u8]) -> bool {
         let Ok(CausalToken { partition, vector }) = CausalToken::decode(causal_token) else { return false };
         partition == target.partition
             && !vector.dots.is_empty()

@@ -41,35 +41,35 @@ mod write;
 use std::sync::Arc;
 
 use sojourn_base::env::Environment;
-use sojourn_base::telemetry::{Counters, Readiness};
+use sojourn_base::telemetry::{Readiness, RequestCounters};
 use sojourn_config::ApiConfig;
 use sojourn_membership::MembershipWatch;
-use sojourn_model::session::{DecodeLimits, Key, Partition, ReplicaId, SecretHash, SessionLimits};
-use sojourn_replication::LookupService;
+use sojourn_model::session::{DecodeLimits, Key, Partition, ReplicaId, SessionIdSecretHash, SessionLimits};
+use sojourn_replication::RemoteSessionLookupService;
 use sojourn_storage::engine::Engine;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-pub use attempt::{Attempt, AttemptError, WaitReason};
+pub use attempt::{AttemptError, AttemptResult, WaitReason};
 pub use causal_token::CausalToken;
 pub use commit::ResolvedWriteOptions;
-pub use create::CreateSession;
+pub use create::CreateSessionRequest;
 pub use deadline::Deadline;
-pub use keys::{KeyStatus, RedisKeyPolicy};
+pub use keys::{RedisKeyPolicy, RedisKeyStatus};
 pub use live_session::{LiveSession, LiveSessionRecord};
 pub use operation::{OperationOutcome, RequestContext, SessionOperation};
 pub use options::{ReadOptions, WriteOptions, consistency_from_number, durability_from_number};
 pub use policies::PolicyPage;
 pub use principals::{ListedSession, PrincipalName};
-pub use progress::RequestProgress;
+pub use progress::ResumableRequestState;
 pub use read::ReadResult;
 pub use receipt::{RevocationReceipt, RevocationReceiptQuery, RevocationWaitOptions};
 pub use replicas::ReplicaClient;
-pub use revoke::{RevokeResult, RevokeSession};
-pub use rotate::RotateSession;
+pub use revoke::{RevokeResult, RevokeSessionRequest};
+pub use rotate::RotateSessionRequest;
 pub use router::{PartitionLocation, Router};
 pub use staleness::RegionStaleness;
-pub use update::{SessionChanges, TouchSession, UpdateSession};
+pub use update::{SessionChanges, TouchSessionRequest, UpdateSessionRequest};
 pub use validation::{check_namespace, check_principal, check_revocation_reason};
 pub use validity::DenialReason;
 pub use write::WriteResult;
@@ -78,27 +78,30 @@ pub use write::WriteResult;
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use {
+    self::create::CreateSession,
     self::options::{consistency, durability},
     self::progress::Progress,
     self::read::ReadAnswer,
     self::receipt::{Receipt, ReceiptWait},
     self::replicas::Replicas,
-    self::revoke::Revoked,
+    self::revoke::{RevokeSession, Revoked},
+    self::rotate::RotateSession,
     self::router::Place,
+    self::update::{TouchSession, UpdateSession},
     self::validation::check_reason,
     self::write::Written,
 };
 
-use self::principals::GlobalRecordReader;
+use self::principals::PrincipalAndPolicyReader;
 
 /// The dependencies and settings from which a `Coordinator` is built.
-pub struct CoordinatorParts {
+pub struct CoordinatorDependencies {
     /// The storage engine that stores this node's sessions.
     pub engine: Arc<Engine>,
     /// The client for waiting on other replicas and fetching records from them.
     pub replicas: Arc<dyn ReplicaClient>,
     /// Queries other replicas for sessions that this node does not have.
-    pub lookups: Arc<LookupService>,
+    pub lookups: Arc<RemoteSessionLookupService>,
     /// A live view of the cluster's members and partition layout.
     pub membership: MembershipWatch,
     /// This node's replica ID.
@@ -113,10 +116,10 @@ pub struct CoordinatorParts {
     pub limits: SessionLimits,
     /// The node's counts of reads, writes and errors, and its latency histograms, which are exported as
     /// metrics.
-    pub counters: Arc<Counters>,
+    pub counters: Arc<RequestCounters>,
     /// Reports whether this node is ready to serve requests.
     pub readiness: Arc<Readiness>,
-    /// The secret from which [`Key::global`] derives the keys of principal and policy records.
+    /// The secret from which [`Key::derive_for_cluster_wide_record`] derives the keys of principal and policy records.
     pub key_secret: [u8; 32],
     /// Canceled when the node shuts down. Requests that are waiting for other replicas then stop waiting and
     /// respond.
@@ -124,11 +127,11 @@ pub struct CoordinatorParts {
 }
 
 /// Runs session operations on this node's replicas, and waits for the required durability and consistency.
-pub struct Coordinator {
+pub struct RequestCoordinator {
     /// The storage engine of this node.
     pub engine: Arc<Engine>,
     replica_client: Arc<dyn ReplicaClient>,
-    lookups: Arc<LookupService>,
+    replica_lookup_service: Arc<RemoteSessionLookupService>,
     /// Maps partitions to their replicas.
     pub router: Router,
     /// The clock, random number generator and task spawner.
@@ -141,37 +144,37 @@ pub struct Coordinator {
     pub decode_limits: DecodeLimits,
     /// The node's counts of reads, writes and errors, and its latency histograms, which are exported as
     /// metrics.
-    pub counters: Arc<Counters>,
+    pub counters: Arc<RequestCounters>,
     /// Reports whether this node is ready to serve requests.
     pub readiness: Arc<Readiness>,
     /// One permit per in-flight request, up to `api.calls_max`.
-    in_flight_slots: Semaphore,
+    in_flight_request_permits: Semaphore,
     /// The number of partitions in the cluster.
     pub partition_count: u32,
-    global_records: GlobalRecordReader,
+    principals_and_policies: PrincipalAndPolicyReader,
     shutdown_token: CancellationToken,
 }
 
 /// The session that a request addresses, and the ID that the client presented for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SessionTarget {
+pub struct RequestedSession {
     /// The key under which the session is stored, which is a hash of its namespace and ID.
     pub key: Key,
     /// The partition that contains the session.
     pub partition: Partition,
     /// The hash of the secret suffix of the session ID that the client presented. It tells the session's old
-    /// and new IDs apart, because each ID rotation generates a new suffix. `SecretHash::ORIGINAL_ID` stands
+    /// and new IDs apart, because each ID rotation generates a new suffix. `SessionIdSecretHash::FOR_UNROTATED_ID` stands
     /// for the ID that the session was created with.
-    pub shown: SecretHash,
+    pub shown: SessionIdSecretHash,
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Creates the request coordinator. It reads the cluster's partition count from the current membership.
     #[must_use]
-    pub fn new(parts: CoordinatorParts) -> Self {
+    pub fn new(parts: CoordinatorDependencies) -> Self {
         let partition_count = parts.membership.borrow().layout.partition_count;
         Self {
-            global_records: GlobalRecordReader::new(
+            principals_and_policies: PrincipalAndPolicyReader::new(
                 parts.engine.clone(),
                 parts.lookups.clone(),
                 parts.key_secret,
@@ -179,10 +182,10 @@ impl Coordinator {
             ),
             engine: parts.engine,
             replica_client: parts.replicas,
-            lookups: parts.lookups,
+            replica_lookup_service: parts.lookups,
             router: Router::new(parts.membership, parts.replica, parts.region),
             env: parts.env,
-            in_flight_slots: Semaphore::new(parts.config.calls_max),
+            in_flight_request_permits: Semaphore::new(parts.config.calls_max),
             config: parts.config,
             session_limits: parts.limits,
             decode_limits: DecodeLimits::default(),
@@ -200,17 +203,21 @@ impl Coordinator {
     }
 
     /// Returns the global partition, which contains principals and policies and is stored on every node.
-    fn global_partition(&self) -> Partition {
+    fn policy_and_principal_partition(&self) -> Partition {
         Partition::global(self.partition_count)
     }
 
     /// Builds a `SessionTarget` from a session key, for requests that do not include a session ID.
-    pub(crate) fn target_for_key(&self, key: Key) -> SessionTarget {
-        SessionTarget { key, partition: self.engine.partition(&key), shown: SecretHash::ORIGINAL_ID }
+    pub(crate) fn session_target_from_key(&self, key: Key) -> RequestedSession {
+        RequestedSession {
+            key,
+            partition: self.engine.partition_for_key(&key),
+            shown: SessionIdSecretHash::FOR_UNROTATED_ID,
+        }
     }
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     #[deprecated(note = "renamed to `locate_partition`")]
     #[doc(hidden)]
     pub fn place(&self, partition: Partition) -> PartitionLocation {
@@ -218,6 +225,14 @@ impl Coordinator {
     }
 }
 
-#[deprecated(note = "renamed to `SessionTarget`")]
+#[deprecated(note = "renamed to `RequestedSession`")]
 #[doc(hidden)]
-pub type Target = SessionTarget;
+pub type Target = RequestedSession;
+
+#[deprecated(note = "renamed to `CoordinatorDependencies`")]
+#[doc(hidden)]
+pub type CoordinatorParts = CoordinatorDependencies;
+
+#[deprecated(note = "renamed to `RequestCoordinator`")]
+#[doc(hidden)]
+pub type Coordinator = RequestCoordinator;

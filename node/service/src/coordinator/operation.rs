@@ -5,9 +5,10 @@ use sojourn_model::session::DecodeError;
 
 use super::write::WritePlan;
 use super::{
-    Attempt, AttemptError, Coordinator, CreateSession, Deadline, LiveSessionRecord, ReadOptions, ReadResult,
-    RequestProgress, RevocationReceipt, RevocationReceiptQuery, RevokeResult, RevokeSession, RotateSession,
-    SessionTarget, TouchSession, UpdateSession, WaitReason, WriteResult,
+    AttemptError, AttemptResult, CreateSessionRequest, Deadline, LiveSessionRecord, ReadOptions, ReadResult,
+    RequestCoordinator, RequestedSession, ResumableRequestState, RevocationReceipt, RevocationReceiptQuery,
+    RevokeResult, RevokeSessionRequest, RotateSessionRequest, TouchSessionRequest, UpdateSessionRequest,
+    WaitReason, WriteResult,
 };
 
 /// An operation on one session.
@@ -16,17 +17,17 @@ pub enum SessionOperation {
     /// Reads the session.
     Read(ReadOptions),
     /// Creates the session, and logs in its principal if it has one.
-    Create(CreateSession),
+    Create(CreateSessionRequest),
     /// Changes the session's content.
-    Update(UpdateSession),
+    Update(UpdateSessionRequest),
     /// Marks the session as in use, which extends its idle deadline.
-    Touch(TouchSession),
+    Touch(TouchSessionRequest),
     /// Replaces the session's ID.
-    Rotate(RotateSession),
+    Rotate(RotateSessionRequest),
     /// Revokes the session permanently.
-    Revoke(RevokeSession),
+    Revoke(RevokeSessionRequest),
     /// Reports which regions have applied the session's revocation.
-    GetReceipt(RevocationReceiptQuery),
+    GetRevocationReceipt(RevocationReceiptQuery),
 }
 
 /// The result of a [`SessionOperation`]. `R` is the type into which the caller encodes the session that a
@@ -54,12 +55,12 @@ pub struct RequestContext<'a> {
     /// The session's namespace.
     pub namespace: &'a str,
     /// The session's key and partition, and the hash of the session ID that the client presented.
-    pub target: SessionTarget,
+    pub target_session: RequestedSession,
     /// The operation to run on the session.
     pub operation: &'a SessionOperation,
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Tries to complete a request without waiting. If that is not possible, changes nothing and returns what
     /// the request must wait for.
     ///
@@ -73,25 +74,25 @@ impl Coordinator {
         &self,
         context: RequestContext<'_>,
         encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8]) -> Result<R, DecodeError>,
-    ) -> Attempt<OperationOutcome<R>> {
+    ) -> AttemptResult<OperationOutcome<R>> {
         // Shutdown marks the node as not ready and then waits for all slots. A write therefore takes its slot
         // before it checks readiness, so that no write is accepted after the final flush to disk.
         let _slot = match context.operation {
             SessionOperation::Read(options) if !options.touch_session => None,
             _ => Some(
-                self.in_flight_slots
+                self.in_flight_request_permits
                     .try_acquire()
-                    .map_err(|_| AttemptError::MustWait(WaitReason::Admission))?,
+                    .map_err(|_| AttemptError::MustWait(WaitReason::AdmissionControl))?,
             ),
         };
         if !self.readiness.is_ready() {
-            return Err(AttemptError::MustWait(WaitReason::Admission));
+            return Err(AttemptError::MustWait(WaitReason::AdmissionControl));
         }
-        self.advance_request(context, &mut None, &mut RequestProgress::default(), encode_read)
+        self.advance_request(context, &mut None, &mut ResumableRequestState::default(), encode_read)
     }
 
     /// Waits for whatever blocked a request in `attempt_request`, and then runs the request to completion. If
-    /// the request has not been attempted yet, pass [`WaitReason::Admission`] as `wait`. Call this only
+    /// the request has not been attempted yet, pass [`WaitReason::AdmissionControl`] as `wait`. Call this only
     /// inside [`Self::run_with_in_flight_slot`].
     ///
     /// # Errors
@@ -104,7 +105,7 @@ impl Coordinator {
         deadline: Deadline,
     ) -> Result<OperationOutcome, Failure> {
         let mut plan = None;
-        self.drive_to_completion(wait, deadline, |progress| {
+        self.run_request_to_completion(wait, deadline, |progress| {
             self.advance_request(context, &mut plan, progress, ReadResult::from_record)
         })
         .await
@@ -116,9 +117,9 @@ impl Coordinator {
         &self,
         context: RequestContext<'a>,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut RequestProgress,
+        progress: &mut ResumableRequestState,
         encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8]) -> Result<R, DecodeError>,
-    ) -> Attempt<OperationOutcome<R>> {
+    ) -> AttemptResult<OperationOutcome<R>> {
         match context.operation {
             SessionOperation::Read(options) => self
                 .try_read_session(context, options, plan, progress, encode_read)
@@ -138,9 +139,9 @@ impl Coordinator {
             SessionOperation::Revoke(revoke) => {
                 self.try_revoke_session(context, revoke, plan, progress).map(OperationOutcome::Revoked)
             }
-            SessionOperation::GetReceipt(query) => {
-                self.query_revocation_receipt(context.target, query, progress).map(OperationOutcome::Receipt)
-            }
+            SessionOperation::GetRevocationReceipt(query) => self
+                .query_revocation_status_by_region(context.target_session, query, progress)
+                .map(OperationOutcome::Receipt),
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use sojourn_base::status::Failure;
-use sojourn_model::directory::Policy;
+use sojourn_model::directory::NamespacePolicy;
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
-use super::Coordinator;
+use super::RequestCoordinator;
 
 /// The options of a read request.
 #[derive(Clone, Default)]
@@ -45,7 +45,7 @@ pub struct WriteOptions {
     pub causal_token: Bytes,
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Fills in an unset consistency level or durability from the namespace's policy, loading the policy only
     /// if necessary.
     pub(super) async fn resolve_write_options(
@@ -61,7 +61,7 @@ impl Coordinator {
 }
 
 impl ReadOptions {
-    pub(super) fn effective_consistency(&self, policy: &Policy) -> Consistency {
+    pub(super) fn effective_consistency(&self, policy: &NamespacePolicy) -> Consistency {
         self.consistency
             .or_else(|| policy.read_consistency.and_then(consistency_from_number))
             .unwrap_or_default()
@@ -74,7 +74,7 @@ impl WriteOptions {
         self.consistency.is_none() || self.durability.is_none()
     }
 
-    pub(super) fn with_policy_defaults(mut self, policy: &Policy) -> Self {
+    pub(super) fn with_policy_defaults(mut self, policy: &NamespacePolicy) -> Self {
         self.consistency =
             self.consistency.or_else(|| policy.write_consistency.and_then(consistency_from_number));
         self.durability = self.durability.or_else(|| policy.durability.and_then(durability_from_number));

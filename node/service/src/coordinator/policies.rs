@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::Create;
-use sojourn_model::directory::Policy;
+use sojourn_model::directory::NamespacePolicy;
 use sojourn_model::session::{Key, SessionLimits, SessionView};
 
 use super::{
-    Coordinator, Deadline, ResolvedWriteOptions, RevocationReceipt, RevocationWaitOptions, WriteOptions,
-    check_namespace,
+    Deadline, RequestCoordinator, ResolvedWriteOptions, RevocationReceipt, RevocationWaitOptions,
+    WriteOptions, check_namespace,
 };
 
 /// The maximum number of records that are scanned to build one page of namespace policies. Policies are
@@ -24,24 +24,28 @@ const RECORDS_PER_SCAN_BATCH: usize = 256;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyPage {
     /// The namespaces on this page, each with its policy.
-    pub policies: Vec<(String, Arc<Policy>)>,
+    pub policies: Vec<(String, Arc<NamespacePolicy>)>,
     /// The cursor for the next page, or `None` if this is the last page.
     pub next: Option<Key>,
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Returns a namespace's policy, or an empty policy if none is set.
     ///
     /// # Errors
     /// The namespace name is invalid, or the policy cannot be read.
-    pub async fn policy(&self, namespace: &str) -> Result<Arc<Policy>, Failure> {
+    pub async fn policy(&self, namespace: &str) -> Result<Arc<NamespacePolicy>, Failure> {
         check_namespace(namespace)?;
         self.load_policy(namespace).await
     }
 
-    pub(super) async fn load_policy(&self, namespace: &str) -> Result<Arc<Policy>, Failure> {
-        self.drive_with_default_deadline(|progress| {
-            Ok(self.global_records.try_get_policy(namespace, &progress.loaded_records)?.policy.clone())
+    pub(super) async fn load_policy(&self, namespace: &str) -> Result<Arc<NamespacePolicy>, Failure> {
+        self.run_request_with_default_deadline(|progress| {
+            Ok(self
+                .principals_and_policies
+                .try_get_namespace_policy(namespace, &progress.loaded_records)?
+                .policy
+                .clone())
         })
         .await
     }
@@ -53,10 +57,10 @@ impl Coordinator {
     pub async fn set_policy(
         &self,
         namespace: &str,
-        policy: &Policy,
+        policy: &NamespacePolicy,
         client_options: WriteOptions,
         deadline: Deadline,
-    ) -> Result<Arc<Policy>, Failure> {
+    ) -> Result<Arc<NamespacePolicy>, Failure> {
         check_namespace(namespace)?;
         policy.validate(&self.session_limits).map_err(|error| {
             let failure =
@@ -65,10 +69,11 @@ impl Coordinator {
                 .with_metadata("actual", error.actual)
                 .with_metadata("allowed", format!("{} to {}", error.min, error.max))
         })?;
-        let create = policy.to_create_command(namespace.into(), &SessionLimits::for_global_partition());
+        let create =
+            policy.to_create_command(namespace.into(), &SessionLimits::for_policies_and_principals());
         let resolved_options = ResolvedWriteOptions { client_options, ..ResolvedWriteOptions::default() };
-        self.upsert_global_record(
-            self.global_records.policy_key(namespace),
+        self.upsert_principal_or_policy(
+            self.principals_and_policies.policy_key(namespace),
             create,
             resolved_options,
             deadline,
@@ -83,7 +88,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The write failed.
-    pub async fn revoke_namespace(
+    pub async fn revoke_all_sessions_in_namespace(
         &self,
         namespace: &str,
         client_options: WriteOptions,
@@ -91,7 +96,7 @@ impl Coordinator {
         deadline: Deadline,
     ) -> Result<RevocationReceipt, Failure> {
         check_namespace(namespace)?;
-        let awaited_regions = self.resolve_awaited_regions(wait, self.global_partition())?;
+        let awaited_regions = self.resolve_awaited_regions(wait, self.policy_and_principal_partition())?;
         // Another region's clock may be ahead. Add the maximum clock offset to cover the sessions that it has
         // just created.
         let now_ms = self.engine.trusted_wall_ms()?;
@@ -100,8 +105,9 @@ impl Coordinator {
         // this one.
         let cutoff_ms = cutoff_ms.max(self.load_policy(namespace).await?.ended_before_ms);
         let create = Create {
-            changes: Policy::namespace_logout_changes(cutoff_ms),
-            ..Policy::default().to_create_command(namespace.into(), &SessionLimits::for_global_partition())
+            changes: NamespacePolicy::changes_to_log_out_all_sessions(cutoff_ms),
+            ..NamespacePolicy::default()
+                .to_create_command(namespace.into(), &SessionLimits::for_policies_and_principals())
         };
         let client_options = self.resolve_write_options(namespace, client_options).await?;
         let resolved_options = ResolvedWriteOptions {
@@ -110,8 +116,8 @@ impl Coordinator {
             ..ResolvedWriteOptions::default()
         };
         let committed = self
-            .upsert_global_record(
-                self.global_records.policy_key(namespace),
+            .upsert_principal_or_policy(
+                self.principals_and_policies.policy_key(namespace),
                 create,
                 resolved_options,
                 deadline,
@@ -119,8 +125,8 @@ impl Coordinator {
             .await?;
         let receipt = self
             .wait_for_revocation_receipt(
-                self.global_partition(),
-                &committed.vector_required_for_confirmation(),
+                self.policy_and_principal_partition(),
+                &committed.version_vector_covering_write(),
                 &awaited_regions,
                 deadline,
             )
@@ -144,15 +150,17 @@ impl Coordinator {
         let mut page = PolicyPage { next: after, ..PolicyPage::default() };
         let mut examined = 0;
         while examined < RECORDS_SCANNED_PER_PAGE_MAX {
-            let records =
-                self.engine.scan(self.global_partition(), page.next, RECORDS_PER_SCAN_BATCH).await?;
+            let records = self
+                .engine
+                .scan(self.policy_and_principal_partition(), page.next, RECORDS_PER_SCAN_BATCH)
+                .await?;
             let is_last_batch = records.len() < RECORDS_PER_SCAN_BATCH;
             examined += records.len();
             for (key, state) in records {
                 page.next = Some(key);
                 let namespace = SessionView::open(&state, &self.decode_limits)?.namespace().to_owned();
                 // Skip the other records of the global partition, such as principals.
-                if self.global_records.policy_key(&namespace) != key {
+                if self.principals_and_policies.policy_key(&namespace) != key {
                     continue;
                 }
                 let policy = self.load_policy(&namespace).await?;
@@ -174,8 +182,8 @@ impl Coordinator {
     }
 }
 
-impl Coordinator {
-    #[deprecated(note = "renamed to `revoke_namespace`")]
+impl RequestCoordinator {
+    #[deprecated(note = "renamed to `revoke_all_sessions_in_namespace`")]
     #[doc(hidden)]
     pub async fn end_namespace(
         &self,
@@ -184,6 +192,6 @@ impl Coordinator {
         wait: RevocationWaitOptions,
         deadline: Deadline,
     ) -> Result<RevocationReceipt, Failure> {
-        self.revoke_namespace(namespace, options, wait, deadline).await
+        self.revoke_all_sessions_in_namespace(namespace, options, wait, deadline).await
     }
 }

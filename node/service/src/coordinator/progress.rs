@@ -6,47 +6,51 @@
 use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::session::{Key, VersionVector};
-use sojourn_storage::engine::{Committed, Engine, Record};
+use sojourn_storage::engine::{CommittedWrite, Engine, Record};
 
 use super::staleness::ReplicationProgressSnapshot;
-use super::{Attempt, AttemptError, RevocationReceipt, WaitReason};
+use super::{AttemptError, AttemptResult, RevocationReceipt, WaitReason};
 
 /// The state that a request keeps between its attempts: the result of each operation that it has waited for,
 /// such as a disk read. The default value, used for a first attempt, does not allocate.
 #[derive(Default)]
-pub struct RequestProgress {
+pub struct ResumableRequestState {
     /// Whether the request has passed admission control. If so, it counts toward the node's limit on
     /// in-flight requests, and has a deadline.
-    pub(super) is_admitted: bool,
+    pub(super) has_passed_admission_control: bool,
     pub(super) loaded_records: LoadedRecords,
     pub(super) causal_token_wait_result: WaitResult,
     pub(super) replication_progress: Option<ReplicationProgressSnapshot>,
     pub(super) quorum_read_result: WaitResult,
     pub(super) replica_lookup_result: WaitResult,
-    pub(super) partial_record_fetch_result: WaitResult,
+    pub(super) incomplete_record_fetch_result: WaitResult,
     /// The error from an earlier attempt of this request that denied access to the session. Later attempts
     /// return it without checking the session again, because recording the denial may itself have changed the
     /// session.
-    pub(super) final_denial_error: Option<Failure>,
+    pub(super) saved_rejection_error: Option<Failure>,
     /// The result of adding the session to its user's session list during a login. The version vector
     /// identifies the user's earlier "log out everywhere" operations, so that they do not revoke the new
     /// login.
-    pub(super) session_list_addition_result: WaitResult<VersionVector>,
-    pub(super) session_list_renewal_result: WaitResult,
+    pub(super) add_to_user_sessions_result: WaitResult<VersionVector>,
+    pub(super) list_entry_renewal_result: WaitResult,
     pub(super) session_list_removal_result: WaitResult,
-    pub(super) commit_result: WaitResult<Committed>,
+    pub(super) commit_result: WaitResult<CommittedWrite>,
     /// The number of the replication log block that must be synced to disk before the response is sent.
     pub(super) unsynced_log_block: Option<u64>,
     pub(super) log_sync_result: WaitResult,
     pub(super) replica_confirmation_result: WaitResult,
-    pub(super) revocation_receipt_result: WaitResult<RevocationReceipt>,
+    pub(super) revocation_replication_result: WaitResult<RevocationReceipt>,
 }
 
-impl RequestProgress {
+impl ResumableRequestState {
     /// Succeeds if the request has passed admission control, which limits the number of concurrent requests
-    /// and sets their deadlines. Otherwise, tells the caller to wait for admission (`WaitReason::Admission`).
-    pub(super) fn require_admission(&self) -> Attempt<()> {
-        if self.is_admitted { Ok(()) } else { Err(AttemptError::MustWait(WaitReason::Admission)) }
+    /// and sets their deadlines. Otherwise, tells the caller to wait for admission (`WaitReason::AdmissionControl`).
+    pub(super) fn require_admission(&self) -> AttemptResult<()> {
+        if self.has_passed_admission_control {
+            Ok(())
+        } else {
+            Err(AttemptError::MustWait(WaitReason::AdmissionControl))
+        }
     }
 }
 
@@ -72,7 +76,7 @@ impl<T> WaitResult<T> {
     /// Returns the result of an asynchronous step of a request, such as a fetch from a peer. If the step has
     /// not run yet, returns `MustWait(wait())`, which tells the caller to run the step and then retry the
     /// request.
-    pub(super) fn get_or_wait(&self, wait: impl FnOnce() -> WaitReason) -> Attempt<&T> {
+    pub(super) fn result_or_must_wait_error(&self, wait: impl FnOnce() -> WaitReason) -> AttemptResult<&T> {
         match &self.0 {
             Some(Ok(value)) => Ok(value),
             Some(Err(failure)) => Err(AttemptError::Failed(failure.clone())),
@@ -102,17 +106,17 @@ impl LoadedRecords {
 
     /// Returns a session's record and version vector from the engine's cache or from this request's copy. If
     /// neither has the record, returns `MustWait`, so that it is loaded from disk.
-    pub(super) fn try_get_record(&self, engine: &Engine, key: Key) -> Attempt<Option<Record>> {
+    pub(super) fn try_get_record(&self, engine: &Engine, key: Key) -> AttemptResult<Option<Record>> {
         engine
-            .try_read(key)
+            .read_if_in_memory(key)
             .map_or_else(|| self.try_get_loaded_record(key, WaitReason::SessionRecordLoad), Ok)
     }
 
     /// Returns a session's encoded state from the engine's cache or from this request's copy. If neither has
     /// the state, returns `MustWait`, so that it is loaded from disk.
-    pub(super) fn try_get_encoded_state(&self, engine: &Engine, key: Key) -> Attempt<Option<Bytes>> {
+    pub(super) fn try_get_encoded_state(&self, engine: &Engine, key: Key) -> AttemptResult<Option<Bytes>> {
         engine
-            .try_read_encoded_state(key)
+            .try_read_record_from_cache(key)
             .map_or_else(|| self.try_get_loaded_state(key, WaitReason::SessionRecordLoad), Ok)
     }
 
@@ -120,13 +124,17 @@ impl LoadedRecords {
         &self,
         key: Key,
         make_wait: fn(Key) -> WaitReason,
-    ) -> Attempt<Option<Bytes>> {
+    ) -> AttemptResult<Option<Bytes>> {
         Ok(self.try_get_loaded_record(key, make_wait)?.map(|record| record.state))
     }
 
     /// Returns the record that this request has already loaded from disk for `key`. If it has not been loaded
     /// yet, returns `MustWait(make_wait(key))`, which requests the load.
-    fn try_get_loaded_record(&self, key: Key, make_wait: fn(Key) -> WaitReason) -> Attempt<Option<Record>> {
+    fn try_get_loaded_record(
+        &self,
+        key: Key,
+        make_wait: fn(Key) -> WaitReason,
+    ) -> AttemptResult<Option<Record>> {
         match self.0.iter().find(|(loaded, _)| *loaded == key) {
             Some((_, read)) => Ok(read.clone()?),
             None => Err(AttemptError::MustWait(make_wait(key))),
@@ -134,6 +142,6 @@ impl LoadedRecords {
     }
 }
 
-#[deprecated(note = "renamed to `RequestProgress`")]
+#[deprecated(note = "renamed to `ResumableRequestState`")]
 #[doc(hidden)]
-pub type Progress = RequestProgress;
+pub type Progress = ResumableRequestState;

@@ -4,15 +4,16 @@
 use bytes::Bytes;
 use sojourn_base::status::{Failure, ID_RESERVED_UNTIL_MS_METADATA_KEY, Reason};
 use sojourn_model::session::{DecodeError, SessionView};
-use sojourn_replication::{Consistency, PeerRecord, ReadShortfall};
+use sojourn_replication::{Consistency, PeerRecord, ReadQuorumNotReached};
 use sojourn_storage::engine::Durability;
 
-use super::denial::DenialHandler;
+use super::denial::InvalidSessionHandler;
 use super::validity::AccessKind;
 use super::write::WritePlan;
 use super::{
-    Attempt, AttemptError, CausalToken, Coordinator, Deadline, LiveSession, LiveSessionRecord, ReadOptions,
-    RegionStaleness, RequestContext, RequestProgress, SessionTarget, TouchSession, WaitReason, WriteOptions,
+    AttemptError, AttemptResult, CausalToken, Deadline, LiveSession, LiveSessionRecord, ReadOptions,
+    RegionStaleness, RequestContext, RequestCoordinator, RequestedSession, ResumableRequestState,
+    TouchSessionRequest, WaitReason, WriteOptions,
 };
 
 /// The result of a read: the session and the response metadata.
@@ -33,28 +34,29 @@ pub struct ReadResult {
     pub answered_at_ms: u64,
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     pub(super) fn try_read_session<'a, R>(
         &self,
         context: RequestContext<'a>,
         options: &ReadOptions,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut RequestProgress,
+        progress: &mut ResumableRequestState,
         encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8]) -> Result<R, DecodeError>,
-    ) -> Attempt<R> {
-        Self::require_caught_up_to_causal_token(&options.causal_token, context.target, progress)?;
-        if options.needs_revocation_lag() && progress.replication_progress.is_none() {
+    ) -> AttemptResult<R> {
+        Self::require_caught_up_to_causal_token(&options.causal_token, context.target_session, progress)?;
+        if options.limits_or_reports_revocation_lag() && progress.replication_progress.is_none() {
             // The snapshot of the replication progress must predate every record that the read loads. Require
             // admission first, because a first attempt's progress is discarded.
             progress.require_admission()?;
-            progress.replication_progress = Some(self.snapshot_replication_progress(options, context.target));
+            progress.replication_progress =
+                Some(self.snapshot_replication_progress(options, context.target_session));
         }
         if options.touch_session {
             self.touch_before_read(context, options, plan, progress)?;
         }
         let read = self.read_and_validate_record(context, options, progress, encode_read);
         if !matches!(read, Err(AttemptError::MustWait(_))) {
-            self.counters.add_reads(1);
+            self.counters.add_served_reads(1);
         }
         read
     }
@@ -68,11 +70,14 @@ impl Coordinator {
         context: RequestContext<'a>,
         options: &ReadOptions,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut RequestProgress,
-    ) -> Attempt<()> {
+        progress: &mut ResumableRequestState,
+    ) -> AttemptResult<()> {
         // A quorum read waits after the touch, and only an admitted request may wait once it has changed something.
         if options.effective_consistency(
-            &self.global_records.try_get_policy(context.namespace, &progress.loaded_records)?.policy,
+            &self
+                .principals_and_policies
+                .try_get_namespace_policy(context.namespace, &progress.loaded_records)?
+                .policy,
         ) != Consistency::LocalOne
         {
             progress.require_admission()?;
@@ -83,34 +88,49 @@ impl Coordinator {
             causal_token: options.causal_token.clone(),
             ..WriteOptions::default()
         };
-        self.try_touch_session(context, &TouchSession { options, ..TouchSession::default() }, plan, progress)
-            .map(drop)
+        self.try_touch_session(
+            context,
+            &TouchSessionRequest { options, ..TouchSessionRequest::default() },
+            plan,
+            progress,
+        )
+        .map(drop)
     }
 
     fn read_and_validate_record<R>(
         &self,
-        RequestContext { namespace, target, .. }: RequestContext<'_>,
+        RequestContext { namespace, target_session, .. }: RequestContext<'_>,
         options: &ReadOptions,
-        progress: &RequestProgress,
+        progress: &ResumableRequestState,
         encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8]) -> Result<R, DecodeError>,
-    ) -> Attempt<R> {
-        let policy = &self.global_records.try_get_policy(namespace, &progress.loaded_records)?.policy;
+    ) -> AttemptResult<R> {
+        let policy = &self
+            .principals_and_policies
+            .try_get_namespace_policy(namespace, &progress.loaded_records)?
+            .policy;
         let level = options.effective_consistency(policy);
         if level != Consistency::LocalOne {
-            progress.quorum_read_result.get_or_wait(|| WaitReason::QuorumRead(target, level))?;
+            progress
+                .quorum_read_result
+                .result_or_must_wait_error(|| WaitReason::QuorumRead(target_session, level))?;
         }
-        let now_ms = self.trusted_now_ms(progress)?;
-        let denials = DenialHandler { target, causal_token: &options.causal_token, progress };
+        let now_ms = self.now_ms_if_clock_trusted(progress)?;
+        let denials = InvalidSessionHandler {
+            requested_session: target_session,
+            causal_token: &options.causal_token,
+            progress,
+        };
         let record = progress
             .loaded_records
-            .try_get_record(&self.engine, target.key)
+            .try_get_record(&self.engine, target_session.key)
             .map_err(|error| denials.handle_read_error(error))?;
         let Some(record) = record else {
             // If the lookup's outcome is already known, fail immediately, so that a flood of unknown IDs does
             // not use up in-flight slots.
-            if !progress.is_admitted
-                && let Some(unknown) =
-                    self.lookups.check_negative_cache_and_limits(&(target.key, target.shown))
+            if !progress.has_passed_admission_control
+                && let Some(unknown) = self
+                    .replica_lookup_service
+                    .reason_to_skip_lookup(&(target_session.key, target_session.shown))
             {
                 return Err(AttemptError::Failed(unknown.into()));
             }
@@ -120,17 +140,23 @@ impl Coordinator {
         denials.fail_if_already_denied().map_err(add_retention)?;
 
         let mut view = SessionView::open(&record.state, &self.decode_limits)?;
-        let purpose = AccessKind::Read(target.shown);
-        let verdict =
-            self.check_validity(&mut view, target.key, purpose, policy, now_ms, &progress.loaded_records)?;
+        let purpose = AccessKind::Read(target_session.shown);
+        let verdict = self.check_session_validity(
+            &mut view,
+            target_session.key,
+            purpose,
+            policy,
+            now_ms,
+            &progress.loaded_records,
+        )?;
         let valid = verdict.map_err(|denial| add_retention(denials.handle_denial(denial, now_ms)))?;
         let has_principal = valid.principal().is_some();
         let mut live = valid.into_record(view, now_ms);
         options.check_login_requirements(live.auth.as_ref(), now_ms)?;
         if let Some(freshness) = &progress.replication_progress {
-            live.revocation_lags = self.check_revocation_lag(freshness, has_principal)?;
+            live.logout_replication_lags = self.check_revocation_lag(freshness, has_principal)?;
         }
-        let causal_token = CausalToken::encode_to_vec(target.partition, &record.vector);
+        let causal_token = CausalToken::encode_to_vec(target_session.partition, &record.vector);
         Ok(encode_read(live.select_attributes(&options.attributes), &causal_token)?)
     }
 
@@ -156,7 +182,7 @@ impl Coordinator {
     /// into this replica.
     pub(super) async fn merge_state_from_replicas(
         &self,
-        target: SessionTarget,
+        target: RequestedSession,
         level: Consistency,
         deadline: Deadline,
     ) -> Result<(), Failure> {
@@ -167,7 +193,7 @@ impl Coordinator {
             return Ok(());
         }
         for (state, covered) in fetched.into_iter().filter_map(PeerRecord::into_record_and_included_writes) {
-            self.engine.merge_states(target.partition, vec![(target.key, state)], covered).await?;
+            self.engine.merge_peer_records(target.partition, vec![(target.key, state)], covered).await?;
         }
         Ok(())
     }
@@ -182,14 +208,14 @@ impl ReadResult {
         Ok(Self {
             causal_token: Bytes::copy_from_slice(causal_token),
             id_replaced: record.is_presented_id_replaced,
-            staleness: std::mem::take(&mut record.revocation_lags),
+            staleness: std::mem::take(&mut record.logout_replication_lags),
             answered_at_ms: record.checked_at_ms,
             session: record.into_session()?,
         })
     }
 }
 
-fn read_consistency_not_reached_error(shortfall: &ReadShortfall) -> Failure {
+fn read_consistency_not_reached_error(shortfall: &ReadQuorumNotReached) -> Failure {
     let message = "too few replicas responded in time";
     let failure = Failure::new(Reason::ReadConsistencyNotReached, message);
     failure

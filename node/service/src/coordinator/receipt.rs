@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use sojourn_base::status::Failure;
-use sojourn_model::session::{Liveness, Partition, SessionView, VersionVector};
-use sojourn_replication::Coverage;
+use sojourn_model::session::{Partition, SessionValidity, SessionView, VersionVector};
+use sojourn_replication::ReplicationStatusByRegion;
 
-use super::{Attempt, CausalToken, Coordinator, Deadline, RequestProgress, SessionTarget, WaitReason};
+use super::{
+    AttemptResult, CausalToken, Deadline, RequestCoordinator, RequestedSession, ResumableRequestState,
+    WaitReason,
+};
 
 /// Selects the regions that must have applied a revocation before the node responds to the client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,7 +25,7 @@ pub struct RevocationWaitOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RevocationReceipt {
     /// The revocation's progress in each region, by region name.
-    pub regions: Coverage,
+    pub regions: ReplicationStatusByRegion,
     /// A token that identifies the revocation in later receipt requests.
     pub token: Bytes,
 }
@@ -31,22 +34,22 @@ pub struct RevocationReceipt {
 #[derive(Clone)]
 pub struct RevocationReceiptQuery {
     /// The [`RevocationReceipt::token`] that identifies the revocation.
-    pub token: Bytes,
+    pub revocation_token: Bytes,
     /// The regions that must apply the revocation before the response is sent.
     pub regions_to_await: RevocationWaitOptions,
 }
 
 /// The names of the regions that must apply a revocation before the response is sent.
-pub struct AwaitedRegions(BTreeSet<String>);
+pub struct RegionsToConfirmRevocation(BTreeSet<String>);
 
-impl AwaitedRegions {
-    fn have_all_applied_revocation(&self, coverage: &Coverage) -> bool {
+impl RegionsToConfirmRevocation {
+    fn have_all_applied_revocation(&self, coverage: &ReplicationStatusByRegion) -> bool {
         let is_complete = |region: &String| coverage.get(region).is_none_or(|region| region.complete);
         self.0.iter().all(is_complete)
     }
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Returns the regions that must apply a revocation before the client gets its response. Call this before
     /// writing, so that invalid `wait` options change nothing.
     ///
@@ -57,7 +60,7 @@ impl Coordinator {
         &self,
         wait: RevocationWaitOptions,
         partition: Partition,
-    ) -> Result<AwaitedRegions, Failure> {
+    ) -> Result<RegionsToConfirmRevocation, Failure> {
         let known_regions = self.regions_storing_partition(partition);
         if wait.all && !wait.regions.is_empty() {
             return Err(Failure::invalid_field("wait.regions", "empty if wait.all is set"));
@@ -66,19 +69,19 @@ impl Coordinator {
             let names = known_regions.into_iter().collect::<Vec<_>>().join(", ");
             return Err(Failure::invalid_field("wait.regions", &format!("a subset of {names}")));
         }
-        Ok(self.awaited_regions_unchecked(&wait, partition))
+        Ok(self.awaited_regions_without_validation(&wait, partition))
     }
 
     /// Returns the regions that must apply a revocation before the client gets its response. If the client
     /// requested all regions, those that have since left the cluster are omitted.
     ///
     /// The region names in `wait` must already have been validated by [`Self::resolve_awaited_regions`].
-    pub(super) fn awaited_regions_unchecked(
+    pub(super) fn awaited_regions_without_validation(
         &self,
         wait: &RevocationWaitOptions,
         partition: Partition,
-    ) -> AwaitedRegions {
-        AwaitedRegions(if wait.all {
+    ) -> RegionsToConfirmRevocation {
+        RegionsToConfirmRevocation(if wait.all {
             self.regions_storing_partition(partition)
         } else {
             wait.regions.iter().cloned().collect()
@@ -89,28 +92,28 @@ impl Coordinator {
         self.replica_client.coverage(partition, &VersionVector::new()).into_keys().collect()
     }
 
-    pub(super) fn query_revocation_receipt(
+    pub(super) fn query_revocation_status_by_region(
         &self,
-        target: SessionTarget,
+        target: RequestedSession,
         query: &RevocationReceiptQuery,
-        progress: &RequestProgress,
-    ) -> Attempt<RevocationReceipt> {
+        progress: &ResumableRequestState,
+    ) -> AttemptResult<RevocationReceipt> {
         progress.require_admission()?;
         let partition = target.partition;
-        let vector = decode_receipt_token(&query.token, partition)?;
+        let vector = decode_receipt_token(&query.revocation_token, partition)?;
         // Validate only before the wait, so that a region that leaves in the meantime does not fail the
         // request.
-        if !progress.revocation_receipt_result.is_finished() {
+        if !progress.revocation_replication_result.is_finished() {
             self.resolve_awaited_regions(query.regions_to_await.clone(), partition)?;
         }
         let wait = || {
-            WaitReason::RevocationReceipt(
+            WaitReason::RevocationReplication(
                 partition,
                 vector.clone(),
-                self.awaited_regions_unchecked(&query.regions_to_await, partition),
+                self.awaited_regions_without_validation(&query.regions_to_await, partition),
             )
         };
-        let mut receipt = progress.revocation_receipt_result.get_or_wait(wait)?.clone();
+        let mut receipt = progress.revocation_replication_result.result_or_must_wait_error(wait)?.clone();
         // Version vectors also cover skipped writes. If the revocation was lost, no region may be reported as
         // having applied it.
         if self.is_revocation_lost(target, &vector, progress)? {
@@ -126,13 +129,13 @@ impl Coordinator {
     ///
     /// # Errors
     /// Fails if `token` does not identify such a revocation, or if `wait` names an unknown region.
-    pub async fn query_principal_revocation_receipt(
+    pub async fn query_principal_logout_progress(
         &self,
         token: &[u8],
         wait: RevocationWaitOptions,
         deadline: Deadline,
     ) -> Result<RevocationReceipt, Failure> {
-        let partition = self.global_partition();
+        let partition = self.policy_and_principal_partition();
         let vector = decode_receipt_token(token, partition)?;
         let awaited = self.resolve_awaited_regions(wait, partition)?;
         Ok(self.wait_for_revocation_receipt(partition, &vector, &awaited, deadline).await)
@@ -144,12 +147,13 @@ impl Coordinator {
         &self,
         partition: Partition,
         vector: &VersionVector,
-        awaited: &AwaitedRegions,
+        awaited: &RegionsToConfirmRevocation,
         deadline: Deadline,
     ) -> RevocationReceipt {
         let wait = deadline.remaining_wait_time(&*self.env.clock);
-        let is_complete = |coverage: &Coverage| awaited.have_all_applied_revocation(coverage);
-        let required_vector = self.engine.normalize_logout_receipt_vector(partition, vector.clone());
+        let is_complete =
+            |coverage: &ReplicationStatusByRegion| awaited.have_all_applied_revocation(coverage);
+        let required_vector = self.engine.make_logout_vector_comparable(partition, vector.clone());
         let regions =
             self.replica_client.wait_coverage(partition, &required_vector, &is_complete, wait).await;
         RevocationReceipt { regions, token: CausalToken::encode(partition, vector) }
@@ -161,10 +165,10 @@ impl Coordinator {
     /// This happens when replication skips a write because no node stores it anymore.
     fn is_revocation_lost(
         &self,
-        target: SessionTarget,
+        target: RequestedSession,
         vector: &VersionVector,
-        progress: &RequestProgress,
-    ) -> Attempt<bool> {
+        progress: &ResumableRequestState,
+    ) -> AttemptResult<bool> {
         if self.engine.count_missing_entries(target.partition, vector) > 0 {
             return Ok(false);
         }
@@ -172,7 +176,7 @@ impl Coordinator {
             return Ok(false);
         };
         let view = SessionView::open(&state, &self.decode_limits)?;
-        Ok(view.liveness(self.engine.trusted_wall_ms()?) == Liveness::Live)
+        Ok(view.liveness(self.engine.trusted_wall_ms()?) == SessionValidity::Live)
     }
 }
 
@@ -196,8 +200,8 @@ pub type ReceiptWait = RevocationWaitOptions;
 #[doc(hidden)]
 pub type Receipt = RevocationReceipt;
 
-impl Coordinator {
-    #[deprecated(note = "renamed to `query_principal_revocation_receipt`")]
+impl RequestCoordinator {
+    #[deprecated(note = "renamed to `query_principal_logout_progress`")]
     #[doc(hidden)]
     pub async fn principal_receipt(
         &self,
@@ -205,7 +209,7 @@ impl Coordinator {
         wait: RevocationWaitOptions,
         deadline: Deadline,
     ) -> Result<RevocationReceipt, Failure> {
-        self.query_principal_revocation_receipt(token, wait, deadline).await
+        self.query_principal_logout_progress(token, wait, deadline).await
     }
 }
 
@@ -213,7 +217,7 @@ impl Coordinator {
 mod tests {
     use sojourn_base::status::Reason;
     use sojourn_model::session::{Origin, ReplicaId};
-    use sojourn_replication::RegionCoverage;
+    use sojourn_replication::RegionWriteReplicationStatus;
 
     use super::*;
 
@@ -241,9 +245,14 @@ mod tests {
 
     #[test]
     fn wait_ends_when_all_awaited_regions_are_complete() {
-        let region = |complete| RegionCoverage { holding: 2, replicas: 3, complete };
-        let regions = Coverage::from([("eu".to_owned(), region(true)), ("us".to_owned(), region(false))]);
-        let awaits = |names: &[&str]| AwaitedRegions(names.iter().map(|name| (*name).to_owned()).collect());
+        let region = |complete| RegionWriteReplicationStatus { holding: 2, replicas: 3, complete };
+        let regions = ReplicationStatusByRegion::from([
+            ("eu".to_owned(), region(true)),
+            ("us".to_owned(), region(false)),
+        ]);
+        let awaits = |names: &[&str]| {
+            RegionsToConfirmRevocation(names.iter().map(|name| (*name).to_owned()).collect())
+        };
         assert!(
             awaits(&["eu"]).have_all_applied_revocation(&regions)
                 && awaits(&[]).have_all_applied_revocation(&regions)

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sojourn_model::session::{Dot, Key, Partition, VersionVector};
-use sojourn_replication::{AckShortfall, Consistency, Coverage, PeerRecord, ReadShortfall, Replication};
+use sojourn_replication::{
+    AckShortfall, Consistency, PeerRecord, ReadQuorumNotReached, Replication, ReplicationStatusByRegion,
+};
 
 /// The replication operations that the coordinator needs. The simulator provides its own implementation.
 #[async_trait]
@@ -25,10 +27,10 @@ pub trait ReplicaClient: Send + Sync + 'static {
         key: Key,
         level: Consistency,
         timeout: Duration,
-    ) -> Result<Vec<PeerRecord>, ReadShortfall>;
+    ) -> Result<Vec<PeerRecord>, ReadQuorumNotReached>;
 
     /// Returns which regions are known to have all the writes in `vector`.
-    fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage;
+    fn coverage(&self, partition: Partition, vector: &VersionVector) -> ReplicationStatusByRegion;
 
     /// Waits until the writes in `vector` have reached enough replicas, or until `timeout` elapses. Returns
     /// their replication progress in each region. The callback `is_wanted` receives the current progress, and
@@ -37,9 +39,9 @@ pub trait ReplicaClient: Send + Sync + 'static {
         &self,
         partition: Partition,
         vector: &VersionVector,
-        is_wanted: &(dyn for<'a> Fn(&'a Coverage) -> bool + Sync),
+        is_wanted: &(dyn for<'a> Fn(&'a ReplicationStatusByRegion) -> bool + Sync),
         timeout: Duration,
-    ) -> Coverage;
+    ) -> ReplicationStatusByRegion;
 
     /// Returns how fresh this node's copy of `partition` is: for each region, the time up to which all of
     /// that region's writes have arrived. Times are on this node's monotonic clock, and `None` means unknown.
@@ -63,11 +65,11 @@ impl ReplicaClient for Replication {
         key: Key,
         level: Consistency,
         timeout: Duration,
-    ) -> Result<Vec<PeerRecord>, ReadShortfall> {
+    ) -> Result<Vec<PeerRecord>, ReadQuorumNotReached> {
         Self::fetch_from_quorum(self, key, level, timeout).await
     }
 
-    fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
+    fn coverage(&self, partition: Partition, vector: &VersionVector) -> ReplicationStatusByRegion {
         Self::replication_status_by_region(self, partition, vector)
     }
 
@@ -75,9 +77,9 @@ impl ReplicaClient for Replication {
         &self,
         partition: Partition,
         vector: &VersionVector,
-        is_wanted: &(dyn for<'a> Fn(&'a Coverage) -> bool + Sync),
+        is_wanted: &(dyn for<'a> Fn(&'a ReplicationStatusByRegion) -> bool + Sync),
         timeout: Duration,
-    ) -> Coverage {
+    ) -> ReplicationStatusByRegion {
         Self::wait_until_writes_are_replicated(self, partition, vector, is_wanted, timeout).await
     }
 

@@ -7,17 +7,17 @@ use sojourn_base::status::Reason;
 use sojourn_model::command::Command;
 use sojourn_model::session::SessionView;
 
-use super::attempt::catch_failure;
+use super::attempt::move_failure_to_inner_result;
 use super::validation::check_revocation_reason;
-use super::write::{StateBeforeWrite, WritePlan, get_or_create_plan};
+use super::write::{StateBeforeWrite, WritePlan, get_or_create_write_plan};
 use super::{
-    Attempt, CausalToken, Coordinator, RequestContext, RequestProgress, ResolvedWriteOptions,
-    RevocationReceipt, RevocationWaitOptions, WaitReason, WriteOptions,
+    AttemptResult, CausalToken, RequestContext, RequestCoordinator, ResolvedWriteOptions,
+    ResumableRequestState, RevocationReceipt, RevocationWaitOptions, WaitReason, WriteOptions,
 };
 
 /// A request to revoke a session permanently.
 #[derive(Clone, Default)]
-pub struct RevokeSession {
+pub struct RevokeSessionRequest {
     /// The reason for the revocation, which is stored in the tombstone and returned to later requests.
     pub reason: String,
     /// The regions that must apply the revocation before the response is sent.
@@ -40,23 +40,23 @@ pub struct RevokeResult {
     pub receipt: RevocationReceipt,
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     pub(super) fn try_revoke_session<'a>(
         &self,
         context: RequestContext<'a>,
-        request: &'a RevokeSession,
+        request: &'a RevokeSessionRequest,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut RequestProgress,
-    ) -> Attempt<RevokeResult> {
+        progress: &mut ResumableRequestState,
+    ) -> AttemptResult<RevokeResult> {
         progress.require_admission()?;
-        let partition = context.target.partition;
-        let plan = get_or_create_plan(plan, || self.plan_revocation(context, request, progress))?;
-        let (committed, progress) = self.commit_plan(context.namespace, plan, progress)?;
-        let awaited_regions = || self.awaited_regions_unchecked(&request.wait, partition);
-        let receipt = progress.revocation_receipt_result.get_or_wait(|| {
-            WaitReason::RevocationReceipt(
+        let partition = context.target_session.partition;
+        let plan = get_or_create_write_plan(plan, || self.plan_revocation(context, request, progress))?;
+        let (committed, progress) = self.commit_planned_write(context.namespace, plan, progress)?;
+        let awaited_regions = || self.awaited_regions_without_validation(&request.wait, partition);
+        let receipt = progress.revocation_replication_result.result_or_must_wait_error(|| {
+            WaitReason::RevocationReplication(
                 partition,
-                committed.vector_required_for_confirmation(),
+                committed.version_vector_covering_write(),
                 awaited_regions(),
             )
         })?;
@@ -71,22 +71,23 @@ impl Coordinator {
     fn plan_revocation<'a>(
         &self,
         context: RequestContext<'_>,
-        request: &RevokeSession,
-        progress: &RequestProgress,
-    ) -> Attempt<WritePlan<'a>> {
-        let target = context.target;
+        request: &RevokeSessionRequest,
+        progress: &ResumableRequestState,
+    ) -> AttemptResult<WritePlan<'a>> {
+        let target_session = context.target_session;
         check_revocation_reason(&request.reason)?;
         // Reject an invalid list of regions before anything is written.
-        self.resolve_awaited_regions(request.wait.clone(), target.partition)?;
+        self.resolve_awaited_regions(request.wait.clone(), target_session.partition)?;
         let mut client_options = request.options.clone();
         // An unreadable policy must not prevent a logout, unless the write needs the policy's defaults.
-        let checked = match catch_failure(
-            self.global_records.try_get_policy(context.namespace, &progress.loaded_records),
+        let checked = match move_failure_to_inner_result(
+            self.principals_and_policies
+                .try_get_namespace_policy(context.namespace, &progress.loaded_records),
         )? {
             Ok(effective) => {
                 client_options = client_options.with_policy_defaults(&effective.policy);
-                catch_failure(self.check_session_writable(
-                    target,
+                move_failure_to_inner_result(self.check_session_writable(
+                    target_session,
                     &client_options.causal_token,
                     &effective.policy,
                     progress,
@@ -108,10 +109,14 @@ impl Coordinator {
             needs_revocation_receipt: true,
             ..ResolvedWriteOptions::default()
         };
-        Ok(WritePlan { target, command, resolved_options, device_name: "", state_before_write })
+        Ok(WritePlan { target_session, command, resolved_options, device_name: "", state_before_write })
     }
 }
 
 #[deprecated(note = "renamed to `RevokeResult`")]
 #[doc(hidden)]
 pub type Revoked = RevokeResult;
+
+#[deprecated(note = "renamed to `RevokeSessionRequest`")]
+#[doc(hidden)]
+pub type RevokeSession = RevokeSessionRequest;

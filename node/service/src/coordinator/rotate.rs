@@ -3,15 +3,15 @@
 use std::borrow::Cow;
 
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::command::{Command, Reply, Rotate, Update};
-use sojourn_model::session::rotation::GRACE_MS_MAX;
-use sojourn_model::session::{SecretHash, SessionView};
+use sojourn_model::command::{Command, Reply, RotateSessionId, Update};
+use sojourn_model::session::rotation::OLD_ID_GRACE_PERIOD_MS_MAX;
+use sojourn_model::session::{SessionIdSecretHash, SessionView};
 
-use super::attempt::catch_failure;
-use super::write::{WritePlan, get_or_create_plan};
+use super::attempt::move_failure_to_inner_result;
+use super::write::{WritePlan, get_or_create_write_plan};
 use super::{
-    Attempt, Coordinator, RequestContext, RequestProgress, SessionChanges, SessionTarget, WaitReason,
-    WriteOptions, WriteResult,
+    AttemptResult, RequestContext, RequestCoordinator, RequestedSession, ResumableRequestState,
+    SessionChanges, WaitReason, WriteOptions, WriteResult,
 };
 
 /// The default time for which the old session ID stays valid after a rotation, in milliseconds. Not used if
@@ -20,10 +20,10 @@ const ROTATION_GRACE_MS_DEFAULT: u64 = 30_000;
 
 /// A request to replace a session's ID while keeping its content.
 #[derive(Clone)]
-pub struct RotateSession {
+pub struct RotateSessionRequest {
     /// The hash that identifies the new session ID. The new ID is the original ID plus a secret suffix, and
     /// this is the hash of that suffix.
-    pub new_id: SecretHash,
+    pub new_id: SessionIdSecretHash,
     /// How long the old ID stays valid, in milliseconds. `None` means 30 seconds, or no grace period if the
     /// changes include a login.
     pub grace_ms: Option<u64>,
@@ -35,24 +35,27 @@ pub struct RotateSession {
     pub return_session: bool,
     /// Whether to revoke the session if the presented ID was already replaced, which suggests that the ID was
     /// stolen.
-    pub revoke_if_id_replaced: bool,
+    pub revoke_if_old_id_presented: bool,
     /// The write's consistency level, durability, idempotency key and causal token.
     pub options: WriteOptions,
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     pub(super) fn try_rotate_session_id<'a>(
         &self,
         context: RequestContext<'a>,
-        request: &'a RotateSession,
+        request: &'a RotateSessionRequest,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut RequestProgress,
-    ) -> Attempt<WriteResult> {
+        progress: &mut ResumableRequestState,
+    ) -> AttemptResult<WriteResult> {
         progress.require_admission()?;
-        let rotated =
-            RequestContext { target: SessionTarget { shown: request.new_id, ..context.target }, ..context };
-        let plan = get_or_create_plan(plan, || self.plan_rotation(context, rotated, request, progress))?;
-        let (committed, progress) = self.commit_plan(context.namespace, plan, progress)?;
+        let rotated = RequestContext {
+            target_session: RequestedSession { shown: request.new_id, ..context.target_session },
+            ..context
+        };
+        let plan =
+            get_or_create_write_plan(plan, || self.plan_rotation(context, rotated, request, progress))?;
+        let (committed, progress) = self.commit_planned_write(context.namespace, plan, progress)?;
         // For a known idempotency key, the engine returns the original write's reply. Any other reply means
         // that the key was reused.
         if committed.reply != (Reply::Rotated { secret: request.new_id }) {
@@ -67,26 +70,31 @@ impl Coordinator {
         &self,
         context: RequestContext<'_>,
         rotated: RequestContext<'_>,
-        request: &'a RotateSession,
-        progress: &RequestProgress,
-    ) -> Attempt<WritePlan<'a>> {
-        let RotateSession { changes: SessionChanges { changes, device }, options, .. } = request;
-        let grace_ms = resolve_grace_ms(request.grace_ms, changes.set_auth.is_some())?;
+        request: &'a RotateSessionRequest,
+        progress: &ResumableRequestState,
+    ) -> AttemptResult<WritePlan<'a>> {
+        let RotateSessionRequest { changes: SessionChanges { changes, device }, options, .. } = request;
+        let grace_ms = resolve_old_id_grace_period_ms(request.grace_ms, changes.set_auth.is_some())?;
         // The client may be retrying a rotation that another node has applied. Then the old ID is not a replay.
-        Self::require_caught_up_to_causal_token(&options.causal_token, context.target, progress)?;
-        progress
-            .replica_lookup_result
-            .get_or_wait(|| WaitReason::ReplicaLookup(context.target, options.causal_token.clone()))?;
-        let context = if self.is_current_id(rotated.target, progress)? { rotated } else { context };
+        Self::require_caught_up_to_causal_token(&options.causal_token, context.target_session, progress)?;
+        progress.replica_lookup_result.result_or_must_wait_error(|| {
+            WaitReason::SessionLookupOnReplicas(context.target_session, options.causal_token.clone())
+        })?;
+        let context = if self.is_current_id(rotated.target_session, progress)? { rotated } else { context };
         let update = Update { changes: changes.clone(), touch: request.touch, ..Update::default() };
-        let command = Command::Rotate(Rotate { secret: request.new_id, grace_ms, update });
+        let command = Command::Rotate(RotateSessionId { secret: request.new_id, grace_ms, update });
         self.plan_write(context, Cow::Owned(command), device, options, progress)
     }
 
     /// Returns whether the ID in `target` is already the session's current ID.
-    fn is_current_id(&self, target: SessionTarget, progress: &RequestProgress) -> Attempt<bool> {
-        let Ok(Some(state)) =
-            catch_failure(progress.loaded_records.try_get_encoded_state(&self.engine, target.key))?
+    fn is_current_id(
+        &self,
+        target: RequestedSession,
+        progress: &ResumableRequestState,
+    ) -> AttemptResult<bool> {
+        let Ok(Some(state)) = move_failure_to_inner_result(
+            progress.loaded_records.try_get_encoded_state(&self.engine, target.key),
+        )?
         else {
             return Ok(false);
         };
@@ -97,7 +105,7 @@ impl Coordinator {
 /// Validates the requested grace period for the old session ID, or returns the default, in milliseconds. A
 /// rotation at login allows no grace period, because the pre-login ID must not give access to the logged-in
 /// session.
-fn resolve_grace_ms(requested_ms: Option<u64>, is_login: bool) -> Result<u64, Failure> {
+fn resolve_old_id_grace_period_ms(requested_ms: Option<u64>, is_login: bool) -> Result<u64, Failure> {
     match requested_ms {
         None if is_login => Ok(0),
         None => Ok(ROTATION_GRACE_MS_DEFAULT),
@@ -105,10 +113,14 @@ fn resolve_grace_ms(requested_ms: Option<u64>, is_login: bool) -> Result<u64, Fa
         Some(_) if is_login => {
             Err(Failure::invalid_field("grace_ms", "unset or 0 when changes.set_auth is set"))
         }
-        Some(grace_ms) if grace_ms <= GRACE_MS_MAX => Ok(grace_ms),
+        Some(grace_ms) if grace_ms <= OLD_ID_GRACE_PERIOD_MS_MAX => Ok(grace_ms),
         Some(actual) => {
-            let allowed = format!("at most {GRACE_MS_MAX}");
+            let allowed = format!("at most {OLD_ID_GRACE_PERIOD_MS_MAX}");
             Err(Failure::invalid_field("grace_ms", &allowed).with_metadata("actual", actual))
         }
     }
 }
+
+#[deprecated(note = "renamed to `RotateSessionRequest`")]
+#[doc(hidden)]
+pub type RotateSession = RotateSessionRequest;

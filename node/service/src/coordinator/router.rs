@@ -21,7 +21,7 @@ pub enum PartitionLocation {
 pub struct Router {
     membership: MembershipWatch,
     local_replica: ReplicaId,
-    region: String,
+    local_region: String,
     /// The partitions that this node serves, cached with the membership from which they were computed.
     served_partitions_cache: RwLock<Option<(Arc<Membership>, ServedPartitions)>>,
 }
@@ -39,8 +39,8 @@ impl ServedPartitions {
 impl Router {
     /// Creates a router for the node `local_replica` in `region`, which follows changes to `membership`.
     #[must_use]
-    pub fn new(membership: MembershipWatch, local_replica: ReplicaId, region: String) -> Self {
-        Self { membership, local_replica, region, served_partitions_cache: RwLock::default() }
+    pub fn new(membership: MembershipWatch, local_replica: ReplicaId, local_region: String) -> Self {
+        Self { membership, local_replica, local_region, served_partitions_cache: RwLock::default() }
     }
 
     /// Returns this node's replica ID.
@@ -51,8 +51,8 @@ impl Router {
 
     /// Returns the name of this node's region.
     #[must_use]
-    pub fn region(&self) -> &str {
-        &self.region
+    pub fn local_region(&self) -> &str {
+        &self.local_region
     }
 
     /// Returns whether this node serves `partition`, and if not, which nodes do. During rebalancing, a node
@@ -71,10 +71,10 @@ impl Router {
     #[must_use]
     pub fn other_replicas(&self, partition: Partition) -> Vec<ReplicaId> {
         let membership = self.membership.borrow();
-        let Some(regions) = membership.layout.read_replicas(partition) else { return Vec::new() };
-        let local = regions.get(&self.region).map_or(&[][..], Vec::as_slice);
+        let Some(regions) = membership.layout.replicas_for_reads(partition) else { return Vec::new() };
+        let local = regions.get(&self.local_region).map_or(&[][..], Vec::as_slice);
         let remote =
-            regions.iter().filter(|(region, _)| **region != self.region).flat_map(|(_, nodes)| nodes);
+            regions.iter().filter(|(region, _)| **region != self.local_region).flat_map(|(_, nodes)| nodes);
         local.iter().chain(remote).copied().filter(|replica| *replica != self.local_replica).collect()
     }
 
@@ -93,9 +93,9 @@ impl Router {
             return served.clone();
         }
         let replicas_by_partition =
-            (0..=u16::MAX).map_while(|partition| membership.layout.read_replicas(Partition(partition)));
+            (0..=u16::MAX).map_while(|partition| membership.layout.replicas_for_reads(Partition(partition)));
         let is_served = replicas_by_partition.map(|regions| {
-            regions.get(&self.region).is_some_and(|local| local.contains(&self.local_replica))
+            regions.get(&self.local_region).is_some_and(|local| local.contains(&self.local_replica))
         });
         self.served_partitions_cache
             .write()
@@ -110,22 +110,22 @@ impl Router {
     pub fn serves_any_partition(&self) -> bool {
         let membership = self.membership.borrow();
         let is_served = |regions: &sojourn_model::placement::RegionReplicas| {
-            regions.get(&self.region).is_some_and(|local| local.contains(&self.local_replica))
+            regions.get(&self.local_region).is_some_and(|local| local.contains(&self.local_replica))
         };
-        membership.layout.session_partitions().any(is_served)
+        membership.layout.replicas_per_session_partition().any(is_served)
     }
 
     /// Returns the other active nodes that can create sessions, with those in this region first.
     #[must_use]
     pub fn other_serving_nodes(&self) -> Vec<ReplicaId> {
         let membership = self.membership.borrow();
-        let regions = membership.layout.session_partitions().flat_map(BTreeMap::values);
+        let regions = membership.layout.replicas_per_session_partition().flat_map(BTreeMap::values);
         let serving: BTreeSet<ReplicaId> = regions.flatten().copied().collect();
         let active = membership.nodes.values().filter(|node| node.state == NodeState::Active);
         let mut others: Vec<_> = active
             .filter(|node| node.replica != self.local_replica && serving.contains(&node.replica))
             .collect();
-        others.sort_by_key(|node| (node.region != self.region, node.replica));
+        others.sort_by_key(|node| (node.region != self.local_region, node.replica));
         others.into_iter().map(|node| node.replica).collect()
     }
 
@@ -183,5 +183,13 @@ impl Router {
     #[doc(hidden)]
     pub fn watch(&self) -> MembershipWatch {
         self.membership_watch()
+    }
+}
+
+impl Router {
+    #[deprecated(note = "renamed to `local_region`")]
+    #[doc(hidden)]
+    pub fn region(&self) -> &str {
+        self.local_region()
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sojourn_base::status::{Failure, Reason};
 
-use super::{Coordinator, ReadOptions, SessionTarget};
+use super::{ReadOptions, RequestCoordinator, RequestedSession};
 
 /// For each region, the time up to which this node has received all of that region's writes, on this node's
 /// monotonic clock. `None` means unknown.
@@ -23,33 +23,35 @@ pub struct RegionStaleness {
 
 /// A snapshot, taken before a read, of how up to date this node is with each region's writes.
 pub(super) struct ReplicationProgressSnapshot {
-    session_partition_caught_up_to: CaughtUpTimeByRegion,
+    session_writes_received_up_to: CaughtUpTimeByRegion,
     /// For each region, the time up to which this node has received the region's global logouts. A global
     /// logout revokes all of a user's sessions, and is replicated separately from them.
-    global_partition_caught_up_to: CaughtUpTimeByRegion,
+    global_logouts_received_up_to: CaughtUpTimeByRegion,
     revocation_lag_ms_max: Option<u64>,
 }
 
 impl ReadOptions {
     /// Returns whether the read needs to know how far this node is behind on revocations, either to enforce a
     /// limit or to report it.
-    pub(super) fn needs_revocation_lag(&self) -> bool {
+    pub(super) fn limits_or_reports_revocation_lag(&self) -> bool {
         self.revocations_staleness_ms_max.is_some() || self.report_revocations_staleness
     }
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Returns how up to date this node is: for each region, the time up to which all of that region's writes
     /// have arrived here. Call this before reading the session and its user's record, so that the data is at
     /// least as new as the returned times.
     pub(super) fn snapshot_replication_progress(
         &self,
         options: &ReadOptions,
-        target: SessionTarget,
+        target: RequestedSession,
     ) -> ReplicationProgressSnapshot {
         ReplicationProgressSnapshot {
-            session_partition_caught_up_to: self.replica_client.fresh_as_of(target.partition),
-            global_partition_caught_up_to: self.replica_client.fresh_as_of(self.global_partition()),
+            session_writes_received_up_to: self.replica_client.fresh_as_of(target.partition),
+            global_logouts_received_up_to: self
+                .replica_client
+                .fresh_as_of(self.policy_and_principal_partition()),
             revocation_lag_ms_max: options.revocations_staleness_ms_max,
         }
     }
@@ -76,11 +78,11 @@ impl Coordinator {
 
 impl ReplicationProgressSnapshot {
     fn revocation_lag_by_region(&self, has_principal: bool, now: Duration) -> Vec<RegionStaleness> {
-        let mut as_of = self.session_partition_caught_up_to.clone();
+        let mut as_of = self.session_writes_received_up_to.clone();
         // A global logout can also revoke this session, so the older of the two times counts. `None` sorts
         // first, so an unknown time wins.
         if has_principal {
-            for (region, principals) in &self.global_partition_caught_up_to {
+            for (region, principals) in &self.global_logouts_received_up_to {
                 let oldest = as_of.entry(region.clone()).or_insert(*principals);
                 *oldest = (*oldest).min(*principals);
             }
@@ -131,8 +133,8 @@ mod tests {
 
     fn sample_freshness() -> ReplicationProgressSnapshot {
         ReplicationProgressSnapshot {
-            session_partition_caught_up_to: freshness_by_region(&[("eu", Some(9_999)), ("us", Some(9_500))]),
-            global_partition_caught_up_to: freshness_by_region(&[
+            session_writes_received_up_to: freshness_by_region(&[("eu", Some(9_999)), ("us", Some(9_500))]),
+            global_logouts_received_up_to: freshness_by_region(&[
                 ("eu", Some(9_999)),
                 ("us", Some(9_000)),
                 ("ap", None),

@@ -3,20 +3,23 @@
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
 
-use super::{Attempt, CausalToken, Coordinator, Deadline, RequestProgress, SessionTarget, WaitReason};
+use super::{
+    AttemptResult, CausalToken, Deadline, RequestCoordinator, RequestedSession, ResumableRequestState,
+    WaitReason,
+};
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Ensures that this replica has the writes that a causal token covers before the request continues.
     /// Returns `MustWait` if the request has not waited for those writes yet. An empty token needs no wait.
     pub(super) fn require_caught_up_to_causal_token(
         token: &Bytes,
-        target: SessionTarget,
-        progress: &RequestProgress,
-    ) -> Attempt<()> {
+        target: RequestedSession,
+        progress: &ResumableRequestState,
+    ) -> AttemptResult<()> {
         if !token.is_empty() {
             progress
                 .causal_token_wait_result
-                .get_or_wait(|| WaitReason::CatchUpToCausalToken(target, token.clone()))?;
+                .result_or_must_wait_error(|| WaitReason::CatchUpToCausalToken(target, token.clone()))?;
         }
         Ok(())
     }
@@ -25,16 +28,16 @@ impl Coordinator {
     pub(super) async fn catch_up_to_causal_token(
         &self,
         token: &[u8],
-        target: SessionTarget,
+        target: RequestedSession,
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let CausalToken { partition, vector } = CausalToken::decode(token)?;
         let key = if partition == target.partition {
             target.key
-        } else if partition == self.global_partition() {
+        } else if partition == self.policy_and_principal_partition() {
             // The token comes from a write such as a global logout. The key only selects the global
             // partition, so any key in it will do.
-            self.global_records.policy_key("")
+            self.principals_and_policies.policy_key("")
         } else {
             // A token for another partition covers no write to this session.
             return Ok(());

@@ -7,9 +7,10 @@ use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
 use super::principals::check_device_name;
-use super::write::{WritePlan, get_or_create_plan, principal_set_by_command};
+use super::write::{WritePlan, get_or_create_write_plan, login_principal_of_command};
 use super::{
-    Attempt, Coordinator, RequestContext, RequestProgress, ResolvedWriteOptions, WriteOptions, WriteResult,
+    AttemptResult, RequestContext, RequestCoordinator, ResolvedWriteOptions, ResumableRequestState,
+    WriteOptions, WriteResult,
 };
 
 /// Changes to a session's content, together with the device name for a login.
@@ -23,7 +24,7 @@ pub struct SessionChanges {
 
 /// A request to change a session's content.
 #[derive(Clone)]
-pub struct UpdateSession {
+pub struct UpdateSessionRequest {
     /// The requested changes, always as a `Command::Update`. Storing the engine's command type lets each
     /// attempt borrow it instead of copying it.
     command: Command,
@@ -35,7 +36,7 @@ pub struct UpdateSession {
     pub options: WriteOptions,
 }
 
-impl UpdateSession {
+impl UpdateSessionRequest {
     /// Creates a request that has no device name and does not return the session.
     #[must_use]
     pub fn new(update: Update, options: WriteOptions) -> Self {
@@ -53,7 +54,7 @@ impl UpdateSession {
 
 /// A request to mark a session as in use, which extends its idle deadline.
 #[derive(Clone, Default)]
-pub struct TouchSession {
+pub struct TouchSessionRequest {
     /// A new idle timeout in milliseconds, or `None` to keep the current one.
     pub idle_timeout_ms: Option<u64>,
     /// Whether to always move the idle deadline, accurate to the second. If `false`, a touch that would move
@@ -63,38 +64,39 @@ pub struct TouchSession {
     pub options: WriteOptions,
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     pub(super) fn try_update_session<'a>(
         &self,
         context: RequestContext<'a>,
-        request: &'a UpdateSession,
+        request: &'a UpdateSessionRequest,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut RequestProgress,
-    ) -> Attempt<WriteResult> {
+        progress: &mut ResumableRequestState,
+    ) -> AttemptResult<WriteResult> {
         // Listing a login and reading the session back may both need a wait, so admission must come before
         // the write.
-        if request.return_session || principal_set_by_command(&request.command).is_some() {
+        if request.return_session || login_principal_of_command(&request.command).is_some() {
             progress.require_admission()?;
         }
         let command = Cow::Borrowed(&request.command);
-        let plan = get_or_create_plan(plan, || {
+        let plan = get_or_create_write_plan(plan, || {
             self.plan_write(context, command, &request.device_name, &request.options, progress)
         })?;
-        let (committed, progress) = self.commit_plan(context.namespace, plan, progress)?;
+        let (committed, progress) = self.commit_planned_write(context.namespace, plan, progress)?;
         self.build_write_result(context, committed, request.return_session, progress)
     }
 
     pub(super) fn try_touch_session<'a>(
         &self,
         context: RequestContext<'a>,
-        request: &TouchSession,
+        request: &TouchSessionRequest,
         plan: &mut Option<WritePlan<'a>>,
-        progress: &mut RequestProgress,
-    ) -> Attempt<WriteResult> {
+        progress: &mut ResumableRequestState,
+    ) -> AttemptResult<WriteResult> {
         let command = Cow::Owned(Command::touch(request.idle_timeout_ms, request.exact_deadline));
-        let plan =
-            get_or_create_plan(plan, || self.plan_write(context, command, "", &request.options, progress))?;
-        let (committed, progress) = self.commit_plan(context.namespace, plan, progress)?;
+        let plan = get_or_create_write_plan(plan, || {
+            self.plan_write(context, command, "", &request.options, progress)
+        })?;
+        let (committed, progress) = self.commit_planned_write(context.namespace, plan, progress)?;
         self.build_write_result(context, committed, false, progress)
     }
 
@@ -105,9 +107,11 @@ impl Coordinator {
         command: Cow<'a, Command>,
         device_name: &'a str,
         client_options: &WriteOptions,
-        progress: &RequestProgress,
-    ) -> Attempt<WritePlan<'a>> {
-        let effective = self.global_records.try_get_policy(context.namespace, &progress.loaded_records)?;
+        progress: &ResumableRequestState,
+    ) -> AttemptResult<WritePlan<'a>> {
+        let effective = self
+            .principals_and_policies
+            .try_get_namespace_policy(context.namespace, &progress.loaded_records)?;
         let client_options = client_options.clone().with_policy_defaults(&effective.policy);
         let waits_after_commit = client_options.consistency.unwrap_or_default() != Consistency::LocalOne
             || client_options.durability.unwrap_or_default() == Durability::Synced;
@@ -117,7 +121,7 @@ impl Coordinator {
             progress.require_admission()?;
         }
         let state_before_write = self.check_session_writable(
-            context.target,
+            context.target_session,
             &client_options.causal_token,
             &effective.policy,
             progress,
@@ -128,6 +132,20 @@ impl Coordinator {
             session_limits: Some(effective.session_limits.clone()),
             ..ResolvedWriteOptions::default()
         };
-        Ok(WritePlan { target: context.target, command, resolved_options, device_name, state_before_write })
+        Ok(WritePlan {
+            target_session: context.target_session,
+            command,
+            resolved_options,
+            device_name,
+            state_before_write,
+        })
     }
 }
+
+#[deprecated(note = "renamed to `UpdateSessionRequest`")]
+#[doc(hidden)]
+pub type UpdateSession = UpdateSessionRequest;
+
+#[deprecated(note = "renamed to `TouchSessionRequest`")]
+#[doc(hidden)]
+pub type TouchSession = TouchSessionRequest;

@@ -10,7 +10,7 @@ const PRINCIPAL_BYTES_MAX: usize = 4_096;
 /// The maximum length of an idempotency key, in bytes.
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64;
 
-const NAME_FORMAT_DESCRIPTION: &str = "1 to 64 characters from [a-z0-9_.-]";
+const NAMESPACE_AND_REASON_SYNTAX_HINT: &str = "1 to 64 characters from [a-z0-9_.-]";
 
 /// Validates a namespace name.
 ///
@@ -20,7 +20,7 @@ pub fn check_namespace(namespace: &str) -> Result<(), Failure> {
     if is_valid_name(namespace) {
         Ok(())
     } else {
-        Err(Failure::invalid_field("namespace", NAME_FORMAT_DESCRIPTION))
+        Err(Failure::invalid_field("namespace", NAMESPACE_AND_REASON_SYNTAX_HINT))
     }
 }
 
@@ -43,7 +43,7 @@ pub fn check_revocation_reason(reason: &str) -> Result<(), Failure> {
     if is_valid_name(reason) {
         Ok(())
     } else {
-        Err(Failure::invalid_field("reason", NAME_FORMAT_DESCRIPTION))
+        Err(Failure::invalid_field("reason", NAMESPACE_AND_REASON_SYNTAX_HINT))
     }
 }
 

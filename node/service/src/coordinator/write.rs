@@ -6,17 +6,17 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{Changes, Command};
-use sojourn_model::directory::{Policy, period};
+use sojourn_model::directory::{NamespacePolicy, period};
 use sojourn_model::session::SessionView;
-use sojourn_storage::engine::Committed;
+use sojourn_storage::engine::CommittedWrite;
 
-use super::attempt::catch_failure;
-use super::denial::DenialHandler;
+use super::attempt::move_failure_to_inner_result;
+use super::denial::InvalidSessionHandler;
 use super::principals::{PendingLogin, SessionListEntryId};
 use super::validity::AccessKind;
 use super::{
-    Attempt, AttemptError, CausalToken, Coordinator, DenialReason, LiveSession, RequestContext,
-    RequestProgress, ResolvedWriteOptions, SessionTarget, WaitReason,
+    AttemptError, AttemptResult, CausalToken, DenialReason, LiveSession, RequestContext, RequestCoordinator,
+    RequestedSession, ResolvedWriteOptions, ResumableRequestState, WaitReason,
 };
 
 /// The result of a write to a session.
@@ -31,7 +31,7 @@ pub struct WriteResult {
     pub expires_at_ms: u64,
     /// How long the session stays valid after its last use, in milliseconds. It equals `expires_at_ms` minus
     /// the time of the last touch.
-    pub expires_after_last_use_ms: u64,
+    pub ttl_from_last_use_ms: u64,
 }
 
 /// A write that has passed its validity checks and is ready to commit.
@@ -39,7 +39,7 @@ pub struct WriteResult {
 /// A request that must wait is run again later, and reuses this plan. Repeating the checks would be wrong,
 /// because the first run may already have applied the write.
 pub(super) struct WritePlan<'a> {
-    pub(super) target: SessionTarget,
+    pub(super) target_session: RequestedSession,
     pub(super) command: Cow<'a, Command>,
     pub(super) resolved_options: ResolvedWriteOptions,
     /// The device name, if the command includes a login. Empty if unknown.
@@ -60,40 +60,40 @@ pub(super) struct StateBeforeWrite {
 
 /// Returns the validated, ready-to-commit write in `saved_plan`. If it is empty, first calls `plan` to fill
 /// it. Later attempts of the request thereby skip the validation.
-pub(super) fn get_or_create_plan<'p, 'a>(
+pub(super) fn get_or_create_write_plan<'p, 'a>(
     saved_plan: &'p mut Option<WritePlan<'a>>,
-    plan: impl FnOnce() -> Attempt<WritePlan<'a>>,
-) -> Attempt<&'p mut WritePlan<'a>> {
+    plan: impl FnOnce() -> AttemptResult<WritePlan<'a>>,
+) -> AttemptResult<&'p mut WritePlan<'a>> {
     match saved_plan {
         Some(plan) => Ok(plan),
         None => Ok(saved_plan.insert(plan()?)),
     }
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Checks that a session is valid for a write, and returns its current principal and absolute deadline.
     pub(super) fn check_session_writable(
         &self,
-        target: SessionTarget,
+        requested_session: RequestedSession,
         causal_token: &Bytes,
-        policy: &Policy,
-        progress: &RequestProgress,
-    ) -> Attempt<StateBeforeWrite> {
+        policy: &NamespacePolicy,
+        progress: &ResumableRequestState,
+    ) -> AttemptResult<StateBeforeWrite> {
         // The presented ID may come from a rotation that has not arrived yet.
-        Self::require_caught_up_to_causal_token(causal_token, target, progress)?;
-        let denials = DenialHandler { target, causal_token, progress };
+        Self::require_caught_up_to_causal_token(causal_token, requested_session, progress)?;
+        let denials = InvalidSessionHandler { requested_session, causal_token, progress };
         denials.fail_if_already_denied()?;
-        let now_ms = self.trusted_now_ms(progress)?;
+        let now_ms = self.now_ms_if_clock_trusted(progress)?;
         let state = progress
             .loaded_records
-            .try_get_encoded_state(&self.engine, target.key)
+            .try_get_encoded_state(&self.engine, requested_session.key)
             .map_err(|error| denials.handle_read_error(error))?;
         let state = state.ok_or_else(|| denials.handle_not_found())?;
         let mut view = SessionView::open(&state, &self.decode_limits)?;
-        let access = AccessKind::Write(target.shown);
-        let valid = match self.check_validity(
+        let access = AccessKind::Write(requested_session.shown);
+        let valid = match self.check_session_validity(
             &mut view,
-            target.key,
+            requested_session.key,
             access,
             policy,
             now_ms,
@@ -103,7 +103,9 @@ impl Coordinator {
             // Leave these cases to the engine, which rejects the write unless it is a retry of one that
             // was already applied.
             Err(DenialReason::Revoked(_)) => return Ok(StateBeforeWrite::default()),
-            Err(DenialReason::PartiallyReplicated) if progress.partial_record_fetch_result.is_finished() => {
+            Err(DenialReason::LocalRecordIncomplete)
+                if progress.incomplete_record_fetch_result.is_finished() =>
+            {
                 return Ok(StateBeforeWrite::default());
             }
             Err(denial) => return Err(denials.handle_denial(denial, now_ms)),
@@ -111,34 +113,34 @@ impl Coordinator {
         // Principal records expire, so a session without an absolute timeout must be listed again in each new
         // period.
         if let Some(principal) =
-            valid.principal().filter(|_| period::needs_new_session_list_entry(&view, now_ms))
+            valid.principal().filter(|_| period::must_readd_to_user_session_list(&view, now_ms))
         {
-            let listing = || SessionListEntryId::new(view.namespace(), principal, target.key);
+            let listing = || SessionListEntryId::new(view.namespace(), principal, requested_session.key);
             progress
-                .session_list_renewal_result
-                .get_or_wait(|| WaitReason::SessionListEntryRenewal(listing()))?;
+                .list_entry_renewal_result
+                .result_or_must_wait_error(|| WaitReason::RenewUserSessionListEntry(listing()))?;
         }
-        let auth = valid.auth.as_ref().filter(|_| progress.is_admitted);
+        let auth = valid.auth.as_ref().filter(|_| progress.has_passed_admission_control);
         let principal = auth.map(|auth| auth.principal.to_owned());
         Ok(StateBeforeWrite { principal, absolute_deadline_ms: view.absolute_deadline_ms() })
     }
 
     /// Commits a validated write. If the write logs a principal (user) in or out, also updates that
     /// principal's list of sessions.
-    pub(super) fn commit_plan<'p>(
+    pub(super) fn commit_planned_write<'p>(
         &self,
         namespace: &str,
         plan: &mut WritePlan<'_>,
-        progress: &'p mut RequestProgress,
-    ) -> Attempt<(&'p Committed, &'p RequestProgress)> {
-        let target = plan.target;
-        if principal_set_by_command(&plan.command).is_some() {
+        progress: &'p mut ResumableRequestState,
+    ) -> AttemptResult<(&'p CommittedWrite, &'p ResumableRequestState)> {
+        let target = plan.target_session;
+        if login_principal_of_command(&plan.command).is_some() {
             // Write the list entry first, so that a crash cannot leave a valid session missing from the list.
-            let epoch_seen = progress
-                .session_list_addition_result
-                .get_or_wait(|| WaitReason::SessionListAddition(PendingLogin::new(namespace, plan)))?;
+            let epoch_seen = progress.add_to_user_sessions_result.result_or_must_wait_error(|| {
+                WaitReason::AddToUserSessionList(PendingLogin::new(namespace, plan))
+            })?;
             if let Some(auth) =
-                command_changes_mut(plan.command.to_mut()).and_then(|changes| changes.set_auth.as_mut())
+                session_changes_mut(plan.command.to_mut()).and_then(|changes| changes.set_auth.as_mut())
             {
                 auth.epoch_seen.clone_from(epoch_seen);
             }
@@ -146,13 +148,12 @@ impl Coordinator {
         let committed = self.try_commit_command(target, &plan.command, &plan.resolved_options, progress);
         let progress = &*progress;
         // Hold back a failure until the list entry of a rejected login has been removed.
-        let result = catch_failure(
-            committed
-                .and_then(|()| Self::require_write_acknowledged(target, &plan.resolved_options, progress)),
-        )?;
+        let result = move_failure_to_inner_result(committed.and_then(|()| {
+            Self::check_write_synced_and_replicated(target, &plan.resolved_options, progress)
+        }))?;
 
         let previous_principal = plan.state_before_write.principal.as_deref();
-        let new_principal = principal_set_by_command(&plan.command)
+        let new_principal = login_principal_of_command(&plan.command)
             .filter(|new_principal| previous_principal != Some(new_principal));
         let principal_to_remove = match &result {
             Ok(_) if new_principal.is_some() || matches!(*plan.command, Command::Revoke { .. }) => {
@@ -163,7 +164,7 @@ impl Coordinator {
             _ => None,
         };
         if let Some(principal) = principal_to_remove.filter(|principal| !principal.is_empty()) {
-            progress.session_list_removal_result.get_or_wait(|| {
+            progress.session_list_removal_result.result_or_must_wait_error(|| {
                 WaitReason::SessionListRemoval(SessionListEntryId::new(namespace, principal, target.key))
             })?;
         }
@@ -175,19 +176,23 @@ impl Coordinator {
     pub(super) fn build_write_result(
         &self,
         context: RequestContext<'_>,
-        committed: &Committed,
+        committed: &CommittedWrite,
         return_session: bool,
-        progress: &RequestProgress,
-    ) -> Attempt<WriteResult> {
-        let causal_token = CausalToken::encode(context.target.partition, &committed.vector);
+        progress: &ResumableRequestState,
+    ) -> AttemptResult<WriteResult> {
+        let causal_token = CausalToken::encode(context.target_session.partition, &committed.vector);
         let mut written = WriteResult { causal_token, ..WriteResult::default() };
         if return_session {
-            let session = catch_failure(self.read_session_after_write(context, &committed.state, progress))?;
-            written.session = Some(session.map_err(read_after_write_error)?);
+            let session = move_failure_to_inner_result(self.read_session_after_write(
+                context,
+                &committed.state,
+                progress,
+            ))?;
+            written.session = Some(session.map_err(convert_retryable_error_to_timeout)?);
         }
         if let Ok(view) = SessionView::open(&committed.state, &self.decode_limits) {
             written.expires_at_ms = view.expires_at_ms();
-            written.expires_after_last_use_ms = written.expires_at_ms.saturating_sub(view.last_seen_ms());
+            written.ttl_from_last_use_ms = written.expires_at_ms.saturating_sub(view.last_seen_ms());
         }
         Ok(written)
     }
@@ -196,16 +201,26 @@ impl Coordinator {
         &self,
         context: RequestContext<'_>,
         state: &Bytes,
-        progress: &RequestProgress,
-    ) -> Attempt<LiveSession> {
-        let target = context.target;
-        let denials = DenialHandler { target, causal_token: &Bytes::new(), progress };
+        progress: &ResumableRequestState,
+    ) -> AttemptResult<LiveSession> {
+        let requested_session = context.target_session;
+        let denials = InvalidSessionHandler { requested_session, causal_token: &Bytes::new(), progress };
         denials.fail_if_already_denied()?;
-        let policy = &self.global_records.try_get_policy(context.namespace, &progress.loaded_records)?.policy;
-        let now_ms = self.trusted_now_ms(progress)?;
+        let policy = &self
+            .principals_and_policies
+            .try_get_namespace_policy(context.namespace, &progress.loaded_records)?
+            .policy;
+        let now_ms = self.now_ms_if_clock_trusted(progress)?;
         let mut view = SessionView::open(state, &self.decode_limits)?;
-        let access = AccessKind::Read(target.shown);
-        match self.check_validity(&mut view, target.key, access, policy, now_ms, &progress.loaded_records)? {
+        let access = AccessKind::Read(requested_session.shown);
+        match self.check_session_validity(
+            &mut view,
+            requested_session.key,
+            access,
+            policy,
+            now_ms,
+            &progress.loaded_records,
+        )? {
             Ok(valid) => Ok(valid.into_record(view, now_ms).into_session()?),
             Err(denial @ (DenialReason::ReplacedId { .. } | DenialReason::OverSessionLimit(_))) => {
                 Err(denials.handle_denial(denial, now_ms))
@@ -218,7 +233,7 @@ impl Coordinator {
 
 /// Returns the name of the principal that a command logs in. Returns an empty name for a logout, and `None`
 /// if the command does not change the login.
-pub(super) fn principal_set_by_command(command: &Command) -> Option<&str> {
+pub(super) fn login_principal_of_command(command: &Command) -> Option<&str> {
     let changes = match command {
         Command::Create(create) => &create.changes,
         Command::Update(update) => &update.changes,
@@ -228,7 +243,7 @@ pub(super) fn principal_set_by_command(command: &Command) -> Option<&str> {
     changes.set_auth.as_ref().map(|auth| &*auth.principal)
 }
 
-fn command_changes_mut(command: &mut Command) -> Option<&mut Changes> {
+fn session_changes_mut(command: &mut Command) -> Option<&mut Changes> {
     match command {
         Command::Create(create) => Some(&mut create.changes),
         Command::Update(update) => Some(&mut update.changes),
@@ -239,7 +254,7 @@ fn command_changes_mut(command: &mut Command) -> Option<&mut Changes> {
 
 /// Converts an error from reading a session back after a write. A retryable error becomes a timeout error,
 /// because the write has been applied and a retry would apply it twice.
-fn read_after_write_error(failure: Failure) -> Failure {
+fn convert_retryable_error_to_timeout(failure: Failure) -> Failure {
     if failure.reason().retry_after_ms() == 0 {
         return failure;
     }

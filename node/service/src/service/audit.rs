@@ -3,42 +3,42 @@
 use std::time::Duration;
 
 use sojourn_base::status::Failure;
-use sojourn_base::telemetry::Method;
+use sojourn_base::telemetry::RequestMethod;
 
 use super::permit::method_path_and_role;
-use super::{Permit, Service, SessionRequest, SessionResponse};
-use crate::audit::Entry;
+use super::{RequestPermit, SessionRequest, SessionRequestService, SessionResponse};
+use crate::audit::AuditEntry;
 use crate::coordinator::Deadline;
 
 /// Returns whether a request is written to the audit log. Creations, rotations and revocations always are. An
 /// update is audited only if it is a login or a logout.
 pub(super) fn is_audited(request: &SessionRequest) -> bool {
     match request.method() {
-        Method::Create | Method::Rotate | Method::Revoke => true,
-        Method::Update => request.sets_logged_in_to().is_some(),
-        Method::Get | Method::BatchGet | Method::Touch | Method::Receipt => false,
+        RequestMethod::Create | RequestMethod::Rotate | RequestMethod::Revoke => true,
+        RequestMethod::Update => request.is_logged_in_afterward().is_some(),
+        RequestMethod::Get | RequestMethod::BatchGet | RequestMethod::Touch | RequestMethod::Receipt => false,
     }
 }
 
-impl Service {
+impl SessionRequestService {
     /// Runs a request that does not address a single session, such as a policy change or a logout of all of a
     /// user's sessions. The request has a deadline, counts against the limits on concurrent requests, and is
     /// audited if its method requires it.
     pub async fn run_with_admission_and_audit<T, Work: Future<Output = Result<T, Failure>>>(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         timeout: Option<Duration>,
         work: impl FnOnce(Deadline) -> Work,
     ) -> Result<T, Failure> {
-        let _in_flight = permit.caller().acquire_in_flight_slot()?;
+        let _in_flight = permit.caller().acquire_concurrent_request_permit()?;
         Self::run_audited(permit, self.coordinator.run_with_in_flight_slot(timeout, work)).await
     }
 
     /// Runs `open`, which starts a change feed or export stream, and audits the outcome if the method
     /// requires it. Streams have their own limits, so they get no in-flight slot and no deadline.
-    pub async fn open_stream<T>(
+    pub async fn open_response_stream_with_audit<T>(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         open: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let opened = async {
@@ -50,7 +50,7 @@ impl Service {
 
     /// Runs a request, and records its outcome in the audit log if its method is audited.
     pub async fn run_audited<T>(
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let entry = permit.caller().begin_audit(permit.method_name(), permit.namespace())?;
@@ -63,33 +63,33 @@ impl Service {
     /// audited. The entry is named after the operation on the session, not after the gRPC method that the
     /// client called. For example, an access token refresh rotates the session ID, so it is logged as
     /// `Rotate`.
-    pub(super) fn begin_audit(
-        permit: &Permit<'_>,
+    pub(super) fn begin_audit_log_entry(
+        permit: &RequestPermit<'_>,
         request: &SessionRequest,
-    ) -> Result<Option<Entry>, Failure> {
+    ) -> Result<Option<AuditEntry>, Failure> {
         if !is_audited(request) {
             return Ok(None);
         }
         let entry =
             permit.caller().begin_audit(method_path_and_role(request.method()).0, permit.namespace())?;
-        Ok(entry.map(|entry| Entry { login: request.sets_logged_in_to() == Some(true), ..entry }))
+        Ok(entry.map(|entry| AuditEntry { login: request.is_logged_in_afterward() == Some(true), ..entry }))
     }
 
-    pub(super) fn finish_audit(
+    pub(super) fn finish_audit_log_entry(
         &self,
-        permit: &Permit<'_>,
-        entry: Entry,
+        permit: &RequestPermit<'_>,
+        entry: AuditEntry,
         request: &SessionRequest,
         response: &Result<SessionResponse, Failure>,
     ) {
         let id = match (request.method(), response) {
-            (Method::Create, Ok(created)) => &created.new_session_id,
-            (Method::Create, Err(_)) => "",
+            (RequestMethod::Create, Ok(created)) => &created.new_session_id,
+            (RequestMethod::Create, Err(_)) => "",
             _ => &request.session_id,
         };
-        let target = self.resolve_target(permit.namespace(), id);
+        let target = self.locate_session(permit.namespace(), id);
         let session = target.map(|target| format!("{:032x}", u128::from_be_bytes(target.key.0)));
-        let entry = Entry { session: session.unwrap_or_default(), ..entry };
+        let entry = AuditEntry { session: session.unwrap_or_default(), ..entry };
         permit.caller().finish_audit(Some(entry), failure_reason(response));
     }
 }

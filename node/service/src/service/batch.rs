@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
-use sojourn_base::status::{Failure, Reason, UNREACHABLE_REGIONS_KEY};
-use sojourn_base::telemetry::Method;
+use sojourn_base::status::{Failure, Reason, UNREACHABLE_REGIONS_METADATA_KEY};
+use sojourn_base::telemetry::RequestMethod;
 use sojourn_replication::LookupMiss;
 
 use super::{
-    MalformedOperation, Permit, RequestSource, RequestWaitReason, Service, SessionRequest, SessionResponse,
+    MalformedOperation, RequestPermit, RequestSource, RequestWaitReason, SessionRequest,
+    SessionRequestService, SessionResponse,
 };
 use crate::access::Role;
 use crate::coordinator::{
@@ -30,20 +31,20 @@ pub struct BatchRead {
     pub read_options: Result<ReadOptions, Failure>,
 }
 
-impl Service {
+impl SessionRequestService {
     /// Reads a batch of sessions, and returns the results in the order of the IDs. The batch counts as one
     /// request against all limits.
     pub async fn read_batch(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         batch: BatchRead,
         timeout: Option<Duration>,
     ) -> Result<Vec<Result<SessionResponse, Failure>>, Failure> {
         permit.require_role(Role::Read)?;
         let _in_flight = permit
             .caller()
-            .acquire_in_flight_slot()
-            .map_err(|failure| self.record_rejection(Method::BatchGet, failure))?;
+            .acquire_concurrent_request_permit()
+            .map_err(|failure| self.record_rejection(RequestMethod::BatchGet, failure))?;
         let started_at = self.coordinator.env.clock.monotonic();
         let results = match self.choose_admission_mode(batch.source, || false) {
             Ok(admission) => {
@@ -54,28 +55,33 @@ impl Service {
             }
             Err(failure) => Err(failure),
         };
-        self.record_request_metrics(Method::BatchGet, results.as_ref().err(), started_at);
+        self.record_request_metrics(RequestMethod::BatchGet, results.as_ref().err(), started_at);
         results
     }
 
     /// Reads a session as one step of a larger request. That request must already have passed admission
     /// control in [`Self::run_with_admission_and_audit`], which also supplies `deadline`.
-    pub async fn read_session_in_admitted_request(
+    pub async fn read_session_within_larger_request(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         session_id: String,
         options: ReadOptions,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
         permit.require_role(Role::Read)?;
         let mut request = SessionRequest::new(session_id, SessionOperation::Read(options));
-        self.dispatch_request(permit.namespace(), &mut request, RequestWaitReason::NeedsSlowPath, deadline)
-            .await
+        self.dispatch_request(
+            permit.namespace(),
+            &mut request,
+            RequestWaitReason::NeedsAsyncHandling,
+            deadline,
+        )
+        .await
     }
 
     async fn run_batch_reads(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         BatchRead { source, session_ids, read_options }: BatchRead,
         deadline: Deadline,
     ) -> Result<Vec<Result<SessionResponse, Failure>>, Failure> {
@@ -94,15 +100,20 @@ impl Service {
             return Err(failure.with_metadata("limit", limit).with_metadata("actual", count));
         }
         let reads = session_ids.into_iter().map(|session_id| {
-            let malformed =
-                |failure| MalformedOperation { method: Method::Get, failure, sets_logged_in_to: None };
+            let malformed = |failure| MalformedOperation {
+                method: RequestMethod::Get,
+                failure,
+                is_logged_in_afterward: None,
+            };
             let operation = read_options.clone().map(SessionOperation::Read).map_err(malformed);
             self.read_batch_item(permit, SessionRequest { source, session_id, operation }, deadline)
         });
         let results = stream::iter(reads).buffered(CONCURRENT_READS_MAX);
         Ok(results
             .map(
-                |result| if count == 1 { result } else { result.map_err(make_uncertain_not_found_retryable) },
+                |result| {
+                    if count == 1 { result } else { result.map_err(make_retryable_if_session_may_exist) }
+                },
             )
             .collect()
             .await)
@@ -110,7 +121,7 @@ impl Service {
 
     async fn read_batch_item(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         mut request: SessionRequest,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
@@ -130,9 +141,9 @@ impl Service {
 ///
 /// A single read can use its causal token to rule that out. A batch cannot, because its one token does not
 /// cover all of its sessions.
-fn make_uncertain_not_found_retryable(failure: Failure) -> Failure {
+fn make_retryable_if_session_may_exist(failure: Failure) -> Failure {
     match failure
-        .metadata_value(UNREACHABLE_REGIONS_KEY)
+        .metadata_value(UNREACHABLE_REGIONS_METADATA_KEY)
         .filter(|_| failure.reason() == Reason::SessionNotFound)
     {
         Some(regions) => LookupMiss::Unasked(regions.split(',').map(str::to_owned).collect()).into(),

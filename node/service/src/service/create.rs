@@ -3,8 +3,8 @@
 use sojourn_base::status::Failure;
 use sojourn_model::session::ReplicaId;
 
-use super::{RequestSource, Service, ids};
-use crate::coordinator::{CreateSession, PartitionLocation, SessionTarget, check_namespace};
+use super::{RequestSource, SessionRequestService, ids};
+use crate::coordinator::{CreateSessionRequest, PartitionLocation, RequestedSession, check_namespace};
 
 /// The maximum number of session IDs to generate in search of one that maps to a local partition. After that,
 /// the request is forwarded. Without a limit, the search would never end if this node lost its last
@@ -14,19 +14,19 @@ const ID_GENERATION_ATTEMPTS_MAX: usize = 100_000;
 /// The node on which a new session is created.
 pub(super) enum CreateRoute {
     /// Create the session on this node, with this ID.
-    Local(String, SessionTarget),
+    Local(String, RequestedSession),
     /// Forward the request to the first of these nodes that responds.
     Remote(Vec<ReplicaId>),
 }
 
-impl Service {
+impl SessionRequestService {
     /// Decides which node creates a session. Validates `adopted_id`, a session ID that the client supplied,
     /// or generates an ID if it is empty. Sets `create.is_new_id` if the ID is generated.
     pub(super) async fn route_create_request(
         &self,
         namespace: &str,
         adopted_id: &str,
-        create: &mut CreateSession,
+        create: &mut CreateSessionRequest,
         source: RequestSource,
     ) -> Result<CreateRoute, Failure> {
         check_namespace(namespace)?;
@@ -41,11 +41,11 @@ impl Service {
         if create.is_new_id {
             let remote = || CreateRoute::Remote(self.coordinator.router.other_serving_nodes());
             return Ok(self
-                .generate_local_id(namespace)
+                .generate_id_in_local_partition(namespace)
                 .map_or_else(remote, |(id, target)| CreateRoute::Local(id, target)));
         }
         ids::check_client_supplied_id(adopted_id, self.allows_client_supplied_ids(namespace, source).await?)?;
-        let target = self.resolve_target_checking_disk(namespace, adopted_id).await?;
+        let target = self.locate_session_checking_disk(namespace, adopted_id).await?;
         Ok(match self.coordinator.locate_partition(target.partition) {
             PartitionLocation::Here => CreateRoute::Local(adopted_id.to_owned(), target),
             PartitionLocation::There(replicas) => CreateRoute::Remote(replicas),
@@ -69,7 +69,7 @@ impl Service {
 
     /// Generates IDs until one maps to a partition that this node serves, so that the write does not have to
     /// be forwarded.
-    fn generate_local_id(&self, namespace: &str) -> Option<(String, SessionTarget)> {
+    fn generate_id_in_local_partition(&self, namespace: &str) -> Option<(String, RequestedSession)> {
         let router = &self.coordinator.router;
         if !router.serves_any_partition() {
             return None;
@@ -77,7 +77,7 @@ impl Service {
         // A public hash of the ID selects the partition, so this choice costs only a few of its 256 random bits.
         let ids = std::iter::repeat_with(|| ids::generate_session_id(&self.coordinator.env.rng));
         let targets = ids.map(|id| {
-            let target = self.derive_target_for_new_session(namespace, &id);
+            let target = self.key_and_partition_for_new_session(namespace, &id);
             (id, target)
         });
         targets.take(ID_GENERATION_ATTEMPTS_MAX).find(|(_, target)| router.serves_partition(target.partition))

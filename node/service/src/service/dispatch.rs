@@ -1,16 +1,16 @@
 //! Routes an admitted request to a node that stores its session, and runs it there.
 
 use sojourn_base::status::{Failure, Reason};
-use sojourn_base::telemetry::Method;
-use sojourn_model::session::SecretHash;
+use sojourn_base::telemetry::RequestMethod;
+use sojourn_model::session::SessionIdSecretHash;
 
 use super::create::CreateRoute;
-use super::{RequestSource, RequestWaitReason, Service, SessionRequest, SessionResponse, ids};
+use super::{RequestSource, RequestWaitReason, SessionRequest, SessionRequestService, SessionResponse, ids};
 use crate::coordinator::{
-    self, Deadline, PartitionLocation, RequestContext, SessionOperation, SessionTarget, check_namespace,
+    self, Deadline, PartitionLocation, RequestContext, RequestedSession, SessionOperation, check_namespace,
 };
 
-impl Service {
+impl SessionRequestService {
     /// Completes a request that could not be served without waiting.
     ///
     /// If the request has already started on this node's replica, waits for `wait` and resumes it. Otherwise,
@@ -24,8 +24,13 @@ impl Service {
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
         match (wait, &request.operation) {
-            (RequestWaitReason::CoordinatorMustWait(target, wait), Ok(operation)) => {
-                self.run_on_coordinator(RequestContext { namespace, target, operation }, wait, deadline).await
+            (RequestWaitReason::CoordinatorMustWait(target_session, wait), Ok(operation)) => {
+                self.run_on_coordinator(
+                    RequestContext { namespace, target_session, operation },
+                    wait,
+                    deadline,
+                )
+                .await
             }
             _ => Box::pin(self.route_request(namespace, request, deadline)).await,
         }
@@ -47,7 +52,7 @@ impl Service {
             Ok(operation) => operation,
             Err(malformed) => {
                 check_namespace(namespace)?;
-                if malformed.method != Method::Create {
+                if malformed.method != RequestMethod::Create {
                     ids::parse_session_id(session_id)?;
                 }
                 return Err(malformed.failure.clone());
@@ -58,15 +63,15 @@ impl Service {
         let (partition, location) = match operation {
             SessionOperation::Create(create) => {
                 match self.route_create_request(namespace, session_id, create, *source).await? {
-                    CreateRoute::Local(id, target) => {
-                        new_session = Some((id, target));
-                        ((!create.is_new_id).then_some(target.partition), PartitionLocation::Here)
+                    CreateRoute::Local(id, target_session) => {
+                        new_session = Some((id, target_session));
+                        ((!create.is_new_id).then_some(target_session.partition), PartitionLocation::Here)
                     }
                     CreateRoute::Remote(replicas) => (None, PartitionLocation::There(replicas)),
                 }
             }
             _ => {
-                let partition = self.resolve_target(namespace, session_id)?.partition;
+                let partition = self.locate_session(namespace, session_id)?.partition;
                 (Some(partition), router.locate_partition(partition))
             }
         };
@@ -90,9 +95,13 @@ impl Service {
             }
         }
         match new_session {
-            Some((id, target)) => {
-                self.run_and_return_new_id(RequestContext { namespace, target, operation }, id, deadline)
-                    .await
+            Some((id, target_session)) => {
+                self.run_operation_with_new_session_id(
+                    RequestContext { namespace, target_session, operation },
+                    id,
+                    deadline,
+                )
+                .await
             }
             None => self.run_trying_each_id_hash_secret(namespace, session_id, operation, deadline).await,
         }
@@ -108,7 +117,7 @@ impl Service {
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
         let mut first_not_found = None;
-        for target in self.list_targets_to_try(namespace, id).await? {
+        for target in self.list_storage_keys_to_try(namespace, id).await? {
             match self.run_operation_locally(namespace, id, target, operation, deadline).await {
                 // The lookup covered only this session key. Other nodes may store the session under the key
                 // from another secret.
@@ -126,47 +135,53 @@ impl Service {
         &self,
         namespace: &str,
         id: &str,
-        target: SessionTarget,
+        target_session: RequestedSession,
         operation: &mut SessionOperation,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
         let SessionOperation::Rotate(rotate) = operation else {
             return self
                 .run_on_coordinator(
-                    RequestContext { namespace, target, operation },
-                    coordinator::WaitReason::Admission,
+                    RequestContext { namespace, target_session, operation },
+                    coordinator::WaitReason::AdmissionControl,
                     deadline,
                 )
                 .await;
         };
-        let first_id = ids::parse_session_id(id)?.original_id;
-        let id_secret = self.id_secrets.secret_for_key(&target.key, namespace, first_id);
+        let first_id = ids::parse_session_id(id)?.id_at_creation;
+        let id_secret = self.session_id_hash_secrets.secret_for_key(&target_session.key, namespace, first_id);
         let rng = &self.coordinator.env.rng;
-        let secret =
-            ids::new_rotation_secret(id_secret, rng, namespace, id, &rotate.options.idempotency_key)?;
-        rotate.new_id = SecretHash::derive(id_secret, namespace, first_id, &secret);
-        let revoke_if_replaced = rotate.revoke_if_id_replaced;
+        let secret = ids::generate_secret_for_rotated_id(
+            id_secret,
+            rng,
+            namespace,
+            id,
+            &rotate.options.idempotency_key,
+        )?;
+        rotate.new_id = SessionIdSecretHash::derive(id_secret, namespace, first_id, &secret);
+        let revoke_if_replaced = rotate.revoke_if_old_id_presented;
 
-        let context = RequestContext { namespace, target, operation };
-        let response =
-            self.run_and_return_new_id(context, ids::format_rotated_id(first_id, &secret), deadline).await;
+        let context = RequestContext { namespace, target_session, operation };
+        let response = self
+            .run_operation_with_new_session_id(context, ids::format_rotated_id(first_id, &secret), deadline)
+            .await;
         if revoke_if_replaced
             && response.as_ref().is_err_and(|failure| failure.reason() == Reason::SessionRotated)
         {
-            self.coordinator.revoke_after_replaced_id_use(namespace, target, deadline).await?;
+            self.coordinator.revoke_after_use_of_old_session_id(namespace, target_session, deadline).await?;
         }
         response
     }
 
     /// Runs a create or rotate operation, and returns `new_session_id` in the response. If the operation
     /// fails after its write was applied, the ID is returned in the error instead.
-    async fn run_and_return_new_id(
+    async fn run_operation_with_new_session_id(
         &self,
         context: RequestContext<'_>,
         new_session_id: String,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
-        match self.run_on_coordinator(context, coordinator::WaitReason::Admission, deadline).await {
+        match self.run_on_coordinator(context, coordinator::WaitReason::AdmissionControl, deadline).await {
             Ok(response) => Ok(SessionResponse { new_session_id, ..response }),
             Err(failure) => Err(failure.with_new_session_id(&new_session_id)),
         }
@@ -181,7 +196,7 @@ impl Service {
         let outcome = self.coordinator.resume_request(context, wait, deadline).await?;
         Ok(SessionResponse {
             outcome,
-            session_key: context.target.key,
+            session_key: context.target_session.key,
             replica_id: self.replica_id(),
             new_session_id: String::new(),
         })

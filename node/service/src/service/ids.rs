@@ -5,7 +5,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sojourn_base::env::{Rng, SharedRng};
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::secret::{
-    ROTATED_ID_SEPARATOR, SECRET_BYTES, derive_idempotent_rotation_secret, has_only_session_id_characters,
+    ROTATED_ID_SEPARATOR, SESSION_ID_SECRET_BYTES, derive_idempotent_rotation_secret,
+    has_only_session_id_characters,
 };
 
 /// The number of random bytes in a generated session ID. These 256 bits encode to 43 characters.
@@ -28,9 +29,9 @@ const ROTATION_IDEMPOTENCY_KEY_BYTES_MIN: usize = 16;
 pub(super) struct ParsedSessionId<'a> {
     /// The ID that the session was created with, before any ID rotation. The session stays stored under this
     /// ID's hash.
-    pub(super) original_id: &'a str,
+    pub(super) id_at_creation: &'a str,
     /// The secret that a rotation appended to the ID, or `None` for a session's original ID.
-    pub(super) rotation_secret: Option<[u8; SECRET_BYTES]>,
+    pub(super) rotation_secret: Option<[u8; SESSION_ID_SECRET_BYTES]>,
 }
 
 /// Generates a random session ID.
@@ -42,25 +43,25 @@ pub(super) fn generate_session_id(rng: &SharedRng) -> String {
 
 /// Parses a session ID from a request. The error never contains the ID.
 pub(super) fn parse_session_id(id: &str) -> Result<ParsedSessionId<'_>, Failure> {
-    let Some((original_id, secret)) = id.split_once(ROTATED_ID_SEPARATOR) else {
+    let Some((id_at_creation, secret)) = id.split_once(ROTATED_ID_SEPARATOR) else {
         check_id_format("session_id", id, 1)?;
-        return Ok(ParsedSessionId { original_id: id, rotation_secret: None });
+        return Ok(ParsedSessionId { id_at_creation: id, rotation_secret: None });
     };
-    check_id_format("session_id", original_id, 1)?;
+    check_id_format("session_id", id_at_creation, 1)?;
     let secret = URL_SAFE_NO_PAD.decode(secret).ok().and_then(|secret| secret.try_into().ok());
     let allowed = "an ID that the cluster returned, with 22 base64url characters after the `~`";
     let secret = secret.ok_or_else(|| Failure::invalid_field("session_id", allowed))?;
-    Ok(ParsedSessionId { original_id, rotation_secret: Some(secret) })
+    Ok(ParsedSessionId { id_at_creation, rotation_secret: Some(secret) })
 }
 
 /// Returns whether a string has the format of a session ID.
-pub fn is_well_formed_id(id: &str) -> bool {
+pub fn is_well_formed_session_id(id: &str) -> bool {
     parse_session_id(id).is_ok()
 }
 
 /// Builds the session ID that an ID rotation issues: `<original ID>~<secret in base64url>`.
 #[must_use]
-pub(super) fn format_rotated_id(original_id: &str, secret: &[u8; SECRET_BYTES]) -> String {
+pub(super) fn format_rotated_id(original_id: &str, secret: &[u8; SESSION_ID_SECRET_BYTES]) -> String {
     format!("{original_id}{ROTATED_ID_SEPARATOR}{}", URL_SAFE_NO_PAD.encode(secret))
 }
 
@@ -68,13 +69,13 @@ pub(super) fn format_rotated_id(original_id: &str, secret: &[u8; SECRET_BYTES]) 
 ///
 /// Without an idempotency key, the secret is random. With one, it is derived from that key and the old ID
 /// (`presented_id`). A retry therefore gets the same new ID, and no node has to store that ID.
-pub(super) fn new_rotation_secret(
+pub(super) fn generate_secret_for_rotated_id(
     key_secret: &[u8; 32],
     rng: &SharedRng,
     namespace: &str,
     presented_id: &str,
     idempotency_key: &[u8],
-) -> Result<[u8; SECRET_BYTES], Failure> {
+) -> Result<[u8; SESSION_ID_SECRET_BYTES], Failure> {
     match idempotency_key.len() {
         0 => Ok(rng.with(|rng| rng.random())),
         ROTATION_IDEMPOTENCY_KEY_BYTES_MIN.. => {
@@ -134,7 +135,7 @@ mod tests {
         let id = format_rotated_id(&first, &[0xfe; 16]);
         assert_eq!(id.len(), 66);
         let presented = parse_session_id(&id).unwrap_or_else(|_| panic!("refused"));
-        assert_eq!((presented.original_id, presented.rotation_secret), (first.as_str(), Some([0xfe; 16])));
+        assert_eq!((presented.id_at_creation, presented.rotation_secret), (first.as_str(), Some([0xfe; 16])));
         assert!(parse_session_id(&first).is_ok_and(|presented| presented.rotation_secret.is_none()));
         assert!(
             check_client_supplied_id(&id, true).is_err(),

@@ -1,7 +1,7 @@
 //! The request service, through which every front end accesses the cluster's sessions.
 //!
 //! It handles authorization, rate limits, in-flight limits, quotas, the audit log, request metrics, session
-//! IDs and forwarding. A front end decodes a request, obtains a [`Permit`], calls
+//! IDs and forwarding. A front end decodes a request, obtains a [`RequestPermit`], calls
 //! [`Service::attempt_request`], calls [`Service::resume_request`] if the request must wait, and encodes the
 //! response. Requests for Redis keys follow the same steps in [`keys`]. Protobuf is used only as the wire
 //! format between nodes, in `forward` and `keys::wire`.
@@ -23,55 +23,55 @@ use std::sync::Arc;
 
 pub use batch::BatchRead;
 pub(crate) use forward::SessionIdCipher;
-pub use ids::is_well_formed_id;
-pub use permit::{Permit, required_role};
+pub use ids::is_well_formed_session_id;
+pub use permit::{RequestPermit, required_role};
 pub use request::{MalformedOperation, RequestSource, SessionRequest, SessionResponse};
 pub use sessions::RequestWaitReason;
 
 use sojourn_base::security::SessionIdKeys;
 use sojourn_replication::Replication;
 
-use self::keys::{RedisKeyService, RedisKeyServiceParts};
+use self::keys::{RedisKeyService, RedisKeyServiceDependencies};
 use self::target::IdHashSecrets;
 use crate::access::AccessControl;
-use crate::coordinator::Coordinator;
+use crate::coordinator::RequestCoordinator;
 
 /// Serves the session requests of the gRPC and Redis front ends.
-pub struct Service {
-    coordinator: Arc<Coordinator>,
+pub struct SessionRequestService {
+    coordinator: Arc<RequestCoordinator>,
     replication: Arc<Replication>,
-    id_secrets: IdHashSecrets,
+    session_id_hash_secrets: IdHashSecrets,
     id_cipher: SessionIdCipher,
-    key_service: Arc<RedisKeyService>,
+    redis_key_service: Arc<RedisKeyService>,
 }
 
-impl Service {
+impl SessionRequestService {
     /// Creates the service. `key_secret` is derived from the cluster key, and encrypts the session IDs in
     /// forwarded requests.
     pub fn new(
-        coordinator: Arc<Coordinator>,
+        coordinator: Arc<RequestCoordinator>,
         replication: Arc<Replication>,
         access_control: Arc<AccessControl>,
         key_secret: &[u8; 32],
         id_keys: &SessionIdKeys,
     ) -> Self {
-        let id_secrets = IdHashSecrets::new(id_keys.session_secrets());
+        let session_id_hash_secrets = IdHashSecrets::new(id_keys.session_id_hash_secrets());
         let id_cipher = SessionIdCipher::new(key_secret, coordinator.env.rng.clone());
-        let key_service = RedisKeyService::new(RedisKeyServiceParts {
+        let redis_key_service = RedisKeyService::new(RedisKeyServiceDependencies {
             coordinator: coordinator.clone(),
             replication: replication.clone(),
             access_control,
             record_key_secret: *key_secret,
-            id_secrets: id_secrets.clone(),
+            session_id_hash_secrets: session_id_hash_secrets.clone(),
             id_cipher: id_cipher.clone(),
         });
-        Self { coordinator, replication, id_secrets, id_cipher, key_service }
+        Self { coordinator, replication, session_id_hash_secrets, id_cipher, redis_key_service }
     }
 
     /// Returns the service for Redis keys.
     #[must_use]
-    pub fn key_service(&self) -> &Arc<RedisKeyService> {
-        &self.key_service
+    pub fn redis_key_service(&self) -> &Arc<RedisKeyService> {
+        &self.redis_key_service
     }
 
     /// Returns the cipher for session IDs that are sent between nodes.
@@ -84,3 +84,7 @@ impl Service {
         self.coordinator.router.local_replica().0.into()
     }
 }
+
+#[deprecated(note = "renamed to `SessionRequestService`")]
+#[doc(hidden)]
+pub type Service = SessionRequestService;

@@ -1,16 +1,16 @@
-//! Authorizes and rate-limits requests. Every entry point of the service takes a [`Permit`], and only this
+//! Authorizes and rate-limits requests. Every entry point of the service takes a [`RequestPermit`], and only this
 //! module can create one, so a front end cannot skip either check.
 
 use std::borrow::Cow;
 
 use sojourn_base::status::Failure;
-use sojourn_base::telemetry::Method;
+use sojourn_base::telemetry::RequestMethod;
 
-use super::Service;
+use super::SessionRequestService;
 use crate::access::{Caller, Role, role_for_method};
 
 /// Proof that a request in one namespace has passed its client's access control check and rate limit.
-pub struct Permit<'a> {
+pub struct RequestPermit<'a> {
     caller: Cow<'a, Caller>,
     method_name: &'static str,
     namespace: Cow<'a, str>,
@@ -18,7 +18,7 @@ pub struct Permit<'a> {
     checked_role: Option<Role>,
 }
 
-impl<'a> Permit<'a> {
+impl<'a> RequestPermit<'a> {
     /// Authorizes a request and counts it against the client's rate limit. `method_name` is the request's
     /// name in the audit log.
     ///
@@ -41,7 +41,10 @@ impl<'a> Permit<'a> {
 
     /// Creates a permit for a request that needs no namespace or role. Only the rate limit is checked. The
     /// permit does not authorize any operation that needs a role.
-    pub fn without_role(caller: &'a Caller, method_name: &'static str) -> Result<Self, Failure> {
+    pub fn with_rate_limit_check_only(
+        caller: &'a Caller,
+        method_name: &'static str,
+    ) -> Result<Self, Failure> {
         caller.check_rate_limit()?;
         Ok(Self {
             caller: Cow::Borrowed(caller),
@@ -63,10 +66,10 @@ impl<'a> Permit<'a> {
     /// Copies the borrowed caller and namespace, so that this proof of authorization can outlive the buffer
     /// that the request arrived in.
     #[must_use]
-    pub fn into_owned(self) -> Permit<'static> {
+    pub fn into_owned(self) -> RequestPermit<'static> {
         let caller = Cow::Owned(self.caller.into_owned());
         let namespace = Cow::Owned(self.namespace.into_owned());
-        Permit { caller, method_name: self.method_name, namespace, checked_role: self.checked_role }
+        RequestPermit { caller, method_name: self.method_name, namespace, checked_role: self.checked_role }
     }
 
     /// Checks that the client has `role` in the permit's namespace. The service calls this before each
@@ -98,16 +101,16 @@ impl<'a> Permit<'a> {
     }
 }
 
-impl Service {
+impl SessionRequestService {
     /// Authorizes and rate-limits a session request. A rejection is counted in the request metrics.
     pub fn acquire_permit<'a>(
         &self,
         caller: &'a Caller,
-        method: Method,
+        method: RequestMethod,
         namespace: &'a str,
-    ) -> Result<Permit<'a>, Failure> {
+    ) -> Result<RequestPermit<'a>, Failure> {
         let (path, role) = method_path_and_role(method);
-        Permit::acquire(caller, path, role, namespace)
+        RequestPermit::acquire(caller, path, role, namespace)
             .map_err(|failure| self.record_rejection(method, failure))
     }
 }
@@ -123,7 +126,7 @@ pub const fn required_role(path: &str) -> Role {
 }
 
 /// Returns a method's gRPC path and the role that it requires.
-pub(super) fn method_path_and_role(method: Method) -> (&'static str, Role) {
+pub(super) fn method_path_and_role(method: RequestMethod) -> (&'static str, Role) {
     macro_rules! grant {
         ($name:literal) => {{
             const PATH: &str = concat!("/sojourn.session.v1.SessionService/", $name);
@@ -131,13 +134,13 @@ pub(super) fn method_path_and_role(method: Method) -> (&'static str, Role) {
         }};
     }
     match method {
-        Method::BatchGet => grant!("BatchGet"),
-        Method::Create => grant!("Create"),
-        Method::Get => grant!("Get"),
-        Method::Receipt => grant!("Receipt"),
-        Method::Revoke => grant!("Revoke"),
-        Method::Rotate => grant!("Rotate"),
-        Method::Touch => grant!("Touch"),
-        Method::Update => grant!("Update"),
+        RequestMethod::BatchGet => grant!("BatchGet"),
+        RequestMethod::Create => grant!("Create"),
+        RequestMethod::Get => grant!("Get"),
+        RequestMethod::Receipt => grant!("Receipt"),
+        RequestMethod::Revoke => grant!("Revoke"),
+        RequestMethod::Rotate => grant!("Rotate"),
+        RequestMethod::Touch => grant!("Touch"),
+        RequestMethod::Update => grant!("Update"),
     }
 }

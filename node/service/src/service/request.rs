@@ -1,7 +1,7 @@
 //! Protocol-independent requests and responses for a single session.
 
 use sojourn_base::status::Failure;
-use sojourn_base::telemetry::Method;
+use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::Changes;
 use sojourn_model::session::Key;
 
@@ -16,7 +16,7 @@ pub enum RequestSource {
     Peer,
 }
 
-/// A request for a single session. The namespace comes from the request's [`Permit`](super::Permit).
+/// A request for a single session. The namespace comes from the request's [`RequestPermit`](super::Permit).
 pub struct SessionRequest {
     /// Whether the request came from a client or from another node.
     pub source: RequestSource,
@@ -31,11 +31,11 @@ pub struct SessionRequest {
 /// before it fails.
 pub struct MalformedOperation {
     /// The method that was called.
-    pub method: Method,
+    pub method: RequestMethod,
     /// The error to return to the client.
     pub failure: Failure,
     /// `Some(true)` if the request is a login, `Some(false)` if it is a logout, and `None` if it is neither.
-    pub sets_logged_in_to: Option<bool>,
+    pub is_logged_in_afterward: Option<bool>,
 }
 
 /// The result of a [`SessionRequest`]. `R` is the type into which the front end encodes the session that a
@@ -58,30 +58,30 @@ impl SessionRequest {
         Self { source: RequestSource::Client, session_id, operation: Ok(operation) }
     }
 
-    pub(crate) fn method(&self) -> Method {
+    pub(crate) fn method(&self) -> RequestMethod {
         match &self.operation {
-            Ok(SessionOperation::Read(options)) if options.touch_session => Method::Touch,
-            Ok(SessionOperation::Read(_)) => Method::Get,
-            Ok(SessionOperation::Create(_)) => Method::Create,
-            Ok(SessionOperation::Update(_)) => Method::Update,
-            Ok(SessionOperation::Touch(_)) => Method::Touch,
-            Ok(SessionOperation::Rotate(_)) => Method::Rotate,
-            Ok(SessionOperation::Revoke(_)) => Method::Revoke,
-            Ok(SessionOperation::GetReceipt(_)) => Method::Receipt,
+            Ok(SessionOperation::Read(options)) if options.touch_session => RequestMethod::Touch,
+            Ok(SessionOperation::Read(_)) => RequestMethod::Get,
+            Ok(SessionOperation::Create(_)) => RequestMethod::Create,
+            Ok(SessionOperation::Update(_)) => RequestMethod::Update,
+            Ok(SessionOperation::Touch(_)) => RequestMethod::Touch,
+            Ok(SessionOperation::Rotate(_)) => RequestMethod::Rotate,
+            Ok(SessionOperation::Revoke(_)) => RequestMethod::Revoke,
+            Ok(SessionOperation::GetRevocationReceipt(_)) => RequestMethod::Receipt,
             Err(malformed) => malformed.method,
         }
     }
 
     /// Returns `Some(true)` if the request is a login, `Some(false)` if it is a logout, and `None` if it is
     /// neither.
-    pub(super) fn sets_logged_in_to(&self) -> Option<bool> {
+    pub(super) fn is_logged_in_afterward(&self) -> Option<bool> {
         let login = |changes: &Changes| changes.set_auth.as_ref().map(|auth| !auth.principal.is_empty());
         match &self.operation {
             Ok(SessionOperation::Create(create)) => login(&create.changes.changes),
             Ok(SessionOperation::Update(update)) => login(&update.requested_update().changes),
             Ok(SessionOperation::Rotate(rotate)) => login(&rotate.changes.changes),
             Ok(_) => None,
-            Err(malformed) => malformed.sets_logged_in_to,
+            Err(malformed) => malformed.is_logged_in_afterward,
         }
     }
 }

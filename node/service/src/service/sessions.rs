@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use sojourn_base::status::{Failure, Reason};
-use sojourn_base::telemetry::Method;
+use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::session::{DecodeError, Key};
 use sojourn_storage::engine::NamespaceUsage;
 
 use super::audit::is_audited;
 use super::permit::method_path_and_role;
-use super::{Permit, RequestSource, Service, SessionRequest, SessionResponse};
+use super::{RequestPermit, RequestSource, SessionRequest, SessionRequestService, SessionResponse};
 use crate::coordinator::{
-    self, Attempt, AttemptError, Deadline, LiveSessionRecord, RequestContext, SessionOperation, SessionTarget,
+    self, AttemptError, AttemptResult, Deadline, LiveSessionRecord, RequestContext, RequestedSession,
+    SessionOperation,
 };
 
 /// The reason why a request could not complete in its first, non-blocking attempt. That attempt has changed
@@ -19,13 +20,13 @@ use crate::coordinator::{
 pub enum RequestWaitReason {
     /// The request must be handled asynchronously (the slow path). Only that path applies concurrency limits
     /// and quotas, writes the audit log, and forwards requests to other nodes.
-    NeedsSlowPath,
+    NeedsAsyncHandling,
     /// This node stores the session and will serve the request, but must first wait for an event such as a
     /// disk read.
-    CoordinatorMustWait(SessionTarget, coordinator::WaitReason),
+    CoordinatorMustWait(RequestedSession, coordinator::WaitReason),
 }
 
-impl Service {
+impl SessionRequestService {
     /// Tries to complete a request without waiting. If that is not possible, returns what the request must
     /// wait for.
     ///
@@ -33,47 +34,50 @@ impl Service {
     /// end can encode them without a copy.
     pub fn attempt_request<R>(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         request: &SessionRequest,
         encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8], &Key) -> Result<R, DecodeError>,
-    ) -> Attempt<SessionResponse<R>, RequestWaitReason> {
+    ) -> AttemptResult<SessionResponse<R>, RequestWaitReason> {
         let method = request.method();
         permit.require_role(method_path_and_role(method).1)?;
         // Audited and malformed requests always take the slow path, because only `resume_request` writes
         // audit entries.
         let Some(operation) = request.operation.as_ref().ok().filter(|_| !is_audited(request)) else {
-            return Err(AttemptError::MustWait(RequestWaitReason::NeedsSlowPath));
+            return Err(AttemptError::MustWait(RequestWaitReason::NeedsAsyncHandling));
         };
         let started_at = self.coordinator.env.clock.monotonic();
         let namespace = permit.namespace();
-        let target = self
-            .resolve_target_for_fast_path(namespace, &request.session_id)
-            .ok_or(AttemptError::MustWait(RequestWaitReason::NeedsSlowPath))?;
-        let context = RequestContext { namespace, target, operation };
+        let target_session = self
+            .try_locate_session_without_waiting(namespace, &request.session_id)
+            .ok_or(AttemptError::MustWait(RequestWaitReason::NeedsAsyncHandling))?;
+        let context = RequestContext { namespace, target_session, operation };
         let outcome = match self
             .coordinator
-            .attempt_request(context, |record, token| encode_read(record, token, &target.key))
+            .attempt_request(context, |record, token| encode_read(record, token, &target_session.key))
         {
             Ok(outcome) => Ok(outcome),
             Err(AttemptError::Failed(failure)) => Err(failure),
             Err(AttemptError::MustWait(wait)) => {
-                return Err(AttemptError::MustWait(RequestWaitReason::CoordinatorMustWait(target, wait)));
+                return Err(AttemptError::MustWait(RequestWaitReason::CoordinatorMustWait(
+                    target_session,
+                    wait,
+                )));
             }
         };
         self.record_request_metrics(method, outcome.as_ref().err(), started_at);
         Ok(SessionResponse {
             outcome: outcome?,
-            session_key: target.key,
+            session_key: target_session.key,
             replica_id: self.replica_id(),
             new_session_id: String::new(),
         })
     }
 
     /// Completes a request for which `attempt_request` returned `MustWait(wait)`. For a request that has not
-    /// been attempted, pass [`RequestWaitReason::NeedsSlowPath`].
+    /// been attempted, pass [`RequestWaitReason::NeedsAsyncHandling`].
     pub async fn resume_request(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         mut request: SessionRequest,
         wait: RequestWaitReason,
         timeout: Option<Duration>,
@@ -82,12 +86,12 @@ impl Service {
         permit.require_role(method_path_and_role(method).1)?;
         let _in_flight = permit
             .caller()
-            .acquire_in_flight_slot()
+            .acquire_concurrent_request_permit()
             .map_err(|failure| self.record_rejection(method, failure))?;
-        if method == Method::Create {
+        if method == RequestMethod::Create {
             self.check_quota(permit).map_err(|failure| self.record_rejection(method, failure))?;
         }
-        let entry = Self::begin_audit(permit, &request)?;
+        let entry = Self::begin_audit_log_entry(permit, &request)?;
 
         let started_at = self.coordinator.env.clock.monotonic();
         let namespace = permit.namespace();
@@ -104,12 +108,12 @@ impl Service {
         };
         self.record_request_metrics(method, response.as_ref().err(), started_at);
         if let Some(entry) = entry {
-            self.finish_audit(permit, entry, &request, &response);
+            self.finish_audit_log_entry(permit, entry, &request, &response);
         }
         response
     }
 
-    fn check_quota(&self, permit: &Permit<'_>) -> Result<(), Failure> {
+    fn check_quota(&self, permit: &RequestPermit<'_>) -> Result<(), Failure> {
         permit.caller().check_session_quota(permit.namespace(), || {
             let NamespaceUsage { sessions, bytes } =
                 self.coordinator.engine.namespace_usage(permit.namespace());
@@ -123,10 +127,10 @@ impl Service {
         &self,
         source: RequestSource,
         is_retry: impl FnOnce() -> bool,
-    ) -> Result<AdmissionMode, Failure> {
+    ) -> Result<InFlightLimitMode, Failure> {
         match self.coordinator.check_ready() {
-            Ok(()) => Ok(AdmissionMode::WithInFlightSlot),
-            Err(_) if is_retry() => Ok(AdmissionMode::RetryOfAppliedWrite),
+            Ok(()) => Ok(InFlightLimitMode::CountsTowardLimit),
+            Err(_) if is_retry() => Ok(InFlightLimitMode::RetryOfAppliedWrite),
             // This error makes the forwarding node try the next replica.
             Err(_) if source == RequestSource::Peer => {
                 Err(Failure::new(Reason::NoReplica, "the replica is not ready to serve requests"))
@@ -139,13 +143,15 @@ impl Service {
     /// limit on concurrent requests.
     pub(super) async fn run_with_admission<T, Work: Future<Output = Result<T, Failure>>>(
         &self,
-        admission: AdmissionMode,
+        admission: InFlightLimitMode,
         timeout: Option<Duration>,
         work: impl FnOnce(Deadline) -> Work,
     ) -> Result<T, Failure> {
         match admission {
-            AdmissionMode::WithInFlightSlot => self.coordinator.run_with_in_flight_slot(timeout, work).await,
-            AdmissionMode::RetryOfAppliedWrite => self.coordinator.run_with_deadline(timeout, work).await,
+            InFlightLimitMode::CountsTowardLimit => {
+                self.coordinator.run_with_in_flight_slot(timeout, work).await
+            }
+            InFlightLimitMode::RetryOfAppliedWrite => self.coordinator.run_with_deadline(timeout, work).await,
         }
     }
 
@@ -156,15 +162,15 @@ impl Service {
             // Any other operation can be repeated at another node, whatever its outcome was here.
             _ => return false,
         };
-        let target = self.resolve_target(namespace, &request.session_id);
+        let target = self.locate_session(namespace, &request.session_id);
         !key.is_empty() && target.is_ok_and(|target| self.coordinator.has_applied_write(target, key))
     }
 }
 
 /// Whether an accepted request counts against this node's limit on in-flight requests.
-pub(super) enum AdmissionMode {
+pub(super) enum InFlightLimitMode {
     /// The request takes one of the node's in-flight slots.
-    WithInFlightSlot,
+    CountsTowardLimit,
     /// The request retries a write that this node has already applied, so it is accepted although the node is
     /// not ready. It takes no in-flight slot, and returns the original write's outcome.
     RetryOfAppliedWrite,

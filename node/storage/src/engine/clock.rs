@@ -14,7 +14,7 @@ use super::error::EngineError;
 
 /// The result of comparing this node's wall clock with its peers' clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClockVerdict {
+pub struct ClockSkewCheckResult {
     /// Whether this node's clock agrees with its peers' clocks.
     pub state: ClockState,
     /// How far this node's wall clock is ahead of the median of the cluster's clocks, in milliseconds.
@@ -79,7 +79,7 @@ impl From<ClockError> for EngineError {
 
 /// The sentinel that represents `None` in `expected_wall_minus_monotonic_ms`, because an atomic cannot store
 /// an `Option`.
-const NO_EXPECTED_CLOCK_DIFFERENCE: i64 = i64::MIN;
+const WALL_MINUS_MONOTONIC_UNSET: i64 = i64::MIN;
 
 /// Decides whether the wall clock can be trusted, based on its latest comparison with the peers' clocks. The
 /// result is stored in atomics, so that every request can check it without a lock.
@@ -89,9 +89,9 @@ pub(super) struct WallClockValidator {
     is_waiting_for_peer_clocks: AtomicBool,
     agrees_with_majority: AtomicBool,
     /// The expected value of wall clock time minus monotonic clock time, in milliseconds. A deviation from it
-    /// reveals a wall clock jump. `NO_EXPECTED_CLOCK_DIFFERENCE` disables this check.
+    /// reveals a wall clock jump. `WALL_MINUS_MONOTONIC_UNSET` disables this check.
     expected_wall_minus_monotonic_ms: AtomicI64,
-    pub(super) comparison_result_sender: watch::Sender<ClockVerdict>,
+    pub(super) comparison_result_sender: watch::Sender<ClockSkewCheckResult>,
 }
 
 impl WallClockValidator {
@@ -101,14 +101,14 @@ impl WallClockValidator {
             is_out_of_sync: AtomicBool::new(false),
             is_waiting_for_peer_clocks: AtomicBool::new(false),
             agrees_with_majority: AtomicBool::new(false),
-            expected_wall_minus_monotonic_ms: AtomicI64::new(NO_EXPECTED_CLOCK_DIFFERENCE),
+            expected_wall_minus_monotonic_ms: AtomicI64::new(WALL_MINUS_MONOTONIC_UNSET),
             comparison_result_sender: watch::Sender::default(),
         }
     }
 
-    pub(super) fn set_comparison_result(&self, verdict: ClockVerdict) {
+    pub(super) fn set_clock_skew_check_result(&self, verdict: ClockSkewCheckResult) {
         self.expected_wall_minus_monotonic_ms
-            .store(verdict.expected_ms.unwrap_or(NO_EXPECTED_CLOCK_DIFFERENCE), Ordering::Relaxed);
+            .store(verdict.expected_ms.unwrap_or(WALL_MINUS_MONOTONIC_UNSET), Ordering::Relaxed);
         self.is_out_of_sync.store(verdict.state == ClockState::Off, Ordering::Relaxed);
         self.is_waiting_for_peer_clocks.store(verdict.state == ClockState::Waiting, Ordering::Relaxed);
         self.agrees_with_majority.store(verdict.state == ClockState::Agreed, Ordering::Relaxed);
@@ -126,7 +126,7 @@ impl WallClockValidator {
         // The monotonic clock does not jump, so a change in the difference between the two clocks reveals a
         // wall clock jump.
         let offset_ms = match self.expected_wall_minus_monotonic_ms.load(Ordering::Relaxed) {
-            NO_EXPECTED_CLOCK_DIFFERENCE => 0,
+            WALL_MINUS_MONOTONIC_UNSET => 0,
             expected_ms => now.wall_minus_monotonic_ms().saturating_sub(expected_ms),
         };
         if self.is_out_of_sync.load(Ordering::Relaxed) || offset_ms.unsigned_abs() > self.clock_offset_max_ms
@@ -150,7 +150,7 @@ impl WallClockValidator {
     }
 }
 
-fn log_clock_comparison_result(verdict: ClockVerdict) {
+fn log_clock_comparison_result(verdict: ClockSkewCheckResult) {
     let offset_ms = verdict.offset_ms;
     match verdict.state {
         ClockState::Off => {
@@ -171,3 +171,7 @@ fn log_clock_comparison_result(verdict: ClockVerdict) {
         ClockState::Alone => sojourn_base::info!("skipping the clock check because this is the only node"),
     }
 }
+
+#[deprecated(note = "renamed to `ClockSkewCheckResult`")]
+#[doc(hidden)]
+pub type ClockVerdict = ClockSkewCheckResult;

@@ -107,7 +107,7 @@ impl Default for EngineConfig {
         Self {
             partition_count: 256,
             limits: SessionLimits::default(),
-            global_limits: SessionLimits::for_global_partition(),
+            global_limits: SessionLimits::for_policies_and_principals(),
             cache_bytes_max: 0,
             dirty_bytes_max: 0,
             checkpoint_interval_ms: 5_000,
@@ -168,7 +168,7 @@ impl EngineConfig {
     /// Checks that all settings are within their allowed ranges.
     ///
     /// # Errors
-    /// Returns [`StepError::InvalidArgument`](super::StepError::InvalidArgument) with the name of the setting
+    /// Returns [`SessionCommandError::InvalidArgument`](super::StepError::InvalidArgument) with the name of the setting
     /// and its allowed range.
     pub fn validate(&self) -> Result<(), EngineError> {
         let invalid = |field: &'static str, allowed: &str| Err(EngineError::invalid_argument(field, allowed));

@@ -1,6 +1,6 @@
 //! The errors that engine operations return.
 
-use sojourn_model::step::StepError;
+use sojourn_model::step::SessionCommandError;
 
 use crate::store::StoreError;
 
@@ -10,7 +10,7 @@ use crate::store::StoreError;
 pub enum EngineError {
     /// The command was rejected, because it is invalid or does not apply to the session's current state.
     #[error(transparent)]
-    Refused(#[from] StepError),
+    Refused(#[from] SessionCommandError),
     /// The store returned an error during this operation.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -32,7 +32,7 @@ pub enum EngineError {
 impl EngineError {
     /// Creates the error for an argument or setting that is out of range.
     pub(super) fn invalid_argument(field: &'static str, detail: impl Into<String>) -> Self {
-        Self::Refused(StepError::InvalidArgument { field, detail: detail.into() })
+        Self::Refused(SessionCommandError::InvalidArgument { field, detail: detail.into() })
     }
 
     pub(super) fn not_ready(detail: impl Into<String>) -> Self {
@@ -43,8 +43,8 @@ impl EngineError {
 /// The error returned when this replica has not yet received all writes in a causal token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this replica has not yet received the writes in the causal token")]
-pub struct CausalTokenPending;
+pub struct ReplicaBehindCausalToken;
 
 // Deprecated. A type alias cannot stand in for a trait or a constructor.
 #[doc(hidden)]
-pub use self::CausalTokenPending as NotYet;
+pub use self::ReplicaBehindCausalToken as NotYet;

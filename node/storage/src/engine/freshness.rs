@@ -9,14 +9,14 @@ use super::Engine;
 
 /// The time until which this node's data counts as fresh enough to serve requests. Replication sets this
 /// deadline.
-pub(super) struct ReplicaFreshnessDeadline {
+pub(super) struct CaughtUpStatusExpiry {
     /// The deadline on the monotonic clock, in microseconds. It is atomic so that every request can check it
     /// without a lock.
     deadline_micros: AtomicU64,
     deadline_sender: watch::Sender<Duration>,
 }
 
-impl Default for ReplicaFreshnessDeadline {
+impl Default for CaughtUpStatusExpiry {
     fn default() -> Self {
         Self { deadline_micros: AtomicU64::new(u64::MAX), deadline_sender: watch::Sender::new(Duration::MAX) }
     }
@@ -25,8 +25,8 @@ impl Default for ReplicaFreshnessDeadline {
 impl Engine {
     /// Sets the time until which this node counts as caught up with its peers, and may serve requests.
     /// `until` is a reading of the monotonic clock.
-    pub fn set_caught_up_until(&self, until: Duration) {
-        let deadline = &self.shared.replica_freshness_deadline;
+    pub fn allow_serving_until(&self, until: Duration) {
+        let deadline = &self.shared.caught_up_status_expiry;
         deadline
             .deadline_micros
             .store(u64::try_from(until.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
@@ -36,14 +36,14 @@ impl Engine {
     /// Returns whether this node's replicated data is fresh enough to serve requests.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
-        let micros = self.shared.replica_freshness_deadline.deadline_micros.load(Ordering::Relaxed);
+        let micros = self.shared.caught_up_status_expiry.deadline_micros.load(Ordering::Relaxed);
         micros == u64::MAX || self.shared.env.clock.monotonic() < Duration::from_micros(micros)
     }
 
     /// Waits until [`Self::is_caught_up`] equals `should_be_caught_up`. Pass `true` to wait for this node to
     /// catch up with its peers, or `false` to wait for it to fall behind.
-    pub async fn wait_for_caught_up_state(&self, should_be_caught_up: bool) {
-        let mut changes = self.shared.replica_freshness_deadline.deadline_sender.subscribe();
+    pub async fn wait_until_caught_up_or_behind(&self, should_be_caught_up: bool) {
+        let mut changes = self.shared.caught_up_status_expiry.deadline_sender.subscribe();
         loop {
             let remaining = changes.borrow_and_update().saturating_sub(self.shared.env.clock.monotonic());
             if remaining.is_zero() != should_be_caught_up {

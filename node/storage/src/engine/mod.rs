@@ -45,35 +45,37 @@ mod write;
 
 use std::sync::Arc;
 
-pub use checkpoint::rollback::{DiskWatermark, RollbackAction};
-pub use clock::{ClockError, ClockState, ClockVerdict};
+pub use checkpoint::rollback::{DiskHighWaterMark, RollbackAction};
+pub use clock::{ClockError, ClockSkewCheckResult, ClockState};
 pub use config::EngineConfig;
 pub use digest::PartitionDigest;
-pub use error::{CausalTokenPending, EngineError};
-pub use feeds::{CommitFeed, KeyFeed, UnreadEntries};
+pub use error::{EngineError, ReplicaBehindCausalToken};
+pub use feeds::{CommitFeed, RecordKeyReceiver, UnreadEntries};
 pub use log::{LogEntry, LogPosition};
 pub use namespace_usage::NamespaceUsage;
 pub use read::{LogPage, LogRange, PREFETCH_BATCH_SIZE, Record};
-pub use remote::{AppliedEntries, Gap, RejectedEntry, WriteCoverage};
+pub use remote::{AppliedEntries, LogGap, RejectedEntry, WritesInPeerRecords};
 pub use sojourn_model::command::{
-    AttributePrecondition, Changes, Command, Create, GenerationCause, NewGeneration, RedisKeyAction,
-    RedisKeyWrite, Reply, Rotate, SetChange, TtlChange, Update,
+    AttributePrecondition, Changes, Command, Create, NewRedisKeyProperties, RedisKeyAction,
+    RedisKeyCreationCause, RedisKeyWrite, Reply, RotateSessionId, SetMemberChanges, TtlChange, Update,
 };
-pub use sojourn_model::step::{StepContext, StepError, StepOutput, step};
+pub use sojourn_model::step::{SessionCommandError, StepContext, StepOutput, step};
 pub use stats::EngineStats;
-pub use write::{Committed, Durability, ExecuteOptions, LoggedWrite};
+pub use write::{CommittedWrite, Durability, ExecuteOptions, LoggedWrite};
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use {
+    self::clock::ClockVerdict,
     self::error::NotYet,
-    self::feeds::Beyond,
+    self::feeds::{Beyond, KeyFeed},
     self::log::LogPlace,
     self::namespace_usage::Tally,
-    self::remote::{Applied, Covered, Refused},
-    sojourn_model::command::Expectation,
-    sojourn_model::step::Step,
+    self::remote::{Applied, Covered, Gap, Refused},
+    self::write::Committed,
+    sojourn_model::command::{Expectation, Rotate, SetChange},
+    sojourn_model::step::{Step, StepError},
 };
 
 use sojourn_model::session::{Key, Partition};
@@ -109,7 +111,7 @@ impl Engine {
 
     /// Returns the partition that `key` belongs to.
     #[must_use]
-    pub fn partition(&self, key: &Key) -> Partition {
+    pub fn partition_for_key(&self, key: &Key) -> Partition {
         key.partition(self.shared.config.partition_count)
     }
 
@@ -121,8 +123,8 @@ impl Engine {
 
     /// Returns a lock-free summary of the global partition, which stores policies and global logouts.
     /// Requests use it to check for a logout or a policy change without reading a record.
-    pub fn global_partition_filter(&self) -> &partition::GlobalPartitionFilter {
-        &self.shared.global_partition_filter
+    pub fn global_partition_filter(&self) -> &partition::LogoutAndPolicyChangeFilter {
+        &self.shared.logout_and_policy_change_filter
     }
 }
 
@@ -131,5 +133,13 @@ impl Engine {
     #[doc(hidden)]
     pub fn tally_of(&self, namespace: &str) -> NamespaceUsage {
         self.namespace_usage(namespace)
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `partition_for_key`")]
+    #[doc(hidden)]
+    pub fn partition(&self, key: &Key) -> Partition {
+        self.partition_for_key(key)
     }
 }

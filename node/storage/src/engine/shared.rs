@@ -16,22 +16,22 @@ use super::disk::read_queue::DiskReadQueue;
 use super::error::EngineError;
 use super::feeds::commits::CommitRingBuffer;
 use super::feeds::ended_cache::EndedSessionCache;
-use super::feeds::key_feed::KeyQueue;
-use super::freshness::ReplicaFreshnessDeadline;
+use super::feeds::key_feed::BoundedRecordKeyQueue;
+use super::freshness::CaughtUpStatusExpiry;
 use super::log::ReplicationLog;
 use super::namespace_usage::NamespaceUsageTracker;
-use super::partition::{GlobalPartitionFilter, PartitionState};
+use super::partition::{LogoutAndPolicyChangeFilter, PartitionState};
 use super::remote::deferred::DeferredWriteQueue;
-use super::stats::EventCounters;
+use super::stats::EngineMetricCounters;
 
 use crate::store::Store;
 
 /// A partition's state behind its mutex, with a notifier for the tasks that wait on the partition.
-pub(super) struct PartitionCell {
+pub(super) struct SharedPartitionState {
     pub(super) state: Mutex<PartitionState>,
     /// Wakes waiting tasks when the partition's version vector advances. Also wakes them when the cleanup of
     /// a partition that moved to other nodes has finished, so that it can accept data again.
-    pub(super) vector_advanced_notify: Notify,
+    pub(super) version_vector_advanced_notify: Notify,
 }
 
 /// The engine's state, which request handlers and background workers share.
@@ -42,22 +42,22 @@ pub(super) struct EngineShared {
     pub(super) env: Environment,
     /// The partitions, indexed by number. The last one stores policies and each user's logins and logouts,
     /// instead of sessions.
-    pub(super) partition_cells: Vec<PartitionCell>,
-    pub(super) global_partition_filter: Arc<GlobalPartitionFilter>,
+    pub(super) partition_states: Vec<SharedPartitionState>,
+    pub(super) logout_and_policy_change_filter: Arc<LogoutAndPolicyChangeFilter>,
     pub(super) log: ReplicationLog,
-    pub(super) commit_buffer: Arc<CommitRingBuffer>,
-    /// The keys of partial records: those for which this node has only some writes, and not the full state.
+    pub(super) recent_local_commits: Arc<CommitRingBuffer>,
+    /// The keys of incomplete records: those for which this node has only some writes, and not the full state.
     /// Replication fetches their full state from peers.
-    pub(super) partial_record_fetch_queue: Arc<KeyQueue>,
+    pub(super) incomplete_record_fetch_queue: Arc<BoundedRecordKeyQueue>,
     /// The keys of sessions that have exceeded their idle timeout on this node. Replication takes each key
     /// from this queue, and asks the other replicas whether the session was used more recently.
-    pub(super) idle_session_queue: Arc<KeyQueue>,
+    pub(super) idle_session_queue: Arc<BoundedRecordKeyQueue>,
     pub(super) ended_session_cache: EndedSessionCache,
     /// The number of times that a partition's version vector has changed without a new log entry, for example
     /// through a transfer from a peer.
-    pub(super) vector_changes_without_log_entry: AtomicU64,
+    pub(super) unlogged_version_vector_change_count: AtomicU64,
     pub(super) deferred_writes: Mutex<DeferredWriteQueue>,
-    pub(super) deferred_write_notify: Notify,
+    pub(super) future_dated_write_queued_notify: Notify,
     pub(super) hybrid_clock: Mutex<Hlc>,
     /// The latest wall clock time that was found on disk at startup, in milliseconds since the Unix epoch.
     pub(super) latest_wall_ms_before_startup: u64,
@@ -72,9 +72,9 @@ pub(super) struct EngineShared {
     /// The index of the next partition to evict records from, modulo the number of partitions.
     pub(super) next_eviction_partition_index: AtomicUsize,
     pub(super) disk_read_queue: Mutex<DiskReadQueue>,
-    pub(super) event_counters: EventCounters,
+    pub(super) event_counters: EngineMetricCounters,
     pub(super) write_throttle: WriteThrottle,
-    pub(super) replica_freshness_deadline: ReplicaFreshnessDeadline,
+    pub(super) caught_up_status_expiry: CaughtUpStatusExpiry,
     pub(super) rollback_detector: DiskRollbackDetector,
     pub(super) namespace_usage_tracker: Mutex<NamespaceUsageTracker>,
     pub(super) checkpoint_request_notify: Notify,
@@ -87,14 +87,14 @@ pub(super) struct EngineShared {
 }
 
 impl EngineShared {
-    pub(super) fn partition_cell(&self, partition: Partition) -> Option<&PartitionCell> {
-        self.partition_cells.get(usize::from(partition.0))
+    pub(super) fn partition_cell(&self, partition: Partition) -> Option<&SharedPartitionState> {
+        self.partition_states.get(usize::from(partition.0))
     }
 
     pub(super) fn partition_cell_for_key(
         &self,
         key: &Key,
-    ) -> Result<(Partition, &PartitionCell), EngineError> {
+    ) -> Result<(Partition, &SharedPartitionState), EngineError> {
         let partition = key.partition(self.config.partition_count);
         let cell = self.partition_cell(partition).ok_or_else(|| unknown_partition_error(partition))?;
         Ok((partition, cell))
@@ -104,7 +104,7 @@ impl EngineShared {
     /// and dirty bytes.
     pub(super) fn with_partition_lock<T>(
         &self,
-        cell: &PartitionCell,
+        cell: &SharedPartitionState,
         operation: impl FnOnce(&mut PartitionState) -> T,
     ) -> T {
         let mut state = cell.state.lock();
@@ -115,8 +115,8 @@ impl EngineShared {
         if after == before {
             return result;
         }
-        adjust_total(&self.cache_bytes, before.0, after.0);
-        let (dirty_before, dirty_after) = adjust_total(&self.dirty_bytes, before.1, after.1);
+        apply_size_change_to_total(&self.cache_bytes, before.0, after.0);
+        let (dirty_before, dirty_after) = apply_size_change_to_total(&self.dirty_bytes, before.1, after.1);
         // Request a checkpoint just before writers would have to wait for one. An earlier checkpoint would
         // repeatedly rewrite large sessions that change often. Only the write that crosses the threshold
         // makes the request.
@@ -129,7 +129,7 @@ impl EngineShared {
 }
 
 /// Adjusts `total` by the difference between `after` and `before`. Returns the old and the new total.
-fn adjust_total(total: &AtomicUsize, before: usize, after: usize) -> (usize, usize) {
+fn apply_size_change_to_total(total: &AtomicUsize, before: usize, after: usize) -> (usize, usize) {
     if after >= before {
         let total_before = total.fetch_add(after - before, Ordering::Relaxed);
         (total_before, total_before + (after - before))
@@ -148,5 +148,5 @@ pub(in crate::engine) struct WriteThrottle {
     /// The monotonic clock time until which writes must wait, in microseconds, or 0 if writes are not
     /// throttled.
     pub(super) throttled_until_us: AtomicU64,
-    pub(super) unthrottle_notify: Notify,
+    pub(super) throttling_ended_notify: Notify,
 }

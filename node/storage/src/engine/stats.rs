@@ -6,7 +6,7 @@ use super::Engine;
 
 /// Event counters, which start at zero when the engine is opened.
 #[derive(Default)]
-pub(super) struct EventCounters {
+pub(super) struct EngineMetricCounters {
     pub(super) rejected_entries: AtomicU64,
     pub(super) corrupt_records: AtomicU64,
     pub(super) disk_reads: AtomicU64,
@@ -70,10 +70,10 @@ impl Engine {
             expired_sessions: shared.event_counters.expired_sessions.load(Ordering::Relaxed),
             ..EngineStats::default()
         };
-        for cell in &shared.partition_cells {
+        for cell in &shared.partition_states {
             let state = cell.state.lock();
             stats.records += state.record_count();
-            stats.partial_records += state.partial_record_keys().len() as u64;
+            stats.partial_records += state.incomplete_record_keys().len() as u64;
         }
         stats
     }

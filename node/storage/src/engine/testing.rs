@@ -110,7 +110,7 @@ impl TestNode {
             spawn,
         };
         let engine = Engine::open(store, self.config.clone(), env).unwrap();
-        engine.set_replica(ReplicaId(self.replica_id));
+        engine.set_replica_id(ReplicaId(self.replica_id));
         engine.start_workers();
         engine
     }
@@ -128,7 +128,10 @@ pub fn advance_clock(node: &TestNode, ms: u64) {
 
 /// Marks the engine's clock as trusted, so that the engine may delete expired records.
 pub fn trust_clock(engine: &Engine) {
-    engine.set_clock_verdict(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
+    engine.set_clock_verdict(ClockSkewCheckResult {
+        state: ClockState::Alone,
+        ..ClockSkewCheckResult::default()
+    });
 }
 
 pub fn key(number: u8) -> Key {
@@ -164,21 +167,25 @@ pub fn synced_options() -> ExecuteOptions {
 }
 
 /// Returns the coverage for individual records that contain exactly the writes in `vector`.
-pub fn record_coverage(vector: VersionVector) -> WriteCoverage {
-    WriteCoverage::EachRecord { whole: vector.clone(), seen: vector }
+pub fn record_coverage(vector: VersionVector) -> WritesInPeerRecords {
+    WritesInPeerRecords::EachRecord { whole: vector.clone(), seen: vector }
 }
 
 /// Returns the coverage for a complete partition transfer that contains exactly the writes in `vector`.
-pub fn partition_coverage(vector: VersionVector) -> WriteCoverage {
-    WriteCoverage::Partition { whole: vector.clone(), seen: vector }
+pub fn partition_coverage(vector: VersionVector) -> WritesInPeerRecords {
+    WritesInPeerRecords::Partition { whole: vector.clone(), seen: vector }
 }
 
 /// Returns a coverage that guarantees no writes, and reports none ahead of the receiver.
-pub fn unknown_coverage() -> WriteCoverage {
-    WriteCoverage::Unknown { seen: VersionVector::new() }
+pub fn unknown_coverage() -> WritesInPeerRecords {
+    WritesInPeerRecords::Unknown { seen: VersionVector::new() }
 }
 
-pub async fn run_command(engine: &Engine, number: u8, command: Command) -> Result<Committed, EngineError> {
+pub async fn run_command(
+    engine: &Engine,
+    number: u8,
+    command: Command,
+) -> Result<CommittedWrite, EngineError> {
     engine.execute(key(number), command, &ExecuteOptions::default()).await
 }
 
@@ -196,7 +203,7 @@ pub async fn recompute_digest(engine: &Engine, partition: Partition) -> Partitio
 pub async fn all_log_entries(engine: &Engine) -> Vec<LogEntry> {
     let mut entries = Vec::new();
     for partition in [Partition(0), Partition(1)] {
-        for origin in engine.advertised_vector(partition).dots.keys() {
+        for origin in engine.version_vector_for_peers(partition).dots.keys() {
             let mut seq = 0;
             loop {
                 let page = engine.read_origin_entries(partition, *origin, seq, 2_000).await.unwrap();
@@ -222,8 +229,9 @@ impl Engine {
         after_seq: u64,
         bytes_max: usize,
     ) -> Result<Vec<LogEntry>, &'static str> {
-        let page =
-            self.read_log(&[LogRange { partition, origin, after_seq, last_seq: u64::MAX }], bytes_max).await;
+        let page = self
+            .read_log(&[LogRange { partition, origin, after_seq, last_seq_inclusive: u64::MAX }], bytes_max)
+            .await;
         if page.entries.is_empty() && !page.partitions_with_truncated_log.is_empty() {
             Err("truncated")
         } else {

@@ -3,13 +3,13 @@
 use tokio::sync::watch;
 
 use super::Engine;
-use super::clock::{ClockError, ClockVerdict};
+use super::clock::{ClockError, ClockSkewCheckResult};
 use super::shared::EngineShared;
 
 impl Engine {
     /// Sets the result of the latest comparison between this node's clock and its peers' clocks.
-    pub fn set_clock_verdict(&self, verdict: ClockVerdict) {
-        self.shared.wall_clock_validator.set_comparison_result(verdict);
+    pub fn set_clock_verdict(&self, verdict: ClockSkewCheckResult) {
+        self.shared.wall_clock_validator.set_clock_skew_check_result(verdict);
     }
 
     /// Returns this node's wall clock minus the median of all nodes' clocks, in milliseconds.
@@ -23,7 +23,7 @@ impl Engine {
 
     /// Subscribes to the results of comparing this node's clock with its peers' clocks.
     #[must_use]
-    pub fn clock_verdicts(&self) -> watch::Receiver<ClockVerdict> {
+    pub fn subscribe_to_clock_skew_checks(&self) -> watch::Receiver<ClockSkewCheckResult> {
         self.shared.wall_clock_validator.comparison_result_sender.subscribe()
     }
 
@@ -58,7 +58,7 @@ impl EngineShared {
 impl Engine {
     #[deprecated(note = "renamed to `set_clock_verdict`")]
     #[doc(hidden)]
-    pub fn set_clock(&self, verdict: ClockVerdict) {
+    pub fn set_clock(&self, verdict: ClockSkewCheckResult) {
         self.set_clock_verdict(verdict)
     }
 
@@ -66,5 +66,13 @@ impl Engine {
     #[doc(hidden)]
     pub fn earlier_wall_ms(&self) -> u64 {
         self.latest_wall_ms_before_startup()
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `subscribe_to_clock_skew_checks`")]
+    #[doc(hidden)]
+    pub fn clock_verdicts(&self) -> watch::Receiver<ClockSkewCheckResult> {
+        self.subscribe_to_clock_skew_checks()
     }
 }

@@ -10,7 +10,7 @@ use sojourn_model::session::Partition;
 use super::Engine;
 use super::checkpoint::CheckpointPacing;
 use super::cleanup::release;
-use super::cleanup::schedule::SweepSchedule;
+use super::cleanup::schedule::ExpiredRecordSweepSchedule;
 use super::error::EngineError;
 use super::shared::EngineShared;
 
@@ -24,13 +24,13 @@ impl Engine {
         let shared = &self.shared;
         shared.spawn_worker("engine log", run_log_writer(Arc::clone(shared)));
         shared.spawn_worker("engine checkpoint", run_checkpoint_loop(Arc::clone(shared)));
-        shared.spawn_worker("engine held entries", run_deferred_write_loop(Arc::clone(shared)));
+        shared.spawn_worker("engine held entries", apply_future_dated_writes_when_due(Arc::clone(shared)));
         shared.spawn_worker("engine removal", run_sweep_loop(Arc::clone(shared)));
         let uncleared = shared.partitions_pending_cleanup();
         if !uncleared.is_empty() {
             shared.spawn_worker(
                 "engine released partitions",
-                release::run_released_partition_cleanup(Arc::clone(shared), uncleared),
+                release::delete_moved_partitions_from_disk(Arc::clone(shared), uncleared),
             );
         }
     }
@@ -81,7 +81,7 @@ async fn run_log_writer(shared: Arc<EngineShared>) {
             _ = ticks.tick() => true,
             () = shared.log.wait_for_writer_wakeup() => false,
         };
-        let Some(work) = shared.log.take_write_job(is_tick) else { continue };
+        let Some(work) = shared.log.take_next_disk_write_job(is_tick) else { continue };
         let write = shared.run_blocking(move |shared| shared.log.run_write_job(&*shared.store, &work));
         match with_pause_tolerant_timeout(write, Duration::from_millis(shared.config.disk_timeout_ms)).await {
             Some(Ok(())) => {}
@@ -103,13 +103,13 @@ async fn run_log_writer(shared: Arc<EngineShared>) {
 /// The timeout is split into several short sleeps. If the whole machine is paused, only the current sleep
 /// expires, so the pause is not mistaken for a disk failure.
 async fn with_pause_tolerant_timeout<T>(work: impl Future<Output = T>, timeout: Duration) -> Option<T> {
-    const SLEEPS_PER_TIMEOUT: u32 = 10;
+    const TIMEOUT_SLICE_COUNT: u32 = 10;
     tokio::pin!(work);
-    for _ in 0..SLEEPS_PER_TIMEOUT {
+    for _ in 0..TIMEOUT_SLICE_COUNT {
         tokio::select! {
             biased;
             done = &mut work => return Some(done),
-            () = tokio::time::sleep(timeout / SLEEPS_PER_TIMEOUT) => {}
+            () = tokio::time::sleep(timeout / TIMEOUT_SLICE_COUNT) => {}
         }
     }
     None
@@ -145,13 +145,14 @@ async fn run_checkpoint_loop(shared: Arc<EngineShared>) {
     }
 }
 
-async fn run_deferred_write_loop(shared: Arc<EngineShared>) {
+async fn apply_future_dated_writes_when_due(shared: Arc<EngineShared>) {
     loop {
         if shared.deferred_writes.lock().is_empty() {
-            shared.deferred_write_notify.notified().await;
+            shared.future_dated_write_queued_notify.notified().await;
         }
         tokio::time::sleep(Duration::from_millis(DEFERRED_WRITE_POLL_INTERVAL_MS)).await;
-        let ready_entries = shared.deferred_writes.lock().take_ready_entries(shared.env.clock.wall_ms());
+        let ready_entries =
+            shared.deferred_writes.lock().pop_entries_ready_to_apply(shared.env.clock.wall_ms());
         if ready_entries.is_empty() {
             continue;
         }
@@ -162,7 +163,8 @@ async fn run_deferred_write_loop(shared: Arc<EngineShared>) {
 }
 
 async fn run_sweep_loop(shared: Arc<EngineShared>) {
-    let mut schedule = SweepSchedule::new(shared.config.sweep_interval_ms, shared.partition_cells.len());
+    let mut schedule =
+        ExpiredRecordSweepSchedule::new(shared.config.sweep_interval_ms, shared.partition_states.len());
     loop {
         let (partition_index, began_ms) = match schedule.next_due_sweep(shared.env.clock.wall_ms()) {
             Ok(due_sweep) => due_sweep,
@@ -172,7 +174,7 @@ async fn run_sweep_loop(shared: Arc<EngineShared>) {
             }
         };
         let partition = Partition(u16::try_from(partition_index).unwrap_or(u16::MAX));
-        if let Err(error) = shared.sweep_partition(partition, began_ms).await {
+        if let Err(error) = shared.sweep_expired_records(partition, began_ms).await {
             sojourn_base::debug!(%error, partition = partition.0, "cannot sweep a partition");
         }
     }

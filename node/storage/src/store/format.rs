@@ -1,6 +1,6 @@
 //! Checks the data format version, which determines the releases that can open a data directory.
 
-use super::keys::{FORMAT_VERSION, FormatVersion, MetaValue};
+use super::keys::{DISK_FORMAT_VERSION, FormatVersion, StoreMetadataValue};
 use super::{Batch, Store, StoreError};
 
 /// The format version to assume for a data directory that has no stored version, because an early release
@@ -15,16 +15,16 @@ const DEFAULT_FORMAT_VERSION: u32 = 1;
 pub fn check_and_upgrade_format_version(store: &dyn Store) -> Result<(), StoreError> {
     let FormatVersion(stored_version) =
         FormatVersion::get(store)?.unwrap_or(FormatVersion(DEFAULT_FORMAT_VERSION));
-    if stored_version > FORMAT_VERSION {
+    if stored_version > DISK_FORMAT_VERSION {
         let detail = format!(
             "a newer release wrote it in format {stored_version}, but this release supports formats up to \
-             {FORMAT_VERSION}; run the newer release"
+             {DISK_FORMAT_VERSION}; run the newer release"
         );
         return Err(StoreError::Unusable { detail });
     }
-    if stored_version < FORMAT_VERSION {
+    if stored_version < DISK_FORMAT_VERSION {
         let mut batch = Batch::default();
-        FormatVersion(FORMAT_VERSION).put(&mut batch);
+        FormatVersion(DISK_FORMAT_VERSION).put(&mut batch);
         store.apply(batch)?;
         store.sync()?;
     }
@@ -52,16 +52,16 @@ mod tests {
     fn unversioned_data_is_marked_with_current_format() {
         let store = SimDisk::new().open();
         check_and_upgrade_format_version(&store).unwrap();
-        assert_eq!(FormatVersion::get(&store).unwrap(), Some(FormatVersion(FORMAT_VERSION)));
+        assert_eq!(FormatVersion::get(&store).unwrap(), Some(FormatVersion(DISK_FORMAT_VERSION)));
         check_and_upgrade_format_version(&store).unwrap();
     }
 
     #[test]
     fn rejects_newer_format_without_modifying_it() {
         let store = SimDisk::new().open();
-        write_format_version(&store, FORMAT_VERSION + 1);
+        write_format_version(&store, DISK_FORMAT_VERSION + 1);
         let message = check_and_upgrade_format_version(&store).unwrap_err().to_string();
         assert!(message.contains("a newer release"), "{message}");
-        assert_eq!(FormatVersion::get(&store).unwrap(), Some(FormatVersion(FORMAT_VERSION + 1)));
+        assert_eq!(FormatVersion::get(&store).unwrap(), Some(FormatVersion(DISK_FORMAT_VERSION + 1)));
     }
 }

@@ -38,7 +38,7 @@ pub enum Tree {
     /// The node's identity, restart counter (incarnation), data format version and encryption metadata. This
     /// tree is never encrypted.
     Meta = 1,
-    /// The replication log, as blocks of entries that are keyed by [`keys::BlockKey`]. The log is stored
+    /// The replication log, as blocks of entries that are keyed by [`keys::LogBlockKey`]. The log is stored
     /// separately, so a batch cannot change both the log and another tree.
     Log = 2,
     /// Session records, keyed by partition and session key.
@@ -95,7 +95,7 @@ impl Batch {
 }
 
 /// A key and its value, as returned by a scan.
-pub type Entry = (Vec<u8>, Vec<u8>);
+pub type KeyValuePair = (Vec<u8>, Vec<u8>);
 
 /// A node's persistent key-value storage. Methods may block on disk I/O, so keep them off a request's hot
 /// path.
@@ -119,10 +119,16 @@ pub trait Store: Send + Sync + 'static {
     fn apply(&self, batch: Batch) -> Result<(), StoreError>;
 
     /// Returns up to `items_max` entries with `from <= key < to`, in ascending key order.
-    fn scan(&self, tree: Tree, from: &[u8], to: &[u8], items_max: usize) -> Result<Vec<Entry>, StoreError>;
+    fn scan(
+        &self,
+        tree: Tree,
+        from: &[u8],
+        to: &[u8],
+        items_max: usize,
+    ) -> Result<Vec<KeyValuePair>, StoreError>;
 
     /// Returns the last entry with `key < to`.
-    fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<Entry>, StoreError>;
+    fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<KeyValuePair>, StoreError>;
 
     /// Makes all applied batches durable, except those that change the replication log. Use `sync_log` for
     /// those.
@@ -145,3 +151,7 @@ pub trait Store: Send + Sync + 'static {
         0
     }
 }
+
+#[deprecated(note = "renamed to `KeyValuePair`")]
+#[doc(hidden)]
+pub type Entry = KeyValuePair;

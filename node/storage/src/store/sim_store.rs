@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::{Batch, Change, Entry, Store, StoreError, Tree};
+use super::{Batch, Change, KeyValuePair, Store, StoreError, Tree};
 
 type DiskContents = BTreeMap<(Tree, Vec<u8>), Vec<u8>>;
 
@@ -49,7 +49,7 @@ struct DiskState {
     unsynced_log_changes: Vec<Change>,
     /// A counter that increases each time the disk is opened or crashes. A `SimStore` handle is valid only
     /// while it has the current value.
-    valid_handle_generation: u64,
+    open_and_crash_count: u64,
     sync_error: Option<StoreError>,
     injected_faults: InjectedFaults,
 }
@@ -72,9 +72,9 @@ impl SimDisk {
     #[must_use]
     pub fn open(&self) -> SimStore {
         let mut state = self.state.lock();
-        state.valid_handle_generation += 1;
+        state.open_and_crash_count += 1;
         state.sync_error = None;
-        SimStore { disk: self.clone(), disk_generation_at_open: state.valid_handle_generation }
+        SimStore { disk: self.clone(), disk_generation_at_open: state.open_and_crash_count }
     }
 
     /// Simulates a power loss. `crash` determines how many unsynced batches and log changes survive. The
@@ -97,7 +97,7 @@ impl SimDisk {
         );
         state.contents_including_unsynced = state.durable_contents.clone();
         state.injected_faults.should_fail_next_sync = false;
-        state.valid_handle_generation += 1;
+        state.open_and_crash_count += 1;
     }
 
     /// Injects a fault that makes the next sync fail. All writes and syncs after it also fail, until the disk
@@ -141,7 +141,7 @@ impl SimDisk {
 
     /// Returns a copy of this disk, except that the contents of `tree` are taken from the disk `other`.
     #[must_use]
-    pub fn copy_with_tree_from(&self, tree: Tree, other: &Self) -> Self {
+    pub fn copy_replacing_tree(&self, tree: Tree, other: &Self) -> Self {
         let copy = self.copy();
         let other_contents = other.state.lock().contents_including_unsynced.clone();
         {
@@ -168,7 +168,7 @@ impl SimDisk {
 
     /// Returns the total size of the disk's keys and values, in bytes.
     #[must_use]
-    pub fn bytes(&self) -> u64 {
+    pub fn used_bytes(&self) -> u64 {
         total_bytes(&self.state.lock().contents_including_unsynced)
     }
 
@@ -189,7 +189,7 @@ impl SimStore {
         use_disk: impl FnOnce(&mut DiskState) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let mut state = self.disk.state.lock();
-        if state.valid_handle_generation != self.disk_generation_at_open {
+        if state.open_and_crash_count != self.disk_generation_at_open {
             return Err(simulated_io_error(operation, "the simulated disk was detached"));
         }
         if state.injected_faults.should_fail_all_io {
@@ -221,7 +221,13 @@ impl Store for SimStore {
         })
     }
 
-    fn scan(&self, tree: Tree, from: &[u8], to: &[u8], items_max: usize) -> Result<Vec<Entry>, StoreError> {
+    fn scan(
+        &self,
+        tree: Tree,
+        from: &[u8],
+        to: &[u8],
+        items_max: usize,
+    ) -> Result<Vec<KeyValuePair>, StoreError> {
         if from >= to {
             return Ok(Vec::new());
         }
@@ -232,7 +238,7 @@ impl Store for SimStore {
         })
     }
 
-    fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<Entry>, StoreError> {
+    fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<KeyValuePair>, StoreError> {
         let range = (Bound::Included((tree, Vec::new())), Bound::Excluded((tree, to.to_vec())));
         if to.is_empty() {
             return Ok(None);
@@ -328,15 +334,23 @@ impl SimDisk {
         self.set_capacity_bytes(bytes_max)
     }
 
-    #[deprecated(note = "renamed to `copy_with_tree_from`")]
+    #[deprecated(note = "renamed to `copy_replacing_tree`")]
     #[doc(hidden)]
     pub fn copy_with(&self, tree: Tree, other: &Self) -> Self {
-        self.copy_with_tree_from(tree, other)
+        self.copy_replacing_tree(tree, other)
     }
 
     #[deprecated(note = "renamed to `unsynced_write_count`")]
     #[doc(hidden)]
     pub fn unsynced_batches(&self) -> usize {
         self.unsynced_write_count()
+    }
+}
+
+impl SimDisk {
+    #[deprecated(note = "renamed to `used_bytes`")]
+    #[doc(hidden)]
+    pub fn bytes(&self) -> u64 {
+        self.used_bytes()
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::Level;
+use super::SimulationDetailArg;
 
 /// The arguments of the `run` command, which simulates many seeds and checks the invariants.
 #[derive(Args, Debug)]
@@ -27,7 +27,7 @@ pub(crate) struct RunArgs {
     /// Whether to simulate only the nodes' core logic (`core`) or whole nodes and clients (`full`) [default:
     /// core, unless the scenario specifies otherwise].
     #[arg(long, value_enum)]
-    pub(crate) level: Option<Level>,
+    pub(crate) level: Option<SimulationDetailArg>,
     /// Run this scenario. By default, each seed generates a random cluster, workload and faults.
     #[arg(long, value_name = "NAME")]
     pub(crate) scenario: Option<String>,
@@ -56,7 +56,7 @@ Examples:
 The file defines the cluster, the workload and the faults. The seed varies the
 individual requests and message latencies. See docs/operate/drills.md for all
 settings and fault kinds.")]
-pub(crate) struct DrillArgs {
+pub(crate) struct OutageDrillArgs {
     /// TOML file that describes the outage to simulate.
     #[arg(value_name = "FILE.toml")]
     pub(crate) file: PathBuf,

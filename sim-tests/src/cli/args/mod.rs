@@ -5,7 +5,7 @@ mod plan;
 
 use clap::{Parser, Subcommand, ValueEnum};
 
-pub(crate) use self::batch::{DrillArgs, InjectedBugsArgs, RunArgs};
+pub(crate) use self::batch::{InjectedBugsArgs, OutageDrillArgs, RunArgs};
 pub(crate) use self::plan::{PlanArgs, ReplayArgs, ReportArgs, ShrinkArgs, TraceHashArgs};
 
 /// Deterministic simulator: runs Sojourn clusters in one process, injects faults and checks invariants.
@@ -46,7 +46,7 @@ pub(crate) enum Command {
     /// Write an HTML report with the timeline of one run.
     Report(ReportArgs),
     /// Run a chaos drill: your own cluster, workload and faults, described in a TOML file.
-    Drill(DrillArgs),
+    Drill(OutageDrillArgs),
     /// Check that the simulator detects deliberately injected bugs.
     Plants(InjectedBugsArgs),
     /// Print a hash of all events in one run (the trace hash).
@@ -56,18 +56,18 @@ pub(crate) enum Command {
 
 /// How much of Sojourn is simulated.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
-pub(crate) enum Level {
+pub(crate) enum SimulationDetailArg {
     /// Storage, replication and membership logic, without gRPC, Raft or the client library (fast).
     Core,
     /// Whole nodes and the client library.
     Full,
 }
 
-impl From<Level> for sojourn_sim::plan::SimulationLevel {
-    fn from(level: Level) -> Self {
+impl From<SimulationDetailArg> for sojourn_sim::plan::SimulationDetailLevel {
+    fn from(level: SimulationDetailArg) -> Self {
         match level {
-            Level::Core => Self::Core,
-            Level::Full => Self::Full,
+            SimulationDetailArg::Core => Self::Core,
+            SimulationDetailArg::Full => Self::FullStack,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::Level;
+use super::SimulationDetailArg;
 
 /// Selects the simulation plan (cluster, workload and faults) to run.
 #[derive(Args, Clone, Debug)]
@@ -14,7 +14,7 @@ pub(crate) struct PlanArgs {
     pub(crate) seed: Option<u64>,
     /// How much of Sojourn to simulate [default: core, or the level of the saved plan or scenario].
     #[arg(long, value_enum)]
-    pub(crate) level: Option<Level>,
+    pub(crate) level: Option<SimulationDetailArg>,
     /// Generate the plan from this scenario.
     #[arg(long, value_name = "NAME", conflicts_with = "plan")]
     pub(crate) scenario: Option<String>,

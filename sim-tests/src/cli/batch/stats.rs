@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use sojourn_sim::coverage::FaultCoverage;
-use sojourn_sim::plan::{Plan, SimulationLevel};
+use sojourn_sim::plan::{Plan, SimulationDetailLevel};
 use sojourn_sim::record::{RedisRequestCounts, RequestCounts, RunOutcome};
-use sojourn_sim::{RunError, RunFailure};
+use sojourn_sim::{RunFailure, SimulationAborted};
 
 use crate::cli::plan_source::replay_command_for_seed;
 
@@ -20,13 +20,13 @@ pub(crate) struct FailedSeed {
 
 /// The combined statistics and failures of a batch of runs.
 pub(crate) struct BatchStats {
-    pub(crate) simulation_level: SimulationLevel,
+    pub(crate) simulation_level: SimulationDetailLevel,
     pub(crate) scenario_name: Option<String>,
     pub(crate) completed_seed_count: u64,
     pub(crate) total_simulated_us: u64,
     /// The shortest simulated duration of any run, in microseconds, and the lowest number of faults that any
     /// run started. `None` until a run has finished.
-    pub(crate) run_duration_us_min_and_faults_min: Option<(u64, u64)>,
+    pub(crate) shortest_run_us_and_fewest_faults: Option<(u64, u64)>,
     pub(crate) started_fault_count: u64,
     pub(crate) request_counts: RequestCounts,
     pub(crate) redis_request_counts: RedisRequestCounts,
@@ -41,13 +41,13 @@ pub(crate) struct BatchStats {
 impl BatchStats {
     /// Creates empty statistics for a batch of simulation runs. `simulation_level` says whether they simulate
     /// whole nodes or only the core logic.
-    pub(crate) fn new(simulation_level: SimulationLevel, scenario_name: Option<String>) -> Self {
+    pub(crate) fn new(simulation_level: SimulationDetailLevel, scenario_name: Option<String>) -> Self {
         Self {
             simulation_level,
             scenario_name,
             completed_seed_count: 0,
             total_simulated_us: 0,
-            run_duration_us_min_and_faults_min: None,
+            shortest_run_us_and_fewest_faults: None,
             started_fault_count: 0,
             request_counts: RequestCounts::default(),
             redis_request_counts: RedisRequestCounts::default(),
@@ -61,25 +61,24 @@ impl BatchStats {
     pub(crate) fn record_run(
         &mut self,
         seed: u64,
-        result: &Result<(Plan, RunOutcome), RunError>,
+        result: &Result<(Plan, RunOutcome), SimulationAborted>,
     ) -> Option<String> {
         self.completed_seed_count += 1;
         if let Ok((_, outcome)) = result {
             self.total_simulated_us += outcome.simulated_duration_us;
             self.started_fault_count += outcome.started_fault_count;
-            let (us_min, faults_min) =
-                self.run_duration_us_min_and_faults_min.unwrap_or((u64::MAX, u64::MAX));
-            self.run_duration_us_min_and_faults_min = Some((
+            let (us_min, faults_min) = self.shortest_run_us_and_fewest_faults.unwrap_or((u64::MAX, u64::MAX));
+            self.shortest_run_us_and_fewest_faults = Some((
                 us_min.min(outcome.simulated_duration_us),
                 faults_min.min(outcome.started_fault_count),
             ));
             self.request_counts.succeeded_count += outcome.request_counts.succeeded_count;
             self.request_counts.rejected_count += outcome.request_counts.rejected_count;
             self.request_counts.unknown_outcome_count += outcome.request_counts.unknown_outcome_count;
-            self.redis_request_counts.add(&outcome.redis_counts);
+            self.redis_request_counts.add(&outcome.redis_request_counts);
             self.fault_coverage.record_run(outcome);
             self.runs_ended_early_by_clock_fault +=
-                u64::from(outcome.ended_early_with_deferred_writes && outcome.violation.is_none());
+                u64::from(outcome.ended_early_on_future_timestamps && outcome.violation.is_none());
         }
         let cause = match result {
             Ok((plan, outcome)) => RunFailure::from_outcome(plan, outcome)?,

@@ -47,7 +47,7 @@ impl BatchStats {
     fn fault_coverage_table(&self) -> Vec<String> {
         let mut table = Table::new(["fault", "injected in", "had an effect in"]);
         for class in supported_fault_classes(self.simulation_level) {
-            let runs = self.fault_coverage.run_counts_for(class);
+            let runs = self.fault_coverage.fault_run_counts(class);
             if self.scenario_name.is_some() && runs.runs_with_fault_injected == 0 {
                 continue;
             }
@@ -63,7 +63,7 @@ impl BatchStats {
     /// Describes the shortest run's duration, and the lowest and average number of faults per run. Returns
     /// `None` if no run has finished.
     fn describe_run_duration_and_faults(&self) -> Option<String> {
-        let (us_min, faults_min) = self.run_duration_us_min_and_faults_min?;
+        let (us_min, faults_min) = self.shortest_run_us_and_fewest_faults?;
         Some(format!(
             "each run: at least {:.1} simulated seconds and {}; {:.1} faults on average",
             us_min as f64 / 1e6,
@@ -79,7 +79,7 @@ impl BatchStats {
                 "Redis requests: {} acknowledged ({} while single-server guarantees applied), \
                  {} with an unknown result; writes were acknowledged during {} of {} fault kinds",
                 redis.acknowledged_count,
-                redis.count_with_full_guarantees,
+                redis.count_with_single_server_semantics,
                 redis.unknown_outcome_count,
                 redis.faults_during_writes.len(),
                 supported_fault_classes(self.simulation_level).count()

@@ -2,17 +2,17 @@
 
 use std::path::Path;
 
-use sojourn_sim::drill::{Drill, DrillResults};
+use sojourn_sim::drill::{ChaosDrill, DrillResults};
 use sojourn_sim::report::{DrillSummary, render_drill_page};
 
-use crate::cli::args::DrillArgs;
+use crate::cli::args::OutageDrillArgs;
 use crate::cli::batch::{BatchEvent, ProgressDisplay, run_in_parallel};
 use crate::cli::error::CliError;
 use crate::cli::{host, output, panics};
 
 /// Simulates the outage that a drill file describes, once per seed. Prints the combined results, and writes
 /// an HTML report if requested.
-pub(crate) fn run(args: &DrillArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &OutageDrillArgs) -> Result<(), CliError> {
     let drill = load_drill(&args.file)?;
     panics::install_quiet_panic_hook();
     let mut verdict = DrillResults::default();
@@ -56,16 +56,16 @@ pub(crate) fn run(args: &DrillArgs) -> Result<(), CliError> {
     fail_on_violation(&verdict)
 }
 
-fn load_drill(path: &Path) -> Result<Drill, CliError> {
+fn load_drill(path: &Path) -> Result<ChaosDrill, CliError> {
     let text = std::fs::read_to_string(path)
         .map_err(|error| CliError::from_file_error("cannot read", path, error))?;
-    Drill::parse(&text).map_err(|error| CliError::Usage(format!("{}: {error}", path.display())))
+    ChaosDrill::parse(&text).map_err(|error| CliError::Usage(format!("{}: {error}", path.display())))
 }
 
 fn write_report(
     path: &Path,
     file: &Path,
-    drill: &Drill,
+    drill: &ChaosDrill,
     seed: u64,
     summary: &DrillSummary<'_>,
 ) -> Result<(), CliError> {

@@ -18,8 +18,8 @@ pub(crate) use self::detection::run;
 #[cfg(feature = "planted-bugs")]
 mod detection {
     use sojourn_node::injected_bugs::InjectedBug;
-    use sojourn_sim::injected_bugs::{BugDetection, find_bug, search_for_bug, simulation_level_for_bug};
-    use sojourn_sim::plan::SimulationLevel;
+    use sojourn_sim::injected_bugs::{BugDetection, detail_level_that_exposes_bug, find_bug, search_for_bug};
+    use sojourn_sim::plan::SimulationDetailLevel;
     use sojourn_sim::scenarios::{self, Scenario};
 
     use super::{CliError, InjectedBugsArgs};
@@ -27,8 +27,8 @@ mod detection {
     use crate::cli::output::{self, Table};
     use crate::cli::{host, panics};
 
-    const CORE_LEVEL_SEEDS_PER_BUG_MAX: u64 = 2_000;
-    const FULL_LEVEL_SEEDS_PER_BUG_MAX: u64 = 60;
+    const CORE_LOGIC_SIM_SEEDS_PER_BUG_MAX: u64 = 2_000;
+    const FULL_STACK_SIM_SEEDS_PER_BUG_MAX: u64 = 60;
 
     /// Searches for a seed that exposes each injected bug, or only the bug named by `--only`. Prints a table
     /// of the results.
@@ -80,9 +80,9 @@ mod detection {
     }
 
     fn seed_limit_for_bug(bug: InjectedBug, args: &InjectedBugsArgs) -> u64 {
-        args.seeds_max.unwrap_or(match simulation_level_for_bug(bug) {
-            SimulationLevel::Core => CORE_LEVEL_SEEDS_PER_BUG_MAX,
-            SimulationLevel::Full => FULL_LEVEL_SEEDS_PER_BUG_MAX,
+        args.seeds_max.unwrap_or(match detail_level_that_exposes_bug(bug) {
+            SimulationDetailLevel::Core => CORE_LOGIC_SIM_SEEDS_PER_BUG_MAX,
+            SimulationDetailLevel::FullStack => FULL_STACK_SIM_SEEDS_PER_BUG_MAX,
         })
     }
 
@@ -100,7 +100,7 @@ mod detection {
     ) -> Table {
         let mut table = Table::new(["bug", "description", "level", "detected by", "seeds"]);
         for (bug, detection) in bugs.iter().zip(detections) {
-            let level = simulation_level_for_bug(*bug).name();
+            let level = detail_level_that_exposes_bug(*bug).name();
             let (detected_by, seeds) = match detection {
                 Some(detection) => (detection.invariant_id.clone(), detection.seeds_tried.to_string()),
                 None => ("not detected".to_owned(), format!("more than {}", seed_limit_for_bug(*bug, args))),

@@ -34,7 +34,7 @@ fn print_outcome(plan: &Plan, outcome: &RunOutcome) {
     for (at_us, event) in &outcome.timeline {
         output::print_line(prose::format_event_line(*at_us, event, plan, &names));
     }
-    for (class, observed) in &outcome.fault_coverage {
+    for (class, observed) in &outcome.had_effect_by_fault_class {
         let effect = if *observed { "had an effect" } else { "had no effect" };
         output::print_line(format!("{}: {effect}", class.name()));
     }
@@ -48,7 +48,7 @@ fn print_outcome(plan: &Plan, outcome: &RunOutcome) {
         counts.rejected_count,
         counts.unknown_outcome_count
     ));
-    if outcome.ended_early_with_deferred_writes {
+    if outcome.ended_early_on_future_timestamps {
         output::print_lines(prose::describe_runs_ended_by_clock_fault(1));
     }
     output::print_line(format!("trace hash {:032x}", outcome.trace_hash));

@@ -13,7 +13,7 @@ const SEED_COUNT_DEFAULT: u64 = 1_000;
 /// Runs one simulation for each requested seed, in parallel, and prints a summary of the results.
 pub(crate) fn run(args: &RunArgs) -> Result<(), CliError> {
     let scenario = args.scenario.as_deref();
-    let level = plan_source::resolve_simulation_level(args.level, scenario);
+    let level = plan_source::choose_core_or_full_simulation(args.level, scenario);
     // Generate one plan first, so that an invalid scenario is one usage error instead of a failure of every
     // seed.
     plan_source::plan_from_seed(args.seed_base, level, scenario)?;
@@ -24,7 +24,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), CliError> {
     let mut progress = ProgressDisplay::new("seeds", total, args.plain);
     let work = |seed| {
         let plan = plan_source::plan_from_seed(seed, level, scenario)
-            .map_err(|error| sojourn_sim::RunError(error.to_string()))?;
+            .map_err(|error| sojourn_sim::SimulationAborted(error.to_string()))?;
         sojourn_sim::run(&plan, false).map(|outcome| (plan, outcome))
     };
     run_in_parallel(

@@ -37,7 +37,7 @@ pub(crate) fn run(args: &ShrinkArgs) -> Result<(), CliError> {
     output::print_line(format!(
         "\nWrote {}. Replay: {}",
         path.display(),
-        plan_source::replay_command_for_file(&path, None)
+        plan_source::format_replay_command_for_file(&path, None)
     ));
     Ok(())
 }

@@ -1,10 +1,10 @@
 //! Membership faults: nodes join, leave, or return with a wiped, cloned or restored disk.
 
-use sojourn_node::membership::{Change, NodeState as Member, desired_voters};
+use sojourn_node::membership::{MembershipChange, NodeState as Member, desired_voters};
 use sojourn_node::session::ReplicaId;
 use sojourn_node::store::SimDisk;
 
-use super::{DiskBackup, ExpectedEffect, World};
+use super::{DiskBackup, ExpectedEffect, SimulatedWorld};
 use crate::core_level::node::SimMachine;
 use crate::plan::{Fault, NodeId};
 use crate::record::{DiskLoss, NodeState, RunEvent};
@@ -13,9 +13,9 @@ use crate::record::{DiskLoss, NodeState, RunEvent};
 pub(super) const OPERATOR_RETRY_INTERVAL_US: u64 = 12_000_000;
 
 /// How often the simulated operator checks whether a membership change has completed.
-pub(super) const OPERATOR_POLL_INTERVAL_US: u64 = 300_000;
+pub(super) const MEMBERSHIP_CHANGE_POLL_INTERVAL_US: u64 = 300_000;
 
-impl World {
+impl SimulatedWorld {
     pub(super) fn inject_cluster_fault(&mut self, fault_index: usize, fault: &Fault) {
         match fault {
             Fault::RegionLost { region } => {
@@ -59,7 +59,7 @@ impl World {
             }
             Fault::RemovedNodeReturns { node } => {
                 self.remove_node(*node);
-                self.cut_power(*node, false);
+                self.simulate_power_loss(*node, false);
                 self.fault_tracker
                     .expected_effects_by_fault
                     .insert(fault_index, ExpectedEffect::NodeFenced(*node));
@@ -84,23 +84,29 @@ impl World {
                 };
                 self.fault_tracker.disk_backups_by_fault.insert(fault_index, backup);
             }
-            Fault::Poison { node } => self.fault_tracker.poison_faults.begin_fault(fault_index, *node),
+            Fault::Poison { node } => {
+                self.fault_tracker.log_entry_corruption_faults.begin_fault(fault_index, *node)
+            }
             Fault::Overload { region } => self.inject_overload(fault_index, usize::from(*region)),
             _ => {}
         }
     }
 
-    pub(super) fn revert_cluster_fault(&mut self, fault_index: usize, fault: &Fault) {
+    pub(super) fn revert_cluster_fault(&mut self, restore_fault_index: usize, fault: &Fault) {
         match fault {
             Fault::RegionLost { region } => {
-                for node in self.fault_tracker.lost_nodes_by_fault.remove(&fault_index).unwrap_or_default() {
-                    self.remove_destroyed_node_periodically(node);
+                for node in
+                    self.fault_tracker.lost_nodes_by_fault.remove(&restore_fault_index).unwrap_or_default()
+                {
+                    self.keep_proposing_node_removal(node);
                     let replacement = self.add_machine(usize::from(*region), 0);
                     self.start_node(replacement);
                 }
             }
             Fault::DrainNode { .. } | Fault::RetireNode { .. } => {
-                if let Some(replica) = self.fault_tracker.drained_replicas_by_fault.remove(&fault_index) {
+                if let Some(replica) =
+                    self.fault_tracker.drained_replicas_by_fault.remove(&restore_fault_index)
+                {
                     self.reactivate_replica(replica);
                 }
             }
@@ -116,8 +122,8 @@ impl World {
                 }
             }
             Fault::ClonedDisk { .. } => {
-                if let Some(clone) = self.fault_tracker.cloned_nodes_by_fault.remove(&fault_index) {
-                    self.cut_power(clone, false);
+                if let Some(clone) = self.fault_tracker.cloned_nodes_by_fault.remove(&restore_fault_index) {
+                    self.simulate_power_loss(clone, false);
                     if let Some(machine) = self.machine_mut(clone) {
                         machine.is_decommissioned = true;
                     }
@@ -125,22 +131,24 @@ impl World {
             }
             Fault::BackupRestored { node } => {
                 let Some(DiskBackup { disk, cluster_state, .. }) =
-                    self.fault_tracker.disk_backups_by_fault.remove(&fault_index)
+                    self.fault_tracker.disk_backups_by_fault.remove(&restore_fault_index)
                 else {
                     return;
                 };
-                self.cut_power(*node, false);
+                self.simulate_power_loss(*node, false);
                 let Some(machine) = self.machine_mut(*node) else { return };
                 machine.disk = disk;
                 machine.cluster_state = cluster_state;
-                let loss = DiskLoss::WritesSinceBackup { fault_index };
+                let loss = DiskLoss::WritesSinceBackup { restore_fault_index };
                 self.record_event(RunEvent::DiskDataLost { node: *node, loss });
                 self.start_node(*node);
                 self.fault_tracker
                     .expected_effects_by_fault
-                    .insert(fault_index, ExpectedEffect::NodeReady(*node));
+                    .insert(restore_fault_index, ExpectedEffect::NodeReady(*node));
             }
-            Fault::Poison { .. } => self.fault_tracker.poison_faults.end_fault(fault_index),
+            Fault::Poison { .. } => {
+                self.fault_tracker.log_entry_corruption_faults.end_fault(restore_fault_index)
+            }
             _ => {}
         }
     }
@@ -148,7 +156,7 @@ impl World {
     /// Cuts a node's power and wipes its disk. Also discards the backups of that disk, because the node will
     /// rejoin as a new replica.
     fn wipe_node(&mut self, node: NodeId) {
-        self.cut_power(node, false);
+        self.simulate_power_loss(node, false);
         self.fault_tracker.disk_backups_by_fault.retain(|_, backup| backup.node != node);
         let Some(machine) = self.machine_mut(node) else { return };
         machine.disk = SimDisk::new();
@@ -180,17 +188,22 @@ impl World {
     }
 
     fn propose_removal(&mut self, replica: ReplicaId) {
-        drop(self.propose_membership_change(None, Change::SetState { replica, state: Member::Removed }));
+        drop(
+            self.propose_membership_change(
+                None,
+                MembershipChange::SetState { replica, state: Member::Removed },
+            ),
+        );
     }
 
     /// Periodically proposes the removal of a destroyed node, for the rest of the run. One removal is not
     /// enough, because a join proposal that was in flight can still make the node a member.
-    fn remove_destroyed_node_periodically(&mut self, node: NodeId) {
+    fn keep_proposing_node_removal(&mut self, node: NodeId) {
         if let Some(replica) = self.replica_id_of_node(node) {
             self.propose_removal(replica);
         }
         self.schedule_after_us(OPERATOR_RETRY_INTERVAL_US, move |world| {
-            world.remove_destroyed_node_periodically(node)
+            world.keep_proposing_node_removal(node)
         });
     }
 
@@ -198,7 +211,9 @@ impl World {
     /// so that it joins as a new member.
     fn rejoin_after_removal(&mut self, node: NodeId) {
         if self.replica_id_of_node(node).is_some() {
-            self.schedule_after_us(OPERATOR_POLL_INTERVAL_US, move |world| world.rejoin_after_removal(node));
+            self.schedule_after_us(MEMBERSHIP_CHANGE_POLL_INTERVAL_US, move |world| {
+                world.rejoin_after_removal(node)
+            });
         } else {
             self.start_node(node);
         }
@@ -223,7 +238,7 @@ impl World {
     /// cluster must reject `node`.
     pub(in crate::core_level) fn record_fencing_failure(&mut self, node: NodeId, accepted_by: NodeId) {
         self.add_to_trace_hash(&("let in", node, accepted_by));
-        self.record_event(RunEvent::FencingFailed { node });
+        self.record_event(RunEvent::IllegitimateNodeAccepted { node });
     }
 
     /// Returns the nodes that should have been fenced off, but were not. These are removed nodes that are

@@ -3,11 +3,11 @@
 use sojourn_node::env::Rng;
 use sojourn_node::store::Tree;
 
-use super::{ExpectedEffect, World};
+use super::{ExpectedEffect, SimulatedWorld};
 use crate::plan::{Fault, NodeId};
 use crate::record::{DiskLoss, RunEvent};
 
-impl World {
+impl SimulatedWorld {
     /// Injects a disk fault. Returns `false` if `fault` is not a disk fault.
     pub(super) fn inject_disk_fault(&mut self, fault_index: usize, fault: &Fault) -> bool {
         match fault {
@@ -20,7 +20,7 @@ impl World {
             }
             Fault::DiskFull { node } => {
                 let Some(machine) = self.machine_mut(*node) else { return true };
-                machine.disk.set_capacity_bytes(Some(machine.disk.bytes()));
+                machine.disk.set_capacity_bytes(Some(machine.disk.used_bytes()));
                 self.fault_tracker
                     .expected_effects_by_fault
                     .insert(fault_index, ExpectedEffect::NodeUnhealthy(*node));
@@ -56,7 +56,7 @@ impl World {
         match fault {
             Fault::FailedSync { node } => {
                 // The OS discards data that it failed to sync, which has the same effect as a power loss.
-                self.cut_power(*node, true);
+                self.simulate_power_loss(*node, true);
                 self.start_node(*node);
             }
             Fault::DiskFull { node } => {
@@ -84,7 +84,7 @@ impl World {
 
     /// Cuts a node's power, flips one random bit of a stored record, and restarts the node.
     fn inject_bit_flip(&mut self, fault_index: usize, node: NodeId) {
-        self.cut_power(node, false);
+        self.simulate_power_loss(node, false);
         let Some(disk) = self.machine_mut(node).map(|machine| machine.disk.clone()) else { return };
         let keys = disk.keys(Tree::Records);
         if !keys.is_empty() {

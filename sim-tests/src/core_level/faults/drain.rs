@@ -1,14 +1,14 @@
 //! Drains and removes nodes, as an operator does with `sojourn node drain` and `sojourn node remove`.
 
-use sojourn_node::membership::{Change, NodeState as Member};
+use sojourn_node::membership::{MembershipChange, NodeState as Member};
 use sojourn_node::session::ReplicaId;
 
-use super::World;
-use super::cluster::{OPERATOR_POLL_INTERVAL_US, OPERATOR_RETRY_INTERVAL_US};
+use super::SimulatedWorld;
+use super::cluster::{MEMBERSHIP_CHANGE_POLL_INTERVAL_US, OPERATOR_RETRY_INTERVAL_US};
 use crate::plan::NodeId;
 use crate::record::RunEvent;
 
-impl World {
+impl SimulatedWorld {
     /// Returns whether `node` is active and its region has another active node.
     pub(super) fn can_drain_node(&self, node: NodeId) -> bool {
         let state = self.raft.committed_state();
@@ -25,7 +25,10 @@ impl World {
     pub(super) fn drain_node(&mut self, fault_index: usize, node: NodeId, remove_after: bool) {
         let Some(replica) = self.replica_id_of_node(node) else { return };
         self.fault_tracker.drained_replicas_by_fault.insert(fault_index, replica);
-        drop(self.propose_membership_change(None, Change::SetState { replica, state: Member::Draining }));
+        drop(self.propose_membership_change(
+            None,
+            MembershipChange::SetState { replica, state: Member::Draining },
+        ));
         self.poll_drain_progress(fault_index, node, remove_after);
     }
 
@@ -34,7 +37,7 @@ impl World {
             return;
         };
         if !self.has_completed_handover(node, replica) {
-            return self.schedule_after_us(OPERATOR_POLL_INTERVAL_US, move |world| {
+            return self.schedule_after_us(MEMBERSHIP_CHANGE_POLL_INTERVAL_US, move |world| {
                 world.poll_drain_progress(fault_index, node, remove_after)
             });
         }
@@ -68,7 +71,12 @@ impl World {
 
     /// Reactivates a drained replica, and retries until the change is committed.
     pub(super) fn reactivate_replica(&mut self, replica: ReplicaId) {
-        drop(self.propose_membership_change(None, Change::SetState { replica, state: Member::Active }));
+        drop(
+            self.propose_membership_change(
+                None,
+                MembershipChange::SetState { replica, state: Member::Active },
+            ),
+        );
         self.schedule_after_us(OPERATOR_RETRY_INTERVAL_US, move |world| {
             let state = world.raft.committed_state();
             if state.nodes.get(&replica).is_some_and(|node| node.state == Member::Draining) {

@@ -1,6 +1,6 @@
 //! Detects whether a fault had an effect on a node.
 
-use super::World;
+use super::SimulatedWorld;
 use crate::plan::NodeId;
 use crate::record::NodeState;
 
@@ -21,7 +21,7 @@ pub(in crate::core_level) enum ExpectedEffect {
     NodeFenced(NodeId),
 }
 
-impl World {
+impl SimulatedWorld {
     /// Checks each injected fault for its expected effect, and records the faults whose effect has now
     /// occurred.
     pub(in crate::core_level) fn check_fault_effects(&mut self) {

@@ -16,9 +16,9 @@ use sojourn_node::session::ReplicaId;
 use sojourn_node::store::SimDisk;
 
 use self::effects::ExpectedEffect;
-use self::poison::PoisonFaultTracker;
+use self::poison::LogEntryCorruptionTracker;
 pub(super) use self::poison::{FORGED_ENTRY_MARKER_ATTRIBUTE, contains_forged_entry_marker};
-use super::World;
+use super::SimulatedWorld;
 use crate::plan::{Fault, NodeId, Plan, PlannedFault};
 use crate::record::{NodeState, RunEvent};
 
@@ -40,7 +40,7 @@ pub(super) struct FaultTracker {
     /// The replica that each drain fault is draining. When the fault ends, the replica is reactivated unless
     /// it was removed.
     drained_replicas_by_fault: BTreeMap<usize, ReplicaId>,
-    poison_faults: PoisonFaultTracker,
+    log_entry_corruption_faults: LogEntryCorruptionTracker,
 }
 
 /// A copy of a node's disk and cluster state. A `BackupRestored` fault takes the copy when it starts, and
@@ -63,7 +63,7 @@ impl FaultTracker {
             lost_nodes_by_fault: BTreeMap::new(),
             cloned_nodes_by_fault: BTreeMap::new(),
             drained_replicas_by_fault: BTreeMap::new(),
-            poison_faults: PoisonFaultTracker::default(),
+            log_entry_corruption_faults: LogEntryCorruptionTracker::default(),
         }
     }
 
@@ -72,11 +72,11 @@ impl FaultTracker {
     }
 }
 
-impl World {
+impl SimulatedWorld {
     /// Schedules the start and the end of every planned fault. The planned times are relative to this call.
     pub(super) fn schedule_faults(&mut self) {
         for (fault_index, planned) in self.fault_tracker.planned_faults.clone().into_iter().enumerate() {
-            let at_us = planned.at_ms * 1_000;
+            let at_us = planned.start_at_ms * 1_000;
             let duration_us = planned.lasts_ms * 1_000;
             self.schedule_after_us(at_us, move |world| {
                 world.begin_fault(fault_index);
@@ -183,7 +183,7 @@ impl World {
                 self.inject_clock_fault(fault_index, node, |clock| clock.shift_wall_clock(by_ms))
             }
             Fault::BootClockBack { node, by_ms } => {
-                self.cut_power(node, false);
+                self.simulate_power_loss(node, false);
                 let by_ms = i64::try_from(by_ms).unwrap_or(i64::MAX);
                 self.inject_clock_fault(fault_index, node, |clock| clock.shift_wall_clock(-by_ms));
                 self.start_node(node);
@@ -243,7 +243,7 @@ impl World {
 
     fn inject_power_loss(&mut self, fault_index: usize, nodes: Vec<NodeId>, torn: bool) {
         for node in nodes {
-            self.cut_power(node, torn);
+            self.simulate_power_loss(node, torn);
         }
         self.record_fault_had_effect(fault_index);
     }

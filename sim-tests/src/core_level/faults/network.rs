@@ -1,6 +1,6 @@
 //! Network faults: partitions, packet loss, duplication, reordering, delays and connection resets.
 
-use super::World;
+use super::SimulatedWorld;
 use crate::core_level::network::{NetworkFault, NetworkPartitionScope};
 use crate::plan::{Fault, NetworkPartitionMode};
 
@@ -13,26 +13,29 @@ fn to_network_fault(fault: &Fault) -> Option<NetworkFault> {
             NetworkFault::Partition(NetworkPartitionScope::Nodes(left.clone()), *cut)
         }
         Fault::OneWay { from, to } => NetworkFault::Partition(
-            NetworkPartitionScope::OneWay { from: *from, to: *to },
+            NetworkPartitionScope::BlockOneDirection { from: *from, to: *to },
             NetworkPartitionMode::Drop,
         ),
         Fault::Bridge { node, left } => NetworkFault::Partition(
-            NetworkPartitionScope::SplitWithBridge { bridge_node: *node, isolated_nodes: left.clone() },
+            NetworkPartitionScope::IsolateExceptFromBridge {
+                bridge_node: *node,
+                isolated_nodes: left.clone(),
+            },
             NetworkPartitionMode::Drop,
         ),
         Fault::Clog { from, to } => NetworkFault::Partition(
-            NetworkPartitionScope::OneWay { from: *from, to: *to },
+            NetworkPartitionScope::BlockOneDirection { from: *from, to: *to },
             NetworkPartitionMode::Hold,
         ),
         Fault::Loss { permille } => NetworkFault::PacketLoss { loss_rate_permille: *permille },
         Fault::Duplicate { permille } => NetworkFault::DuplicateBatches { probability_permille: *permille },
-        Fault::Reorder { permille } => NetworkFault::ReorderEntries { probability_permille: *permille },
+        Fault::Reorder { permille } => NetworkFault::ReorderLogEntries { probability_permille: *permille },
         Fault::Delay { extra_ms } => NetworkFault::CrossRegionDelay { extra_ms: *extra_ms },
         _ => return None,
     })
 }
 
-impl World {
+impl SimulatedWorld {
     /// Injects a network fault. Returns `false` if `fault` is not a network fault.
     pub(super) fn inject_network_fault(&mut self, fault_index: usize, fault: &Fault) -> bool {
         if let Fault::Reset { a, b } = fault {

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use sojourn_node::coordinator::{ReadOptions, SessionOperation, SessionTarget, WriteOptions};
+use sojourn_node::coordinator::{ReadOptions, RequestedSession, SessionOperation, WriteOptions};
 use sojourn_node::engine::Changes;
 use sojourn_node::env::Rng;
 use sojourn_node::replication::Consistency;
-use sojourn_node::session::{SecretHash, Value, ValueKind};
+use sojourn_node::session::{SessionIdSecretHash, Value, ValueKind};
 
-use super::World;
+use super::SimulatedWorld;
 use crate::core_level::operations::{
     ClientRequest, ClientSessionTracker, RequestKind, build_create_request, send_request,
 };
@@ -28,7 +28,7 @@ const UNKNOWN_ID_READS_PER_BURST: u32 = 50;
 
 /// The number of the first session that is created as background load. Sessions created for other purposes
 /// have lower numbers.
-const FIRST_BACKGROUND_SESSION_NUMBER: u32 = 2_000_000;
+const BACKGROUND_LOAD_FIRST_SESSION_ID: u32 = 2_000_000;
 
 /// Sessions numbered from this value upward are never created. Overload faults read them to make nodes look
 /// up unknown session IDs.
@@ -40,7 +40,7 @@ const BACKGROUND_ATTRIBUTE_BYTES: usize = 256;
 /// clock faults cannot expire these sessions.
 const BACKGROUND_SESSION_TTL_MS: u64 = 24 * 3_600_000;
 
-impl World {
+impl SimulatedWorld {
     /// Schedules the requests of an overload fault. Session reads and creations are spread over the fault's
     /// duration, and a burst of reads of unknown IDs is sent at its start.
     pub(super) fn inject_overload(&mut self, fault_index: usize, region: usize) {
@@ -73,16 +73,16 @@ impl World {
     }
 
     fn build_random_read_request(&mut self) -> ClientRequest {
-        let session = SessionId(self.rng.random_range(0..self.plan.shape.sessions.max(1)));
+        let session = SessionId(self.rng.random_range(0..self.plan.shape.session_count.max(1)));
         let is_quorum = self.rng.random_bool(0.2);
         let level = if is_quorum { Consistency::LocalQuorum } else { Consistency::LocalOne };
         self.build_request_for_session(session, build_read_request(level))
     }
 
     fn build_background_create_request(&mut self) -> ClientRequest {
-        self.client_sessions.background_session_count += 1;
+        self.client_sessions.background_load_session_count += 1;
         let session =
-            SessionId(FIRST_BACKGROUND_SESSION_NUMBER + self.client_sessions.background_session_count);
+            SessionId(BACKGROUND_LOAD_FIRST_SESSION_ID + self.client_sessions.background_load_session_count);
         let value =
             Value { kind: ValueKind::Data, bytes: Bytes::from_static(&[b'x'; BACKGROUND_ATTRIBUTE_BYTES]) };
         let changes = Changes { set_attributes: vec![("other".into(), value)], ..Changes::default() };
@@ -95,10 +95,10 @@ impl World {
 
     fn build_request_for_session(&self, session: SessionId, kind: RequestKind) -> ClientRequest {
         let partition = self.client_sessions.partition_of_session(session);
-        let target_session = SessionTarget {
+        let target_session = RequestedSession {
             key: ClientSessionTracker::session_key(session),
             partition,
-            shown: SecretHash::ORIGINAL_ID,
+            shown: SessionIdSecretHash::FOR_UNROTATED_ID,
         };
         ClientRequest { target_session, kind, session_to_revoke: None }
     }

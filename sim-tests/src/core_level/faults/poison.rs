@@ -9,7 +9,7 @@ use sojourn_node::env::{Rng, StdRng};
 use sojourn_node::replication::Replica;
 use sojourn_node::session::{DecodeLimits, Origin, Register, Session, SessionState, Value, ValueKind};
 
-use super::World;
+use super::SimulatedWorld;
 use crate::core_level::network::NetworkFault;
 use crate::plan::NodeId;
 use crate::record::RunEvent;
@@ -28,7 +28,7 @@ pub(in crate::core_level) fn contains_forged_entry_marker(fragment: &[u8]) -> bo
 }
 
 /// The maximum number of log entries that one `Poison` fault replaces with malformed or forged entries.
-const POISONED_ENTRIES_PER_FAULT_MAX: usize = 8;
+const CORRUPTED_LOG_ENTRIES_PER_FAULT_MAX: usize = 8;
 
 /// The size of a log entry payload that exceeds the decoder's limit by one byte.
 const OVERSIZED_ENTRY_PAYLOAD_BYTES: usize = (4 << 20) + 1;
@@ -38,27 +38,27 @@ const DECADE_MS: u64 = 10 * 365 * 86_400_000;
 /// Tracks the active faults that corrupt the log entries which a node receives. For each fault, stores the
 /// target node and the number of entries corrupted so far.
 #[derive(Default)]
-pub(super) struct PoisonFaultTracker {
-    node_and_poisoned_count_by_fault: BTreeMap<usize, (NodeId, usize)>,
+pub(super) struct LogEntryCorruptionTracker {
+    node_and_corruption_count_by_fault: BTreeMap<usize, (NodeId, usize)>,
 }
 
-impl PoisonFaultTracker {
+impl LogEntryCorruptionTracker {
     pub(super) fn begin_fault(&mut self, fault_index: usize, node: NodeId) {
-        self.node_and_poisoned_count_by_fault.insert(fault_index, (node, 0));
+        self.node_and_corruption_count_by_fault.insert(fault_index, (node, 0));
     }
 
     pub(super) fn end_fault(&mut self, fault_index: usize) {
-        self.node_and_poisoned_count_by_fault.remove(&fault_index);
+        self.node_and_corruption_count_by_fault.remove(&fault_index);
     }
 
     /// Finds a `Poison` fault that targets `node` and has not reached its limit of corrupted log entries.
     /// Counts one more entry against that limit, and returns the fault's index.
-    fn try_consume_corruption_budget(&mut self, node: NodeId) -> Option<usize> {
+    fn try_reserve_log_entry_corruption(&mut self, node: NodeId) -> Option<usize> {
         let can_poison = |(target, count): &&mut (NodeId, usize)| {
-            *target == node && *count < POISONED_ENTRIES_PER_FAULT_MAX
+            *target == node && *count < CORRUPTED_LOG_ENTRIES_PER_FAULT_MAX
         };
         let mut faults = self
-            .node_and_poisoned_count_by_fault
+            .node_and_corruption_count_by_fault
             .iter_mut()
             .map(|(fault_index, fault)| (*fault_index, fault));
         let (fault_index, (_, count)) = faults.find(|(_, fault)| can_poison(fault))?;
@@ -67,7 +67,7 @@ impl PoisonFaultTracker {
     }
 }
 
-impl World {
+impl SimulatedWorld {
     /// Duplicates, reorders or corrupts an incoming batch of log entries, according to the active faults.
     /// Returns the entries to apply immediately.
     pub(in crate::core_level) fn tamper_with_batch(
@@ -84,7 +84,7 @@ impl World {
             self.apply_entries_after_delay(process, entries.clone(), 3_000_000);
         }
         let reorder = |effect: &NetworkFault| match effect {
-            NetworkFault::ReorderEntries { probability_permille } => Some(*probability_permille),
+            NetworkFault::ReorderLogEntries { probability_permille } => Some(*probability_permille),
             _ => None,
         };
         if let Some(fault) = self.network.pick_fault_affecting_message(&mut self.rng, reorder) {
@@ -121,7 +121,9 @@ impl World {
         if entries.is_empty() {
             return entries;
         }
-        let Some(fault) = self.fault_tracker.poison_faults.try_consume_corruption_budget(process.0) else {
+        let Some(fault) =
+            self.fault_tracker.log_entry_corruption_faults.try_reserve_log_entry_corruption(process.0)
+        else {
             return entries;
         };
         let index = self.rng.random_range(0..entries.len());

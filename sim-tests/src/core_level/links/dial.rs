@@ -8,13 +8,13 @@ use sojourn_proto::replication::v1 as pb;
 
 use super::{ConnectionEnd, Frame, LinkConnection};
 use crate::core_level::node::parse_node_address;
-use crate::core_level::{World, layout};
+use crate::core_level::{SimulatedWorld, layout};
 use crate::plan::{Fault, NodeId};
 
 /// If a link stayed open for at least this many microseconds, the reconnect backoff is reset to its minimum.
 const LINK_UPTIME_TO_RESET_BACKOFF_US: u64 = 10_000_000;
 
-impl World {
+impl SimulatedWorld {
     /// Starts connecting to each cluster member that the node is not already dialing.
     pub(in crate::core_level) fn dial_new_members(&mut self, process: (NodeId, u64)) {
         let Some(running) = self.running_node(process) else { return };
@@ -54,11 +54,9 @@ impl World {
         self.send_frame(conn, 0, Frame::Hello(build_hello_frame(&membership, me)));
         // Close the connection if the handshake times out, which also schedules the next attempt.
         self.schedule_on_node(process, timeout_ms * 1_000, move |world| {
-            if world
-                .connections
-                .get(&conn)
-                .is_some_and(|connection| connection.end(0).is_open && connection.end(0).link.is_none())
-            {
+            if world.connections.get(&conn).is_some_and(|connection| {
+                connection.endpoint_on_side(0).is_open && connection.endpoint_on_side(0).link.is_none()
+            }) {
                 world.close_connection(conn, 0);
             }
         });
@@ -67,7 +65,8 @@ impl World {
     /// Schedules another dial after a connection that this node dialed has closed.
     pub(super) fn schedule_redial(&mut self, conn: u64) {
         let Some((peer, started_us)) = self.dialed_peer_and_time_by_connection.remove(&conn) else { return };
-        let Some(process) = self.connections.get(&conn).map(|connection| connection.end(0).process_id())
+        let Some(process) =
+            self.connections.get(&conn).map(|connection| connection.endpoint_on_side(0).process_id())
         else {
             return;
         };
@@ -118,8 +117,8 @@ impl World {
     /// Handles the peer's `Hello` frame: authenticates the peer, and then opens or closes the link.
     pub(super) fn handle_hello(&mut self, conn: u64, side: usize, hello_frame: pb::Frame) {
         let Some(connection) = self.connections.get(&conn) else { return };
-        let process = connection.end(side).process_id();
-        let from = connection.end(side ^ 1).node;
+        let process = connection.endpoint_on_side(side).process_id();
+        let from = connection.endpoint_on_side(side ^ 1).node;
         let Some(running) =
             self.machines.get(usize::from(process.0.0)).and_then(|machine| machine.running_process.as_ref())
         else {
@@ -134,7 +133,7 @@ impl World {
         };
         // The frame may come from an earlier process of the caller, which was not fenced.
         let must_be_rejected = caller.should_cluster_reject_node
-            && caller.process_generation == connection.end(side ^ 1).process_id().1;
+            && caller.process_generation == connection.endpoint_on_side(side ^ 1).process_id().1;
         let dialed_peer = self.dialed_peer_and_time_by_connection.get(&conn).map(|(peer, _)| *peer);
         match check_hello(&membership, me.replica, Some(hello_frame), &identity) {
             Ok(peer) if side == 1 || dialed_peer == Some(peer.replica) => {

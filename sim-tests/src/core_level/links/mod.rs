@@ -11,13 +11,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sojourn_node::engine::LogEntry;
 use sojourn_node::replication::LinkIdentity;
-use sojourn_node::replication::batch::{BatchContext, Decoder, Encoder};
-use sojourn_node::replication::core::{Event, Message};
+use sojourn_node::replication::batch::{BatchCodecParams, LogBatchDecoder, LogBatchEncoder};
+use sojourn_node::replication::core::{Event, PeerControlMessage};
 use sojourn_node::session::Origin;
 use sojourn_proto::replication::v1 as pb;
 
 use self::stream::FrameStream;
-use super::World;
+use super::SimulatedWorld;
 use super::faults::contains_forged_entry_marker;
 use super::node::OpenLink;
 use crate::plan::NodeId;
@@ -27,7 +27,7 @@ use crate::record::RunEvent;
 pub(super) enum Frame {
     Hello(pb::Frame),
     EntryBatch(Bytes),
-    ReplicationMessage(Message),
+    ReplicationMessage(PeerControlMessage),
     /// The sender closed the connection.
     Close,
 }
@@ -56,12 +56,12 @@ struct ConnectionEnd {
 struct EstablishedLink {
     peer_replica_identity: Origin,
     id: u64,
-    encoder: Encoder,
-    decoder: Decoder,
+    encoder: LogBatchEncoder,
+    decoder: LogBatchDecoder,
 }
 
 impl LinkConnection {
-    fn end(&self, side: usize) -> &ConnectionEnd {
+    fn endpoint_on_side(&self, side: usize) -> &ConnectionEnd {
         &self.ends[side & 1]
     }
 
@@ -87,13 +87,13 @@ impl ConnectionEnd {
     }
 }
 
-impl World {
+impl SimulatedWorld {
     /// Sends log entries as one batch over a simulated connection. `side` (0 or 1) is the sending end.
     /// `relay` asks the receiver to forward the entries within its region.
     pub(super) fn send_entries(&mut self, conn: u64, side: usize, entries: &[Arc<LogEntry>], relay: bool) {
         let Some(connection) = self.connections.get_mut(&conn) else { return };
-        let from = connection.end(side).node;
-        let to = connection.end(side ^ 1).node;
+        let from = connection.endpoint_on_side(side).node;
+        let to = connection.endpoint_on_side(side ^ 1).node;
         let is_cross_region = self.network.is_cross_region(from, to);
         let Some(link) = &mut connection.end_mut(side).link else { return };
         let compress_bytes_min = if is_cross_region { 512 } else { usize::MAX };
@@ -106,18 +106,13 @@ impl World {
 
     /// Registers a connection as the node's replication link to a peer, after a successful handshake. If the
     /// node already has a link to that peer, one of the two links is closed.
-    fn register_link(
-        &mut self,
-        connection_id: u64,
-        connection_end_index: usize,
-        peer_replica_identity: Origin,
-    ) {
+    fn register_link(&mut self, connection_id: u64, local_side_index: usize, peer_replica_identity: Origin) {
         let Some(open) = self.connections.get(&connection_id) else { return };
-        let process = open.end(connection_end_index).process_id();
+        let process = open.endpoint_on_side(local_side_index).process_id();
         let Some(running) = self.running_node(process) else { return };
         let identity = LinkIdentity {
             peer: peer_replica_identity,
-            dialer: if connection_end_index == 0 {
+            dialer: if local_side_index == 0 {
                 running.context.replica_identity.replica
             } else {
                 peer_replica_identity.replica
@@ -126,9 +121,9 @@ impl World {
         if running
             .links_by_peer
             .get(&peer_replica_identity.replica)
-            .is_some_and(|open| !identity.should_replace(open.identity))
+            .is_some_and(|open| !identity.should_replace_open_link(open.identity))
         {
-            return self.close_connection(connection_id, connection_end_index);
+            return self.close_connection(connection_id, local_side_index);
         }
         running.opened_link_count += 1;
         let id = running.opened_link_count;
@@ -136,19 +131,19 @@ impl World {
         let partition_count = running.context.engine.config().partition_count;
         let older = running.links_by_peer.insert(
             peer_replica_identity.replica,
-            OpenLink { id, connection_id, connection_end_index, identity },
+            OpenLink { id, connection_id, local_side_index, identity },
         );
-        let context = |sender| BatchContext { sender, partition_count };
-        let encoder = Encoder::new(context(me));
-        let decoder = Decoder::new(context(peer_replica_identity));
+        let context = |sender| BatchCodecParams { sender, partition_count };
+        let encoder = LogBatchEncoder::new(context(me));
+        let decoder = LogBatchDecoder::new(context(peer_replica_identity));
         if let Some(open) = self.connections.get_mut(&connection_id) {
-            open.end_mut(connection_end_index).link =
+            open.end_mut(local_side_index).link =
                 Some(EstablishedLink { peer_replica_identity, id, encoder, decoder });
         }
         self.add_to_trace_hash(&("linked", process, peer_replica_identity));
         self.handle_replication_event(process, Event::Connected { peer: peer_replica_identity, link: id });
         if let Some(older) = older {
-            self.close_connection(older.connection_id, older.connection_end_index);
+            self.close_connection(older.connection_id, older.local_side_index);
         }
     }
 
@@ -215,8 +210,10 @@ impl World {
     }
 
     fn open_connection_ends(&self, process: (NodeId, u64)) -> Vec<(u64, usize)> {
-        let sides =
-            self.connections.iter().flat_map(|(id, conn)| [(*id, 0, conn.end(0)), (*id, 1, conn.end(1))]);
+        let sides = self
+            .connections
+            .iter()
+            .flat_map(|(id, conn)| [(*id, 0, conn.endpoint_on_side(0)), (*id, 1, conn.endpoint_on_side(1))]);
         sides
             .filter(|(_, _, end)| end.process_id() == process && end.is_open)
             .map(|(id, side, _)| (id, side))
@@ -226,8 +223,8 @@ impl World {
     /// Returns the IDs of the open connections between two nodes.
     pub(super) fn connections_between(&self, a: NodeId, b: NodeId) -> Vec<u64> {
         let between = |conn: &LinkConnection| {
-            let one = conn.end(0);
-            let other = conn.end(1);
+            let one = conn.endpoint_on_side(0);
+            let other = conn.endpoint_on_side(1);
             one.is_open && other.is_open && [(a, b), (b, a)].contains(&(one.node, other.node))
         };
         self.connections.iter().filter(|(_, conn)| between(conn)).map(|(id, _)| *id).collect()

@@ -7,10 +7,10 @@ use sojourn_node::replication::{IncomingBatch, Replica};
 use sojourn_node::session::{Dot, Partition};
 
 use super::Frame;
-use crate::core_level::World;
+use crate::core_level::SimulatedWorld;
 use crate::plan::NodeId;
 
-impl World {
+impl SimulatedWorld {
     /// Processes the frames that one side of a connection has received. Stops when none are left, or when the
     /// engine is still applying a batch of log entries.
     pub(in crate::core_level) fn process_inbox(&mut self, conn: u64, side: usize) {
@@ -47,14 +47,14 @@ impl World {
     }
 
     fn peer_and_link_id(&self, conn: u64, side: usize) -> Option<(sojourn_node::session::ReplicaId, u64)> {
-        let link = self.connections.get(&conn)?.end(side).link.as_ref()?;
+        let link = self.connections.get(&conn)?.endpoint_on_side(side).link.as_ref()?;
         Some((link.peer_replica_identity.replica, link.id))
     }
 
     fn apply_batch(&mut self, conn: u64, side: usize, bytes: bytes::Bytes) {
         let Some((peer, id)) = self.peer_and_link_id(conn, side) else { return };
         let Some(connection) = self.connections.get_mut(&conn) else { return };
-        let process = connection.end(side).process_id();
+        let process = connection.endpoint_on_side(side).process_id();
         let Some(link) = &mut connection.end_mut(side).link else { return };
         let Some(running) =
             self.machines.get(usize::from(process.0.0)).and_then(|machine| machine.running_process.as_ref())
@@ -84,8 +84,7 @@ impl World {
             }
             match applied {
                 Ok(applied) => {
-                    let (event, dots_to_confirm) =
-                        incoming.into_event_and_writes_to_confirm(peer, id, applied);
+                    let (event, dots_to_confirm) = incoming.into_event_and_confirmations(peer, id, applied);
                     world.handle_replication_event(process, event);
                     world.confirm_writes_after_disk_sync(process, dots_to_confirm);
                 }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use sojourn_node::env::Rng;
 
 use super::{Frame, LinkConnection};
-use crate::core_level::World;
+use crate::core_level::SimulatedWorld;
 use crate::core_level::network::{NetworkFault, Reachability};
 use crate::plan::NetworkPartitionMode;
 
@@ -26,7 +26,7 @@ pub(super) struct FrameStream {
     in_flight_frames: VecDeque<Frame>,
     latest_scheduled_arrival_us: u64,
     /// The number of frames that would have arrived by now, but that a network partition is holding back.
-    blocked_frame_count: usize,
+    frames_blocked_by_network_fault: usize,
     /// Whether a network partition dropped any frame of this stream, instead of only delaying it. If so, the
     /// connection may be reset when the partition heals.
     has_dropped_frames: bool,
@@ -38,15 +38,16 @@ impl FrameStream {
     }
 }
 
-impl World {
+impl SimulatedWorld {
     /// Sends a frame from one side of a connection. Packet loss delays the frame or resets the connection.
     pub(in crate::core_level) fn send_frame(&mut self, conn: u64, side: usize, frame: Frame) {
-        let Some(connection) = self.connections.get(&conn).filter(|connection| connection.end(side).is_open)
+        let Some(connection) =
+            self.connections.get(&conn).filter(|connection| connection.endpoint_on_side(side).is_open)
         else {
             return;
         };
-        let from = connection.end(side).node;
-        let to = connection.end(side ^ 1).node;
+        let from = connection.endpoint_on_side(side).node;
+        let to = connection.endpoint_on_side(side ^ 1).node;
         let mut delay_us = self.sample_latency_us(from, to);
         let loss = |effect: &NetworkFault| match effect {
             NetworkFault::PacketLoss { loss_rate_permille } => Some(*loss_rate_permille),
@@ -77,19 +78,21 @@ impl World {
     /// Delivers the next frame of a stream, unless a network partition blocks it.
     fn deliver_next_frame(&mut self, conn: u64, side: usize) {
         let Some(connection) = self.connections.get(&conn) else { return };
-        let path = self.network.reachability(connection.end(side).node, connection.end(side ^ 1).node);
+        let path = self
+            .network
+            .reachability(connection.endpoint_on_side(side).node, connection.endpoint_on_side(side ^ 1).node);
         let Some(stream) =
             self.connections.get_mut(&conn).and_then(|connection| connection.outgoing_streams.get_mut(side))
         else {
             return;
         };
         if let Reachability::Blocked { fault_index, mode } = path {
-            stream.blocked_frame_count += 1;
+            stream.frames_blocked_by_network_fault += 1;
             stream.has_dropped_frames |= mode == NetworkPartitionMode::Drop;
             return self.record_fault_had_effect(fault_index);
         }
-        if stream.blocked_frame_count > 0 {
-            stream.blocked_frame_count += 1;
+        if stream.frames_blocked_by_network_fault > 0 {
+            stream.frames_blocked_by_network_fault += 1;
             return;
         }
         if let Some(frame) = stream.in_flight_frames.pop_front() {
@@ -116,7 +119,7 @@ impl World {
         end.is_open = false;
         if is_running {
             self.schedule_after_us(0, move |world| world.close_without_notifying_peer(conn, side ^ 1));
-        } else if !connection.end(side ^ 1).is_open {
+        } else if !connection.endpoint_on_side(side ^ 1).is_open {
             self.schedule_connection_cleanup(conn);
         }
     }
@@ -124,8 +127,10 @@ impl World {
     /// Resumes delivery on every stream whose network partition has healed.
     pub(in crate::core_level) fn deliver_blocked_frames(&mut self) {
         let is_unblocked = |world: &Self, conn: &LinkConnection, side: usize| {
-            conn.outgoing_streams.get(side).is_some_and(|stream| stream.blocked_frame_count > 0)
-                && world.network.reachability(conn.end(side).node, conn.end(side ^ 1).node)
+            conn.outgoing_streams.get(side).is_some_and(|stream| stream.frames_blocked_by_network_fault > 0)
+                && world
+                    .network
+                    .reachability(conn.endpoint_on_side(side).node, conn.endpoint_on_side(side ^ 1).node)
                     == Reachability::Reachable
         };
         let waiting: Vec<(u64, usize)> = self
@@ -137,10 +142,10 @@ impl World {
             .collect();
         for (conn, side) in waiting {
             let Some(connection) = self.connections.get_mut(&conn) else { continue };
-            let from = connection.end(side).node;
-            let to = connection.end(side ^ 1).node;
+            let from = connection.endpoint_on_side(side).node;
+            let to = connection.endpoint_on_side(side ^ 1).node;
             let Some(stream) = connection.outgoing_streams.get_mut(side) else { continue };
-            let blocked_frames = std::mem::take(&mut stream.blocked_frame_count);
+            let blocked_frames = std::mem::take(&mut stream.frames_blocked_by_network_fault);
             if std::mem::take(&mut stream.has_dropped_frames)
                 && self.rng.random_range(0..100) < RESET_CHANCE_AFTER_PARTITION_PERCENT
             {

@@ -5,29 +5,31 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use sojourn_node::coordinator::{SessionTarget, WriteOptions};
+use sojourn_node::coordinator::{RequestedSession, WriteOptions};
 use sojourn_node::session::{Origin, Partition, ReplicaId, VersionVector};
 use sojourn_node::{engine, replication};
 
 use super::id::session_id_to_hash;
 use super::request::{ClientRequest, build_request_for_action, encode_causal_token};
 use super::{ClientSessionTracker, send_request};
-use crate::core_level::World;
+use crate::core_level::SimulatedWorld;
 use crate::plan::{Action, CausalTokenChoice, Consistency, Durability, NodeId, PlannedOperation};
-use crate::record::{ObservedState, Rejection, RequestResult, RunEvent, SessionIdVersion};
+use crate::record::{
+    ObservedSessionState, RequestRejectionReason, RequestResult, RunEvent, SessionIdVersion,
+};
 
-type WeakWorld = Weak<Mutex<World>>;
+type WeakWorld = Weak<Mutex<SimulatedWorld>>;
 
 /// Spawns one task for each simulated client. The planned times of the clients' operations are relative to
 /// this call.
 #[allow(clippy::disallowed_methods, reason = "clients are part of the world, not of a node")]
-pub(in crate::core_level) fn spawn_clients(world: &mut World) {
+pub(in crate::core_level) fn spawn_clients(world: &mut SimulatedWorld) {
     let mut by_client: BTreeMap<u16, Vec<(usize, PlannedOperation)>> = BTreeMap::new();
     for (operation_index, operation) in world.plan.operations.iter().enumerate() {
-        by_client.entry(operation.client).or_default().push((operation_index, *operation));
+        by_client.entry(operation.client_index).or_default().push((operation_index, *operation));
     }
     let started_us = world.now_us();
-    world.client_sessions.unfinished_client_count = by_client.len();
+    world.client_sessions.running_client_count = by_client.len();
     for (_, operations) in by_client {
         let weak_world = world.weak_handle();
         tokio::spawn(async move {
@@ -38,7 +40,7 @@ pub(in crate::core_level) fn spawn_clients(world: &mut World) {
                 run_operation(&weak_world, operation_index, operation).await;
             }
             if let Some(sim) = weak_world.upgrade() {
-                sim.lock().client_sessions.unfinished_client_count -= 1;
+                sim.lock().client_sessions.running_client_count -= 1;
             }
         });
     }
@@ -73,8 +75,8 @@ async fn send_operation(
         let sim = weak_world.upgrade()?;
         let mut world = sim.lock();
         let (presented_id, request) = world.build_request(operation_index, &operation)?;
-        world.record_event(RunEvent::RequestSent { operation: operation_index, is_retry, presented_id });
-        (world.plan.shape.region_of_client(operation.client), presented_id, request)
+        world.record_event(RunEvent::RequestSent { operation_index, is_retry, presented_id });
+        (world.plan.shape.region_of_client(operation.client_index), presented_id, request)
     };
     let timeout = Duration::from_millis(operation.timeout_ms);
     let (node, result, token) = send_request(weak_world, region, only_node, request, timeout).await;
@@ -82,13 +84,13 @@ async fn send_operation(
     let mut world = sim.lock();
     world.client_sessions.update_from_request_result(operation_index, &operation, presented_id, &result);
     if let Some(token) = token.filter(|_| operation.action.targets_session()) {
-        world.client_sessions.merge_causal_token(operation.client, operation.session, &token);
+        world.client_sessions.merge_causal_token(operation.client_index, operation.session, &token);
     }
-    world.record_event(RunEvent::RequestCompleted { operation: operation_index, is_retry, result });
+    world.record_event(RunEvent::RequestCompleted { operation_index, is_retry, result });
     Some((node,))
 }
 
-impl World {
+impl SimulatedWorld {
     /// Returns whether the create request `operation` may be sent now.
     ///
     /// The first create request for a session is always allowed. A repeated request must finish within half
@@ -121,7 +123,7 @@ impl World {
         let token = match operation.causal_token {
             CausalTokenChoice::None => None,
             CausalTokenChoice::NewestFromThisClient => {
-                self.client_sessions.causal_tokens_by_client.get(&(operation.client, session)).cloned()
+                self.client_sessions.causal_tokens_by_client.get(&(operation.client_index, session)).cloned()
             }
             CausalTokenChoice::NewestFromAnyClient => {
                 self.client_sessions.merged_causal_token_by_session.get(&session).cloned()
@@ -153,7 +155,7 @@ impl World {
             causal_token: encode_causal_token(partition, &token),
         };
         let request = ClientRequest {
-            target_session: SessionTarget {
+            target_session: RequestedSession {
                 key: ClientSessionTracker::session_key(session),
                 partition,
                 shown: session_id_to_hash(presented_id),
@@ -193,19 +195,22 @@ impl ClientSessionTracker {
     ) {
         let ids = self.known_ids_by_session.entry(operation.session).or_default();
         match (result, operation.action) {
-            (RequestResult::Acknowledged { .. } | RequestResult::PartialSuccess { .. }, Action::Create) => {
+            (
+                RequestResult::Acknowledged { .. } | RequestResult::AppliedButUnconfirmed { .. },
+                Action::Create,
+            ) => {
                 ids.record_issued_id(SessionIdVersion::Original);
                 self.created_sessions.insert(operation.session);
             }
             (
-                RequestResult::Acknowledged { .. } | RequestResult::PartialSuccess { .. },
+                RequestResult::Acknowledged { .. } | RequestResult::AppliedButUnconfirmed { .. },
                 Action::RotateId { .. },
             ) => {
                 ids.record_issued_id(SessionIdVersion::FromRotation(operation_index));
             }
             (
-                RequestResult::Rejected(Rejection::IdRotated)
-                | RequestResult::Read { observed: ObservedState::IdRotated, .. },
+                RequestResult::Rejected(RequestRejectionReason::IdRotated)
+                | RequestResult::Read { observed: ObservedSessionState::IdRotated, .. },
                 _,
             ) => {
                 ids.record_rejected_id(presented_id);

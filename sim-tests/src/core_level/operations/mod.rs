@@ -40,9 +40,9 @@ pub(super) struct ClientSessionTracker {
     /// The session ID that each operation sent, by operation index. A retry must send the same ID.
     sent_session_id_by_operation: BTreeMap<usize, SessionIdVersion>,
     /// The number of sessions created as background load, outside the plan.
-    pub(super) background_session_count: u32,
+    pub(super) background_load_session_count: u32,
     /// The number of clients that have not finished their operations.
-    pub(super) unfinished_client_count: usize,
+    pub(super) running_client_count: usize,
 }
 
 impl ClientSessionTracker {
@@ -55,8 +55,8 @@ impl ClientSessionTracker {
             merged_causal_token_by_session: BTreeMap::new(),
             known_ids_by_session: BTreeMap::new(),
             sent_session_id_by_operation: BTreeMap::new(),
-            background_session_count: 0,
-            unfinished_client_count: 0,
+            background_load_session_count: 0,
+            running_client_count: 0,
         }
     }
 

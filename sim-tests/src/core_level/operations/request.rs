@@ -2,20 +2,21 @@
 
 use bytes::Bytes;
 use sojourn_node::coordinator::{
-    CausalToken, CreateSession, ReadOptions, RevokeSession, RotateSession, SessionChanges, SessionOperation,
-    SessionTarget, TouchSession, UpdateSession, WriteOptions,
+    CausalToken, CreateSessionRequest, ReadOptions, RequestedSession, RevokeSessionRequest,
+    RotateSessionRequest, SessionChanges, SessionOperation, TouchSessionRequest, UpdateSessionRequest,
+    WriteOptions,
 };
-use sojourn_node::engine::{Changes, SetChange, Update};
-use sojourn_node::session::{AuthBlock, Partition, Value, ValueKind, VersionVector};
+use sojourn_node::engine::{Changes, SetMemberChanges, Update};
+use sojourn_node::session::{AuthState, Partition, Value, ValueKind, VersionVector};
 
 use super::id::session_id_to_hash;
-use crate::plan::{Action, ClusterShape, INITIAL_ATTRIBUTE, SessionId, value_written_by_operation};
+use crate::plan::{Action, INITIAL_ATTRIBUTE, SessionId, SimClusterConfig, value_written_by_operation};
 use crate::record::SessionIdVersion;
 
 /// A client request, as a node receives it.
 #[derive(Clone)]
 pub(in crate::core_level) struct ClientRequest {
-    pub(in crate::core_level) target_session: SessionTarget,
+    pub(in crate::core_level) target_session: RequestedSession,
     pub(in crate::core_level) kind: RequestKind,
     /// The session that this request revokes, or `None` for other requests. The simulator then tracks which
     /// regions apply the revocation.
@@ -48,12 +49,12 @@ pub(in crate::core_level) fn build_create_request(
     ttl_ms: u64,
     options: WriteOptions,
 ) -> RequestKind {
-    RequestKind::SessionOperation(SessionOperation::Create(CreateSession {
+    RequestKind::SessionOperation(SessionOperation::Create(CreateSessionRequest {
         idle_timeout_ms: ttl_ms,
         absolute_timeout_ms: ttl_ms,
         changes: to_session_changes(changes),
         options,
-        ..CreateSession::default()
+        ..CreateSessionRequest::default()
     }))
 }
 
@@ -62,52 +63,59 @@ pub(in crate::core_level) fn build_create_request(
 pub(super) fn build_request_for_action(
     action: Action,
     operation: usize,
-    shape: &ClusterShape,
+    shape: &SimClusterConfig,
     options: WriteOptions,
 ) -> RequestKind {
     let update = |changes| {
-        SessionOperation::Update(UpdateSession::new(Update { changes, ..Update::default() }, options.clone()))
+        SessionOperation::Update(UpdateSessionRequest::new(
+            Update { changes, ..Update::default() },
+            options.clone(),
+        ))
     };
     RequestKind::SessionOperation(match action {
-        Action::Create => SessionOperation::Create(CreateSession {
+        Action::Create => SessionOperation::Create(CreateSessionRequest {
             idle_timeout_ms: shape.idle_timeout_ms,
             absolute_timeout_ms: shape.absolute_timeout_ms,
             changes: to_session_changes(build_attribute_write(INITIAL_ATTRIBUTE.into(), operation)),
             options,
-            ..CreateSession::default()
+            ..CreateSessionRequest::default()
         }),
-        Action::Set { field } => update(build_attribute_write(attribute_name(field), operation)),
-        Action::Remove { field } => {
-            update(Changes { remove_attributes: vec![attribute_name(field)], ..Changes::default() })
+        Action::SetAttribute { attribute_index } => {
+            update(build_attribute_write(attribute_name(attribute_index), operation))
+        }
+        Action::RemoveAttribute { attribute_index } => {
+            update(Changes { remove_attributes: vec![attribute_name(attribute_index)], ..Changes::default() })
         }
         Action::AddToCounter { amount } => {
             update(Changes { add_counters: vec![("n".into(), amount.into())], ..Changes::default() })
         }
-        Action::AddMember { member } => {
+        Action::AddSetMember { member } => {
             update(build_set_member_changes(vec![format_set_member(member)], Vec::new()))
         }
-        Action::RemoveMember { member } => {
+        Action::RemoveSetMember { member } => {
             update(build_set_member_changes(Vec::new(), vec![format_set_member(member)]))
         }
         Action::Login { principal } => {
             let auth =
-                AuthBlock { principal: principal_name(principal).into(), level: 1, ..AuthBlock::default() };
+                AuthState { principal: principal_name(principal).into(), level: 1, ..AuthState::default() };
             update(Changes { set_auth: Some(auth), ..Changes::default() })
         }
-        Action::Touch => SessionOperation::Touch(TouchSession { options, ..TouchSession::default() }),
-        Action::RotateId { grace_ms } => SessionOperation::Rotate(RotateSession {
+        Action::Touch => {
+            SessionOperation::Touch(TouchSessionRequest { options, ..TouchSessionRequest::default() })
+        }
+        Action::RotateId { grace_ms } => SessionOperation::Rotate(RotateSessionRequest {
             new_id: session_id_to_hash(SessionIdVersion::FromRotation(operation)),
             grace_ms: Some(grace_ms.into()),
             changes: SessionChanges::default(),
             touch: false,
             return_session: false,
-            revoke_if_id_replaced: false,
+            revoke_if_old_id_presented: false,
             options,
         }),
-        Action::Revoke => SessionOperation::Revoke(RevokeSession {
+        Action::Revoke => SessionOperation::Revoke(RevokeSessionRequest {
             reason: value_written_by_operation(operation),
             options,
-            ..RevokeSession::default()
+            ..RevokeSessionRequest::default()
         }),
         Action::LogOutEverywhere { principal } => {
             return RequestKind::GlobalLogout { principal: principal_name(principal), options };
@@ -143,5 +151,5 @@ fn format_set_member(member: u8) -> Bytes {
 }
 
 fn build_set_member_changes(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
-    Changes { change_sets: vec![SetChange { name: "s".into(), add, remove }], ..Changes::default() }
+    Changes { change_sets: vec![SetMemberChanges { name: "s".into(), add, remove }], ..Changes::default() }
 }

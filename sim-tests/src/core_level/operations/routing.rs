@@ -9,9 +9,9 @@ use tokio::sync::oneshot;
 
 use super::request::ClientRequest;
 use super::serve::{NodeResponse, handle_request};
-use crate::core_level::{World, layout};
+use crate::core_level::{SimulatedWorld, layout};
 use crate::plan::NodeId;
-use crate::record::{Rejection, RequestResult};
+use crate::record::{RequestRejectionReason, RequestResult};
 
 /// The result of sending a request to one node.
 enum AttemptResult {
@@ -25,7 +25,7 @@ enum AttemptResult {
 ///
 /// Returns the node that handled the request, the result and the causal token.
 pub(in crate::core_level) async fn send_request(
-    weak_world: &Weak<Mutex<World>>,
+    weak_world: &Weak<Mutex<SimulatedWorld>>,
     region: usize,
     only_node: Option<NodeId>,
     request: ClientRequest,
@@ -35,7 +35,7 @@ pub(in crate::core_level) async fn send_request(
     let timeout_result = if request.is_write() {
         RequestResult::OutcomeUnknown
     } else {
-        rejected_result(Rejection::Unavailable)
+        rejected_result(RequestRejectionReason::Unavailable)
     };
     let mut last_node = None;
     let attempts = async {
@@ -52,7 +52,7 @@ pub(in crate::core_level) async fn send_request(
             }
         }
         last_node = None;
-        NodeResponse { result: rejected_result(Rejection::Unavailable), causal_token: None }
+        NodeResponse { result: rejected_result(RequestRejectionReason::Unavailable), causal_token: None }
     };
     match tokio::time::timeout(timeout, attempts).await {
         Ok(response) => (last_node, response.result, response.causal_token),
@@ -60,13 +60,17 @@ pub(in crate::core_level) async fn send_request(
     }
 }
 
-fn rejected_result(rejection: Rejection) -> RequestResult {
+fn rejected_result(rejection: RequestRejectionReason) -> RequestResult {
     RequestResult::Rejected(rejection)
 }
 
 /// Returns the nodes that serve `partition`, in the order in which a client tries them. The nodes in the
 /// client's `region` come first, and their order rotates between calls to spread the load.
-fn candidate_nodes(weak_world: &Weak<Mutex<World>>, region: usize, partition: Partition) -> Vec<NodeId> {
+fn candidate_nodes(
+    weak_world: &Weak<Mutex<SimulatedWorld>>,
+    region: usize,
+    partition: Partition,
+) -> Vec<NodeId> {
     let Some(sim) = weak_world.upgrade() else { return Vec::new() };
     let mut world = sim.lock();
     let membership = world.raft.committed_membership();
@@ -87,7 +91,7 @@ fn candidate_nodes(weak_world: &Weak<Mutex<World>>, region: usize, partition: Pa
 }
 
 async fn send_to_node(
-    weak_world: &Weak<Mutex<World>>,
+    weak_world: &Weak<Mutex<SimulatedWorld>>,
     node: NodeId,
     request: ClientRequest,
     timeout: Duration,
@@ -121,7 +125,7 @@ async fn send_to_node(
     AttemptResult::Completed(response)
 }
 
-fn sample_client_latency(weak_world: &Weak<Mutex<World>>) -> Option<Duration> {
+fn sample_client_latency(weak_world: &Weak<Mutex<SimulatedWorld>>) -> Option<Duration> {
     let sim = weak_world.upgrade()?;
     let world = &mut *sim.lock();
     Some(Duration::from_micros(world.network.sample_client_latency_us(&mut world.rng)))

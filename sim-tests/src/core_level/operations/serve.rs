@@ -9,21 +9,21 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_node::coordinator::{
-    self, AttemptError, CausalToken, Coordinator, LiveSession, OperationOutcome, PartitionLocation,
-    PrincipalName, ReadResult, RevocationWaitOptions,
+    self, AttemptError, CausalToken, LiveSession, OperationOutcome, PartitionLocation, PrincipalName,
+    ReadResult, RequestCoordinator, RevocationWaitOptions,
 };
-use sojourn_node::session::{DecodeLimits, Liveness, SessionView, VersionVector};
+use sojourn_node::session::{DecodeLimits, SessionValidity, SessionView, VersionVector};
 use sojourn_node::status::{Failure, Reason};
 
 use super::NAMESPACE;
 use super::id::hash_to_session_id;
 use super::request::{ClientRequest, RequestKind};
-use crate::core_level::World;
+use crate::core_level::SimulatedWorld;
 use crate::core_level::node::NodeContext;
 use crate::plan::NodeId;
-use crate::record::{ObservedContent, ObservedState, Rejection, RequestResult};
+use crate::record::{ObservedSessionContent, ObservedSessionState, RequestRejectionReason, RequestResult};
 
-type WeakWorld = Weak<Mutex<World>>;
+type WeakWorld = Weak<Mutex<SimulatedWorld>>;
 
 /// The result of a request, with its causal token.
 #[derive(Clone, Debug)]
@@ -33,8 +33,8 @@ pub(super) struct NodeResponse {
 }
 
 /// The outcome of a successful request. Each variant contains the encoded causal token.
-enum RequestSuccess {
-    Read(ObservedState, Bytes),
+enum SuccessfulResponse {
+    Read(ObservedSessionState, Bytes),
     Written(Bytes),
     /// A successful revocation. The first field is its causal token. The second is a token for polling which
     /// regions have applied the revocation.
@@ -60,11 +60,11 @@ pub(super) async fn handle_request(
     let revokes = request.session_to_revoke;
     let execution = execute_request(&coordinator, request, Some(timeout));
     let (result, token) = match execution.await {
-        Ok(RequestSuccess::Read(observed, token)) => {
+        Ok(SuccessfulResponse::Read(observed, token)) => {
             (RequestResult::Read { node: node.node_id, observed }, token)
         }
-        Ok(RequestSuccess::Written(token)) => (RequestResult::Acknowledged { node: node.node_id }, token),
-        Ok(RequestSuccess::Revoked(token, receipt)) => {
+        Ok(SuccessfulResponse::Written(token)) => (RequestResult::Acknowledged { node: node.node_id }, token),
+        Ok(SuccessfulResponse::Revoked(token, receipt)) => {
             if let (Some(session), Some(revocation)) = (revokes, decode_causal_token(&receipt)) {
                 weak_world.upgrade()?.lock().start_polling_revocation_progress(
                     node.process_id(),
@@ -85,16 +85,16 @@ pub(super) async fn handle_request(
 }
 
 async fn execute_request(
-    coordinator: &Coordinator,
+    coordinator: &RequestCoordinator,
     request: ClientRequest,
     timeout: Option<Duration>,
-) -> Result<RequestSuccess, Failure> {
+) -> Result<SuccessfulResponse, Failure> {
     let wait = RevocationWaitOptions::default();
     let receipt = match request.kind {
         RequestKind::SessionOperation(operation) => {
             let call = coordinator::RequestContext {
                 namespace: NAMESPACE,
-                target: request.target_session,
+                target_session: request.target_session,
                 operation: &operation,
             };
             return run_session_operation(coordinator, call, timeout).await.map(outcome_to_request_success);
@@ -106,17 +106,18 @@ async fn execute_request(
             coordinator.run_with_in_flight_slot(timeout, end).await?
         }
         RequestKind::NamespaceLogout(options) => {
-            let end = |deadline| coordinator.revoke_namespace(NAMESPACE, options, wait, deadline);
+            let end =
+                |deadline| coordinator.revoke_all_sessions_in_namespace(NAMESPACE, options, wait, deadline);
             coordinator.run_with_in_flight_slot(timeout, end).await?
         }
     };
-    Ok(RequestSuccess::Written(receipt.token))
+    Ok(SuccessfulResponse::Written(receipt.token))
 }
 
 /// Runs a session operation as a real node does. Tries the synchronous fast path first, and continues
 /// asynchronously if the operation must wait.
 async fn run_session_operation(
-    coordinator: &Coordinator,
+    coordinator: &RequestCoordinator,
     request_context: coordinator::RequestContext<'_>,
     timeout: Option<Duration>,
 ) -> Result<OperationOutcome, Failure> {
@@ -132,19 +133,20 @@ async fn run_session_operation(
         .await
 }
 
-fn outcome_to_request_success(outcome: OperationOutcome) -> RequestSuccess {
+fn outcome_to_request_success(outcome: OperationOutcome) -> SuccessfulResponse {
     match outcome {
-        OperationOutcome::Read(read) => {
-            RequestSuccess::Read(ObservedState::Live(to_observed_content(read.session)), read.causal_token)
-        }
+        OperationOutcome::Read(read) => SuccessfulResponse::Read(
+            ObservedSessionState::Live(to_observed_content(read.session)),
+            read.causal_token,
+        ),
         OperationOutcome::Created(written)
         | OperationOutcome::Updated(written)
         | OperationOutcome::Touched(written)
-        | OperationOutcome::Rotated(written) => RequestSuccess::Written(written.causal_token),
+        | OperationOutcome::Rotated(written) => SuccessfulResponse::Written(written.causal_token),
         OperationOutcome::Revoked(revoked) => {
-            RequestSuccess::Revoked(revoked.causal_token, revoked.receipt.token)
+            SuccessfulResponse::Revoked(revoked.causal_token, revoked.receipt.token)
         }
-        OperationOutcome::Receipt(receipt) => RequestSuccess::Written(receipt.token),
+        OperationOutcome::Receipt(receipt) => SuccessfulResponse::Written(receipt.token),
     }
 }
 
@@ -156,56 +158,57 @@ fn decode_causal_token(token: &[u8]) -> Option<VersionVector> {
 /// Converts an error from the node's `Coordinator` to the result that a client would observe.
 fn failure_to_result(failure: &Failure, is_write: bool, node: NodeId) -> RequestResult {
     let rejection = match failure.reason() {
-        Reason::ConsistencyNotReached => return RequestResult::PartialSuccess { node },
+        Reason::ConsistencyNotReached => return RequestResult::AppliedButUnconfirmed { node },
         // For a read, these failures describe the session's state. For a write, they are rejections.
         Reason::SessionNotFound if !is_write => {
-            return RequestResult::Read { node, observed: ObservedState::Absent };
+            return RequestResult::Read { node, observed: ObservedSessionState::Absent };
         }
         Reason::SessionRevoked if !is_write => {
-            return RequestResult::Read { node, observed: ObservedState::Revoked };
+            return RequestResult::Read { node, observed: ObservedSessionState::Revoked };
         }
         Reason::SessionRotated if !is_write => {
-            return RequestResult::Read { node, observed: ObservedState::IdRotated };
+            return RequestResult::Read { node, observed: ObservedSessionState::IdRotated };
         }
         // The write may have been applied despite the error.
         Reason::TimedOut | Reason::StoreFailed | Reason::Internal if is_write => {
             return RequestResult::OutcomeUnknown;
         }
-        Reason::SessionNotFound => Rejection::NotFound,
-        Reason::SessionRevoked => Rejection::Revoked,
-        Reason::SessionRotated => Rejection::IdRotated,
-        Reason::SessionAlreadyRotated => Rejection::RepeatedIdRotation,
-        Reason::SessionExists => Rejection::AlreadyExists,
-        Reason::NotYet => Rejection::ReplicaBehindCausalToken,
+        Reason::SessionNotFound => RequestRejectionReason::NotFound,
+        Reason::SessionRevoked => RequestRejectionReason::Revoked,
+        Reason::SessionRotated => RequestRejectionReason::IdRotated,
+        Reason::SessionAlreadyRotated => RequestRejectionReason::SessionIdAlreadyRotatedOnce,
+        Reason::SessionExists => RequestRejectionReason::AlreadyExists,
+        Reason::NotYet => RequestRejectionReason::ReplicaBehindCausalToken,
         Reason::InvalidField | Reason::LimitExceeded | Reason::NotAsExpected | Reason::TooManySessions => {
-            Rejection::InvalidRequest
+            RequestRejectionReason::InvalidRequest
         }
-        _ => Rejection::Unavailable,
+        _ => RequestRejectionReason::Unavailable,
     };
     RequestResult::Rejected(rejection)
 }
 
 /// Returns the session state that a reader would see in the encoded record `state` at `now_ms`.
-pub(in crate::core_level) fn to_observed_state(state: &Bytes, now_ms: u64) -> ObservedState {
+pub(in crate::core_level) fn to_observed_state(state: &Bytes, now_ms: u64) -> ObservedSessionState {
     let Ok(view) = SessionView::open(state, &DecodeLimits::default()) else {
-        return ObservedState::IncompleteRecord;
+        return ObservedSessionState::MissingSomeWrites;
     };
     match view.liveness(now_ms) {
-        Liveness::Partial => ObservedState::IncompleteRecord,
-        Liveness::Expired => ObservedState::Absent,
-        Liveness::Revoked => ObservedState::Revoked,
-        Liveness::Live => LiveSession::read(view).map_or(ObservedState::IncompleteRecord, |session| {
-            ObservedState::Live(to_observed_content(session))
-        }),
+        SessionValidity::Partial => ObservedSessionState::MissingSomeWrites,
+        SessionValidity::Expired => ObservedSessionState::Absent,
+        SessionValidity::Revoked => ObservedSessionState::Revoked,
+        SessionValidity::Live => LiveSession::from_view(view)
+            .map_or(ObservedSessionState::MissingSomeWrites, |session| {
+                ObservedSessionState::Live(to_observed_content(session))
+            }),
     }
 }
 
-fn to_observed_content(session: LiveSession) -> ObservedContent {
+fn to_observed_content(session: LiveSession) -> ObservedSessionContent {
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let attributes = session.attributes.iter().map(|(name, value)| (name.clone(), text(&value.bytes)));
     let counter = session.counters.iter().find(|(name, _)| *name == "n").map_or(0, |(_, value)| *value);
     let members = session.sets.iter().filter(|(name, _)| *name == "s").flat_map(|(_, members)| members);
-    ObservedContent {
+    ObservedSessionContent {
         attributes: attributes.collect(),
         counter,
         set_members: members.map(text).collect(),

@@ -6,7 +6,7 @@ use super::requests::CompletedRequest;
 use crate::drill::is_logout_probe_client;
 use crate::plan::Plan;
 use crate::prose::{ClusterNames, format_count as counted};
-use crate::record::{Rejection, RequestResult};
+use crate::record::{RequestRejectionReason, RequestResult};
 
 /// The number of requests with each kind of result, and the highest latency of a served request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,17 +29,17 @@ impl RequestStats {
             RequestResult::Acknowledged { .. }
             | RequestResult::Read { .. }
             | RequestResult::Rejected(
-                Rejection::NotFound
-                | Rejection::Revoked
-                | Rejection::IdRotated
-                | Rejection::RepeatedIdRotation
-                | Rejection::AlreadyExists,
+                RequestRejectionReason::NotFound
+                | RequestRejectionReason::Revoked
+                | RequestRejectionReason::IdRotated
+                | RequestRejectionReason::SessionIdAlreadyRotatedOnce
+                | RequestRejectionReason::AlreadyExists,
             ) => {
                 self.served_count += 1;
                 self.highest_latency_ms = self.highest_latency_ms.max(latency_ms);
             }
             RequestResult::Rejected(_) => self.rejected_count += 1,
-            RequestResult::PartialSuccess { .. } | RequestResult::OutcomeUnknown => {
+            RequestResult::AppliedButUnconfirmed { .. } | RequestResult::OutcomeUnknown => {
                 self.unknown_or_partial_result_count += 1
             }
         }
@@ -59,10 +59,11 @@ pub(super) fn count_requests_by_region(
 ) {
     for request in requests
         .iter()
-        .filter(|request| !is_logout_probe_client(&plan.shape, request.planned_operation.client))
+        .filter(|request| !is_logout_probe_client(&plan.shape, request.planned_operation.client_index))
     {
-        let (healthy, faulty) =
-            stats_by_region.entry(plan.shape.region_of_client(request.planned_operation.client)).or_default();
+        let (healthy, faulty) = stats_by_region
+            .entry(plan.shape.region_of_client(request.planned_operation.client_index))
+            .or_default();
         let stats = if request.was_sent_during_fault { faulty } else { healthy };
         stats.record_result(
             request.result,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::plan::NodeId;
-use crate::record::{NodeState, Phase, RunEvent};
+use crate::record::{NodeState, RecordedSimulationPhase, RunEvent};
 
 /// Returns how long the replicas took to converge after all faults ended. They have converged when all
 /// running nodes report equal digests (content hashes).
@@ -11,13 +11,13 @@ use crate::record::{NodeState, Phase, RunEvent};
 /// If the nodes' periodic reports never show equal digests, returns the time until the end-of-run comparison
 /// of replicas began. Returns `None` if the run stopped before that.
 pub(super) fn convergence_time_ms(timeline: &[(u64, RunEvent)]) -> Option<u64> {
-    let healed_us = phase_start_us(timeline, Phase::Heal)?;
+    let healed_us = phase_start_us(timeline, RecordedSimulationPhase::Heal)?;
     let equal_us = find_convergence_time_us(timeline, healed_us)
-        .or_else(|| phase_start_us(timeline, Phase::ReplicaComparison))?;
+        .or_else(|| phase_start_us(timeline, RecordedSimulationPhase::ReplicaComparison))?;
     Some(equal_us.saturating_sub(healed_us) / 1_000)
 }
 
-fn phase_start_us(timeline: &[(u64, RunEvent)], phase: Phase) -> Option<u64> {
+fn phase_start_us(timeline: &[(u64, RunEvent)], phase: RecordedSimulationPhase) -> Option<u64> {
     let mut found = timeline.iter().filter(|(_, event)| *event == RunEvent::PhaseStarted(phase));
     found.next().map(|(at_us, _)| *at_us)
 }
@@ -36,7 +36,7 @@ fn find_convergence_time_us(timeline: &[(u64, RunEvent)], healed_us: u64) -> Opt
                 running_nodes.remove(node);
                 digests_by_node.remove(node);
             }
-            RunEvent::NodeSampled { node, sample } if *at_us >= healed_us => {
+            RunEvent::NodeStateSampled { node, sample } if *at_us >= healed_us => {
                 digests_by_node.insert(*node, &sample.digests_by_partition);
                 if running_nodes.iter().all(|node| digests_by_node.contains_key(node))
                     && digests_match(digests_by_node.values())
@@ -66,7 +66,7 @@ mod tests {
 
     fn sample_event(node: u16, digest: u128) -> RunEvent {
         let sample = NodeSample { digests_by_partition: [(0, digest)].into(), ..NodeSample::default() };
-        RunEvent::NodeSampled { node: NodeId(node), sample }
+        RunEvent::NodeStateSampled { node: NodeId(node), sample }
     }
 
     fn node_up_event(node: u16) -> RunEvent {
@@ -83,7 +83,7 @@ mod tests {
         ];
         assert_eq!(convergence_time_ms(&timeline), None);
         timeline.extend([
-            (2_000, RunEvent::PhaseStarted(Phase::Heal)),
+            (2_000, RunEvent::PhaseStarted(RecordedSimulationPhase::Heal)),
             (3_000, sample_event(0, 2)),
             (4_000, sample_event(1, 3)),
         ]);
@@ -95,7 +95,7 @@ mod tests {
     #[test]
     fn ignores_nodes_that_are_not_running() {
         let down = RunEvent::NodeStateChanged { node: NodeId(1), state: NodeState::Removed };
-        let heal = RunEvent::PhaseStarted(Phase::Heal);
+        let heal = RunEvent::PhaseStarted(RecordedSimulationPhase::Heal);
         let timeline = [
             (0, node_up_event(0)),
             (0, node_up_event(1)),

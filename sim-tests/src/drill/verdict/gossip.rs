@@ -2,17 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use crate::record::{Phase, RunEvent};
+use crate::record::{RecordedSimulationPhase, RunEvent};
 
 /// Returns a sentence with the average gossip bandwidth per node and the average number of connected peers,
 /// both measured at the end of the workload. Returns `None` for a simulation of only the core logic, which
 /// does not count gossip bytes.
 pub(super) fn describe_gossip_traffic(timeline: &[(u64, RunEvent)]) -> Option<String> {
     let mut samples: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (at_us, event) in
-        timeline.iter().take_while(|(_, event)| *event != RunEvent::PhaseStarted(Phase::Heal))
+    for (at_us, event) in timeline
+        .iter()
+        .take_while(|(_, event)| *event != RunEvent::PhaseStarted(RecordedSimulationPhase::Heal))
     {
-        if let RunEvent::NodeSampled { node, sample } = event {
+        if let RunEvent::NodeStateSampled { node, sample } = event {
             samples.entry(node).or_default().push((
                 *at_us,
                 sample.sent_gossip_bytes?,

@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 
 pub use availability::RequestStats;
 
-use self::exposure::LogoutExposureReport;
+use self::exposure::AccessAfterLogoutReport;
 use crate::plan::Plan;
 use crate::prose::{
     ClusterNames, describe_fault, describe_runs_ended_by_clock_fault, format_count, format_duration_ms,
 };
 use crate::record::{RequestResult, RunEvent, RunOutcome};
-use crate::{RunError, RunFailure};
+use crate::{RunFailure, SimulationAborted};
 
 /// The combined results of all runs of a drill (a simulated outage), over all seeds.
 #[derive(Debug, Default)]
@@ -39,8 +39,8 @@ pub struct DrillResults {
     gossip_traffic_summary: Option<String>,
     /// Request statistics by region index. Each value is a pair: `(requests sent with no fault active,
     /// requests sent during a fault)`.
-    request_stats_by_region: BTreeMap<usize, (RequestStats, RequestStats)>,
-    logout_exposure: LogoutExposureReport,
+    normal_and_fault_stats_by_region: BTreeMap<usize, (RequestStats, RequestStats)>,
+    access_after_logout: AccessAfterLogoutReport,
 }
 
 impl DrillResults {
@@ -68,7 +68,7 @@ impl DrillResults {
         self.gossip_traffic_summary =
             self.gossip_traffic_summary.take().or_else(|| gossip::describe_gossip_traffic(&outcome.timeline));
         self.runs_ended_early_by_clock_fault +=
-            u64::from(outcome.ended_early_with_deferred_writes && outcome.violation.is_none());
+            u64::from(outcome.ended_early_on_future_timestamps && outcome.violation.is_none());
         // A violation stops the run, so its remaining faults were not skipped but never reached.
         if outcome.violation.is_none() {
             self.skipped_fault_count +=
@@ -77,13 +77,13 @@ impl DrillResults {
         self.failed_seeds_and_messages
             .extend(RunFailure::from_outcome(plan, outcome).map(|failing| (plan.seed, failing.description)));
         let requests = requests::completed_requests(plan, &outcome.timeline);
-        availability::count_requests_by_region(plan, &requests, &mut self.request_stats_by_region);
-        self.logout_exposure.record_run(plan, &requests);
+        availability::count_requests_by_region(plan, &requests, &mut self.normal_and_fault_stats_by_region);
+        self.access_after_logout.record_run(plan, &requests);
     }
 
     /// Adds a run that could not finish, for example because the simulated code panicked. It counts as a
     /// failure.
-    pub fn record_unfinished_run(&mut self, seed: u64, error: &RunError) {
+    pub fn record_unfinished_run(&mut self, seed: u64, error: &SimulationAborted) {
         self.run_count += 1;
         self.failed_seeds_and_messages.push((seed, error.to_string()));
     }
@@ -101,7 +101,7 @@ impl DrillResults {
         let mut lines = vec![self.format_overview_line(plan)];
         let names = ClusterNames::new(&plan.shape);
         lines.extend(plan.faults.iter().map(|planned| {
-            let from = format_duration_ms(planned.at_ms);
+            let from = format_duration_ms(planned.start_at_ms);
             let lasts = format_duration_ms(planned.lasts_ms);
             format!("  at {from}, for {lasts}: {}", describe_fault(&planned.fault, &names))
         }));
@@ -121,9 +121,9 @@ impl DrillResults {
         lines.push(self.describe_convergence_time(plan));
         lines.extend(self.gossip_traffic_summary.clone());
         lines.push(String::new());
-        lines.extend(self.logout_exposure.summary_lines(plan, &names));
+        lines.extend(self.access_after_logout.summary_lines(plan, &names));
         lines.push(String::new());
-        lines.extend(availability::format_availability_table(&self.request_stats_by_region, &names));
+        lines.extend(availability::format_availability_table(&self.normal_and_fault_stats_by_region, &names));
         lines
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::plan::{Plan, PlannedOperation};
-use crate::record::{Phase, RequestResult, RunEvent};
+use crate::record::{RecordedSimulationPhase, RequestResult, RunEvent};
 
 /// A planned request, together with its result and timing.
 pub(super) struct CompletedRequest<'a> {
@@ -29,16 +29,17 @@ pub(super) fn completed_requests<'a>(
         match event {
             RunEvent::FaultStarted { .. } => active_faults += 1,
             RunEvent::FaultEnded { .. } => active_faults = active_faults.saturating_sub(1),
-            RunEvent::PhaseStarted(phase) => healed |= *phase != Phase::Chaos,
-            RunEvent::RequestSent { operation, is_retry, .. } => {
-                in_flight.insert((*operation, *is_retry), (*at_us, active_faults > 0 && !healed));
+            RunEvent::PhaseStarted(phase) => healed |= *phase != RecordedSimulationPhase::Chaos,
+            RunEvent::RequestSent { operation_index, is_retry, .. } => {
+                in_flight.insert((*operation_index, *is_retry), (*at_us, active_faults > 0 && !healed));
             }
-            RunEvent::RequestCompleted { operation, is_retry, result } => {
-                let Some((sent_at_us, was_sent_during_fault)) = in_flight.remove(&(*operation, *is_retry))
+            RunEvent::RequestCompleted { operation_index, is_retry, result } => {
+                let Some((sent_at_us, was_sent_during_fault)) =
+                    in_flight.remove(&(*operation_index, *is_retry))
                 else {
                     continue;
                 };
-                let Some(planned_operation) = plan.operations.get(*operation) else { continue };
+                let Some(planned_operation) = plan.operations.get(*operation_index) else { continue };
                 requests.push(CompletedRequest {
                     planned_operation,
                     result,

@@ -14,15 +14,16 @@ const BACKUP_CLIENT_SEED: u64 = 0xbac4 << 40;
 /// the run continues with the records that were copied so far.
 const EXPORT_OR_IMPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) async fn run_backup_operator(context: ClientContext) {
+pub(super) async fn run_backup_and_restore_client(context: ClientContext) {
     let region = context.region_index;
     let mut step = context.shared_state.backup_step.subscribe();
-    let is_wanted =
-        |step: &BackupStep| [BackupStep::Create { region }, BackupStep::Restore { region }].contains(step);
+    let is_wanted = |step: &BackupStep| {
+        [BackupStep::CreateBackup { region }, BackupStep::RestoreBackup { region }].contains(step)
+    };
     let client = context.connect_client(4, BACKUP_CLIENT_SEED + region as u64).await;
     while step.wait_for(is_wanted).await.is_ok() {
         let mut chunks = Vec::new();
-        let mut imported_record_count = 0;
+        let mut last_restore_record_count = 0;
         let create_backup = async {
             let mut export = client.export(NAMESPACE).with_tombstones();
             while let Ok(Some(chunk)) = export.next().await {
@@ -30,14 +31,15 @@ pub(super) async fn run_backup_operator(context: ClientContext) {
             }
         };
         let _ = tokio::time::timeout(EXPORT_OR_IMPORT_TIMEOUT, create_backup).await;
-        let _ = step.wait_for(|step| *step == BackupStep::Restore { region }).await;
+        let _ = step.wait_for(|step| *step == BackupStep::RestoreBackup { region }).await;
         let restore = async {
             for chunk in chunks {
                 let record_count = chunk.records.len();
-                imported_record_count += client.import(NAMESPACE, chunk).await.map_or(0, |_| record_count);
+                last_restore_record_count +=
+                    client.import(NAMESPACE, chunk).await.map_or(0, |_| record_count);
             }
         };
         let _ = tokio::time::timeout(EXPORT_OR_IMPORT_TIMEOUT, restore).await;
-        context.shared_state.backup_step.send_replace(BackupStep::Idle { imported_record_count });
+        context.shared_state.backup_step.send_replace(BackupStep::Idle { last_restore_record_count });
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 
 use super::redis::{RedisConnection, express_session_key};
-use super::{ClientContext, RETRY_INTERVAL, RunPhase};
+use super::{ClientContext, RETRY_INTERVAL, SimulationPhase};
 use crate::record::{RedisReply, RunEvent};
 
 /// The maximum time between a logout and the session save that races with it, in milliseconds.
@@ -23,7 +23,7 @@ pub(super) async fn run_browsers(context: ClientContext) {
     for number in 0..context.plan.shape.redis_web_users_per_region {
         tokio::spawn(run_browser(context.clone(), number));
     }
-    context.shared_state.wait_for_phase(|stage| *stage >= RunPhase::ReplicaComparison).await;
+    context.shared_state.wait_for_phase(|stage| *stage >= SimulationPhase::ReplicaComparison).await;
     let deleted_keys = context.shared_state.progress.lock().logged_out_redis_keys.clone();
     for keys in deleted_keys.chunks(KEYS_PER_MGET_MAX) {
         let Some(index) = find_existing_key(&context, keys).await else { continue };
@@ -51,9 +51,9 @@ async fn find_existing_key(context: &ClientContext, keys: &[String]) -> Option<u
 async fn run_browser(context: ClientContext, number: u16) {
     let seed = context.plan.seed ^ (u64::from(number) << 8 | context.region_index as u64);
     let mut rng = StdRng::seed_from_u64(seed);
-    context.shared_state.wait_for_phase(|stage| *stage > RunPhase::Startup).await;
+    context.shared_state.wait_for_phase(|stage| *stage > SimulationPhase::Startup).await;
     for round in 0.. {
-        if context.shared_state.phase() >= RunPhase::Heal {
+        if context.shared_state.phase() >= SimulationPhase::Heal {
             return;
         }
         let key = express_session_key(&format!("browser-{}-{number}-round-{round}", context.region_index));

@@ -7,14 +7,14 @@
 
 use sojourn_client::Error;
 
-use crate::record::Rejection;
+use crate::record::RequestRejectionReason;
 
 /// What a request's error implies about the request: it was rejected, was applied, or may have been applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FailedRequestOutcome {
     /// The replica with this ID applied the write, but too few replicas confirmed it.
     PartialSuccess(u32),
-    Rejected(Rejection),
+    Rejected(RequestRejectionReason),
     PossiblyApplied,
 }
 
@@ -22,16 +22,16 @@ pub(super) enum FailedRequestOutcome {
 /// definite rejection. Errors without a more specific reason become `Rejection::Unavailable`.
 pub(super) fn classify_read_error(error: &Error) -> FailedRequestOutcome {
     FailedRequestOutcome::Rejected(match error {
-        Error::NotFound => Rejection::NotFound,
-        Error::Revoked(_) => Rejection::Revoked,
-        Error::Rotated(_) => Rejection::IdRotated,
-        Error::AlreadyRotated(_) => Rejection::RepeatedIdRotation,
-        Error::AlreadyExists => Rejection::AlreadyExists,
-        Error::NotYet(_) => Rejection::ReplicaBehindCausalToken,
+        Error::NotFound => RequestRejectionReason::NotFound,
+        Error::Revoked(_) => RequestRejectionReason::Revoked,
+        Error::Rotated(_) => RequestRejectionReason::IdRotated,
+        Error::AlreadyRotated(_) => RequestRejectionReason::SessionIdAlreadyRotatedOnce,
+        Error::AlreadyExists => RequestRejectionReason::AlreadyExists,
+        Error::NotYet(_) => RequestRejectionReason::ReplicaBehindCausalToken,
         Error::InvalidArgument(_) | Error::LimitExceeded(_) | Error::PermissionDenied(_) => {
-            Rejection::InvalidRequest
+            RequestRejectionReason::InvalidRequest
         }
-        _ => Rejection::Unavailable,
+        _ => RequestRejectionReason::Unavailable,
     })
 }
 
@@ -60,7 +60,7 @@ pub(super) fn classify_write_error(error: &Error, retries: bool) -> FailedReques
         Error::Unavailable(details) | Error::Overloaded(details) => {
             let unapplied = !details.metadata.contains_key("applied") && !details.reason.is_empty();
             if unapplied {
-                FailedRequestOutcome::Rejected(Rejection::Unavailable)
+                FailedRequestOutcome::Rejected(RequestRejectionReason::Unavailable)
             } else {
                 FailedRequestOutcome::PossiblyApplied
             }
@@ -85,7 +85,7 @@ mod tests {
         let not_ready = Error::Unavailable(error_details("NOT_READY", &[]));
         assert_eq!(
             classify_write_error(&not_ready, false),
-            FailedRequestOutcome::Rejected(Rejection::Unavailable)
+            FailedRequestOutcome::Rejected(RequestRejectionReason::Unavailable)
         );
         assert_eq!(classify_write_error(&not_ready, true), FailedRequestOutcome::PossiblyApplied);
         assert_eq!(
@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(classify_write_error(&maybe_applied, false), FailedRequestOutcome::PossiblyApplied);
         assert_eq!(
             classify_write_error(&Error::NotFound, false),
-            FailedRequestOutcome::Rejected(Rejection::NotFound)
+            FailedRequestOutcome::Rejected(RequestRejectionReason::NotFound)
         );
         assert_eq!(classify_write_error(&Error::NotFound, true), FailedRequestOutcome::PossiblyApplied);
         assert_eq!(
@@ -116,7 +116,7 @@ mod tests {
     fn timed_out_read_counts_as_rejected() {
         assert_eq!(
             classify_read_error(&Error::DeadlineExceeded),
-            FailedRequestOutcome::Rejected(Rejection::Unavailable)
+            FailedRequestOutcome::Rejected(RequestRejectionReason::Unavailable)
         );
     }
 }

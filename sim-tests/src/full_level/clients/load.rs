@@ -11,7 +11,7 @@ const LOAD_WORKER_COUNT: u32 = 32;
 /// The namespace for overload traffic. It is separate, so that this traffic does not change the sessions that
 /// the invariants check.
 const LOAD_NAMESPACE: &str = "load";
-const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
+const PAUSE_BETWEEN_REQUESTS: Duration = Duration::from_millis(10);
 /// The number of nonexistent session IDs in each batch read.
 const UNKNOWN_IDS_PER_BATCH: u32 = 100;
 
@@ -51,7 +51,7 @@ async fn read_unknown_ids(context: ClientContext, client: Client) {
         next_index += UNKNOWN_IDS_PER_BATCH;
         // The results do not matter. These reads only compete with the other requests.
         drop(client.batch_get(LOAD_NAMESPACE, &ids).await);
-        tokio::time::sleep(REQUEST_INTERVAL).await;
+        tokio::time::sleep(PAUSE_BETWEEN_REQUESTS).await;
     }
 }
 
@@ -70,6 +70,6 @@ async fn run_load_worker(context: ClientContext, client: Client) {
             context.shared_state.progress.lock().successful_overload_request_count += 1;
         }
         // Always sleep, or requests that fail immediately would keep simulated time from advancing.
-        tokio::time::sleep(REQUEST_INTERVAL).await;
+        tokio::time::sleep(PAUSE_BETWEEN_REQUESTS).await;
     }
 }

@@ -20,7 +20,7 @@ use sojourn_proto::directory::v1::Policy;
 
 use self::classify::FailedRequestOutcome;
 use self::request::{PlannedRequest, RequestSuccess};
-use super::blackboard::{RunPhase, SharedRunState, TrackedSession};
+use super::blackboard::{SharedRunState, SimulationPhase, TrackedSession};
 use super::certificates::CLUSTER_ID;
 use super::config::node_address;
 use super::content::NAMESPACE;
@@ -79,7 +79,8 @@ impl ClientContext {
     #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
     pub(super) async fn run_all_clients(self) {
         let shape = &self.plan.shape;
-        for number in (0..shape.clients).filter(|number| shape.region_of_client(*number) == self.region_index)
+        for number in
+            (0..shape.client_count).filter(|number| shape.region_of_client(*number) == self.region_index)
         {
             let context = self.clone();
             tokio::spawn(async move {
@@ -94,7 +95,7 @@ impl ClientContext {
             ..self.clone()
         }));
         if self.plan.faults.iter().any(|planned| planned.fault.class() == FaultClass::Restore) {
-            tokio::spawn(backup::run_backup_operator(self.clone()));
+            tokio::spawn(backup::run_backup_and_restore_client(self.clone()));
         }
         if shape.redis_web_users_per_region > 0 {
             tokio::spawn(browsers::run_browsers(self.clone()));
@@ -117,7 +118,7 @@ impl ClientContext {
         let network = SimNetwork {
             fault_layer: self.fault_layer.clone(),
             local_host_name: client_host_name(self.region_name()),
-            follows_address_changes: true,
+            simulates_service_discovery: true,
         };
         let environment = Environment::simulated(Arc::new(network), self.plan.seed ^ seed);
         loop {
@@ -165,11 +166,11 @@ impl SimClient {
     /// remaining requests once fault injection has ended.
     async fn run_planned_operations(&mut self) {
         let blackboard = self.context.shared_state.clone();
-        let stage = blackboard.wait_for_phase(|stage| *stage > RunPhase::Startup).await;
-        let RunPhase::Chaos { started_at_us } = stage else { return };
+        let stage = blackboard.wait_for_phase(|stage| *stage > SimulationPhase::Startup).await;
+        let SimulationPhase::FaultInjection { started_at_us } = stage else { return };
         let plan = self.context.plan.clone();
         for (operation_index, operation) in plan.operations.iter().enumerate() {
-            if Some(operation.client) != self.index_in_plan {
+            if Some(operation.client_index) != self.index_in_plan {
                 continue;
             }
             let due_us = started_at_us + operation.at_ms * 1_000;
@@ -187,15 +188,15 @@ impl SimClient {
     /// session to check that requests succeed again.
     async fn run_liveness_check(&mut self) {
         let blackboard = self.context.shared_state.clone();
-        blackboard.wait_for_phase(|stage| *stage >= RunPhase::LivenessCheck).await;
+        blackboard.wait_for_phase(|stage| *stage >= SimulationPhase::LivenessCheck).await;
         let plan = self.context.plan.clone();
         let region = self.context.region_index;
-        let session = SessionId(plan.shape.sessions + region as u32);
-        let actions = [Action::Create, Action::Set { field: 0 }, Action::Read];
+        let session = SessionId(plan.shape.session_count + region as u32);
+        let actions = [Action::Create, Action::SetAttribute { attribute_index: 0 }, Action::Read];
         for (operation_index, action) in (plan.operations.len() + region * actions.len()..).zip(actions) {
             let operation = PlannedOperation {
                 at_ms: 0,
-                client: u16::MAX,
+                client_index: u16::MAX,
                 session,
                 action,
                 consistency: Consistency::LocalOne,
@@ -241,11 +242,7 @@ impl SimClient {
             session_id_version: presented_id,
             causal_token,
         };
-        context.recorder.record(RunEvent::RequestSent {
-            operation: operation_index,
-            is_retry: false,
-            presented_id,
-        });
+        context.recorder.record(RunEvent::RequestSent { operation_index, is_retry: false, presented_id });
         let outcome = planned_request.send().await;
         let retry_request = planned_request.build_retry_request().filter(|_| operation.is_sent_twice);
         if matches!(outcome, Err(sojourn_client::Error::Rotated(_))) {
@@ -259,11 +256,7 @@ impl SimClient {
             RequestResult::Acknowledged { node } => Some(*node),
             _ => None,
         };
-        context.recorder.record(RunEvent::RequestCompleted {
-            operation: operation_index,
-            is_retry: false,
-            result,
-        });
+        context.recorder.record(RunEvent::RequestCompleted { operation_index, is_retry: false, result });
         if let (Some(node), Some(request)) = (acknowledging_node, retry_request) {
             self.retry_on_same_node(operation_index, presented_id, node, request).await;
         }
@@ -330,7 +323,7 @@ impl SimClient {
             FailedRequestOutcome::PartialSuccess(replica) => context
                 .resolve_replica_to_node(replica)
                 .await
-                .map_or(RequestResult::OutcomeUnknown, |node| RequestResult::PartialSuccess { node }),
+                .map_or(RequestResult::OutcomeUnknown, |node| RequestResult::AppliedButUnconfirmed { node }),
         }
     }
 
@@ -386,11 +379,7 @@ impl SimClient {
                 entry.insert(direct_client)
             }
         };
-        context.recorder.record(RunEvent::RequestSent {
-            operation: operation_index,
-            is_retry: true,
-            presented_id,
-        });
+        context.recorder.record(RunEvent::RequestSent { operation_index, is_retry: true, presented_id });
         let result = match direct_client.update_session(request).await {
             Ok(response) => match context.resolve_replica_to_node(response.replica_id).await {
                 Some(node) => RequestResult::Acknowledged { node },
@@ -398,11 +387,7 @@ impl SimClient {
             },
             Err(_) => RequestResult::OutcomeUnknown,
         };
-        context.recorder.record(RunEvent::RequestCompleted {
-            operation: operation_index,
-            is_retry: true,
-            result,
-        });
+        context.recorder.record(RunEvent::RequestCompleted { operation_index, is_retry: true, result });
     }
 }
 

@@ -4,8 +4,8 @@ use sojourn_client::{CausalToken, Client, Consistency, Durability, Error, Sessio
 use sojourn_proto::session::v1 as pb;
 
 use super::super::content::{NAMESPACE, changes_for_action, proto_changes_for_action, to_observed_content};
-use crate::plan::{self, Action, ClusterShape, PlannedOperation};
-use crate::record::{ObservedState, SessionIdVersion};
+use crate::plan::{self, Action, PlannedOperation, SimClusterConfig};
+use crate::record::{ObservedSessionState, SessionIdVersion};
 
 /// The data that a simulated client extracts from a successful response, such as the causal token and the
 /// replica that handled the request.
@@ -14,7 +14,7 @@ pub(super) struct RequestSuccess {
     pub(super) replica_id: u32,
     pub(super) causal_token: CausalToken,
     /// The session state that a read returned, or `None` for a write.
-    pub(super) observed_session: Option<ObservedState>,
+    pub(super) observed_session: Option<ObservedSessionState>,
     /// The new session ID after a creation or a rotation.
     pub(super) new_session_id: Option<Secret>,
 }
@@ -23,7 +23,7 @@ pub(super) struct RequestSuccess {
 /// send it.
 pub(super) struct PlannedRequest<'a> {
     pub(super) client: &'a Client,
-    pub(super) cluster_shape: &'a ClusterShape,
+    pub(super) cluster_shape: &'a SimClusterConfig,
     pub(super) operation: &'a PlannedOperation,
     pub(super) operation_index: usize,
     /// The session ID to present, or `None` if the action needs none.
@@ -87,7 +87,7 @@ impl PlannedRequest<'_> {
         };
         let read = call.await?;
         let id = Some(self.session_id_version).filter(|_| !read.id_replaced);
-        let observed_session = Some(ObservedState::Live(to_observed_content(&read.session, id)));
+        let observed_session = Some(ObservedSessionState::Live(to_observed_content(&read.session, id)));
         Ok(RequestSuccess {
             replica_id: read.replica_id,
             causal_token: read.token,

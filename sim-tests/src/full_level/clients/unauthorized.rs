@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use sojourn_client::{Changes, Client, Error, SessionId};
 
-use super::super::blackboard::RunPhase;
+use super::super::blackboard::SimulationPhase;
 use super::super::content::NAMESPACE;
 use super::ClientContext;
 use crate::record::RunEvent;
@@ -26,7 +26,7 @@ const UNAUTHORIZED_CLIENT_SEED: u64 = 0x57a6 << 40;
 pub(super) async fn run_unauthorized_client(context: ClientContext) {
     let blackboard = context.shared_state.clone();
     let client = context.connect_client(0, UNAUTHORIZED_CLIENT_SEED + context.region_index as u64).await;
-    blackboard.wait_for_phase(|stage| *stage > RunPhase::Startup).await;
+    blackboard.wait_for_phase(|stage| *stage > SimulationPhase::Startup).await;
     for attempt in 0_usize.. {
         tokio::time::sleep(ACCESS_ATTEMPT_INTERVAL).await;
         let id = {

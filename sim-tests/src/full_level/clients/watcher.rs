@@ -13,7 +13,7 @@ use crate::record::{FeedEvent, RunEvent};
 /// The number of event batches after which the change feed client reconnects, to test resuming from a cursor.
 const BATCHES_BEFORE_RECONNECT: usize = 8;
 /// How long opening the feed may take before the client retries.
-const FEED_OPEN_TIMEOUT_MS: u32 = 5_000;
+const CHANGE_FEED_OPEN_TIMEOUT_MS: u32 = 5_000;
 /// The random seed of the change feed client. It differs from the seeds of all other clients.
 const FEED_CLIENT_SEED: u64 = 0xfeed << 40;
 
@@ -23,7 +23,7 @@ pub(super) async fn run_feed_client(context: ClientContext) {
     let mut consumer = FeedConsumer {
         context,
         sessions_by_key: BTreeMap::new(),
-        keys_revoked_before_creation_event: BTreeSet::new(),
+        sessions_with_early_revoke_event: BTreeSet::new(),
     };
     let mut watch = open_change_feed(&client, WatchCursor::default()).await;
     consumer.context.shared_state.progress.lock().connected_feed_client_count += 1;
@@ -40,7 +40,7 @@ pub(super) async fn run_feed_client(context: ClientContext) {
 async fn open_change_feed(client: &Client, cursor: WatchCursor) -> Watch {
     loop {
         let call = client.watch(NAMESPACE).include_values().from_cursor(cursor.clone());
-        match call.timeout_ms(FEED_OPEN_TIMEOUT_MS).await {
+        match call.timeout_ms(CHANGE_FEED_OPEN_TIMEOUT_MS).await {
             Ok(watch) => return watch,
             Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
         }
@@ -55,7 +55,7 @@ struct FeedConsumer {
     sessions_by_key: BTreeMap<[u8; 16], SessionId>,
     /// The keys of sessions whose revocation event arrived before their creation event. This can happen
     /// because the feed does not order writes from different nodes.
-    keys_revoked_before_creation_event: BTreeSet<[u8; 16]>,
+    sessions_with_early_revoke_event: BTreeSet<[u8; 16]>,
 }
 
 impl FeedConsumer {
@@ -64,7 +64,7 @@ impl FeedConsumer {
             WatchKind::Created(changed) => {
                 self.register_session(event.key, changed);
                 let revocation = self
-                    .keys_revoked_before_creation_event
+                    .sessions_with_early_revoke_event
                     .take(&event.key)
                     .and_then(|key| self.build_or_defer_revocation_event(key));
                 extract_attribute_write_events(event, changed).into_iter().chain(revocation).collect()
@@ -88,7 +88,7 @@ impl FeedConsumer {
     fn build_or_defer_revocation_event(&mut self, key: [u8; 16]) -> Option<FeedEvent> {
         let session = self.sessions_by_key.get(&key);
         if session.is_none() {
-            self.keys_revoked_before_creation_event.insert(key);
+            self.sessions_with_early_revoke_event.insert(key);
         }
         session.map(|session| FeedEvent::Revoked { session: *session })
     }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::super::node::SimNode;
-use super::super::world::World;
+use super::super::world::SimulatedWorld;
 use crate::plan::NodeId;
-use crate::run_error::RunError;
+use crate::run_error::SimulationAborted;
 
 /// Whether a fault is still active after a simulation step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,29 +18,37 @@ pub(super) enum FaultProgress {
 pub(super) trait ActiveFault {
     /// Returns whether the fault has actually affected the cluster so far, for example by delaying a disk
     /// operation.
-    fn has_had_effect(&self, world: &World) -> bool;
+    fn has_had_effect(&self, world: &SimulatedWorld) -> bool;
 
     /// Does the fault's work for one simulation step. `ending` is true once the fault's planned duration has
     /// elapsed.
     ///
     /// # Errors
     /// Returns an error if the simulation cannot continue.
-    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError>;
+    fn advance(
+        &mut self,
+        world: &mut SimulatedWorld,
+        ending: bool,
+    ) -> Result<FaultProgress, SimulationAborted>;
 }
 
 /// A fault that is defined by two closures: one checks whether the fault has had an effect, and the other
 /// reverts the fault when it ends.
-pub(super) struct CallbackFault<F, E> {
-    pub(super) has_had_effect_fn: F,
+pub(super) struct FaultFromClosures<F, E> {
+    pub(super) check_if_fault_took_effect: F,
     pub(super) revert_fn: E,
 }
 
-impl<F: Fn(&World) -> bool, E: FnMut(&mut World)> ActiveFault for CallbackFault<F, E> {
-    fn has_had_effect(&self, world: &World) -> bool {
-        (self.has_had_effect_fn)(world)
+impl<F: Fn(&SimulatedWorld) -> bool, E: FnMut(&mut SimulatedWorld)> ActiveFault for FaultFromClosures<F, E> {
+    fn has_had_effect(&self, world: &SimulatedWorld) -> bool {
+        (self.check_if_fault_took_effect)(world)
     }
 
-    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+    fn advance(
+        &mut self,
+        world: &mut SimulatedWorld,
+        ending: bool,
+    ) -> Result<FaultProgress, SimulationAborted> {
         if !ending {
             return Ok(FaultProgress::Active);
         }
@@ -52,7 +60,7 @@ impl<F: Fn(&World) -> bool, E: FnMut(&mut World)> ActiveFault for CallbackFault<
 /// An injected fault, or `None` if the fault does not apply to the cluster's current state.
 pub(super) type MaybeActiveFault = Option<Box<dyn ActiveFault>>;
 
-impl World {
+impl SimulatedWorld {
     /// Reserves a node for the exclusive use of one fault. Returns `None` if the node is not running or is
     /// already reserved.
     pub(super) fn reserve_node_for_fault(&mut self, id: NodeId) -> Option<Arc<SimNode>> {

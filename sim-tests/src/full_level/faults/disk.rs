@@ -8,13 +8,17 @@ use std::sync::atomic::Ordering;
 use sojourn_node::store::{Crash, Tree};
 
 use super::super::node::SimNode;
-use super::super::world::World;
-use super::active_fault::{CallbackFault, MaybeActiveFault};
+use super::super::world::SimulatedWorld;
+use super::active_fault::{FaultFromClosures, MaybeActiveFault};
 use super::power::inject_power_loss;
 use crate::plan::{Fault, NodeId};
 use crate::record::{DiskLoss, RunEvent};
 
-pub(super) fn inject_disk_fault(world: &mut World, fault_index: usize, fault: &Fault) -> MaybeActiveFault {
+pub(super) fn inject_disk_fault(
+    world: &mut SimulatedWorld,
+    fault_index: usize,
+    fault: &Fault,
+) -> MaybeActiveFault {
     match fault {
         Fault::FailedSync { node } => {
             inject_disk_failure(world, *node, |node| node.disk.lock().fail_next_sync())
@@ -30,9 +34,11 @@ pub(super) fn inject_disk_fault(world: &mut World, fault_index: usize, fault: &F
             let node = world.node(*node)?;
             node.disk_latency.set_extra_latency_ms(*by_ms);
             let slow_node = node.clone();
-            Some(Box::new(CallbackFault {
-                has_had_effect_fn: move |_: &World| slow_node.disk_latency.delayed_operation_count() > 0,
-                revert_fn: move |_: &mut World| node.disk_latency.set_extra_latency_ms(0),
+            Some(Box::new(FaultFromClosures {
+                check_if_fault_took_effect: move |_: &SimulatedWorld| {
+                    slow_node.disk_latency.delayed_operation_count() > 0
+                },
+                revert_fn: move |_: &mut SimulatedWorld| node.disk_latency.set_extra_latency_ms(0),
             }))
         }
         Fault::BitFlip { node } => inject_bit_flip(world, fault_index, *node),
@@ -43,16 +49,20 @@ pub(super) fn inject_disk_fault(world: &mut World, fault_index: usize, fault: &F
 }
 
 /// Makes a node's disk fail by calling `fail`. When the fault ends, the node restarts with a working disk.
-fn inject_disk_failure(world: &mut World, node: NodeId, fail: impl Fn(&SimNode)) -> MaybeActiveFault {
+fn inject_disk_failure(
+    world: &mut SimulatedWorld,
+    node: NodeId,
+    fail: impl Fn(&SimNode),
+) -> MaybeActiveFault {
     let node = world.reserve_node_for_fault(node)?;
     let errors_before = node.disk_error_count.load(Ordering::Relaxed);
     fail(&node);
     let failing_node = node.clone();
-    Some(Box::new(CallbackFault {
-        has_had_effect_fn: move |_: &World| {
+    Some(Box::new(FaultFromClosures {
+        check_if_fault_took_effect: move |_: &SimulatedWorld| {
             failing_node.disk_error_count.load(Ordering::Relaxed) > errors_before
         },
-        revert_fn: move |world: &mut World| {
+        revert_fn: move |world: &mut SimulatedWorld| {
             world.cut_power(&node, Crash::Clean);
             repair_disk(&node);
             world.start_node(&node);
@@ -68,7 +78,7 @@ fn repair_disk(node: &SimNode) {
 }
 
 /// Cuts a node's power and flips one bit of a stored record. The node restarts when the fault ends.
-fn inject_bit_flip(world: &mut World, fault_index: usize, node: NodeId) -> MaybeActiveFault {
+fn inject_bit_flip(world: &mut SimulatedWorld, fault_index: usize, node: NodeId) -> MaybeActiveFault {
     let records = world.node(node)?.disk.lock().keys(Tree::Records);
     let selector = (world.plan.seed as usize).wrapping_add(fault_index.wrapping_mul(7_919));
     let key = records.get(selector.checked_rem(records.len())?)?.clone();
@@ -82,8 +92,8 @@ fn inject_bit_flip(world: &mut World, fault_index: usize, node: NodeId) -> Maybe
 /// Takes a snapshot of a node's disk, and restarts the node from that outdated snapshot when the fault ends.
 /// `preserved_tree` names a keyspace of the store that keeps its current data instead.
 fn inject_disk_rollback(
-    world: &mut World,
-    fault_index: usize,
+    world: &mut SimulatedWorld,
+    restore_fault_index: usize,
     node: NodeId,
     preserved_tree: Option<Tree>,
 ) -> MaybeActiveFault {
@@ -91,15 +101,15 @@ fn inject_disk_rollback(
     let backup = node.disk.lock().copy();
     let was_rolled_back = Rc::new(Cell::new(false));
     let rollback_flag = was_rolled_back.clone();
-    Some(Box::new(CallbackFault {
-        has_had_effect_fn: move |_: &World| rollback_flag.get(),
-        revert_fn: move |world: &mut World| {
+    Some(Box::new(FaultFromClosures {
+        check_if_fault_took_effect: move |_: &SimulatedWorld| rollback_flag.get(),
+        revert_fn: move |world: &mut SimulatedWorld| {
             world.cut_power(&node, Crash::Clean);
-            was_rolled_back.set(node.disk.lock().bytes() != backup.bytes());
+            was_rolled_back.set(node.disk.lock().used_bytes() != backup.used_bytes());
             let restored = preserved_tree
-                .map_or_else(|| backup.copy(), |tree| backup.copy_with_tree_from(tree, &node.disk.lock()));
+                .map_or_else(|| backup.copy(), |tree| backup.copy_replacing_tree(tree, &node.disk.lock()));
             *node.disk.lock() = restored;
-            let loss = DiskLoss::WritesSinceBackup { fault_index };
+            let loss = DiskLoss::WritesSinceBackup { restore_fault_index };
             world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss });
             world.start_node(&node);
             world.nodes_in_use_by_active_faults.remove(&node.id);

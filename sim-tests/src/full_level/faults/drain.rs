@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
-use sojourn_node::membership::{Change, NodeState as MemberState};
+use sojourn_node::membership::{MembershipChange, NodeState as MemberState};
 use sojourn_node::session::ReplicaId;
 use sojourn_node::store::Crash;
 
 use super::super::node::SimNode;
-use super::super::world::World;
+use super::super::world::SimulatedWorld;
 use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
 use super::membership::reserve_node_for_removal;
 use crate::plan::Fault;
 use crate::record::{DiskLoss, NodeState, RunEvent};
-use crate::run_error::RunError;
+use crate::run_error::SimulationAborted;
 
 /// How long a removed node may take to exit.
 const REMOVED_NODE_EXIT_TIMEOUT_US: u64 = 10_000_000;
 
-pub(super) fn inject_drain_fault(world: &mut World, fault: &Fault) -> MaybeActiveFault {
+pub(super) fn inject_drain_fault(world: &mut SimulatedWorld, fault: &Fault) -> MaybeActiveFault {
     let (Fault::DrainNode { node } | Fault::RetireNode { node }) = fault else { return None };
     let should_remove_after_handover = matches!(fault, Fault::RetireNode { .. });
     let (node, replica) = reserve_node_for_removal(world, *node)?;
@@ -32,8 +32,8 @@ pub(super) fn inject_drain_fault(world: &mut World, fault: &Fault) -> MaybeActiv
 }
 
 /// Queues a change of a member's state, and returns the change's sequence number.
-fn request_member_state_change(world: &World, replica: ReplicaId, state: MemberState) -> u64 {
-    world.shared_state.request_membership_change(Change::SetState { replica, state })
+fn request_member_state_change(world: &SimulatedWorld, replica: ReplicaId, state: MemberState) -> u64 {
+    world.shared_state.request_membership_change(MembershipChange::SetState { replica, state })
 }
 
 struct DrainFault {
@@ -64,23 +64,25 @@ enum DrainStep {
 impl DrainFault {
     /// Returns whether the draining node's latest status shows that it serves no partitions, and that other
     /// replicas have all of its data. A status counts only if it was received after `since_us`.
-    fn has_node_reported_handover_complete(&self, world: &World, since_us: u64) -> bool {
+    fn has_node_reported_handover_complete(&self, world: &SimulatedWorld, since_us: u64) -> bool {
         let state = world.shared_state.progress.lock();
         state.status_reports_by_node.get(&self.node.id).is_some_and(|report| {
             let serves_nothing = !report.is_ready && report.digests_by_partition.is_empty();
-            report.received_at_us > since_us
-                && serves_nothing
-                && report.unconfirmed_handover_partition_count == 0
+            report.received_at_us > since_us && serves_nothing && report.partitions_awaiting_handover_ack == 0
         })
     }
 }
 
 impl ActiveFault for DrainFault {
-    fn has_had_effect(&self, _: &World) -> bool {
+    fn has_had_effect(&self, _: &SimulatedWorld) -> bool {
         self.is_handover_complete
     }
 
-    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+    fn advance(
+        &mut self,
+        world: &mut SimulatedWorld,
+        ending: bool,
+    ) -> Result<FaultProgress, SimulationAborted> {
         let now_us = world.now_us();
         let changes_completed = world.shared_state.progress.lock().completed_membership_change_count;
         match self.step {

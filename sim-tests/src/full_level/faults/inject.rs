@@ -2,16 +2,16 @@
 
 use super::active_fault::MaybeActiveFault;
 use super::{address_change, disk, drain, fencing, membership, network, power, restore};
-use crate::full_level::world::World;
+use crate::full_level::world::SimulatedWorld;
 use crate::plan::Fault;
-use crate::run_error::RunError;
+use crate::run_error::SimulationAborted;
 
 /// Injects a planned fault by dispatching to the module for its kind.
 pub(super) fn inject_fault(
-    world: &mut World,
+    world: &mut SimulatedWorld,
     fault_index: usize,
     fault: &Fault,
-) -> Result<MaybeActiveFault, RunError> {
+) -> Result<MaybeActiveFault, SimulationAborted> {
     Ok(match fault {
         Fault::RegionCut { .. }
         | Fault::Partition { .. }
@@ -46,7 +46,7 @@ pub(super) fn inject_fault(
         Fault::RemovedNodeReturns { .. }
         | Fault::WipedNode { .. }
         | Fault::ClonedDisk { .. }
-        | Fault::WrongKey { .. } => fencing::inject_fencing_fault(world, fault_index, fault)?,
+        | Fault::WrongKey { .. } => fencing::inject_illegitimate_node_fault(world, fault_index, fault)?,
         Fault::Restore { region } => restore::inject_backup_and_restore(world, usize::from(*region)),
         Fault::NodesMoved { nodes } => address_change::inject_address_change(world, nodes),
         Fault::Duplicate { .. } | Fault::Reorder { .. } | Fault::Poison { .. } => None,

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use sojourn_node::membership::{Change, NodeState as MemberState};
+use sojourn_node::membership::{MembershipChange, NodeState as MemberState};
 use sojourn_node::session::ReplicaId;
 use sojourn_node::store::{Crash, SimDisk};
 
 use super::super::node::SimNode;
-use super::super::world::{ClusterKeyChoice, World};
+use super::super::world::{ClusterKeyChoice, SimulatedWorld};
 use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
 use crate::plan::{Fault, NodeId};
 use crate::record::{DiskLoss, NodeState, RunEvent};
-use crate::run_error::RunError;
+use crate::run_error::SimulationAborted;
 
 /// How long a draining node has to move its partitions to other nodes before it is removed from the cluster.
 const DRAIN_DURATION_US: u64 = 4_000_000;
@@ -19,10 +19,10 @@ const DRAIN_DURATION_US: u64 = 4_000_000;
 const REMOVED_NODE_EXIT_TIMEOUT_US: u64 = 10_000_000;
 
 pub(super) fn inject_membership_fault(
-    world: &mut World,
+    world: &mut SimulatedWorld,
     _fault_index: usize,
     fault: &Fault,
-) -> Result<MaybeActiveFault, RunError> {
+) -> Result<MaybeActiveFault, SimulationAborted> {
     Ok(match fault {
         Fault::AddNode { region } => {
             let region = usize::from(*region);
@@ -44,9 +44,9 @@ pub(super) fn inject_membership_fault(
 }
 
 /// Adds a node with an empty disk and a new name.
-fn add_empty_node(world: &mut World, region: usize) -> Result<NodeId, RunError> {
+fn add_empty_node(world: &mut SimulatedWorld, region: usize) -> Result<NodeId, SimulationAborted> {
     let name = format!("{}-{}", world.region_name(region), world.nodes_in_region(region).len() + 1);
-    world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::ThisCluster)
+    world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::Correct)
 }
 
 struct AddNodesFault {
@@ -54,11 +54,15 @@ struct AddNodesFault {
 }
 
 impl ActiveFault for AddNodesFault {
-    fn has_had_effect(&self, world: &World) -> bool {
+    fn has_had_effect(&self, world: &SimulatedWorld) -> bool {
         self.added_nodes.iter().all(|id| world.node(*id).is_some_and(|node| node.state() == NodeState::Up))
     }
 
-    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+    fn advance(
+        &mut self,
+        world: &mut SimulatedWorld,
+        ending: bool,
+    ) -> Result<FaultProgress, SimulationAborted> {
         Ok(if ending && self.has_had_effect(world) { FaultProgress::Finished } else { FaultProgress::Active })
     }
 }
@@ -85,16 +89,16 @@ enum RemovalStep {
 impl NodeRemoval {
     /// Starts removing a node from the cluster. Returns `None` if the node is not running, another fault has
     /// reserved it, or its region has no other ready node.
-    pub(super) fn start(world: &mut World, node: NodeId) -> Option<Self> {
+    pub(super) fn start(world: &mut SimulatedWorld, node: NodeId) -> Option<Self> {
         let (node, replica) = reserve_node_for_removal(world, node)?;
-        let change = Change::SetState { replica, state: MemberState::Draining };
+        let change = MembershipChange::SetState { replica, state: MemberState::Draining };
         let step = RemovalStep::AwaitingDrainCommit(world.shared_state.request_membership_change(change));
         Some(Self { node, replica, step })
     }
 
     /// Moves the removal to its next step if the current step is complete. Returns `true` once the node has
     /// been removed, and has either exited or missed its exit deadline.
-    pub(super) fn advance(&mut self, world: &mut World) -> bool {
+    pub(super) fn advance(&mut self, world: &mut SimulatedWorld) -> bool {
         let now_us = world.now_us();
         let changes_completed = world.shared_state.progress.lock().completed_membership_change_count;
         match self.step {
@@ -102,7 +106,8 @@ impl NodeRemoval {
                 self.step = RemovalStep::HandingOver(now_us + DRAIN_DURATION_US)
             }
             RemovalStep::HandingOver(until_us) if now_us >= until_us => {
-                let change = Change::SetState { replica: self.replica, state: MemberState::Removed };
+                let change =
+                    MembershipChange::SetState { replica: self.replica, state: MemberState::Removed };
                 self.step =
                     RemovalStep::AwaitingRemovalCommit(world.shared_state.request_membership_change(change));
             }
@@ -121,7 +126,10 @@ impl NodeRemoval {
 /// Reserves a running node for a fault that will remove it from the cluster, and returns the node and its
 /// replica ID. Returns `None` unless the region has another node that is ready and is not reserved by a
 /// fault.
-pub(super) fn reserve_node_for_removal(world: &mut World, node: NodeId) -> Option<(Arc<SimNode>, ReplicaId)> {
+pub(super) fn reserve_node_for_removal(
+    world: &mut SimulatedWorld,
+    node: NodeId,
+) -> Option<(Arc<SimNode>, ReplicaId)> {
     let region = world.node(node)?.region_index;
     let others = world.nodes_in_region(region).into_iter().filter(|other| {
         other.id != node
@@ -136,7 +144,7 @@ pub(super) fn reserve_node_for_removal(world: &mut World, node: NodeId) -> Optio
 }
 
 /// Returns the replica ID in a node's latest status report.
-pub(super) fn replica_id_of_node(world: &World, node: NodeId) -> Option<ReplicaId> {
+pub(super) fn replica_id_of_node(world: &SimulatedWorld, node: NodeId) -> Option<ReplicaId> {
     let replica = world.shared_state.progress.lock().status_reports_by_node.get(&node)?.replica_id;
     u16::try_from(replica).ok().filter(|replica| *replica > 0).map(ReplicaId)
 }
@@ -147,11 +155,15 @@ struct RemoveNodeFault {
 }
 
 impl ActiveFault for RemoveNodeFault {
-    fn has_had_effect(&self, _: &World) -> bool {
+    fn has_had_effect(&self, _: &SimulatedWorld) -> bool {
         self.is_node_removed
     }
 
-    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+    fn advance(
+        &mut self,
+        world: &mut SimulatedWorld,
+        ending: bool,
+    ) -> Result<FaultProgress, SimulationAborted> {
         if !self.is_node_removed && self.removal.advance(world) {
             self.is_node_removed = true;
             let node = self.removal.node.clone();
@@ -165,31 +177,35 @@ impl ActiveFault for RemoveNodeFault {
 }
 
 /// Wipes a node's disk and requests its removal. When the fault ends, the node rejoins under the same name.
-fn inject_node_replacement(world: &mut World, node: NodeId) -> MaybeActiveFault {
+fn inject_node_replacement(world: &mut SimulatedWorld, node: NodeId) -> MaybeActiveFault {
     let (node, replica) = reserve_node_for_removal(world, node)?;
     world.cut_power(&node, Crash::Clean);
     *node.disk.lock() = SimDisk::new();
     world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::WholeDisk });
-    let removal_request_number = world
+    let removal_sequence_number = world
         .shared_state
-        .request_membership_change(Change::SetState { replica, state: MemberState::Removed });
-    Some(Box::new(ReplaceNodeFault { node, removal_request_number, is_replacement_started: false }))
+        .request_membership_change(MembershipChange::SetState { replica, state: MemberState::Removed });
+    Some(Box::new(ReplaceNodeFault { node, removal_sequence_number, is_replacement_started: false }))
 }
 
 struct ReplaceNodeFault {
     node: Arc<SimNode>,
     /// The sequence number of the queued membership change that removes the wiped node's old replica ID from
     /// the cluster.
-    removal_request_number: u64,
+    removal_sequence_number: u64,
     is_replacement_started: bool,
 }
 
 impl ActiveFault for ReplaceNodeFault {
-    fn has_had_effect(&self, _: &World) -> bool {
+    fn has_had_effect(&self, _: &SimulatedWorld) -> bool {
         true
     }
 
-    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+    fn advance(
+        &mut self,
+        world: &mut SimulatedWorld,
+        ending: bool,
+    ) -> Result<FaultProgress, SimulationAborted> {
         if self.is_replacement_started && self.node.state() == NodeState::Up {
             world.nodes_in_use_by_active_faults.remove(&self.node.id);
             return Ok(FaultProgress::Finished);
@@ -197,7 +213,7 @@ impl ActiveFault for ReplaceNodeFault {
         if ending
             && !self.is_replacement_started
             && world.shared_state.progress.lock().completed_membership_change_count
-                >= self.removal_request_number
+                >= self.removal_sequence_number
         {
             self.is_replacement_started = true;
             world.start_node(&self.node);
@@ -208,7 +224,7 @@ impl ActiveFault for ReplaceNodeFault {
 
 /// Destroys all nodes and disks of a region. This requires at least three regions and a healthy cluster, so
 /// that a majority of the voters survives.
-fn inject_region_loss(world: &mut World, region_index: usize) -> MaybeActiveFault {
+fn inject_region_loss(world: &mut SimulatedWorld, region_index: usize) -> MaybeActiveFault {
     let lost_nodes: Vec<_> = world.nodes_in_region(region_index);
     let lost_nodes: Vec<_> =
         lost_nodes.into_iter().filter(|node| node.state() != NodeState::Removed).collect();
@@ -235,8 +251,8 @@ fn inject_region_loss(world: &mut World, region_index: usize) -> MaybeActiveFaul
         lost_nodes,
         lost_replicas,
         region_index,
-        last_removal_request_number: None,
-        add_replacements_fault: None,
+        last_node_removal_request_id: None,
+        joining_replacement_nodes: None,
     }))
 }
 
@@ -248,26 +264,31 @@ struct RegionLostFault {
     region_index: usize,
     /// The sequence number of the last membership change that removes a lost node. It is `None` until the
     /// removals have been requested.
-    last_removal_request_number: Option<u64>,
-    add_replacements_fault: Option<AddNodesFault>,
+    last_node_removal_request_id: Option<u64>,
+    joining_replacement_nodes: Option<AddNodesFault>,
 }
 
 impl ActiveFault for RegionLostFault {
-    fn has_had_effect(&self, _: &World) -> bool {
+    fn has_had_effect(&self, _: &SimulatedWorld) -> bool {
         true
     }
 
-    fn advance(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
-        if let Some(joining) = &mut self.add_replacements_fault {
+    fn advance(
+        &mut self,
+        world: &mut SimulatedWorld,
+        ending: bool,
+    ) -> Result<FaultProgress, SimulationAborted> {
+        if let Some(joining) = &mut self.joining_replacement_nodes {
             return joining.advance(world, ending);
         }
         if !ending {
             return Ok(FaultProgress::Active);
         }
-        let Some(removal_sequence) = self.last_removal_request_number else {
+        let Some(removal_sequence) = self.last_node_removal_request_id else {
             for replica in &self.lost_replicas {
-                let change = Change::SetState { replica: *replica, state: MemberState::Removed };
-                self.last_removal_request_number = Some(world.shared_state.request_membership_change(change));
+                let change = MembershipChange::SetState { replica: *replica, state: MemberState::Removed };
+                self.last_node_removal_request_id =
+                    Some(world.shared_state.request_membership_change(change));
             }
             return Ok(FaultProgress::Active);
         };
@@ -278,7 +299,7 @@ impl ActiveFault for RegionLostFault {
             }
             let added: Result<_, _> =
                 self.lost_nodes.iter().map(|_| add_empty_node(world, self.region_index)).collect();
-            self.add_replacements_fault = Some(AddNodesFault { added_nodes: added? });
+            self.joining_replacement_nodes = Some(AddNodesFault { added_nodes: added? });
         }
         Ok(FaultProgress::Active)
     }

@@ -14,10 +14,10 @@ mod restore;
 use std::collections::VecDeque;
 
 use self::active_fault::{ActiveFault, FaultProgress};
-use super::world::World;
+use super::world::SimulatedWorld;
 use crate::plan::{FaultClass, Plan, PlannedFault};
 use crate::record::RunEvent;
-use crate::run_error::RunError;
+use crate::run_error::SimulationAborted;
 
 /// Starts, advances and ends the plan's faults as simulated time passes.
 pub(super) struct FaultScheduler {
@@ -33,26 +33,32 @@ struct RunningFault {
     /// Whether the fault's planned duration has elapsed. The fault may still need more simulation steps to
     /// clean up.
     has_duration_elapsed: bool,
-    handler: Box<dyn ActiveFault>,
+    active_fault: Box<dyn ActiveFault>,
 }
 
 impl FaultScheduler {
     pub(super) fn new(plan: &Plan) -> Self {
         let mut planned: Vec<_> = plan.faults.iter().cloned().enumerate().collect();
-        planned.sort_by_key(|(fault_index, planned)| (planned.at_ms, *fault_index));
+        planned.sort_by_key(|(fault_index, planned)| (planned.start_at_ms, *fault_index));
         Self { pending_faults: planned.into(), running_faults: Vec::new() }
     }
 
     /// Starts the faults whose start time has come, advances or ends the active faults, and records which of
     /// them have had an effect. Start times are relative to `chaos_start_us`.
-    pub(super) fn advance_faults(&mut self, world: &mut World, chaos_start_us: u64) -> Result<(), RunError> {
+    pub(super) fn advance_faults(
+        &mut self,
+        world: &mut SimulatedWorld,
+        chaos_start_us: u64,
+    ) -> Result<(), SimulationAborted> {
         let now_us = world.now_us();
-        while let Some((_, next)) =
-            self.pending_faults.front().filter(|(_, next)| chaos_start_us + next.at_ms * 1_000 <= now_us)
+        while let Some((_, next)) = self
+            .pending_faults
+            .front()
+            .filter(|(_, next)| chaos_start_us + next.start_at_ms * 1_000 <= now_us)
         {
-            let ends_at_us = chaos_start_us + (next.at_ms + next.lasts_ms) * 1_000;
+            let ends_at_us = chaos_start_us + (next.start_at_ms + next.lasts_ms) * 1_000;
             let Some((fault_index, planned)) = self.pending_faults.pop_front() else { break };
-            if let Some(handler) = inject::inject_fault(world, fault_index, &planned.fault)? {
+            if let Some(active_fault) = inject::inject_fault(world, fault_index, &planned.fault)? {
                 let class = planned.fault.class();
                 world.recorder.record(RunEvent::FaultStarted { fault_index, class });
                 let has_recorded_fault_effect = false;
@@ -63,14 +69,15 @@ impl FaultScheduler {
                     ends_at_us,
                     has_recorded_fault_effect,
                     has_duration_elapsed,
-                    handler,
+                    active_fault,
                 });
             }
         }
         let observed_faults = world.fault_layer.take_faults_with_observed_effect();
         for running in &mut self.running_faults {
             if !running.has_recorded_fault_effect
-                && (observed_faults.contains(&running.fault_index) || running.handler.has_had_effect(world))
+                && (observed_faults.contains(&running.fault_index)
+                    || running.active_fault.has_had_effect(world))
             {
                 running.has_recorded_fault_effect = true;
                 world.recorder.record(RunEvent::FaultTookEffect {
@@ -82,12 +89,12 @@ impl FaultScheduler {
         }
         let mut still_active = Vec::new();
         for mut running in std::mem::take(&mut self.running_faults) {
-            if running.handler.advance(world, running.has_duration_elapsed)? == FaultProgress::Active {
+            if running.active_fault.advance(world, running.has_duration_elapsed)? == FaultProgress::Active {
                 still_active.push(running);
                 continue;
             }
             // Some faults, such as a restore, take effect only in their final step.
-            if !running.has_recorded_fault_effect && running.handler.has_had_effect(world) {
+            if !running.has_recorded_fault_effect && running.active_fault.has_had_effect(world) {
                 world.recorder.record(RunEvent::FaultTookEffect {
                     fault_index: running.fault_index,
                     class: running.class,
@@ -105,7 +112,7 @@ impl FaultScheduler {
 
     /// Moves the end time of all active faults to now, and cancels the faults that have not started. The
     /// active faults clean up in later simulation steps.
-    pub(super) fn end_all_faults(&mut self, world: &World) {
+    pub(super) fn end_all_faults(&mut self, world: &SimulatedWorld) {
         self.pending_faults.clear();
         self.running_faults.iter_mut().for_each(|running| running.ends_at_us = world.now_us());
     }

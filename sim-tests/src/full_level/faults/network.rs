@@ -1,11 +1,15 @@
 //! Network faults: partitions, packet loss, delays, connection resets and overload.
 
-use super::super::world::World;
-use super::active_fault::{CallbackFault, MaybeActiveFault};
+use super::super::world::SimulatedWorld;
+use super::active_fault::{FaultFromClosures, MaybeActiveFault};
 use crate::env::{DirectedLink, HostId, LinkEffect};
 use crate::plan::{Fault, NetworkPartitionMode, NodeId};
 
-pub(super) fn inject_network_fault(world: &mut World, fault_index: usize, fault: &Fault) -> MaybeActiveFault {
+pub(super) fn inject_network_fault(
+    world: &mut SimulatedWorld,
+    fault_index: usize,
+    fault: &Fault,
+) -> MaybeActiveFault {
     match fault {
         Fault::RegionCut { region, cut } => {
             let region = usize::from(*region);
@@ -37,16 +41,16 @@ pub(super) fn inject_network_fault(world: &mut World, fault_index: usize, fault:
         ),
         Fault::Loss { permille } => {
             world.fault_layer.set_packet_loss(fault_index, *permille);
-            new_no_op_active_fault()
+            new_placeholder_fault()
         }
         Fault::Delay { extra_ms } => inject_cross_region_delay(world, fault_index, *extra_ms),
         Fault::Reset { a, b } => {
             let a = world.node(*a)?.host;
             let b = world.node(*b)?.host;
             let hit = world.fault_layer.reset_connections(a, b);
-            hit.then_some(Box::new(CallbackFault {
-                has_had_effect_fn: |_: &World| true,
-                revert_fn: |_: &mut World| {},
+            hit.then_some(Box::new(FaultFromClosures {
+                check_if_fault_took_effect: |_: &SimulatedWorld| true,
+                revert_fn: |_: &mut SimulatedWorld| {},
             }))
         }
         Fault::Overload { region } => inject_overload(world, usize::from(*region)),
@@ -54,7 +58,11 @@ pub(super) fn inject_network_fault(world: &mut World, fault_index: usize, fault:
     }
 }
 
-fn inject_cross_region_delay(world: &mut World, fault_index: usize, extra_ms: u64) -> MaybeActiveFault {
+fn inject_cross_region_delay(
+    world: &mut SimulatedWorld,
+    fault_index: usize,
+    extra_ms: u64,
+) -> MaybeActiveFault {
     let hosts = world.hosts_with_regions();
     let links = hosts.iter().flat_map(|(a, region_a)| {
         let remote_hosts = hosts.iter().filter(move |(_, region_b)| region_b != region_a);
@@ -62,30 +70,30 @@ fn inject_cross_region_delay(world: &mut World, fault_index: usize, extra_ms: u6
     });
     world.fault_layer.add_link_effect(fault_index, &links.collect::<Vec<_>>(), LinkEffect::Delay);
     world.set_extra_wan_latency_ms(extra_ms);
-    Some(Box::new(CallbackFault {
-        has_had_effect_fn: |_: &World| false,
-        revert_fn: |world: &mut World| world.set_extra_wan_latency_ms(0),
+    Some(Box::new(FaultFromClosures {
+        check_if_fault_took_effect: |_: &SimulatedWorld| false,
+        revert_fn: |world: &mut SimulatedWorld| world.set_extra_wan_latency_ms(0),
     }))
 }
 
-fn inject_overload(world: &mut World, region: usize) -> MaybeActiveFault {
+fn inject_overload(world: &mut SimulatedWorld, region: usize) -> MaybeActiveFault {
     if world.shared_state.overloaded_region.borrow().is_some() {
         return None;
     }
     let successes_before = world.shared_state.progress.lock().successful_overload_request_count;
     world.shared_state.overloaded_region.send_replace(Some(region));
-    Some(Box::new(CallbackFault {
-        has_had_effect_fn: move |world: &World| {
+    Some(Box::new(FaultFromClosures {
+        check_if_fault_took_effect: move |world: &SimulatedWorld| {
             world.shared_state.progress.lock().successful_overload_request_count > successes_before
         },
-        revert_fn: |world: &mut World| {
+        revert_fn: |world: &mut SimulatedWorld| {
             world.shared_state.overloaded_region.send_replace(None);
         },
     }))
 }
 
 fn inject_link_effect(
-    world: &World,
+    world: &SimulatedWorld,
     fault_index: usize,
     links: &[DirectedLink],
     effect: LinkEffect,
@@ -94,14 +102,17 @@ fn inject_link_effect(
         return None;
     }
     world.fault_layer.add_link_effect(fault_index, links, effect);
-    new_no_op_active_fault()
+    new_placeholder_fault()
 }
 
 /// Returns an `ActiveFault` that does nothing, for network faults that `NetworkFaultLayer` implements
 /// entirely. That layer reports when the fault affects a message, and `FaultScheduler` clears the fault when
 /// it ends.
-fn new_no_op_active_fault() -> MaybeActiveFault {
-    Some(Box::new(CallbackFault { has_had_effect_fn: |_: &World| false, revert_fn: |_: &mut World| {} }))
+fn new_placeholder_fault() -> MaybeActiveFault {
+    Some(Box::new(FaultFromClosures {
+        check_if_fault_took_effect: |_: &SimulatedWorld| false,
+        revert_fn: |_: &mut SimulatedWorld| {},
+    }))
 }
 
 fn to_link_effect(mode: NetworkPartitionMode) -> LinkEffect {
@@ -117,7 +128,11 @@ fn host_ids(hosts_with_regions: &[(HostId, usize)]) -> Vec<HostId> {
 
 /// Splits the nodes into the two sides of a network partition, and returns the host IDs of each side. The
 /// first side is `left`, and the second is all other nodes. The nodes in `excluded` are on neither side.
-fn split_hosts_into_sides(world: &World, left: &[NodeId], excluded: &[NodeId]) -> (Vec<HostId>, Vec<HostId>) {
+fn split_hosts_into_sides(
+    world: &SimulatedWorld,
+    left: &[NodeId],
+    excluded: &[NodeId],
+) -> (Vec<HostId>, Vec<HostId>) {
     let nodes = world.nodes();
     let (left, right): (Vec<_>, Vec<_>) =
         nodes.iter().filter(|node| !excluded.contains(&node.id)).partition(|node| left.contains(&node.id));
@@ -127,7 +142,7 @@ fn split_hosts_into_sides(world: &World, left: &[NodeId], excluded: &[NodeId]) -
     (hosts(left), hosts(right))
 }
 
-fn one_way_link(world: &World, from: NodeId, to: NodeId) -> Option<Vec<DirectedLink>> {
+fn one_way_link(world: &SimulatedWorld, from: NodeId, to: NodeId) -> Option<Vec<DirectedLink>> {
     let from = world.node(from)?.host;
     let to = world.node(to)?.host;
     (from != to).then(|| vec![(from, to)])

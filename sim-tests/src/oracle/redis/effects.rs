@@ -9,24 +9,24 @@ use crate::record::RedisReply;
 
 /// The value of a Redis string, hash field or set member, or `None` if it is absent. Each test request writes
 /// its own request ID as the value.
-pub(crate) type KeyElementValue = Option<usize>;
+pub(crate) type RedisElementValue = Option<usize>;
 
 /// What a Redis reply reveals about the value of one string, hash field or set member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ObservedValue {
-    Exactly(KeyElementValue),
+    Exactly(RedisElementValue),
     PresentWithAnyValue,
     /// The request with this ID did not write the observed value. The value is absent, or another request
     /// wrote it.
-    NotWrittenBy(usize),
+    NotWrittenByRequest(usize),
 }
 
 impl ObservedValue {
-    pub(super) fn matches(self, value: KeyElementValue) -> bool {
+    pub(super) fn matches(self, value: RedisElementValue) -> bool {
         match self {
             Self::Exactly(seen) => seen == value,
             Self::PresentWithAnyValue => value.is_some(),
-            Self::NotWrittenBy(id) => value != Some(id),
+            Self::NotWrittenByRequest(id) => value != Some(id),
         }
     }
 }
@@ -41,13 +41,13 @@ fn element_indexes_for_key_kind(kind: KeyKind) -> std::ops::Range<u8> {
 
 /// Returns the elements of a key (its string value, hash fields or set members) that `operation` wrote, as
 /// `(element index, new value)` pairs. For a failed operation, returns what it may have written.
-pub(super) fn elements_written_by(operation: &RedisOperation) -> Vec<(u8, KeyElementValue)> {
+pub(super) fn elements_written_by(operation: &RedisOperation) -> Vec<(u8, RedisElementValue)> {
     let own_value = Some(operation.request.id);
     let write_all_slots =
         |value| element_indexes_for_key_kind(operation.request.key.kind).map(|slot| (slot, value)).collect();
     match (operation.request.command, &operation.reply) {
-        (WorkloadCommand::Read | WorkloadCommand::WatchAndReadKeyPair | WorkloadCommand::Increment, _)
-        | (WorkloadCommand::SetIfAbsent(_) | WorkloadCommand::CommitWatchedKeyPair(_), RedisReply::Nil)
+        (WorkloadCommand::Read | WorkloadCommand::WatchAndReadTwoKeys | WorkloadCommand::Increment, _)
+        | (WorkloadCommand::SetIfAbsent(_) | WorkloadCommand::CommitTwoWatchedKeys(_), RedisReply::Nil)
         | (
             WorkloadCommand::ReleaseLock(_) | WorkloadCommand::RemoveFieldOrMember(_),
             RedisReply::Integer(0),
@@ -65,7 +65,7 @@ pub(super) fn elements_written_by(operation: &RedisOperation) -> Vec<(u8, KeyEle
 /// index, value)` pairs. An element is a string value, a hash field or a set member.
 ///
 /// Returns `None` if the reply is not a valid Redis reply to the command.
-pub(super) fn elements_observed_by(
+pub(super) fn prior_values_implied_by_reply(
     operation: &RedisOperation,
     others: &[&RedisOperation],
 ) -> Option<Vec<(u8, ObservedValue)>> {
@@ -75,10 +75,10 @@ pub(super) fn elements_observed_by(
     Some(match (operation.request.command, kind, &operation.reply) {
         (_, KeyKind::Counter, _)
         | (WorkloadCommand::Set(_), _, Text(_))
-        | (WorkloadCommand::CommitWatchedKeyPair(_), _, Nil) => Vec::new(),
+        | (WorkloadCommand::CommitTwoWatchedKeys(_), _, Nil) => Vec::new(),
         // A transaction commits only if the watched keys still have the values that were read.
-        (WorkloadCommand::CommitWatchedKeyPair(watch), _, Array(_)) => {
-            elements_observed_by(others.iter().find(|other| other.request.id == watch)?, others)?
+        (WorkloadCommand::CommitTwoWatchedKeys(watch), _, Array(_)) => {
+            prior_values_implied_by_reply(others.iter().find(|other| other.request.id == watch)?, others)?
         }
         (_, KeyKind::AtomicKeyPair, Array(items)) if items.len() == 2 => {
             vec![(0, parse_observed_value(&items[0])?), (1, parse_observed_value(&items[1])?)]
@@ -115,7 +115,7 @@ pub(super) fn elements_observed_by(
             vec![(0, ObservedValue::Exactly(Some(holder)))]
         }
         (WorkloadCommand::ReleaseLock(holder), _, Integer(0)) => {
-            vec![(0, ObservedValue::NotWrittenBy(holder))]
+            vec![(0, ObservedValue::NotWrittenByRequest(holder))]
         }
         _ => return None,
     })

@@ -67,7 +67,7 @@ struct RegionHealth {
     has_added_nodes: bool,
     impairments: Vec<(RegionImpairment, TimeSpan)>,
     /// The periods in which the region is not required to behave like a single Redis server.
-    periods_without_redis_semantics: Vec<TimeSpan>,
+    relaxed_consistency_periods: Vec<TimeSpan>,
 }
 
 /// Records when faults degraded each region. The Redis checks use it to tell when a region was required to
@@ -97,7 +97,7 @@ impl ClusterHealthHistory {
         for (planned, span) in fault_spans(plan, events) {
             health.fault_spans.push((planned.fault.class(), span));
             for (index, region) in health.regions.iter_mut().enumerate() {
-                region.record_fault_impairment(index, planned, span, plan);
+                region.record_effect_of_fault(index, planned, span, plan);
             }
         }
         for (node, impairment, span) in node_outage_spans(events) {
@@ -111,17 +111,21 @@ impl ClusterHealthHistory {
             }
         }
         for region in &mut health.regions {
-            region.periods_without_redis_semantics =
-                region.find_periods_without_redis_semantics(plan.shape.replicas_per_region as usize);
+            region.relaxed_consistency_periods =
+                region.find_periods_of_weak_consistency(plan.shape.replicas_per_region as usize);
         }
         health
     }
 
     /// Returns whether two operations ran in the same region, and that region had to behave like a single
     /// Redis server throughout both.
-    pub(crate) fn must_act_as_single_server_for_both(&self, a: &RedisOperation, b: &RedisOperation) -> bool {
+    pub(crate) fn must_both_ops_match_standalone_redis(
+        &self,
+        a: &RedisOperation,
+        b: &RedisOperation,
+    ) -> bool {
         a.request.region_index == b.request.region_index
-            && self.must_act_as_single_server_during(
+            && self.must_match_standalone_redis_during(
                 a.request.region_index,
                 a.sent_at.at_us.min(b.sent_at.at_us),
                 a.acknowledged_at.at_us.max(b.acknowledged_at.at_us),
@@ -130,7 +134,7 @@ impl ClusterHealthHistory {
 
     /// Returns whether `region` was required to give the same results as a standalone Redis server from
     /// `from_us` to `until_us`. Some faults suspend that requirement.
-    pub(crate) fn must_act_as_single_server_during(
+    pub(crate) fn must_match_standalone_redis_during(
         &self,
         region: usize,
         from_us: u64,
@@ -139,7 +143,7 @@ impl ClusterHealthHistory {
         // An exemption that starts just after the interval also counts, because a write may still be in
         // flight to a replica.
         !self.regions[region]
-            .periods_without_redis_semantics
+            .relaxed_consistency_periods
             .iter()
             .any(|span| span.overlaps(from_us, until_us + WRITE_IN_FLIGHT_US_MAX))
     }
@@ -191,7 +195,7 @@ impl ClusterHealthHistory {
 impl RegionHealth {
     /// Records the effect, if any, that the fault `planned` has on this region during `span`. `index` is this
     /// region's index in the plan.
-    fn record_fault_impairment(&mut self, index: usize, planned: &PlannedFault, span: TimeSpan, plan: &Plan) {
+    fn record_effect_of_fault(&mut self, index: usize, planned: &PlannedFault, span: TimeSpan, plan: &Plan) {
         let is_this_region = |region: &u16| usize::from(*region) == index;
         let has_node = |node: &NodeId| self.initial_nodes.contains(node);
         let split = (RegionImpairment::InternalNetworkPartition, span.extended_by(RECONNECT_DELAY_US_MAX));
@@ -276,7 +280,7 @@ impl RegionHealth {
             && (self.has_added_nodes || self.initial_nodes.iter().any(is_right))
     }
 
-    fn find_periods_without_redis_semantics(&self, replicas: usize) -> Vec<TimeSpan> {
+    fn find_periods_of_weak_consistency(&self, replicas: usize) -> Vec<TimeSpan> {
         let copies = replicas.min(self.initial_nodes.len());
         let mut exempt = Vec::new();
         for (impairment, span) in &self.impairments {

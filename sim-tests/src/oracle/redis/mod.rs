@@ -13,7 +13,7 @@ pub(crate) use self::versions::KeyHistory;
 use super::Oracle;
 use crate::plan::NodeId;
 use crate::plan::redis::{WorkloadCommand, WorkloadKey};
-use crate::record::{Phase, RedisReply, RedisRequest, RedisRequestCounts, RunEvent};
+use crate::record::{RecordedSimulationPhase, RedisReply, RedisRequest, RedisRequestCounts, RunEvent};
 
 /// A point in time during a run. Many events have the same simulated time, so `event_sequence_number`
 /// determines their order.
@@ -49,7 +49,7 @@ impl RedisOperation {
     }
 
     pub(crate) fn is_read(&self) -> bool {
-        matches!(self.request.command, WorkloadCommand::Read | WorkloadCommand::WatchAndReadKeyPair)
+        matches!(self.request.command, WorkloadCommand::Read | WorkloadCommand::WatchAndReadTwoKeys)
     }
 
     /// Returns whether the command may delete its key.
@@ -92,21 +92,21 @@ pub(crate) struct RedisHistory {
     /// When each node first reported that no partitions were being moved between nodes, in microseconds.
     /// Reports from before the fault injection phase are ignored.
     initial_rebalancing_end_us: BTreeMap<NodeId, u64>,
-    event_count: u64,
+    last_event_sequence_number: u64,
     has_chaos_phase_started: bool,
     is_in_replica_comparison_phase: bool,
 }
 
 impl RedisHistory {
     pub(super) fn record_event(&mut self, at_us: u64, event: &RunEvent) {
-        self.event_count += 1;
-        let now = EventTime { event_sequence_number: self.event_count, at_us };
+        self.last_event_sequence_number += 1;
+        let now = EventTime { event_sequence_number: self.last_event_sequence_number, at_us };
         match event {
             RunEvent::PhaseStarted(phase) => {
-                self.has_chaos_phase_started |= *phase == Phase::Chaos;
-                self.is_in_replica_comparison_phase = *phase == Phase::ReplicaComparison;
+                self.has_chaos_phase_started |= *phase == RecordedSimulationPhase::Chaos;
+                self.is_in_replica_comparison_phase = *phase == RecordedSimulationPhase::ReplicaComparison;
             }
-            RunEvent::NodeSampled { node, sample } => {
+            RunEvent::NodeStateSampled { node, sample } => {
                 let layout_ready_us =
                     self.initial_rebalancing_end_us.entry(*node).or_insert(END_OF_TIME.at_us);
                 if self.has_chaos_phase_started && !sample.is_rebalancing {
@@ -119,7 +119,7 @@ impl RedisHistory {
                     sent_at: now,
                     acknowledged_at: END_OF_TIME,
                     returned_at_us: at_us,
-                    reply: RedisReply::Failed("the run ended".to_owned()),
+                    reply: RedisReply::ErrorOrNoReply("the run ended".to_owned()),
                     is_end_of_run_read: self.is_in_replica_comparison_phase,
                 };
                 self.operations_by_request_id.insert(request.id, operation);
@@ -128,7 +128,7 @@ impl RedisHistory {
                 let Some(operation) = self.operations_by_request_id.get_mut(id) else { return };
                 operation.reply = reply.clone();
                 operation.returned_at_us = at_us;
-                if !matches!(reply, RedisReply::Failed(_)) {
+                if !matches!(reply, RedisReply::ErrorOrNoReply(_)) {
                     operation.acknowledged_at = now;
                 }
             }
@@ -162,7 +162,7 @@ impl Oracle {
         Ok(())
     }
 
-    pub(crate) fn redis_counts(&self) -> RedisRequestCounts {
+    pub(crate) fn redis_request_counts(&self) -> RedisRequestCounts {
         let mut counts = RedisRequestCounts::default();
         if self.redis_history.operations_by_request_id.is_empty() {
             return counts;
@@ -179,8 +179,8 @@ impl Oracle {
                 continue;
             }
             counts.acknowledged_count += 1;
-            counts.count_with_full_guarantees +=
-                u64::from(health.must_act_as_single_server_for_both(operation, operation));
+            counts.count_with_single_server_semantics +=
+                u64::from(health.must_both_ops_match_standalone_redis(operation, operation));
             if !operation.is_read() {
                 counts.faults_during_writes.extend(health.faults_active_throughout(operation));
             }

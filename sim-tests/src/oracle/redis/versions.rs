@@ -4,7 +4,7 @@
 //! Replies are checked against writes and not against each other, because an unacknowledged write may be
 //! visible on one node before another.
 
-use super::effects::{self, KeyElementValue, ObservedValue};
+use super::effects::{self, ObservedValue, RedisElementValue};
 use super::{ClusterHealthHistory, RedisOperation};
 use crate::oracle::{Oracle, WritePersistence};
 use crate::plan::redis::{KeyKind, WorkloadCommand, WorkloadKey};
@@ -14,10 +14,10 @@ use crate::record::RedisReply;
 const ABANDONED_REQUEST_DURATION_US_MAX: u64 = 30_000_000;
 
 /// A write to one element of a Redis key: its string value, a hash field or a set member.
-struct KeyElementWrite<'a> {
+struct RedisElementWrite<'a> {
     operation: &'a RedisOperation,
     element_index: u8,
-    value: KeyElementValue,
+    value: RedisElementValue,
     /// Whether the write definitely took effect: it was acknowledged, was not a no-op, and cannot have been
     /// discarded as a write to a logged-out session.
     is_certainly_applied: bool,
@@ -25,7 +25,7 @@ struct KeyElementWrite<'a> {
 
 /// The value that a Redis reply showed for one element of a key: its string value, a hash field or a set
 /// member.
-pub(crate) struct KeyElementObservation<'a> {
+pub(crate) struct ValueSeenInRedisReply<'a> {
     pub(crate) operation: &'a RedisOperation,
     pub(crate) element_index: u8,
     pub(crate) observed_value: ObservedValue,
@@ -36,11 +36,11 @@ pub(crate) struct KeyHistory<'a> {
     pub(crate) key: WorkloadKey,
     /// The operations on the key, in the order in which they were sent.
     pub(crate) operations: Vec<&'a RedisOperation>,
-    pub(crate) observations: Vec<KeyElementObservation<'a>>,
+    pub(crate) observations: Vec<ValueSeenInRedisReply<'a>>,
     /// The operations whose reply is not a valid Redis reply to their command.
     pub(crate) operations_with_malformed_reply: Vec<&'a RedisOperation>,
     pub(crate) cluster_health: &'a ClusterHealthHistory,
-    writes: Vec<KeyElementWrite<'a>>,
+    writes: Vec<RedisElementWrite<'a>>,
     oracle: &'a Oracle,
 }
 
@@ -66,7 +66,7 @@ impl<'a> KeyHistory<'a> {
             let is_certainly_applied =
                 operation.is_acknowledged() && !is_noop && !history.may_be_discarded_as_stale(operation);
             for (element_index, value) in effects::elements_written_by(operation) {
-                history.writes.push(KeyElementWrite {
+                history.writes.push(RedisElementWrite {
                     operation,
                     element_index,
                     value,
@@ -74,13 +74,14 @@ impl<'a> KeyHistory<'a> {
                 });
             }
             if operation.is_acknowledged() {
-                let Some(observed_value) = effects::elements_observed_by(operation, &history.operations)
+                let Some(observed_value) =
+                    effects::prior_values_implied_by_reply(operation, &history.operations)
                 else {
                     history.operations_with_malformed_reply.push(operation);
                     continue;
                 };
                 history.observations.extend(observed_value.into_iter().map(
-                    |(element_index, observed_value)| KeyElementObservation {
+                    |(element_index, observed_value)| ValueSeenInRedisReply {
                         operation,
                         element_index,
                         observed_value,
@@ -95,7 +96,7 @@ impl<'a> KeyHistory<'a> {
         self.operations.iter().copied().find(|operation| operation.request.id == id)
     }
 
-    pub(crate) fn deletes(&self) -> impl Iterator<Item = &'a RedisOperation> {
+    pub(crate) fn delete_operations(&self) -> impl Iterator<Item = &'a RedisOperation> {
         self.operations.iter().copied().filter(|operation| operation.is_delete())
     }
 
@@ -109,9 +110,9 @@ impl<'a> KeyHistory<'a> {
     /// `None` if the reply is also consistent with the key never having been written.
     ///
     /// An empty list means that no write explains the reply, which is a consistency violation.
-    pub(crate) fn possible_source_writes(
+    pub(crate) fn writes_that_could_explain_read(
         &self,
-        observation: &KeyElementObservation<'_>,
+        observation: &ValueSeenInRedisReply<'_>,
     ) -> Vec<Option<&'a RedisOperation>> {
         let reader = observation.operation;
         let writes = || {
@@ -144,7 +145,7 @@ impl<'a> KeyHistory<'a> {
     /// string value, a hash field or a set member.
     pub(crate) fn certainly_overwrites_element(&self, operation: &RedisOperation, element_index: u8) -> bool {
         let is_from_operation =
-            |write: &KeyElementWrite<'_>| write.operation.request.id == operation.request.id;
+            |write: &RedisElementWrite<'_>| write.operation.request.id == operation.request.id;
         self.writes.iter().any(|write| {
             is_from_operation(write) && write.element_index == element_index && write.is_certainly_applied
         })
@@ -156,14 +157,14 @@ impl<'a> KeyHistory<'a> {
     /// Redis server, or the write is durable and `reader` is one of the simulation's final reads.
     pub(crate) fn must_write_be_visible(&self, write: &RedisOperation, reader: &RedisOperation) -> bool {
         write.precedes(reader)
-            && (self.cluster_health.must_act_as_single_server_for_both(write, reader)
+            && (self.cluster_health.must_both_ops_match_standalone_redis(write, reader)
                 || reader.is_end_of_run_read && self.is_write_durable(write, reader))
     }
 
     /// Returns whether the key's value must stay constant while the end-of-run checks read it. Returns
     /// `false` if the key has a TTL, a timed-out write may still be applied, or those checks never read the
     /// key.
-    pub(crate) fn is_key_stable_at_end_of_run(&self) -> bool {
+    pub(crate) fn is_value_constant_during_final_reads(&self) -> bool {
         let Some(first) = self.operations.iter().find(|operation| operation.is_end_of_run_read) else {
             return false;
         };
@@ -197,10 +198,10 @@ impl<'a> KeyHistory<'a> {
             )
         };
         // A region without a ready replica forwards the write to another region.
-        let is_local = self.cluster_health.must_act_as_single_server_for_both(write, write);
+        let is_local = self.cluster_health.must_both_ops_match_standalone_redis(write, write);
         let mut holders =
             (0..self.oracle.plan().shape.regions.len()).filter(|other| *other == region || !is_local);
-        self.cluster_health.must_act_as_single_server_during(
+        self.cluster_health.must_match_standalone_redis_during(
             region,
             write.sent_at.at_us,
             reader.acknowledged_at.at_us,
@@ -211,8 +212,8 @@ impl<'a> KeyHistory<'a> {
     /// operation `reader` must not return the older value.
     fn certainly_supersedes(
         &self,
-        newer: &KeyElementWrite<'_>,
-        older: &KeyElementWrite<'_>,
+        newer: &RedisElementWrite<'_>,
+        older: &RedisElementWrite<'_>,
         reader: &RedisOperation,
     ) -> bool {
         if !older.operation.precedes(newer.operation) {
@@ -227,7 +228,7 @@ impl<'a> KeyHistory<'a> {
                 && self.writes.iter().all(|write| write.value.is_some() && ttl_us(write.operation).is_none())
                 && self.cluster_health.were_clocks_healthy(0, newer.operation.acknowledged_at.at_us)
         };
-        self.cluster_health.must_act_as_single_server_for_both(older.operation, newer.operation)
+        self.cluster_health.must_both_ops_match_standalone_redis(older.operation, newer.operation)
             || wins_by_timestamp()
     }
 
@@ -247,7 +248,8 @@ impl<'a> KeyHistory<'a> {
     /// Returns whether a node may have discarded `write` to keep it from re-creating a session that a logout
     /// had deleted.
     fn may_be_discarded_as_stale(&self, write: &RedisOperation) -> bool {
-        let may_follow_delete = !write.is_delete() && self.deletes().any(|delete| !write.precedes(delete));
+        let may_follow_delete =
+            !write.is_delete() && self.delete_operations().any(|delete| !write.precedes(delete));
         match self.key.kind {
             KeyKind::ExpressSession => may_follow_delete,
             KeyKind::PhpSession => {

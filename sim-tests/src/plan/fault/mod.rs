@@ -7,7 +7,7 @@ mod table;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use parameters::FaultParameterSource;
-pub use support::{UNSUPPORTED_AT_FULL_LEVEL, is_fault_supported, supported_fault_classes};
+pub use support::{FAULTS_UNSUPPORTED_IN_FULL_STACK, is_fault_supported, supported_fault_classes};
 pub use table::{Fault, FaultClass};
 
 use super::NodeId;
@@ -27,7 +27,8 @@ pub enum NetworkPartitionMode {
 #[serde(deny_unknown_fields)]
 pub struct PlannedFault {
     /// The fault's start time, in milliseconds after the workload and fault injection begin.
-    pub at_ms: u64,
+    #[serde(rename = "at_ms")]
+    pub start_at_ms: u64,
     /// The fault's duration, in milliseconds.
     pub lasts_ms: u64,
     /// The fault to inject.

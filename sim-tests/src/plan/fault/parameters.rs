@@ -22,14 +22,14 @@ pub(crate) trait FaultParameterSource {
 
     /// Returns the node that the fault targets. `field` is the name of this parameter in a TOML outage
     /// description.
-    fn node(&mut self, field: &'static str) -> Result<NodeId, Self::Error>;
+    fn target_node(&mut self, field: &'static str) -> Result<NodeId, Self::Error>;
 
     /// Returns the node at the other end of a link that starts at `from`.
     fn peer_node(&mut self, field: &'static str, from: NodeId) -> Result<NodeId, Self::Error>;
 
     /// Returns the nodes on one side of a network partition. The optional `bridge` node stays reachable from
     /// both sides, and is never in the result.
-    fn nodes_on_one_partition_side(
+    fn one_side_of_network_partition(
         &mut self,
         field: &'static str,
         bridge: Option<NodeId>,
@@ -50,7 +50,7 @@ pub(crate) trait FaultParameterSource {
     ) -> Result<u64, Self::Error>;
 
     /// Returns the value of a boolean parameter.
-    fn flag(&mut self, field: &'static str) -> Result<bool, Self::Error>;
+    fn bool_parameter(&mut self, field: &'static str) -> Result<bool, Self::Error>;
 
     /// Returns a clock's drift in parts per million. A negative value makes the clock run slow.
     fn drift_ppm(&mut self) -> Result<i32, Self::Error>;

@@ -91,29 +91,29 @@ faults! {
     /// A network partition splits the nodes into two sides that cannot reach each other.
     Partition "partition" "partition" {
         /// The nodes on one side of the network partition. All other nodes are on the other side.
-        left: Vec<NodeId> = nodes_on_one_partition_side("left", None),
+        left: Vec<NodeId> = one_side_of_network_partition("left", None),
         /// Whether messages between the two sides are dropped or queued.
         cut: NetworkPartitionMode = partition_mode(),
     };
     /// Messages from one node to another are dropped, while the opposite direction still works.
     OneWay "one_way" "one-way cut" {
         /// The node whose messages are dropped.
-        from: NodeId = node("from"),
+        from: NodeId = target_node("from"),
         /// The node that does not receive the messages.
         to: NodeId = peer_node("to", from),
     };
     /// A network partition splits the nodes into two sides, and only one bridge node can reach both.
     Bridge "bridge" "bridge partition" {
         /// The bridge node, which can reach both sides.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
         /// The nodes on one side of the network partition, excluding the bridge node, which can reach both
         /// sides.
-        left: Vec<NodeId> = nodes_on_one_partition_side("left", Some(node)),
+        left: Vec<NodeId> = one_side_of_network_partition("left", Some(node)),
     };
     /// Messages from one node to another are queued until the fault ends.
     Clog "clog" "clogged link" {
         /// The sending node, whose messages to `to` are held back until the fault ends.
-        from: NodeId = node("from"),
+        from: NodeId = target_node("from"),
         /// The node that receives the messages late.
         to: NodeId = peer_node("to", from),
     };
@@ -140,16 +140,16 @@ faults! {
     /// The connections between two nodes are reset once.
     Reset "reset" "connection reset" {
         /// The node at one end of the connections.
-        a: NodeId = node("from"),
+        a: NodeId = target_node("from"),
         /// The node at the other end of the connections.
         b: NodeId = peer_node("to", a),
     };
     /// A node loses power and its unsynced writes. It restarts when the fault ends.
     PowerLoss "power_loss" "power loss" {
         /// The node that loses power.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
         /// Whether some of the unsynced data still reaches the disk, as in a torn write.
-        torn: bool = flag("torn"),
+        torn: bool = bool_parameter("torn"),
     };
     /// All nodes of a region lose power. They restart with their disks when the fault ends.
     RegionPowerLoss "region_power_loss" "region power loss" {
@@ -159,13 +159,13 @@ faults! {
     /// A node's process is suspended, and resumes with its state intact when the fault ends.
     Pause "pause" "pause" {
         /// The node that is suspended.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// A node is down until the writes that it missed are no longer in its peers' logs. Its clients continue
     /// to write through other nodes.
     LongOutage "long_outage" "long outage" {
         /// The node that is down.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// A region is destroyed together with its disks. New nodes with different names replace it when the
     /// fault ends.
@@ -176,50 +176,50 @@ faults! {
     /// A node's wall clock runs fast or slow.
     ClockDrift "clock_drift" "clock drift" {
         /// The node whose clock drifts.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
         /// The drift in parts per million. A negative value makes the clock run slow.
         ppm: i32 = drift_ppm(),
     };
     /// A node's wall clock jumps, and jumps back when the fault ends.
     ClockStep "clock_step" "clock step" {
         /// The node whose clock jumps.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
         /// The size of the jump in milliseconds. A negative value moves the clock backward.
         by_ms: i64 = clock_step_ms(),
     };
     /// A node restarts with its clock set back.
     BootClockBack "boot_clock_back" "clock back at boot" {
         /// The node that restarts.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
         /// How far the clock is set back, in milliseconds.
         by_ms: u64 = clock_rewind_ms(),
     };
     /// A node's next fsync fails. The node is restarted when the fault ends.
     FailedSync "failed_sync" "failed sync" {
         /// The node whose fsync fails.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// A node's disk is full. The node is restarted with free space when the fault ends.
     DiskFull "disk_full" "disk full" {
         /// The node whose disk is full.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// All reads and writes on a node's disk fail. The node is restarted when the fault ends.
     DiskError "disk_error" "disk error" {
         /// The node whose disk fails.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// A node's disk is slow.
     SlowDisk "slow_disk" "slow disk" {
         /// The node whose disk is slow.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
         /// The latency that is added to each disk operation, in milliseconds.
         by_ms: u64 = added_latency_ms("50ms", 2..=500),
     };
     /// A node loses power, and one bit of a stored session record flips before the node restarts.
     BitFlip "bit_flip" "bit flip" {
         /// The node whose record is corrupted.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// A new node joins the cluster, and remains after the fault ends.
     AddNode "add_node" "node added" {
@@ -229,51 +229,51 @@ faults! {
     /// A node is permanently removed from the cluster.
     RemoveNode "remove_node" "node removed" {
         /// The node to remove.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// A node is drained, which moves all of its partitions to other nodes. It becomes active again when the
     /// fault ends.
     DrainNode "drain_node" "node drained" {
         /// The node to drain.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// A node is drained, and is permanently removed once it has handed over all of its data.
     RetireNode "retire_node" "node drained and removed" {
         /// The node to drain and remove.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// A node is lost together with its disk, and is removed. When the fault ends, a node with the same name
     /// and an empty disk replaces it.
     ReplaceNode "replace_node" "node replaced" {
         /// The node to replace.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// A removed node restarts with its old disk and name.
     RemovedNodeReturns "removed_node_returns" "removed node returns" {
         /// The removed node that restarts. If it is still a cluster member, the fault removes it first.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// A node loses its disk, and restarts with an empty disk under its old name.
     WipedNode "wiped_node" "wiped node" {
         /// The node whose disk is wiped.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// An additional node starts with a copy of an existing node's disk.
     ClonedDisk "cloned_disk" "cloned disk" {
         /// The node whose disk is copied.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// A node restarts from a backup of its disk that was taken when the fault started. Its Raft log and vote
     /// are not rolled back.
     BackupRestored "backup_restored" "backup restored" {
         /// The node that is restored from the backup.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// A peer sends replication log entries that are malformed, are too large, or name the wrong node as
     /// their writer.
     Poison "poison" "poison" {
         /// The node to which a faulty peer sends invalid replication log entries.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// All nodes are restarted gracefully, one at a time.
     RollingRestart "rolling_restart" "rolling restart";
@@ -296,13 +296,13 @@ faults! {
     /// into three zones.
     ZoneLoss "zone_loss" "zone loss" {
         /// Identifies the availability zone that loses power, by naming any one of its nodes.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// A node restarts from a snapshot of its whole disk that was taken when the fault started. The snapshot
     /// includes its Raft log and vote.
     OldSnapshot "old_snapshot" "old snapshot" {
         /// The node that is restored from the snapshot.
-        node: NodeId = node("node"),
+        node: NodeId = target_node("node"),
     };
     /// A backup is taken when the fault starts, and restored into the running cluster when the fault ends.
     Restore "restore" "restore" {

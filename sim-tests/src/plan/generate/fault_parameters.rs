@@ -3,12 +3,12 @@
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
 
-use super::super::{ClusterShape, Fault, FaultClass, FaultParameterSource, NetworkPartitionMode, NodeId};
+use super::super::{Fault, FaultClass, FaultParameterSource, NetworkPartitionMode, NodeId, SimClusterConfig};
 use super::rng::PlanRng;
 
 const HOUR_MS: u64 = 3_600_000;
 
-pub(super) fn generate_fault(rng: &mut PlanRng, class: FaultClass, shape: &ClusterShape) -> Fault {
+pub(super) fn generate_fault(rng: &mut PlanRng, class: FaultClass, shape: &SimClusterConfig) -> Fault {
     let Ok(fault) = Fault::from_class_and_parameters(class, &mut RandomFaultParameters { rng, shape });
     fault
 }
@@ -16,7 +16,7 @@ pub(super) fn generate_fault(rng: &mut PlanRng, class: FaultClass, shape: &Clust
 /// A source of random fault parameters that are valid for a given cluster.
 struct RandomFaultParameters<'a> {
     rng: &'a mut PlanRng,
-    shape: &'a ClusterShape,
+    shape: &'a SimClusterConfig,
 }
 
 impl RandomFaultParameters<'_> {
@@ -44,7 +44,7 @@ impl FaultParameterSource for RandomFaultParameters<'_> {
         })
     }
 
-    fn node(&mut self, _: &'static str) -> Result<NodeId, Infallible> {
+    fn target_node(&mut self, _: &'static str) -> Result<NodeId, Infallible> {
         Ok(NodeId(self.rng.sample_uniform(0, u64::from(self.shape.initial_node_count()) - 1) as u16))
     }
 
@@ -56,7 +56,7 @@ impl FaultParameterSource for RandomFaultParameters<'_> {
     }
 
     /// Picks the nodes on one side of a network partition at random. Each side gets at least one node.
-    fn nodes_on_one_partition_side(
+    fn one_side_of_network_partition(
         &mut self,
         _: &'static str,
         bridge: Option<NodeId>,
@@ -77,7 +77,7 @@ impl FaultParameterSource for RandomFaultParameters<'_> {
         if self.rng.gen_bool_with_percent_chance(40) {
             Ok(self.all_nodes().collect())
         } else {
-            self.nodes_on_one_partition_side(field, None)
+            self.one_side_of_network_partition(field, None)
         }
     }
 
@@ -93,7 +93,7 @@ impl FaultParameterSource for RandomFaultParameters<'_> {
         Ok(self.sample_log_uniform(&random_range))
     }
 
-    fn flag(&mut self, _: &'static str) -> Result<bool, Infallible> {
+    fn bool_parameter(&mut self, _: &'static str) -> Result<bool, Infallible> {
         Ok(self.rng.gen_bool_with_percent_chance(50))
     }
 

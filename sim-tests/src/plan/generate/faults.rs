@@ -1,7 +1,8 @@
 //! Chooses the classes, number and timing of a plan's faults.
 
 use super::super::{
-    ClusterShape, Fault, FaultClass, NetworkPartitionMode, PlannedFault, SimulationLevel, is_fault_supported,
+    Fault, FaultClass, NetworkPartitionMode, PlannedFault, SimClusterConfig, SimulationDetailLevel,
+    is_fault_supported,
 };
 use super::fault_parameters;
 use super::reservations::NodeReservations;
@@ -11,23 +12,23 @@ const FAULT_DURATION_MS_MIN: u64 = 200;
 
 /// The fault classes that are added if a plan has too few faults. They can always be added, because they need
 /// no exclusive use of a node and have no limit per plan.
-const FALLBACK_FAULT_CLASSES: &[FaultClass] =
+const ALWAYS_INJECTABLE_FAULT_CLASSES: &[FaultClass] =
     &[FaultClass::OneWay, FaultClass::Clog, FaultClass::Delay, FaultClass::SlowDisk, FaultClass::ClockDrift];
 
 /// The minimum time for which a node that restarts with a wrong clock is isolated from its peers, in
 /// milliseconds. It exceeds the time that a starting node waits to compare its clock with theirs.
-const ISOLATION_AFTER_BOOT_MS_MIN: u64 = 6_000;
+const RESTARTED_NODE_ISOLATION_MS_MIN: u64 = 6_000;
 
 pub(super) fn generate_faults(
     rng: &mut PlanRng,
-    level: SimulationLevel,
-    shape: &ClusterShape,
+    level: SimulationDetailLevel,
+    shape: &SimClusterConfig,
     chaos_ms: u64,
 ) -> Vec<PlannedFault> {
     let target_count = match level {
-        SimulationLevel::Core => rng.sample_uniform(2, 14),
+        SimulationDetailLevel::Core => rng.sample_uniform(2, 14),
         // Plan enough faults that at least 20 start, because a few no longer apply at their planned time.
-        SimulationLevel::Full => rng.sample_uniform(27, 34),
+        SimulationDetailLevel::FullStack => rng.sample_uniform(27, 34),
     };
     let classes = pick_fault_class_weights(rng, level);
     let mut budget = FaultBudget::new(shape);
@@ -36,7 +37,7 @@ pub(super) fn generate_faults(
     // A class that has used up its budget yields no fault, so allow more attempts than faults.
     for attempt in 0..target_count * 8 {
         if faults.len() as u64 == target_count
-            || level == SimulationLevel::Core && attempt >= target_count * 4
+            || level == SimulationDetailLevel::Core && attempt >= target_count * 4
         {
             break;
         }
@@ -44,32 +45,35 @@ pub(super) fn generate_faults(
         let class = if attempt < target_count * 4 {
             rng.pick_weighted(&classes)
         } else {
-            rng.pick(FALLBACK_FAULT_CLASSES)
+            rng.pick(ALWAYS_INJECTABLE_FAULT_CLASSES)
         };
         let Some(class) = class else { break };
-        let (at_ms, lasts_ms) = pick_start_and_duration_ms(rng, class, chaos_ms);
-        let planned =
-            PlannedFault { at_ms, lasts_ms, fault: fault_parameters::generate_fault(rng, class, shape) };
-        let has_conflict =
-            level == SimulationLevel::Full && !reservations.are_nodes_available_for(&planned, shape);
-        if !has_conflict && budget.try_deduct_fault(&planned.fault, shape) {
+        let (start_at_ms, lasts_ms) = pick_start_and_duration_ms(rng, class, chaos_ms);
+        let planned = PlannedFault {
+            start_at_ms,
+            lasts_ms,
+            fault: fault_parameters::generate_fault(rng, class, shape),
+        };
+        let has_conflict = level == SimulationDetailLevel::FullStack
+            && !reservations.are_nodes_available_for(&planned, shape);
+        if !has_conflict && budget.try_spend_on_fault(&planned.fault, shape) {
             reservations.reserve_nodes_for(&planned, shape);
-            faults.extend(generate_boot_isolation_fault(rng, &planned.fault, at_ms, lasts_ms));
+            faults.extend(generate_isolation_during_restart(rng, &planned.fault, start_at_ms, lasts_ms));
             faults.push(planned);
         }
     }
-    faults.sort_by_key(|planned| planned.at_ms);
+    faults.sort_by_key(|planned| planned.start_at_ms);
     faults
 }
 
 /// Generates a network partition that isolates a node while it restarts with its clock set back (a
 /// `BootClockBack` fault). The node then cannot detect the error by comparing clocks with its peers.
 ///
-/// Returns `None` for other faults, and for faults shorter than `ISOLATION_AFTER_BOOT_MS_MIN`.
-fn generate_boot_isolation_fault(
+/// Returns `None` for other faults, and for faults shorter than `RESTARTED_NODE_ISOLATION_MS_MIN`.
+fn generate_isolation_during_restart(
     rng: &mut PlanRng,
     fault: &Fault,
-    at_ms: u64,
+    start_at_ms: u64,
     lasts_ms: u64,
 ) -> Option<PlannedFault> {
     let Fault::BootClockBack { node, .. } = fault else { return None };
@@ -79,7 +83,7 @@ fn generate_boot_isolation_fault(
         NetworkPartitionMode::Hold
     };
     let fault = Fault::Partition { left: vec![*node], cut };
-    (lasts_ms >= ISOLATION_AFTER_BOOT_MS_MIN).then_some(PlannedFault { at_ms, lasts_ms, fault })
+    (lasts_ms >= RESTARTED_NODE_ISOLATION_MS_MIN).then_some(PlannedFault { start_at_ms, lasts_ms, fault })
 }
 
 fn is_rare_fault_class(class: FaultClass) -> bool {
@@ -107,10 +111,10 @@ fn is_rare_fault_class(class: FaultClass) -> bool {
 
 /// Picks a random weight for each fault class, which sets how often the class is injected. Some classes get
 /// weight 0, which disables them. Classes that this kind of simulation (`level`) cannot inject are left out.
-fn pick_fault_class_weights(rng: &mut PlanRng, level: SimulationLevel) -> Vec<(FaultClass, u64)> {
+fn pick_fault_class_weights(rng: &mut PlanRng, level: SimulationDetailLevel) -> Vec<(FaultClass, u64)> {
     let enabled_percent = rng.pick_or(&[15, 30, 30, 60], 30);
     let enabled_percent =
-        if level == SimulationLevel::Full { enabled_percent.max(30) } else { enabled_percent };
+        if level == SimulationDetailLevel::FullStack { enabled_percent.max(30) } else { enabled_percent };
     let possible = FaultClass::ALL.iter().copied().filter(|class| is_fault_supported(level, *class));
     let mut classes: Vec<(FaultClass, u64)> = possible
         .map(|class| {
@@ -133,7 +137,7 @@ fn pick_start_and_duration_ms(rng: &mut PlanRng, class: FaultClass, chaos_ms: u6
     let lasts_ms = match class {
         FaultClass::LongOutage => rng.sample_uniform(chaos_ms / 3, chaos_ms * 2 / 3),
         FaultClass::BootClockBack if rng.gen_bool_with_percent_chance(50) => rng
-            .sample_uniform(ISOLATION_AFTER_BOOT_MS_MIN, 2 * ISOLATION_AFTER_BOOT_MS_MIN)
+            .sample_uniform(RESTARTED_NODE_ISOLATION_MS_MIN, 2 * RESTARTED_NODE_ISOLATION_MS_MIN)
             .min(chaos_ms * 3 / 4),
         // Other nodes need time to take over the affected node's partitions.
         FaultClass::RollingRestart | FaultClass::DrainNode | FaultClass::RetireNode => {
@@ -161,11 +165,11 @@ struct FaultBudget {
 }
 
 impl FaultBudget {
-    fn new(shape: &ClusterShape) -> Self {
+    fn new(shape: &SimClusterConfig) -> Self {
         // Allow the loss of a minority of a region's disks, but at least one. Otherwise, two-node regions
         // would never lose a disk.
         let remaining_disk_losses_by_region =
-            shape.regions.iter().map(|region| (region.nodes.saturating_sub(1) / 2).max(1));
+            shape.regions.iter().map(|region| (region.initial_node_count.saturating_sub(1) / 2).max(1));
         let remaining_disk_losses_by_region = remaining_disk_losses_by_region.collect();
         Self {
             remaining_disk_losses_by_region,
@@ -180,7 +184,7 @@ impl FaultBudget {
 
     /// Deducts `fault` from the remaining allowance for its kind. Returns `false` if the allowance is used
     /// up.
-    fn try_deduct_fault(&mut self, fault: &Fault, shape: &ClusterShape) -> bool {
+    fn try_spend_on_fault(&mut self, fault: &Fault, shape: &SimClusterConfig) -> bool {
         let node = match fault {
             Fault::RegionLost { .. } => return try_decrement(&mut self.remaining_node_or_region_losses),
             Fault::AddNode { .. } => return try_decrement(&mut self.remaining_node_additions),

@@ -14,7 +14,7 @@ mod shape;
 
 pub use self::redis::{generate_redis_tasks, has_redis_workload};
 use self::rng::{PlanRng, RngStream};
-use super::{FaultClass, PLAN_VERSION, Plan, SimulationLevel};
+use super::{FaultClass, PLAN_VERSION, Plan, SimulationDetailLevel};
 
 /// Generates a random simulation plan (cluster, workload and faults) from `seed`. `level` selects whether
 /// whole nodes or only their core logic will be simulated.
@@ -22,17 +22,17 @@ use super::{FaultClass, PLAN_VERSION, Plan, SimulationLevel};
 /// The cluster, faults and operations each use a separate random number generator, so changing how one is
 /// generated does not shift the random numbers of the others.
 #[must_use]
-pub fn generate_plan(seed: u64, level: SimulationLevel) -> Plan {
+pub fn generate_simulation_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::ClusterShape);
     let (chaos_duration_ms, converge_ms_max) = match level {
-        SimulationLevel::Core => (rng.sample_uniform(8_000, 26_000), 30_000),
-        SimulationLevel::Full => (rng.sample_uniform(60_000, 75_000), 60_000),
+        SimulationDetailLevel::Core => (rng.sample_uniform(8_000, 26_000), 30_000),
+        SimulationDetailLevel::FullStack => (rng.sample_uniform(60_000, 75_000), 60_000),
     };
-    let mut shape = shape::generate_shape(&mut rng, level, chaos_duration_ms);
+    let mut shape = shape::generate_cluster_shape(&mut rng, level, chaos_duration_ms);
     let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::Faults);
     let faults = faults::generate_faults(&mut rng, level, &shape, chaos_duration_ms);
     if faults.iter().any(|planned| planned.fault.class() == FaultClass::LongOutage) {
-        shape::minimize_replication_log(&mut shape);
+        shape::use_smallest_replication_log(&mut shape);
     }
     let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::SessionPolicy);
     shape.sessions_per_principal_max = rng.gen_bool_with_percent_chance(15).then(|| rng.sample_uniform(1, 3));

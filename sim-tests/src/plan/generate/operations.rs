@@ -2,24 +2,26 @@
 //! logout, and bursts of requests on one session.
 
 use super::super::{
-    Action, CausalTokenChoice, ClusterShape, Consistency, PlannedOperation, SessionId, SimulationLevel,
+    Action, CausalTokenChoice, Consistency, PlannedOperation, SessionId, SimClusterConfig,
+    SimulationDetailLevel,
 };
 use super::request_mix::{RequestMix, pick_id_rotation_grace_period_ms};
 use super::rng::PlanRng;
 
 pub(super) fn generate_operations(
     rng: &mut PlanRng,
-    level: SimulationLevel,
-    shape: &ClusterShape,
+    level: SimulationDetailLevel,
+    cluster_shape: &SimClusterConfig,
     workload_duration_ms: u64,
 ) -> Vec<PlannedOperation> {
     let target_count = match level {
-        SimulationLevel::Core => rng.sample_uniform(40, 160),
-        SimulationLevel::Full => rng.sample_uniform(60, 120),
+        SimulationDetailLevel::Core => rng.sample_uniform(40, 160),
+        SimulationDetailLevel::FullStack => rng.sample_uniform(60, 120),
     };
-    let workload = OperationGenerator { shape, workload_duration_ms, request_mix: RequestMix::generate(rng) };
+    let workload =
+        OperationGenerator { cluster_shape, workload_duration_ms, request_mix: RequestMix::generate(rng) };
     let mut operations = Vec::new();
-    let creations: Vec<(SessionId, u64)> = (0..shape.sessions)
+    let creations: Vec<(SessionId, u64)> = (0..cluster_shape.session_count)
         .map(|session| (SessionId(session), workload.pick_creation_time_ms(rng)))
         .collect();
     for &(session, at_ms) in &creations {
@@ -28,7 +30,7 @@ pub(super) fn generate_operations(
             ..workload.generate_operation(rng, at_ms, session, Action::Create)
         });
     }
-    let races = rng.sample_uniform(0, u64::from(shape.sessions).min(target_count / 10));
+    let races = rng.sample_uniform(0, u64::from(cluster_shape.session_count).min(target_count / 10));
     for _ in 0..races {
         if let Some((session, created_ms)) = rng.pick(&creations) {
             operations.extend(workload.generate_racing_operations(rng, session, created_ms));
@@ -55,7 +57,7 @@ pub(super) fn generate_operations(
 
 /// Selects the regions and consistency levels for a burst of requests on one session.
 #[derive(Clone, Copy)]
-enum BurstKind {
+enum RequestBurstKind {
     /// All clients are in one region and use `LocalQuorum`.
     RegionalQuorum,
     /// Clients in one region write at consistency level `LocalQuorum`, while clients in the other regions
@@ -66,7 +68,7 @@ enum BurstKind {
 }
 
 struct OperationGenerator<'a> {
-    shape: &'a ClusterShape,
+    cluster_shape: &'a SimClusterConfig,
     workload_duration_ms: u64,
     request_mix: RequestMix,
 }
@@ -100,7 +102,7 @@ impl OperationGenerator<'_> {
     ) -> PlannedOperation {
         PlannedOperation {
             at_ms,
-            client: rng.sample_uniform(0, u64::from(self.shape.clients) - 1) as u16,
+            client_index: rng.sample_uniform(0, u64::from(self.cluster_shape.client_count) - 1) as u16,
             session,
             action,
             consistency: self.request_mix.pick_consistency(rng),
@@ -125,13 +127,13 @@ impl OperationGenerator<'_> {
         let rotate = Action::RotateId { grace_ms: pick_id_rotation_grace_period_ms(rng) };
         let action = rng.pick_weighted(&[
             (Action::Revoke, 6),
-            (Action::RemoveMember { member }, 2),
+            (Action::RemoveSetMember { member }, 2),
             (Action::Login { principal: 0 }, 1),
             (Action::LogOutEverywhere { principal: 1 }, 1),
             (rotate, 2),
         ]);
         let first = self.generate_operation(rng, at_ms, session, action.unwrap_or(Action::Revoke));
-        let regions = self.shape.regions.len() as u64;
+        let regions = self.cluster_shape.regions.len() as u64;
         let mut race = vec![first];
         for step in 1..=rng.sample_uniform(1, 4) {
             let near_ms =
@@ -139,17 +141,18 @@ impl OperationGenerator<'_> {
             let rotate = Action::RotateId { grace_ms: pick_id_rotation_grace_period_ms(rng) };
             let action = rng.pick_weighted(&[
                 (Action::Touch, 3),
-                (Action::Set { field: 0 }, 3),
-                (Action::AddMember { member }, 3),
+                (Action::SetAttribute { attribute_index: 0 }, 3),
+                (Action::AddSetMember { member }, 3),
                 (Action::Login { principal: 1 }, 1),
                 (rotate, 2),
                 (Action::Read, 2),
             ]);
             let rival = self.generate_operation(rng, near_ms, session, action.unwrap_or(Action::Touch));
             // Consecutive client numbers are in different regions, so the race spans regions.
-            let client = (u64::from(first.client) + 1 + step % regions) % u64::from(self.shape.clients);
+            let client = (u64::from(first.client_index) + 1 + step % regions)
+                % u64::from(self.cluster_shape.client_count);
             race.push(PlannedOperation {
-                client: client as u16,
+                client_index: client as u16,
                 causal_token: CausalTokenChoice::None,
                 ..rival
             });
@@ -169,16 +172,16 @@ impl OperationGenerator<'_> {
         let duration_ms = rng.sample_log_uniform(10, 300);
         let kind = rng.pick_or(
             &[
-                BurstKind::RegionalQuorum,
-                BurstKind::RegionalQuorum,
-                BurstKind::CrossRegion,
-                BurstKind::MixedConsistency,
+                RequestBurstKind::RegionalQuorum,
+                RequestBurstKind::RegionalQuorum,
+                RequestBurstKind::CrossRegion,
+                RequestBurstKind::MixedConsistency,
             ],
-            BurstKind::MixedConsistency,
+            RequestBurstKind::MixedConsistency,
         );
-        let region = rng.sample_uniform(0, self.shape.regions.len() as u64 - 1) as usize;
-        let (local_clients, remote_clients): (Vec<u16>, Vec<u16>) =
-            (0..self.shape.clients).partition(|client| self.shape.region_of_client(*client) == region);
+        let region = rng.sample_uniform(0, self.cluster_shape.regions.len() as u64 - 1) as usize;
+        let (local_clients, remote_clients): (Vec<u16>, Vec<u16>) = (0..self.cluster_shape.client_count)
+            .partition(|client_index| self.cluster_shape.region_of_client(*client_index) == region);
         let reads_percent = rng.pick_or(&[20, 50], 50);
         let request_count = rng.sample_uniform(8, 40);
         (0..request_count)
@@ -188,19 +191,21 @@ impl OperationGenerator<'_> {
                 let near_ms = (at_ms + rng.sample_uniform(0, duration_ms)).min(self.workload_duration_ms - 1);
                 let request = self.generate_operation(rng, near_ms, session, action);
                 let (clients, consistency) = match kind {
-                    BurstKind::RegionalQuorum => (&local_clients, Consistency::LocalQuorum),
-                    BurstKind::CrossRegion if action.is_write() => (&local_clients, Consistency::LocalQuorum),
-                    BurstKind::CrossRegion => (&remote_clients, Consistency::All),
-                    BurstKind::MixedConsistency => (&local_clients, request.consistency),
+                    RequestBurstKind::RegionalQuorum => (&local_clients, Consistency::LocalQuorum),
+                    RequestBurstKind::CrossRegion if action.is_write() => {
+                        (&local_clients, Consistency::LocalQuorum)
+                    }
+                    RequestBurstKind::CrossRegion => (&remote_clients, Consistency::All),
+                    RequestBurstKind::MixedConsistency => (&local_clients, request.consistency),
                 };
                 // Keep timeouts short, because each client's later requests queue behind these.
                 let timeout_ms = match consistency {
                     Consistency::All | Consistency::EachQuorum => rng.sample_uniform(300, 1_000),
                     Consistency::LocalOne | Consistency::LocalQuorum => rng.sample_uniform(100, 300),
                 };
-                let client = rng.pick_or(clients, request.client);
+                let client_index = rng.pick_or(clients, request.client_index);
                 PlannedOperation {
-                    client,
+                    client_index,
                     consistency,
                     causal_token: CausalTokenChoice::None,
                     timeout_ms,

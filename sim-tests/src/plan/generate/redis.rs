@@ -6,7 +6,7 @@
 use super::super::redis::{
     ELEMENTS_PER_HASH_OR_SET, KeyKind, RedisClientTask, ScheduledRedisTask, WorkloadCommand, WorkloadKey,
 };
-use super::super::{Fault, Plan, PlannedFault, SimulationLevel};
+use super::super::{Fault, Plan, PlannedFault, SimulationDetailLevel};
 use super::rng::{PlanRng, RngStream};
 
 /// A predefined scenario has Redis clients if its name starts with this prefix.
@@ -38,7 +38,9 @@ pub fn generate_redis_tasks(plan: &Plan) -> Vec<ScheduledRedisTask> {
     }
     let mut tasks = RedisTaskGenerator::new(plan, 0).generate_background_tasks();
     for planned in &plan.faults {
-        tasks.extend(RedisTaskGenerator::new(plan, planned.at_ms + 1).generate_tasks_around_fault(planned));
+        tasks.extend(
+            RedisTaskGenerator::new(plan, planned.start_at_ms + 1).generate_tasks_around_fault(planned),
+        );
     }
     tasks.retain(|scheduled| scheduled.at_ms < plan.chaos_duration_ms);
     tasks.sort_by_key(|scheduled| scheduled.at_ms);
@@ -48,7 +50,7 @@ pub fn generate_redis_tasks(plan: &Plan) -> Vec<ScheduledRedisTask> {
 /// Returns whether a plan has Redis clients, and so whether [`generate_redis_tasks`] generates any tasks.
 #[must_use]
 pub fn has_redis_workload(plan: &Plan) -> bool {
-    plan.level == SimulationLevel::Full
+    plan.level == SimulationDetailLevel::FullStack
         && plan.scenario.as_ref().is_none_or(|name| name.starts_with(REDIS_SCENARIO_PREFIX))
 }
 
@@ -75,8 +77,11 @@ impl<'a> RedisTaskGenerator<'a> {
                 1..=2 => self.schedule_logout_racing_with_save(at_ms, region),
                 3..=5 => {
                     let kind = self.rng.pick_or(&[KeyKind::Text, KeyKind::Hash, KeyKind::Set], KeyKind::Text);
-                    let key =
-                        WorkloadKey { kind, sole_writer_region: None, number: at_ms / NEW_KEY_INTERVAL_MS };
+                    let key = WorkloadKey {
+                        kind,
+                        sole_writer_region: None,
+                        number_within_kind: at_ms / NEW_KEY_INTERVAL_MS,
+                    };
                     let other = self.pick_region();
                     self.schedule_writes_then_read(at_ms, region, key);
                     self.schedule_writes_then_read(at_ms, other, key);
@@ -93,7 +98,7 @@ impl<'a> RedisTaskGenerator<'a> {
     /// Generates Redis client tasks that all use one key, timed around a fault: just before it starts,
     /// shortly after it starts, and when it ends.
     fn generate_tasks_around_fault(mut self, planned: &PlannedFault) -> Vec<ScheduledRedisTask> {
-        let start_ms = planned.at_ms;
+        let start_ms = planned.start_at_ms;
         let end_ms = start_ms + planned.lasts_ms;
         let region_index = self.pick_region_for_fault(&planned.fault);
         let key = self.pick_single_region_key(start_ms, region_index);
@@ -146,7 +151,11 @@ impl<'a> RedisTaskGenerator<'a> {
 
     fn pick_single_region_key(&mut self, at_ms: u64, region: usize) -> WorkloadKey {
         let kind = self.rng.pick_weighted(KEY_KIND_WEIGHTS).unwrap_or(KeyKind::Text);
-        WorkloadKey { kind, sole_writer_region: Some(region), number: at_ms / NEW_KEY_INTERVAL_MS }
+        WorkloadKey {
+            kind,
+            sole_writer_region: Some(region),
+            number_within_kind: at_ms / NEW_KEY_INTERVAL_MS,
+        }
     }
 
     fn schedule_task(&mut self, at_ms: u64, region_index: usize, task: RedisClientTask) {
@@ -170,7 +179,7 @@ impl<'a> RedisTaskGenerator<'a> {
         match key.kind {
             KeyKind::Lock => RedisClientTask::HoldLock(key, self.rng.sample_log_uniform(10, 400)),
             KeyKind::AtomicKeyPair if self.rng.gen_bool_with_percent_chance(50) => {
-                RedisClientTask::SetKeyPairWithWatch(key)
+                RedisClientTask::SetTwoKeysWithWatch(key)
             }
             _ => {
                 let mut commands = vec![(key, self.pick_write_command(key))];
@@ -190,8 +199,8 @@ impl<'a> RedisTaskGenerator<'a> {
         let roll = self.rng.sample_uniform(1, 100);
         match (key.kind, roll) {
             (KeyKind::Counter, _) => WorkloadCommand::Increment,
-            (KeyKind::AtomicKeyPair, ..=50) => WorkloadCommand::SetKeyPairInTransaction,
-            (KeyKind::AtomicKeyPair, _) => WorkloadCommand::SetKeyPairInScript,
+            (KeyKind::AtomicKeyPair, ..=50) => WorkloadCommand::SetTwoKeysInTransaction,
+            (KeyKind::AtomicKeyPair, _) => WorkloadCommand::SetTwoKeysInScript,
             (KeyKind::Hash | KeyKind::Set, ..=70) => WorkloadCommand::PutFieldOrMember(slot),
             (KeyKind::Hash | KeyKind::Set, ..=90) => WorkloadCommand::RemoveFieldOrMember(slot),
             (KeyKind::Hash | KeyKind::Set, _) | (_, ..=15) => WorkloadCommand::Delete,
@@ -210,7 +219,7 @@ impl<'a> RedisTaskGenerator<'a> {
     /// save, and a final request reads it.
     fn schedule_logout_racing_with_save(&mut self, at_ms: u64, region: usize) {
         let kind = self.rng.pick_or(&[KeyKind::ExpressSession, KeyKind::PhpSession], KeyKind::PhpSession);
-        let key = WorkloadKey { kind, sole_writer_region: None, number: at_ms };
+        let key = WorkloadKey { kind, sole_writer_region: None, number_within_kind: at_ms };
         let other = if self.rng.gen_bool_with_percent_chance(50) { region } else { self.pick_region() };
         let save_ms = self.rng.sample_uniform(200, 800);
         let logout_ms = at_ms + self.rng.sample_uniform(500, 900);

@@ -27,9 +27,9 @@ pub(super) struct RequestMix {
     synced_write_percent: u64,
     causal_token_weights: Vec<(CausalTokenChoice, u64)>,
     retry_percent: u64,
-    previous_session_id_percent: u64,
+    percent_using_previous_session_id: u64,
     /// How many different names the generated requests choose from for an attribute, a set member or a user.
-    name_pool_size: u64,
+    distinct_name_count: u64,
 }
 
 impl RequestMix {
@@ -61,20 +61,20 @@ impl RequestMix {
             synced_write_percent: rng.pick_or(&[0, 30, 50, 100], 50),
             causal_token_weights: pick_causal_token_weights(rng),
             retry_percent: rng.pick_or(&[0, 10, 30], 0),
-            previous_session_id_percent: rng.pick_or(&[0, 5, 25], 5),
-            name_pool_size: rng.sample_uniform(1, 4),
+            percent_using_previous_session_id: rng.pick_or(&[0, 5, 25], 5),
+            distinct_name_count: rng.sample_uniform(1, 4),
         }
     }
 
     pub(super) fn pick_action(&self, rng: &mut PlanRng) -> Action {
         let kind = rng.pick_weighted(&self.action_weights).unwrap_or(ActionKind::Read);
-        let mut pick_name = || rng.sample_uniform(0, self.name_pool_size - 1) as u8;
+        let mut pick_name = || rng.sample_uniform(0, self.distinct_name_count - 1) as u8;
         match kind {
             ActionKind::Create => Action::Create,
-            ActionKind::SetAttribute => Action::Set { field: pick_name() },
-            ActionKind::RemoveAttribute => Action::Remove { field: pick_name() },
-            ActionKind::AddSetMember => Action::AddMember { member: pick_name() },
-            ActionKind::RemoveSetMember => Action::RemoveMember { member: pick_name() },
+            ActionKind::SetAttribute => Action::SetAttribute { attribute_index: pick_name() },
+            ActionKind::RemoveAttribute => Action::RemoveAttribute { attribute_index: pick_name() },
+            ActionKind::AddSetMember => Action::AddSetMember { member: pick_name() },
+            ActionKind::RemoveSetMember => Action::RemoveSetMember { member: pick_name() },
             ActionKind::Login => Action::Login { principal: pick_name() },
             ActionKind::LogOutEverywhere => Action::LogOutEverywhere { principal: pick_name() },
             ActionKind::AddToCounter => match rng.sample_uniform_signed(20) as i32 {
@@ -105,7 +105,7 @@ impl RequestMix {
     }
 
     pub(super) fn pick_session_id_choice(&self, rng: &mut PlanRng) -> SessionIdChoice {
-        if rng.gen_bool_with_percent_chance(self.previous_session_id_percent) {
+        if rng.gen_bool_with_percent_chance(self.percent_using_previous_session_id) {
             SessionIdChoice::Previous
         } else {
             SessionIdChoice::Newest

@@ -4,7 +4,7 @@
 //! same time does nothing. The generator skips faults with such a conflict, so that most planned faults are
 //! actually injected.
 
-use super::super::{ClusterShape, Fault, NodeId, PlannedFault};
+use super::super::{Fault, NodeId, PlannedFault, SimClusterConfig};
 
 /// Tracks which nodes are reserved by the faults generated so far, so that two faults do not need the same
 /// node at the same time. Each entry is `(node, start_ms, end_ms)`.
@@ -13,9 +13,9 @@ pub(super) struct NodeReservations(Vec<(NodeId, u64, u64)>);
 
 impl NodeReservations {
     /// Returns whether all nodes that a fault needs are unreserved for the fault's whole duration.
-    pub(super) fn are_nodes_available_for(&self, planned: &PlannedFault, shape: &ClusterShape) -> bool {
-        let (from_ms, until_ms) = reservation_span_ms(planned);
-        let nodes = required_nodes(&planned.fault, shape);
+    pub(super) fn are_nodes_available_for(&self, planned: &PlannedFault, shape: &SimClusterConfig) -> bool {
+        let (from_ms, until_ms) = exclusive_node_use_period_ms(planned);
+        let nodes = nodes_to_reserve_for_fault(&planned.fault, shape);
         let conflicts = |(reserved, from, until): &(NodeId, u64, u64)| {
             nodes.contains(reserved) && *from <= until_ms && from_ms <= *until
         };
@@ -23,25 +23,30 @@ impl NodeReservations {
     }
 
     /// Reserves a fault's nodes for its duration, or permanently if the fault destroys them.
-    pub(super) fn reserve_nodes_for(&mut self, planned: &PlannedFault, shape: &ClusterShape) {
+    pub(super) fn reserve_nodes_for(&mut self, planned: &PlannedFault, shape: &SimClusterConfig) {
         // Cloning a disk does not disturb the original node, so it stays available to other faults.
         if !matches!(planned.fault, Fault::ClonedDisk { .. }) {
-            let (from_ms, until_ms) = reservation_span_ms(planned);
+            let (from_ms, until_ms) = exclusive_node_use_period_ms(planned);
             self.0.extend(
-                required_nodes(&planned.fault, shape).into_iter().map(|node| (node, from_ms, until_ms)),
+                nodes_to_reserve_for_fault(&planned.fault, shape)
+                    .into_iter()
+                    .map(|node| (node, from_ms, until_ms)),
             );
         }
     }
 }
 
-fn reservation_span_ms(planned: &PlannedFault) -> (u64, u64) {
-    let until_ms =
-        if destroys_nodes_permanently(&planned.fault) { u64::MAX } else { planned.at_ms + planned.lasts_ms };
-    (planned.at_ms, until_ms)
+fn exclusive_node_use_period_ms(planned: &PlannedFault) -> (u64, u64) {
+    let until_ms = if destroys_nodes_permanently(&planned.fault) {
+        u64::MAX
+    } else {
+        planned.start_at_ms + planned.lasts_ms
+    };
+    (planned.start_at_ms, until_ms)
 }
 
 /// Returns the nodes that must be running, and not in use by another fault, for `fault` to be injected.
-fn required_nodes(fault: &Fault, shape: &ClusterShape) -> Vec<NodeId> {
+fn nodes_to_reserve_for_fault(fault: &Fault, shape: &SimClusterConfig) -> Vec<NodeId> {
     match fault {
         // These faults leave the node running, and can overlap with other faults on it.
         Fault::SlowDisk { .. }
@@ -73,17 +78,17 @@ fn destroys_nodes_permanently(fault: &Fault) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::generate_plan;
+    use super::super::generate_simulation_plan;
     use super::*;
-    use crate::plan::SimulationLevel;
+    use crate::plan::SimulationDetailLevel;
 
-    fn planned_fault(at_ms: u64, lasts_ms: u64, fault: Fault) -> PlannedFault {
-        PlannedFault { at_ms, lasts_ms, fault }
+    fn planned_fault(start_at_ms: u64, lasts_ms: u64, fault: Fault) -> PlannedFault {
+        PlannedFault { start_at_ms, lasts_ms, fault }
     }
 
     #[test]
     fn reserves_node_for_one_fault_at_a_time() {
-        let shape = generate_plan(0, SimulationLevel::Full).shape;
+        let shape = generate_simulation_plan(0, SimulationDetailLevel::FullStack).shape;
         let node = NodeId(0);
         let other = NodeId(1);
         let mut reservations = NodeReservations::default();

@@ -3,7 +3,7 @@
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::super::SimulationLevel;
+use super::super::SimulationDetailLevel;
 
 /// Selects an independent stream of random numbers. Each part of a plan has its own stream.
 #[derive(Clone, Copy, Debug)]
@@ -19,13 +19,13 @@ pub(super) enum RngStream {
 pub(super) struct PlanRng(StdRng);
 
 impl PlanRng {
-    pub(super) fn new(version: u32, seed: u64, level: SimulationLevel, stream: RngStream) -> Self {
+    pub(super) fn new(version: u32, seed: u64, level: SimulationDetailLevel, stream: RngStream) -> Self {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());
         bytes[8..12].copy_from_slice(&version.to_le_bytes());
         bytes[12] = match level {
-            SimulationLevel::Core => 1,
-            SimulationLevel::Full => 2,
+            SimulationDetailLevel::Core => 1,
+            SimulationDetailLevel::FullStack => 2,
         };
         bytes[13] = match stream {
             RngStream::ClusterShape => 1,

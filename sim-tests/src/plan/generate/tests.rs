@@ -1,27 +1,27 @@
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
-use super::generate_plan;
+use super::generate_simulation_plan;
 use crate::plan::{
-    Action, CausalTokenChoice, Fault, FaultClass, NodeId, Plan, SessionIdChoice, SimulationLevel,
+    Action, CausalTokenChoice, Fault, FaultClass, NodeId, Plan, SessionIdChoice, SimulationDetailLevel,
     supported_fault_classes,
 };
 
 const SEED_COUNT: u64 = 2_000;
 
-fn generate_plans(level: SimulationLevel) -> impl Iterator<Item = Plan> {
-    (0..SEED_COUNT).map(move |seed| generate_plan(seed, level))
+fn generate_plans(level: SimulationDetailLevel) -> impl Iterator<Item = Plan> {
+    (0..SEED_COUNT).map(move |seed| generate_simulation_plan(seed, level))
 }
 
 #[test]
 fn plan_is_determined_by_seed_and_level() {
-    for level in [SimulationLevel::Core, SimulationLevel::Full] {
-        assert_eq!(generate_plan(7, level), generate_plan(7, level));
-        assert_ne!(generate_plan(7, level), generate_plan(8, level));
+    for level in [SimulationDetailLevel::Core, SimulationDetailLevel::FullStack] {
+        assert_eq!(generate_simulation_plan(7, level), generate_simulation_plan(7, level));
+        assert_ne!(generate_simulation_plan(7, level), generate_simulation_plan(8, level));
     }
     assert_ne!(
-        generate_plan(7, SimulationLevel::Core).operations,
-        generate_plan(7, SimulationLevel::Full).operations
+        generate_simulation_plan(7, SimulationDetailLevel::Core).operations,
+        generate_simulation_plan(7, SimulationDetailLevel::FullStack).operations
     );
 }
 
@@ -32,7 +32,7 @@ fn generates_every_fault_class_and_action() {
     let mut tokens = Vec::new();
     let mut graces = BTreeSet::new();
     let mut id_choices = Vec::new();
-    for plan in generate_plans(SimulationLevel::Core) {
+    for plan in generate_plans(SimulationDetailLevel::Core) {
         classes.extend(plan.fault_classes());
         for operation in &plan.operations {
             actions.push(discriminant(&operation.action));
@@ -43,15 +43,15 @@ fn generates_every_fault_class_and_action() {
             }
         }
     }
-    assert_eq!(classes, supported_fault_classes(SimulationLevel::Core).collect());
+    assert_eq!(classes, supported_fault_classes(SimulationDetailLevel::Core).collect());
     actions.dedup();
     let all = [
         Action::Create,
-        Action::Set { field: 0 },
-        Action::Remove { field: 0 },
+        Action::SetAttribute { attribute_index: 0 },
+        Action::RemoveAttribute { attribute_index: 0 },
         Action::AddToCounter { amount: 0 },
-        Action::AddMember { member: 0 },
-        Action::RemoveMember { member: 0 },
+        Action::AddSetMember { member: 0 },
+        Action::RemoveSetMember { member: 0 },
         Action::Login { principal: 0 },
         Action::Touch,
         Action::RotateId { grace_ms: 0 },
@@ -72,32 +72,37 @@ fn generates_every_fault_class_and_action() {
 
 #[test]
 fn full_plans_contain_exactly_the_supported_fault_classes() {
-    let classes: BTreeSet<FaultClass> = generate_plans(SimulationLevel::Full)
+    let classes: BTreeSet<FaultClass> = generate_plans(SimulationDetailLevel::FullStack)
         .flat_map(|plan| plan.fault_classes().collect::<Vec<_>>())
         .collect();
-    assert_eq!(classes, supported_fault_classes(SimulationLevel::Full).collect());
+    assert_eq!(classes, supported_fault_classes(SimulationDetailLevel::FullStack).collect());
 }
 
 #[test]
 fn every_plan_is_valid() {
-    for plan in generate_plans(SimulationLevel::Core).chain(generate_plans(SimulationLevel::Full)) {
+    for plan in
+        generate_plans(SimulationDetailLevel::Core).chain(generate_plans(SimulationDetailLevel::FullStack))
+    {
         let shape = &plan.shape;
         assert!(shape.partition_count.is_power_of_two());
         assert!(
-            shape.log_disk_bytes_max >= 4 * shape.block_bytes_max as u64 && shape.block_bytes_max >= 1_024
+            shape.log_disk_bytes_max >= 4 * shape.log_block_bytes_max as u64
+                && shape.log_block_bytes_max >= 1_024
         );
         assert!(shape.idle_timeout_ms <= shape.absolute_timeout_ms && shape.idle_timeout_ms >= 1_000);
         assert_eq!(shape.clock_offsets_ms.len(), usize::from(shape.initial_node_count()));
         let half = (shape.clock_offset_ms_max / 2) as i64;
         assert!(shape.clock_offsets_ms.iter().all(|offset| offset.abs() <= half));
         assert!(plan.operations.is_sorted_by_key(|operation| operation.at_ms));
-        assert!(plan.faults.is_sorted_by_key(|planned| planned.at_ms));
+        assert!(plan.faults.is_sorted_by_key(|planned| planned.start_at_ms));
         for operation in &plan.operations {
-            assert!(operation.at_ms < plan.chaos_duration_ms && operation.client < shape.clients);
-            assert!(operation.session.0 < shape.sessions);
+            assert!(operation.at_ms < plan.chaos_duration_ms && operation.client_index < shape.client_count);
+            assert!(operation.session.0 < shape.session_count);
         }
         for planned in &plan.faults {
-            assert!(planned.at_ms + planned.lasts_ms < plan.chaos_duration_ms && planned.lasts_ms >= 200);
+            assert!(
+                planned.start_at_ms + planned.lasts_ms < plan.chaos_duration_ms && planned.lasts_ms >= 200
+            );
             assert_valid_fault(&planned.fault, shape.initial_node_count(), shape.regions.len() as u16);
         }
     }
@@ -140,7 +145,7 @@ fn assert_valid_fault(fault: &Fault, nodes: u16, regions: u16) {
 
 #[test]
 fn full_plans_meet_minimum_fault_count_and_duration() {
-    for plan in generate_plans(SimulationLevel::Full) {
+    for plan in generate_plans(SimulationDetailLevel::FullStack) {
         assert!(plan.faults.len() >= 25, "seed {} has {}", plan.seed, plan.faults.len());
         assert!(plan.chaos_duration_ms >= 60_000);
     }
@@ -148,7 +153,9 @@ fn full_plans_meet_minimum_fault_count_and_duration() {
 
 #[test]
 fn limits_disruptive_faults_per_plan() {
-    for plan in generate_plans(SimulationLevel::Core).chain(generate_plans(SimulationLevel::Full)) {
+    for plan in
+        generate_plans(SimulationDetailLevel::Core).chain(generate_plans(SimulationDetailLevel::FullStack))
+    {
         let count = |wanted_classes: &[FaultClass]| {
             plan.fault_classes().filter(|class| wanted_classes.contains(class)).count()
         };

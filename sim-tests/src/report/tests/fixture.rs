@@ -4,29 +4,29 @@
 use std::collections::BTreeMap;
 
 use crate::plan::{
-    Action, CausalTokenChoice, ClusterShape, Consistency, Durability, Fault, LatencyRange,
-    NetworkPartitionMode, NodeId, Plan, PlannedFault, PlannedOperation, RegionShape, SessionId,
-    SessionIdChoice, SimulationLevel,
+    Action, CausalTokenChoice, Consistency, Durability, Fault, LatencyRange, NetworkPartitionMode, NodeId,
+    Plan, PlannedFault, PlannedOperation, SessionId, SessionIdChoice, SimClusterConfig, SimRegionConfig,
+    SimulationDetailLevel,
 };
 use crate::record::{
-    DiskLoss, NodeSample, NodeState, ObservedContent, ObservedState, Phase, Rejection, RequestCounts,
-    RequestResult, RunEvent, RunOutcome, SessionIdVersion, Violation,
+    DiskLoss, NodeSample, NodeState, ObservedSessionContent, ObservedSessionState, RecordedSimulationPhase,
+    RequestCounts, RequestRejectionReason, RequestResult, RunEvent, RunOutcome, SessionIdVersion, Violation,
 };
 
 const CHAOS_START_MS: u64 = 2_000;
 const HEAL_START_MS: u64 = 32_000;
 const RUN_END_MS: u64 = 40_000;
 
-fn three_node_region(name: &str) -> RegionShape {
-    RegionShape { name: name.into(), nodes: 3 }
+fn three_node_region(name: &str) -> SimRegionConfig {
+    SimRegionConfig { name: name.into(), initial_node_count: 3 }
 }
 
-fn latency_from(us_min: u64) -> LatencyRange {
-    LatencyRange { us_min, us_max: us_min * 2 }
+fn latency_from(latency_us_min: u64) -> LatencyRange {
+    LatencyRange { latency_us_min, latency_us_max: latency_us_min * 2 }
 }
 
-fn example_shape() -> ClusterShape {
-    ClusterShape {
+fn example_shape() -> SimClusterConfig {
+    SimClusterConfig {
         regions: vec![
             three_node_region("frankfurt"),
             three_node_region("virginia"),
@@ -34,10 +34,10 @@ fn example_shape() -> ClusterShape {
         ],
         replicas_per_region: 2,
         partition_count: 16,
-        lan: latency_from(300),
-        wan: latency_from(40_000),
-        sessions: 8,
-        clients: 6,
+        lan_latency: latency_from(300),
+        wan_latency: latency_from(40_000),
+        session_count: 8,
+        client_count: 6,
         idle_timeout_ms: 20_000,
         absolute_timeout_ms: 60_000,
         clock_offsets_ms: vec![0, 120, -80, 0, 0, 200, 0, 0, -40],
@@ -45,13 +45,13 @@ fn example_shape() -> ClusterShape {
         sync_interval_ms: 50,
         checkpoint_interval_ms: 1_000,
         sweep_interval_ms: 1_000,
-        removal_margin_ms: 500,
+        expired_session_retention_ms: 500,
         log_disk_bytes_max: 1 << 20,
-        block_bytes_max: 4_096,
+        log_block_bytes_max: 4_096,
         cache_bytes_max: 1 << 16,
-        buffer_bytes_max: 1 << 16,
+        peer_buffer_bytes_max: 1 << 16,
         fsync_latency: latency_from(800),
-        snapshot_entries: None,
+        raft_entries_between_snapshots: None,
         transfer_chunk_bytes_max: None,
         sessions_per_principal_max: None,
         first_node_bootstraps_alone: false,
@@ -60,7 +60,7 @@ fn example_shape() -> ClusterShape {
 }
 
 fn example_faults() -> Vec<PlannedFault> {
-    let fault = |at_ms, lasts_ms, fault| PlannedFault { at_ms, lasts_ms, fault };
+    let fault = |start_at_ms, lasts_ms, fault| PlannedFault { start_at_ms, lasts_ms, fault };
     vec![
         fault(1_500, 6_000, Fault::RegionCut { region: 2, cut: NetworkPartitionMode::Drop }),
         fault(3_000, 2_500, Fault::PowerLoss { node: NodeId(1), torn: true }),
@@ -85,18 +85,18 @@ fn example_faults() -> Vec<PlannedFault> {
 fn example_operations() -> Vec<PlannedOperation> {
     let actions = [
         Action::Create,
-        Action::Set { field: 1 },
+        Action::SetAttribute { attribute_index: 1 },
         Action::Read,
         Action::AddToCounter { amount: 2 },
         Action::Login { principal: 1 },
         Action::Touch,
-        Action::AddMember { member: 3 },
+        Action::AddSetMember { member: 3 },
         Action::Revoke,
     ];
     let levels = [Consistency::LocalOne, Consistency::LocalQuorum, Consistency::EachQuorum, Consistency::All];
     let operation = |number: u64| PlannedOperation {
         at_ms: 200 + number * 440 + number * number * 97 % 310,
-        client: (number * 5 % 6) as u16,
+        client_index: (number * 5 % 6) as u16,
         session: SessionId((number * 3 % 8) as u32),
         action: actions[(number / 4 % 8) as usize],
         consistency: levels[(number % 4) as usize],
@@ -117,7 +117,7 @@ pub(super) fn example_plan() -> Plan {
     Plan {
         version: 1,
         seed: 4_711,
-        level: SimulationLevel::Core,
+        level: SimulationDetailLevel::Core,
         scenario: None,
         shape: example_shape(),
         chaos_duration_ms: 30_000,
@@ -143,18 +143,18 @@ impl TimelineBuilder {
 
 /// Returns the latency in milliseconds and the result for the request with the given number.
 fn example_response(number: usize, node: NodeId) -> (u64, Option<RequestResult>) {
-    let content = ObservedContent {
+    let content = ObservedSessionContent {
         attributes: BTreeMap::from([("a1".into(), "v9".into())]),
         counter: 4,
-        ..ObservedContent::default()
+        ..ObservedSessionContent::default()
     };
     match number % 13 {
-        5 => (60, Some(RequestResult::Rejected(Rejection::Unavailable))),
+        5 => (60, Some(RequestResult::Rejected(RequestRejectionReason::Unavailable))),
         7 => (2_000, Some(RequestResult::OutcomeUnknown)),
-        9 => (900, Some(RequestResult::PartialSuccess { node })),
-        11 => (40, Some(RequestResult::Rejected(Rejection::ReplicaBehindCausalToken))),
+        9 => (900, Some(RequestResult::AppliedButUnconfirmed { node })),
+        11 => (40, Some(RequestResult::Rejected(RequestRejectionReason::ReplicaBehindCausalToken))),
         12 if number > 50 => (0, None),
-        4 | 10 => (45, Some(RequestResult::Read { node, observed: ObservedState::Live(content) })),
+        4 | 10 => (45, Some(RequestResult::Read { node, observed: ObservedSessionState::Live(content) })),
         _ => (90, Some(RequestResult::Acknowledged { node })),
     }
 }
@@ -162,12 +162,12 @@ fn example_response(number: usize, node: NodeId) -> (u64, Option<RequestResult>)
 fn add_requests(timeline: &mut TimelineBuilder, plan: &Plan) {
     for (number, planned) in plan.operations.iter().enumerate() {
         let at_ms = CHAOS_START_MS + planned.at_ms;
-        let node = NodeId(planned.client % 3 * 3);
+        let node = NodeId(planned.client_index % 3 * 3);
         let (after_ms, result) = example_response(number, node);
         timeline.add_event(
             at_ms,
             RunEvent::RequestSent {
-                operation: number,
+                operation_index: number,
                 is_retry: false,
                 presented_id: SessionIdVersion::Original,
             },
@@ -175,26 +175,31 @@ fn add_requests(timeline: &mut TimelineBuilder, plan: &Plan) {
         if let Some(result) = result {
             timeline.add_event(
                 at_ms + after_ms,
-                RunEvent::RequestCompleted { operation: number, is_retry: false, result },
+                RunEvent::RequestCompleted { operation_index: number, is_retry: false, result },
             );
         }
     }
     for number in 0..9 {
-        let operation = plan.operations.len() + number;
+        let operation_index = plan.operations.len() + number;
         let at_ms = 34_500 + number as u64 * 200;
         let result = RequestResult::Acknowledged { node: NodeId(number as u16) };
         timeline.add_event(
             at_ms,
-            RunEvent::RequestSent { operation, is_retry: false, presented_id: SessionIdVersion::Original },
+            RunEvent::RequestSent {
+                operation_index,
+                is_retry: false,
+                presented_id: SessionIdVersion::Original,
+            },
         );
-        timeline.add_event(at_ms + 80, RunEvent::RequestCompleted { operation, is_retry: false, result });
+        timeline
+            .add_event(at_ms + 80, RunEvent::RequestCompleted { operation_index, is_retry: false, result });
     }
 }
 
 fn add_fault_events(timeline: &mut TimelineBuilder, plan: &Plan) {
     for (fault_index, planned) in plan.faults.iter().enumerate().take(12) {
         let class = planned.fault.class();
-        let at_ms = CHAOS_START_MS + planned.at_ms;
+        let at_ms = CHAOS_START_MS + planned.start_at_ms;
         timeline.add_event(at_ms, RunEvent::FaultStarted { fault_index, class });
         if fault_index != 8 {
             timeline.add_event(at_ms + 130, RunEvent::FaultTookEffect { fault_index, class });
@@ -263,14 +268,14 @@ fn add_samples(timeline: &mut TimelineBuilder, partitions: u16) {
                 clock_offset_ms,
                 ..NodeSample::default()
             };
-            timeline.add_event(at_ms, RunEvent::NodeSampled { node: NodeId(node), sample });
-            let observed = ObservedState::Revoked;
+            timeline.add_event(at_ms, RunEvent::NodeStateSampled { node: NodeId(node), sample });
+            let observed_session_state = ObservedSessionState::Revoked;
             timeline.add_event(
                 at_ms,
                 RunEvent::SessionProbed {
                     node: NodeId(node),
                     session: SessionId(3),
-                    observed,
+                    observed_session_state,
                     state_hash: 7,
                 },
             );
@@ -282,24 +287,27 @@ fn build_outcome(mut timeline: TimelineBuilder) -> RunOutcome {
     timeline.0.sort_by_key(|(at_us, _)| *at_us);
     RunOutcome {
         violation: None,
-        ended_early_with_deferred_writes: false,
+        ended_early_on_future_timestamps: false,
         trace_hash: 0x0123_4567_89ab_cdef_0011_2233_4455_6677,
         event_count: timeline.0.len() as u64,
         simulated_duration_us: RUN_END_MS * 1_000,
         request_counts: RequestCounts { succeeded_count: 57, rejected_count: 9, unknown_outcome_count: 5 },
-        redis_counts: Default::default(),
+        redis_request_counts: Default::default(),
         started_fault_count: example_faults().len() as u64,
-        fault_coverage: example_faults().iter().map(|planned| (planned.fault.class(), true)).collect(),
+        had_effect_by_fault_class: example_faults()
+            .iter()
+            .map(|planned| (planned.fault.class(), true))
+            .collect(),
         timeline: timeline.0,
     }
 }
 
 fn add_phases(timeline: &mut TimelineBuilder) {
     let phases = [
-        (CHAOS_START_MS, Phase::Chaos),
-        (HEAL_START_MS, Phase::Heal),
-        (34_300, Phase::LivenessCheck),
-        (36_600, Phase::ReplicaComparison),
+        (CHAOS_START_MS, RecordedSimulationPhase::Chaos),
+        (HEAL_START_MS, RecordedSimulationPhase::Heal),
+        (34_300, RecordedSimulationPhase::LivenessCheck),
+        (36_600, RecordedSimulationPhase::ReplicaComparison),
     ];
     for (at_ms, phase) in phases {
         timeline.add_event(at_ms, RunEvent::PhaseStarted(phase));
@@ -340,13 +348,15 @@ pub(super) fn huge_run() -> (Plan, RunOutcome) {
         timeline.add_event(
             at_ms,
             RunEvent::RequestSent {
-                operation: number,
+                operation_index: number,
                 is_retry: false,
                 presented_id: SessionIdVersion::Original,
             },
         );
-        timeline
-            .add_event(at_ms + 5, RunEvent::RequestCompleted { operation: number, is_retry: false, result });
+        timeline.add_event(
+            at_ms + 5,
+            RunEvent::RequestCompleted { operation_index: number, is_retry: false, result },
+        );
         let state = if number % 2 == 0 { NodeState::Up } else { NodeState::Unready };
         timeline.add_node_state(at_ms, (number / 2 % 9) as u16, state);
         timeline.add_event(at_ms, RunEvent::InvalidEntryRejected { node: NodeId((number % 9) as u16) });
@@ -355,8 +365,10 @@ pub(super) fn huge_run() -> (Plan, RunOutcome) {
                 |partition: u16| u128::from(partition * 7 + (number / 10 % 4) as u16 * (partition % 5));
             let digests_by_partition = (0..64).map(|partition| (partition, digest(partition))).collect();
             let sample = NodeSample { digests_by_partition, ..NodeSample::default() };
-            timeline
-                .add_event(at_ms, RunEvent::NodeSampled { node: NodeId((number / 10 % 9) as u16), sample });
+            timeline.add_event(
+                at_ms,
+                RunEvent::NodeStateSampled { node: NodeId((number / 10 % 9) as u16), sample },
+            );
         }
     }
     add_phases(&mut timeline);

@@ -10,7 +10,7 @@ use super::{DrillSummary, render_drill_page};
 
 use crate::plan::{NodeId, Plan};
 use crate::prose::ClusterNames;
-use crate::record::{Phase, RunEvent, RunOutcome};
+use crate::record::{RecordedSimulationPhase, RunEvent, RunOutcome};
 
 const REPLAY_COMMAND: &str = "sojourn-sim replay 4711 --scenario <any>";
 
@@ -88,8 +88,11 @@ fn drill_report_shows_name_verdict_and_rebased_times() {
     assert!(page.contains("<h1>A region &amp; its outage</h1>"));
     assert!(page.contains("<pre>PASSED. &lt;all&gt;\n  eu  with no fault: 7 requests</pre>"));
     markup::check_well_formed(&page).unwrap();
-    let (began_us, _) =
-        outcome.timeline.iter().find(|(_, it)| *it == RunEvent::PhaseStarted(Phase::Chaos)).unwrap();
+    let (began_us, _) = outcome
+        .timeline
+        .iter()
+        .find(|(_, it)| *it == RunEvent::PhaseStarted(RecordedSimulationPhase::Chaos))
+        .unwrap();
     let first = |outcome: &RunOutcome| {
         let faults = outcome.timeline.iter().filter(|(_, it)| matches!(it, RunEvent::FaultStarted { .. }));
         faults.map(|(at_us, _)| *at_us).min().unwrap()

@@ -4,7 +4,7 @@
 //! add an entry to [`REGRESSIONS`] that names the plan and describes the bug.
 
 use super::{PlanSource, Scenario};
-use crate::plan::SimulationLevel;
+use crate::plan::SimulationDetailLevel;
 
 /// A regression test that replays a simulation that once violated an invariant. It stores the scenario, the
 /// random seed, and whether to simulate the full server or only the core logic.
@@ -15,7 +15,7 @@ pub struct RegressionTest {
     /// The seed of the run that failed.
     pub seed: u64,
     /// Whether the run that failed simulated only the core logic or whole nodes.
-    pub level: SimulationLevel,
+    pub simulation_level: SimulationDetailLevel,
 }
 
 impl RegressionTest {
@@ -24,13 +24,13 @@ impl RegressionTest {
     pub const fn from_json(
         name: &'static str,
         description: &'static str,
-        (seed, level): (u64, SimulationLevel),
+        (seed, simulation_level): (u64, SimulationDetailLevel),
         json: &'static str,
     ) -> Self {
         Self {
             scenario: Scenario { name, description, plan_source: PlanSource::StoredJson(json) },
             seed,
-            level,
+            simulation_level,
         }
     }
 }
@@ -42,143 +42,143 @@ pub const REGRESSIONS: &[RegressionTest] = &[
         "removal-by-a-wrong-clock",
         "Regression test: a node that started with its clock ahead deleted records as expired while \
          replaying its log.",
-        (4395, SimulationLevel::Core),
+        (4395, SimulationDetailLevel::Core),
         include_str!("removal-by-a-wrong-clock.json"),
     ),
     RegressionTest::from_json(
         "created-in-the-past",
         "Regression test: a node that started with its clock behind served requests before checking it \
          against its peers, and created sessions that had already expired elsewhere.",
-        (11_607, SimulationLevel::Core),
+        (11_607, SimulationDetailLevel::Core),
         include_str!("created-in-the-past.json"),
     ),
     RegressionTest::from_json(
         "token-of-a-refused-entry",
         "Regression test: a node that had rejected a corrupt copy of an entry served reads whose causal \
          token required that entry.",
-        (10_028, SimulationLevel::Core),
+        (10_028, SimulationDetailLevel::Core),
         include_str!("token-of-a-refused-entry.json"),
     ),
     RegressionTest::from_json(
         "dots-of-an-old-copy",
         "Regression test: a node that started from an old copy of its disk reused write identifiers (dots).",
-        (832, SimulationLevel::Core),
+        (832, SimulationDetailLevel::Core),
         include_str!("dots-of-an-old-copy.json"),
     ),
     RegressionTest::from_json(
         "poison-leaves-a-hole",
         "Regression test: after a node rejected a corrupt entry, no peer resent the valid copy.",
-        (771, SimulationLevel::Core),
+        (771, SimulationDetailLevel::Core),
         include_str!("poison-leaves-a-hole.json"),
     ),
     RegressionTest::from_json(
         "confirmation-without-link",
         "Regression test: acknowledgments were lost for writes that arrived while the link to their origin \
          was down.",
-        (4, SimulationLevel::Core),
+        (4, SimulationDetailLevel::Core),
         include_str!("confirmation-without-link.json"),
     ),
     RegressionTest::from_json(
         "lost-record-in-a-transfer",
         "Regression test: a node transferred a partition without a record that its disk had lost, but with a \
          version vector that included it.",
-        (2_601, SimulationLevel::Core),
+        (2_601, SimulationDetailLevel::Core),
         include_str!("lost-record-in-a-transfer.json"),
     ),
     RegressionTest::from_json(
         "unsynced-write-made-twice",
         "Regression test: a write that was applied but failed to sync was reported as not applied, so the \
          client repeated it on another node.",
-        (92, SimulationLevel::Full),
+        (92, SimulationDetailLevel::FullStack),
         include_str!("unsynced-write-made-twice.json"),
     ),
     RegressionTest::from_json(
         "gap-of-a-lost-region",
         "Regression test: a region was lost with the only copy of some writes, and the gap blocked a later \
          write that had replicated.",
-        (9797, SimulationLevel::Core),
+        (9797, SimulationDetailLevel::Core),
         include_str!("gap-of-a-lost-region.json"),
     ),
     RegressionTest::from_json(
         "clock-jumps-while-alone",
         "Regression test: a node that had not reached any peer since startup kept accepting writes after its \
          clock jumped.",
-        (18_080, SimulationLevel::Core),
+        (18_080, SimulationDetailLevel::Core),
         include_str!("clock-jumps-while-alone.json"),
     ),
     RegressionTest::from_json(
         "clock-behind-its-own-disk",
         "Regression test: a node that was isolated at startup created sessions although its clock was three \
          hours behind its own log.",
-        (14_195, SimulationLevel::Core),
+        (14_195, SimulationDetailLevel::Core),
         include_str!("clock-behind-its-own-disk.json"),
     ),
     RegressionTest::from_json(
         "found-done-and-forgotten",
         "Regression test: a logout of a session that was already revoked in a peer's state was acknowledged, \
          then lost in a power failure.",
-        (18_919, SimulationLevel::Core),
+        (18_919, SimulationDetailLevel::Core),
         include_str!("found-done-and-forgotten.json"),
     ),
     RegressionTest::from_json(
         "record-of-a-removed-node",
         "Regression test: a record that was transferred from a node before its removal never converged.",
-        (13_888, SimulationLevel::Core),
+        (13_888, SimulationDetailLevel::Core),
         include_str!("record-of-a-removed-node.json"),
     ),
     RegressionTest::from_json(
         "reads-fail-and-writes-go-on",
         "Regression test: a node kept acknowledging buffered writes after disk reads had failed.",
-        (30, SimulationLevel::Full),
+        (30, SimulationDetailLevel::FullStack),
         include_str!("reads-fail-and-writes-go-on.json"),
     ),
     RegressionTest::from_json(
         "status-of-a-failed-disk",
         "Regression test: a node kept acknowledging buffered writes after a disk error during a status \
          report.",
-        (53, SimulationLevel::Full),
+        (53, SimulationDetailLevel::FullStack),
         include_str!("status-of-a-failed-disk.json"),
     ),
     RegressionTest::from_json(
         "links-stay-away-after-a-cut",
         "Regression test: links that lost packets in a network partition took 15 seconds to recover after it \
          healed.",
-        (80, SimulationLevel::Full),
+        (80, SimulationDetailLevel::FullStack),
         include_str!("links-stay-away-after-a-cut.json"),
     ),
     RegressionTest::from_json(
         "raft-of-a-lost-disk",
         "Regression test: a node that restarted with an empty disk responded to Raft messages under its \
          former identity.",
-        (85, SimulationLevel::Full),
+        (85, SimulationDetailLevel::FullStack),
         include_str!("raft-of-a-lost-disk.json"),
     ),
     RegressionTest::from_json(
         "receipt-of-a-held-entry",
         "Regression test: a receipt reported a logout as applied in a region where a node had deferred it \
          because its clock was behind.",
-        (49, SimulationLevel::Core),
+        (49, SimulationDetailLevel::Core),
         include_str!("receipt-of-a-held-entry.json"),
     ),
     RegressionTest::from_json(
         "clocks-that-all-differ",
         "Regression test: a node trusted its own clock because it lay between two peer clocks that were both \
          wrong.",
-        (16_823, SimulationLevel::Core),
+        (16_823, SimulationDetailLevel::Core),
         include_str!("clocks-that-all-differ.json"),
     ),
     RegressionTest::from_json(
         "wait-for-what-is-over",
         "Regression test: a node waited forever to repair a corrupt record of an expired session, because it \
          no longer merged its peers' copies.",
-        (24_371, SimulationLevel::Core),
+        (24_371, SimulationDetailLevel::Core),
         include_str!("wait-for-what-is-over.json"),
     ),
     RegressionTest::from_json(
         "logout-that-came-too-late",
         "Regression test: a receipt counted a node that had discarded the logout of an expired session, and \
          the session became live again when that node's clock went back.",
-        (46_665, SimulationLevel::Core),
+        (46_665, SimulationDetailLevel::Core),
         include_str!("logout-that-came-too-late.json"),
     ),
 ];

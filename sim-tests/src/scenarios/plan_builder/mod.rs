@@ -8,8 +8,9 @@ use std::ops::Range;
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 
 use crate::plan::{
-    Action, CausalTokenChoice, ClusterShape, Consistency, Durability, Fault, NetworkPartitionMode, NodeId,
-    PLAN_VERSION, Plan, PlannedFault, PlannedOperation, SessionId, SessionIdChoice, SimulationLevel,
+    Action, CausalTokenChoice, Consistency, Durability, Fault, NetworkPartitionMode, NodeId, PLAN_VERSION,
+    Plan, PlannedFault, PlannedOperation, SessionId, SessionIdChoice, SimClusterConfig,
+    SimulationDetailLevel,
 };
 
 /// The default duration, in seconds, of a scenario's chaos phase, in which clients send requests and faults
@@ -25,7 +26,7 @@ pub(super) struct PlanBuilder {
 
 impl PlanBuilder {
     /// Starts a plan with the default three-region cluster, and no requests or faults.
-    pub(super) fn new(name: &str, seed: u64, level: SimulationLevel) -> Self {
+    pub(super) fn new(name: &str, seed: u64, level: SimulationDetailLevel) -> Self {
         // Mix in the name, so that different scenarios make different random choices for the same seed.
         let mut rng = StdRng::seed_from_u64(seed ^ xxhash_rust::xxh3::xxh3_64(name.as_bytes()));
         let shape = default_cluster::default_cluster_shape(&mut rng, level);
@@ -44,7 +45,7 @@ impl PlanBuilder {
     }
 
     /// Returns the simulated cluster's topology and settings for modification.
-    pub(super) fn cluster_shape_mut(&mut self) -> &mut ClusterShape {
+    pub(super) fn cluster_shape_mut(&mut self) -> &mut SimClusterConfig {
         &mut self.plan.shape
     }
 
@@ -53,8 +54,8 @@ impl PlanBuilder {
     pub(super) fn use_one_large_and_one_small_region(&mut self, nodes: u16, replicas: u32) {
         let shape = self.cluster_shape_mut();
         shape.regions.truncate(2);
-        shape.regions[0].nodes = nodes;
-        shape.regions[1].nodes = 1;
+        shape.regions[0].initial_node_count = nodes;
+        shape.regions[1].initial_node_count = 1;
         shape.replicas_per_region = replicas;
         shape.clock_offsets_ms.truncate(usize::from(nodes) + 1);
     }
@@ -63,7 +64,7 @@ impl PlanBuilder {
     /// copy whole records from a peer instead.
     pub(super) fn use_small_replication_logs(&mut self) {
         let shape = self.cluster_shape_mut();
-        shape.block_bytes_max = 1 << 10;
+        shape.log_block_bytes_max = 1 << 10;
         shape.log_disk_bytes_max = 4 << 10;
     }
 
@@ -133,7 +134,7 @@ impl PlanBuilder {
     pub(super) fn random_client_in_region(&mut self, region: u16) -> u16 {
         let regions = self.plan.shape.regions.len() as u16;
         // Clients are assigned to regions round-robin: client `c` is in region `c % regions`.
-        let clients_in_region = (self.plan.shape.clients.saturating_sub(region + 1) / regions) + 1;
+        let clients_in_region = (self.plan.shape.client_count.saturating_sub(region + 1) / regions) + 1;
         region + regions * self.random_in_range(0..u64::from(clients_in_region)) as u16
     }
 
@@ -165,7 +166,7 @@ impl PlanBuilder {
     /// Returns the finished plan, with its operations and faults sorted by time.
     pub(super) fn build(mut self) -> Plan {
         self.plan.operations.sort_by_key(|operation| operation.at_ms);
-        self.plan.faults.sort_by_key(|planned| planned.at_ms);
+        self.plan.faults.sort_by_key(|planned| planned.start_at_ms);
         self.plan
     }
 }
@@ -196,7 +197,7 @@ impl ScenarioStepBuilder<'_> {
     pub(super) fn inject_fault(self, fault: Fault) {
         let remaining_ms = (self.plan_builder.plan.chaos_duration_ms - 1).saturating_sub(self.start_ms);
         let lasts_ms = self.duration_ms.min(remaining_ms);
-        self.plan_builder.plan.faults.push(PlannedFault { at_ms: self.start_ms, lasts_ms, fault });
+        self.plan_builder.plan.faults.push(PlannedFault { start_at_ms: self.start_ms, lasts_ms, fault });
     }
 
     /// Adds a `LOCAL_ONE` request that is synced to disk before it returns. It carries the client's own
@@ -255,14 +256,14 @@ impl ScenarioStepBuilder<'_> {
 
     fn add_operation(
         self,
-        client: u16,
+        client_index: u16,
         session: SessionId,
         action: Action,
         customize: impl FnOnce(&mut PlannedOperation),
     ) {
         let mut operation = PlannedOperation {
             at_ms: self.start_ms,
-            client,
+            client_index,
             session,
             action,
             consistency: Consistency::LocalOne,

@@ -3,7 +3,7 @@
 use super::PlanBuilder;
 use crate::plan::{
     Action, CausalTokenChoice, Consistency, Durability, PlannedOperation, SessionId, SessionIdChoice,
-    SimulationLevel,
+    SimulationDetailLevel,
 };
 
 /// A scenario's initial sessions are created within this many milliseconds of its start.
@@ -27,8 +27,8 @@ impl PlanBuilder {
     /// faults are injected. A few of the requests are logouts.
     pub(in crate::scenarios) fn add_background_workload(&mut self) {
         let (sessions, request_count) = match self.plan.level {
-            SimulationLevel::Core => (12, 150),
-            SimulationLevel::Full => (8, 80),
+            SimulationDetailLevel::Core => (12, 150),
+            SimulationDetailLevel::FullStack => (8, 80),
         };
         let sessions: Vec<SessionId> =
             (0..sessions).map(|_| self.create_session_in_random_region()).collect();
@@ -48,8 +48,8 @@ impl PlanBuilder {
 
     /// Adds a session that `client` creates at `at_ms`.
     pub(in crate::scenarios) fn create_session_at(&mut self, client: u16, at_ms: u64) -> SessionId {
-        let session = SessionId(self.plan.shape.sessions);
-        self.plan.shape.sessions += 1;
+        let session = SessionId(self.plan.shape.session_count);
+        self.plan.shape.session_count += 1;
         self.begin_step_at_ms(at_ms).send_with_client_causal_token(client, session, Action::Create);
         session
     }
@@ -58,7 +58,7 @@ impl PlanBuilder {
         let action = self.random_action();
         PlannedOperation {
             at_ms,
-            client: self.random_in_range(0..u64::from(self.plan.shape.clients)) as u16,
+            client_index: self.random_in_range(0..u64::from(self.plan.shape.client_count)) as u16,
             session,
             action,
             consistency: match self.random_in_range(0..10) {
@@ -82,11 +82,11 @@ impl PlanBuilder {
         let operand = self.random_in_range(0..3) as u8;
         match self.random_in_range(0..100) {
             0..40 => Action::Read,
-            40..60 => Action::Set { field: operand },
-            60..65 => Action::Remove { field: operand },
+            40..60 => Action::SetAttribute { attribute_index: operand },
+            60..65 => Action::RemoveAttribute { attribute_index: operand },
             65..75 => Action::AddToCounter { amount: i32::from(operand) + 1 },
-            75..83 => Action::AddMember { member: operand },
-            83..87 => Action::RemoveMember { member: operand },
+            75..83 => Action::AddSetMember { member: operand },
+            83..87 => Action::RemoveSetMember { member: operand },
             87..92 => Action::Login { principal: operand },
             92..96 => Action::Touch,
             96..98 => Action::RotateId { grace_ms: self.pick_either_at_random(0, ROTATION_GRACE_MS) },

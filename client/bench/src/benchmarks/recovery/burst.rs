@@ -13,12 +13,12 @@ use tonic::transport::Channel;
 use super::fixture::RecoveryFixture;
 use crate::args::BenchArgs;
 use crate::report::{BenchReport, WorkloadResult};
-use crate::sessions::{self, BENCH_NAMESPACE, LoginMode};
+use crate::sessions::{self, BENCH_NAMESPACE, SessionAuthentication};
 use crate::tls;
 
 const SESSION_COUNT: usize = 10_000;
 const WRITE_BURST_DURATION: Duration = Duration::from_secs(15);
-const MEASURED_LOGOUTS_MAX: usize = 1_500;
+const LOGOUTS_DURING_BURST_MAX: usize = 1_500;
 const LOGOUT_INTERVAL: Duration = Duration::from_millis(10);
 
 type NodeClient = SessionServiceClient<Channel>;
@@ -28,9 +28,9 @@ pub(super) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<()
     let ids = sessions::create_sessions(
         &region.client,
         region.session_shape,
-        MEASURED_LOGOUTS_MAX,
+        LOGOUTS_DURING_BURST_MAX,
         64,
-        LoginMode::Anonymous,
+        SessionAuthentication::Anonymous,
     )
     .await?;
     let mut nodes = Vec::new();

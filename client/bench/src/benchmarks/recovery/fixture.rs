@@ -12,8 +12,8 @@ use crate::DEFAULT_SINGLE_REGION;
 use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
 use crate::benchmarks::idle::procfs_unavailable_error;
-use crate::sessions::{self, LoginMode, SessionShape};
-use crate::targets::{ClientLibraryTarget, RequestTemplate};
+use crate::sessions::{self, SessionAuthentication, SessionShape};
+use crate::targets::{BenchmarkRequestSettings, ClientLibraryWorkloadTarget};
 use crate::workload::{Workload, WorkloadMeasurement, ZipfDistribution};
 
 /// The number of concurrent workers in a write burst, which is enough to saturate the nodes.
@@ -47,7 +47,7 @@ impl RecoveryFixture {
             session_shape,
             sessions,
             args.callers as usize,
-            LoginMode::Anonymous,
+            SessionAuthentication::Anonymous,
         )
         .await?;
         let fixture = Self { cluster, client, session_shape, session_ids };
@@ -102,11 +102,11 @@ impl RecoveryFixture {
             measurement_duration: burst_duration,
             ..Workload::new(args, RequestMix::WRITES_ONLY, keys)
         };
-        let template = RequestTemplate {
+        let template = BenchmarkRequestSettings {
             session_ids: self.session_ids.clone(),
             session_shape: self.session_shape,
             durability: Durability::Buffered,
         };
-        load.run(ClientLibraryTarget { client: self.client.clone(), template }, async || None).await
+        load.run(ClientLibraryWorkloadTarget { client: self.client.clone(), template }, async || None).await
     }
 }

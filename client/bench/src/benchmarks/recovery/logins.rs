@@ -12,7 +12,10 @@ use crate::procfs;
 use crate::report::BenchReport;
 use crate::sessions::BENCH_NAMESPACE;
 
-pub(super) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<(), CliError> {
+pub(super) async fn run_login_cost_benchmark(
+    args: &BenchArgs,
+    report: &mut BenchReport,
+) -> Result<(), CliError> {
     let region = RecoveryFixture::start(args, 1, 0, EngineSection::default()).await?;
     let first_us = measure_login_cpu_us(&region, 0..5_000, |number| format!("user-{number}")).await?;
     // This run only builds up the user's sessions, so its result is ignored.

@@ -24,7 +24,7 @@ pub(crate) async fn run(args: &BenchArgs, progress: &ProgressSpinner, report: &m
         .await;
     report
         .run_benchmark(progress, "repeated logins by one user", async |report| {
-            logins::run(args, report).await
+            logins::run_login_cost_benchmark(args, report).await
         })
         .await;
     report.run_benchmark(progress, "repair", async |report| repair::run(args, progress, report).await).await;

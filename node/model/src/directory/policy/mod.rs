@@ -9,7 +9,9 @@
 use std::sync::Arc;
 
 use crate::command::{Changes, Create};
-use crate::session::{Body, Dot, Key, Name, Register, Session, SessionLimits, Value, ValueKind};
+use crate::session::{
+    Dot, Key, LiveSessionBody, Register, Session, SessionFieldName, SessionLimits, Value, ValueKind,
+};
 
 /// The record type name for namespace policies. It is hashed into each policy's storage key, so that the key
 /// cannot collide with those of other record types.
@@ -27,13 +29,13 @@ pub enum SessionLimitAction {
 
 /// A namespace's settings. A setting that is `None` falls back to the node's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Policy {
+pub struct NamespacePolicy {
     /// The number of times that the policy's settings have been written.
     pub version: u64,
     /// The time at which all sessions of the namespace were last logged out, in milliseconds since the Unix
     /// epoch. Sessions created before that time are invalid.
     ///
-    /// Unlike the settings, this field is changed only by [`Self::namespace_logout_changes`].
+    /// Unlike the settings, this field is changed only by [`Self::changes_to_log_out_all_sessions`].
     pub ended_before_ms: u64,
     /// The idle timeout in milliseconds. It is both the default and the longest that a client may request.
     pub idle_timeout_ms: Option<u64>,
@@ -78,7 +80,7 @@ pub struct PolicyError {
 
 macro_rules! settings {
     ($($field:ident),* $(,)?) => {
-        impl Policy {
+        impl NamespacePolicy {
             /// The names of all settings.
             pub const SETTINGS: &[&str] = &[$(stringify!($field)),*];
 
@@ -108,7 +110,7 @@ settings! {
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 
-impl Policy {
+impl NamespacePolicy {
     /// The names of the predefined policies, which follow the assurance levels of NIST SP 800-63B-4, section
     /// 2.
     pub const PRESETS: &[&str] = &["aal1", "aal2", "aal3"];
@@ -116,7 +118,7 @@ impl Policy {
     /// Derives the key of the record that stores a namespace's policy.
     #[must_use]
     pub fn record_key(secret: &[u8; 32], namespace: &str) -> Key {
-        Key::global(secret, POLICY_RECORD_KIND, &[namespace])
+        Key::derive_for_cluster_wide_record(secret, POLICY_RECORD_KIND, &[namespace])
     }
 
     /// Returns a policy with the timeouts of the named preset, or `None` if there is no such preset.
@@ -145,7 +147,8 @@ impl Policy {
         }
         policy.ended_before_ms =
             body.attributes.get(NAMESPACE_LOGOUT_TIME_ATTRIBUTE).and_then(decode_setting).unwrap_or(0);
-        let version = body.counters.get(VERSION_COUNTER).map_or(0, crate::session::Counter::value);
+        let version =
+            body.counters.get(POLICY_VERSION_COUNTER_NAME).map_or(0, crate::session::Counter::value);
         policy.version = u64::try_from(version).unwrap_or(0);
         policy
     }
@@ -153,22 +156,22 @@ impl Policy {
     /// Builds the update that saves this policy in its stored record. The update removes each setting that is
     /// `None`, and increments the policy's version.
     #[must_use]
-    pub fn to_changes(&self) -> Changes {
-        let set: Vec<(Name, Value)> =
+    pub fn to_stored_record_changes(&self) -> Changes {
+        let set: Vec<(SessionFieldName, Value)> =
             self.settings().map(|(name, value)| (Arc::from(name), encode_setting(value))).collect();
         let is_set = |name: &&&str| self.settings().any(|(set, _)| set == **name);
         let removed = Self::SETTINGS.iter().filter(|name| !is_set(name));
         Changes {
             remove_attributes: removed.map(|name| Arc::from(*name)).collect(),
             set_attributes: set,
-            add_counters: vec![(VERSION_COUNTER.into(), 1)],
+            add_counters: vec![(POLICY_VERSION_COUNTER_NAME.into(), 1)],
             ..Changes::default()
         }
     }
 
     /// Returns the changes for a namespace logout, which ends all sessions created before `before_ms`.
     #[must_use]
-    pub fn namespace_logout_changes(before_ms: u64) -> Changes {
+    pub fn changes_to_log_out_all_sessions(before_ms: u64) -> Changes {
         Changes {
             set_attributes: vec![(NAMESPACE_LOGOUT_TIME_ATTRIBUTE.into(), encode_setting(before_ms))],
             ..Changes::default()
@@ -177,7 +180,7 @@ impl Policy {
 
     /// If the write with the ID `dot` logged out all sessions of the namespace, returns its time in
     /// milliseconds since the Unix epoch. Otherwise returns `None`.
-    pub(super) fn namespace_logout_time_ms(body: &Body, dot: Dot) -> Option<u64> {
+    pub(super) fn namespace_logout_time_ms(body: &LiveSessionBody, dot: Dot) -> Option<u64> {
         let ended = body.attributes.get(NAMESPACE_LOGOUT_TIME_ATTRIBUTE)?;
         ended.writes().iter().find(|write| write.dot == dot).map(|write| write.hlc >> 16)
     }
@@ -194,7 +197,7 @@ impl Policy {
                 "attributes_max" => (0, limits.attributes_max as u64),
                 "value_bytes_max" => (1, limits.value_bytes_max as u64),
                 "session_bytes_max" => (1_024, limits.session_bytes_max as u64),
-                "sessions_max" => (0, SESSIONS_MAX_CEILING),
+                "sessions_max" => (0, SESSIONS_PER_PRINCIPAL_LIMIT_MAX),
                 "write_consistency" | "read_consistency" => (1, 4),
                 "durability" => (1, 2),
                 _ => (0, 1),
@@ -251,7 +254,7 @@ impl Policy {
     /// Returns `None` if the policy sets no timeout, or does not apply to existing sessions (see
     /// `tighten_at_once`). Only the session's own timeouts apply in that case.
     #[must_use]
-    pub fn existing_session_deadline_ms(&self, created_ms: u64, last_seen_ms: u64) -> Option<u64> {
+    pub fn expiry_of_existing_session_ms(&self, created_ms: u64, last_seen_ms: u64) -> Option<u64> {
         if self.tighten_at_once != Some(1) {
             return None;
         }
@@ -269,19 +272,19 @@ impl Policy {
             namespace,
             idle_timeout_ms: limits.idle_timeout_ms_max,
             absolute_timeout_ms: limits.absolute_timeout_ms_max,
-            changes: self.to_changes(),
+            changes: self.to_stored_record_changes(),
         }
     }
 }
 
-/// The name of the attribute that stores [`Policy::ended_before_ms`].
+/// The name of the attribute that stores [`NamespacePolicy::ended_before_ms`].
 const NAMESPACE_LOGOUT_TIME_ATTRIBUTE: &str = "ended_before_ms";
 
 /// The name of the counter that stores the policy's version.
-const VERSION_COUNTER: &str = "version";
+const POLICY_VERSION_COUNTER_NAME: &str = "version";
 
-/// The highest allowed value of [`Policy::sessions_max`].
-const SESSIONS_MAX_CEILING: u64 = 1_000;
+/// The highest allowed value of [`NamespacePolicy::sessions_max`].
+const SESSIONS_PER_PRINCIPAL_LIMIT_MAX: u64 = 1_000;
 
 fn encode_setting(value: u64) -> Value {
     Value { kind: ValueKind::Text, bytes: value.to_string().into() }
@@ -291,17 +294,17 @@ fn decode_setting(register: &Register<Value>) -> Option<u64> {
     std::str::from_utf8(&register.value()?.bytes).ok()?.parse().ok()
 }
 
-impl Policy {
+impl NamespacePolicy {
     #[deprecated(note = "renamed to `from_record`")]
     #[doc(hidden)]
     pub fn of(record: &Session) -> Self {
         Self::from_record(record)
     }
 
-    #[deprecated(note = "renamed to `to_changes`")]
+    #[deprecated(note = "renamed to `to_stored_record_changes`")]
     #[doc(hidden)]
     pub fn changes(&self) -> Changes {
-        self.to_changes()
+        self.to_stored_record_changes()
     }
 
     #[deprecated(note = "renamed to `effective_limits`")]
@@ -310,10 +313,10 @@ impl Policy {
         self.effective_limits(node)
     }
 
-    #[deprecated(note = "renamed to `existing_session_deadline_ms`")]
+    #[deprecated(note = "renamed to `expiry_of_existing_session_ms`")]
     #[doc(hidden)]
     pub fn tightened_ms(&self, created_ms: u64, last_seen_ms: u64) -> Option<u64> {
-        self.existing_session_deadline_ms(created_ms, last_seen_ms)
+        self.expiry_of_existing_session_ms(created_ms, last_seen_ms)
     }
 
     #[deprecated(note = "renamed to `to_create_command`")]
@@ -323,17 +326,17 @@ impl Policy {
     }
 }
 
-impl Policy {
+impl NamespacePolicy {
     #[deprecated(note = "renamed to `record_key`")]
     #[doc(hidden)]
     pub fn key(secret: &[u8; 32], namespace: &str) -> Key {
         Self::record_key(secret, namespace)
     }
 
-    #[deprecated(note = "renamed to `namespace_logout_changes`")]
+    #[deprecated(note = "renamed to `changes_to_log_out_all_sessions`")]
     #[doc(hidden)]
     pub fn end_sessions(before_ms: u64) -> Changes {
-        Self::namespace_logout_changes(before_ms)
+        Self::changes_to_log_out_all_sessions(before_ms)
     }
 }
 
@@ -341,13 +344,17 @@ impl Policy {
 #[doc(hidden)]
 pub type OnSessionsMax = SessionLimitAction;
 
-impl Policy {
+impl NamespacePolicy {
     #[deprecated(note = "renamed to `session_limit_action`")]
     #[doc(hidden)]
     pub fn on_sessions_max(&self) -> SessionLimitAction {
         self.session_limit_action()
     }
 }
+
+#[deprecated(note = "renamed to `NamespacePolicy`")]
+#[doc(hidden)]
+pub type Policy = NamespacePolicy;
 
 #[cfg(test)]
 mod tests;

@@ -13,21 +13,22 @@ use bytes::Bytes;
 use crdts::CvRDT;
 
 use super::entry::{SessionListEntry, SessionListEntryHeader};
-use crate::command::{Changes, SetChange};
+use crate::command::{Changes, SetMemberChanges};
 use crate::session::codec::excerpt;
-use crate::session::epoch::{ENDED_SESSIONS_SET, GLOBAL_LOGOUTS_SET, covers};
+use crate::session::epoch::{GLOBAL_LOGOUTS_SET_NAME, REVOKED_SESSIONS_SET_NAME, includes_all_writes};
 use crate::session::{
-    AuthBlock, Body, DecodeError, DecodeLimits, Dot, Key, Members, Session, Value, ValueKind, VersionVector,
+    AuthState, DecodeError, DecodeLimits, Dot, Key, LiveSessionBody, Members, Session, Value, ValueKind,
+    VersionVector,
 };
 
 /// The name of the set that lists the sessions that stay valid when their user logs out everywhere else. Each
 /// member is a session key followed by the logout's ID.
-const LOGOUT_EXEMPTIONS_SET: &str = "kept";
+const LOGOUT_EXEMPTIONS_SET_NAME: &str = "kept";
 /// The reason recorded for a session that was ended to enforce the session limit.
 const SESSION_LIMIT_REASON: &[u8] = b"sessions_max";
 /// The name of the set in which a user's record lists that user's sessions. Each member is an encoded
 /// `SessionListEntry`.
-const SESSION_LIST_SET: &str = "sessions";
+const USER_SESSIONS_SET_NAME: &str = "sessions";
 /// The name of the attribute that stores the principal's name.
 ///
 /// Every write that ends sessions sets it, because the change feed reports the name and cannot recover it
@@ -39,12 +40,12 @@ const PRINCIPAL_NAME_ATTRIBUTE: &str = "principal";
 pub struct Principal {
     /// The user's global logouts, keyed by each logout's random ID. The value is a version vector that
     /// identifies the writes that stored the logout.
-    global_logouts: BTreeMap<Bytes, VersionVector>,
+    global_logouts_by_id: BTreeMap<Bytes, VersionVector>,
     /// The sessions that are exempt from a global logout, as pairs of session key and logout ID.
     logout_exemptions: BTreeSet<(Key, Bytes)>,
     /// The sessions that were ended individually, each with the reason.
     session_end_reasons: BTreeMap<Key, Arc<str>>,
-    listed_sessions: BTreeMap<Key, SessionListEntry>,
+    sessions_by_key: BTreeMap<Key, SessionListEntry>,
 }
 
 /// Why a principal's record marks one of its sessions as ended.
@@ -67,7 +68,7 @@ impl Principal {
     pub fn from_records<'a>(records: impl IntoIterator<Item = &'a Session>) -> Self {
         let mut principal = Self::default();
         for body in records.into_iter().filter_map(Session::body) {
-            principal.add_record_body(body);
+            principal.merge_logouts_and_session_list(body);
         }
         principal
     }
@@ -79,11 +80,11 @@ impl Principal {
         is_wanted: impl Fn(SessionListEntryHeader) -> bool,
     ) -> Result<Self, DecodeError> {
         let is_wanted = |set: &str, member: &[u8]| {
-            set != SESSION_LIST_SET || SessionListEntryHeader::decode(member).is_some_and(&is_wanted)
+            set != USER_SESSIONS_SET_NAME || SessionListEntryHeader::decode(member).is_some_and(&is_wanted)
         };
         let sets = excerpt::decode_filtered_sets(record, &DecodeLimits::default(), is_wanted)?;
         let mut principal = Self::default();
-        principal.add_record_body(&Body { sets, ..Body::default() });
+        principal.merge_logouts_and_session_list(&LiveSessionBody { sets, ..LiveSessionBody::default() });
         Ok(principal)
     }
 
@@ -92,14 +93,14 @@ impl Principal {
     pub fn merge_all<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut combined = Self::default();
         for part in parts {
-            for (logout, dots) in &part.global_logouts {
-                combined.global_logouts.entry(logout.clone()).or_default().merge(dots.clone());
+            for (logout, dots) in &part.global_logouts_by_id {
+                combined.global_logouts_by_id.entry(logout.clone()).or_default().merge(dots.clone());
             }
             combined.logout_exemptions.extend(part.logout_exemptions.iter().cloned());
             part.session_end_reasons
                 .iter()
                 .for_each(|(key, reason)| combined.add_session_end_reason(*key, reason.clone()));
-            part.listed_sessions.values().for_each(|entry| combined.add_session_list_entry(entry.clone()));
+            part.sessions_by_key.values().for_each(|entry| combined.add_session_list_entry(entry.clone()));
         }
         combined
     }
@@ -111,24 +112,27 @@ impl Principal {
     }
 
     fn add_session_list_entry(&mut self, entry: SessionListEntry) {
-        let existing = self.listed_sessions.entry(entry.key).or_insert_with(|| entry.clone());
+        let existing = self.sessions_by_key.entry(entry.key).or_insert_with(|| entry.clone());
         // Entries are ordered by login time first, so this keeps the session's latest login.
         *existing = existing.clone().max(entry);
     }
 
-    fn add_record_body(&mut self, body: &Body) {
-        for (logout, presence) in find_set(body, GLOBAL_LOGOUTS_SET).into_iter().flatten() {
-            self.global_logouts
+    fn merge_logouts_and_session_list(&mut self, body: &LiveSessionBody) {
+        for (logout, presence) in
+            find_set_members_by_name(body, GLOBAL_LOGOUTS_SET_NAME).into_iter().flatten()
+        {
+            self.global_logouts_by_id
                 .entry(logout.clone())
                 .or_default()
-                .merge(presence.all_and_active_additions().0);
+                .merge(presence.all_and_unremoved_add_vectors().0);
         }
-        self.logout_exemptions
-            .extend(logout_exemptions(body).map(|(key, logout)| (key, Bytes::copy_from_slice(logout))));
+        self.logout_exemptions.extend(
+            sessions_exempt_from_logouts(body).map(|(key, logout)| (key, Bytes::copy_from_slice(logout))),
+        );
         individually_ended_sessions(body)
             .into_iter()
             .for_each(|(key, reason)| self.add_session_end_reason(key, reason));
-        let present = find_set(body, SESSION_LIST_SET)
+        let present = find_set_members_by_name(body, USER_SESSIONS_SET_NAME)
             .into_iter()
             .flatten()
             .filter(|(_, presence)| presence.is_present());
@@ -140,9 +144,9 @@ impl Principal {
     /// Returns the version vector that covers all known global logouts of the principal. A new login stores a
     /// copy, which shows that the login came after those logouts.
     #[must_use]
-    pub fn global_logout_vector(&self) -> VersionVector {
+    pub fn global_logout_version_vector(&self) -> VersionVector {
         let mut epoch = VersionVector::new();
-        for logout in self.global_logouts.values() {
+        for logout in self.global_logouts_by_id.values() {
             epoch.merge(logout.clone());
         }
         epoch
@@ -156,18 +160,18 @@ impl Principal {
     pub fn session_end_cause(
         &self,
         key: &Key,
-        auth: &AuthBlock,
+        auth: &AuthState,
         sessions_max: usize,
         now_ms: u64,
     ) -> Option<SessionEndCause> {
-        self.session_end_cause_given_logouts(key, &auth.epoch_seen, sessions_max, now_ms)
+        self.end_cause_from_logouts_seen_at_login(key, &auth.epoch_seen, sessions_max, now_ms)
     }
 
     /// Returns why the session `key` was revoked, or `None` if it was not.
     ///
     /// Unlike [`Self::session_end_cause`], this takes only `seen_logouts`: the user's "log out everywhere"
     /// requests that were already known at the session's login, and so do not affect it.
-    pub fn session_end_cause_given_logouts(
+    pub fn end_cause_from_logouts_seen_at_login(
         &self,
         key: &Key,
         seen_logouts: &VersionVector,
@@ -180,16 +184,17 @@ impl Principal {
         // A session survives a global logout only if its login had already seen that logout, or if it is
         // exempt. A concurrent login therefore loses.
         let survives_logout = |(logout, dots): (&Bytes, &VersionVector)| {
-            covers(seen_logouts, dots) || self.logout_exemptions.contains(&(*key, logout.clone()))
+            includes_all_writes(seen_logouts, dots)
+                || self.logout_exemptions.contains(&(*key, logout.clone()))
         };
-        if !self.global_logouts.iter().all(survives_logout) {
+        if !self.global_logouts_by_id.iter().all(survives_logout) {
             return Some(SessionEndCause::Everywhere);
         }
         let sessions_max =
             sessions_max + usize::from(crate::injected_bug!(SessionsMaxSparesOne) && sessions_max > 0);
         // An unlisted session cannot be ranked against the other logins, so the limit does not end it.
         let is_over_limit = sessions_max > 0
-            && self.listed_sessions.contains_key(key)
+            && self.sessions_by_key.contains_key(key)
             && self.sessions_newest_first(now_ms).take(sessions_max).all(|entry| entry.key != *key);
         is_over_limit.then_some(SessionEndCause::BySessionsMax)
     }
@@ -200,7 +205,7 @@ impl Principal {
         let live = |entry: &&SessionListEntry| {
             entry.deadline_ms > now_ms && !self.session_end_reasons.contains_key(&entry.key)
         };
-        let mut entries: Vec<&SessionListEntry> = self.listed_sessions.values().filter(live).collect();
+        let mut entries: Vec<&SessionListEntry> = self.sessions_by_key.values().filter(live).collect();
         entries.sort_by(|a, b| b.cmp(a));
         entries.into_iter()
     }
@@ -211,13 +216,13 @@ impl Principal {
     /// their random keys, so the session limit could otherwise evict the newer of two logins in the same
     /// millisecond.
     #[must_use]
-    pub fn next_login_time_ms(&self, now_ms: u64) -> u64 {
+    pub fn timestamp_for_new_login_ms(&self, now_ms: u64) -> u64 {
         /// How far a recorded login time may be ahead of the clock, in milliseconds. Logins in the same
         /// millisecond get increasing times to keep them in order, so a burst of logins runs ahead of the
         /// clock.
         const LOGIN_TIME_AHEAD_OF_CLOCK_MS_MAX: u64 = 50;
 
-        let times = self.listed_sessions.values().map(|entry| entry.login_ms);
+        let times = self.sessions_by_key.values().map(|entry| entry.login_ms);
         times
             .filter(|at_ms| (now_ms..now_ms + LOGIN_TIME_AHEAD_OF_CLOCK_MS_MAX).contains(at_ms))
             .max()
@@ -227,7 +232,7 @@ impl Principal {
     /// Returns whether the session `key` is in this user's session list. A session does not count if it is
     /// past its absolute deadline, or was ended by a logout of that session alone.
     #[must_use]
-    pub fn is_listed(&self, key: &Key, now_ms: u64) -> bool {
+    pub fn has_session_in_list(&self, key: &Key, now_ms: u64) -> bool {
         self.sessions_newest_first(now_ms).any(|entry| entry.key == *key)
     }
 
@@ -245,7 +250,7 @@ impl Principal {
     ) -> Changes {
         // Remove expired entries, and the session's own earlier entry if this login is a step-up.
         let obsolete = self
-            .listed_sessions
+            .sessions_by_key
             .values()
             .filter(|listed| listed.key == entry.key || listed.deadline_ms <= now_ms);
         let is_other =
@@ -257,11 +262,11 @@ impl Principal {
         // listed.
         build_set_changes([
             (
-                SESSION_LIST_SET,
+                USER_SESSIONS_SET_NAME,
                 vec![entry.encode()],
                 obsolete.filter(|listed| *listed != entry).map(SessionListEntry::encode).collect(),
             ),
-            (ENDED_SESSIONS_SET, ended, Vec::new()),
+            (REVOKED_SESSIONS_SET_NAME, ended, Vec::new()),
         ])
     }
 
@@ -272,8 +277,8 @@ impl Principal {
     /// session's entry into the current record.
     pub fn renew_session_list_entry(&self, key: &Key) -> Option<Changes> {
         Some(build_set_changes([(
-            SESSION_LIST_SET,
-            vec![self.listed_sessions.get(key)?.encode()],
+            USER_SESSIONS_SET_NAME,
+            vec![self.sessions_by_key.get(key)?.encode()],
             Vec::new(),
         )]))
     }
@@ -285,11 +290,11 @@ impl Principal {
     /// permanently. Otherwise, the freed slot could make one of them valid again.
     #[must_use]
     pub fn remove_session_list_entry(&self, key: &Key, sessions_max: usize, now_ms: u64) -> Option<Changes> {
-        let entry = self.listed_sessions.get(key)?;
+        let entry = self.sessions_by_key.get(key)?;
         Some(build_set_changes([
-            (SESSION_LIST_SET, Vec::new(), vec![entry.encode()]),
+            (USER_SESSIONS_SET_NAME, Vec::new(), vec![entry.encode()]),
             (
-                ENDED_SESSIONS_SET,
+                REVOKED_SESSIONS_SET_NAME,
                 encode_evicted_sessions(self.sessions_newest_first(now_ms), sessions_max, 0),
                 Vec::new(),
             ),
@@ -306,7 +311,7 @@ impl Principal {
         // If the session is itself over the limit, record only the caller's reason for it.
         ended.retain(|member| !member.starts_with(&key.0));
         ended.push(encode_key_with_suffix(key, reason.as_bytes()));
-        build_set_changes([(ENDED_SESSIONS_SET, ended, Vec::new())])
+        build_set_changes([(REVOKED_SESSIONS_SET_NAME, ended, Vec::new())])
     }
 
     /// Returns the changes that permanently end the oldest sessions beyond `sessions_max`.
@@ -316,7 +321,7 @@ impl Principal {
     #[must_use]
     pub fn evict_excess_sessions(&self, sessions_max: usize, now_ms: u64) -> Changes {
         build_set_changes([(
-            ENDED_SESSIONS_SET,
+            REVOKED_SESSIONS_SET_NAME,
             encode_evicted_sessions(self.sessions_newest_first(now_ms), sessions_max, 0),
             Vec::new(),
         )])
@@ -330,20 +335,20 @@ impl Principal {
     #[must_use]
     pub fn log_out_everywhere(&self, logout_id: [u8; 16], exempt_session: Option<&Key>) -> Changes {
         let logout_id = Bytes::copy_from_slice(&logout_id);
-        let ended = self.listed_sessions.values().filter(|entry| Some(&entry.key) != exempt_session);
+        let ended = self.sessions_by_key.values().filter(|entry| Some(&entry.key) != exempt_session);
         let ended = ended.map(SessionListEntry::encode).collect();
         // The exemption includes the logout ID, so it does not protect the session from any other logout.
         let mut exempt_session: Vec<Bytes> =
             exempt_session.map(|key| encode_key_with_suffix(key, &logout_id)).into_iter().collect();
         if crate::injected_bug!(LogoutEverywhereEndsOne) {
             exempt_session.extend(
-                self.listed_sessions.keys().skip(1).map(|key| encode_key_with_suffix(key, &logout_id)),
+                self.sessions_by_key.keys().skip(1).map(|key| encode_key_with_suffix(key, &logout_id)),
             );
         }
         build_set_changes([
-            (GLOBAL_LOGOUTS_SET, vec![logout_id], Vec::new()),
-            (LOGOUT_EXEMPTIONS_SET, exempt_session, Vec::new()),
-            (SESSION_LIST_SET, Vec::new(), ended),
+            (GLOBAL_LOGOUTS_SET_NAME, vec![logout_id], Vec::new()),
+            (LOGOUT_EXEMPTIONS_SET_NAME, exempt_session, Vec::new()),
+            (USER_SESSIONS_SET_NAME, Vec::new(), ended),
         ])
     }
 
@@ -351,8 +356,9 @@ impl Principal {
     /// feed can report whose sessions ended.
     #[must_use]
     pub fn with_principal_name(mut changes: Changes, principal: &str) -> Changes {
-        let ends_sessions =
-            |change: &SetChange| [GLOBAL_LOGOUTS_SET, ENDED_SESSIONS_SET].contains(&&*change.name);
+        let ends_sessions = |change: &SetMemberChanges| {
+            [GLOBAL_LOGOUTS_SET_NAME, REVOKED_SESSIONS_SET_NAME].contains(&&*change.name)
+        };
         if changes.change_sets.iter().any(ends_sessions) {
             let bytes = Bytes::copy_from_slice(principal.as_bytes());
             changes.set_attributes =
@@ -363,14 +369,14 @@ impl Principal {
 }
 
 /// Returns the IDs of a user's "log out everywhere" operations. `body` is the content of the user's record.
-pub(super) fn logout_ids(body: &Body) -> impl Iterator<Item = &Bytes> {
-    find_set(body, GLOBAL_LOGOUTS_SET).into_iter().flatten().map(|(logout, _)| logout)
+pub(super) fn logout_ids(body: &LiveSessionBody) -> impl Iterator<Item = &Bytes> {
+    find_set_members_by_name(body, GLOBAL_LOGOUTS_SET_NAME).into_iter().flatten().map(|(logout, _)| logout)
 }
 
 /// Returns the sessions that were kept valid when their user was logged out everywhere else. Each item is the
 /// session's key and the ID of the logout that spared it.
-fn logout_exemptions(body: &Body) -> impl Iterator<Item = (Key, &[u8])> {
-    find_set(body, LOGOUT_EXEMPTIONS_SET)
+fn sessions_exempt_from_logouts(body: &LiveSessionBody) -> impl Iterator<Item = (Key, &[u8])> {
+    find_set_members_by_name(body, LOGOUT_EXEMPTIONS_SET_NAME)
         .into_iter()
         .flatten()
         .filter_map(|(member, _)| decode_key_with_suffix(member))
@@ -378,13 +384,13 @@ fn logout_exemptions(body: &Body) -> impl Iterator<Item = (Key, &[u8])> {
 
 /// Returns the session that stays logged in when `logout` ends all of the user's other sessions, if there is
 /// one.
-pub(super) fn session_exempt_from_logout(body: &Body, logout: &Bytes) -> Option<Key> {
-    logout_exemptions(body).find(|(_, logout_id)| logout_id == logout).map(|(key, _)| key)
+pub(super) fn session_exempt_from_logout(body: &LiveSessionBody, logout: &Bytes) -> Option<Key> {
+    sessions_exempt_from_logouts(body).find(|(_, logout_id)| logout_id == logout).map(|(key, _)| key)
 }
 
 /// Returns the sessions that were ended individually, each with the reason.
-pub(super) fn individually_ended_sessions(body: &Body) -> Vec<(Key, Arc<str>)> {
-    let ended = find_set(body, ENDED_SESSIONS_SET)
+pub(super) fn individually_ended_sessions(body: &LiveSessionBody) -> Vec<(Key, Arc<str>)> {
+    let ended = find_set_members_by_name(body, REVOKED_SESSIONS_SET_NAME)
         .into_iter()
         .flatten()
         .filter_map(|(member, _)| decode_key_with_suffix(member));
@@ -393,14 +399,14 @@ pub(super) fn individually_ended_sessions(body: &Body) -> Vec<(Key, Arc<str>)> {
 
 /// Finds the write with the ID `dot` in a user's record. Returns the user name that it stored, and its time
 /// in milliseconds since the Unix epoch.
-pub(super) fn principal_name_and_write_time_ms(body: &Body, dot: Dot) -> Option<(Arc<str>, u64)> {
+pub(super) fn principal_name_and_write_time_ms(body: &LiveSessionBody, dot: Dot) -> Option<(Arc<str>, u64)> {
     let write =
         body.attributes.get(PRINCIPAL_NAME_ATTRIBUTE)?.writes().iter().find(|write| write.dot == dot)?;
     let name = write.value.as_ref().map(|value| String::from_utf8_lossy(&value.bytes).into());
     Some((name?, write.hlc >> 16))
 }
 
-fn find_set<'a>(body: &'a Body, name: &str) -> Option<&'a Members> {
+fn find_set_members_by_name<'a>(body: &'a LiveSessionBody, name: &str) -> Option<&'a Members> {
     body.sets.get(name)
 }
 
@@ -415,7 +421,7 @@ fn decode_key_with_suffix(member: &[u8]) -> Option<(Key, &[u8])> {
 }
 
 /// Selects a user's oldest sessions for eviction, so that at most `sessions_max - reserved_slots` remain.
-/// Returns them encoded for insertion into `ENDED_SESSIONS_SET`.
+/// Returns them encoded for insertion into `REVOKED_SESSIONS_SET_NAME`.
 ///
 /// `reserved_slots` leaves space for new logins. A `sessions_max` of 0 means no limit.
 fn encode_evicted_sessions<'a>(
@@ -431,7 +437,8 @@ fn encode_evicted_sessions<'a>(
 /// change.
 fn build_set_changes<const N: usize>(changes: [(&str, Vec<Bytes>, Vec<Bytes>); N]) -> Changes {
     let non_empty = changes.into_iter().filter(|(_, add, remove)| !add.is_empty() || !remove.is_empty());
-    let change_sets = non_empty.map(|(name, add, remove)| SetChange { name: name.into(), add, remove });
+    let change_sets =
+        non_empty.map(|(name, add, remove)| SetMemberChanges { name: name.into(), add, remove });
     Changes { change_sets: change_sets.collect(), ..Changes::default() }
 }
 
@@ -457,7 +464,7 @@ impl Principal {
     pub fn ended(
         &self,
         key: &Key,
-        auth: &AuthBlock,
+        auth: &AuthState,
         sessions_max: usize,
         now_ms: u64,
     ) -> Option<SessionEndCause> {
@@ -470,10 +477,10 @@ impl Principal {
         self.sessions_newest_first(now_ms)
     }
 
-    #[deprecated(note = "renamed to `is_listed`")]
+    #[deprecated(note = "renamed to `has_session_in_list`")]
     #[doc(hidden)]
     pub fn lists(&self, key: &Key, now_ms: u64) -> bool {
-        self.is_listed(key, now_ms)
+        self.has_session_in_list(key, now_ms)
     }
 
     #[deprecated(note = "renamed to `record_login`")]
@@ -514,10 +521,10 @@ impl Principal {
 }
 
 impl Principal {
-    #[deprecated(note = "renamed to `global_logout_vector`")]
+    #[deprecated(note = "renamed to `global_logout_version_vector`")]
     #[doc(hidden)]
     pub fn epoch(&self) -> VersionVector {
-        self.global_logout_vector()
+        self.global_logout_version_vector()
     }
 }
 

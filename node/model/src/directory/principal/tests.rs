@@ -37,8 +37,9 @@ impl Replica {
         }
     }
 
-    fn log_in(&mut self, number: u8, login_ms: u64, sessions_max: usize) -> AuthBlock {
-        let auth = AuthBlock { epoch_seen: self.principal().global_logout_vector(), ..AuthBlock::default() };
+    fn log_in(&mut self, number: u8, login_ms: u64, sessions_max: usize) -> AuthState {
+        let auth =
+            AuthState { epoch_seen: self.principal().global_logout_version_vector(), ..AuthState::default() };
         self.write(self.principal().record_login(&entry(number, login_ms), sessions_max, &[], NOW_MS));
         auth
     }
@@ -47,7 +48,7 @@ impl Replica {
         self.write(self.principal().log_out_everywhere([logout; 16], kept.map(key).as_ref()));
     }
 
-    fn end_cause(&self, number: u8, auth: &AuthBlock) -> Option<SessionEndCause> {
+    fn end_cause(&self, number: u8, auth: &AuthState) -> Option<SessionEndCause> {
         let ended = self.principal().session_end_cause(&key(number), auth, 0, NOW_MS);
         let ends_any = |record: &Session| {
             epoch::contains_any_logout(&record.encode(), &DecodeLimits::default()).unwrap()
@@ -147,7 +148,7 @@ fn session_limit_evicts_the_oldest_session_permanently() {
 fn replicas_evict_the_same_sessions_after_a_network_partition() {
     let mut eu = Replica::new(1);
     let mut us = Replica::new(2);
-    let auths: Vec<AuthBlock> = (1..3).map(|number| eu.log_in(number, number.into(), 2)).collect();
+    let auths: Vec<AuthState> = (1..3).map(|number| eu.log_in(number, number.into(), 2)).collect();
     let other = us.log_in(3, 3, 2);
     eu.merge_from(&us);
     us.merge_from(&eu);
@@ -167,7 +168,7 @@ fn replicas_evict_the_same_sessions_after_a_network_partition() {
 
 /// Returns a replica that is one session over the limit after a network partition has healed, and the login
 /// of its oldest session.
-fn over_limit_after_network_partition() -> (Replica, AuthBlock) {
+fn over_limit_after_network_partition() -> (Replica, AuthState) {
     let mut eu = Replica::new(1);
     let mut us = Replica::new(2);
     let victim = eu.log_in(1, 1, 2);
@@ -207,7 +208,7 @@ fn evicted_session_stays_ended_when_a_slot_is_freed_or_the_limit_is_lifted() {
 #[test]
 fn evicts_inactive_sessions_before_the_oldest_one() {
     let mut eu = Replica::new(1);
-    let auths: Vec<AuthBlock> = (1..3).map(|number| eu.log_in(number, number.into(), 2)).collect();
+    let auths: Vec<AuthState> = (1..3).map(|number| eu.log_in(number, number.into(), 2)).collect();
     eu.write(eu.principal().record_login(&entry(3, 3), 2, &[key(2)], NOW_MS));
     assert_eq!(eu.listed_keys(), [key(3), key(1)]);
     let ended = |number, auth| eu.principal().session_end_cause(&key(number), auth, 2, NOW_MS);
@@ -260,7 +261,7 @@ proptest! {
         let mut replicas: Vec<Replica> = (1..4).map(Replica::new).collect();
         // The reference model: the set of logouts that each replica has seen.
         let mut seen: Vec<BTreeSet<u8>> = vec![BTreeSet::new(); 3];
-        let mut logins: Vec<(u8, AuthBlock, BTreeSet<u8>)> = Vec::new();
+        let mut logins: Vec<(u8, AuthState, BTreeSet<u8>)> = Vec::new();
         for (number, (at, what, from)) in steps.into_iter().enumerate() {
             let number = number as u8 + 1;
             match what {
@@ -309,10 +310,10 @@ fn detects_ended_sessions_without_decoding_the_record() {
 fn logins_within_one_millisecond_keep_their_order() {
     let mut replica = Replica::new(1);
     for number in [9, 5, 7] {
-        replica.log_in(number, replica.principal().next_login_time_ms(NOW_MS), 2);
+        replica.log_in(number, replica.principal().timestamp_for_new_login_ms(NOW_MS), 2);
     }
     let listed: Vec<u8> =
         replica.principal().sessions_newest_first(NOW_MS).map(|entry| entry.key.0[0]).collect();
     assert_eq!(listed, [7, 5]);
-    assert_eq!(replica.principal().next_login_time_ms(NOW_MS + 3), NOW_MS + 3);
+    assert_eq!(replica.principal().timestamp_for_new_login_ms(NOW_MS + 3), NOW_MS + 3);
 }

@@ -15,7 +15,7 @@ fn nodes_in_region(replicas: std::ops::Range<u16>, region: &str) -> Vec<LayoutNo
 
 fn partitions_per_node(layout: &Layout, region: &str) -> BTreeMap<ReplicaId, usize> {
     let mut load = BTreeMap::new();
-    for partition in layout.session_partitions() {
+    for partition in layout.replicas_per_session_partition() {
         for replica in &partition[region] {
             *load.entry(*replica).or_default() += 1;
         }
@@ -36,8 +36,10 @@ fn fixed_point_logarithm_matches_floating_point() {
 #[test]
 fn layout_is_stable_across_releases() {
     let layout = Layout::compute(1, 4, 2, &nodes_in_region(1..6, "eu"));
-    let placed: Vec<Vec<u16>> =
-        layout.session_partitions().map(|p| p["eu"].iter().map(|replica| replica.0).collect()).collect();
+    let placed: Vec<Vec<u16>> = layout
+        .replicas_per_session_partition()
+        .map(|p| p["eu"].iter().map(|replica| replica.0).collect())
+        .collect();
     assert_eq!(placed, EXPECTED_LAYOUT);
 }
 
@@ -75,11 +77,11 @@ proptest! {
     fn each_partition_has_distinct_replicas_in_every_region(nodes in any_nodes(), replicas in 1u32..6) {
         let layout = Layout::compute(1, 64, replicas, &nodes);
         prop_assert_eq!(layout.partitions.len(), 65);
-        for replicas in layout.read_replicas(Partition::global(64)).unwrap().values() {
+        for replicas in layout.replicas_for_reads(Partition::global(64)).unwrap().values() {
             prop_assert!(nodes.iter().all(|n| layout.partitions[64][&n.region].contains(&n.replica)));
             prop_assert!(!replicas.is_empty());
         }
-        for partition in layout.session_partitions() {
+        for partition in layout.replicas_per_session_partition() {
             for (region, placed) in partition {
                 let there: BTreeSet<_> =
                     nodes.iter().filter(|n| n.region == *region).map(|n| n.replica).collect();
@@ -122,7 +124,7 @@ fn losing_one_of_three_zones_leaves_every_partition_its_quorum() {
         let layout = Layout::compute(1, 256, 3, nodes);
         let lost =
             |replicas: &&RegionReplicas| replicas["eu"].iter().filter(|it| zone(it.0) == 0).count() > 1;
-        layout.session_partitions().filter(lost).count()
+        layout.replicas_per_session_partition().filter(lost).count()
     };
     for count in [3, 4, 6, 7, 20] {
         let zoned = |replica| LayoutNode { zone: zone(replica).to_string(), ..node(replica, "eu", 1) };

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use super::origins::OriginTable;
 use super::read::Reader;
 use super::{DecodeError, IDLE_TIMEOUT_ATTRIBUTE, RecordSection, header};
-use crate::session::counter::{AMOUNT_MAX, CounterContribution};
+use crate::session::counter::{COUNTER_TOTAL_PER_WRITER_MAX, CounterContribution};
 use crate::session::rotation::REPLACED_IDS_MAX;
 use crate::session::{
-    AuthBlock, AuthView, Body, Counter, Dot, MemberPresence, Members, Name, Register, ReplacedId,
-    ReplayAttempt, ReplayAttempts, Revocation, Rotation, SecretHash, Session, SessionState, Stamp, Value,
-    ValueKind, ValueView, VersionVector, Write,
+    AuthState, AuthStateView, Counter, Dot, InvalidatedIdUse, InvalidatedIdUses, LiveSessionBody, Members,
+    Register, RegisterWrite, ReplacedId, Revocation, Rotation, Session, SessionFieldName,
+    SessionIdSecretHash, SessionState, SetMemberPresence, Stamp, Value, ValueKind, ValueView, VersionVector,
 };
 
 const OUT_OF_ORDER_ERROR: DecodeError = DecodeError::Malformed("entries out of order");
@@ -30,21 +30,21 @@ pub(super) fn decode_session(record: &Bytes, items_max: usize) -> Result<Session
     let mut reader = Reader::new(record, items_max);
     let (record_header, origin_table) = header::read_header(&mut reader)?;
     let mut decoder =
-        Decoder { reader, origin_table, session_created_ms: record_header.creation_stamp.wall_ms() };
+        Decoder { reader, origin_table, session_created_ms: record_header.creation_timestamp.wall_ms() };
     let root = if record_header.is_revoked {
         SessionState::Revoked(decoder.read_revocation()?)
     } else {
-        SessionState::Live(decoder.read_body()?)
+        SessionState::Live(decoder.read_session_body()?)
     };
     decoder.finish()?;
     if let SessionState::Live(body) = &root
         && body.lapsed.is_some()
-        && !record_header.is_complete
+        && !record_header.has_full_session_state
     {
         return Err(DecodeError::Malformed("idle expiry marker in an incomplete record"));
     }
     let birth = record_header.to_creation_metadata();
-    Ok(Session { birth, complete: record_header.is_complete, root })
+    Ok(Session { birth, complete: record_header.has_full_session_state, root })
 }
 
 impl<'a> Decoder<'a> {
@@ -58,7 +58,7 @@ impl<'a> Decoder<'a> {
     pub(crate) fn read_revocation(&mut self) -> Result<Revocation, DecodeError> {
         let stamp = self.read_stamp()?;
         let seq = self.read_seq()?;
-        Ok(Revocation { stamp, seq, reason: Arc::from(self.reader.read_prefixed_str()?) })
+        Ok(Revocation { stamp, seq, reason: Arc::from(self.reader.read_length_prefixed_str()?) })
     }
 
     fn read_stamp(&mut self) -> Result<Stamp, DecodeError> {
@@ -67,18 +67,19 @@ impl<'a> Decoder<'a> {
         Ok(Stamp { hlc, origin: self.origin_table.resolve_index(index)? })
     }
 
-    pub(crate) fn read_idle_expiry_stamp(&mut self, sections: u8) -> Result<Option<Stamp>, DecodeError> {
+    pub(crate) fn read_idle_expiry_timestamp(&mut self, sections: u8) -> Result<Option<Stamp>, DecodeError> {
         if RecordSection::IdleExpiry.is_in_mask(sections) { self.read_stamp().map(Some) } else { Ok(None) }
     }
 
-    fn read_body(&mut self) -> Result<Body, DecodeError> {
+    fn read_session_body(&mut self) -> Result<LiveSessionBody, DecodeError> {
         let sections = RecordSection::read_mask(&mut self.reader)?;
-        let mut body = Body { last_seen_ms: self.read_last_seen_ms(sections)?, ..Body::default() };
-        body.lapsed = self.read_idle_expiry_stamp(sections)?;
+        let mut body =
+            LiveSessionBody { last_seen_ms: self.read_last_seen_ms(sections)?, ..LiveSessionBody::default() };
+        body.lapsed = self.read_idle_expiry_timestamp(sections)?;
         body.ids = self.read_rotations(sections)?;
-        body.replays = self.read_replay_attempts(sections)?;
+        body.replays = self.read_invalidated_id_uses(sections)?;
         if RecordSection::Auth.is_in_mask(sections) {
-            body.auth = self.read_register(Self::read_auth)?;
+            body.auth = self.read_register(Self::read_auth_state)?;
         }
         if RecordSection::Attributes.is_in_mask(sections) {
             self.read_attributes(&mut body)?;
@@ -116,7 +117,7 @@ impl<'a> Decoder<'a> {
         if self.reader.read_varint()? != 1 {
             return Err(DecodeError::Malformed("rotation entry without an ID"));
         }
-        let secret = SecretHash(self.reader.read_array()?);
+        let secret = SessionIdSecretHash(self.reader.read_array()?);
         let cut = match self.reader.read_varint()? {
             0 => None,
             1 => Some(self.read_stamp()?),
@@ -130,30 +131,33 @@ impl<'a> Decoder<'a> {
         }
         let mut replaced = Vec::with_capacity(count);
         for _ in 0..count {
-            self.reader.count_item_against_limit()?;
-            let secret = SecretHash(self.reader.read_array()?);
+            self.reader.count_decoded_item_and_check_limit()?;
+            let secret = SessionIdSecretHash(self.reader.read_array()?);
             replaced.push(ReplacedId { secret, accepted_until_ms: self.reader.read_varint()? });
         }
         Ok(Some(Rotation { secret, cut, grace_ends_ms, replaced }))
     }
 
-    pub(crate) fn read_replay_attempts(&mut self, sections: u8) -> Result<ReplayAttempts, DecodeError> {
-        if !RecordSection::ReplayAttempts.is_in_mask(sections) {
-            return Ok(ReplayAttempts::default());
+    pub(crate) fn read_invalidated_id_uses(
+        &mut self,
+        sections: u8,
+    ) -> Result<InvalidatedIdUses, DecodeError> {
+        if !RecordSection::InvalidatedIdUses.is_in_mask(sections) {
+            return Ok(InvalidatedIdUses::default());
         }
         let mut marks = Vec::new();
         for _ in 0..self.reader.read_varint()? {
-            self.reader.count_item_against_limit()?;
+            self.reader.count_decoded_item_and_check_limit()?;
             let index = self.reader.read_varint()?;
             let dot = Dot { origin: self.origin_table.resolve_index(index)?, seq: self.read_seq()? };
-            marks.push(ReplayAttempt { hlc: self.reader.read_hlc(self.session_created_ms)?, dot });
+            marks.push(InvalidatedIdUse { hlc: self.reader.read_hlc(self.session_created_ms)?, dot });
         }
-        ReplayAttempts::from_sorted_attempts(marks).ok_or(OUT_OF_ORDER_ERROR)
+        InvalidatedIdUses::from_sorted_attempts(marks).ok_or(OUT_OF_ORDER_ERROR)
     }
 
-    fn read_attributes(&mut self, body: &mut Body) -> Result<(), DecodeError> {
-        let mut items: Vec<(Name, Register<Value>)> = Vec::new();
-        let mut names = EntryNameReader::default();
+    fn read_attributes(&mut self, body: &mut LiveSessionBody) -> Result<(), DecodeError> {
+        let mut items: Vec<(SessionFieldName, Register<Value>)> = Vec::new();
+        let mut names = SortedFieldNameReader::default();
         while let Some(name) = names.read_next_name(&mut self.reader)? {
             if name == IDLE_TIMEOUT_ATTRIBUTE {
                 body.idle_timeout_ms = self.read_register(Self::read_duration_ms)?;
@@ -179,7 +183,7 @@ impl<'a> Decoder<'a> {
     /// login section.
     pub(crate) fn peek_idle_timeout_ms(&mut self, sections: u8) -> Result<Register<u64>, DecodeError> {
         Ok(self
-            .peek_idle_timeout_with(sections, |it| it.read_register(Self::read_duration_ms))?
+            .peek_changed_idle_timeout(sections, |it| it.read_register(Self::read_duration_ms))?
             .unwrap_or_default())
     }
 
@@ -189,7 +193,7 @@ impl<'a> Decoder<'a> {
     /// The decoder must be at the start of the record's login section. An updated timeout is stored as the
     /// first attribute, so only the login has to be skipped.
     #[inline(always)]
-    pub(crate) fn peek_idle_timeout_with<T>(
+    pub(crate) fn peek_changed_idle_timeout<T>(
         &mut self,
         sections: u8,
         read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
@@ -199,9 +203,9 @@ impl<'a> Decoder<'a> {
         }
         let saved_reader = self.reader.clone();
         if RecordSection::Auth.is_in_mask(sections) {
-            self.skip_auth()?;
+            self.skip_auth_state()?;
         }
-        let is_changed = self.reader.read_raw_name()?.0 == IDLE_TIMEOUT_ATTRIBUTE.as_bytes();
+        let is_changed = self.reader.read_name_without_utf8_check()?.0 == IDLE_TIMEOUT_ATTRIBUTE.as_bytes();
         let changed = if is_changed { Some(read(self)?) } else { None };
         self.reader = saved_reader;
         Ok(changed)
@@ -210,9 +214,9 @@ impl<'a> Decoder<'a> {
     fn read_named_entries<T>(
         &mut self,
         read: impl Fn(&mut Self) -> Result<T, DecodeError>,
-    ) -> Result<BTreeMap<Name, T>, DecodeError> {
-        let mut items: Vec<(Name, T)> = Vec::new();
-        let mut names = EntryNameReader::default();
+    ) -> Result<BTreeMap<SessionFieldName, T>, DecodeError> {
+        let mut items: Vec<(SessionFieldName, T)> = Vec::new();
+        let mut names = SortedFieldNameReader::default();
         while let Some(name) = names.read_next_name(&mut self.reader)? {
             items.push((Arc::from(name), read(self)?));
         }
@@ -229,7 +233,7 @@ impl<'a> Decoder<'a> {
             let (dot, flags) = self.read_dot_and_flags()?;
             let seen = if flags & 2 == 0 { VersionVector::new() } else { self.read_causal_context(dot)? };
             let hlc = self.reader.read_hlc(self.session_created_ms)?;
-            writes.push(Write { dot, hlc, seen, value: value(self)? });
+            writes.push(RegisterWrite { dot, hlc, seen, value: value(self)? });
             if flags & 1 == 0 {
                 break;
             }
@@ -241,7 +245,7 @@ impl<'a> Decoder<'a> {
     /// and bit 0 means that another write follows.
     #[inline(always)]
     pub(crate) fn read_dot_and_flags(&mut self) -> Result<(Dot, u64), DecodeError> {
-        self.reader.count_item_against_limit()?;
+        self.reader.count_decoded_item_and_check_limit()?;
         let head = self.reader.read_varint()?;
         let origin = self.origin_table.resolve_index(head >> 2)?;
         Ok((Dot { origin, seq: self.read_seq()? }, head & 3))
@@ -265,7 +269,7 @@ impl<'a> Decoder<'a> {
     fn read_version_vector(&mut self) -> Result<VersionVector, DecodeError> {
         let mut vector = VersionVector::new();
         for _ in 0..self.reader.read_varint()? {
-            self.reader.count_item_against_limit()?;
+            self.reader.count_decoded_item_and_check_limit()?;
             let index = self.reader.read_varint()?;
             let origin = self.origin_table.resolve_index(index)?;
             check_ascending(vector.dots.last_key_value().map(|(last, _)| last), &origin)?;
@@ -275,7 +279,7 @@ impl<'a> Decoder<'a> {
     }
 
     pub(crate) fn read_value(&mut self) -> Result<Option<Value>, DecodeError> {
-        Ok(self.read_value_view()?.map(ValueView::to_shared_value))
+        Ok(self.read_value_view()?.map(ValueView::to_value_without_copying))
     }
 
     #[inline(always)]
@@ -295,22 +299,22 @@ impl<'a> Decoder<'a> {
         }))
     }
 
-    pub(crate) fn read_auth(&mut self) -> Result<Option<AuthBlock>, DecodeError> {
-        Ok(self.read_auth_view()?.map(AuthBlock::from))
+    pub(crate) fn read_auth_state(&mut self) -> Result<Option<AuthState>, DecodeError> {
+        Ok(self.read_auth_state_view()?.map(AuthState::from))
     }
 
-    pub(crate) fn read_auth_view(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
+    pub(crate) fn read_auth_state_view(&mut self) -> Result<Option<AuthStateView<'a>>, DecodeError> {
         // The level is stored plus one, so that 0 can mean a removed login.
         let Some(assurance_level) = self.reader.read_varint()?.checked_sub(1) else { return Ok(None) };
         let assurance_level = u32::try_from(assurance_level)
             .map_err(|_| DecodeError::Malformed("authentication level exceeds 32 bits"))?;
-        Ok(Some(AuthView {
+        Ok(Some(AuthStateView {
             assurance_level,
-            principal: self.reader.read_prefixed_str()?,
+            principal: self.reader.read_length_prefixed_str()?,
             auth_time_ms: self.session_created_ms.wrapping_add(zigzag_decode(self.reader.read_varint()?)),
             methods: self.read_strings()?,
             roles: self.read_strings()?,
-            csrf_secret: self.reader.read_prefixed_slice()?,
+            csrf_secret: self.reader.read_length_prefixed_slice()?,
             seen_global_logouts: self.read_version_vector()?,
         }))
     }
@@ -318,8 +322,8 @@ impl<'a> Decoder<'a> {
     fn read_strings(&mut self) -> Result<Vec<&'a str>, DecodeError> {
         let mut texts = Vec::new();
         for _ in 0..self.reader.read_varint()? {
-            self.reader.count_item_against_limit()?;
-            texts.push(self.reader.read_prefixed_str()?);
+            self.reader.count_decoded_item_and_check_limit()?;
+            texts.push(self.reader.read_length_prefixed_str()?);
         }
         Ok(texts)
     }
@@ -336,7 +340,7 @@ impl<'a> Decoder<'a> {
     ) -> Result<(), DecodeError> {
         let mut last = None;
         for _ in 0..self.reader.read_varint()? {
-            self.reader.count_item_against_limit()?;
+            self.reader.count_decoded_item_and_check_limit()?;
             let head = self.reader.read_varint()?;
             let origin = self.origin_table.resolve_index(head >> 2)?;
             check_ascending(last.as_ref(), &origin)?;
@@ -356,7 +360,7 @@ impl<'a> Decoder<'a> {
             return Ok(0);
         }
         match self.reader.read_varint()? {
-            amount @ 1..=AMOUNT_MAX => Ok(amount),
+            amount @ 1..=COUNTER_TOTAL_PER_WRITER_MAX => Ok(amount),
             _ => Err(DecodeError::Malformed("counter amount out of range")),
         }
     }
@@ -364,8 +368,9 @@ impl<'a> Decoder<'a> {
     pub(super) fn read_set_members(&mut self) -> Result<Members, DecodeError> {
         let mut members = Members::new();
         self.for_each_set_member(|decoder, member| {
-            let mut presence = MemberPresence::default();
-            decoder.for_each_member_addition(|dot, is_active| presence.record_addition(dot, is_active))?;
+            let mut presence = SetMemberPresence::default();
+            decoder
+                .for_each_member_addition(|dot, is_active| presence.record_member_addition(dot, is_active))?;
             members.insert(member, presence);
             Ok(())
         })?;
@@ -378,8 +383,8 @@ impl<'a> Decoder<'a> {
     ) -> Result<(), DecodeError> {
         let mut last = None;
         for _ in 0..self.reader.read_varint()? {
-            self.reader.count_item_against_limit()?;
-            let member = self.reader.read_prefixed_bytes()?;
+            self.reader.count_decoded_item_and_check_limit()?;
+            let member = self.reader.read_length_prefixed_bytes()?;
             check_ascending(last.as_ref(), &member)?;
             last = Some(member.clone());
             visit(self, member)?;
@@ -395,7 +400,7 @@ impl<'a> Decoder<'a> {
     ) -> Result<(), DecodeError> {
         let mut last = None;
         for _ in 0..self.reader.read_varint()? {
-            self.reader.count_item_against_limit()?;
+            self.reader.count_decoded_item_and_check_limit()?;
             let head = self.reader.read_varint()?;
             let origin = self.origin_table.resolve_index(head >> 1)?;
             check_ascending(last.as_ref(), &origin)?;
@@ -408,7 +413,7 @@ impl<'a> Decoder<'a> {
     /// Reads the metadata of a register write, and stops before its value. Returns the write's timestamp, and
     /// whether another write follows.
     #[inline(always)]
-    pub(crate) fn read_write_metadata(&mut self) -> Result<(Stamp, bool), DecodeError> {
+    pub(crate) fn read_register_write_header(&mut self) -> Result<(Stamp, bool), DecodeError> {
         let (dot, flags) = self.read_dot_and_flags()?;
         if flags & 2 != 0 {
             self.skip_version_vector()?;
@@ -451,8 +456,8 @@ impl<'a> Decoder<'a> {
     pub(crate) fn skip_set_members(&mut self) -> Result<usize, DecodeError> {
         let members = self.reader.read_usize()?;
         for _ in 0..members {
-            self.reader.count_item_against_limit()?;
-            self.reader.read_prefixed_slice()?;
+            self.reader.count_decoded_item_and_check_limit()?;
+            self.reader.read_length_prefixed_slice()?;
             self.for_each_member_addition(|_, _| {})?;
         }
         Ok(members)
@@ -460,21 +465,21 @@ impl<'a> Decoder<'a> {
 
     /// Advances past the session's encoded login (principal, roles and so on), including any concurrent
     /// versions of it.
-    pub(crate) fn skip_auth(&mut self) -> Result<(), DecodeError> {
+    pub(crate) fn skip_auth_state(&mut self) -> Result<(), DecodeError> {
         loop {
             let flags = self.skip_write_metadata()?;
             // The level is stored plus one, so 0 means a removed login, which has no other fields.
             if self.reader.read_varint()? != 0 {
                 // Skip the principal, the authentication time, the methods and roles, the CSRF secret and the
                 // version vector of global logouts.
-                self.reader.read_prefixed_slice()?;
+                self.reader.read_length_prefixed_slice()?;
                 self.reader.read_varint()?;
                 for _ in 0..2 {
                     for _ in 0..self.reader.read_varint()? {
-                        self.reader.read_prefixed_slice()?;
+                        self.reader.read_length_prefixed_slice()?;
                     }
                 }
-                self.reader.read_prefixed_slice()?;
+                self.reader.read_length_prefixed_slice()?;
                 self.skip_version_vector()?;
             }
             if flags & 1 == 0 {
@@ -493,7 +498,7 @@ impl<'a> Decoder<'a> {
         mut visit: impl FnMut(Dot),
     ) -> Result<(), DecodeError> {
         for _ in 0..self.reader.read_varint()? {
-            self.reader.count_item_against_limit()?;
+            self.reader.count_decoded_item_and_check_limit()?;
             let index = self.reader.read_varint()?;
             visit(Dot { origin: self.origin_table.resolve_index(index)?, seq: self.read_seq()? });
         }
@@ -510,18 +515,18 @@ pub(crate) fn name_equals(encoded: &[u8], name: &str) -> bool {
 /// Reads the names in a record's list of attributes, counters or sets, and checks that they are strictly
 /// ascending.
 #[derive(Debug, Default)]
-pub(crate) struct EntryNameReader<'a> {
+pub(crate) struct SortedFieldNameReader<'a> {
     previous_name: Option<&'a str>,
     is_finished: bool,
 }
 
-impl<'a> EntryNameReader<'a> {
+impl<'a> SortedFieldNameReader<'a> {
     pub(crate) fn read_next_name(&mut self, reader: &mut Reader<'a>) -> Result<Option<&'a str>, DecodeError> {
         if self.is_finished {
             return Ok(None);
         }
-        reader.count_item_against_limit()?;
-        let (name, more) = reader.read_name()?;
+        reader.count_decoded_item_and_check_limit()?;
+        let (name, more) = reader.read_name_and_has_more_flag()?;
         if self.previous_name.is_some_and(|last| last.bytes().ge(name.bytes())) {
             return Err(OUT_OF_ORDER_ERROR);
         }

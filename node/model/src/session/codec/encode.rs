@@ -3,24 +3,24 @@
 use bytes::Bytes;
 
 use super::origins::OriginTable;
-use super::write::Writer;
+use super::write::RecordWriter;
 use super::{IDLE_TIMEOUT_ATTRIBUTE, RecordSection, header};
 use crate::session::counter::CounterContribution;
 use crate::session::{
-    AuthBlock, Body, Counter, Dot, MemberPresence, Members, Register, ReplayAttempts, Rotation, Session,
-    SessionState, Stamp, Value, ValueKind, VersionVector,
+    AuthState, Counter, Dot, InvalidatedIdUses, LiveSessionBody, Members, Register, Rotation, Session,
+    SessionState, SetMemberPresence, Stamp, Value, ValueKind, VersionVector,
 };
 
 /// Writes a record's content item by item, for a whole session or for only its changed entries.
 pub(super) struct Encoder {
-    pub(super) writer: Writer,
+    pub(super) writer: RecordWriter,
     pub(super) origin_table: OriginTable,
     pub(super) session_created_ms: u64,
 }
 
 pub(super) fn encode_session(session: &Session) -> Bytes {
     let origin_table = OriginTable::from_session(session);
-    let mut writer = Writer::new(256);
+    let mut writer = RecordWriter::new(256);
     header::write_header(&mut writer, &header::RecordHeader::from_session(session), &origin_table);
     let mut encoder = Encoder { writer, origin_table, session_created_ms: session.birth.created.wall_ms() };
     match &session.root {
@@ -35,13 +35,13 @@ pub(super) fn encode_session(session: &Session) -> Bytes {
 }
 
 impl Encoder {
-    fn write_body(&mut self, body: &Body) {
+    fn write_body(&mut self, body: &LiveSessionBody) {
         let attributes: Vec<_> =
             body.attributes.iter().filter(|(_, register)| !register.is_empty()).collect();
         let sections = RecordSection::LastSeen.mask_bit_if_present(body.last_seen_ms != 0)
             | RecordSection::IdleExpiry.mask_bit_if_present(body.lapsed.is_some())
             | RecordSection::Rotations.mask_bit_if_present(!body.ids.is_empty())
-            | RecordSection::ReplayAttempts.mask_bit_if_present(!body.replays.is_empty())
+            | RecordSection::InvalidatedIdUses.mask_bit_if_present(!body.replays.is_empty())
             | RecordSection::Auth.mask_bit_if_present(!body.auth.is_empty())
             | RecordSection::Attributes
                 .mask_bit_if_present(!attributes.is_empty() || !body.idle_timeout_ms.is_empty())
@@ -56,7 +56,7 @@ impl Encoder {
         }
         self.write_register(&body.ids, Self::write_rotation);
         self.write_replay_attempts(&body.replays);
-        self.write_register(&body.auth, Self::write_auth);
+        self.write_register(&body.auth, Self::write_auth_state);
         // The idle timeout is stored as the attribute with the empty name, which sorts before all others.
         if !body.idle_timeout_ms.is_empty() {
             self.writer.write_name(IDLE_TIMEOUT_ATTRIBUTE, !attributes.is_empty());
@@ -71,7 +71,7 @@ impl Encoder {
 
     fn write_named_entries<'b, T: 'b>(
         &mut self,
-        items: impl ExactSizeIterator<Item = (&'b crate::session::Name, &'b T)>,
+        items: impl ExactSizeIterator<Item = (&'b crate::session::SessionFieldName, &'b T)>,
         write: impl Fn(&mut Self, &T),
     ) {
         let mut remaining = items.len();
@@ -89,7 +89,12 @@ impl Encoder {
     ) {
         let writes = register.writes();
         for (i, write) in writes.iter().enumerate() {
-            self.write_causal_metadata(write.dot, vector_dots(&write.seen), write.hlc, i + 1 < writes.len());
+            self.write_causal_metadata(
+                write.dot,
+                iter_version_vector_entries(&write.seen),
+                write.hlc,
+                i + 1 < writes.len(),
+            );
             value(self, write.value.as_ref());
         }
     }
@@ -165,7 +170,7 @@ impl Encoder {
         }
     }
 
-    fn write_replay_attempts(&mut self, replays: &ReplayAttempts) {
+    fn write_replay_attempts(&mut self, replays: &InvalidatedIdUses) {
         if replays.is_empty() {
             return;
         }
@@ -177,7 +182,7 @@ impl Encoder {
         }
     }
 
-    fn write_auth(&mut self, auth: Option<&AuthBlock>) {
+    fn write_auth_state(&mut self, auth: Option<&AuthState>) {
         let Some(auth) = auth else { return self.writer.write_varint(0) };
         // Add one, so that 0 can mean a removed login.
         self.writer.write_varint(u64::from(auth.level) + 1);
@@ -189,7 +194,7 @@ impl Encoder {
             list.iter().for_each(|text| self.writer.write_prefixed_bytes(text.as_bytes()));
         }
         self.writer.write_prefixed_bytes(&auth.csrf_secret);
-        self.write_version_vector(vector_dots(&auth.epoch_seen));
+        self.write_version_vector(iter_version_vector_entries(&auth.epoch_seen));
     }
 
     pub(super) fn write_counter(&mut self, counter: &Counter) {
@@ -211,8 +216,8 @@ impl Encoder {
         }
     }
 
-    pub(super) fn write_member_presence(&mut self, presence: &MemberPresence) {
-        let (additions, active) = presence.all_and_active_additions();
+    pub(super) fn write_member_presence(&mut self, presence: &SetMemberPresence) {
+        let (additions, active) = presence.all_and_unremoved_add_vectors();
         self.writer.write_varint(additions.dots.len() as u64);
         for (&origin, &seq) in &additions.dots {
             // Only the latest addition from each origin can still be active, so one bit per origin is enough.
@@ -223,7 +228,7 @@ impl Encoder {
     }
 }
 
-fn vector_dots(vector: &VersionVector) -> impl ExactSizeIterator<Item = Dot> {
+fn iter_version_vector_entries(vector: &VersionVector) -> impl ExactSizeIterator<Item = Dot> {
     vector.dots.iter().map(|(&origin, &seq)| Dot { origin, seq })
 }
 

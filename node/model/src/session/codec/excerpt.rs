@@ -20,21 +20,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::decode::{Decoder, EntryNameReader};
+use super::decode::{Decoder, SortedFieldNameReader};
 use super::encode::Encoder;
-use super::members::MemberOffsets;
+use super::members::SetMemberByteOffsets;
 use super::origins::{OriginTable, for_each_origin};
 use super::read::Reader;
-use super::write::Writer;
+use super::write::RecordWriter;
 use super::{DecodeError, DecodeLimits, RecordSection, header};
 use crate::session::{
-    Body, CreationMetadata, Members, Name, Origin, Register, Session, SessionState, SessionView, Value,
+    CreationMetadata, LiveSessionBody, Members, Origin, Register, Session, SessionFieldName, SessionState,
+    SessionView, Value,
 };
 
 /// The attributes, counters and sets to decode from a record, for a change that does not need the whole
 /// session. Each list of names is sorted, and has no duplicates or empty names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EntrySelection<'n> {
+pub struct FieldsToDecode<'n> {
     /// The names of the attributes to decode.
     pub attributes: Vec<&'n str>,
     /// The names of the counters to decode.
@@ -46,18 +47,18 @@ pub struct EntrySelection<'n> {
     pub set_members: Option<Vec<&'n [u8]>>,
 }
 
-impl<'n> EntrySelection<'n> {
+impl<'n> FieldsToDecode<'n> {
     /// Selects the attributes, counters and sets that the replicated write `fragment` changes. Returns `None`
     /// if the write also changes something else, such as the login, so that the whole session must be
     /// decoded.
     pub fn from_fragment(fragment: &'n Session) -> Option<Self> {
-        let Body { attributes, counters, sets, .. } = body_if_only_entries_changed(fragment)?;
+        let LiveSessionBody { attributes, counters, sets, .. } = as_change_to_session_fields_only(fragment)?;
         let only_set = sets.values().next().filter(|_| sets.len() == 1);
         let set_members = only_set.map(|set_members| set_members.keys().map(|member| &**member).collect());
         Some(Self {
-            attributes: entry_names(attributes),
-            counters: entry_names(counters),
-            sets: entry_names(sets),
+            attributes: map_keys_as_strs(attributes),
+            counters: map_keys_as_strs(counters),
+            sets: map_keys_as_strs(sets),
             set_members,
         })
     }
@@ -65,10 +66,10 @@ impl<'n> EntrySelection<'n> {
 
 /// Returns the session data in the replicated write `fragment`, if the write changes nothing but attributes,
 /// counters, sets and the time of last use. Otherwise returns `None`.
-pub(super) fn body_if_only_entries_changed(fragment: &Session) -> Option<&Body> {
+pub(super) fn as_change_to_session_fields_only(fragment: &Session) -> Option<&LiveSessionBody> {
     let body = fragment.body().filter(|_| !fragment.complete)?;
     // The pattern lists every field, so that a new field of `Body` causes a compile error here.
-    let Body {
+    let LiveSessionBody {
         last_seen_ms: _,
         attributes: _,
         counters: _,
@@ -87,14 +88,14 @@ pub(super) fn body_if_only_entries_changed(fragment: &Session) -> Option<&Body> 
     has_only_entries.then_some(body)
 }
 
-fn entry_names<T>(entries: &BTreeMap<Name, T>) -> Vec<&str> {
+fn map_keys_as_strs<T>(entries: &BTreeMap<SessionFieldName, T>) -> Vec<&str> {
     entries.keys().map(|name| &**name).collect()
 }
 
 /// Counts of the attributes, counters and sets that were skipped when a record was partially decoded. They
 /// still count toward the session limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SkippedEntryCounts {
+pub struct UndecodedSessionFieldCounts {
     /// The number of attributes that the partial decode skipped, including the tombstones of removed
     /// attributes.
     pub attributes: usize,
@@ -106,7 +107,7 @@ pub struct SkippedEntryCounts {
     pub set_members: usize,
     /// The number of members that were not decoded in the partially decoded set. There is at most one such
     /// set, and all other sets are then skipped entirely.
-    pub skipped_members_of_decoded_set: usize,
+    pub skipped_set_member_count: usize,
 }
 
 /// An encoded session of which only selected attributes, counters and sets were decoded. It stores the byte
@@ -122,13 +123,13 @@ pub struct PartiallyDecodedRecord<'n> {
     /// up to the attributes are copied unchanged when the record is encoded again.
     rotations_offset: usize,
     idle_timeout_ms: Register<u64>,
-    attribute_offsets: SectionOffsets<'n>,
-    counter_offsets: SectionOffsets<'n>,
-    set_offsets: SectionOffsets<'n>,
+    attributes_section_offsets: SectionOffsets<'n>,
+    counters_section_offsets: SectionOffsets<'n>,
+    sets_section_offsets: SectionOffsets<'n>,
     /// The byte offsets of the selected set members, if only some members of a set were decoded.
-    member_offsets: Option<MemberOffsets<'n>>,
+    member_offsets: Option<SetMemberByteOffsets<'n>>,
     /// Counts of the record's attributes, counters and sets that were not decoded.
-    pub skipped_counts: SkippedEntryCounts,
+    pub skipped_counts: UndecodedSessionFieldCounts,
 }
 
 /// The location of one section (attributes, counters or sets) in an encoded record, and of the entries in it
@@ -141,12 +142,12 @@ struct SectionOffsets<'n> {
     last_entry_offset: Option<usize>,
     /// The byte range of each attribute, counter or set that the caller asked to decode, sorted by name. The
     /// range is empty if the record has no such name.
-    selected_entries: Vec<EntrySpan<'n>>,
+    selected_entries: Vec<SessionFieldByteRange<'n>>,
 }
 
 /// The byte range of one attribute, counter or set in a record. If the record lacks that entry, the range is
 /// empty and marks where it would be inserted.
-struct EntrySpan<'n> {
+struct SessionFieldByteRange<'n> {
     name: &'n str,
     start_offset: usize,
     end_offset: usize,
@@ -159,7 +160,7 @@ struct EntrySpan<'n> {
 /// if `origin` is not in the record's table of writers yet.
 pub fn decode_partially_for_write<'n>(
     record: &Bytes,
-    selection: &EntrySelection<'n>,
+    selection: &FieldsToDecode<'n>,
     origin: Origin,
     limits: &DecodeLimits,
 ) -> Result<Option<(Session, PartiallyDecodedRecord<'n>)>, DecodeError> {
@@ -174,7 +175,7 @@ pub fn decode_partially_for_merge<'n>(
     fragment: &'n Session,
     limits: &DecodeLimits,
 ) -> Result<Option<(Session, PartiallyDecodedRecord<'n>)>, DecodeError> {
-    let Some(selection) = EntrySelection::from_fragment(fragment) else { return Ok(None) };
+    let Some(selection) = FieldsToDecode::from_fragment(fragment) else { return Ok(None) };
     let has_all_origins = |table: &OriginTable| {
         let mut has_all_origins = true;
         for_each_origin(fragment, &mut |origin| has_all_origins &= table.contains(origin));
@@ -192,13 +193,13 @@ pub fn decode_partially_for_merge<'n>(
 /// provided that nothing else has changed.
 pub fn extract_selected_entries(
     record: &Bytes,
-    selection: &EntrySelection<'_>,
+    selection: &FieldsToDecode<'_>,
     limits: &DecodeLimits,
 ) -> Result<Option<Session>, DecodeError> {
     let excerpt = decode_partially(record, selection, |_| true, limits)?;
     let Some((Session { birth, root: SessionState::Live(body), .. }, _)) = excerpt else { return Ok(None) };
-    let Body { last_seen_ms, attributes, counters, sets, .. } = body;
-    let body = Body { last_seen_ms, attributes, counters, sets, ..Body::default() };
+    let LiveSessionBody { last_seen_ms, attributes, counters, sets, .. } = body;
+    let body = LiveSessionBody { last_seen_ms, attributes, counters, sets, ..LiveSessionBody::default() };
     Ok(Some(Session { birth, complete: false, root: SessionState::Live(body) }))
 }
 
@@ -207,7 +208,7 @@ pub(crate) fn decode_filtered_sets(
     record: &Bytes,
     limits: &DecodeLimits,
     is_wanted: impl Fn(&str, &[u8]) -> bool,
-) -> Result<BTreeMap<Name, Members>, DecodeError> {
+) -> Result<BTreeMap<SessionFieldName, Members>, DecodeError> {
     let mut sets = BTreeMap::new();
     let view = SessionView::open(record, limits)?;
     if view.has_ended() {
@@ -215,7 +216,7 @@ pub(crate) fn decode_filtered_sets(
     }
     let SessionView { mut decoder, section_mask, .. } = view;
     if RecordSection::Auth.is_in_mask(section_mask) {
-        decoder.skip_auth()?;
+        decoder.skip_auth_state()?;
     }
     decoder.for_each_entry(RecordSection::Attributes.is_in_mask(section_mask), |decoder, _| {
         decoder.skip_attribute()
@@ -223,12 +224,12 @@ pub(crate) fn decode_filtered_sets(
     decoder.for_each_entry(RecordSection::Counters.is_in_mask(section_mask), |decoder, _| {
         decoder.for_each_counter_contribution(|_| {})
     })?;
-    let mut names = EntryNameReader::default();
+    let mut names = SortedFieldNameReader::default();
     while RecordSection::Sets.is_in_mask(section_mask)
         && let Some(name) = names.read_next_name(&mut decoder.reader)?
     {
         let (members, ..) =
-            decoder.read_filtered_members(|member, _| is_wanted(name, member), |_| {}, record)?;
+            decoder.read_set_members_matching(|member, _| is_wanted(name, member), |_| {}, record)?;
         sets.insert(name.into(), members);
     }
     Ok(sets)
@@ -236,7 +237,7 @@ pub(crate) fn decode_filtered_sets(
 
 fn decode_partially<'n>(
     record: &Bytes,
-    selection: &EntrySelection<'n>,
+    selection: &FieldsToDecode<'n>,
     has_origins: impl FnOnce(&OriginTable) -> bool,
     limits: &DecodeLimits,
 ) -> Result<Option<(Session, PartiallyDecodedRecord<'n>)>, DecodeError> {
@@ -248,23 +249,26 @@ fn decode_partially<'n>(
     }
     let content_offset = reader.position();
     let mut decoder =
-        Decoder { reader, origin_table, session_created_ms: record_header.creation_stamp.wall_ms() };
+        Decoder { reader, origin_table, session_created_ms: record_header.creation_timestamp.wall_ms() };
     let section_mask = RecordSection::read_mask(&mut decoder.reader)?;
     if RecordSection::IdleExpiry.is_in_mask(section_mask) {
         return Ok(None);
     }
-    let mut body = Body { last_seen_ms: decoder.read_last_seen_ms(section_mask)?, ..Body::default() };
+    let mut body = LiveSessionBody {
+        last_seen_ms: decoder.read_last_seen_ms(section_mask)?,
+        ..LiveSessionBody::default()
+    };
     let rotations_offset = decoder.reader.position();
     body.ids = decoder.read_rotations(section_mask)?;
-    body.replays = decoder.read_replay_attempts(section_mask)?;
+    body.replays = decoder.read_invalidated_id_uses(section_mask)?;
     if RecordSection::Auth.is_in_mask(section_mask) {
-        decoder.skip_auth()?;
+        decoder.skip_auth_state()?;
     }
     // The login was already skipped, so mask out its section bit to keep the lookahead from skipping it
     // again.
     body.idle_timeout_ms = decoder.peek_idle_timeout_ms(section_mask & RecordSection::Attributes as u8)?;
-    let mut skipped_counts = SkippedEntryCounts::default();
-    let attribute_offsets = decoder.read_selected_entries(
+    let mut skipped_counts = UndecodedSessionFieldCounts::default();
+    let attributes_section_offsets = decoder.decode_session_fields_by_name(
         RecordSection::Attributes.is_in_mask(section_mask),
         &selection.attributes,
         (&mut body.attributes, |decoder| decoder.read_register(Decoder::read_value)),
@@ -274,7 +278,7 @@ fn decode_partially<'n>(
             decoder.skip_attribute()
         },
     )?;
-    let counter_offsets = decoder.read_selected_entries(
+    let counters_section_offsets = decoder.decode_session_fields_by_name(
         RecordSection::Counters.is_in_mask(section_mask),
         &selection.counters,
         (&mut body.counters, Decoder::read_counter),
@@ -286,11 +290,11 @@ fn decode_partially<'n>(
     let mut member_offsets = None;
     let read_set = |decoder: &mut Decoder<'_>| {
         let Some(wanted) = &selection.set_members else { return decoder.read_set_members() };
-        let (decoded, offsets) = decoder.read_selected_members(wanted, record)?;
+        let (decoded, offsets) = decoder.read_selected_set_members(wanted, record)?;
         member_offsets = Some(offsets);
         Ok(decoded)
     };
-    let set_offsets = decoder.read_selected_entries(
+    let sets_section_offsets = decoder.decode_session_fields_by_name(
         RecordSection::Sets.is_in_mask(section_mask),
         &selection.sets,
         (&mut body.sets, read_set),
@@ -300,8 +304,8 @@ fn decode_partially<'n>(
             Ok(())
         },
     )?;
-    skipped_counts.skipped_members_of_decoded_set =
-        member_offsets.as_ref().map_or(0, |offsets| offsets.skipped_member_count);
+    skipped_counts.skipped_set_member_count =
+        member_offsets.as_ref().map_or(0, |offsets| offsets.undecoded_member_count);
     let birth = record_header.to_creation_metadata();
     let source = PartiallyDecodedRecord {
         record: record.clone(),
@@ -311,30 +315,36 @@ fn decode_partially<'n>(
         section_mask,
         rotations_offset,
         idle_timeout_ms: body.idle_timeout_ms.clone(),
-        attribute_offsets,
-        counter_offsets,
-        set_offsets,
+        attributes_section_offsets,
+        counters_section_offsets,
+        sets_section_offsets,
         member_offsets,
         skipped_counts,
     };
-    Ok(Some((Session { birth, complete: record_header.is_complete, root: SessionState::Live(body) }, source)))
+    Ok(Some((
+        Session { birth, complete: record_header.has_full_session_state, root: SessionState::Live(body) },
+        source,
+    )))
 }
 
 impl<'a> Decoder<'a> {
     /// Reads a record's list of attributes, counters or sets. Decodes the entries named in `wanted` into
     /// `decoded`, and calls `skip` for the others. Returns the byte offsets of the list and of the wanted
     /// entries.
-    fn read_selected_entries<'n, T>(
+    fn decode_session_fields_by_name<'n, T>(
         &mut self,
         is_present: bool,
         wanted: &[&'n str],
-        (decoded, mut read): (&mut BTreeMap<Name, T>, impl FnMut(&mut Self) -> Result<T, DecodeError>),
+        (decoded, mut read): (
+            &mut BTreeMap<SessionFieldName, T>,
+            impl FnMut(&mut Self) -> Result<T, DecodeError>,
+        ),
         mut skip: impl FnMut(&mut Self, &'a str) -> Result<(), DecodeError>,
     ) -> Result<SectionOffsets<'n>, DecodeError> {
         let start_offset = self.reader.position();
         let mut selected_entries = Vec::with_capacity(wanted.len());
         let mut wanted = wanted.iter().copied().peekable();
-        let mut names = EntryNameReader::default();
+        let mut names = SortedFieldNameReader::default();
         let mut last_entry_offset = None;
         let mut end_offset = start_offset;
         while is_present && let Some(name) = names.read_next_name(&mut self.reader)? {
@@ -343,12 +353,12 @@ impl<'a> Decoder<'a> {
             // Both lists are sorted, so a wanted name that sorts before this entry is absent, and would be
             // inserted here.
             while let Some(name) = wanted.next_if(|wanted| *wanted < name) {
-                selected_entries.push(EntrySpan { name, start_offset, end_offset: start_offset });
+                selected_entries.push(SessionFieldByteRange { name, start_offset, end_offset: start_offset });
             }
             match wanted.next_if(|wanted| *wanted == name) {
                 Some(name) => {
                     decoded.insert(Arc::from(name), read(self)?);
-                    selected_entries.push(EntrySpan {
+                    selected_entries.push(SessionFieldByteRange {
                         name,
                         start_offset,
                         end_offset: self.reader.position(),
@@ -358,7 +368,11 @@ impl<'a> Decoder<'a> {
             }
             end_offset = self.reader.position();
         }
-        selected_entries.extend(wanted.map(|name| EntrySpan { name, start_offset: end_offset, end_offset }));
+        selected_entries.extend(wanted.map(|name| SessionFieldByteRange {
+            name,
+            start_offset: end_offset,
+            end_offset,
+        }));
         Ok(SectionOffsets { start_offset, end_offset, last_entry_offset, selected_entries })
     }
 }
@@ -370,7 +384,8 @@ impl PartiallyDecodedRecord<'_> {
     /// Returns `None` if the creation metadata or idle timeout changed, or the session ended. The caller must
     /// then decode and change the whole session instead.
     pub fn encode_with_changes(self, changed: &Session) -> Option<Bytes> {
-        let is_changed = |body: &Body| body.lapsed.is_some() || body.idle_timeout_ms != self.idle_timeout_ms;
+        let is_changed =
+            |body: &LiveSessionBody| body.lapsed.is_some() || body.idle_timeout_ms != self.idle_timeout_ms;
         let body =
             changed.body().filter(|body| changed.birth == self.creation_metadata && !is_changed(body))?;
         let session_created_ms = self.creation_metadata.created.wall_ms();
@@ -379,8 +394,8 @@ impl PartiallyDecodedRecord<'_> {
             | RecordSection::Attributes.mask_bit_if_present(!body.attributes.is_empty())
             | RecordSection::Counters.mask_bit_if_present(!body.counters.is_empty())
             | RecordSection::Sets.mask_bit_if_present(!body.sets.is_empty());
-        let mut writer = Writer::new(
-            self.record.len() - self.attribute_offsets.selected_entries_size_bytes()
+        let mut writer = RecordWriter::new(
+            self.record.len() - self.attributes_section_offsets.selected_entries_size_bytes()
                 + estimate_attribute_bytes(body),
         );
         writer.write_raw(&self.record[..self.content_offset]);
@@ -393,30 +408,38 @@ impl PartiallyDecodedRecord<'_> {
         if body.last_seen_ms != 0 && !crate::injected_bug!(ExcerptKeepsTheLastUse) {
             writer.write_varint(body.last_seen_ms.wrapping_sub(session_created_ms));
         }
-        writer.write_raw(&self.record[ids_at..self.attribute_offsets.start_offset]);
+        writer.write_raw(&self.record[ids_at..self.attributes_section_offsets.start_offset]);
         let mut encoder = Encoder { writer, origin_table: self.origin_table, session_created_ms };
         let value = |encoder: &mut Encoder, register: &Register<Value>| {
             encoder.write_register(register, Encoder::write_value)
         };
-        self.attribute_offsets.write_with_changes(&self.record, &mut encoder, &body.attributes, value);
-        self.counter_offsets.write_with_changes(
+        self.attributes_section_offsets.write_with_changes(
+            &self.record,
+            &mut encoder,
+            &body.attributes,
+            value,
+        );
+        self.counters_section_offsets.write_with_changes(
             &self.record,
             &mut encoder,
             &body.counters,
             Encoder::write_counter,
         );
-        self.set_offsets.write_with_changes(&self.record, &mut encoder, &body.sets, |encoder, members| {
-            match &self.member_offsets {
+        self.sets_section_offsets.write_with_changes(
+            &self.record,
+            &mut encoder,
+            &body.sets,
+            |encoder, members| match &self.member_offsets {
                 Some(offsets) => offsets.write_with_changes(&self.record, encoder, members),
                 None => encoder.write_set_members(members),
-            }
-        });
+            },
+        );
         Some(encoder.writer.finish())
     }
 }
 
 /// Estimates the encoded size of the attributes in `body`, in bytes.
-fn estimate_attribute_bytes(body: &Body) -> usize {
+fn estimate_attribute_bytes(body: &LiveSessionBody) -> usize {
     let value = |value: &Option<Value>| value.as_ref().map_or(0, |value| value.bytes.len());
     let attributes = body.attributes.iter().flat_map(|(name, register)| {
         register.writes().iter().map(move |write| name.len() + 24 + value(&write.value))
@@ -437,7 +460,7 @@ impl SectionOffsets<'_> {
         &self,
         record: &[u8],
         encoder: &mut Encoder,
-        changed: &BTreeMap<Name, T>,
+        changed: &BTreeMap<SessionFieldName, T>,
         write: impl Fn(&mut Encoder, &T),
     ) {
         let mut changed = changed.iter().peekable();
@@ -463,6 +486,6 @@ impl SectionOffsets<'_> {
     }
 }
 
-#[deprecated(note = "renamed to `SkippedEntryCounts`")]
+#[deprecated(note = "renamed to `UndecodedSessionFieldCounts`")]
 #[doc(hidden)]
-pub type Unread = SkippedEntryCounts;
+pub type Unread = UndecodedSessionFieldCounts;

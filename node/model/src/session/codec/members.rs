@@ -8,13 +8,13 @@ use bytes::Bytes;
 use super::DecodeError;
 use super::decode::Decoder;
 use super::encode::Encoder;
-use crate::session::{MemberPresence, Members};
+use crate::session::{Members, SetMemberPresence};
 
 /// The byte offsets of a set's members within a record.
-pub(super) struct MemberOffsets<'n> {
+pub(super) struct SetMemberByteOffsets<'n> {
     members_byte_range: Range<usize>,
     /// The number of the set's members that were not decoded.
-    pub(super) skipped_member_count: usize,
+    pub(super) undecoded_member_count: usize,
     /// The requested members with their byte ranges, in sorted order. If the set lacks a member, its range is
     /// empty and marks where it would be inserted.
     selected_members: Vec<(&'n [u8], Range<usize>)>,
@@ -28,7 +28,7 @@ impl<'a> Decoder<'a> {
     ///
     /// `is_wanted` receives each member and its start offset. `on_member_end` is called with the end offset
     /// of each decoded member.
-    pub(super) fn read_filtered_members(
+    pub(super) fn read_set_members_matching(
         &mut self,
         mut is_wanted: impl FnMut(&'a [u8], usize) -> bool,
         mut on_member_end: impl FnMut(usize),
@@ -38,15 +38,15 @@ impl<'a> Decoder<'a> {
         let mut members = Members::new();
         let first_offset = self.reader.position();
         for _ in 0..count {
-            self.reader.count_item_against_limit()?;
+            self.reader.count_decoded_item_and_check_limit()?;
             let start = self.reader.position();
-            let member = self.reader.read_prefixed_slice()?;
+            let member = self.reader.read_length_prefixed_slice()?;
             if !is_wanted(member, start) {
                 self.skip_member_additions()?;
                 continue;
             }
-            let mut presence = MemberPresence::default();
-            self.for_each_member_addition(|dot, is_active| presence.record_addition(dot, is_active))?;
+            let mut presence = SetMemberPresence::default();
+            self.for_each_member_addition(|dot, is_active| presence.record_member_addition(dot, is_active))?;
             members.insert(record.slice_ref(member), presence);
             on_member_end(self.reader.position());
         }
@@ -56,11 +56,11 @@ impl<'a> Decoder<'a> {
 
     /// Decodes only the `wanted` members of a set that is stored in a session, and returns them with their
     /// byte offsets in `record`. `wanted` must be sorted.
-    pub(super) fn read_selected_members<'n>(
+    pub(super) fn read_selected_set_members<'n>(
         &mut self,
         wanted: &[&'n [u8]],
         record: &Bytes,
-    ) -> Result<(Members, MemberOffsets<'n>), DecodeError> {
+    ) -> Result<(Members, SetMemberByteOffsets<'n>), DecodeError> {
         let mut wanted = wanted.iter().copied().peekable();
         let mut selected_members = Vec::new();
         let mut ends = Vec::new();
@@ -75,8 +75,8 @@ impl<'a> Decoder<'a> {
                 .map(|found| selected_members.push((found, start, true)))
                 .is_some()
         };
-        let (members, skipped_member_count, first_offset) =
-            self.read_filtered_members(is_wanted, |end| ends.push(end), record)?;
+        let (members, undecoded_member_count, first_offset) =
+            self.read_set_members_matching(is_wanted, |end| ends.push(end), record)?;
         let end = self.reader.position();
         let mut ends = ends.into_iter();
         let with_range = |(member, start, is_found): (_, usize, bool)| {
@@ -89,7 +89,11 @@ impl<'a> Decoder<'a> {
             .collect();
         Ok((
             members,
-            MemberOffsets { members_byte_range: first_offset..end, skipped_member_count, selected_members },
+            SetMemberByteOffsets {
+                members_byte_range: first_offset..end,
+                undecoded_member_count,
+                selected_members,
+            },
         ))
     }
 
@@ -105,12 +109,12 @@ impl<'a> Decoder<'a> {
     }
 }
 
-impl MemberOffsets<'_> {
+impl SetMemberByteOffsets<'_> {
     /// Writes the whole set, encoding the selected `members` and copying all others from `record`.
     ///
     /// A removed member stays in the set as a tombstone, so no change ever deletes a member's bytes.
     pub(super) fn write_with_changes(&self, record: &[u8], encoder: &mut Encoder, members: &Members) {
-        encoder.writer.write_varint((self.skipped_member_count + members.len()) as u64);
+        encoder.writer.write_varint((self.undecoded_member_count + members.len()) as u64);
         let mut copied_until = self.members_byte_range.start;
         for (member, range) in &self.selected_members {
             let Some(presence) = members.get(*member) else { continue };

@@ -39,12 +39,12 @@ mod write;
 
 use bytes::Bytes;
 
-pub(crate) use decode::{Decoder, EntryNameReader, name_equals};
+pub(crate) use decode::{Decoder, SortedFieldNameReader, name_equals};
 pub use error::DecodeError;
-pub use excerpt::SkippedEntryCounts;
+pub use excerpt::UndecodedSessionFieldCounts;
 pub use header::{RecordHeader, is_revocation, read_header};
 pub(crate) use read::Reader;
-pub use shape::{FragmentTemplate, PlaceholderValues, split_into_template_and_values};
+pub use shape::{FragmentTemplate, WriteTemplateValues, extract_compression_template};
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
@@ -55,10 +55,10 @@ use super::Session;
 
 /// The original version of the record encoding, which every release can read. It is used for records that
 /// have no generation (the version number of a Redis key).
-const VERSION_WITHOUT_GENERATION: u8 = 1;
+const BASE_ENCODING_VERSION: u8 = 1;
 /// The encoding version of a record that stores a generation, a number that increases when a Redis key is
 /// deleted and created again. It requires on-disk data format 6.
-const VERSION_WITH_GENERATION: u8 = 2;
+const REDIS_GENERATION_ENCODING_VERSION: u8 = 2;
 
 /// The reserved attribute name that stores a session's idle timeout, if the timeout was changed after
 /// creation.
@@ -134,7 +134,7 @@ pub(crate) enum RecordSection {
     Counters = 8,
     Sets = 16,
     Rotations = 32,
-    ReplayAttempts = 64,
+    InvalidatedIdUses = 64,
     IdleExpiry = 128,
 }
 

@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use super::DecodeError;
 use super::read::Reader;
-use super::write::Writer;
+use super::write::RecordWriter;
 use crate::session::{Origin, ReplicaId, Session, SessionState, VersionVector};
 
 /// The origins (writing nodes and their incarnations) that a record refers to by index. The session's creator
@@ -17,12 +17,15 @@ pub struct OriginTable {
     origins: SmallVec<[Origin; 4]>,
     /// Whether the record being decoded has referred to each writer in the table, so that unused entries can
     /// be rejected as malformed. The first writer, the session's creator, has no flag.
-    is_origin_referenced: SmallVec<[bool; 8]>,
+    is_referenced_by_origin_index: SmallVec<[bool; 8]>,
 }
 
 impl OriginTable {
     pub(super) fn new(creator: Origin) -> Self {
-        Self { origins: SmallVec::from_buf_and_len([creator; 4], 1), is_origin_referenced: SmallVec::new() }
+        Self {
+            origins: SmallVec::from_buf_and_len([creator; 4], 1),
+            is_referenced_by_origin_index: SmallVec::new(),
+        }
     }
 
     pub(super) fn from_session(session: &Session) -> Self {
@@ -57,7 +60,7 @@ impl OriginTable {
             || self.origins.get(1..).is_some_and(|others| others.binary_search(&origin).is_ok())
     }
 
-    pub(super) fn write_to(&self, out: &mut Writer) {
+    pub(super) fn write_to(&self, out: &mut RecordWriter) {
         for (i, origin) in self.origins.iter().enumerate() {
             let more = u64::from(i + 1 < self.origins.len());
             out.write_varint(u64::from(origin.replica.0) << 1 | more);
@@ -76,7 +79,7 @@ impl OriginTable {
                 return Err(DecodeError::Malformed("origins out of order"));
             }
             origins.origins.push(origin);
-            origins.is_origin_referenced.push(false);
+            origins.is_referenced_by_origin_index.push(false);
         }
         Ok(origins)
     }
@@ -85,7 +88,7 @@ impl OriginTable {
     /// restart count), and whether another entry follows.
     #[inline(always)]
     fn read_entry(reader: &mut Reader<'_>) -> Result<(Origin, bool), DecodeError> {
-        reader.count_item_against_limit()?;
+        reader.count_decoded_item_and_check_limit()?;
         let head = reader.read_varint()?;
         let (Ok(replica), Ok(incarnation)) = (u16::try_from(head >> 1), u32::try_from(reader.read_varint()?))
         else {
@@ -94,7 +97,7 @@ impl OriginTable {
         Ok((Origin { replica: ReplicaId(replica), incarnation }, head & 1 == 1))
     }
 
-    pub(crate) fn session_creator(&self) -> Origin {
+    pub(crate) fn node_that_created_session(&self) -> Origin {
         self.origins.first().copied().unwrap_or_default()
     }
 
@@ -104,7 +107,7 @@ impl OriginTable {
         let index = usize::try_from(index).unwrap_or(usize::MAX);
         let origin = self.origins.get(index).ok_or(DecodeError::Malformed("unknown origin"))?;
         if let Some(other) = index.checked_sub(1) {
-            self.is_origin_referenced[other] = true;
+            self.is_referenced_by_origin_index[other] = true;
         }
         Ok(*origin)
     }
@@ -112,7 +115,7 @@ impl OriginTable {
     /// Checks that the decoded record referred to every writer in the table. The canonical encoding never
     /// lists an unused writer.
     pub(crate) fn check_all_referenced(&self) -> Result<(), DecodeError> {
-        let unused = self.is_origin_referenced.iter().any(|used| !used);
+        let unused = self.is_referenced_by_origin_index.iter().any(|used| !used);
         if unused { Err(DecodeError::Malformed("unused origin")) } else { Ok(()) }
     }
 }
@@ -155,6 +158,6 @@ pub(super) fn for_each_origin(session: &Session, visit: &mut impl FnMut(Origin))
         visit(share.origin);
     }
     for presence in body.sets.values().flat_map(|members| members.values()) {
-        vector(&presence.all_and_active_additions().0, visit);
+        vector(&presence.all_and_unremoved_add_vectors().0, visit);
     }
 }

@@ -15,90 +15,103 @@ use super::decode::{Decoder, name_equals};
 use super::encode::Encoder;
 use super::header::{self, RecordHeader};
 use super::origins::OriginTable;
-use super::write::Writer;
-use super::{DecodeError, DecodeLimits, RecordSection, SkippedEntryCounts};
+use super::write::RecordWriter;
+use super::{DecodeError, DecodeLimits, RecordSection, UndecodedSessionFieldCounts};
 use crate::session::{AttributeRef, Dot, Session, SessionView};
 
 /// When an update changes the length of an encoded record, records up to this size in bytes are copied to a
 /// new buffer, and larger ones are resized in place. Copying a small record is faster, because resizing reads
 /// allocator tables that are rarely in the CPU cache.
-const COPY_INSTEAD_OF_RESIZE_BYTES_MAX: usize = 2 << 10;
+const IN_PLACE_RESIZE_THRESHOLD_BYTES: usize = 2 << 10;
 
 /// A compact version vector: the ID of each writer's latest write, sorted by writer.
 type InlineVersionVector = SmallVec<[Dot; 2]>;
 
 /// The byte range of one attribute in an encoded record, and the attribute's causal history as a version
 /// vector.
-struct LocatedAttribute {
-    writes_byte_range: Range<usize>,
+struct AttributeToOverwrite {
+    byte_range_of_stored_writes: Range<usize>,
     version_vector: InlineVersionVector,
 }
 
 /// An encoded record that can be patched in place, with the locations of the attributes to overwrite. The
 /// record is the full state of a session that has not ended.
-pub(crate) struct PatchTarget<'r> {
+pub(crate) struct PatchableRecord<'r> {
     header: RecordHeader<'r>,
     origin_table: OriginTable,
     last_seen_ms: u64,
     last_seen_byte_range: Range<usize>,
-    located_attributes: SmallVec<[LocatedAttribute; 1]>,
+    attributes_to_overwrite: SmallVec<[AttributeToOverwrite; 1]>,
     /// How many attributes, counters and sets the record contains. The counts are used to enforce the limits
     /// on a session's size.
-    pub(crate) entry_counts: SkippedEntryCounts,
+    pub(crate) session_field_counts: UndecodedSessionFieldCounts,
 }
 
 /// A set of byte range replacements for one encoded record.
-pub struct Patch {
+pub struct EncodedRecordPatch {
     /// The replacements, sorted by offset. Each pairs a byte range in the record with the range in
     /// `replacement_writer` that replaces it.
-    splices: SmallVec<[(Range<usize>, Range<usize>); 2]>,
+    byte_range_replacements: SmallVec<[(Range<usize>, Range<usize>); 2]>,
     /// The buffer with the new bytes to insert into the record. For a local write, they are preceded by the
     /// encoded change that is sent to other replicas.
-    replacement_writer: Writer,
+    replacement_writer: RecordWriter,
     encoded_fragment_len: usize,
 }
 
-impl<'r> PatchTarget<'r> {
+impl<'r> PatchableRecord<'r> {
     /// Locates the named attributes in a record. Returns `None` if the record cannot be patched, an attribute
     /// is missing, or `names` is not sorted.
     pub(crate) fn locate_attributes<'n>(
         view: SessionView<'r>,
         names: impl Iterator<Item = &'n str>,
     ) -> Result<Option<Self>, DecodeError> {
-        if view.has_ended() || !view.is_complete() || !RecordSection::LastSeen.is_in_mask(view.section_mask) {
+        if view.has_ended()
+            || !view.has_full_session_state()
+            || !RecordSection::LastSeen.is_in_mask(view.section_mask)
+        {
             return Ok(None);
         }
-        let SessionView { header, mut decoder, section_mask, last_seen_ms, last_seen_byte_range, .. } = view;
+        let SessionView {
+            header,
+            mut decoder,
+            section_mask,
+            last_seen_ms,
+            last_use_timestamp_byte_range,
+            ..
+        } = view;
         if RecordSection::Auth.is_in_mask(section_mask) {
-            decoder.skip_auth()?;
+            decoder.skip_auth_state()?;
         }
         let mut names = names.peekable();
-        let mut located_attributes = SmallVec::new();
-        let mut entry_counts = SkippedEntryCounts::default();
+        let mut attributes_to_overwrite = SmallVec::new();
+        let mut session_field_counts = UndecodedSessionFieldCounts::default();
         decoder.for_each_entry(RecordSection::Attributes.is_in_mask(section_mask), |decoder, name| {
             // The attribute with the empty name stores the idle timeout, and does not count toward the limit.
-            entry_counts.attributes += usize::from(!name.is_empty());
+            session_field_counts.attributes += usize::from(!name.is_empty());
             match names.next_if(|wanted| name_equals(name, wanted) && !name.is_empty()) {
-                Some(_) => decoder.locate_attribute().map(|attribute| located_attributes.push(attribute)),
+                Some(_) => {
+                    decoder.locate_attribute().map(|attribute| attributes_to_overwrite.push(attribute))
+                }
                 None => decoder.skip_attribute(),
             }
         })?;
         decoder.for_each_entry(RecordSection::Counters.is_in_mask(section_mask), |decoder, _| {
-            entry_counts.counters += 1;
+            session_field_counts.counters += 1;
             decoder.for_each_counter_contribution(|_| {})
         })?;
         decoder.for_each_entry(RecordSection::Sets.is_in_mask(section_mask), |decoder, _| {
-            entry_counts.sets += 1;
-            entry_counts.set_members = entry_counts.set_members.max(decoder.skip_set_members()?);
+            session_field_counts.sets += 1;
+            session_field_counts.set_members =
+                session_field_counts.set_members.max(decoder.skip_set_members()?);
             Ok(())
         })?;
         let located = Self {
             header,
             origin_table: decoder.origin_table,
             last_seen_ms,
-            last_seen_byte_range,
-            located_attributes,
-            entry_counts,
+            last_seen_byte_range: last_use_timestamp_byte_range,
+            attributes_to_overwrite,
+            session_field_counts,
         };
         Ok(names.next().is_none().then_some(located))
     }
@@ -108,13 +121,13 @@ impl<'r> PatchTarget<'r> {
     ///
     /// Returns `None` if the record does not list the writing node among its writers yet, or if an attribute
     /// already includes the write `dot`.
-    pub(crate) fn build_write_patch(
+    pub(crate) fn build_attribute_overwrite_patch(
         mut self,
         (dot, hlc): (Dot, u64),
         attributes: &[AttributeRef<'_>],
         last_seen_ms: u64,
-    ) -> Option<Patch> {
-        for LocatedAttribute { version_vector, .. } in &mut self.located_attributes {
+    ) -> Option<EncodedRecordPatch> {
+        for AttributeToOverwrite { version_vector, .. } in &mut self.attributes_to_overwrite {
             if !self.origin_table.contains(dot.origin) || covers_dot(version_vector, dot) {
                 return None;
             }
@@ -135,18 +148,24 @@ impl<'r> PatchTarget<'r> {
         (dot, hlc): (Dot, u64),
         attributes: &[AttributeRef<'_>],
         last_seen_ms: u64,
-    ) -> Writer {
-        let referenced =
-            self.located_attributes.iter().flat_map(|located| located.version_vector.iter().chain([&dot]));
+    ) -> RecordWriter {
+        let referenced = self
+            .attributes_to_overwrite
+            .iter()
+            .flat_map(|located| located.version_vector.iter().chain([&dot]));
         // The fragment has its own origin table, so its indexes can differ from the record's. The patch must
         // encode the write again.
-        let mut origin_table = OriginTable::new(self.header.creation_stamp.origin);
+        let mut origin_table = OriginTable::new(self.header.creation_timestamp.origin);
         referenced.for_each(|referenced| origin_table.add(referenced.origin));
         let values_bytes: usize = attributes.iter().map(|attribute| attribute.bytes.len()).sum();
         // Reserve space for the patch too, which contains the values a second time.
-        let mut writer = Writer::new(256 + 2 * values_bytes);
-        let session_created_ms = self.header.creation_stamp.wall_ms();
-        header::write_header(&mut writer, &RecordHeader { is_complete: false, ..self.header }, &origin_table);
+        let mut writer = RecordWriter::new(256 + 2 * values_bytes);
+        let session_created_ms = self.header.creation_timestamp.wall_ms();
+        header::write_header(
+            &mut writer,
+            &RecordHeader { has_full_session_state: false, ..self.header },
+            &origin_table,
+        );
         writer.write_byte(
             RecordSection::LastSeen.mask_bit_if_present(last_seen_ms != 0)
                 | RecordSection::Attributes.mask_bit_if_present(!attributes.is_empty()),
@@ -155,7 +174,8 @@ impl<'r> PatchTarget<'r> {
             writer.write_varint(last_seen_ms.wrapping_sub(session_created_ms));
         }
         let mut encoder = Encoder { writer, origin_table, session_created_ms };
-        for (index, (attribute, located)) in attributes.iter().zip(&self.located_attributes).enumerate() {
+        for (index, (attribute, located)) in attributes.iter().zip(&self.attributes_to_overwrite).enumerate()
+        {
             encoder.writer.write_name(attribute.name, index + 1 < attributes.len());
             encoder.write_causal_metadata(dot, located.version_vector.iter().copied(), hlc, false);
             encoder.write_value_bytes(attribute.kind, attribute.bytes);
@@ -170,53 +190,61 @@ impl<'r> PatchTarget<'r> {
     /// change to send to other replicas.
     fn build_patch<T>(
         self,
-        fragment: Writer,
+        fragment: RecordWriter,
         last_seen_ms: u64,
         writes: impl IntoIterator<Item = T>,
         encode_write: impl Fn(&mut Encoder, &InlineVersionVector, T),
-    ) -> Patch {
+    ) -> EncodedRecordPatch {
         let encoded_fragment_len = fragment.buffer.len();
-        let session_created_ms = self.header.creation_stamp.wall_ms();
+        let session_created_ms = self.header.creation_timestamp.wall_ms();
         let mut encoder = Encoder { writer: fragment, origin_table: self.origin_table, session_created_ms };
-        let mut splices = SmallVec::new();
+        let mut byte_range_replacements = SmallVec::new();
         // The last touch time merges by maximum, so it is replaced only by a later time.
         if last_seen_ms > self.last_seen_ms {
             encoder.writer.write_varint(last_seen_ms.wrapping_sub(session_created_ms));
-            splices.push((self.last_seen_byte_range, encoded_fragment_len..encoder.writer.buffer.len()));
+            byte_range_replacements
+                .push((self.last_seen_byte_range, encoded_fragment_len..encoder.writer.buffer.len()));
         }
-        for (located, write) in self.located_attributes.iter().zip(writes) {
+        for (located, write) in self.attributes_to_overwrite.iter().zip(writes) {
             let start = encoder.writer.buffer.len();
             encode_write(&mut encoder, &located.version_vector, write);
-            splices.push((located.writes_byte_range.clone(), start..encoder.writer.buffer.len()));
+            byte_range_replacements
+                .push((located.byte_range_of_stored_writes.clone(), start..encoder.writer.buffer.len()));
         }
-        Patch { splices, replacement_writer: encoder.writer, encoded_fragment_len }
+        EncodedRecordPatch {
+            byte_range_replacements,
+            replacement_writer: encoder.writer,
+            encoded_fragment_len,
+        }
     }
 }
 
-impl Patch {
+impl EncodedRecordPatch {
     /// Builds a patch that applies `fragment`, a change from another replica, to the encoded `record`.
     ///
     /// A patch can only overwrite existing attributes and the session's last-used time. Returns `None` if the
     /// change needs a full merge, or has no effect.
     pub fn from_fragment(record: &Bytes, fragment: &Session, limits: &DecodeLimits) -> Option<Self> {
-        let body = super::excerpt::body_if_only_entries_changed(fragment)
+        let body = super::excerpt::as_change_to_session_fields_only(fragment)
             .filter(|it| it.counters.is_empty() && it.sets.is_empty())?;
         let names = body.attributes.keys().map(|name| &**name);
         let located =
-            PatchTarget::locate_attributes(SessionView::open(record, limits).ok()?, names).ok()??;
+            PatchableRecord::locate_attributes(SessionView::open(record, limits).ok()?, names).ok()??;
         // A patch never rewrites the header, so the two headers must match in everything but the `complete`
         // flag.
-        if located.header != (RecordHeader { is_complete: true, ..RecordHeader::from_session(fragment) }) {
+        if located.header
+            != (RecordHeader { has_full_session_state: true, ..RecordHeader::from_session(fragment) })
+        {
             return None;
         }
-        for (register, LocatedAttribute { version_vector, .. }) in
-            body.attributes.values().zip(&located.located_attributes)
+        for (register, AttributeToOverwrite { version_vector, .. }) in
+            body.attributes.values().zip(&located.attributes_to_overwrite)
         {
             let [write] = register.writes() else { return None };
             let mut origins = write.seen.dots.keys().chain([&write.dot.origin]);
             // The write must supersede all stored writes. A concurrent write would have to be kept next to
             // them, which needs a full merge.
-            let has_seen_all = version_vector.iter().all(|stored| write.covers_dot(*stored))
+            let has_seen_all = version_vector.iter().all(|stored| write.equals_or_has_seen(*stored))
                 || crate::injected_bug!(PatchDropsConcurrentWrites);
             if !has_seen_all
                 || covers_dot(version_vector, write.dot)
@@ -226,11 +254,15 @@ impl Patch {
             }
         }
         let registers = body.attributes.values();
-        let patch =
-            located.build_patch(Writer::new(256), body.last_seen_ms, registers, |encoder, _, register| {
+        let patch = located.build_patch(
+            RecordWriter::new(256),
+            body.last_seen_ms,
+            registers,
+            |encoder, _, register| {
                 encoder.write_register(register, Encoder::write_value);
-            });
-        (!patch.splices.is_empty()).then_some(patch)
+            },
+        );
+        (!patch.byte_range_replacements.is_empty()).then_some(patch)
     }
 
     /// Returns the write that this patch applies, encoded for sending to other replicas. Empty if the write
@@ -241,19 +273,21 @@ impl Patch {
 
     /// Returns the length that `record` will have after the patch, in bytes.
     pub fn patched_len(&self, record: &[u8]) -> usize {
-        self.splices.iter().fold(record.len(), |bytes, (old, new)| bytes + new.len() - old.len())
+        self.byte_range_replacements
+            .iter()
+            .fold(record.len(), |bytes, (old, new)| bytes + new.len() - old.len())
     }
 
     /// Applies the patch to the record that it was built for. If the record's buffer is shared, it is copied
     /// first, so other readers still see the old record.
     pub fn apply(&self, record: Bytes) -> Bytes {
         let bytes = self.patched_len(&record);
-        if record.is_unique() && (bytes == record.len() || bytes > COPY_INSTEAD_OF_RESIZE_BYTES_MAX) {
+        if record.is_unique() && (bytes == record.len() || bytes > IN_PLACE_RESIZE_THRESHOLD_BYTES) {
             let mut record = Vec::from(record);
             record.reserve_exact(bytes.saturating_sub(record.len()));
             // Splice from back to front, so that a change in length does not shift the ranges that are still
             // to be replaced.
-            for (old, new) in self.splices.iter().rev() {
+            for (old, new) in self.byte_range_replacements.iter().rev() {
                 let rest = old.end..record.len();
                 let end = old.start + new.len();
                 if end != old.end {
@@ -269,7 +303,7 @@ impl Patch {
         }
         let mut out = Vec::with_capacity(bytes);
         let mut copied_until = 0;
-        for (old, new) in &self.splices {
+        for (old, new) in &self.byte_range_replacements {
             out.extend_from_slice(&record[copied_until..old.start]);
             out.extend_from_slice(&self.replacement_writer.buffer[new.clone()]);
             copied_until = old.end;
@@ -294,14 +328,14 @@ impl Decoder<'_> {
     ) -> Result<(), DecodeError> {
         while has_more {
             let name;
-            (name, has_more) = self.reader.read_raw_name()?;
+            (name, has_more) = self.reader.read_name_without_utf8_check()?;
             read(self, name)?;
         }
         Ok(())
     }
 
     /// Reads the byte range and version vector of an attribute, and skips its values.
-    fn locate_attribute(&mut self) -> Result<LocatedAttribute, DecodeError> {
+    fn locate_attribute(&mut self) -> Result<AttributeToOverwrite, DecodeError> {
         let start = self.reader.position();
         let mut version_vector = InlineVersionVector::new();
         let mut add =
@@ -318,8 +352,8 @@ impl Decoder<'_> {
             self.reader.read_hlc(self.session_created_ms)?;
             self.reader.skip_value()?;
             if flags & 1 == 0 {
-                return Ok(LocatedAttribute {
-                    writes_byte_range: start..self.reader.position(),
+                return Ok(AttributeToOverwrite {
+                    byte_range_of_stored_writes: start..self.reader.position(),
                     version_vector,
                 });
             }

@@ -12,13 +12,13 @@ pub struct Reader<'a> {
     record: &'a Bytes,
     /// The bytes that have not been read yet.
     unread_bytes: &'a [u8],
-    item_budget_left: usize,
-    items_max: usize,
+    items_until_decode_limit: usize,
+    decoded_items_max: usize,
 }
 
 impl<'a> Reader<'a> {
-    pub(crate) fn new(record: &'a Bytes, items_max: usize) -> Self {
-        Self { record, unread_bytes: record, item_budget_left: items_max, items_max }
+    pub(crate) fn new(record: &'a Bytes, decoded_items_max: usize) -> Self {
+        Self { record, unread_bytes: record, items_until_decode_limit: decoded_items_max, decoded_items_max }
     }
 
     /// Returns the number of bytes read so far.
@@ -32,10 +32,13 @@ impl<'a> Reader<'a> {
 
     /// Counts one more decoded item, such as a name or a write, and fails if the record has more than
     /// `items_max` items. Call this before allocating memory for the item.
-    pub(crate) fn count_item_against_limit(&mut self) -> Result<(), DecodeError> {
-        let too_many =
-            DecodeError::TooLarge { what: "items", limit: self.items_max, actual: self.items_max + 1 };
-        self.item_budget_left = self.item_budget_left.checked_sub(1).ok_or(too_many)?;
+    pub(crate) fn count_decoded_item_and_check_limit(&mut self) -> Result<(), DecodeError> {
+        let too_many = DecodeError::TooLarge {
+            what: "items",
+            limit: self.decoded_items_max,
+            actual: self.decoded_items_max + 1,
+        };
+        self.items_until_decode_limit = self.items_until_decode_limit.checked_sub(1).ok_or(too_many)?;
         Ok(())
     }
 
@@ -108,13 +111,13 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads length-prefixed bytes without copying them. The result shares the record's buffer.
-    pub(crate) fn read_prefixed_bytes(&mut self) -> Result<Bytes, DecodeError> {
+    pub(crate) fn read_length_prefixed_bytes(&mut self) -> Result<Bytes, DecodeError> {
         let len = self.read_usize()?;
         self.read_shared_bytes(len)
     }
 
     /// Reads length-prefixed bytes as a borrowed slice.
-    pub(crate) fn read_prefixed_slice(&mut self) -> Result<&'a [u8], DecodeError> {
+    pub(crate) fn read_length_prefixed_slice(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = self.read_usize()?;
         self.read_slice(len)
     }
@@ -133,28 +136,28 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a length-prefixed UTF-8 string.
-    pub(crate) fn read_prefixed_str(&mut self) -> Result<&'a str, DecodeError> {
+    pub(crate) fn read_length_prefixed_str(&mut self) -> Result<&'a str, DecodeError> {
         let len = self.read_usize()?;
         self.read_utf8(len)
     }
 
     /// Reads the name of an attribute, counter or set. Returns the name, and whether another entry follows.
-    pub(crate) fn read_name(&mut self) -> Result<(&'a str, bool), DecodeError> {
+    pub(crate) fn read_name_and_has_more_flag(&mut self) -> Result<(&'a str, bool), DecodeError> {
         let head = self.read_usize()?;
         Ok((self.read_utf8(head >> 1)?, head & 1 == 1))
     }
 
     /// Reads the name of an attribute, counter or set as bytes, and returns it with whether another entry
-    /// follows. Unlike [`Self::read_name`], it skips UTF-8 validation, which is unnecessary for comparing
+    /// follows. Unlike [`Self::read_name_and_has_more_flag`], it skips UTF-8 validation, which is unnecessary for comparing
     /// names.
     #[inline(always)]
-    pub(crate) fn read_raw_name(&mut self) -> Result<(&'a [u8], bool), DecodeError> {
+    pub(crate) fn read_name_without_utf8_check(&mut self) -> Result<(&'a [u8], bool), DecodeError> {
         let head = self.read_usize()?;
         Ok((self.read_slice(head >> 1)?, head & 1 == 1))
     }
 
     /// Reads a hybrid logical clock timestamp that is encoded relative to `base_ms`. See
-    /// [`super::write::Writer::write_hlc`] for the format.
+    /// [`super::write::RecordWriter::write_hlc`] for the format.
     #[inline(always)]
     pub(crate) fn read_hlc(&mut self, base_ms: u64) -> Result<u64, DecodeError> {
         let head = self.read_varint()?;

@@ -18,11 +18,11 @@ thread_local! {
 }
 
 /// An output buffer for encoding a record.
-pub(super) struct Writer {
+pub(super) struct RecordWriter {
     pub(super) buffer: Vec<u8>,
 }
 
-impl Writer {
+impl RecordWriter {
     /// Creates a writer with room for at least `capacity` bytes.
     pub(super) fn new(capacity: usize) -> Self {
         if capacity > REUSABLE_BUFFER_BYTES_MAX {
@@ -79,7 +79,7 @@ impl Writer {
     }
 }
 
-impl Drop for Writer {
+impl Drop for RecordWriter {
     fn drop(&mut self) {
         // A capacity of 0 means that `finish` took the buffer. Storing the empty one would discard the
         // thread's reusable buffer.

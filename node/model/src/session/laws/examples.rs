@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::session::epoch::covers;
+use crate::session::epoch::includes_all_writes;
 use crate::session::history::{SESSION_CREATED_MS, creation_metadata, merge_all, origin};
 use crate::session::{
-    AuthBlock, Body, Counter, Dot, GlobalLogoutVector, Liveness, MemberPresence, Register, Revocation,
-    Session, Stamp, Value, ValueKind, VersionVector,
+    AuthState, Counter, Dot, GlobalLogoutVector, LiveSessionBody, Register, Revocation, Session,
+    SessionValidity, SetMemberPresence, Stamp, Value, ValueKind, VersionVector,
 };
 
 fn dot(replica: u16, seq: u64) -> Dot {
@@ -34,20 +34,20 @@ fn new_session() -> Session {
 fn fragment_does_not_affect_other_entries() {
     let mut full = new_session();
     for (seq, name) in ["a", "b", "c"].into_iter().enumerate() {
-        let mut body = Body::default();
+        let mut body = LiveSessionBody::default();
         let dot = dot(1, seq as u64 + 1);
         body.attributes
             .insert(name.into(), Register::default().write(dot, SESSION_CREATED_MS << 16, text_value("1")));
-        body.sets.entry("set".into()).or_default().insert(name.into(), MemberPresence::default().add(dot));
-        full.merge(full.fragment(body));
+        body.sets.entry("set".into()).or_default().insert(name.into(), SetMemberPresence::default().add(dot));
+        full.merge(full.fragment_with_changes(body));
     }
-    let mut body = Body::default();
+    let mut body = LiveSessionBody::default();
     body.attributes.insert("b".into(), full.body().unwrap().attributes["b"].write(dot(2, 9), 1, None));
-    full.merge(full.fragment(body));
+    full.merge(full.fragment_with_changes(body));
     let body = full.body().unwrap();
     let named: Vec<_> = body.attributes.iter().filter(|(_, register)| register.value().is_some()).collect();
     assert_eq!(named.len(), 2);
-    assert!(body.sets["set"].values().all(MemberPresence::is_present));
+    assert!(body.sets["set"].values().all(SetMemberPresence::is_present));
 }
 
 #[test]
@@ -77,25 +77,25 @@ fn a_removal_that_arrives_before_its_value_still_removes_it() {
     let added = Register::default().write(dot(1, 1), 10, text_value("1"));
     let removed = added.write(dot(2, 1), 11, None);
     assert_eq!(merge_pair(&removed, &added, Register::merge), removed);
-    let present = MemberPresence::default().add(dot(1, 1));
+    let present = SetMemberPresence::default().add(dot(1, 1));
     let absent = present.remove();
-    assert!(!merge_pair(&absent, &present, MemberPresence::merge).is_present());
-    assert!(!merge_pair(&MemberPresence::default(), &absent, MemberPresence::merge).is_present());
+    assert!(!merge_pair(&absent, &present, SetMemberPresence::merge).is_present());
+    assert!(!merge_pair(&SetMemberPresence::default(), &absent, SetMemberPresence::merge).is_present());
 }
 
 #[test]
 fn addition_wins_over_concurrent_removal() {
-    let start = MemberPresence::default().add(dot(1, 1));
+    let start = SetMemberPresence::default().add(dot(1, 1));
     let again = start.add(dot(2, 1));
     let removed = start.remove();
-    assert!(merge_pair(&removed, &again, MemberPresence::merge).is_present());
-    assert!(merge_pair(&again, &removed, MemberPresence::merge).is_present());
+    assert!(merge_pair(&removed, &again, SetMemberPresence::merge).is_present());
+    assert!(merge_pair(&again, &removed, SetMemberPresence::merge).is_present());
 }
 
 #[test]
 fn concurrent_logins_resolve_to_the_lower_privilege_and_never_mix() {
     let login = |principal: &str, level| {
-        Some(AuthBlock { principal: Arc::from(principal), level, ..AuthBlock::default() })
+        Some(AuthState { principal: Arc::from(principal), level, ..AuthState::default() })
     };
     let guest = Register::default().write(dot(1, 1), 10, login("guest", 1));
     let admin = Register::default().write(dot(2, 1), 20, login("admin", 3));
@@ -143,9 +143,9 @@ fn revocation_drops_the_content_and_needs_no_full_state() {
     let stamp = Stamp { hlc: 1, origin: origin(2, 1) };
     let revoked = live.to_tombstone(Revocation { stamp, seq: 3, reason: "logout".into() });
     assert_eq!(merge_all([live.clone(), revoked.clone()]), revoked);
-    assert_eq!(merge_all([revoked.clone(), live.fragment(Body::default())]), revoked);
+    assert_eq!(merge_all([revoked.clone(), live.fragment_with_changes(LiveSessionBody::default())]), revoked);
     assert_eq!(revoked.expires_at_ms(), live.birth.absolute_deadline_ms);
-    assert_eq!(revoked.liveness(u64::MAX), Liveness::Revoked);
+    assert_eq!(revoked.liveness(u64::MAX), SessionValidity::Revoked);
 }
 
 #[test]
@@ -153,12 +153,13 @@ fn a_session_is_live_until_its_idle_or_absolute_deadline() {
     let mut session = new_session();
     let idle_end_ms = SESSION_CREATED_MS + session.birth.idle_timeout_ms;
     assert_eq!(session.expires_at_ms(), idle_end_ms);
-    assert_eq!(session.liveness(idle_end_ms - 1), Liveness::Live);
-    assert_eq!(session.liveness(idle_end_ms), Liveness::Expired);
+    assert_eq!(session.liveness(idle_end_ms - 1), SessionValidity::Live);
+    assert_eq!(session.liveness(idle_end_ms), SessionValidity::Expired);
     let last_seen_ms = session.birth.absolute_deadline_ms - 1;
-    session.merge(session.fragment(Body { last_seen_ms, ..Body::default() }));
+    session
+        .merge(session.fragment_with_changes(LiveSessionBody { last_seen_ms, ..LiveSessionBody::default() }));
     assert_eq!(session.expires_at_ms(), session.birth.absolute_deadline_ms);
-    assert_eq!(session.liveness(last_seen_ms), Liveness::Live);
+    assert_eq!(session.liveness(last_seen_ms), SessionValidity::Live);
 }
 
 #[test]
@@ -170,7 +171,11 @@ fn latest_idle_timeout_wins_whether_shorter_or_longer() {
         let last_seen_ms = SESSION_CREATED_MS + after_ms;
         merge_pair(
             state,
-            &state.fragment(Body { last_seen_ms, idle_timeout_ms, ..Body::default() }),
+            &state.fragment_with_changes(LiveSessionBody {
+                last_seen_ms,
+                idle_timeout_ms,
+                ..LiveSessionBody::default()
+            }),
             Session::merge,
         )
     };
@@ -194,44 +199,50 @@ fn latest_idle_timeout_wins_whether_shorter_or_longer() {
 
 #[test]
 fn a_partial_record_is_never_live() {
-    let partial = new_session().fragment(Body { last_seen_ms: SESSION_CREATED_MS, ..Body::default() });
-    assert_eq!(partial.liveness(SESSION_CREATED_MS), Liveness::Partial);
-    assert_eq!(partial.liveness(SESSION_CREATED_MS + 3_600_000), Liveness::Partial);
-    assert_eq!(partial.liveness(partial.birth.absolute_deadline_ms), Liveness::Expired);
-    assert_eq!(merge_all([partial, new_session()]).liveness(SESSION_CREATED_MS), Liveness::Live);
+    let partial = new_session().fragment_with_changes(LiveSessionBody {
+        last_seen_ms: SESSION_CREATED_MS,
+        ..LiveSessionBody::default()
+    });
+    assert_eq!(partial.liveness(SESSION_CREATED_MS), SessionValidity::Partial);
+    assert_eq!(partial.liveness(SESSION_CREATED_MS + 3_600_000), SessionValidity::Partial);
+    assert_eq!(partial.liveness(partial.birth.absolute_deadline_ms), SessionValidity::Expired);
+    assert_eq!(merge_all([partial, new_session()]).liveness(SESSION_CREATED_MS), SessionValidity::Live);
 }
 
 #[test]
 fn global_logout_ends_logins_that_had_not_seen_it() {
     let mut epoch = GlobalLogoutVector::default();
-    assert!(epoch.is_covered_by(&VersionVector::new()));
-    let before = epoch.vector().clone();
+    assert!(epoch.are_all_logouts_included_in(&VersionVector::new()));
+    let before = epoch.as_version_vector().clone();
     epoch.record_global_logout(dot(1, 4));
-    assert!(!epoch.is_covered_by(&before));
-    let between = epoch.vector().clone();
+    assert!(!epoch.are_all_logouts_included_in(&before));
+    let between = epoch.as_version_vector().clone();
     let mut elsewhere = GlobalLogoutVector::default();
     elsewhere.record_global_logout(dot(2, 1));
     epoch.merge(elsewhere);
-    assert!(!epoch.is_covered_by(&between));
-    assert!(epoch.is_covered_by(epoch.vector()));
-    assert!(covers(epoch.vector(), &between));
+    assert!(!epoch.are_all_logouts_included_in(&between));
+    assert!(epoch.are_all_logouts_included_in(epoch.as_version_vector()));
+    assert!(includes_all_writes(epoch.as_version_vector(), &between));
 }
 
 #[test]
 fn debug_output_hides_user_data() {
-    let auth = AuthBlock {
+    let auth = AuthState {
         principal: "alice".into(),
         csrf_secret: Bytes::from_static(b"hush"),
-        ..AuthBlock::default()
+        ..AuthState::default()
     };
     let mut session = new_session();
-    let mut body = Body { auth: Register::default().write(dot(1, 1), 1, Some(auth)), ..Body::default() };
+    let mut body = LiveSessionBody {
+        auth: Register::default().write(dot(1, 1), 1, Some(auth)),
+        ..LiveSessionBody::default()
+    };
     body.attributes.insert("card".into(), Register::default().write(dot(1, 1), 1, text_value("4711")));
     body.sets
         .entry("devices".into())
         .or_default()
-        .insert("phone".into(), MemberPresence::default().add(dot(1, 1)));
-    session.merge(session.fragment(body));
+        .insert("phone".into(), SetMemberPresence::default().add(dot(1, 1)));
+    session.merge(session.fragment_with_changes(body));
     let shown = format!("{session:?}");
     assert!(["alice", "hush", "4711", "phone"].iter().all(|secret| !shown.contains(secret)), "{shown}");
 }

@@ -11,8 +11,8 @@ use super::history::{
     self, ReplicaSimulation, any_history, any_history_of_live_session, is_revoked, merge_all,
 };
 use super::{
-    Body, Counter, CreationMetadata, DecodeLimits, Liveness, MemberPresence, Register, ReplayAttempts,
-    Revocation, Session, SessionState, SessionView,
+    Counter, CreationMetadata, DecodeLimits, InvalidatedIdUses, LiveSessionBody, Register, Revocation,
+    Session, SessionState, SessionValidity, SessionView, SetMemberPresence,
 };
 
 fn check_merge_laws<T: Clone + PartialEq + Debug>(
@@ -40,7 +40,7 @@ fn pick_three_sessions(world: &ReplicaSimulation, picks: &[prop::sample::Index; 
 }
 
 /// Extracts the same field from the bodies of three sessions, and uses the default value where it is missing.
-fn extract_field<T: Default>(sessions: &[Session; 3], get: impl Fn(&Body) -> Option<T>) -> [T; 3] {
+fn extract_field<T: Default>(sessions: &[Session; 3], get: impl Fn(&LiveSessionBody) -> Option<T>) -> [T; 3] {
     std::array::from_fn(|i| sessions[i].body().and_then(&get).unwrap_or_default())
 }
 
@@ -52,8 +52,8 @@ fn small_creation_metadata() -> impl Strategy<Value = CreationMetadata> {
             created: super::Stamp { hlc, origin: history::origin(id, 1) },
             absolute_deadline_ms,
             idle_timeout_ms,
-            generation: super::Generation::NONE,
-            redis_logout_rule_code: 0,
+            redis_key_generation: super::RedisKeyGeneration::NONE,
+            redis_after_delete_rule_code: 0,
         }
     })
 }
@@ -68,7 +68,7 @@ proptest! {
     ) {
         let mut of = pick_three_sessions(&ReplicaSimulation::run(&history), &picks);
         for ((session, birth), (epoch, renewal)) in of.iter_mut().zip(births).zip(generations) {
-            session.birth = CreationMetadata { generation: super::Generation { epoch_hlc: epoch, rewrites_in_epoch: renewal }, ..birth };
+            session.birth = CreationMetadata { redis_key_generation: super::RedisKeyGeneration { major_version_hlc: epoch, minor_version: renewal }, ..birth };
         }
         let [a, b, c] = of;
         check_merge_laws(&a, &b, &c, Session::merge)?;
@@ -84,11 +84,11 @@ proptest! {
     fn merge_of_each_field_obeys_crdt_laws(history in any_history_of_live_session(), picks in any::<[prop::sample::Index; 3]>()) {
         let of = pick_three_sessions(&ReplicaSimulation::run(&history), &picks);
         let [a, b, c] = extract_field(&of, |body| Some(body.clone()));
-        check_merge_laws(&a, &b, &c, Body::merge)?;
+        check_merge_laws(&a, &b, &c, LiveSessionBody::merge)?;
         let [a, b, c] = extract_field(&of, |body| Some(body.ids.clone()));
         check_merge_laws(&a, &b, &c, Register::merge)?;
         let [a, b, c] = extract_field(&of, |body| Some(body.replays.clone()));
-        check_merge_laws(&a, &b, &c, ReplayAttempts::merge)?;
+        check_merge_laws(&a, &b, &c, InvalidatedIdUses::merge)?;
         let [a, b, c] = extract_field(&of, |body| Some(body.idle_timeout_ms.clone()));
         check_merge_laws(&a, &b, &c, Register::merge)?;
         let [a, b, c] = extract_field(&of, |body| Some(body.auth.clone()));
@@ -98,7 +98,7 @@ proptest! {
         let [a, b, c] = extract_field(&of, |body| body.counters.get("a").cloned());
         check_merge_laws(&a, &b, &c, Counter::merge)?;
         let [a, b, c] = extract_field(&of, |body| body.sets.get("a")?.get(b"x".as_slice()).cloned());
-        check_merge_laws(&a, &b, &c, MemberPresence::merge)?;
+        check_merge_laws(&a, &b, &c, SetMemberPresence::merge)?;
     }
 
     #[test]
@@ -167,7 +167,7 @@ proptest! {
         match (&all.root, first) {
             (SessionState::Revoked(revocation), Some(first)) => {
                 prop_assert_eq!(revocation.stamp, first);
-                prop_assert_eq!(all.liveness(now_ms), Liveness::Revoked);
+                prop_assert_eq!(all.liveness(now_ms), SessionValidity::Revoked);
             }
             (SessionState::Live(_), None) => {}
             _ => prop_assert!(false, "revoked if and only if someone revoked it"),
@@ -187,8 +187,8 @@ proptest! {
         let Some(body) = all.body() else { return Ok(()) };
         prop_assert_eq!(body.lapsed, first);
         if let Some(first) = first {
-            prop_assert_eq!(all.liveness(now_ms), Liveness::Expired);
-            prop_assert_eq!(body, &Body::after_idle_expiry(body.last_seen_ms, first));
+            prop_assert_eq!(all.liveness(now_ms), SessionValidity::Expired);
+            prop_assert_eq!(body, &LiveSessionBody::emptied_by_idle_timeout(body.last_seen_ms, first));
             let uses = world.states_and_fragments().into_iter().filter_map(|session| Some(session.body()?.last_seen_ms));
             prop_assert_eq!(Some(body.last_seen_ms), uses.max());
             let state = all.encode();
@@ -214,7 +214,7 @@ proptest! {
             let deadline_ms = session.birth.absolute_deadline_ms;
             prop_assert!(session.expires_at_ms() <= deadline_ms);
             let at_deadline = session.liveness(deadline_ms);
-            prop_assert!(matches!(at_deadline, Liveness::Expired | Liveness::Revoked));
+            prop_assert!(matches!(at_deadline, SessionValidity::Expired | SessionValidity::Revoked));
         }
     }
 }

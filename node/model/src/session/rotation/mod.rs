@@ -5,21 +5,21 @@
 
 use std::fmt;
 
-use super::register::{Register, Write};
-use super::secret::SecretHash;
+use super::register::{Register, RegisterWrite};
+use super::secret::SessionIdSecretHash;
 use super::{Dot, Stamp};
 
 /// The maximum number of replaced IDs that a session remembers. Older IDs are treated as unknown.
 pub const REPLACED_IDS_MAX: usize = 8;
 
 /// The longest grace period during which a replaced ID is still accepted, in milliseconds.
-pub const GRACE_MS_MAX: u64 = 600_000;
+pub const OLD_ID_GRACE_PERIOD_MS_MAX: u64 = 600_000;
 
 /// One rotation of a session's ID.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Rotation {
     /// The hash of the secret part of the new session ID.
-    pub secret: SecretHash,
+    pub secret: SessionIdSecretHash,
     /// The timestamp of the most recent ID rotation without a grace period, such as a login. Only this
     /// rotation and the rotations that causally precede it count.
     ///
@@ -38,7 +38,7 @@ pub struct Rotation {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ReplacedId {
     /// The hash of the secret part of the replaced session ID.
-    pub secret: SecretHash,
+    pub secret: SessionIdSecretHash,
     /// The end of the ID's grace period, in milliseconds since the Unix epoch. 0 means that the ID is no
     /// longer accepted.
     pub accepted_until_ms: u64,
@@ -58,10 +58,10 @@ pub enum SessionIdStatus {
     Unknown,
 }
 
-impl Write<Rotation> {
+impl RegisterWrite<Rotation> {
     /// Returns the sort key that picks the winner among concurrent rotations. The highest key wins.
     fn conflict_sort_key(&self) -> (Option<Stamp>, Stamp) {
-        (self.last_login_stamp().filter(|_| !crate::injected_bug!(LaterRoutineBeatsLogin)), self.stamp())
+        (self.last_login_stamp().filter(|_| !crate::injected_bug!(LaterRoutineBeatsLogin)), self.timestamp())
     }
 
     fn last_login_stamp(&self) -> Option<Stamp> {
@@ -79,26 +79,26 @@ impl Register<Rotation> {
     /// Returns the write that set the session's current ID, or `None` if the ID was never rotated. If several
     /// rotations were concurrent, this is the one that wins the conflict.
     #[must_use]
-    pub fn winning_rotation(&self) -> Option<&Write<Rotation>> {
+    pub fn winning_rotation(&self) -> Option<&RegisterWrite<Rotation>> {
         self.writes().iter().max_by_key(|write| write.conflict_sort_key())
     }
 
     /// Returns the hash of the secret part of the session's current ID.
     #[must_use]
-    pub fn current_secret(&self) -> SecretHash {
+    pub fn current_secret(&self) -> SessionIdSecretHash {
         self.winning_rotation()
             .and_then(|write| write.value.as_ref())
-            .map_or(SecretHash::ORIGINAL_ID, |it| it.secret)
+            .map_or(SessionIdSecretHash::FOR_UNROTATED_ID, |it| it.secret)
     }
 
     /// Checks whether the session ID that a client presented is accepted at `now_ms`, in milliseconds since
     /// the Unix epoch.
     #[must_use]
-    pub fn check_id(&self, presented: &SecretHash, now_ms: u64) -> SessionIdStatus {
+    pub fn check_id(&self, presented: &SessionIdSecretHash, now_ms: u64) -> SessionIdStatus {
         if *presented == self.current_secret() {
             return SessionIdStatus::Current;
         }
-        match self.grace_period_end_ms(presented) {
+        match self.old_session_id_accepted_until_ms(presented) {
             None => SessionIdStatus::Unknown,
             Some(until_ms) if now_ms < until_ms => SessionIdStatus::Alias,
             Some(_) if crate::injected_bug!(ReplacedIdIsAccepted) => SessionIdStatus::Alias,
@@ -109,17 +109,24 @@ impl Register<Rotation> {
     /// Records a rotation of the session ID, which supersedes all known rotations. Returns the updated CRDT
     /// register, which is also the change to replicate.
     #[must_use]
-    pub fn rotate(&self, dot: Dot, stamp: Stamp, secret: SecretHash, grace_ms: u64, now_ms: u64) -> Self {
+    pub fn rotate(
+        &self,
+        dot: Dot,
+        stamp: Stamp,
+        secret: SessionIdSecretHash,
+        grace_ms: u64,
+        now_ms: u64,
+    ) -> Self {
         let grace_ends_ms = if grace_ms == 0 { 0 } else { now_ms.saturating_add(grace_ms) };
-        let cut = self.winning_rotation().and_then(Write::last_login_stamp);
-        let cut = if grace_ms == 0 { Some(raise_stamp_above(cut, stamp)) } else { cut };
+        let cut = self.winning_rotation().and_then(RegisterWrite::last_login_stamp);
+        let cut = if grace_ms == 0 { Some(ensure_timestamp_is_later(cut, stamp)) } else { cut };
         let mut replaced =
             vec![ReplacedId { secret: self.current_secret(), accepted_until_ms: grace_ends_ms }];
         // The new write supersedes all concurrent rotations, so it must carry over their IDs and grace
         // periods.
-        for earlier in self.known_secret_hashes() {
+        for earlier in self.known_session_id_hashes() {
             if replaced.len() < REPLACED_IDS_MAX && replaced.iter().all(|it| it.secret != earlier) {
-                let until_ms = self.grace_period_end_ms(&earlier).unwrap_or_default();
+                let until_ms = self.old_session_id_accepted_until_ms(&earlier).unwrap_or_default();
                 // A rotation without a grace period also ends all earlier grace periods. Otherwise, a
                 // pre-login ID would give access to the logged-in session.
                 let is_accepted =
@@ -136,10 +143,10 @@ impl Register<Rotation> {
     ///
     /// Rotating the ID at login cancels all earlier and concurrent grace periods. Otherwise, an ID from
     /// before the login could access the logged-in session.
-    fn grace_period_end_ms(&self, presented: &SecretHash) -> Option<u64> {
+    fn old_session_id_accepted_until_ms(&self, presented: &SessionIdSecretHash) -> Option<u64> {
         let winner = self.winning_rotation()?;
         // The first ID always existed, so it counts as replaced even after it has dropped off the list.
-        let mut until_ms = (*presented == SecretHash::ORIGINAL_ID).then_some(0);
+        let mut until_ms = (*presented == SessionIdSecretHash::FOR_UNROTATED_ID).then_some(0);
         for (write, rotation) in self.writes().iter().filter_map(|it| Some((it, it.value.as_ref()?))) {
             let has_seen_last_login = write.last_login_stamp() == winner.last_login_stamp();
             let grace_as_loser = (rotation.secret == *presented).then_some(rotation.grace_ends_ms);
@@ -153,7 +160,7 @@ impl Register<Rotation> {
 
     /// Returns the hashes of the session's current and replaced IDs. The IDs that clients are most likely to
     /// present come first.
-    fn known_secret_hashes(&self) -> Vec<SecretHash> {
+    fn known_session_id_hashes(&self) -> Vec<SessionIdSecretHash> {
         let mut writes: Vec<_> = self.writes().iter().collect();
         writes.sort_by_key(|write| std::cmp::Reverse(write.conflict_sort_key()));
         let rotations: Vec<_> = writes.into_iter().filter_map(|write| write.value.as_ref()).collect();
@@ -167,7 +174,7 @@ impl Register<Rotation> {
 /// An ID rotation without a grace period, such as a login, stores the result in `Rotation::cut`. The higher
 /// timestamp lets it win over concurrent rotations that still store `earlier`, even if this node's clock is
 /// behind.
-fn raise_stamp_above(earlier: Option<Stamp>, stamp: Stamp) -> Stamp {
+fn ensure_timestamp_is_later(earlier: Option<Stamp>, stamp: Stamp) -> Stamp {
     match earlier {
         Some(cut) if cut >= stamp => Stamp { hlc: cut.hlc.saturating_add(1), ..stamp },
         _ => stamp,
@@ -188,7 +195,7 @@ pub const REPLACED_MAX: usize = REPLACED_IDS_MAX;
 #[doc(hidden)]
 pub type Replaced = ReplacedId;
 
-impl Write<Rotation> {
+impl RegisterWrite<Rotation> {
     #[deprecated(note = "renamed to `has_no_grace_period`")]
     #[doc(hidden)]
     pub fn is_cut(&self) -> bool {
@@ -199,7 +206,7 @@ impl Write<Rotation> {
 impl Register<Rotation> {
     #[deprecated(note = "renamed to `check_id`")]
     #[doc(hidden)]
-    pub fn judge(&self, presented: &SecretHash, now_ms: u64) -> SessionIdStatus {
+    pub fn judge(&self, presented: &SessionIdSecretHash, now_ms: u64) -> SessionIdStatus {
         self.check_id(presented, now_ms)
     }
 }
@@ -207,7 +214,7 @@ impl Register<Rotation> {
 impl Register<Rotation> {
     #[deprecated(note = "renamed to `winning_rotation`")]
     #[doc(hidden)]
-    pub fn current(&self) -> Option<&Write<Rotation>> {
+    pub fn current(&self) -> Option<&RegisterWrite<Rotation>> {
         self.winning_rotation()
     }
 }
@@ -215,6 +222,10 @@ impl Register<Rotation> {
 #[deprecated(note = "renamed to `SessionIdStatus`")]
 #[doc(hidden)]
 pub type IdVerdict = SessionIdStatus;
+
+#[deprecated(note = "renamed to `OLD_ID_GRACE_PERIOD_MS_MAX`")]
+#[doc(hidden)]
+pub const GRACE_MS_MAX: u64 = OLD_ID_GRACE_PERIOD_MS_MAX;
 
 #[cfg(test)]
 mod tests;

@@ -2,10 +2,10 @@ use super::*;
 use crate::session::history::origin;
 
 const NOW_MS: u64 = 1_000_000;
-const FIRST_ID: SecretHash = SecretHash::ORIGINAL_ID;
+const FIRST_ID: SessionIdSecretHash = SessionIdSecretHash::FOR_UNROTATED_ID;
 
-fn hash(number: u8) -> SecretHash {
-    SecretHash([number; 16])
+fn hash(number: u8) -> SessionIdSecretHash {
+    SessionIdSecretHash([number; 16])
 }
 
 /// Returns the register after `replica` rotates the ID at `NOW_MS + after_ms`. A `grace_ms` of 0 simulates a
@@ -32,7 +32,7 @@ fn merge_both_ways(first: &Register<Rotation>, second: &Register<Rotation>) -> R
     forward
 }
 
-fn verdict_at(ids: &Register<Rotation>, presented: SecretHash, after_ms: u64) -> SessionIdStatus {
+fn verdict_at(ids: &Register<Rotation>, presented: SessionIdSecretHash, after_ms: u64) -> SessionIdStatus {
     ids.check_id(&presented, NOW_MS + after_ms)
 }
 

@@ -10,7 +10,8 @@ fn fragment_contains_only_the_written_attribute() {
     assert_eq!(other.attributes.keys().map(AsRef::as_ref).collect::<Vec<_>>(), ["b"]);
     let (state, again) = apply_update(&state, 4, &set_attribute("a", "3"));
     let expected = session_body(&state).attributes["a"].clone();
-    let alone = Body { attributes: [("a".into(), expected.clone())].into(), ..Body::default() };
+    let alone =
+        LiveSessionBody { attributes: [("a".into(), expected.clone())].into(), ..LiveSessionBody::default() };
     assert_eq!(again, alone);
     assert_eq!(expected.writes().len(), 1, "a write must replace the writes it has observed");
     assert_eq!((expected.writes()[0].dot, expected.value()), (dot(4), Some(&text_value("3"))));
@@ -44,7 +45,7 @@ fn command_uses_one_dot_and_last_value_per_name_wins() {
     assert_eq!(session_body(&state).attributes["a"].value(), Some(&text_value("3")));
     assert!(fragment.attributes.values().all(|it| it.writes().len() == 1 && it.writes()[0].dot == dot(2)));
     let additions: Vec<_> =
-        fragment.sets["set"].values().map(|it| it.all_and_active_additions().0.dots).collect();
+        fragment.sets["set"].values().map(|it| it.all_and_unremoved_add_vectors().0.dots).collect();
     assert_eq!(additions, [[(origin(1), 2)].into(), [(origin(1), 2)].into()]);
 }
 
@@ -70,7 +71,7 @@ fn counter_fragment_contains_only_the_writers_share() {
     assert_eq!(step_at(Some(&state), 4, 1, &add_to_counter(0)).unwrap().fragment, None);
     let overflow = step_at(Some(&state), 4, 1, &add_to_counter(i64::MAX));
     assert!(
-        matches!(overflow, Err(StepError::InvalidArgument { field: "add_counters", .. })),
+        matches!(overflow, Err(SessionCommandError::InvalidArgument { field: "add_counters", .. })),
         "{overflow:?}"
     );
 }
@@ -81,7 +82,8 @@ fn set_fragment_contains_only_changed_members() {
     let (state, fragment) = apply_update(&state, 3, &change_members(&["z"], &["x"]));
     let members = &fragment.sets["set"];
     assert_eq!(members.keys().map(|name| &name[..]).collect::<Vec<_>>(), [b"x", b"z"]);
-    let present: Vec<_> = session_body(&state).sets["set"].values().map(MemberPresence::is_present).collect();
+    let present: Vec<_> =
+        session_body(&state).sets["set"].values().map(SetMemberPresence::is_present).collect();
     assert_eq!(present, [false, true, true]);
     let nothing = step_at(Some(&state), 4, 1, &change_members(&[], &["x", "never"])).unwrap();
     assert_eq!((nothing.fragment, nothing.state), (None, state));
@@ -90,12 +92,15 @@ fn set_fragment_contains_only_changed_members() {
 #[test]
 fn login_replaces_the_whole_auth_block() {
     let login = |level| {
-        let auth = AuthBlock { principal: "p".into(), level, ..AuthBlock::default() };
+        let auth = AuthState { principal: "p".into(), level, ..AuthState::default() };
         update_command(Changes { set_auth: Some(auth), ..Changes::default() })
     };
     let (state, _) = apply_update(&new_session(), 2, &login(1));
     let (state, fragment) = apply_update(&state, 3, &login(2));
-    assert_eq!(fragment, Body { auth: session_body(&state).auth.clone(), ..Body::default() });
+    assert_eq!(
+        fragment,
+        LiveSessionBody { auth: session_body(&state).auth.clone(), ..LiveSessionBody::default() }
+    );
     assert_eq!(fragment.auth.writes().len(), 1);
     assert_eq!(fragment.auth.value().unwrap().level, 2);
 }
@@ -126,6 +131,6 @@ fn rejects_update_with_unmet_expectation() {
         (1, vec![("a", one()), ("b", one())]),
         (0, vec![("gone", one())]),
     ] {
-        assert_eq!(expecting(&unsatisfied).unwrap_err(), StepError::NotAsExpected { index });
+        assert_eq!(expecting(&unsatisfied).unwrap_err(), SessionCommandError::NotAsExpected { index });
     }
 }

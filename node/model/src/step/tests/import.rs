@@ -35,11 +35,11 @@ fn import_keeps_writes_made_after_export() {
 fn import_does_not_resurrect_ended_session() {
     let exported = session_with_content();
     let ended = step_at(Some(&exported), 4, 3, &revoke_command("logout")).unwrap().state;
-    assert_eq!(step_at(Some(&ended), 5, 4, &import_command(&exported)), Err(StepError::Revoked));
+    assert_eq!(step_at(Some(&ended), 5, 4, &import_command(&exported)), Err(SessionCommandError::Revoked));
     for existing in [None, Some(&exported)] {
         assert_eq!(
             step_at(existing, 5, IDLE_TIMEOUT_MS + 1, &import_command(&exported)),
-            Err(StepError::Expired)
+            Err(SessionCommandError::Expired)
         );
     }
 }
@@ -52,17 +52,20 @@ fn imported_tombstone_wins_in_either_order_and_takes_the_import_dot() {
         let state = step_at(existing, 9, 4, &import_command(&ended)).unwrap().state;
         let SessionState::Revoked(revocation) = &state.root else { panic!("{state:?}") };
         assert_eq!((revocation.seq, &*revocation.reason), (9, "logout"));
-        assert_eq!(step_at(Some(&state), 10, 5, &import_command(&exported)), Err(StepError::Revoked));
+        assert_eq!(
+            step_at(Some(&state), 10, 5, &import_command(&exported)),
+            Err(SessionCommandError::Revoked)
+        );
     }
 }
 
 #[test]
 fn newer_generation_replaces_tombstone_of_older_one() {
     let mut first = session_with_content();
-    first.birth.generation = Generation::NONE.next_for_absent_key(0);
+    first.birth.redis_key_generation = RedisKeyGeneration::NONE.next_for_key_creation(0);
     let deleted = step_at(Some(&first), 4, 3, &revoke_command("logout")).unwrap().state;
     let mut second = session_with_content();
-    second.birth.generation = deleted.birth.generation.next_after_rewrite();
+    second.birth.redis_key_generation = deleted.birth.redis_key_generation.next_after_key_overwrite();
     assert_eq!(step_at(Some(&deleted), 5, 4, &import_command(&second)).unwrap().state, second);
     assert_eq!(step_at(Some(&second), 5, 4, &import_command(&deleted)).unwrap().fragment, None);
 }
@@ -70,23 +73,32 @@ fn newer_generation_replaces_tombstone_of_older_one() {
 #[test]
 fn rejects_partial_forged_and_future_imports() {
     let exported = session_with_content();
-    let part = exported.fragment(session_body(&exported).clone());
+    let part = exported.fragment_with_changes(session_body(&exported).clone());
     for wrong in [
         step_at(None, 4, 3, &import_command(&part)),
         step_at(None, 2, 3, &import_command(&exported)),
         step_at(None, 4, 0, &import_command(&exported)),
     ] {
-        assert!(matches!(wrong, Err(StepError::InvalidArgument { field: "state", .. })), "{wrong:?}");
+        assert!(
+            matches!(wrong, Err(SessionCommandError::InvalidArgument { field: "state", .. })),
+            "{wrong:?}"
+        );
     }
-    assert_eq!(step_at(Some(&part), 4, 3, &import_command(&exported)), Err(StepError::Partial));
+    assert_eq!(step_at(Some(&part), 4, 3, &import_command(&exported)), Err(SessionCommandError::Partial));
 }
 
 #[test]
 fn does_not_merge_sessions_from_different_clusters() {
     let local = session_with_content();
-    let foreign = local.clone().with_renamed_origins(&|origin| origin.to_foreign(&[7; 16])).unwrap();
-    assert_eq!(step_at(Some(&local), 4, 3, &import_command(&foreign)), Err(StepError::AlreadyExists));
-    assert_eq!(step_at(Some(&foreign), 4, 3, &import_command(&local)), Err(StepError::AlreadyExists));
+    let foreign = local.clone().with_renamed_origins(&|origin| origin.to_imported_origin(&[7; 16])).unwrap();
+    assert_eq!(
+        step_at(Some(&local), 4, 3, &import_command(&foreign)),
+        Err(SessionCommandError::AlreadyExists)
+    );
+    assert_eq!(
+        step_at(Some(&foreign), 4, 3, &import_command(&local)),
+        Err(SessionCommandError::AlreadyExists)
+    );
     // The foreign session's dots do not collide with this node's, even with the same replica ID and
     // incarnation.
     let output = step_at(None, 1, 3, &import_command(&foreign)).unwrap();

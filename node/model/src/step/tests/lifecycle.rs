@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn create_returns_complete_session_as_its_fragment() {
-    let auth = AuthBlock { principal: "p".into(), level: 1, ..AuthBlock::default() };
+    let auth = AuthState { principal: "p".into(), level: 1, ..AuthState::default() };
     let changes = Changes {
         set_attributes: vec![("a".into(), text_value("1"))],
         add_counters: vec![("n".into(), 2)],
@@ -20,15 +20,16 @@ fn create_returns_complete_session_as_its_fragment() {
         created: stamp(START_MS),
         absolute_deadline_ms: START_MS + ABSOLUTE_TIMEOUT_MS,
         idle_timeout_ms: IDLE_TIMEOUT_MS,
-        generation: crate::session::Generation::NONE,
-        redis_logout_rule_code: 0,
+        redis_key_generation: crate::session::RedisKeyGeneration::NONE,
+        redis_after_delete_rule_code: 0,
     };
     let mut expected = Session::new(birth);
     let SessionState::Live(body) = &mut expected.root else { panic!("expected a live session") };
     let hlc = START_MS << 16;
     body.attributes.insert("a".into(), Register::default().write(dot(1), hlc, Some(text_value("1"))));
     body.counters.insert("n".into(), Counter::default().add(origin(1), 2).unwrap());
-    let members = [(Bytes::from_static(b"x"), MemberPresence::default().add(dot(1)))].into_iter().collect();
+    let members =
+        [(Bytes::from_static(b"x"), SetMemberPresence::default().add(dot(1)))].into_iter().collect();
     body.sets.insert("set".into(), members);
     body.auth = Register::default().write(dot(1), hlc, Some(auth));
     assert_eq!(output.state, expected);
@@ -44,8 +45,8 @@ fn skips_touch_within_five_percent_of_idle_timeout() {
     assert_eq!((short.fragment, short.state, short.reply), (None, state.clone(), reply));
     let after_ms = IDLE_TIMEOUT_MS / 20 + 1;
     let long = step_at(Some(&state), 2, after_ms, &Command::Touch).unwrap();
-    let seen = Body { last_seen_ms: START_MS + after_ms, ..Body::default() };
-    assert_eq!(long.fragment, Some(state.fragment(seen)));
+    let seen = LiveSessionBody { last_seen_ms: START_MS + after_ms, ..LiveSessionBody::default() };
+    assert_eq!(long.fragment, Some(state.fragment_with_changes(seen)));
     assert_eq!(long.reply, Reply::Touched { expires_at_ms: START_MS + after_ms + IDLE_TIMEOUT_MS });
     assert_eq!(session_body(&long.state).last_seen_ms, START_MS + after_ms);
     // The same threshold applies to an update, which moves the deadline only if `touch` is set.
@@ -68,10 +69,13 @@ fn session_expires_exactly_at_its_deadline() {
     let state = new_session();
     assert!(step_at(Some(&state), 2, IDLE_TIMEOUT_MS - 1, &Command::Touch).is_ok());
     for command in [Command::Touch, set_attribute("a", "1"), revoke_command("late")] {
-        assert_eq!(step_at(Some(&state), 2, IDLE_TIMEOUT_MS, &command).unwrap_err(), StepError::Expired);
+        assert_eq!(
+            step_at(Some(&state), 2, IDLE_TIMEOUT_MS, &command).unwrap_err(),
+            SessionCommandError::Expired
+        );
     }
     let again = step_at(Some(&state), 2, ABSOLUTE_TIMEOUT_MS, &create_command(Changes::default()));
-    assert_eq!(again.unwrap_err(), StepError::Revoked, "an ID must never be reused");
+    assert_eq!(again.unwrap_err(), SessionCommandError::Revoked, "an ID must never be reused");
 }
 
 #[test]
@@ -86,33 +90,33 @@ fn revocation_drops_content_and_is_permanent() {
     let again = step_at(Some(&ended.state), 4, 9, &revoke_command("other")).unwrap();
     assert_eq!((again.fragment, &again.state, again.reply), (None, &ended.state, ended.reply));
     for command in [Command::Touch, set_attribute("a", "1"), create_command(Changes::default())] {
-        assert_eq!(step_at(Some(&ended.state), 4, 9, &command).unwrap_err(), StepError::Revoked);
+        assert_eq!(step_at(Some(&ended.state), 4, 9, &command).unwrap_err(), SessionCommandError::Revoked);
     }
 }
 
 #[test]
 fn partial_session_accepts_only_revocation() {
     let state = new_session();
-    let partial = state.fragment(Body::default());
+    let partial = state.fragment_with_changes(LiveSessionBody::default());
     for command in [Command::Touch, set_attribute("a", "1"), create_command(Changes::default())] {
-        assert_eq!(step_at(Some(&partial), 2, 1, &command).unwrap_err(), StepError::Partial);
+        assert_eq!(step_at(Some(&partial), 2, 1, &command).unwrap_err(), SessionCommandError::Partial);
     }
-    // A partial record does not have the last touch, so only the absolute deadline applies.
+    // An incomplete record does not have the last touch, so only the absolute deadline applies.
     assert!(step_at(Some(&partial), 2, IDLE_TIMEOUT_MS, &revoke_command("logout")).unwrap().state.complete);
     assert_eq!(
         step_at(Some(&partial), 2, ABSOLUTE_TIMEOUT_MS, &revoke_command("late")).unwrap_err(),
-        StepError::Expired
+        SessionCommandError::Expired
     );
 }
 
 #[test]
 fn missing_session_duplicate_create_and_empty_update_change_nothing() {
     for command in [Command::Touch, set_attribute("a", "1"), revoke_command("logout")] {
-        assert_eq!(step_at(None, 1, 0, &command).unwrap_err(), StepError::NotFound);
+        assert_eq!(step_at(None, 1, 0, &command).unwrap_err(), SessionCommandError::NotFound);
     }
     assert_eq!(
         step_at(Some(&new_session()), 2, 1, &create_command(Changes::default())).unwrap_err(),
-        StepError::AlreadyExists
+        SessionCommandError::AlreadyExists
     );
     let nothing = step_at(Some(&new_session()), 2, 1, &update_command(Changes::default())).unwrap();
     assert_eq!((nothing.fragment, nothing.state), (None, new_session()));
@@ -142,10 +146,10 @@ fn idle_timeout_can_change_and_repeats_are_coalesced() {
     let (long, _) = set_idle_timeout(&state, 0, long_ms);
     // The touch threshold is based on the current idle timeout, not the one from creation.
     assert_eq!(
-        set_idle_timeout(&long, long_ms / TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX, long_ms),
+        set_idle_timeout(&long, long_ms / RENEWALS_PER_IDLE_TIMEOUT_MAX, long_ms),
         (long.clone(), false)
     );
-    assert!(set_idle_timeout(&long, long_ms / TOUCH_WRITES_PER_IDLE_TIMEOUT_MAX + 1, long_ms).1);
+    assert!(set_idle_timeout(&long, long_ms / RENEWALS_PER_IDLE_TIMEOUT_MAX + 1, long_ms).1);
     assert!(set_idle_timeout(&long, 1, IDLE_TIMEOUT_MS).1, "a shorter idle timeout must apply immediately");
     // A request that keeps the same deadline is not written, unless the last touch is older than the
     // threshold.
@@ -184,5 +188,5 @@ fn lapse_ends_session_only_if_expired_and_not_touched_since() {
     assert_eq!(again.fragment, None);
     let ended = step_at(Some(&state), 3, 1, &revoke_command("logout")).unwrap().state;
     assert_eq!(step_at(Some(&ended), 4, IDLE_TIMEOUT_MS, &lapse(START_MS)).unwrap().fragment, None);
-    assert_eq!(step_at(None, 4, IDLE_TIMEOUT_MS, &lapse(START_MS)), Err(StepError::NotFound));
+    assert_eq!(step_at(None, 4, IDLE_TIMEOUT_MS, &lapse(START_MS)), Err(SessionCommandError::NotFound));
 }

@@ -11,12 +11,12 @@ fn each_limit_is_enforced() {
             dot: dot(3),
             stamp: stamp(now_ms),
             now_ms,
-            shown: SecretHash::ORIGINAL_ID,
+            shown: SessionIdSecretHash::FOR_UNROTATED_ID,
             limits: &limits,
-            unread: SkippedEntryCounts::default(),
+            unread: UndecodedSessionFieldCounts::default(),
         };
         match step(Some(state), &command, &ctx) {
-            Err(StepError::LimitExceeded { field, limit, actual }) => (field, limit, actual),
+            Err(SessionCommandError::LimitExceeded { field, limit, actual }) => (field, limit, actual),
             other => panic!("{other:?}"),
         }
     };
@@ -26,14 +26,14 @@ fn each_limit_is_enforced() {
         limits
     };
     let two_sets = || {
-        let other = SetChange { name: "other".into(), ..set_change(&["x"], &[]) };
+        let other = SetMemberChanges { name: "other".into(), ..set_change(&["x"], &[]) };
         update_command(Changes { change_sets: vec![set_change(&["x"], &[]), other], ..Changes::default() })
     };
     let two_counters = || {
         update_command(Changes { add_counters: vec![("m".into(), 1), ("n".into(), 1)], ..Changes::default() })
     };
     let login = || {
-        let auth = AuthBlock { principal: "four".into(), roles: vec!["two".into()], ..AuthBlock::default() };
+        let auth = AuthState { principal: "four".into(), roles: vec!["two".into()], ..AuthState::default() };
         update_command(Changes { set_auth: Some(auth), ..Changes::default() })
     };
     assert_eq!(
@@ -56,7 +56,7 @@ fn each_limit_is_enforced() {
     assert_eq!(exceeded(limits_with(|it| it.member_bytes_max = 1), member), ("member_bytes_max", 1, 2));
     assert_eq!(exceeded(limits_with(|it| it.auth_bytes_max = 6), login()), ("auth_bytes_max", 6, 7));
     let unnamed = step_at(Some(&new_session()), 2, 1, &set_attribute("", "1"));
-    assert!(matches!(unnamed, Err(StepError::InvalidArgument { field: "name", .. })));
+    assert!(matches!(unnamed, Err(SessionCommandError::InvalidArgument { field: "name", .. })));
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn rejects_timeouts_outside_their_limits() {
     for (idle_ms, absolute_ms, name) in invalid_cases {
         let outcome = create_with(idle_ms, absolute_ms);
         assert!(
-            matches!(outcome, Err(StepError::InvalidArgument { field, .. }) if field == name),
+            matches!(outcome, Err(SessionCommandError::InvalidArgument { field, .. }) if field == name),
             "{outcome:?}"
         );
     }

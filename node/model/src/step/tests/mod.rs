@@ -10,7 +10,7 @@ mod rotation;
 use bytes::Bytes;
 
 use super::*;
-use crate::session::{Origin, ReplicaId, SkippedEntryCounts, Value, ValueKind};
+use crate::session::{Origin, ReplicaId, UndecodedSessionFieldCounts, Value, ValueKind};
 
 const START_MS: u64 = 1_800_000_000_000;
 const IDLE_TIMEOUT_MS: u64 = 200_000;
@@ -38,16 +38,16 @@ fn step_at(
     seq: u64,
     after_ms: u64,
     command: &Command,
-) -> Result<StepOutput, StepError> {
+) -> Result<StepOutput, SessionCommandError> {
     let now_ms = START_MS + after_ms;
     let limits = test_limits();
     let ctx = StepContext {
         dot: dot(seq),
         stamp: stamp(now_ms),
         now_ms,
-        shown: SecretHash::ORIGINAL_ID,
+        shown: SessionIdSecretHash::FOR_UNROTATED_ID,
         limits: &limits,
-        unread: SkippedEntryCounts::default(),
+        unread: UndecodedSessionFieldCounts::default(),
     };
     step(state.cloned(), command, &ctx)
 }
@@ -56,10 +56,10 @@ fn text_value(text: &str) -> Value {
     Value { kind: ValueKind::Text, bytes: Bytes::copy_from_slice(text.as_bytes()) }
 }
 
-fn set_change(add: &[&'static str], remove: &[&'static str]) -> SetChange {
+fn set_change(add: &[&'static str], remove: &[&'static str]) -> SetMemberChanges {
     let members =
         |names: &[&'static str]| names.iter().map(|name| Bytes::from_static(name.as_bytes())).collect();
-    SetChange { name: "set".into(), add: members(add), remove: members(remove) }
+    SetMemberChanges { name: "set".into(), add: members(add), remove: members(remove) }
 }
 
 fn create_command(changes: Changes) -> Command {
@@ -101,7 +101,7 @@ fn new_session() -> Session {
 
 /// Applies an update, and returns the new state and the fragment's body. Asserts that merging the fragment
 /// into a copy of the old state gives the same result.
-fn apply_update(state: &Session, seq: u64, command: &Command) -> (Session, Body) {
+fn apply_update(state: &Session, seq: u64, command: &Command) -> (Session, LiveSessionBody) {
     let output = step_at(Some(state), seq, 1, command).unwrap();
     assert_eq!(output.reply, Reply::Updated);
     let fragment = output.fragment.expect("the update must produce a fragment");
@@ -113,6 +113,6 @@ fn apply_update(state: &Session, seq: u64, command: &Command) -> (Session, Body)
     (output.state, fragment.body().unwrap().clone())
 }
 
-fn session_body(session: &Session) -> &Body {
+fn session_body(session: &Session) -> &LiveSessionBody {
     session.body().unwrap()
 }

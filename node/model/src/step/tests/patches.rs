@@ -3,12 +3,12 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::session::codec::patch::Patch;
+use crate::session::codec::patch::EncodedRecordPatch;
 use crate::session::history::{ReplicaSimulation, SESSION_CREATED_MS, any_history, merge_all};
 use crate::session::{DecodeLimits, SessionView};
 
 /// Returns the patched record. Asserts that patching a copy and patching in place give the same bytes.
-fn apply_patch_both_ways(patch: &Patch, record: &Bytes) -> Bytes {
+fn apply_patch_both_ways(patch: &EncodedRecordPatch, record: &Bytes) -> Bytes {
     let before = record.to_vec();
     let copied = patch.apply(record.clone());
     assert_eq!(*record, before, "a reader's copy of the record must not change");
@@ -18,14 +18,18 @@ fn apply_patch_both_ways(patch: &Patch, record: &Bytes) -> Bytes {
 }
 
 /// Runs an update on the overwrite fast path. Returns `None` if it needs a full step.
-fn try_patch_update(record: &Bytes, update: &Update, ctx: &StepContext<'_>) -> Option<OverwriteOutcome> {
+fn try_patch_update(
+    record: &Bytes,
+    update: &Update,
+    ctx: &StepContext<'_>,
+) -> Option<AttributeOverwriteOutcome> {
     let command = Command::Update(update.clone());
     let view = SessionView::open(record, &DecodeLimits::default()).unwrap();
     try_overwrite_attributes(view, &overwritten_attributes(&command)?, &command, ctx)
 }
 
 fn any_update() -> impl Strategy<Value = Update> {
-    let name = prop_oneof![9 => Just("a"), 9 => Just("b"), 1 => Just("")].prop_map(Name::from);
+    let name = prop_oneof![9 => Just("a"), 9 => Just("b"), 1 => Just("")].prop_map(SessionFieldName::from);
     let text = prop_oneof![0..5_usize, 4_000..5_000_usize].prop_map(|bytes| text_value(&"x".repeat(bytes)));
     let idle_timeout_ms = prop::option::weighted(0.2, prop_oneof![Just(1_800_000), Just(600_000)]);
     let parts = (prop::collection::vec((name, text), 0..3), any::<[bool; 2]>(), idle_timeout_ms);
@@ -48,14 +52,14 @@ proptest! {
             let (origin, now_ms, record) = (origin(replica), SESSION_CREATED_MS + after_ms, state.encode());
             let (dot, stamp) = (Dot { origin, seq }, Stamp { hlc: now_ms << 16 | (seq % 2), origin });
             let current = state.body().filter(|_| seq % 7 > 0).map(|body| body.ids.current_secret());
-            let shown = current.unwrap_or(SecretHash::ORIGINAL_ID);
-            let ctx = StepContext { dot, stamp, now_ms, shown, limits, unread: SkippedEntryCounts::default() };
+            let shown = current.unwrap_or(SessionIdSecretHash::FOR_UNROTATED_ID);
+            let ctx = StepContext { dot, stamp, now_ms, shown, limits, unread: UndecodedSessionFieldCounts::default() };
             let patched = try_patch_update(&record, &update, &ctx);
             let stepped = step(Some(state.clone()), &Command::Update(update), &ctx);
-            if let Some(OverwriteOutcome::Unchanged) = patched {
+            if let Some(AttributeOverwriteOutcome::Unchanged) = patched {
                 prop_assert!(stepped.as_ref().unwrap().fragment.is_none());
             }
-            if let Some(OverwriteOutcome::Patch(patch)) = patched {
+            if let Some(AttributeOverwriteOutcome::RecordChanged(patch)) = patched {
                 let stepped = stepped.as_ref().unwrap();
                 prop_assert_eq!(apply_patch_both_ways(&patch, &record), stepped.state.encode());
                 prop_assert_eq!(patch.encoded_fragment(), stepped.fragment.as_ref().unwrap().encode());
@@ -71,7 +75,7 @@ proptest! {
             let held = merge_all(fragments[..arrived].to_vec());
             let record = held.encode();
             for fragment in &fragments {
-                let Some(patch) = Patch::from_fragment(&record, fragment, &DecodeLimits::default()) else { continue };
+                let Some(patch) = EncodedRecordPatch::from_fragment(&record, fragment, &DecodeLimits::default()) else { continue };
                 prop_assert_eq!(apply_patch_both_ways(&patch, &record), merge_all([held.clone(), fragment.clone()]).encode());
             }
         }
@@ -85,15 +89,17 @@ fn attribute_overwrite_is_patched_on_writer_and_replicas() {
     let limits = &test_limits();
     let decode = DecodeLimits::default();
     let now_ms = START_MS + 2;
-    let shown = SecretHash::ORIGINAL_ID;
-    let unread = SkippedEntryCounts::default();
+    let shown = SessionIdSecretHash::FOR_UNROTATED_ID;
+    let unread = UndecodedSessionFieldCounts::default();
     let ctx = StepContext { dot: dot(3), stamp: stamp(now_ms), now_ms, shown, limits, unread };
-    let Some(OverwriteOutcome::Patch(patch)) = try_patch_update(&record, &update, &ctx) else {
+    let Some(AttributeOverwriteOutcome::RecordChanged(patch)) = try_patch_update(&record, &update, &ctx)
+    else {
         panic!("expected a patch")
     };
     let fragment = Bytes::copy_from_slice(patch.encoded_fragment());
     let merge =
-        Patch::from_fragment(&record, &Session::decode(&fragment, &decode).unwrap(), &decode).unwrap();
+        EncodedRecordPatch::from_fragment(&record, &Session::decode(&fragment, &decode).unwrap(), &decode)
+            .unwrap();
     assert_eq!(apply_patch_both_ways(&patch, &record), apply_patch_both_ways(&merge, &record));
     let original_address = record.as_ptr();
     assert_eq!(patch.apply(record).as_ptr(), original_address);

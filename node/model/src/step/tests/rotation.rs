@@ -3,18 +3,18 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::session::epoch::covers;
-use crate::session::{Hlc, Rotation, SecretHash, SessionIdStatus, Write};
+use crate::session::epoch::includes_all_writes;
+use crate::session::{Hlc, RegisterWrite, Rotation, SessionIdSecretHash, SessionIdStatus};
 
 const GRACE_MS: u64 = 1_000;
 const CLOCK_JUMP_MS: u64 = 1_000_000;
 
-fn secret_hash(number: u8) -> SecretHash {
-    SecretHash([number; 16])
+fn secret_hash(number: u8) -> SessionIdSecretHash {
+    SessionIdSecretHash([number; 16])
 }
 
 fn rotate_command(to: u8, grace_ms: u64, changes: Changes) -> Command {
-    Command::Rotate(Rotate {
+    Command::Rotate(RotateSessionId {
         secret: secret_hash(to),
         grace_ms,
         update: Update { changes, touch: true, ..Update::default() },
@@ -25,11 +25,11 @@ fn rotate_command(to: u8, grace_ms: u64, changes: Changes) -> Command {
 /// after the start time.
 fn step_with_id(
     state: &Session,
-    shown: SecretHash,
+    shown: SessionIdSecretHash,
     seq: u64,
     after_ms: u64,
     command: &Command,
-) -> Result<StepOutput, StepError> {
+) -> Result<StepOutput, SessionCommandError> {
     let now_ms = START_MS + after_ms;
     let limits = test_limits();
     let ctx = StepContext {
@@ -38,7 +38,7 @@ fn step_with_id(
         now_ms,
         shown,
         limits: &limits,
-        unread: SkippedEntryCounts::default(),
+        unread: UndecodedSessionFieldCounts::default(),
     };
     step(Some(state.clone()), command, &ctx)
 }
@@ -54,7 +54,7 @@ fn sample_commands() -> [Command; 4] {
 
 #[test]
 fn login_changes_content_and_id_in_one_fragment() {
-    let auth = AuthBlock { principal: "ada".into(), level: 1, ..AuthBlock::default() };
+    let auth = AuthState { principal: "ada".into(), level: 1, ..AuthState::default() };
     let changes = Changes { set_auth: Some(auth), ..Changes::default() };
     let before = new_session();
     let output = step_at(Some(&before), 2, 1, &rotate_command(1, 0, changes)).unwrap();
@@ -67,13 +67,13 @@ fn login_changes_content_and_id_in_one_fragment() {
     assert_eq!(&*session_body(&copy).auth.value().unwrap().principal, "ada");
     for command in sample_commands() {
         assert_eq!(
-            step_with_id(&copy, SecretHash::ORIGINAL_ID, 3, 2, &command),
-            Err(StepError::Rotated),
+            step_with_id(&copy, SessionIdSecretHash::FOR_UNROTATED_ID, 3, 2, &command),
+            Err(SessionCommandError::Rotated),
             "{command:?}"
         );
         assert_eq!(
             step_with_id(&copy, secret_hash(7), 3, 2, &command),
-            Err(StepError::NotFound),
+            Err(SessionCommandError::NotFound),
             "{command:?}"
         );
         assert!(step_with_id(&copy, secret_hash(1), 3, 2, &command).is_ok(), "{command:?}");
@@ -88,30 +88,30 @@ fn old_id_allows_everything_except_rotation_during_grace_period() {
     let grace_end_ms = GRACE_MS;
     for command in &sample_commands()[..3] {
         assert!(
-            step_with_id(&state, SecretHash::ORIGINAL_ID, 3, last_valid_ms, command).is_ok(),
+            step_with_id(&state, SessionIdSecretHash::FOR_UNROTATED_ID, 3, last_valid_ms, command).is_ok(),
             "{command:?}"
         );
         assert_eq!(
-            step_with_id(&state, SecretHash::ORIGINAL_ID, 3, grace_end_ms, command),
-            Err(StepError::Rotated),
+            step_with_id(&state, SessionIdSecretHash::FOR_UNROTATED_ID, 3, grace_end_ms, command),
+            Err(SessionCommandError::Rotated),
             "{command:?}"
         );
     }
     let again = step_with_id(
         &state,
-        SecretHash::ORIGINAL_ID,
+        SessionIdSecretHash::FOR_UNROTATED_ID,
         3,
         last_valid_ms,
         &rotate_command(2, GRACE_MS, Changes::default()),
     );
-    assert_eq!(again, Err(StepError::AlreadyRotated));
+    assert_eq!(again, Err(SessionCommandError::AlreadyRotated));
 }
 
 #[test]
 fn rotation_retry_is_idempotent_with_old_or_new_id() {
     let command = rotate_command(1, 0, Changes { add_counters: vec![("n".into(), 1)], ..Changes::default() });
     let state = step_at(Some(&new_session()), 2, 0, &command).unwrap().state;
-    for shown in [SecretHash::ORIGINAL_ID, secret_hash(1)] {
+    for shown in [SessionIdSecretHash::FOR_UNROTATED_ID, secret_hash(1)] {
         let again = step_with_id(&state, shown, 3, 1, &command).unwrap();
         assert_eq!((again.reply, again.fragment), (Reply::Rotated { secret: secret_hash(1) }, None));
         assert_eq!(again.state, state);
@@ -120,13 +120,16 @@ fn rotation_retry_is_idempotent_with_old_or_new_id() {
 
 #[test]
 fn rejects_grace_period_above_limit() {
-    let grace_ms_max = crate::session::rotation::GRACE_MS_MAX;
+    let grace_ms_max = crate::session::rotation::OLD_ID_GRACE_PERIOD_MS_MAX;
     assert!(
         step_at(Some(&new_session()), 2, 0, &rotate_command(1, grace_ms_max, Changes::default())).is_ok()
     );
     let rejected =
         step_at(Some(&new_session()), 2, 0, &rotate_command(1, grace_ms_max + 1, Changes::default()));
-    assert!(matches!(rejected, Err(StepError::InvalidArgument { field: "grace_ms", .. })), "{rejected:?}");
+    assert!(
+        matches!(rejected, Err(SessionCommandError::InvalidArgument { field: "grace_ms", .. })),
+        "{rejected:?}"
+    );
 }
 
 #[test]
@@ -134,36 +137,53 @@ fn marks_replay_only_for_replaced_id_and_once_per_minute() {
     let state =
         step_at(Some(&new_session()), 2, 0, &rotate_command(1, GRACE_MS, Changes::default())).unwrap().state;
     for (shown, after_ms) in
-        [(SecretHash::ORIGINAL_ID, 0), (secret_hash(1), GRACE_MS), (secret_hash(7), GRACE_MS)]
+        [(SessionIdSecretHash::FOR_UNROTATED_ID, 0), (secret_hash(1), GRACE_MS), (secret_hash(7), GRACE_MS)]
     {
         let output = step_with_id(&state, shown, 3, after_ms, &Command::MarkReplay).unwrap();
         assert_eq!((output.fragment, &output.state), (None, &state));
     }
-    let marked = step_with_id(&state, SecretHash::ORIGINAL_ID, 3, GRACE_MS, &Command::MarkReplay).unwrap();
+    let marked =
+        step_with_id(&state, SessionIdSecretHash::FOR_UNROTATED_ID, 3, GRACE_MS, &Command::MarkReplay)
+            .unwrap();
     let fragment = marked.fragment.unwrap();
     assert_eq!(fragment.body().unwrap().replays.attempts().len(), 1);
     assert_eq!(fragment.body().unwrap().last_seen_ms, 0, "a replay must not extend the session");
-    let soon =
-        step_with_id(&marked.state, SecretHash::ORIGINAL_ID, 4, GRACE_MS + 59_999, &Command::MarkReplay)
-            .unwrap();
+    let soon = step_with_id(
+        &marked.state,
+        SessionIdSecretHash::FOR_UNROTATED_ID,
+        4,
+        GRACE_MS + 59_999,
+        &Command::MarkReplay,
+    )
+    .unwrap();
     assert_eq!(soon.fragment, None);
-    let later =
-        step_with_id(&marked.state, SecretHash::ORIGINAL_ID, 4, GRACE_MS + 60_000, &Command::MarkReplay)
-            .unwrap();
+    let later = step_with_id(
+        &marked.state,
+        SessionIdSecretHash::FOR_UNROTATED_ID,
+        4,
+        GRACE_MS + 60_000,
+        &Command::MarkReplay,
+    )
+    .unwrap();
     assert_eq!(session_body(&later.state).replays.attempts().len(), 2);
 }
 
 #[test]
 fn partial_session_can_be_revoked_only_with_a_known_id() {
     let full = new_session();
-    let part = full.fragment(Body::default());
-    assert_eq!(step_with_id(&part, secret_hash(1), 3, 0, &revoke_command("logout")), Err(StepError::Partial));
-    assert!(step_with_id(&part, SecretHash::ORIGINAL_ID, 3, 0, &revoke_command("logout")).is_ok());
+    let part = full.fragment_with_changes(LiveSessionBody::default());
+    assert_eq!(
+        step_with_id(&part, secret_hash(1), 3, 0, &revoke_command("logout")),
+        Err(SessionCommandError::Partial)
+    );
+    assert!(
+        step_with_id(&part, SessionIdSecretHash::FOR_UNROTATED_ID, 3, 0, &revoke_command("logout")).is_ok()
+    );
     let part =
         step_at(Some(&full), 2, 0, &rotate_command(1, 0, Changes::default())).unwrap().fragment.unwrap();
     assert_eq!(
-        step_with_id(&part, SecretHash::ORIGINAL_ID, 3, 0, &revoke_command("logout")),
-        Err(StepError::Rotated)
+        step_with_id(&part, SessionIdSecretHash::FOR_UNROTATED_ID, 3, 0, &revoke_command("logout")),
+        Err(SessionCommandError::Rotated)
     );
     assert!(step_with_id(&part, secret_hash(1), 3, 0, &revoke_command("logout")).is_ok());
 }
@@ -221,9 +241,9 @@ struct RotationSimulation {
     clocks: Vec<Hlc>,
     last_seqs: [u64; 3],
     now_ms: u64,
-    issued_ids: Vec<SecretHash>,
+    issued_ids: Vec<SessionIdSecretHash>,
     /// The rotations that had no grace period, as at a login.
-    login_rotations: Vec<Write<Rotation>>,
+    login_rotations: Vec<RegisterWrite<Rotation>>,
     written_attributes: Vec<String>,
 }
 
@@ -236,7 +256,7 @@ impl RotationSimulation {
             clocks: vec![Hlc::starting_after(START_MS << 16); 3],
             last_seqs: [1; 3],
             now_ms: START_MS,
-            issued_ids: vec![SecretHash::ORIGINAL_ID],
+            issued_ids: vec![SessionIdSecretHash::FOR_UNROTATED_ID],
             login_rotations: Vec::new(),
             written_attributes: Vec::new(),
         }
@@ -273,7 +293,7 @@ impl RotationSimulation {
                 for clock in &mut self.clocks {
                     // Synchronize the clocks, so that later timestamps are higher than those of merged
                     // writes.
-                    clock.observe(self.now_ms << 16, self.now_ms, 0).unwrap();
+                    clock.observe_remote_timestamp(self.now_ms << 16, self.now_ms, 0).unwrap();
                 }
                 self.states[*to].merge(fragment);
             }
@@ -288,7 +308,7 @@ impl RotationSimulation {
 
     /// Executes a command on one replica. Returns its fragment, or `None` if it was rejected or changed
     /// nothing.
-    fn execute(&mut self, at: usize, shown: SecretHash, command: &Command) -> Option<Session> {
+    fn execute(&mut self, at: usize, shown: SessionIdSecretHash, command: &Command) -> Option<Session> {
         let origin = origin(u16::try_from(at).unwrap() + 1);
         let stamp = Stamp { hlc: self.clocks[at].tick(self.now_ms), origin };
         let limits = test_limits();
@@ -299,7 +319,7 @@ impl RotationSimulation {
             now_ms: self.now_ms,
             shown,
             limits: &limits,
-            unread: SkippedEntryCounts::default(),
+            unread: UndecodedSessionFieldCounts::default(),
         };
         let before = self.states[at].clone();
         let verdict = before.body().map(|body| body.ids.check_id(&shown, self.now_ms));
@@ -319,10 +339,14 @@ impl RotationSimulation {
 
     /// Returns a login rotation that was wrongly overridden, if there is one. That is a rotation that
     /// `winner` has not seen, although it had seen every login rotation that `winner` has seen.
-    fn find_lost_login_rotation(&self, winner: Option<&Write<Rotation>>) -> Option<&Write<Rotation>> {
-        let has_seen =
-            |write: &Write<Rotation>, login: &Write<Rotation>| covers(&write.clock(), &login.dot.into());
-        let is_seen = |login: &Write<Rotation>| winner.is_some_and(|winner| has_seen(winner, login));
+    fn find_lost_login_rotation(
+        &self,
+        winner: Option<&RegisterWrite<Rotation>>,
+    ) -> Option<&RegisterWrite<Rotation>> {
+        let has_seen = |write: &RegisterWrite<Rotation>, login: &RegisterWrite<Rotation>| {
+            includes_all_writes(&write.clock(), &login.dot.into())
+        };
+        let is_seen = |login: &RegisterWrite<Rotation>| winner.is_some_and(|winner| has_seen(winner, login));
         let seen = || self.login_rotations.iter().filter(|login| is_seen(login));
         self.login_rotations
             .iter()

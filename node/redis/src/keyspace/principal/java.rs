@@ -51,7 +51,7 @@ enum ParsedJavaObject<'a> {
     Class(Rc<ClassDescriptor<'a>>),
     /// An instance of a Java class. `custom_serialized_values` contains the values that the class's
     /// `writeObject` method wrote after the fields. For a map, these are alternating keys and values.
-    Instance {
+    ClassInstance {
         fields: Vec<(&'a [u8], JavaValue)>,
         custom_serialized_values: Vec<JavaValue>,
     },
@@ -182,7 +182,7 @@ impl<'a> JavaStreamParser<'a> {
                 self.read_custom_serialized_values(&mut custom_serialized_values, depth_left)?;
             }
         }
-        Some(ParsedJavaObject::Instance { fields, custom_serialized_values })
+        Some(ParsedJavaObject::ClassInstance { fields, custom_serialized_values })
     }
 
     /// Reads the extra data that a Java class's `writeObject` method wrote, up to and including
@@ -248,7 +248,9 @@ impl<'a> JavaStreamParser<'a> {
     }
 
     fn find_field(&self, object: JavaValue, name: &str) -> Option<JavaValue> {
-        let ParsedJavaObject::Instance { fields, .. } = self.resolve_handle(object)? else { return None };
+        let ParsedJavaObject::ClassInstance { fields, .. } = self.resolve_handle(object)? else {
+            return None;
+        };
         // Search from the end, so that a subclass's field hides a superclass's field of the same name.
         fields.iter().rfind(|(field_name, _)| *field_name == name.as_bytes()).map(|(_, value)| *value)
     }
@@ -272,7 +274,7 @@ impl<'a> JavaStreamParser<'a> {
         let key = self.resolve_string_handle(self.find_field(user, OAUTH_USERNAME_ATTRIBUTE_KEY_FIELD)?)?;
         let map = self.find_field(user, OAUTH_ATTRIBUTES_FIELD)?;
         // `Collections.unmodifiableMap` stores the wrapped map in the field `m`.
-        let ParsedJavaObject::Instance { custom_serialized_values, .. } =
+        let ParsedJavaObject::ClassInstance { custom_serialized_values, .. } =
             self.resolve_handle(self.find_field(map, "m").unwrap_or(map))?
         else {
             return None;

@@ -46,7 +46,9 @@ pub(super) fn extract_principal_from_value(bytes: &[u8], path: &[String]) -> Opt
         // Spring Session removes an attribute by writing an empty value.
         _ if bytes.is_empty() => Some(String::new()),
         _ if bytes.starts_with(java::STREAM_HEADER) => java::extract_principal(bytes, path),
-        [key] if bytes.starts_with(pickle::PICKLE_HEADER) => pickle::extract_principal(bytes, key),
+        [key] if bytes.starts_with(pickle::PICKLE_HEADER) => {
+            pickle::extract_principal_from_pickle(bytes, key)
+        }
         _ if !may_be_json(bytes) => None,
         _ => {
             Some(extract_principal_from_json(&serde_json::from_slice(bytes).ok()?, path).unwrap_or_default())

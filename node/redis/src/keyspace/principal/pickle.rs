@@ -22,7 +22,7 @@ enum StackItem<'a> {
 
 /// Extracts the user name from a pickled Python dictionary, where it is the string or integer under `key`.
 /// Returns an empty string if there is no such entry, and `None` if the pickle cannot be parsed.
-pub(super) fn extract_principal(mut rest: &[u8], key: &str) -> Option<String> {
+pub(super) fn extract_principal_from_pickle(mut rest: &[u8], key: &str) -> Option<String> {
     let mut stack = Vec::new();
     let mut memo = BTreeMap::new();
     let mut principal = StackItem::IgnoredValue;

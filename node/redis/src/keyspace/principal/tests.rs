@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use sojourn_service::service::keys::STRING_VALUE_ATTRIBUTE;
 
 use super::*;
-use crate::rules::KeyRules;
+use crate::rules::KeyPrefixRules;
 
 /// A key name, and the attribute in which the session library stores the user.
 type SessionLocation = (&'static str, &'static str);
@@ -30,9 +30,9 @@ const SAMPLES: [(SessionLocation, &[u8], &str); 10] = [
 ];
 
 fn extract_user((key, attribute): SessionLocation, value: &[u8]) -> Option<String> {
-    let rules = KeyRules::new(&[]);
+    let rules = KeyPrefixRules::new(&[]);
     let is_string = attribute == STRING_VALUE_ATTRIBUTE;
-    let path = rules.user_field_path(key.as_bytes(), is_string.then_some(value));
+    let path = rules.path_to_username_field(key.as_bytes(), is_string.then_some(value));
     if is_string {
         return extract_principal_from_value(value, path);
     }

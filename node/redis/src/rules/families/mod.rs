@@ -19,13 +19,13 @@ const TRACKED_KEY_PREFIXES_MAX: usize = 64;
 const REPORTED_KEY_PREFIXES_MAX: usize = 8;
 /// The minimum number of keys that must have been created with a prefix before the metrics report that
 /// prefix.
-const KEYS_PER_REPORTED_PREFIX_MIN: u64 = 100;
+const KEY_COUNT_FOR_PREFIX_METRIC_MIN: u64 = 100;
 /// A key prefix is reported only if at least one in this many counted keys has it. This filters out false
 /// prefixes, which arise when the start of a random ID happens to look like a word.
-const PREFIX_REPORT_THRESHOLD_DIVISOR: u64 = 1000;
+const IGNORE_PREFIXES_RARER_THAN_ONE_IN: u64 = 1000;
 const KEY_PREFIX_LEN_MAX: usize = 64;
-const GENERATED_ID_LEN_MIN: usize = 16;
-const GENERATED_ID_LEN_MAX: usize = 256;
+const RANDOM_SESSION_ID_LEN_MIN: usize = 16;
+const RANDOM_SESSION_ID_LEN_MAX: usize = 256;
 /// Words in a prefix which indicate that a key is not a session, even though it ends with a generated ID.
 const NON_SESSION_WORDS: [&[u8]; 6] = [b"lock", b"mutex", b"limit", b"throttle", b":expires:", b":index:"];
 
@@ -62,7 +62,7 @@ impl KeyPrefixCounter {
     /// is empty for keys that consist only of an ID.
     pub(crate) fn most_common_prefixes(&self) -> Vec<(String, u64)> {
         let threshold =
-            KEYS_PER_REPORTED_PREFIX_MIN.max(self.total_key_count / PREFIX_REPORT_THRESHOLD_DIVISOR);
+            KEY_COUNT_FOR_PREFIX_METRIC_MIN.max(self.total_key_count / IGNORE_PREFIXES_RARER_THAN_ONE_IN);
         let large = self.key_count_by_prefix.iter().filter(|(_, count)| **count >= threshold);
         let mut families: Vec<_> = large.map(|(prefix, count)| (prefix.clone(), *count)).collect();
         families.sort_by_key(|(_, count)| Reverse(*count));
@@ -75,21 +75,21 @@ impl KeyPrefixCounter {
 /// session key. A session key ends with a generated ID, contains no other ID, and has no word such as `lock`
 /// that suggests another use.
 fn prefix_of_session_like_key(name: &[u8]) -> Option<&str> {
-    if name.len() > KEY_PREFIX_LEN_MAX + GENERATED_ID_LEN_MAX {
+    if name.len() > KEY_PREFIX_LEN_MAX + RANDOM_SESSION_ID_LEN_MAX {
         return None;
     }
     let mut segments = name.rsplit(|byte| !is_base64url(byte));
-    let id = strip_words_before_id(segments.next()?);
+    let id = extract_id_from_key_segment(segments.next()?);
     let prefix = &name[..name.len() - id.len()];
-    let is_family = id.len() >= GENERATED_ID_LEN_MIN
+    let is_family = id.len() >= RANDOM_SESSION_ID_LEN_MIN
         && prefix.len() <= KEY_PREFIX_LEN_MAX
         && prefix.iter().all(u8::is_ascii_graphic)
-        && segments.all(|segment| strip_words_before_id(segment).len() < GENERATED_ID_LEN_MIN)
-        && !has_non_session_word(prefix, id);
+        && segments.all(|segment| extract_id_from_key_segment(segment).len() < RANDOM_SESSION_ID_LEN_MIN)
+        && !looks_like_non_session_key(prefix, id);
     std::str::from_utf8(prefix).ok().filter(|_| is_family)
 }
 
-fn has_non_session_word(prefix: &[u8], id: &[u8]) -> bool {
+fn looks_like_non_session_key(prefix: &[u8], id: &[u8]) -> bool {
     let mut buffer = [0; KEY_PREFIX_LEN_MAX];
     let lowercase = &mut buffer[..prefix.len()];
     lowercase.copy_from_slice(prefix);
@@ -100,7 +100,7 @@ fn has_non_session_word(prefix: &[u8], id: &[u8]) -> bool {
 
 /// Returns the generated ID in a segment of a key name, by removing leading words such as `_oauth2_proxy-`.
 /// Simply splitting at `_` and `-` would not work, because IDs can contain those characters too.
-fn strip_words_before_id(mut segment: &[u8]) -> &[u8] {
+fn extract_id_from_key_segment(mut segment: &[u8]) -> &[u8] {
     while !is_uuid(segment) {
         let separator = segment.iter().skip(1).position(|byte| matches!(byte, b'_' | b'-'));
         let Some((word, rest)) = separator.map(|index| segment.split_at(index + 1)) else { break };

@@ -67,8 +67,8 @@ fn locks_and_other_keys_belong_to_no_family() {
 #[test]
 fn only_large_families_are_reported_largest_first() {
     let mut families = KeyPrefixCounter::default();
-    record_keys(&mut families, "small:", KEYS_PER_REPORTED_PREFIX_MIN - 1);
-    record_keys(&mut families, "large:", KEYS_PER_REPORTED_PREFIX_MIN);
+    record_keys(&mut families, "small:", KEY_COUNT_FOR_PREFIX_METRIC_MIN - 1);
+    record_keys(&mut families, "large:", KEY_COUNT_FOR_PREFIX_METRIC_MIN);
     record_keys(&mut families, "vast:", 500);
     assert_eq!(families.most_common_prefixes(), [("vast:".to_owned(), 500), ("large:".to_owned(), 100)]);
 }

@@ -19,7 +19,7 @@ const JSON_NESTING_DEPTH_MAX: usize = 127;
 const SIGNIFICANT_DIGITS: usize = 14;
 /// The maximum length of an array that `cjson.encode` accepts however sparse it is. A longer array is
 /// rejected if more than half of its elements are nil.
-const SPARSE_ARRAY_LEN_MAX: usize = 10;
+const MOSTLY_NIL_ARRAY_LEN_MAX: usize = 10;
 
 pub(super) fn create_cjson_library(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table_from([("null", Value::NULL)])?;
@@ -102,7 +102,7 @@ impl JsonEncoder<'_> {
         }
         match find_max_index_and_entry_count(self.lua, table)? {
             None | Some((0, _)) => self.encode_object(table, depth),
-            Some((length, count)) if length > SPARSE_ARRAY_LEN_MAX.max(2 * count) => {
+            Some((length, count)) if length > MOSTLY_NIL_ARRAY_LEN_MAX.max(2 * count) => {
                 Err(self.cannot_serialize_error("table", "excessively sparse array"))
             }
             Some((length, _)) => {

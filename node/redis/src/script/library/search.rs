@@ -35,7 +35,7 @@ pub(in crate::script) fn create_string_search_library(lua: &Lua) -> mlua::Result
             } else {
                 captures.all_captures_to_lua(true)
             };
-            Ok(prepend_match_start_and_end(match_range, values?))
+            Ok(prepend_lua_match_indexes(match_range, values?))
         })
     })?;
     Ok(library)
@@ -49,14 +49,14 @@ fn string_find(lua: &Lua, arguments: &LuaArguments<'_>) -> mlua::Result<MultiVal
         && pattern.iter().take_while(|byte| **byte != 0).any(|byte| PATTERN_SPECIAL_CHARACTERS.contains(byte))
     {
         return find_first_match(lua, arguments, true, |match_range, captures| {
-            Ok(prepend_match_start_and_end(match_range, captures.all_captures_to_lua(false)?))
+            Ok(prepend_lua_match_indexes(match_range, captures.all_captures_to_lua(false)?))
         });
     }
     let from = search_start_index(arguments, text.len())?;
     // `memmem` takes linear time, unlike Lua's own search.
     let start = memchr::memmem::find(&text[from..], &pattern).map(|offset| from + offset);
     Ok(start.map_or_else(no_match_result, |start| {
-        prepend_match_start_and_end(start..start + pattern.len(), MultiValue::new())
+        prepend_lua_match_indexes(start..start + pattern.len(), MultiValue::new())
     }))
 }
 
@@ -129,7 +129,7 @@ fn search_start_index(arguments: &LuaArguments<'_>, length: usize) -> mlua::Resu
     Ok(index.clamp(0, length as i64) as usize)
 }
 
-fn prepend_match_start_and_end(match_range: Range<usize>, mut values: MultiValue) -> MultiValue {
+fn prepend_lua_match_indexes(match_range: Range<usize>, mut values: MultiValue) -> MultiValue {
     values.push_front(Value::Number(match_range.end as f64));
     values.push_front(Value::Number((match_range.start + 1) as f64));
     values

@@ -21,12 +21,12 @@ use std::time::Duration;
 
 use sojourn_base::env::ClockReading;
 use sojourn_model::session::ReplicaId;
-use sojourn_storage::engine::{ClockState, ClockVerdict};
+use sojourn_storage::engine::{ClockSkewCheckResult, ClockState};
 
 /// The limits against which a node checks its wall clock. They come from the node's configuration and disk,
 /// not from its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ClockBounds {
+pub struct WallClockSanityLimits {
     /// The maximum permitted clock skew between nodes, in milliseconds.
     pub offset_max_ms: u64,
     /// A lower bound for the wall clock: the latest time saved on this node's disk before startup, in
@@ -49,64 +49,64 @@ struct PeerClockEstimate {
 }
 
 /// The median of all nodes' clocks, relative to the local clock.
-struct MedianClock {
+struct ClusterMedianClock {
     /// How far the median of all nodes' clocks is ahead of this node's clock, in milliseconds.
     ahead_of_local_clock_ms: i64,
     /// Whether a majority of the nodes' clocks is within the permitted skew of the median.
     majority_of_clocks_agrees: bool,
     /// The offset of the clock that differs most from the local clock, in milliseconds. Positive if that
     /// clock is ahead.
-    largest_peer_offset_ms: i64,
+    farthest_peer_clock_offset_ms: i64,
 }
 
 /// Compares the local wall clock with the peers' clocks, and decides whether it can be trusted.
 pub(super) struct ClockMonitor {
-    bounds: ClockBounds,
-    peer_estimate_ttl: Duration,
-    startup_majority_wait_deadline: Duration,
+    wall_clock_limits: WallClockSanityLimits,
+    peer_clock_estimate_ttl: Duration,
+    wait_for_clock_majority_until: Duration,
     peer_clock_estimates: BTreeMap<ReplicaId, PeerClockEstimate>,
     /// The local wall clock minus the monotonic clock at startup, in milliseconds. It is the baseline for
     /// detecting clock jumps until a majority of nodes has agreed on the time.
-    startup_wall_minus_monotonic_ms: i64,
+    wall_minus_monotonic_at_startup_ms: i64,
     /// The offset from the local monotonic clock to the wall-clock time on which a majority of nodes last
     /// agreed, in milliseconds. `None` if there has been no agreement.
     majority_wall_minus_monotonic_ms: Option<i64>,
     /// The monotonic time at which the local clock came back within the skew limit. It is set only during the
     /// probation period that follows, before the clock is trusted again.
     back_within_skew_limit_since: Option<Duration>,
-    local_clock_status: ClockVerdict,
+    last_skew_check_result: ClockSkewCheckResult,
 }
 
 impl ClockMonitor {
-    /// Creates a clock skew monitor. Its estimate of a peer's clock expires after `peer_estimate_ttl`. Before
-    /// `startup_majority_wait_deadline`, the local clock is trusted only once a majority of nodes agree on
+    /// Creates a clock skew monitor. Its estimate of a peer's clock expires after `peer_clock_estimate_ttl`. Before
+    /// `wait_for_clock_majority_until`, the local clock is trusted only once a majority of nodes agree on
     /// the time.
     pub(super) fn new(
-        bounds: ClockBounds,
-        peer_estimate_ttl: Duration,
-        startup_majority_wait_deadline: Duration,
+        wall_clock_limits: WallClockSanityLimits,
+        peer_clock_estimate_ttl: Duration,
+        wait_for_clock_majority_until: Duration,
         now: ClockReading,
     ) -> Self {
         let peer_clock_estimates = BTreeMap::new();
-        let local_clock_status = ClockVerdict::default();
-        let startup_wall_minus_monotonic_ms = now.wall_minus_monotonic_ms();
+        let last_skew_check_result = ClockSkewCheckResult::default();
+        let wall_minus_monotonic_at_startup_ms = now.wall_minus_monotonic_ms();
         let majority_wall_minus_monotonic_ms = None;
         let back_within_skew_limit_since = None;
         Self {
-            bounds,
-            peer_estimate_ttl,
-            startup_majority_wait_deadline,
+            wall_clock_limits,
+            peer_clock_estimate_ttl,
+            wait_for_clock_majority_until,
             peer_clock_estimates,
-            startup_wall_minus_monotonic_ms,
+            wall_minus_monotonic_at_startup_ms,
             majority_wall_minus_monotonic_ms,
             back_within_skew_limit_since,
-            local_clock_status,
+            last_skew_check_result,
         }
     }
 
     /// Returns the result of the most recent clock skew check.
-    pub(super) fn local_clock_status(&self) -> ClockVerdict {
-        self.local_clock_status
+    pub(super) fn last_skew_check_result(&self) -> ClockSkewCheckResult {
+        self.last_skew_check_result
     }
 
     /// Updates the estimate of a peer's clock from the wall-clock time in its heartbeat.
@@ -142,42 +142,44 @@ impl ClockMonitor {
         &mut self,
         now: ClockReading,
         is_only_node: bool,
-    ) -> Option<ClockVerdict> {
+    ) -> Option<ClockSkewCheckResult> {
         self.peer_clock_estimates.retain(|_, estimate| {
-            now.monotonic.saturating_sub(estimate.measured_at) <= self.peer_estimate_ttl
+            now.monotonic.saturating_sub(estimate.measured_at) <= self.peer_clock_estimate_ttl
         });
         let local_offset_ms = now.wall_minus_monotonic_ms();
         let verdict = match self.median_clock(local_offset_ms) {
             None if is_only_node => {
                 self.majority_wall_minus_monotonic_ms = None;
-                ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() }
+                ClockSkewCheckResult { state: ClockState::Alone, ..ClockSkewCheckResult::default() }
             }
-            None => self.evaluate_clock_without_majority(None, now),
-            Some(MedianClock { majority_of_clocks_agrees: false, largest_peer_offset_ms, .. }) => {
-                self.evaluate_clock_without_majority(Some(largest_peer_offset_ms), now)
-            }
-            Some(MedianClock { ahead_of_local_clock_ms, .. }) => {
+            None => self.check_clock_without_peer_consensus(None, now),
+            Some(ClusterMedianClock {
+                majority_of_clocks_agrees: false,
+                farthest_peer_clock_offset_ms,
+                ..
+            }) => self.check_clock_without_peer_consensus(Some(farthest_peer_clock_offset_ms), now),
+            Some(ClusterMedianClock { ahead_of_local_clock_ms, .. }) => {
                 self.majority_wall_minus_monotonic_ms =
                     Some(local_offset_ms.saturating_add(ahead_of_local_clock_ms));
                 let is_off = self.exceeds_skew_limit(ahead_of_local_clock_ms, now);
                 let state = if is_off { ClockState::Off } else { ClockState::Agreed };
-                ClockVerdict {
+                ClockSkewCheckResult {
                     state,
                     offset_ms: -ahead_of_local_clock_ms,
                     expected_ms: self.majority_wall_minus_monotonic_ms,
                 }
             }
         };
-        let is_on_probation =
-            verdict.state == ClockState::Off && verdict.offset_ms.unsigned_abs() <= self.bounds.offset_max_ms;
+        let is_on_probation = verdict.state == ClockState::Off
+            && verdict.offset_ms.unsigned_abs() <= self.wall_clock_limits.offset_max_ms;
         self.back_within_skew_limit_since =
             self.back_within_skew_limit_since.or(Some(now.monotonic)).filter(|_| is_on_probation);
-        (std::mem::replace(&mut self.local_clock_status, verdict) != verdict).then_some(verdict)
+        (std::mem::replace(&mut self.last_skew_check_result, verdict) != verdict).then_some(verdict)
     }
 
     /// Returns the median of the local clock and the peers' clocks, or `None` if no peer's clock is known.
     /// For an even number of clocks, picks whichever of the middle two is closer to the local clock.
-    fn median_clock(&self, local_offset_ms: i64) -> Option<MedianClock> {
+    fn median_clock(&self, local_offset_ms: i64) -> Option<ClusterMedianClock> {
         if self.peer_clock_estimates.is_empty() {
             return None;
         }
@@ -191,11 +193,16 @@ impl ClockMonitor {
         let low = *offsets.get((offsets.len() - 1) / 2)?;
         let high = *offsets.get(offsets.len() / 2)?;
         let ahead_of_local_clock_ms = if low.unsigned_abs() <= high.unsigned_abs() { low } else { high };
-        let agrees =
-            |clock_ms: &&i64| clock_ms.abs_diff(ahead_of_local_clock_ms) <= self.bounds.offset_max_ms;
+        let agrees = |clock_ms: &&i64| {
+            clock_ms.abs_diff(ahead_of_local_clock_ms) <= self.wall_clock_limits.offset_max_ms
+        };
         let majority_of_clocks_agrees = offsets.iter().filter(agrees).count() * 2 > offsets.len();
-        let largest_peer_offset_ms = *offsets.iter().max_by_key(|clock_ms| clock_ms.unsigned_abs())?;
-        Some(MedianClock { ahead_of_local_clock_ms, majority_of_clocks_agrees, largest_peer_offset_ms })
+        let farthest_peer_clock_offset_ms = *offsets.iter().max_by_key(|clock_ms| clock_ms.unsigned_abs())?;
+        Some(ClusterMedianClock {
+            ahead_of_local_clock_ms,
+            majority_of_clocks_agrees,
+            farthest_peer_clock_offset_ms,
+        })
     }
 
     /// Checks whether the local wall clock can be trusted while no majority of nodes agrees on the time.
@@ -204,20 +211,20 @@ impl ClockMonitor {
     /// monotonic time elapsed since. If no majority has ever agreed, the startup time is used instead.
     ///
     /// `largest_peer_offset_ms` is `None` if no peer has reported its clock.
-    fn evaluate_clock_without_majority(
+    fn check_clock_without_peer_consensus(
         &self,
         largest_peer_offset_ms: Option<i64>,
         now: ClockReading,
-    ) -> ClockVerdict {
+    ) -> ClockSkewCheckResult {
         let expected_ms =
-            self.majority_wall_minus_monotonic_ms.unwrap_or(self.startup_wall_minus_monotonic_ms);
+            self.majority_wall_minus_monotonic_ms.unwrap_or(self.wall_minus_monotonic_at_startup_ms);
         let drift_ms = now.wall_minus_monotonic_ms().saturating_sub(expected_ms);
         let is_off = self.exceeds_skew_limit(drift_ms, now);
         let (state, offset_ms) = match (self.majority_wall_minus_monotonic_ms, largest_peer_offset_ms) {
             (Some(_), _) if is_off => (ClockState::Off, drift_ms),
             (None, _)
                 if is_off
-                    || now.monotonic < self.startup_majority_wait_deadline
+                    || now.monotonic < self.wait_for_clock_majority_until
                     || self.is_behind_persisted_time(now.wall_ms) =>
             {
                 (ClockState::Waiting, drift_ms)
@@ -228,13 +235,13 @@ impl ClockMonitor {
             (Some(_), None) => (ClockState::Agreed, drift_ms),
             (None, None) => (ClockState::Unheard, drift_ms),
         };
-        ClockVerdict { state, offset_ms, expected_ms: Some(expected_ms) }
+        ClockSkewCheckResult { state, offset_ms, expected_ms: Some(expected_ms) }
     }
 
     /// Returns whether `wall_ms` is behind the latest time recorded on disk by more than the permitted clock
     /// skew.
     fn is_behind_persisted_time(&self, wall_ms: u64) -> bool {
-        wall_ms.saturating_add(self.bounds.offset_max_ms) < self.bounds.wall_ms_min
+        wall_ms.saturating_add(self.wall_clock_limits.offset_max_ms) < self.wall_clock_limits.wall_ms_min
     }
 
     /// Returns the clock skew limit that currently applies, in milliseconds.
@@ -245,8 +252,8 @@ impl ClockMonitor {
         let has_passed_probation = self
             .back_within_skew_limit_since
             .is_some_and(|since| now.saturating_sub(since) >= SKEW_RECOVERY_PERIOD);
-        let offset_max_ms = self.bounds.offset_max_ms;
-        match self.local_clock_status.state {
+        let offset_max_ms = self.wall_clock_limits.offset_max_ms;
+        match self.last_skew_check_result.state {
             ClockState::Off if !has_passed_probation => offset_max_ms - offset_max_ms / 4,
             _ => offset_max_ms,
         }
@@ -266,6 +273,10 @@ impl PeerClockEstimate {
         certain_ms * ahead_ms.signum()
     }
 }
+
+#[deprecated(note = "renamed to `WallClockSanityLimits`")]
+#[doc(hidden)]
+pub type ClockBounds = WallClockSanityLimits;
 
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,6 @@
 use super::*;
 
-const BOUNDS: ClockBounds = ClockBounds { offset_max_ms: 500, wall_ms_min: 0 };
+const BOUNDS: WallClockSanityLimits = WallClockSanityLimits { offset_max_ms: 500, wall_ms_min: 0 };
 const ESTIMATE_AGE_MAX: Duration = Duration::from_secs(3);
 const TRUE_START_MS: i64 = 1_800_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
@@ -23,7 +23,7 @@ impl TestNode {
         Self::start(BOUNDS, Duration::ZERO, offset_ms)
     }
 
-    fn start(bounds: ClockBounds, waits_until: Duration, offset_ms: i64) -> Self {
+    fn start(bounds: WallClockSanityLimits, waits_until: Duration, offset_ms: i64) -> Self {
         let monitor = ClockMonitor::new(bounds, ESTIMATE_AGE_MAX, waits_until, skewed_clock_at(0, offset_ms));
         Self { monitor, offset_ms, now_ms: 0 }
     }
@@ -32,14 +32,18 @@ impl TestNode {
         skewed_clock_at(self.now_ms, self.offset_ms)
     }
 
-    fn evaluate(&mut self) -> ClockVerdict {
+    fn evaluate(&mut self) -> ClockSkewCheckResult {
         self.monitor.evaluate_local_clock(self.now(), false);
-        self.monitor.local_clock_status
+        self.monitor.last_skew_check_result
     }
 
     /// Advances the time by 500 ms and delivers one heartbeat per peer. `peers_ms` gives each peer's offset
     /// from the true time.
-    fn receive_heartbeats_with_round_trip(&mut self, peers_ms: &[i64], round_trip_ms: i64) -> ClockVerdict {
+    fn receive_heartbeats_with_round_trip(
+        &mut self,
+        peers_ms: &[i64],
+        round_trip_ms: i64,
+    ) -> ClockSkewCheckResult {
         self.now_ms += 500;
         for (peer, peer_ms) in (2..).zip(peers_ms) {
             let sent_ms = (TRUE_START_MS + self.now_ms + peer_ms - round_trip_ms / 2).unsigned_abs();
@@ -49,12 +53,12 @@ impl TestNode {
         self.evaluate()
     }
 
-    fn receive_heartbeats(&mut self, peers_ms: &[i64]) -> ClockVerdict {
+    fn receive_heartbeats(&mut self, peers_ms: &[i64]) -> ClockSkewCheckResult {
         self.receive_heartbeats_with_round_trip(peers_ms, 2)
     }
 
     /// Advances the time without heartbeats until all peer estimates have expired, and returns the verdict.
-    fn isolate(&mut self) -> ClockVerdict {
+    fn isolate(&mut self) -> ClockSkewCheckResult {
         self.now_ms += 10_000;
         self.evaluate()
     }
@@ -151,7 +155,7 @@ fn only_remaining_node_discards_earlier_agreement() {
     node.monitor.retain_peer_estimates(|_| false);
     assert_eq!(
         node.monitor.evaluate_local_clock(node.now(), true),
-        Some(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() })
+        Some(ClockSkewCheckResult { state: ClockState::Alone, ..ClockSkewCheckResult::default() })
     );
 }
 
@@ -224,7 +228,7 @@ fn starting_node_waits_for_clock_majority_until_timeout() {
 #[test]
 fn clock_behind_disk_timestamp_waits_for_majority() {
     let start = |offset_ms: i64| {
-        let bounds = ClockBounds { wall_ms_min: TRUE_START_MS.unsigned_abs(), ..BOUNDS };
+        let bounds = WallClockSanityLimits { wall_ms_min: TRUE_START_MS.unsigned_abs(), ..BOUNDS };
         TestNode::start(bounds, Duration::from_secs(4), offset_ms)
     };
     let mut behind = start(-HOUR_MS);
@@ -260,7 +264,7 @@ fn clock_jump_before_first_heartbeat_waits_for_majority() {
         node.offset_ms += jump_ms;
         assert_eq!(node.isolate().state, ClockState::Waiting);
         assert_eq!(
-            node.monitor.local_clock_status().expected_ms,
+            node.monitor.last_skew_check_result().expected_ms,
             Some(TRUE_START_MS),
             "the verdict must keep the time expected before the jump"
         );

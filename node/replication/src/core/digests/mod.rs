@@ -14,18 +14,18 @@ use std::time::Duration;
 use sojourn_model::session::{Partition, ReplicaId};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{EventContext, GossipHashes, LocalState, Message, ReplicationCore};
+use super::{EventContext, LocalStorageView, PeerControlMessage, ReplicationCore, SharedPartitionHashes};
 
 /// A hash of all records in each partition, by partition.
 pub(crate) type PartitionDigests = BTreeMap<Partition, u128>;
 
 /// How long a partition's content may differ from a peer's copy before it is repaired, as a multiple of the
 /// `gossip_stall_ms` setting. Until then, writes that are still in flight may resolve the difference.
-const REPAIR_DELAY_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
+const STALL_TIMEOUTS_BEFORE_REPAIR: u32 = 5;
 
 /// How many consecutive comparisons must find that a partition's record hash differs from a peer's before the
 /// partition is repaired.
-const MISMATCHES_BEFORE_REPAIR_MIN: u32 = 3;
+const DIGEST_MISMATCHES_BEFORE_REPAIR: u32 = 3;
 
 /// The maximum number of times that the delay before a partition repair is doubled after repairs that changed
 /// nothing. With default settings, this caps the delay at 85 minutes.
@@ -42,7 +42,7 @@ pub(super) struct DigestMismatch {
 /// The anti-entropy repair state of one partition. It tracks the pending repair, and counts recent repairs
 /// that changed nothing so that the next one can back off.
 #[derive(Clone, Copy, Default)]
-pub(super) struct RepairState {
+pub(super) struct PartitionRepairState {
     /// The hash of the partition's local records when the repair was requested, which later shows whether the
     /// repair changed anything. `None` if no repair is pending.
     digest_before_transfer: Option<u128>,
@@ -55,15 +55,15 @@ impl ReplicationCore {
     pub(super) fn hash_of_shared_partition_digests(
         &self,
         peer: ReplicaId,
-        local_state: &dyn LocalState,
+        local_state: &dyn LocalStorageView,
     ) -> u128 {
-        hash_digests(&self.digests_of_shared_partitions(peer, local_state))
+        combine_partition_digests(&self.digests_of_shared_partitions(peer, local_state))
     }
 
     fn digests_of_shared_partitions(
         &self,
         peer: ReplicaId,
-        local_state: &dyn LocalState,
+        local_state: &dyn LocalStorageView,
     ) -> PartitionDigests {
         let shared = self.peers.get(&peer).map_or(&[][..], |peer| &peer.shared_partitions);
         shared.iter().map(|partition| (*partition, local_state.digest(*partition))).collect()
@@ -75,30 +75,30 @@ impl ReplicationCore {
     pub(super) fn compare_digests(
         &mut self,
         from: ReplicaId,
-        peer_hashes: GossipHashes,
+        peer_hashes: SharedPartitionHashes,
         context: &mut EventContext<'_>,
     ) {
         let local_digests = self.digests_of_shared_partitions(from, context.local_state);
-        if hash_digests(&local_digests) == peer_hashes.digests {
+        if combine_partition_digests(&local_digests) == peer_hashes.digests {
             self.digest_mismatches.retain(|(peer, _), _| *peer != from);
             // An empty reply lets the peer clear the mismatches that it has recorded.
             if peer_hashes.differed {
-                context.send_message(from, Message::Digests(PartitionDigests::new()));
+                context.send_message(from, PeerControlMessage::Digests(PartitionDigests::new()));
             }
         } else if !sojourn_model::injected_bug!(DigestsAreNotTold) {
-            context.send_message(from, Message::Digests(local_digests));
+            context.send_message(from, PeerControlMessage::Digests(local_digests));
         }
     }
 
     /// Returns the number of partitions whose records persistently differ from a peer's, including those that
     /// are being repaired.
-    pub(crate) fn differing_partition_count(&self) -> usize {
+    pub(crate) fn diverged_partition_count(&self) -> usize {
         let lasting = self
             .digest_mismatches
             .iter()
-            .filter(|(_, difference)| difference.observation_count >= MISMATCHES_BEFORE_REPAIR_MIN);
+            .filter(|(_, difference)| difference.observation_count >= DIGEST_MISMATCHES_BEFORE_REPAIR);
         let repairs =
-            self.digest_repairs.iter().filter(|(_, repair)| repair.digest_before_transfer.is_some());
+            self.anti_entropy_repairs.iter().filter(|(_, repair)| repair.digest_before_transfer.is_some());
         let differing =
             lasting.map(|((_, partition), _)| *partition).chain(repairs.map(|(partition, _)| *partition));
         differing.collect::<BTreeSet<_>>().len()
@@ -136,46 +136,45 @@ impl ReplicationCore {
 
     fn is_repair_due(&self, partition: Partition, mismatch: DigestMismatch, now: Duration) -> bool {
         let ineffective_transfers =
-            self.digest_repairs.get(&partition).map_or(0, |repair| repair.consecutive_no_op_transfers);
-        let stalls =
-            REPAIR_DELAY_IN_GOSSIP_STALL_TIMEOUTS << ineffective_transfers.min(BACKOFF_DOUBLINGS_MAX);
+            self.anti_entropy_repairs.get(&partition).map_or(0, |repair| repair.consecutive_no_op_transfers);
+        let stalls = STALL_TIMEOUTS_BEFORE_REPAIR << ineffective_transfers.min(BACKOFF_DOUBLINGS_MAX);
         let delay = Duration::from_millis(self.config.gossip_stall_ms) * stalls;
-        mismatch.observation_count >= MISMATCHES_BEFORE_REPAIR_MIN
+        mismatch.observation_count >= DIGEST_MISMATCHES_BEFORE_REPAIR
             && now.saturating_sub(mismatch.first_observed_at) >= delay
     }
 
     fn queue_repair(&mut self, partition: Partition, from: ReplicaId, digest: u128) {
-        if self.active_transfer_sources.contains_key(&partition) {
+        if self.source_peer_by_incoming_partition.contains_key(&partition) {
             return;
         }
         self.digest_mismatches.retain(|(_, other), _| *other != partition);
-        self.digest_repairs.entry(partition).or_default().digest_before_transfer = Some(digest);
+        self.anti_entropy_repairs.entry(partition).or_default().digest_before_transfer = Some(digest);
         self.queued_transfer_sources.entry(partition).or_insert(from);
     }
 
     /// Cancels a partition's queued repair after the peer to copy from has disconnected. The records are
     /// compared again when the peer reconnects.
     pub(super) fn cancel_repair(&mut self, partition: Partition) {
-        if let Some(repair) = self.digest_repairs.get_mut(&partition) {
+        if let Some(repair) = self.anti_entropy_repairs.get_mut(&partition) {
             repair.digest_before_transfer = None;
         }
     }
 
     /// Updates a partition's repair backoff after a transfer has ended. The backoff grows if the transfer
     /// changed nothing, and is reset otherwise. Does nothing if no repair was pending.
-    pub(super) fn record_repair_result(&mut self, partition: Partition, local_state: &dyn LocalState) {
-        let Some(repair) = self.digest_repairs.get_mut(&partition) else { return };
+    pub(super) fn record_repair_result(&mut self, partition: Partition, local_state: &dyn LocalStorageView) {
+        let Some(repair) = self.anti_entropy_repairs.get_mut(&partition) else { return };
         match repair.digest_before_transfer.take() {
             Some(before) if local_state.digest(partition) == before => {
                 repair.consecutive_no_op_transfers += 1
             }
-            Some(_) => drop(self.digest_repairs.remove(&partition)),
+            Some(_) => drop(self.anti_entropy_repairs.remove(&partition)),
             None => {}
         }
     }
 }
 
-fn hash_digests(digests: &PartitionDigests) -> u128 {
+fn combine_partition_digests(digests: &PartitionDigests) -> u128 {
     let bytes: Vec<u8> = digests.values().flat_map(|digest| digest.to_be_bytes()).collect();
     xxh3_128(&bytes)
 }

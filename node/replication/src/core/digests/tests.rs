@@ -3,7 +3,7 @@ use std::time::Duration;
 use sojourn_model::session::Partition;
 
 use crate::ReplicationConfig;
-use crate::core::LocalState;
+use crate::core::LocalStorageView;
 use crate::core::harness::*;
 
 const ONE_MINUTE: Duration = Duration::from_secs(60);
@@ -37,7 +37,7 @@ fn repairs_unlogged_changes_then_stops_transferring() {
     net.nodes.get_mut(&5).unwrap().engine.add_unlogged_change(Partition(1), 4);
     assert!(!all_digests_match(&net));
     let differing =
-        |net: &TestCluster| net.nodes.values().map(|node| node.core.differing_partition_count()).max();
+        |net: &TestCluster| net.nodes.values().map(|node| node.core.diverged_partition_count()).max();
     net.run_until("seen", ONE_MINUTE, |net| differing(net) == Some(1));
     net.run_until("repaired", ONE_MINUTE, all_digests_match);
     net.run_until("no partition digests differ", ONE_MINUTE, |net| differing(net) == Some(0));
@@ -64,7 +64,7 @@ fn mismatches_with_disconnected_peer_are_not_counted() {
     for partition in 0..4 {
         net.nodes.get_mut(&2).unwrap().engine.add_unlogged_change(Partition(partition), 3);
     }
-    let differing = |net: &TestCluster| net.nodes[&1].core.differing_partition_count();
+    let differing = |net: &TestCluster| net.nodes[&1].core.diverged_partition_count();
     net.run_until("all four mismatches are detected", ONE_MINUTE, |net| differing(net) == 4);
     net.disconnect(1, 2);
     net.run_for(ONE_MINUTE);

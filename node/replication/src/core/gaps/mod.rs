@@ -13,13 +13,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sojourn_model::session::ReplicaId;
-use sojourn_storage::engine::Gap;
+use sojourn_storage::engine::LogGap;
 
-use super::{Effect, EventContext, Message, ReplicationCore};
+use super::{Effect, EventContext, PeerControlMessage, ReplicationCore};
 
 /// How long a range of log entries must stay missing before this node asks its peers about it, in multiples
 /// of `gossip_stall_ms`. Until then, normal replication may still deliver the entries.
-const GAP_QUERY_DELAY_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
+const STALL_TIMEOUTS_BEFORE_GAP_QUERY: u32 = 5;
 
 /// The maximum number of missing log ranges that this node asks a peer about in one message.
 const GAPS_PER_QUERY_MAX: usize = 256;
@@ -36,7 +36,7 @@ impl ReplicationCore {
     /// Asks peers about the ranges of log entries that have been missing for a while, and skips the ranges
     /// that no peer has.
     pub(super) fn detect_and_resolve_log_gaps(&mut self, context: &mut EventContext<'_>) {
-        let open: BTreeSet<Gap> = context.local_state.gaps().into_iter().collect();
+        let open: BTreeSet<LogGap> = context.local_state.gaps().into_iter().collect();
         self.unfilled_log_gaps.retain(|gap, _| open.contains(gap));
         for gap in open {
             let open_gap =
@@ -48,29 +48,33 @@ impl ReplicationCore {
             let unknown = self.unfilled_log_gaps.iter().filter(|(_, open_gap)| {
                 is_overdue(open_gap) && !open_gap.peers_also_missing_entries.contains(peer)
             });
-            let queried: Vec<Gap> = unknown.map(|(gap, _)| *gap).take(GAPS_PER_QUERY_MAX).collect();
+            let queried: Vec<LogGap> = unknown.map(|(gap, _)| *gap).take(GAPS_PER_QUERY_MAX).collect();
             if !queried.is_empty() {
-                context.send_message(*peer, Message::GapsAsked(queried));
+                context.send_message(*peer, PeerControlMessage::GapsAsked(queried));
             }
         }
         self.skip_unrecoverable_log_gaps(context);
     }
 
     fn overdue_gap_predicate(&self, now: Duration) -> impl Fn(&UnfilledGap) -> bool + use<> {
-        let delay =
-            Duration::from_millis(self.config.gossip_stall_ms) * GAP_QUERY_DELAY_IN_GOSSIP_STALL_TIMEOUTS;
+        let delay = Duration::from_millis(self.config.gossip_stall_ms) * STALL_TIMEOUTS_BEFORE_GAP_QUERY;
         move |open_gap| now.saturating_sub(open_gap.first_observed_at) >= delay
     }
 
-    pub(super) fn on_gap_query(from: ReplicaId, gaps: Vec<Gap>, context: &mut EventContext<'_>) {
-        let also_missing: Vec<Gap> =
+    pub(super) fn on_gap_query(from: ReplicaId, gaps: Vec<LogGap>, context: &mut EventContext<'_>) {
+        let also_missing: Vec<LogGap> =
             gaps.into_iter().filter(|gap| !context.local_state.holds_any(*gap)).collect();
         if !also_missing.is_empty() {
-            context.send_message(from, Message::GapsShared(also_missing));
+            context.send_message(from, PeerControlMessage::GapsShared(also_missing));
         }
     }
 
-    pub(super) fn on_gap_response(&mut self, from: ReplicaId, gaps: &[Gap], context: &mut EventContext<'_>) {
+    pub(super) fn on_gap_response(
+        &mut self,
+        from: ReplicaId,
+        gaps: &[LogGap],
+        context: &mut EventContext<'_>,
+    ) {
         for gap in gaps {
             if let Some(open_gap) = self.unfilled_log_gaps.get_mut(gap) {
                 open_gap.peers_also_missing_entries.insert(from);
@@ -87,7 +91,7 @@ impl ReplicationCore {
             is_overdue(open_gap)
                 && self.peers.keys().all(|peer| open_gap.peers_also_missing_entries.contains(peer))
         };
-        let lost: Vec<Gap> = self
+        let lost: Vec<LogGap> = self
             .unfilled_log_gaps
             .iter()
             .filter(|(_, open_gap)| is_lost(open_gap))

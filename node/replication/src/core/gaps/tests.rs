@@ -1,6 +1,6 @@
 use sojourn_model::session::Partition;
 
-use super::super::LocalState;
+use super::super::LocalStorageView;
 use super::super::harness::*;
 use super::*;
 use crate::ReplicationConfig;
@@ -54,7 +54,7 @@ fn skips_lost_entry_after_writer_is_removed() {
         run_without_writer(&mut net, TIMEOUT);
         for node in 2..=4 {
             assert_eq!(contiguous_seq(&net, node), 3, "{node}");
-            assert!(net.nodes[&node].engine.holds_any(Gap {
+            assert!(net.nodes[&node].engine.holds_any(LogGap {
                 partition: Partition(0),
                 origin: origin(1),
                 first: 3,

@@ -17,7 +17,9 @@ use std::time::Duration;
 
 use sojourn_model::session::{Partition, ReplicaId};
 
-use super::{Effect, EventContext, LocalState, Message, RecordComparisonOutcome, ReplicationCore};
+use super::{
+    Effect, EventContext, LocalStorageView, PeerControlMessage, RecordComparisonOutcome, ReplicationCore,
+};
 use crate::vectors::PartitionVectors;
 
 /// The progress of handing over the partitions that are no longer assigned to this node.
@@ -39,16 +41,16 @@ impl ReplicationCore {
     pub(super) fn advance_handover(&mut self, context: &mut EventContext<'_>) {
         let unassigned = self.vectors_of_moved_partitions(context.local_state);
         for (id, peer) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
-            let vectors = self.vectors_unconfirmed_by_peer(*id, peer, &unassigned);
+            let vectors = self.partitions_where_peer_is_behind(*id, peer, &unassigned);
             if !vectors.is_empty() {
-                context.send_message(*id, Message::Vectors { vectors, reply_wanted: true });
+                context.send_message(*id, PeerControlMessage::Vectors { vectors, reply_wanted: true });
             }
         }
-        self.compare_records_before_deletion(&unassigned, context);
+        self.verify_handover_before_deletion(&unassigned, context);
     }
 
     /// Returns the version vectors of the partitions that this node still stores but is no longer assigned.
-    fn vectors_of_moved_partitions(&self, local_state: &dyn LocalState) -> PartitionVectors {
+    fn vectors_of_moved_partitions(&self, local_state: &dyn LocalStorageView) -> PartitionVectors {
         let stored = self
             .topology
             .partitions_not_assigned_locally()
@@ -56,7 +58,7 @@ impl ReplicationCore {
         stored.map(|partition| (partition, local_state.vector(partition))).collect()
     }
 
-    fn vectors_unconfirmed_by_peer(
+    fn partitions_where_peer_is_behind(
         &self,
         id: ReplicaId,
         peer: &super::Peer,
@@ -80,11 +82,11 @@ impl ReplicationCore {
     ///
     /// Partitions that have moved away from the peer are included. The peer uses them to work out which log
     /// entries it must still send.
-    pub(super) fn vectors_for_handover_reply(
+    pub(super) fn version_vectors_for_reply(
         &self,
         from: ReplicaId,
         peer_vectors: &PartitionVectors,
-        local_state: &dyn LocalState,
+        local_state: &dyn LocalStorageView,
     ) -> PartitionVectors {
         let me = self.topology.local_origin().replica;
         let assigned =
@@ -104,7 +106,7 @@ impl ReplicationCore {
 
     /// Returns the progress of handing over the partitions that are no longer assigned to this node.
     #[must_use]
-    pub fn handover_progress(&self, local_state: &dyn LocalState) -> HandoverProgress {
+    pub fn handover_progress(&self, local_state: &dyn LocalStorageView) -> HandoverProgress {
         let unassigned = self.vectors_of_moved_partitions(local_state);
         let unconfirmed = unassigned
             .keys()
@@ -116,7 +118,7 @@ impl ReplicationCore {
     /// Returns whether every replica of the partition has confirmed that it has all of this node's log
     /// entries. A confirmation counts only while its connection stays open. Returns `false` during
     /// rebalancing, because the new partition assignment may still be canceled.
-    fn is_handover_confirmed(&self, partition: Partition, local_state: &dyn LocalState) -> bool {
+    fn is_handover_confirmed(&self, partition: Partition, local_state: &dyn LocalStorageView) -> bool {
         let wanted = local_state.seen(partition);
         let mut replicas = self.topology.serving_replicas(partition).peekable();
         if sojourn_model::injected_bug!(HandoverIsAssumed) {
@@ -127,7 +129,7 @@ impl ReplicationCore {
             && replicas.all(|replica| self.is_peer_known_to_have_entries(replica, partition, &wanted))
     }
 
-    fn compare_records_before_deletion(
+    fn verify_handover_before_deletion(
         &mut self,
         unassigned: &PartitionVectors,
         context: &mut EventContext<'_>,
@@ -139,16 +141,16 @@ impl ReplicationCore {
             .collect();
         // A partition that is no longer confirmed, for example after a link has closed, starts its waiting
         // time again.
-        self.handover_confirmed_since.retain(|partition, _| confirmed.contains(partition));
+        self.new_replicas_caught_up_since.retain(|partition, _| confirmed.contains(partition));
         for partition in confirmed {
-            self.handover_confirmed_since.entry(partition).or_insert(context.now);
+            self.new_replicas_caught_up_since.entry(partition).or_insert(context.now);
         }
         let release_delay = Duration::from_millis(self.config.release_after_ms);
         let is_due = |since: &Duration| context.now.saturating_sub(*since) >= release_delay;
-        let due = self.handover_confirmed_since.iter().filter(|(_, since)| is_due(since));
+        let due = self.new_replicas_caught_up_since.iter().filter(|(_, since)| is_due(since));
         let due: Vec<Partition> = due.map(|(partition, _)| *partition).collect();
-        if !due.is_empty() && !self.is_comparing_records {
-            self.is_comparing_records = true;
+        if !due.is_empty() && !self.is_pre_deletion_check_running {
+            self.is_pre_deletion_check_running = true;
             context.effects.push(Effect::CompareRecords(due));
         }
     }
@@ -163,10 +165,10 @@ impl ReplicationCore {
         compared: Vec<(Partition, RecordComparisonOutcome)>,
         context: &mut EventContext<'_>,
     ) {
-        self.is_comparing_records = false;
+        self.is_pre_deletion_check_running = false;
         let mut released = Vec::new();
         for (partition, comparison) in compared {
-            if self.handover_confirmed_since.remove(&partition).is_none()
+            if self.new_replicas_caught_up_since.remove(&partition).is_none()
                 || !self.topology.is_not_assigned_to_this_node(partition)
             {
                 continue;
@@ -175,7 +177,7 @@ impl ReplicationCore {
                 RecordComparisonOutcome::Whole => released.push(partition),
                 // Report a truncated log, which makes the replica request a transfer of the records.
                 RecordComparisonOutcome::Not(replica) if self.is_connected(replica) => {
-                    context.send_message(replica, Message::LogTruncated(vec![partition]));
+                    context.send_message(replica, PeerControlMessage::LogTruncated(vec![partition]));
                 }
                 RecordComparisonOutcome::Not(_) | RecordComparisonOutcome::Unknown => {}
             }
@@ -193,7 +195,7 @@ pub type Handover = HandoverProgress;
 impl ReplicationCore {
     #[deprecated(note = "renamed to `handover_progress`")]
     #[doc(hidden)]
-    pub fn handover(&self, local_state: &dyn LocalState) -> HandoverProgress {
+    pub fn handover(&self, local_state: &dyn LocalStorageView) -> HandoverProgress {
         self.handover_progress(local_state)
     }
 }

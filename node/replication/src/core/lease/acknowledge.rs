@@ -15,7 +15,7 @@ use crate::core::ReplicationCore;
 pub struct WriteAckStatus {
     /// The monotonic time until which the client's response waits for replicas to receive the write. After
     /// that time, the write may be acknowledged even if some replicas still lack it.
-    pub wait_until: Duration,
+    pub replication_wait_deadline: Duration,
     /// Whether another replica has the write in memory, so that it survives a crash of this process.
     pub is_replicated: bool,
 }
@@ -35,7 +35,7 @@ impl ReplicationCore {
         now: Duration,
     ) -> WriteAckStatus {
         let me = self.topology.local_origin();
-        let mut status = WriteAckStatus { wait_until: Duration::ZERO, is_replicated: false };
+        let mut status = WriteAckStatus { replication_wait_deadline: Duration::ZERO, is_replicated: false };
         for id in self
             .topology
             .other_replicas_in_region(partition)
@@ -48,23 +48,30 @@ impl ReplicationCore {
             }
             // Also wait for a replica without a lease, as long as it keeps up. This applies backpressure to
             // writers.
-            let granted_at = self.leases.neighbors.get(&id).and_then(|neighbor| neighbor.last_granted_at);
-            let since = if self.is_neighbor_keeping_up(id, now) { Some(written_at) } else { granted_at };
-            status.wait_until =
-                status.wait_until.max(since.map_or(Duration::ZERO, |since| since + LEASE_DURATION));
+            let granted_at = self
+                .leases
+                .same_region_peers
+                .get(&id)
+                .and_then(|neighbor| neighbor.last_lease_granted_to_peer_at);
+            let since =
+                if self.is_peer_keeping_up_with_writes(id, now) { Some(written_at) } else { granted_at };
+            status.replication_wait_deadline = status
+                .replication_wait_deadline
+                .max(since.map_or(Duration::ZERO, |since| since + LEASE_DURATION));
         }
-        if !self.leases.neighbors.is_empty() {
-            status.wait_until = status.wait_until.max(self.leases.previously_granted_leases_expire_at);
+        if !self.leases.same_region_peers.is_empty() {
+            status.replication_wait_deadline =
+                status.replication_wait_deadline.max(self.leases.previously_granted_leases_expire_at);
         }
         // Grants issued after the write list it, so only earlier leases matter. They all expire within one
         // lease duration.
-        status.wait_until = status.wait_until.min(written_at + LEASE_DURATION);
+        status.replication_wait_deadline = status.replication_wait_deadline.min(written_at + LEASE_DURATION);
         status
     }
 
     /// Returns whether node `id` is keeping up with this node's writes. It is not if it must catch up on them
     /// from the log, or if it has left a write unacknowledged for `LEASE_DURATION`.
-    pub(super) fn is_neighbor_keeping_up(&self, id: ReplicaId, now: Duration) -> bool {
+    pub(super) fn is_peer_keeping_up_with_writes(&self, id: ReplicaId, now: Duration) -> bool {
         let Some(link) = self.peers.get(&id).and_then(|peer| peer.link.as_ref()) else { return false };
         let oldest = link.in_flight_entries.front().into_iter().chain(link.send_queue.front());
         let me = self.topology.local_origin();

@@ -34,7 +34,7 @@ use sojourn_model::session::{Origin, Partition, ReplicaId, VersionVector};
 
 pub use acknowledge::WriteAckStatus;
 
-use super::{EventContext, Message, ReplicationCore, startup_connect_timeout};
+use super::{EventContext, PeerControlMessage, ReplicationCore, startup_connect_timeout};
 use crate::vectors::PartitionVectors;
 
 /// How long a lease permits a node to serve Redis reads from its own copy. This is also the longest time that
@@ -45,7 +45,7 @@ pub const LEASE_DURATION: Duration = Duration::from_millis(300);
 pub const NEIGHBOR_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long leases continue to be renewed after the last Redis activity that [`super::Event::ReadLeasesNeeded`]
 /// reported.
-const RENEWAL_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
+const STOP_LEASE_RENEWAL_AFTER_IDLE: Duration = Duration::from_secs(3);
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(100);
 /// If a timer fires later than this, the process is assumed to have been suspended. Failure detection then
 /// starts over, because this node could not receive messages in the meantime.
@@ -53,7 +53,7 @@ const PROCESS_PAUSE_THRESHOLD: Duration = Duration::from_millis(200);
 /// The longest process pause after which this node may keep committing Redis writes for its partitions. After
 /// a longer pause, the other nodes of its region may have disconnected from it and taken over those
 /// partitions.
-const PAUSE_BEFORE_LOSING_OWNERSHIP_MAX: Duration = Duration::from_secs(1);
+const TOLERATED_PROCESS_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The time limit for getting a usable read lease from another node in the region. If it is exceeded, this
 /// node stops committing Redis writes.
 const LEASE_ACQUISITION_TIMEOUT: Duration = Duration::from_millis(400);
@@ -70,10 +70,10 @@ pub struct LeaseRequest {
     pub sent_at_us: u64,
     /// The ID of the sender's claim to be a partition owner, that is, the replica that commits a partition's
     /// Redis writes. 0 if the sender has no claim.
-    pub ownership_claim_id: u64,
+    pub partition_ownership_claim_id: u64,
     /// The sender's version vector for each partition in which it is missing writes. Until those writes
     /// arrive, the sender cannot use the read lease that it already has.
-    pub lagging_partition_version_vectors: PartitionVectors,
+    pub vectors_of_lagging_partitions: PartitionVectors,
 }
 
 /// The response to a [`LeaseRequest`].
@@ -90,10 +90,10 @@ pub struct LeaseGrant {
     pub is_granted: bool,
     /// Acknowledges that the requester has claimed the right to commit Redis writes. The value is the ID of
     /// the requester's claim as the granting node knew it before this request, or 0 if it knew of no claim.
-    pub acked_ownership_claim_id: u64,
+    pub acked_partition_ownership_claim_id: u64,
     /// The ID of the granting node's claim to be a partition owner, that is, the replica that commits a
     /// partition's Redis writes. 0 if it has no claim.
-    pub grantor_ownership_claim_id: u64,
+    pub grantor_partition_claim_id: u64,
     /// The version of the layout (assignment of partitions to nodes) that the lease's grantor currently uses
     /// for reads.
     pub layout_version: u64,
@@ -108,12 +108,12 @@ pub struct LeaseGrant {
 /// A snapshot of this node's leases: the time-limited permissions to serve Redis reads and writes locally. It
 /// also lists the nodes in the region that may own partitions. Times are on the monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LeaseState {
+pub struct RedisLeaseState {
     /// The time until which this node may serve Redis reads from its local data. Until then, it is guaranteed
     /// to have every write to its partitions that its region has acknowledged.
-    pub may_read_until: Duration,
+    pub may_serve_local_reads_until: Duration,
     /// The time until which this node may commit Redis writes for the partitions that it owns.
-    pub may_write_until: Duration,
+    pub may_commit_writes_until: Duration,
     /// The time at which this node stops renewing its leases for serving Redis keys locally, unless clients
     /// use them again.
     pub renew_leases_until: Duration,
@@ -128,43 +128,43 @@ pub struct LeaseState {
 /// writes.
 #[derive(Debug)]
 pub(super) struct LeaseTracker {
-    neighbors: BTreeMap<ReplicaId, NeighborLeaseState>,
+    same_region_peers: BTreeMap<ReplicaId, SameRegionPeerLeaseState>,
     is_serving_requests: bool,
     /// The ID of this node's claim to be a partition owner, that is, the replica that commits a partition's
     /// Redis writes. 0 if it has no claim.
-    ownership_claim_id: u64,
-    last_issued_ownership_claim_id: u64,
+    partition_ownership_claim_id: u64,
+    last_partition_ownership_claim_id: u64,
     renew_leases_until: Duration,
     next_renewal_at: Duration,
     /// The monotonic time at which this process started, or last resumed after being suspended.
-    started_or_resumed_at: Duration,
+    process_running_since: Duration,
     /// The monotonic time at which the last untracked lease expires. This node loses track of the leases that
     /// it has granted when it restarts, or when the region's partitions are reassigned.
     previously_granted_leases_expire_at: Duration,
 }
 
 #[derive(Debug, Default)]
-struct NeighborLeaseState {
+struct SameRegionPeerLeaseState {
     lacks_lease_support: bool,
     is_down: bool,
     /// Whether the peer cannot open connections to this node, as the peer reported in its last response to a
     /// lease request. Reset when the link to the peer changes.
-    cannot_dial_this_node: bool,
+    neighbor_cannot_dial_us: bool,
     /// The ID under which the peer has announced that it will commit Redis writes for its partitions, or 0 if
     /// it will not. `None` means unknown, in which case the peer is assumed to commit them.
-    ownership_claim_id: Option<u64>,
+    partition_ownership_claim_id: Option<u64>,
     /// The monotonic time at which this node last granted the peer a lease, which lets the peer serve Redis
     /// reads from its own replicas.
-    last_granted_at: Option<Duration>,
+    last_lease_granted_to_peer_at: Option<Duration>,
     /// The writes listed in the read leases that this node has granted to the peer on this connection. The
     /// peer must have those writes before it uses a lease. Later leases list only newer writes.
-    writes_required_by_granted_leases: PartitionVectors,
+    writes_listed_in_earlier_leases: PartitionVectors,
     /// The latest usable lease that this peer granted, which lets this node serve Redis reads from its own
     /// replicas. A lease lists writes, and becomes usable once this node has received them all.
-    active_lease: Option<ReceivedLease>,
+    active_read_lease: Option<ReceivedLease>,
     /// The received lease grants that are not yet in effect, oldest first, each with the writes that must
     /// arrive before it takes effect.
-    leases_awaiting_writes: VecDeque<(ReceivedLease, PartitionVectors)>,
+    leases_awaiting_catch_up: VecDeque<(ReceivedLease, PartitionVectors)>,
     /// The monotonic time at which this node sent its oldest unanswered lease request to the neighboring
     /// node.
     request_unanswered_since: Option<Duration>,
@@ -178,83 +178,88 @@ struct ReceivedLease {
     /// The monotonic time at which this lease for serving Redis reads expires. It is zero if the peer denied
     /// the lease, or granted it under an incompatible partition assignment.
     expires_at: Duration,
-    acked_ownership_claim_id: u64,
-    has_grantor_given_up_ownership: bool,
+    acked_partition_ownership_claim_id: u64,
+    has_grantor_released_its_partitions: bool,
 }
 
 impl LeaseTracker {
     pub(super) fn new(now: Duration) -> Self {
         Self {
-            neighbors: BTreeMap::new(),
+            same_region_peers: BTreeMap::new(),
             is_serving_requests: false,
-            ownership_claim_id: 0,
-            last_issued_ownership_claim_id: 0,
+            partition_ownership_claim_id: 0,
+            last_partition_ownership_claim_id: 0,
             renew_leases_until: Duration::ZERO,
             next_renewal_at: now,
-            started_or_resumed_at: now,
+            process_running_since: now,
             previously_granted_leases_expire_at: now + LEASE_DURATION,
         }
     }
 
     /// Returns the monotonic time of the next lease renewal, or `Duration::MAX` if no renewal is needed.
-    pub(super) fn next_renewal_time(&self) -> Duration {
+    pub(super) fn next_lease_renewal_time(&self) -> Duration {
         if self.needs_renewal(self.next_renewal_at) { self.next_renewal_at } else { Duration::MAX }
     }
 
     fn needs_renewal(&self, now: Duration) -> bool {
         // A serving node without a claim needs leases even without clients, because it can claim ownership
         // only while it has them.
-        !self.neighbors.is_empty()
-            && (now < self.renew_leases_until || self.is_serving_requests && self.ownership_claim_id == 0)
+        !self.same_region_peers.is_empty()
+            && (now < self.renew_leases_until
+                || self.is_serving_requests && self.partition_ownership_claim_id == 0)
     }
 }
 
 impl ReplicationCore {
     /// Returns the other members of this node's region.
-    pub(super) fn neighbors(&self) -> impl Iterator<Item = ReplicaId> {
-        self.leases.neighbors.keys().copied()
+    pub(super) fn same_region_peers(&self) -> impl Iterator<Item = ReplicaId> {
+        self.leases.same_region_peers.keys().copied()
     }
 
     /// Returns until when this node may read and write Redis keys locally, and which nodes in the region are
     /// eligible to commit Redis writes.
     #[must_use]
-    pub fn lease_state(&self) -> LeaseState {
+    pub fn redis_lease_state(&self) -> RedisLeaseState {
         let leases = &self.leases;
         // Leases cover only this region's writes. The serving deadline also guards against missed logouts
         // from other regions.
-        let current_until = self.serving_deadline();
-        let mut state = LeaseState {
-            may_read_until: current_until,
-            may_write_until: if leases.ownership_claim_id == 0 { Duration::ZERO } else { current_until },
-            renew_leases_until: if leases.neighbors.is_empty() {
+        let current_until = self.may_serve_local_data_until();
+        let mut state = RedisLeaseState {
+            may_serve_local_reads_until: current_until,
+            may_commit_writes_until: if leases.partition_ownership_claim_id == 0 {
+                Duration::ZERO
+            } else {
+                current_until
+            },
+            renew_leases_until: if leases.same_region_peers.is_empty() {
                 Duration::MAX
             } else {
                 leases.renew_leases_until
             },
-            ..LeaseState::default()
+            ..RedisLeaseState::default()
         };
-        state
-            .nodes_claiming_partition_ownership
-            .extend((leases.ownership_claim_id != 0).then_some(self.topology.local_origin().replica));
-        for (id, neighbor) in leases.neighbors.iter().filter(|(_, neighbor)| !neighbor.is_down) {
+        state.nodes_claiming_partition_ownership.extend(
+            (leases.partition_ownership_claim_id != 0).then_some(self.topology.local_origin().replica),
+        );
+        for (id, neighbor) in leases.same_region_peers.iter().filter(|(_, neighbor)| !neighbor.is_down) {
             if neighbor.lacks_lease_support {
                 state.nodes_without_lease_support.extend(self.is_connected(*id).then_some(*id));
                 continue;
             }
-            if neighbor.ownership_claim_id != Some(0) {
+            if neighbor.partition_ownership_claim_id != Some(0) {
                 state.nodes_claiming_partition_ownership.push(*id);
             } else if !self.is_connected(*id) {
                 // The neighbor withdrew its claim and shut down cleanly. It acknowledges no more writes, and
                 // this node has its last ones.
                 continue;
             }
-            let until = neighbor.active_lease.map_or(Duration::ZERO, |lease| lease.expires_at);
-            let is_claim_accepted = neighbor
-                .active_lease
-                .is_some_and(|lease| lease.acked_ownership_claim_id == leases.ownership_claim_id);
-            state.may_read_until = state.may_read_until.min(until);
-            state.may_write_until =
-                state.may_write_until.min(if is_claim_accepted { until } else { Duration::ZERO });
+            let until = neighbor.active_read_lease.map_or(Duration::ZERO, |lease| lease.expires_at);
+            let is_claim_accepted = neighbor.active_read_lease.is_some_and(|lease| {
+                lease.acked_partition_ownership_claim_id == leases.partition_ownership_claim_id
+            });
+            state.may_serve_local_reads_until = state.may_serve_local_reads_until.min(until);
+            state.may_commit_writes_until =
+                state.may_commit_writes_until.min(if is_claim_accepted { until } else { Duration::ZERO });
         }
         state.nodes_claiming_partition_ownership.sort_unstable();
         state
@@ -263,20 +268,20 @@ impl ReplicationCore {
     /// Updates the list of same-region nodes with which this node exchanges leases for serving Redis reads.
     /// If `is_new_placement` is `true`, the region's partitions were reassigned, which invalidates all
     /// leases.
-    pub(super) fn update_lease_neighbors(&mut self, is_new_placement: bool, now: Duration) {
+    pub(super) fn update_peers_for_redis_leases(&mut self, is_new_placement: bool, now: Duration) {
         let topology = &self.topology;
         let is_neighbor = |id: &ReplicaId| topology.region_of(*id) == Some(topology.region());
-        self.leases.neighbors.retain(|id, _| is_neighbor(id));
+        self.leases.same_region_peers.retain(|id, _| is_neighbor(id));
         for id in topology.peers().into_iter().filter(is_neighbor) {
-            let neighbor = self.leases.neighbors.entry(id).or_default();
+            let neighbor = self.leases.same_region_peers.entry(id).or_default();
             if is_new_placement {
-                neighbor.writes_required_by_granted_leases.clear();
-                neighbor.active_lease = None;
+                neighbor.writes_listed_in_earlier_leases.clear();
+                neighbor.active_read_lease = None;
                 neighbor
-                    .leases_awaiting_writes
+                    .leases_awaiting_catch_up
                     .iter_mut()
                     .for_each(|(grant, _)| grant.expires_at = Duration::ZERO);
-                if let Some(granted_at) = neighbor.last_granted_at {
+                if let Some(granted_at) = neighbor.last_lease_granted_to_peer_at {
                     self.leases.previously_granted_leases_expire_at =
                         self.leases.previously_granted_leases_expire_at.max(granted_at + LEASE_DURATION);
                 }
@@ -288,25 +293,26 @@ impl ReplicationCore {
     /// Resets the Redis read leases exchanged with peer `id`, after the connection to it opens or closes.
     /// Leases that are still waiting for writes to arrive are discarded, because those writes may have been
     /// lost with the old connection.
-    pub(super) fn reset_neighbor_lease_state(&mut self, id: ReplicaId, is_linked: bool, now: Duration) {
-        let Some(neighbor) = self.leases.neighbors.get_mut(&id) else { return };
-        neighbor.writes_required_by_granted_leases.clear();
-        neighbor.leases_awaiting_writes.clear();
+    pub(super) fn reset_read_leases_with_peer(&mut self, id: ReplicaId, is_linked: bool, now: Duration) {
+        let Some(neighbor) = self.leases.same_region_peers.get_mut(&id) else { return };
+        neighbor.writes_listed_in_earlier_leases.clear();
+        neighbor.leases_awaiting_catch_up.clear();
         neighbor.request_unanswered_since = None;
         neighbor.lease_acquisition_failing_since = None;
-        neighbor.cannot_dial_this_node = false;
+        neighbor.neighbor_cannot_dial_us = false;
         if is_linked {
             // The neighbor may have restarted, and then its claim IDs start from 1 again. Treat its old claim
             // as unknown.
-            neighbor.ownership_claim_id = neighbor.ownership_claim_id.filter(|claim| *claim == 0);
-            neighbor.active_lease = None;
+            neighbor.partition_ownership_claim_id =
+                neighbor.partition_ownership_claim_id.filter(|claim| *claim == 0);
+            neighbor.active_read_lease = None;
             neighbor.is_down = false;
             self.leases.next_renewal_at = now;
         }
     }
 
     pub(super) fn set_lacks_lease_support(&mut self, id: ReplicaId, lacks_lease_support: bool) {
-        if let Some(neighbor) = self.leases.neighbors.get_mut(&id) {
+        if let Some(neighbor) = self.leases.same_region_peers.get_mut(&id) {
             neighbor.lacks_lease_support = lacks_lease_support;
         }
     }
@@ -317,7 +323,7 @@ impl ReplicationCore {
     }
 
     pub(super) fn on_leases_needed(&mut self, context: &mut EventContext<'_>) {
-        self.leases.renew_leases_until = context.now + RENEWAL_IDLE_TIMEOUT;
+        self.leases.renew_leases_until = context.now + STOP_LEASE_RENEWAL_AFTER_IDLE;
         self.renew_leases(context);
     }
 
@@ -326,28 +332,28 @@ impl ReplicationCore {
     pub(super) fn tick_leases(&mut self, scheduled_at: Duration, context: &mut EventContext<'_>) {
         let timer_delay = context.now.saturating_sub(scheduled_at);
         if timer_delay > PROCESS_PAUSE_THRESHOLD {
-            self.leases.started_or_resumed_at = context.now;
+            self.leases.process_running_since = context.now;
         }
-        if timer_delay > PAUSE_BEFORE_LOSING_OWNERSHIP_MAX && !self.leases.neighbors.is_empty() {
-            self.leases.ownership_claim_id = 0;
+        if timer_delay > TOLERATED_PROCESS_PAUSE_MAX && !self.leases.same_region_peers.is_empty() {
+            self.leases.partition_ownership_claim_id = 0;
         }
-        self.detect_down_neighbors(context.now);
+        self.detect_down_nodes_in_region(context.now);
         self.renew_leases(context);
     }
 
-    fn detect_down_neighbors(&mut self, now: Duration) {
-        let awake_since = self.leases.started_or_resumed_at;
+    fn detect_down_nodes_in_region(&mut self, now: Duration) {
+        let awake_since = self.leases.process_running_since;
         let has_passed = |since: Duration, wait| now.saturating_sub(since.max(awake_since)) >= wait;
         // A node without a claim has just started or resumed. Wait longer, because its neighbors may be
         // running and still connecting.
-        let unlinked_wait = if self.leases.ownership_claim_id == 0 {
+        let unlinked_wait = if self.leases.partition_ownership_claim_id == 0 {
             startup_connect_timeout(&self.config)
         } else {
             NEIGHBOR_TIMEOUT
         };
         let mut silent = Vec::new();
         let mut responsive = 0;
-        for (id, neighbor) in &mut self.leases.neighbors {
+        for (id, neighbor) in &mut self.leases.same_region_peers {
             let Some(peer) = self.peers.get(id) else { continue };
             match (&peer.link, neighbor.request_unanswered_since) {
                 (None, _) => neighbor.is_down |= has_passed(peer.disconnected_since, unlinked_wait),
@@ -367,12 +373,12 @@ impl ReplicationCore {
     }
 
     fn renew_leases(&mut self, context: &mut EventContext<'_>) {
-        self.update_ownership_claim(context);
+        self.update_partition_ownership_claim(context);
         if context.now < self.leases.next_renewal_at || !self.leases.needs_renewal(context.now) {
             return;
         }
         self.leases.next_renewal_at = context.now + RENEWAL_INTERVAL;
-        for id in self.leases.neighbors.keys().copied().collect::<Vec<_>>() {
+        for id in self.leases.same_region_peers.keys().copied().collect::<Vec<_>>() {
             self.request_lease(id, context);
         }
     }
@@ -381,20 +387,22 @@ impl ReplicationCore {
     ///
     /// The node gives up its claim whenever it cannot commit writes. It makes a new claim once it can commit
     /// again, and the region's other nodes have granted it leases to serve reads.
-    pub(super) fn update_ownership_claim(&mut self, context: &mut EventContext<'_>) {
-        let is_behind = |neighbor: &NeighborLeaseState| {
+    pub(super) fn update_partition_ownership_claim(&mut self, context: &mut EventContext<'_>) {
+        let is_behind = |neighbor: &SameRegionPeerLeaseState| {
             let is_long = |since| context.now.saturating_sub(since) > LEASE_ACQUISITION_TIMEOUT;
             !neighbor.is_down
-                && (neighbor.cannot_dial_this_node
+                && (neighbor.neighbor_cannot_dial_us
                     || neighbor.lease_acquisition_failing_since.is_some_and(is_long))
         };
-        let may_own = self.leases.is_serving_requests && context.now < self.serving_deadline();
-        if !may_own || self.leases.neighbors.values().any(is_behind) {
-            self.leases.ownership_claim_id = 0;
-        } else if self.leases.ownership_claim_id == 0 && context.now < self.lease_state().may_read_until {
-            self.leases.last_issued_ownership_claim_id += 1;
-            self.leases.ownership_claim_id = self.leases.last_issued_ownership_claim_id;
-            for id in self.leases.neighbors.keys().copied().collect::<Vec<_>>() {
+        let may_own = self.leases.is_serving_requests && context.now < self.may_serve_local_data_until();
+        if !may_own || self.leases.same_region_peers.values().any(is_behind) {
+            self.leases.partition_ownership_claim_id = 0;
+        } else if self.leases.partition_ownership_claim_id == 0
+            && context.now < self.redis_lease_state().may_serve_local_reads_until
+        {
+            self.leases.last_partition_ownership_claim_id += 1;
+            self.leases.partition_ownership_claim_id = self.leases.last_partition_ownership_claim_id;
+            for id in self.leases.same_region_peers.keys().copied().collect::<Vec<_>>() {
                 self.request_lease(id, context);
             }
         }
@@ -402,22 +410,23 @@ impl ReplicationCore {
 
     fn request_lease(&mut self, to: ReplicaId, context: &mut EventContext<'_>) {
         let is_linked = self.is_connected(to);
-        let Some(neighbor) = self.leases.neighbors.get_mut(&to) else { return };
+        let Some(neighbor) = self.leases.same_region_peers.get_mut(&to) else { return };
         if neighbor.lacks_lease_support || !is_linked {
             return;
         }
         neighbor.request_unanswered_since.get_or_insert(context.now);
-        let lagging_partitions = neighbor.leases_awaiting_writes.iter().flat_map(|(_, listed)| listed.keys());
-        let lagging_partition_version_vectors = lagging_partitions
+        let lagging_partitions =
+            neighbor.leases_awaiting_catch_up.iter().flat_map(|(_, listed)| listed.keys());
+        let vectors_of_lagging_partitions = lagging_partitions
             .map(|partition| (*partition, context.local_state.vector(*partition)))
             .collect();
         let sent_at_us = u64::try_from(context.now.as_micros()).unwrap_or(u64::MAX);
         context.send_message(
             to,
-            Message::LeaseRequest(LeaseRequest {
+            PeerControlMessage::LeaseRequest(LeaseRequest {
                 sent_at_us,
-                ownership_claim_id: self.leases.ownership_claim_id,
-                lagging_partition_version_vectors,
+                partition_ownership_claim_id: self.leases.partition_ownership_claim_id,
+                vectors_of_lagging_partitions,
             }),
         );
     }
@@ -428,25 +437,26 @@ impl ReplicationCore {
         request: LeaseRequest,
         context: &mut EventContext<'_>,
     ) {
-        self.forward_writes_from_failed_nodes(to, &request.lagging_partition_version_vectors, context);
+        self.forward_writes_from_failed_nodes(to, &request.vectors_of_lagging_partitions, context);
         // Grant a lease only to a neighbor that keeps up, because local writes wait for lease holders. A node
         // without a claim accepts no such writes, so it always grants.
-        let is_granted = self.leases.ownership_claim_id == 0 || self.is_neighbor_keeping_up(to, context.now);
+        let is_granted = self.leases.partition_ownership_claim_id == 0
+            || self.is_peer_keeping_up_with_writes(to, context.now);
         let shared = self.peers.get(&to).map_or(&[][..], |peer| &peer.shared_partitions);
-        let Some(neighbor) = self.leases.neighbors.get_mut(&to) else { return };
+        let Some(neighbor) = self.leases.same_region_peers.get_mut(&to) else { return };
         // Echo a new claim only in the next grant. By then, the driver has published the claim, and no write
         // under the previous owner is in progress.
-        let acked_ownership_claim_id = neighbor.ownership_claim_id.unwrap_or(0);
-        neighbor.record_ownership_claim(request.ownership_claim_id);
+        let acked_partition_ownership_claim_id = neighbor.partition_ownership_claim_id.unwrap_or(0);
+        neighbor.record_partition_ownership_claim(request.partition_ownership_claim_id);
         neighbor.is_down = false;
         if is_granted {
-            neighbor.last_granted_at = Some(context.now);
+            neighbor.last_lease_granted_to_peer_at = Some(context.now);
         }
         let is_local =
             |origin: &Origin| self.topology.region_of(origin.replica) == Some(self.topology.region());
         let mut writes_required_before_use = PartitionVectors::new();
         for partition in shared {
-            let listed = neighbor.writes_required_by_granted_leases.entry(*partition).or_default();
+            let listed = neighbor.writes_listed_in_earlier_leases.entry(*partition).or_default();
             let mut local = context.local_state.vector(*partition);
             local.dots.retain(|origin, _| is_local(origin));
             let is_new = |(origin, seq): &(&Origin, &u64)| **seq > listed.get(origin);
@@ -466,13 +476,13 @@ impl ReplicationCore {
                 .and_then(|peer| peer.link.as_ref())
                 .is_some_and(|link| !link.is_dialable),
             is_granted,
-            acked_ownership_claim_id,
-            grantor_ownership_claim_id: self.leases.ownership_claim_id,
+            acked_partition_ownership_claim_id,
+            grantor_partition_claim_id: self.leases.partition_ownership_claim_id,
             layout_version: self.topology.serving_layout_version(),
             region_placement_hash: self.topology.region_placement_hash(),
             writes_required_before_use,
         };
-        context.send_message(to, Message::LeaseGrant(grant));
+        context.send_message(to, PeerControlMessage::LeaseGrant(grant));
     }
 
     /// Immediately sends node `to` the writes that it lacks and that were made by failed nodes of this
@@ -490,7 +500,7 @@ impl ReplicationCore {
             for (origin, until) in context.local_state.vector(*partition).dots {
                 let is_origin_down = self
                     .leases
-                    .neighbors
+                    .same_region_peers
                     .get(&origin.replica)
                     .is_some_and(|neighbor| neighbor.is_down || !self.is_connected(origin.replica));
                 if is_origin_down && peer_vector.get(&origin) < until {
@@ -514,8 +524,8 @@ impl ReplicationCore {
         context: &mut EventContext<'_>,
     ) {
         let version = self.topology.serving_layout_version();
-        let local_claim_id = self.leases.ownership_claim_id;
-        let Some(neighbor) = self.leases.neighbors.get_mut(&from) else { return };
+        let local_claim_id = self.leases.partition_ownership_claim_id;
+        let Some(neighbor) = self.leases.same_region_peers.get_mut(&from) else { return };
         let requested_at = Duration::from_micros(grant.request_sent_at_us).min(context.now);
         // Accept either match: neighbors learn of a layout at different times, and most layout changes affect
         // only one region.
@@ -523,11 +533,11 @@ impl ReplicationCore {
             || grant.region_placement_hash == self.topology.region_placement_hash();
         // Under an older placement the grantor may still write partitions that it no longer owns, unless it claims nothing.
         let is_compatible =
-            is_same_placement || grant.layout_version < version && grant.grantor_ownership_claim_id == 0;
+            is_same_placement || grant.layout_version < version && grant.grantor_partition_claim_id == 0;
         let expires_at =
             if grant.is_granted && is_compatible { requested_at + LEASE_DURATION } else { Duration::ZERO };
-        neighbor.record_ownership_claim(grant.grantor_ownership_claim_id);
-        neighbor.cannot_dial_this_node = grant.cannot_dial_requester;
+        neighbor.record_partition_ownership_claim(grant.grantor_partition_claim_id);
+        neighbor.neighbor_cannot_dial_us = grant.cannot_dial_requester;
         neighbor.is_down = false;
         neighbor.request_unanswered_since = None;
         // If the grantor has an outdated layout, the unusable grant is its fault, so this node keeps its
@@ -537,21 +547,21 @@ impl ReplicationCore {
         }
         let next = ReceivedLease {
             expires_at,
-            acked_ownership_claim_id: grant.acked_ownership_claim_id,
-            has_grantor_given_up_ownership: grant.grantor_ownership_claim_id == 0,
+            acked_partition_ownership_claim_id: grant.acked_partition_ownership_claim_id,
+            has_grantor_released_its_partitions: grant.grantor_partition_claim_id == 0,
         };
-        let is_full = neighbor.leases_awaiting_writes.len() >= PENDING_LEASES_PER_NEIGHBOR_MAX;
-        match neighbor.leases_awaiting_writes.back_mut().filter(|_| is_full) {
+        let is_full = neighbor.leases_awaiting_catch_up.len() >= PENDING_LEASES_PER_NEIGHBOR_MAX;
+        match neighbor.leases_awaiting_catch_up.back_mut().filter(|_| is_full) {
             Some((last, listed)) => {
                 *last = next;
                 for (partition, vector) in grant.writes_required_before_use {
                     listed.entry(partition).or_default().merge(vector);
                 }
             }
-            None => neighbor.leases_awaiting_writes.push_back((next, grant.writes_required_before_use)),
+            None => neighbor.leases_awaiting_catch_up.push_back((next, grant.writes_required_before_use)),
         }
         // The grantor echoes a new claim only in its second grant, so request that grant immediately.
-        if local_claim_id != 0 && grant.acked_ownership_claim_id != local_claim_id {
+        if local_claim_id != 0 && grant.acked_partition_ownership_claim_id != local_claim_id {
             self.request_lease(from, context);
         }
         self.activate_pending_leases(context);
@@ -566,44 +576,44 @@ impl ReplicationCore {
                 && context.local_state.count_missing_entries(*partition, listed) > 0
         };
         let mut has_new_lease = false;
-        for neighbor in self.leases.neighbors.values_mut() {
+        for neighbor in self.leases.same_region_peers.values_mut() {
             // Activate grants strictly in order, because each one lists only the writes that are new since
             // the previous grant.
-            while let Some((grant, listed)) = neighbor.leases_awaiting_writes.front_mut() {
+            while let Some((grant, listed)) = neighbor.leases_awaiting_catch_up.front_mut() {
                 listed.retain(is_lacking);
                 if !listed.is_empty() && !sojourn_model::injected_bug!(LeaseSkipsListedWrites) {
                     break;
                 }
                 let grant = *grant;
-                neighbor.leases_awaiting_writes.pop_front();
-                if grant.has_grantor_given_up_ownership {
-                    neighbor.ownership_claim_id = Some(0);
+                neighbor.leases_awaiting_catch_up.pop_front();
+                if grant.has_grantor_released_its_partitions {
+                    neighbor.partition_ownership_claim_id = Some(0);
                 }
                 if grant.expires_at > context.now {
-                    neighbor.active_lease = Some(grant);
+                    neighbor.active_read_lease = Some(grant);
                     neighbor.lease_acquisition_failing_since = None;
                 }
                 has_new_lease = true;
             }
         }
         if has_new_lease {
-            self.update_ownership_claim(context);
+            self.update_partition_ownership_claim(context);
         }
     }
 }
 
-impl NeighborLeaseState {
+impl SameRegionPeerLeaseState {
     /// Records that the neighboring node claims ownership, which is the right to commit Redis writes. `claim`
     /// is the ID of that claim, or 0 for no claim, in which case nothing changes.
     ///
     /// The claim applies immediately. It overrides any pending lease grant in which that node gave up
     /// ownership.
-    fn record_ownership_claim(&mut self, claim: u64) {
+    fn record_partition_ownership_claim(&mut self, claim: u64) {
         if claim != 0 {
-            self.ownership_claim_id = Some(claim);
-            self.leases_awaiting_writes
+            self.partition_ownership_claim_id = Some(claim);
+            self.leases_awaiting_catch_up
                 .iter_mut()
-                .for_each(|(grant, _)| grant.has_grantor_given_up_ownership = false);
+                .for_each(|(grant, _)| grant.has_grantor_released_its_partitions = false);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Tests leases in a region of three nodes, with random message delays and paused nodes.
 
 use sojourn_base::env::Rng;
-use sojourn_model::session::epoch::covers;
+use sojourn_model::session::epoch::includes_all_writes;
 
 use super::*;
 use crate::ReplicationConfig;
@@ -43,15 +43,18 @@ fn run_with_leases_for(net: &mut TestCluster, time: Duration) {
 /// any moment.
 fn eligible_writers(net: &TestCluster) -> Vec<u16> {
     let may_write = |node: &u16| {
-        let state = net.nodes[node].core.lease_state();
-        net.now < state.may_write_until
+        let state = net.nodes[node].core.redis_lease_state();
+        net.now < state.may_commit_writes_until
             && state.nodes_claiming_partition_ownership.first() == Some(&ReplicaId(*node))
     };
     NODES.into_iter().filter(may_write).collect()
 }
 
 fn eligible_readers(net: &TestCluster) -> Vec<u16> {
-    NODES.into_iter().filter(|node| net.now < net.nodes[node].core.lease_state().may_read_until).collect()
+    NODES
+        .into_iter()
+        .filter(|node| net.now < net.nodes[node].core.redis_lease_state().may_serve_local_reads_until)
+        .collect()
 }
 
 #[test]
@@ -83,7 +86,8 @@ fn reordering_replicas_invalidates_leases() {
     assert_eq!(eligible_readers(&net), [1, 3]);
     for _ in 0..100 {
         run_with_leases_for(&mut net, Duration::from_millis(10));
-        let may_write = |node: u16| net.now < net.nodes[&node].core.lease_state().may_write_until;
+        let may_write =
+            |node: u16| net.now < net.nodes[&node].core.redis_lease_state().may_commit_writes_until;
         assert!(!(may_write(1) && may_write(2)), "the two nodes must not both be allowed to write");
     }
 }
@@ -91,7 +95,7 @@ fn reordering_replicas_invalidates_leases() {
 #[test]
 fn leases_expire_without_redis_clients() {
     let mut net = single_region_cluster(1);
-    net.run_for(RENEWAL_IDLE_TIMEOUT + LEASE_DURATION);
+    net.run_for(STOP_LEASE_RENEWAL_AFTER_IDLE + LEASE_DURATION);
     assert_eq!(eligible_readers(&net), [0; 0]);
     run_with_leases_for(&mut net, Duration::ZERO);
     assert_eq!(eligible_readers(&net), NODES);
@@ -128,7 +132,7 @@ fn at_most_one_writer_and_readers_have_all_acknowledged_writes() {
                         net.nodes[writer].core.write_ack_status(PARTITION, *seq, *written_at, net.now);
                     // Treat a write that no other replica has as unacknowledged: it is unreachable while its
                     // writer is paused.
-                    let is_waiting = net.now < awaiting.wait_until || !awaiting.is_replicated;
+                    let is_waiting = net.now < awaiting.replication_wait_deadline || !awaiting.is_replicated;
                     if !is_waiting {
                         let seq = acknowledged.get(&origin(*writer)).max(*seq);
                         acknowledged.dots.insert(origin(*writer), seq);
@@ -137,7 +141,10 @@ fn at_most_one_writer_and_readers_have_all_acknowledged_writes() {
                 });
                 for reader in eligible_readers(&net) {
                     let held = &net.vectors(reader)[&PARTITION];
-                    assert!(covers(held, &acknowledged), "seed {seed}, step {step}: node {reader} is stale");
+                    assert!(
+                        includes_all_writes(held, &acknowledged),
+                        "seed {seed}, step {step}: node {reader} is stale"
+                    );
                 }
             }
         }

@@ -1,6 +1,6 @@
 //! Decides whether this node's local data is up to date enough to serve.
 //!
-//! A node serves its local data until [`ReplicationCore::serving_deadline`], which each tick extends. It does not serve:
+//! A node serves its local data until [`ReplicationCore::may_serve_local_data_until`], which each tick extends. It does not serve:
 //!
 //! - **after a start or a pause**, until it has every entry that each reachable peer had when their link
 //!   opened. Peers that do not connect in time are ignored, so a partitioned region still serves;
@@ -27,8 +27,8 @@ use sojourn_model::session::{Dot, Origin, Partition, ReplicaId};
 
 use self::backlog::{CatchUpBacklog, CatchUpTarget};
 use super::{
-    CloseReason, Effect, EventContext, LocalState, Message, ReplicationCore, link_silence_timeout,
-    startup_connect_timeout,
+    Effect, EventContext, LocalLinkCloseReason, LocalStorageView, PeerControlMessage, ReplicationCore,
+    link_silence_timeout, startup_connect_timeout,
 };
 use crate::config::ReplicationConfig;
 use crate::vectors::PartitionVectors;
@@ -43,18 +43,18 @@ const CATCH_UP_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The shortest time between two timer events that counts as a process pause, regardless of the heartbeat
 /// settings. Shorter delays are ordinary scheduling noise.
-const PROCESS_PAUSE_THRESHOLD_MIN: Duration = Duration::from_secs(2);
+const TICK_GAP_COUNTED_AS_PAUSE_MIN: Duration = Duration::from_secs(2);
 
 /// Tracks whether this node's local data is recent enough to serve requests.
-pub(super) struct Readiness {
+pub(super) struct NodeReadinessTracker {
     initial_catch_up: Option<InitialCatchUpPhase>,
     last_tick_at: Duration,
     /// The log entries that this node is known to lack, grouped by the peer that reported having them.
     missing_entries_by_peer: BTreeMap<ReplicaId, CatchUpBacklog>,
     /// The sequence number of the first missing log entry that this node has given up on, by partition and
     /// writing node. If that entry arrives after all, this node resumes waiting for the later ones.
-    first_seqs_no_longer_awaited: BTreeMap<(Partition, Origin), u64>,
-    /// The last value that was emitted in [`Effect::SetServingDeadline`], kept so that only changes are
+    abandoned_log_gap_starts: BTreeMap<(Partition, Origin), u64>,
+    /// The last value that was emitted in [`Effect::AllowServingRequestsUntil`], kept so that only changes are
     /// emitted.
     last_emitted_serving_deadline: Option<Duration>,
 }
@@ -65,19 +65,19 @@ struct InitialCatchUpPhase {
     /// The time at which the node stops waiting for peers that have not connected.
     peer_connect_deadline: Duration,
     /// The peers that have sent their version vectors since this node started or resumed from a pause.
-    peers_that_sent_vectors: BTreeSet<ReplicaId>,
+    peers_that_sent_version_vectors: BTreeSet<ReplicaId>,
 }
 
-impl Readiness {
+impl NodeReadinessTracker {
     pub(super) fn new(config: &ReplicationConfig, now: Duration) -> Self {
         Self {
             initial_catch_up: Some(InitialCatchUpPhase {
                 peer_connect_deadline: now + startup_connect_timeout(config),
-                peers_that_sent_vectors: BTreeSet::new(),
+                peers_that_sent_version_vectors: BTreeSet::new(),
             }),
             last_tick_at: now,
             missing_entries_by_peer: BTreeMap::new(),
-            first_seqs_no_longer_awaited: BTreeMap::new(),
+            abandoned_log_gap_starts: BTreeMap::new(),
             last_emitted_serving_deadline: None,
         }
     }
@@ -86,7 +86,7 @@ impl Readiness {
 impl ReplicationCore {
     /// Returns the monotonic time until which this node may serve its local data.
     #[must_use]
-    pub fn serving_deadline(&self) -> Duration {
+    pub fn may_serve_local_data_until(&self) -> Duration {
         if self.peers.is_empty() || sojourn_model::injected_bug!(ReturningNodeServesEarly) {
             return Duration::MAX;
         }
@@ -99,10 +99,12 @@ impl ReplicationCore {
             .readiness
             .missing_entries_by_peer
             .iter()
-            .filter(|(peer, _)| self.topology.is_neighbor(**peer));
+            .filter(|(peer, _)| self.topology.is_peer_in_same_region(**peer));
         neighbor_backlogs
-            .map(|(_, backlog)| backlog.oldest_target.noticed_missing_at + REPLICATION_LAG_WHILE_SERVING_MAX)
-            .fold(self.pause_detection_deadline(), Duration::min)
+            .map(|(_, backlog)| {
+                backlog.current_catch_up_target.noticed_missing_at + REPLICATION_LAG_WHILE_SERVING_MAX
+            })
+            .fold(self.process_pause_detection_deadline(), Duration::min)
     }
 
     /// Returns the maximum age of the writes that this node may be missing. Load balancers use this value to
@@ -127,21 +129,21 @@ impl ReplicationCore {
             .readiness
             .missing_entries_by_peer
             .values()
-            .map(|backlog| backlog.oldest_target.oldest_missing_write_time);
+            .map(|backlog| backlog.current_catch_up_target.oldest_missing_write_time);
         now.saturating_sub(missing_since.fold(median_contact, Duration::min))
     }
 
     /// Returns the monotonic time by which the next periodic timer event must run. If it runs later, the
     /// process is considered to have been paused.
-    fn pause_detection_deadline(&self) -> Duration {
-        self.readiness.last_tick_at + link_silence_timeout(&self.config).max(PROCESS_PAUSE_THRESHOLD_MIN)
+    fn process_pause_detection_deadline(&self) -> Duration {
+        self.readiness.last_tick_at + link_silence_timeout(&self.config).max(TICK_GAP_COUNTED_AS_PAUSE_MIN)
     }
 
     /// If the process was suspended, closes all links and stops serving until this node has caught up again.
     /// Messages that were queued during the pause are stale, whereas new links start with the peers' current
     /// version vectors.
     pub(super) fn recover_if_process_was_paused(&mut self, context: &mut EventContext<'_>) {
-        if context.now < self.pause_detection_deadline() {
+        if context.now < self.process_pause_detection_deadline() {
             return;
         }
         let links: Vec<(ReplicaId, u64)> =
@@ -149,11 +151,13 @@ impl ReplicationCore {
         links.iter().for_each(|(peer, link)| self.on_disconnected(*peer, *link, context));
         let closed = links
             .into_iter()
-            .map(|(peer, _)| Effect::Close { peer, reason: CloseReason::LocalProcessPaused });
+            .map(|(peer, _)| Effect::Close { peer, reason: LocalLinkCloseReason::LocalProcessPaused });
         context.effects.extend(closed);
         let last_emitted_serving_deadline = self.readiness.last_emitted_serving_deadline;
-        self.readiness =
-            Readiness { last_emitted_serving_deadline, ..Readiness::new(&self.config, context.now) };
+        self.readiness = NodeReadinessTracker {
+            last_emitted_serving_deadline,
+            ..NodeReadinessTracker::new(&self.config, context.now)
+        };
     }
 
     /// Starts tracking this node's catch-up with a peer that has just connected. The catch-up is complete
@@ -169,15 +173,15 @@ impl ReplicationCore {
             self.peers.get(&from).map_or(context.now, |peer| peer.last_contact_before_disconnect_at);
         let must_be_reached_before_serving = self.readiness.initial_catch_up.is_some();
         if let Some(returning) = &mut self.readiness.initial_catch_up {
-            returning.peers_that_sent_vectors.insert(from);
+            returning.peers_that_sent_version_vectors.insert(from);
         }
         let target = CatchUpTarget {
-            vectors: peer_vectors.clone(),
+            peer_version_vectors: peer_vectors.clone(),
             noticed_missing_at: context.now,
             oldest_missing_write_time,
             must_be_reached_before_serving,
         };
-        self.add_catch_up_target(from, target, context.local_state);
+        self.add_entries_to_catch_up_on(from, target, context.local_state);
     }
 
     /// Schedules this node to catch up on the writes that the peer `from` accepted itself, up to the version
@@ -185,7 +189,7 @@ impl ReplicationCore {
     ///
     /// Writes that the peer only replicated are not included, because gaps in its log may prevent it from
     /// sending them.
-    pub(super) fn add_peer_writes_as_catch_up_target(
+    pub(super) fn schedule_catch_up_on_peer_writes(
         &mut self,
         from: ReplicaId,
         latest: &PartitionVectors,
@@ -197,29 +201,29 @@ impl ReplicationCore {
         });
         let now = context.now;
         let target = CatchUpTarget {
-            vectors: peer_writes.collect(),
+            peer_version_vectors: peer_writes.collect(),
             noticed_missing_at: now,
             oldest_missing_write_time: now,
             must_be_reached_before_serving: false,
         };
-        self.add_catch_up_target(from, target, context.local_state);
+        self.add_entries_to_catch_up_on(from, target, context.local_state);
     }
 
-    fn add_catch_up_target(
+    fn add_entries_to_catch_up_on(
         &mut self,
         from: ReplicaId,
         mut target: CatchUpTarget,
-        local_state: &dyn LocalState,
+        local_state: &dyn LocalStorageView,
     ) {
         let me = self.topology.local_origin().replica;
-        target.vectors.retain(|partition, vector| {
+        target.peer_version_vectors.retain(|partition, vector| {
             vector.dots.retain(|origin, _| {
-                !self.readiness.first_seqs_no_longer_awaited.contains_key(&(*partition, *origin))
+                !self.readiness.abandoned_log_gap_starts.contains_key(&(*partition, *origin))
             });
             self.topology.serves_reads(me, *partition)
                 && local_state.count_missing_entries(*partition, vector) > 0
         });
-        if target.vectors.is_empty() {
+        if target.peer_version_vectors.is_empty() {
             return;
         }
         match self.readiness.missing_entries_by_peer.get_mut(&from) {
@@ -250,21 +254,22 @@ impl ReplicationCore {
         let me = self.topology.local_origin().replica;
         // A transfer shows no progress until it ends, so that time does not count as a stall. Transfers have
         // their own timeout.
-        let idle = if self.active_transfer_sources.is_empty() { elapsed } else { Duration::ZERO };
+        let idle = if self.source_peer_by_incoming_partition.is_empty() { elapsed } else { Duration::ZERO };
         let deferred = local_state.origins_with_deferred_writes();
-        let Readiness { missing_entries_by_peer, first_seqs_no_longer_awaited, .. } = &mut self.readiness;
+        let NodeReadinessTracker { missing_entries_by_peer, abandoned_log_gap_starts, .. } =
+            &mut self.readiness;
         // Once the first entry of an abandoned range has arrived, its origin is making progress again.
-        first_seqs_no_longer_awaited.retain(|(partition, origin), seq| {
+        abandoned_log_gap_starts.retain(|(partition, origin), seq| {
             local_state.count_missing_entries(*partition, &Dot { origin: *origin, seq: *seq }.into()) > 0
         });
         missing_entries_by_peer.retain(|peer, _| self.peers.contains_key(peer));
         let mut stalled = Vec::new();
         for (peer, backlog) in missing_entries_by_peer {
-            let stalled_for = backlog.update_stall_time(local_state, idle);
-            backlog.retain_target_entries(|partition, dot| {
+            let stalled_for = backlog.update_time_without_progress(local_state, idle);
+            backlog.retain_awaited_log_entries(|partition, dot| {
                 let should_abandon = stalled_for >= CATCH_UP_STALL_TIMEOUT || deferred.contains(&dot.origin);
                 if should_abandon && local_state.count_missing_entries(partition, &dot.into()) > 0 {
-                    first_seqs_no_longer_awaited
+                    abandoned_log_gap_starts
                         .insert((partition, dot.origin), local_state.vector(partition).get(&dot.origin) + 1);
                 }
                 !should_abandon && self.topology.serves_reads(me, partition)
@@ -276,8 +281,8 @@ impl ReplicationCore {
         // Send this node's vectors to the stalled peers directly. Gossip picks random peers, so it would be
         // too slow in a large cluster.
         for peer in stalled.into_iter().filter(|peer| self.is_connected(*peer)) {
-            let vectors = self.vectors_of_shared_partitions(peer, local_state);
-            context.send_message(peer, Message::Vectors { vectors, reply_wanted: false });
+            let vectors = self.shared_partition_version_vectors(peer, local_state);
+            context.send_message(peer, PeerControlMessage::Vectors { vectors, reply_wanted: false });
         }
     }
 
@@ -286,12 +291,12 @@ impl ReplicationCore {
     pub(super) fn update_serving_deadline(&mut self, context: &mut EventContext<'_>) {
         self.readiness
             .missing_entries_by_peer
-            .retain(|_, backlog| backlog.drop_reached_targets(context.local_state));
+            .retain(|_, backlog| backlog.drop_reached_catch_up_targets(context.local_state));
         self.finish_initial_catch_up_if_done(context.now);
-        let until = self.serving_deadline();
-        if self.readiness.last_emitted_serving_deadline.replace(until) != Some(until) {
-            context.effects.push(Effect::SetServingDeadline { until });
-            self.update_ownership_claim(context);
+        let serve_until = self.may_serve_local_data_until();
+        if self.readiness.last_emitted_serving_deadline.replace(serve_until) != Some(serve_until) {
+            context.effects.push(Effect::AllowServingRequestsUntil { serve_until });
+            self.update_partition_ownership_claim(context);
         }
     }
 
@@ -303,7 +308,7 @@ impl ReplicationCore {
         }
         let me = self.topology.local_origin().replica;
         let is_awaited = |(id, peer): (&ReplicaId, &super::Peer)| {
-            !recovery.peers_that_sent_vectors.contains(id)
+            !recovery.peers_that_sent_version_vectors.contains(id)
                 && peer.shared_partitions.iter().any(|partition| self.topology.serves_reads(me, *partition))
         };
         if now >= recovery.peer_connect_deadline || !self.peers.iter().any(is_awaited) {
@@ -314,7 +319,7 @@ impl ReplicationCore {
     /// Returns how many log entries this node is known to lack, compared with the peer that is furthest
     /// ahead.
     #[must_use]
-    pub fn missing_entry_count(&self, local_state: &dyn LocalState) -> u64 {
+    pub fn missing_entry_count(&self, local_state: &dyn LocalStorageView) -> u64 {
         self.readiness
             .missing_entries_by_peer
             .values()

@@ -4,7 +4,7 @@ use super::*;
 const TIME_STEP: Duration = Duration::from_millis(100);
 
 fn can_serve(net: &TestCluster, node_id: u16) -> bool {
-    net.now < net.nodes[&node_id].core.serving_deadline()
+    net.now < net.nodes[&node_id].core.may_serve_local_data_until()
 }
 
 fn lag(net: &TestCluster, node_id: u16) -> Duration {

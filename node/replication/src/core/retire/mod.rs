@@ -20,12 +20,12 @@ use std::time::Duration;
 
 use sojourn_model::session::{Origin, Partition, ReplicaId, RetiredOrigins};
 
-use super::{Effect, EventContext, LocalState, Message, ReplicationCore};
+use super::{Effect, EventContext, LocalStorageView, PeerControlMessage, ReplicationCore};
 use crate::vectors::PartitionVectors;
 
 /// The interval between votes on pruning version vectors, as a multiple of the `gossip_stall_ms` setting.
 /// Each node restart adds an entry to the vectors, and pruning removes the obsolete ones.
-const VOTING_INTERVAL_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
+const PRUNING_VOTE_INTERVAL_MULTIPLIER: u32 = 5;
 
 /// The old node incarnations (origins) that each partition's version vector omits, because their writes have
 /// reached every replica.
@@ -58,9 +58,8 @@ impl ReplicationCore {
     /// vote. The entries to prune belong to node processes that have since been restarted or removed from the
     /// cluster.
     pub(super) fn propose_origin_retirement(&mut self, context: &mut EventContext<'_>) {
-        let interval =
-            Duration::from_millis(self.config.gossip_stall_ms) * VOTING_INTERVAL_IN_GOSSIP_STALL_TIMEOUTS;
-        let can_vote = |peer: &super::Peer| peer.link.is_some() && peer.supports_recovery_protocol;
+        let interval = Duration::from_millis(self.config.gossip_stall_ms) * PRUNING_VOTE_INTERVAL_MULTIPLIER;
+        let can_vote = |peer: &super::Peer| peer.link.is_some() && peer.supports_data_format_7;
         if context.now < self.origin_retirement_round.started_at + interval
             || self.topology.is_rebalancing()
             || !self.peers.values().all(can_vote)
@@ -93,8 +92,8 @@ impl ReplicationCore {
         for peer in voters.iter().filter(|_| !origins_to_retire.is_empty()) {
             context.send_message(
                 *peer,
-                Message::OriginRetirementProposal {
-                    round: round_number,
+                PeerControlMessage::OriginRetirementProposal {
+                    voting_round: round_number,
                     retired_origins: origins_to_retire.clone(),
                 },
             );
@@ -120,7 +119,7 @@ impl ReplicationCore {
         partition: Partition,
         proposal: &RetiredOrigins,
         deferred: &BTreeSet<Origin>,
-        local_state: &dyn LocalState,
+        local_state: &dyn LocalStorageView,
     ) -> bool {
         let retired = local_state.retired_origins(partition);
         retired.can_accept_retirement_proposal(&local_state.vector(partition), proposal)
@@ -131,10 +130,10 @@ impl ReplicationCore {
                 .any(|origin| proposal.contains(*origin))
     }
 
-    pub(super) fn on_retirement_proposal(
+    pub(super) fn on_origin_retirement_proposal(
         &self,
         to: ReplicaId,
-        round: u64,
+        voting_round: u64,
         proposal: &RetiredOriginsByPartition,
         context: &mut EventContext<'_>,
     ) {
@@ -147,10 +146,11 @@ impl ReplicationCore {
         };
         let rejected_partitions =
             proposal.iter().filter(should_reject).map(|(partition, _)| *partition).collect();
-        context.send_message(to, Message::OriginRetirementVote { round, rejected_partitions });
+        context
+            .send_message(to, PeerControlMessage::OriginRetirementVote { voting_round, rejected_partitions });
     }
 
-    pub(super) fn on_retirement_vote(
+    pub(super) fn on_origin_retirement_vote(
         &mut self,
         from: ReplicaId,
         round: u64,
@@ -178,7 +178,7 @@ impl ReplicationCore {
             let shared = peer.shared_partitions.iter().filter_map(|it| Some((*it, floors.get(it)?.clone())));
             let shared: RetiredOriginsByPartition = shared.collect();
             if !shared.is_empty() {
-                context.send_message(*id, Message::OriginsRetired(shared));
+                context.send_message(*id, PeerControlMessage::OriginsRetired(shared));
             }
         }
         self.apply_origin_retirement(floors, context);
@@ -238,7 +238,7 @@ impl ReplicationCore {
         peer_vectors: &PartitionVectors,
         context: &mut EventContext<'_>,
     ) {
-        if !self.peers.get(&to).is_some_and(|peer| peer.supports_recovery_protocol) {
+        if !self.peers.get(&to).is_some_and(|peer| peer.supports_data_format_7) {
             return;
         }
         let shared =
@@ -249,7 +249,7 @@ impl ReplicationCore {
         });
         let newer_floors: RetiredOriginsByPartition = newer_floors.collect();
         if !newer_floors.is_empty() {
-            context.send_message(to, Message::OriginsRetired(newer_floors));
+            context.send_message(to, PeerControlMessage::OriginsRetired(newer_floors));
         }
     }
 }

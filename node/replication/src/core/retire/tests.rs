@@ -60,7 +60,7 @@ fn a_replica_that_has_lost_retired_entries_gets_a_transfer() {
     net.restart(3);
     net.connect_all();
     while net.deliver_one() {
-        let is_current = net.now < net.nodes[&3].core.serving_deadline();
+        let is_current = net.now < net.nodes[&3].core.may_serve_local_data_until();
         assert!(!is_current || vector_entries(&net, 3) == vector_entries(&net, 1));
     }
     assert_eq!(vector_entries(&net, 3), [(0, 0, 2), (2, 3, 1)]);

@@ -18,8 +18,8 @@ fn ms(ms: u64) -> Duration {
 
 impl PeerStalenessTracker {
     fn report_at(&mut self, seq: u64, at_ms: u64, local_seq: u64) {
-        self.record_peer_latest_seqs(PartitionVectors::from([(PARTITION, vector(seq))]));
-        self.mark_peer_seqs_current_as_of(ms(at_ms), &FixedVectorEngine(vector(local_seq)));
+        self.record_peer_version_vectors(PartitionVectors::from([(PARTITION, vector(seq))]));
+        self.mark_peer_vectors_up_to_date_at(ms(at_ms), &FixedVectorEngine(vector(local_seq)));
     }
 
     fn fresh_as_of_ms(&self, local_seq: u64) -> Option<u64> {
@@ -32,32 +32,32 @@ impl PeerStalenessTracker {
 fn report_counts_only_after_its_entries_arrive() {
     let mut reported = PeerStalenessTracker::default();
     assert_eq!(reported.fresh_as_of_ms(9), None, "freshness must be unknown before any report");
-    reported.record_peer_latest_seqs(PartitionVectors::from([(PARTITION, vector(3))]));
+    reported.record_peer_version_vectors(PartitionVectors::from([(PARTITION, vector(3))]));
     assert_eq!(
         reported.fresh_as_of_ms(9),
         None,
         "freshness must be unknown until a heartbeat dates the report"
     );
-    reported.mark_peer_seqs_current_as_of(ms(100), &FixedVectorEngine(vector(2)));
+    reported.mark_peer_vectors_up_to_date_at(ms(100), &FixedVectorEngine(vector(2)));
     assert_eq!((reported.fresh_as_of_ms(2), reported.fresh_as_of_ms(3)), (None, Some(100)));
     reported.report_at(5, 200, 3);
-    reported.mark_peer_seqs_current_as_of(ms(300), &FixedVectorEngine(vector(3)));
+    reported.mark_peer_vectors_up_to_date_at(ms(300), &FixedVectorEngine(vector(3)));
     assert_eq!(
         (reported.fresh_as_of_ms(3), reported.fresh_as_of_ms(4), reported.fresh_as_of_ms(5)),
         (Some(100), Some(100), Some(300))
     );
-    reported.mark_peer_seqs_current_as_of(ms(400), &FixedVectorEngine(vector(5)));
+    reported.mark_peer_vectors_up_to_date_at(ms(400), &FixedVectorEngine(vector(5)));
     assert_eq!(reported.fresh_as_of_ms(5), Some(400));
-    assert_eq!(reported.partitions[&PARTITION].peer_positions_to_reach.len(), 0);
+    assert_eq!(reported.partitions[&PARTITION].catch_up_targets.len(), 0);
 }
 
 #[test]
 fn unreported_partition_is_not_fresh() {
     let mut reported = PeerStalenessTracker::default();
-    reported.mark_peer_seqs_current_as_of(ms(100), &FixedVectorEngine(vector(0)));
+    reported.mark_peer_vectors_up_to_date_at(ms(100), &FixedVectorEngine(vector(0)));
     assert_eq!(reported.fresh_as_of_ms(0), None);
-    reported.record_peer_latest_seqs(PartitionVectors::from([(PARTITION, VersionVector::new())]));
-    reported.mark_peer_seqs_current_as_of(ms(200), &FixedVectorEngine(vector(0)));
+    reported.record_peer_version_vectors(PartitionVectors::from([(PARTITION, VersionVector::new())]));
+    reported.mark_peer_vectors_up_to_date_at(ms(200), &FixedVectorEngine(vector(0)));
     assert_eq!(reported.fresh_as_of_ms(0), Some(200), "a partition reported as empty must be fresh");
 }
 
@@ -65,11 +65,11 @@ fn unreported_partition_is_not_fresh() {
 fn new_link_drops_pending_reports_but_keeps_freshness() {
     let mut reported = PeerStalenessTracker::default();
     reported.report_at(3, 100, 3);
-    reported.mark_peer_seqs_current_as_of(ms(200), &FixedVectorEngine(vector(3)));
+    reported.mark_peer_vectors_up_to_date_at(ms(200), &FixedVectorEngine(vector(3)));
     reported.report_at(9, 300, 3);
     reported.reset_for_new_link(&FixedVectorEngine(vector(3)));
     assert_eq!((reported.fresh_as_of_ms(3), reported.fresh_as_of_ms(9)), (Some(200), Some(200)));
-    reported.mark_peer_seqs_current_as_of(ms(400), &FixedVectorEngine(vector(9)));
+    reported.mark_peer_vectors_up_to_date_at(ms(400), &FixedVectorEngine(vector(9)));
     assert_eq!(
         reported.fresh_as_of_ms(9),
         Some(200),
@@ -84,9 +84,7 @@ fn pending_reports_are_bounded_and_merging_overestimates_staleness() {
     let mut reported = PeerStalenessTracker::default();
     for number in 1..=50 {
         reported.report_at(number, number * 10, 0);
-        assert!(
-            reported.partitions[&PARTITION].peer_positions_to_reach.len() <= PEER_POSITIONS_PER_PARTITION_MAX
-        );
+        assert!(reported.partitions[&PARTITION].catch_up_targets.len() <= CATCH_UP_TARGETS_PER_PARTITION_MAX);
     }
     assert_eq!(
         (reported.fresh_as_of_ms(0), reported.fresh_as_of_ms(1), reported.fresh_as_of_ms(4)),

@@ -7,7 +7,7 @@
 //! connected replicas, so that single-replica reads miss fewer writes after the change.
 //!
 //! A writer ignores confirmations from peers that know a newer layout than it does
-//! ([`Message::LayoutVersion`]). The old replicas alone therefore cannot acknowledge a write after they have
+//! ([`PeerControlMessage::LayoutVersion`]). The old replicas alone therefore cannot acknowledge a write after they have
 //! reported their sync points.
 
 use std::collections::BTreeMap;
@@ -16,21 +16,21 @@ use std::time::Duration;
 use sojourn_model::placement::majority;
 use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 
-use super::{Effect, EventContext, LocalState, Message, ReplicationCore};
+use super::{Effect, EventContext, LocalStorageView, PeerControlMessage, ReplicationCore};
 use crate::vectors::PartitionVectors;
 
 /// How long a new replica's log catch-up may stall before the replica copies the partition's records instead,
 /// as a multiple of the `gossip_stall_ms` setting. After that long, some log entries are assumed to be lost
 /// on all nodes.
-const TRANSFER_DELAY_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
+const STALL_TIMEOUTS_BEFORE_TRANSFER: u32 = 5;
 
 /// How long a new replica waits for the slowest of the connected replicas that it copies from, as a multiple
 /// of the `gossip_stall_ms` setting. The wait starts once it has caught up with a majority of them.
-const STRAGGLER_WAIT_IN_GOSSIP_STALL_TIMEOUTS: u32 = 5;
+const STALL_TIMEOUTS_TO_AWAIT_STRAGGLERS: u32 = 5;
 
 /// The interval at which this node reports that it has copied its new partitions, as a multiple of the
 /// `gossip_stall_ms` setting. It repeats the report until the cluster membership records it.
-const REPORT_INTERVAL_IN_GOSSIP_STALL_TIMEOUTS: u32 = 2;
+const STALL_TIMEOUTS_BETWEEN_SYNC_REPORTS: u32 = 2;
 
 /// This node's progress in copying the partitions that rebalancing assigns to it.
 pub(super) struct RebalancingSyncProgress {
@@ -44,7 +44,7 @@ struct PartitionSyncProgress {
     /// The groups of replicas that the partition can be copied from. Catching up with a majority of any one
     /// group is sufficient.
     source_replica_groups: Vec<Vec<ReplicaId>>,
-    sync_targets_by_replica: BTreeMap<ReplicaId, SourceReplicaSyncTarget>,
+    progress_by_source_replica: BTreeMap<ReplicaId, SyncProgressFromReplica>,
     /// The monotonic time at which this node first caught up with a majority of the replicas that it copies
     /// the partition from.
     caught_up_with_majority_at: Option<Duration>,
@@ -53,9 +53,9 @@ struct PartitionSyncProgress {
 
 /// This node's progress in copying a partition from one replica. The goal is to receive every write that the
 /// replica had when this node asked to sync.
-struct SourceReplicaSyncTarget {
+struct SyncProgressFromReplica {
     target_vector: VersionVector,
-    is_reached: bool,
+    has_caught_up: bool,
     /// The number of log entries that this node still had to copy from the other replica, as of the last
     /// check.
     missing_entry_count: u64,
@@ -72,7 +72,7 @@ impl PartitionSyncProgress {
     }
 
     fn has_caught_up_with_replica(&self, replica: ReplicaId) -> bool {
-        self.sync_targets_by_replica.get(&replica).is_some_and(|point| point.is_reached)
+        self.progress_by_source_replica.get(&replica).is_some_and(|point| point.has_caught_up)
     }
 
     /// Returns whether this node has copied enough of the partition. It must have caught up with a majority
@@ -104,10 +104,10 @@ impl PartitionSyncProgress {
     }
 }
 
-impl SourceReplicaSyncTarget {
-    fn update_progress(&mut self, partition: Partition, local_state: &dyn LocalState, now: Duration) {
+impl SyncProgressFromReplica {
+    fn update_progress(&mut self, partition: Partition, local_state: &dyn LocalStorageView, now: Duration) {
         let missing = local_state.count_missing_entries(partition, &self.target_vector);
-        self.is_reached |= missing == 0;
+        self.has_caught_up |= missing == 0;
         if missing < self.missing_entry_count {
             self.missing_entry_count = missing;
             self.last_progress_at = now;
@@ -126,7 +126,7 @@ impl ReplicationCore {
         } else if self.rebalancing_sync.as_ref().is_none_or(|sync| sync.layout_version != layout_version) {
             let begin = |source_replica_groups| PartitionSyncProgress {
                 source_replica_groups,
-                sync_targets_by_replica: BTreeMap::new(),
+                progress_by_source_replica: BTreeMap::new(),
                 caught_up_with_majority_at: None,
                 is_synced: false,
             };
@@ -144,28 +144,29 @@ impl ReplicationCore {
 
     /// Sends all connected peers the version of the newest layout (assignment of partitions to nodes) that
     /// this node knows.
-    pub(super) fn announce_layout_version(&self, context: &mut EventContext<'_>) {
+    pub(super) fn announce_partition_layout_version(&self, context: &mut EventContext<'_>) {
         for (id, _) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
-            context.send_message(*id, Message::LayoutVersion(self.topology.newest_layout_version()));
+            context
+                .send_message(*id, PeerControlMessage::LayoutVersion(self.topology.newest_layout_version()));
         }
     }
 
     /// Requests version vectors from the replicas that this node is copying partitions from, to learn how far
     /// it must catch up. Skips replicas that are disconnected or have already responded.
-    pub(super) fn request_sync_target_vectors(&self, context: &mut EventContext<'_>) {
+    pub(super) fn request_sync_source_positions(&self, context: &mut EventContext<'_>) {
         let Some(sync) = &self.rebalancing_sync else { return };
         let mut wanted: BTreeMap<ReplicaId, Vec<Partition>> = BTreeMap::new();
         for (partition, syncing) in sync.partitions.iter().filter(|(_, syncing)| !syncing.is_synced) {
             let unknown = syncing
                 .source_replicas()
-                .filter(|replica| !syncing.sync_targets_by_replica.contains_key(replica));
+                .filter(|replica| !syncing.progress_by_source_replica.contains_key(replica));
             for replica in unknown.filter(|replica| self.is_connected(*replica)) {
                 wanted.entry(replica).or_default().push(*partition);
             }
         }
         for (to, partitions) in wanted {
             let layout_version = sync.layout_version;
-            context.send_message(to, Message::SyncRequest { layout_version, partitions });
+            context.send_message(to, PeerControlMessage::SyncRequest { layout_version, partitions });
         }
     }
 
@@ -185,12 +186,12 @@ impl ReplicationCore {
         let me = self.topology.local_origin().replica;
         let served = partitions.into_iter().filter(|partition| self.topology.serves_reads(me, *partition));
         let vectors = served.map(|partition| (partition, context.local_state.seen(partition))).collect();
-        context.send_message(from, Message::SyncPoint { layout_version, vectors });
+        context.send_message(from, PeerControlMessage::SyncPoint { layout_version, vectors });
     }
 
     /// Records the sequence numbers that this node must reach to catch up with replica `from` during
     /// rebalancing. Then checks whether its newly assigned partitions are fully copied.
-    pub(super) fn on_sync_target_vectors(
+    pub(super) fn on_catch_up_targets_received(
         &mut self,
         from: ReplicaId,
         layout_version: u64,
@@ -204,16 +205,16 @@ impl ReplicationCore {
         for (partition, target_vector) in vectors {
             let Some(syncing) = sync.partitions.get_mut(&partition) else { continue };
             let last_progress_at = context.now;
-            let point = SourceReplicaSyncTarget {
+            let point = SyncProgressFromReplica {
                 target_vector,
-                is_reached: false,
+                has_caught_up: false,
                 missing_entry_count: u64::MAX,
                 last_progress_at,
                 is_record_transfer_running: false,
             };
             // Keep the first sync point. Replacing it with newer ones would move the target under constant
             // writes.
-            syncing.sync_targets_by_replica.entry(from).or_insert(point);
+            syncing.progress_by_source_replica.entry(from).or_insert(point);
         }
         self.check_sync_progress(context);
     }
@@ -225,11 +226,11 @@ impl ReplicationCore {
         let Some(mut sync) = self.rebalancing_sync.take() else { return };
         for (partition, syncing) in sync.partitions.iter_mut().filter(|(_, syncing)| !syncing.is_synced) {
             syncing
-                .sync_targets_by_replica
+                .progress_by_source_replica
                 .values_mut()
                 .for_each(|point| point.update_progress(*partition, context.local_state, context.now));
             let me = self.topology.local_origin().replica;
-            let straggler_wait = stall_interval * STRAGGLER_WAIT_IN_GOSSIP_STALL_TIMEOUTS;
+            let straggler_wait = stall_interval * STALL_TIMEOUTS_TO_AWAIT_STRAGGLERS;
             syncing.is_synced = syncing.check_if_sync_is_complete(
                 me,
                 |peer| self.is_connected(peer),
@@ -240,7 +241,7 @@ impl ReplicationCore {
                 self.queue_transfer_if_stalled(
                     *partition,
                     syncing,
-                    stall_interval * TRANSFER_DELAY_IN_GOSSIP_STALL_TIMEOUTS,
+                    stall_interval * STALL_TIMEOUTS_BEFORE_TRANSFER,
                     context.now,
                 );
             }
@@ -249,7 +250,7 @@ impl ReplicationCore {
             && context.now >= sync.next_completion_report_at
         {
             sync.next_completion_report_at =
-                context.now + stall_interval * REPORT_INTERVAL_IN_GOSSIP_STALL_TIMEOUTS;
+                context.now + stall_interval * STALL_TIMEOUTS_BETWEEN_SYNC_REPORTS;
             let layout_version = sync.layout_version;
             let partitions = sync.partitions.keys().copied().collect();
             context.effects.push(Effect::Synced { layout_version, partitions });
@@ -265,21 +266,21 @@ impl ReplicationCore {
         stall_timeout: Duration,
         now: Duration,
     ) {
-        let is_stalled = |point: &SourceReplicaSyncTarget| {
-            !point.is_reached && now.saturating_sub(point.last_progress_at) >= stall_timeout
+        let is_stalled = |point: &SyncProgressFromReplica| {
+            !point.has_caught_up && now.saturating_sub(point.last_progress_at) >= stall_timeout
         };
         let mut stalled_points =
-            syncing.sync_targets_by_replica.iter_mut().filter(|(_, point)| is_stalled(point));
+            syncing.progress_by_source_replica.iter_mut().filter(|(_, point)| is_stalled(point));
         if let Some((from, point)) = stalled_points.next()
-            && !self.active_transfer_sources.contains_key(&partition)
+            && !self.source_peer_by_incoming_partition.contains_key(&partition)
         {
             point.last_progress_at = now;
             self.queued_transfer_sources.entry(partition).or_insert(*from);
         }
     }
 
-    pub(super) fn record_sync_transfer_start(&mut self, partition: Partition, from: ReplicaId) {
-        if let Some(point) = self.sync_target_mut(partition, from) {
+    pub(super) fn mark_partition_transfer_started(&mut self, partition: Partition, from: ReplicaId) {
+        if let Some(point) = self.sync_progress_from_replica_mut(partition, from) {
             point.is_record_transfer_running = true;
         }
     }
@@ -289,11 +290,16 @@ impl ReplicationCore {
     ///
     /// A copy does not count if it began before the replica reported which writes this node needs, because it
     /// may lack some of those writes.
-    pub(super) fn record_sync_transfer_end(&mut self, partition: Partition, from: ReplicaId, complete: bool) {
-        if let Some(point) = self.sync_target_mut(partition, from) {
+    pub(super) fn mark_partition_transfer_ended(
+        &mut self,
+        partition: Partition,
+        from: ReplicaId,
+        complete: bool,
+    ) {
+        if let Some(point) = self.sync_progress_from_replica_mut(partition, from) {
             // A transfer that started before the sync point was received may lack some of its entries, so it
             // does not count.
-            point.is_reached |= complete && point.is_record_transfer_running;
+            point.has_caught_up |= complete && point.is_record_transfer_running;
             point.is_record_transfer_running = false;
         }
     }
@@ -301,22 +307,30 @@ impl ReplicationCore {
     /// Returns the number of partitions that rebalancing requires this node to sync, and how many of them are
     /// synced. Returns `None` if there is nothing to sync.
     #[must_use]
-    pub fn sync_progress(&self) -> Option<(usize, usize)> {
+    pub fn total_and_synced_partition_counts(&self) -> Option<(usize, usize)> {
         let partitions = &self.rebalancing_sync.as_ref()?.partitions;
         Some((partitions.len(), partitions.values().filter(|syncing| syncing.is_synced).count()))
     }
 
-    fn sync_target_mut(
+    fn sync_progress_from_replica_mut(
         &mut self,
         partition: Partition,
         replica: ReplicaId,
-    ) -> Option<&mut SourceReplicaSyncTarget> {
+    ) -> Option<&mut SyncProgressFromReplica> {
         self.rebalancing_sync
             .as_mut()?
             .partitions
             .get_mut(&partition)?
-            .sync_targets_by_replica
+            .progress_by_source_replica
             .get_mut(&replica)
+    }
+}
+
+impl ReplicationCore {
+    #[deprecated(note = "renamed to `total_and_synced_partition_counts`")]
+    #[doc(hidden)]
+    pub fn sync_progress(&self) -> Option<(usize, usize)> {
+        self.total_and_synced_partition_counts()
     }
 }
 

@@ -235,7 +235,8 @@ fn writes_of_partitioned_former_replica_are_handed_over() {
     net.deliver_all();
     let node = net.nodes.get_mut(&4).unwrap();
     let effects = node.core.handle_event(Event::Tick, clock_at(net.now + ONE_MINUTE), &node.engine, &mut rng);
-    let vectors = |effect: &Effect| matches!(effect, Effect::Send { message: Message::Vectors { .. }, .. });
+    let vectors =
+        |effect: &Effect| matches!(effect, Effect::Send { message: PeerControlMessage::Vectors { .. }, .. });
     assert!(!effects.iter().any(vectors), "{effects:?}");
 }
 
@@ -250,53 +251,53 @@ fn sync_point_is_reached_only_when_all_origins_are_covered() {
         vector
     };
     let point = vector([5, 3]);
-    let mut point = SourceReplicaSyncTarget {
+    let mut point = SyncProgressFromReplica {
         target_vector: point,
-        is_reached: false,
+        has_caught_up: false,
         missing_entry_count: u64::MAX,
         last_progress_at: Duration::ZERO,
         is_record_transfer_running: false,
     };
     point.update_progress(Partition(0), &FixedVectorEngine(vector([9, 2])), Duration::from_secs(1));
-    assert!(!point.is_reached && point.last_progress_at == Duration::from_secs(1));
+    assert!(!point.has_caught_up && point.last_progress_at == Duration::from_secs(1));
     point.update_progress(Partition(0), &FixedVectorEngine(vector([99, 2])), Duration::from_secs(2));
     assert!(
         point.last_progress_at == Duration::from_secs(1),
         "entries beyond the sync point must not count as progress"
     );
     point.update_progress(Partition(0), &FixedVectorEngine(vector([5, 3])), Duration::from_secs(3));
-    assert!(point.is_reached);
+    assert!(point.has_caught_up);
 }
 
 #[test]
 fn sync_needs_majority_of_a_single_group() {
     let group = |ids: &[u16]| ids.iter().copied().map(ReplicaId).collect::<Vec<_>>();
-    let is_reached = |ids: &[u16]| {
-        let point = |is_reached| SourceReplicaSyncTarget {
+    let has_caught_up = |ids: &[u16]| {
+        let point = |has_caught_up| SyncProgressFromReplica {
             target_vector: VersionVector::default(),
-            is_reached,
+            has_caught_up,
             missing_entry_count: u64::MAX,
             last_progress_at: Duration::ZERO,
             is_record_transfer_running: false,
         };
-        let sync_targets_by_replica = ids.iter().map(|id| (ReplicaId(*id), point(true))).collect();
+        let progress_by_source_replica = ids.iter().map(|id| (ReplicaId(*id), point(true))).collect();
         let source_replica_groups = vec![group(&[1, 2, 3]), group(&[4, 5])];
         PartitionSyncProgress {
             source_replica_groups,
-            sync_targets_by_replica,
+            progress_by_source_replica,
             caught_up_with_majority_at: None,
             is_synced: false,
         }
     };
-    let synced = |ids: &[u16]| is_reached(ids).has_caught_up_with_majority(ReplicaId(9));
+    let synced = |ids: &[u16]| has_caught_up(ids).has_caught_up_with_majority(ReplicaId(9));
     assert!(!synced(&[1]) && synced(&[1, 2]) && !synced(&[4]) && synced(&[4, 5]));
     assert!(!synced(&[1, 4]), "replicas from different groups must not form a majority");
     assert!(
-        is_reached(&[1]).has_caught_up_with_majority(ReplicaId(2)),
+        has_caught_up(&[1]).has_caught_up_with_majority(ReplicaId(2)),
         "the node must count itself toward its group's majority"
     );
     let done = |connected, now| {
-        let mut syncing = is_reached(&[1, 2]);
+        let mut syncing = has_caught_up(&[1, 2]);
         syncing.caught_up_with_majority_at = Some(Duration::ZERO);
         let is_connected = |peer| peer == ReplicaId(connected);
         syncing.check_if_sync_is_complete(

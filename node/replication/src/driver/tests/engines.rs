@@ -7,16 +7,16 @@ use bytes::Bytes;
 use prost::Message as _;
 use sojourn_base::env::{Environment, Rng, SeedableRng, StdRng};
 use sojourn_model::command::{Changes, Command, Create, Update};
-use sojourn_model::session::codec::split_into_template_and_values;
+use sojourn_model::session::codec::extract_compression_template;
 use sojourn_model::session::{Key, Partition, ReplicaId, Value, ValueKind};
 use sojourn_proto::replication::v1::frame::Kind;
-use sojourn_storage::engine::{Committed, Engine, EngineConfig, ExecuteOptions, LogEntry};
+use sojourn_storage::engine::{CommittedWrite, Engine, EngineConfig, ExecuteOptions, LogEntry};
 use sojourn_storage::store::SimDisk;
 
 use super::cluster::{Cluster, eventually};
 use super::memory::{PARTITION_COUNT, key_in_partition};
 use crate::Consistency;
-use crate::batch::{BatchContext, Encoder};
+use crate::batch::{BatchCodecParams, LogBatchEncoder};
 use crate::driver::sent_bytes::FRAMING_BYTES;
 use crate::driver::wire;
 
@@ -26,7 +26,7 @@ async fn start_engine_cluster(regions: &[&str]) -> Cluster<Engine> {
     let cluster = Cluster::start_with(regions, |id| {
         let config = EngineConfig { partition_count: PARTITION_COUNT, ..EngineConfig::default() };
         let engine = Engine::open(Arc::new(SimDisk::new().open()), config, Environment::real()).unwrap();
-        engine.set_replica(ReplicaId(id));
+        engine.set_replica_id(ReplicaId(id));
         engine.start_workers();
         engine
     });
@@ -55,7 +55,7 @@ fn update_command(name: &str, bytes: Bytes) -> Command {
     Command::Update(Update { changes: set_attribute(name, bytes), ..Update::default() })
 }
 
-async fn write_with_ack(engine: &Engine, command: Command) -> Committed {
+async fn write_with_ack(engine: &Engine, command: Command) -> CommittedWrite {
     let options = ExecuteOptions { ack: true, ..ExecuteOptions::default() };
     engine.execute(key_in_partition(1), command, &options).await.unwrap()
 }
@@ -115,7 +115,7 @@ async fn single_attribute_update_is_small_on_the_wire() {
     let entries: Vec<_> =
         (0..).zip(&entries).map(|(position, entry)| with_realistic_timestamps(entry, position)).collect();
     let mut encoder =
-        Encoder::new(BatchContext { sender: engine.origin(), partition_count: PARTITION_COUNT });
+        LogBatchEncoder::new(BatchCodecParams { sender: engine.origin(), partition_count: PARTITION_COUNT });
     let mut wire_bytes = |entries: &[Arc<LogEntry>]| {
         let batch = wire::frame_without_traces(Kind::Batch(encoder.encode(entries, true, 512).into()));
         batch.encoded_len() + FRAMING_BYTES as usize
@@ -133,7 +133,7 @@ async fn single_attribute_update_is_small_on_the_wire() {
 /// Returns a copy of `entry` with realistic timestamps. The session becomes up to a day older. The first
 /// writes are a second apart, and later ones milliseconds apart, as they would be within one batch.
 fn with_realistic_timestamps(entry: &LogEntry, position: u64) -> Arc<LogEntry> {
-    let (shape, mut fields) = split_into_template_and_values(&entry.fragment, entry.seq).unwrap();
+    let (shape, mut fields) = extract_compression_template(&entry.fragment, entry.seq).unwrap();
     fields.created_hlc -= (position * 7_919_993 % 86_400_000) << 16;
     fields.timestamp_hlc += (position.min(2) * 1_009 + position * 2) << 16;
     Arc::new(LogEntry { fragment: shape.fill_placeholders(&fields), ..entry.clone() })

@@ -9,15 +9,18 @@ use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use sojourn_base::env::Environment;
-use sojourn_model::session::{Key, Partition, ReplicaId, SecretHash, VersionVector};
+use sojourn_model::session::{Key, Partition, ReplicaId, SessionIdSecretHash, VersionVector};
 
 use super::cluster::{Cluster, TestNode, eventually};
 use super::memory::{InMemoryReplica, key_in_partition};
 use crate::fetch::PeerRecord;
-use crate::{LookupMiss, LookupPeerClient, LookupService, PossiblyStaleDenial, Replication};
+use crate::{
+    LookupMiss, RemoteSessionLookupClient, RemoteSessionLookupService, Replication,
+    UnconfirmedSessionRejection,
+};
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
-const INITIAL_SECRET: SecretHash = SecretHash::ORIGINAL_ID;
+const INITIAL_SECRET: SessionIdSecretHash = SessionIdSecretHash::FOR_UNROTATED_ID;
 const RECORD_STATE: Bytes = Bytes::from_static(b"full state");
 
 /// A `Peers` wrapper that records the number of keys in each fetch request, and can inject peer faults.
@@ -31,7 +34,7 @@ struct InstrumentedPeers {
 }
 
 #[async_trait]
-impl LookupPeerClient for InstrumentedPeers {
+impl RemoteSessionLookupClient for InstrumentedPeers {
     fn round_trips(&self) -> BTreeMap<ReplicaId, Duration> {
         self.replication.round_trips()
     }
@@ -59,7 +62,7 @@ impl LookupPeerClient for InstrumentedPeers {
 
 struct LookupHarness {
     peers: Arc<InstrumentedPeers>,
-    lookups: Arc<LookupService>,
+    lookups: Arc<RemoteSessionLookupService>,
     replica: Arc<InMemoryReplica>,
 }
 
@@ -79,20 +82,22 @@ impl LookupHarness {
             Arc::new(InstrumentedPeers { replication, request_sizes, unresponsive_peer, truncating_peer });
         let replica = node.replica.clone();
         let env = Environment::real();
-        let lookups = LookupService::new(replica.clone(), peers.clone(), membership, env, per_second_max);
+        let lookups =
+            RemoteSessionLookupService::new(replica.clone(), peers.clone(), membership, env, per_second_max);
         Self { peers, lookups, replica }
     }
 
-    async fn look_up(&self, key: Key, secret_hash: SecretHash) -> Result<(), LookupMiss> {
-        let missing = || async move { self.replica.state(key).is_none().then(PossiblyStaleDenial::default) };
-        self.lookups.recheck_rejected_session_on_replicas((key, secret_hash), LOOKUP_TIMEOUT, missing).await
+    async fn look_up(&self, key: Key, secret_hash: SessionIdSecretHash) -> Result<(), LookupMiss> {
+        let missing =
+            || async move { self.replica.state(key).is_none().then(UnconfirmedSessionRejection::default) };
+        self.lookups.look_up_unknown_or_expired_session((key, secret_hash), LOOKUP_TIMEOUT, missing).await
     }
 
     /// Looks up a session that exists locally and has been idle since `idle_from_ms`, unless another region
     /// has used it.
     async fn look_up_idle(&self, key: Key, idle_from_ms: u64) -> Result<(), LookupMiss> {
-        let idle = || async move { Some(PossiblyStaleDenial { idle_from_ms: Some(idle_from_ms) }) };
-        self.lookups.recheck_rejected_session_on_replicas((key, INITIAL_SECRET), LOOKUP_TIMEOUT, idle).await
+        let idle = || async move { Some(UnconfirmedSessionRejection { idle_from_ms: Some(idle_from_ms) }) };
+        self.lookups.look_up_unknown_or_expired_session((key, INITIAL_SECRET), LOOKUP_TIMEOUT, idle).await
     }
 
     fn request_sizes(&self) -> Vec<Vec<usize>> {
@@ -126,8 +131,8 @@ async fn first_hit_ends_lookup_and_unresponsive_region_is_reported() {
     let short = Duration::from_millis(1);
     let timed_out = harness
         .lookups
-        .recheck_rejected_session_on_replicas((key_in_partition(1), INITIAL_SECRET), short, || async {
-            Some(PossiblyStaleDenial::default())
+        .look_up_unknown_or_expired_session((key_in_partition(1), INITIAL_SECRET), short, || async {
+            Some(UnconfirmedSessionRejection::default())
         })
         .await;
     assert!(matches!(timed_out, Err(LookupMiss::Unasked(regions)) if regions.contains(&"ap".into())));
@@ -141,14 +146,14 @@ async fn completes_partial_record_despite_unresponsive_neighbor() {
     let harness = LookupHarness::new(&cluster.nodes[0], 1, Some(2), None);
     // This lookup uses up the rate limit for unknown IDs. The limit must not delay the completion of partial
     // records.
-    assert_eq!(harness.look_up(key_in_partition(3), SecretHash([1; 16])).await, Ok(()));
+    assert_eq!(harness.look_up(key_in_partition(3), SessionIdSecretHash([1; 16])).await, Ok(()));
     for number in [3, 2] {
         cluster.nodes[2].replica.put_state(key_in_partition(number), &RECORD_STATE);
         let memory = &harness.replica;
         let is_partial = || async move { memory.state(key_in_partition(number)).is_none() };
         harness
             .lookups
-            .repair_partial_record((key_in_partition(number), INITIAL_SECRET), LOOKUP_TIMEOUT, is_partial)
+            .repair_incomplete_record((key_in_partition(number), INITIAL_SECRET), LOOKUP_TIMEOUT, is_partial)
             .await;
         assert_eq!(harness.replica.state(key_in_partition(number)), Some(RECORD_STATE));
     }
@@ -180,13 +185,16 @@ async fn concurrent_lookups_of_one_id_are_coalesced_and_cached() {
         let results = join_all((0..500).map(|_| harness.look_up(key_in_partition(3), INITIAL_SECRET))).await;
         assert!(results.iter().all(|results| *results == Err(LookupMiss::Everywhere)));
         assert_eq!(
-            harness.lookups.check_negative_cache_and_limits(&(key_in_partition(3), INITIAL_SECRET)),
+            harness.lookups.reason_to_skip_lookup(&(key_in_partition(3), INITIAL_SECRET)),
             Some(LookupMiss::Everywhere)
         );
     }
     assert_eq!(harness.request_sizes(), [[1]]);
     // A different secret is not served from the cache, because the session may have been rotated since.
-    assert_eq!(harness.look_up(key_in_partition(3), SecretHash([1; 16])).await, Err(LookupMiss::Everywhere));
+    assert_eq!(
+        harness.look_up(key_in_partition(3), SessionIdSecretHash([1; 16])).await,
+        Err(LookupMiss::Everywhere)
+    );
     assert_eq!(harness.request_sizes(), [[1, 1]]);
 }
 
@@ -209,7 +217,7 @@ async fn lookups_are_batched_and_excess_is_rate_limited_not_denied() {
     let slow = LookupHarness::new(&cluster.nodes[0], 1, None, None);
     assert_eq!(slow.look_up(key_in_partition(1), INITIAL_SECRET).await, Err(LookupMiss::Everywhere));
     assert_eq!(
-        slow.lookups.check_negative_cache_and_limits(&(key_in_partition(2), INITIAL_SECRET)),
+        slow.lookups.reason_to_skip_lookup(&(key_in_partition(2), INITIAL_SECRET)),
         Some(LookupMiss::TooMany)
     );
 }

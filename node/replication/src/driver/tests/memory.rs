@@ -7,13 +7,15 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_model::session::{Dot, Key, Origin, Partition, ReplicaId, VersionVector};
-use sojourn_storage::engine::{ClockState, ClockVerdict, Gap, LogEntry, LogPage, LogRange, WriteCoverage};
+use sojourn_storage::engine::{
+    ClockSkewCheckResult, ClockState, LogEntry, LogGap, LogPage, LogRange, WritesInPeerRecords,
+};
 use tokio::sync::{broadcast, mpsc};
 
-use crate::core::{ClockBounds, LocalState};
+use crate::core::{LocalStorageView, WallClockSanityLimits};
 use crate::{
-    AppliedBatch, CommittedEntries, FullState, LocalWriteSubscription, RecordKeySubscription, Replica,
-    ReplicaError,
+    ApplyBatchOutcome, CommittedEntries, KeysToCheckSubscription, LocalWriteSubscription,
+    RecordWithVersionVectors, Replica, ReplicaError,
 };
 
 pub(super) const PARTITION_COUNT: u32 = 4;
@@ -133,7 +135,7 @@ impl LocalWriteSubscription for CommitSubscription {
 struct PartialKeySubscription(mpsc::UnboundedReceiver<Key>);
 
 #[async_trait]
-impl RecordKeySubscription for PartialKeySubscription {
+impl KeysToCheckSubscription for PartialKeySubscription {
     async fn next(&mut self) -> Vec<Key> {
         match self.0.recv().await {
             Some(key) => vec![key],
@@ -145,13 +147,13 @@ impl RecordKeySubscription for PartialKeySubscription {
 struct EmptyKeySubscription;
 
 #[async_trait]
-impl RecordKeySubscription for EmptyKeySubscription {
+impl KeysToCheckSubscription for EmptyKeySubscription {
     async fn next(&mut self) -> Vec<Key> {
         std::future::pending().await
     }
 }
 
-impl LocalState for InMemoryReplica {
+impl LocalStorageView for InMemoryReplica {
     fn vector(&self, partition: Partition) -> VersionVector {
         self.version_vector(partition)
     }
@@ -167,11 +169,11 @@ impl LocalState for InMemoryReplica {
         seen
     }
 
-    fn gaps(&self) -> Vec<Gap> {
+    fn gaps(&self) -> Vec<LogGap> {
         Vec::new()
     }
 
-    fn holds_any(&self, _: Gap) -> bool {
+    fn holds_any(&self, _: LogGap) -> bool {
         true
     }
 
@@ -187,7 +189,7 @@ impl LocalState for InMemoryReplica {
         Default::default()
     }
 
-    fn first_unsynced_log_block(&self) -> u64 {
+    fn first_log_block_not_fsynced(&self) -> u64 {
         0
     }
 
@@ -206,7 +208,7 @@ impl Replica for InMemoryReplica {
         Ok(())
     }
 
-    fn pass_over(&self, _: Gap) {}
+    fn pass_over(&self, _: LogGap) {}
 
     fn release(&self, partitions: Vec<Partition>) {
         let mut inner = self.inner.lock();
@@ -215,11 +217,11 @@ impl Replica for InMemoryReplica {
         inner.states.retain(|key, _| !partitions.contains(&key.partition(PARTITION_COUNT)));
     }
 
-    fn clock_bounds(&self) -> ClockBounds {
-        ClockBounds { offset_max_ms: 500, wall_ms_min: 0 }
+    fn clock_bounds(&self) -> WallClockSanityLimits {
+        WallClockSanityLimits { offset_max_ms: 500, wall_ms_min: 0 }
     }
 
-    fn set_clock(&self, verdict: ClockVerdict) {
+    fn set_clock(&self, verdict: ClockSkewCheckResult) {
         assert_ne!(verdict.state, ClockState::Off);
     }
 
@@ -227,11 +229,11 @@ impl Replica for InMemoryReplica {
         Box::new(CommitSubscription(self.commits.subscribe()))
     }
 
-    fn partial_keys(&self) -> Box<dyn RecordKeySubscription> {
+    fn partial_keys(&self) -> Box<dyn KeysToCheckSubscription> {
         Box::new(PartialKeySubscription(self.partial_key_receiver.lock().take().unwrap()))
     }
 
-    fn idle_keys(&self) -> Box<dyn RecordKeySubscription> {
+    fn idle_keys(&self) -> Box<dyn KeysToCheckSubscription> {
         Box::new(EmptyKeySubscription)
     }
 
@@ -251,9 +253,9 @@ impl Replica for InMemoryReplica {
         self.version_vector(partition)
     }
 
-    async fn apply(&self, entries: Vec<LogEntry>) -> Result<AppliedBatch, ReplicaError> {
+    async fn apply(&self, entries: Vec<LogEntry>) -> Result<ApplyBatchOutcome, ReplicaError> {
         let mut inner = self.inner.lock();
-        let mut applied = AppliedBatch::default();
+        let mut applied = ApplyBatchOutcome::default();
         for entry in entries {
             applied
                 .present
@@ -276,7 +278,7 @@ impl Replica for InMemoryReplica {
     async fn read_log(&self, ranges: &[LogRange], _bytes_max: usize) -> LogPage {
         let inner = self.inner.lock();
         let mut page = LogPage::default();
-        for &LogRange { partition, origin, after_seq, last_seq } in ranges {
+        for &LogRange { partition, origin, after_seq, last_seq_inclusive } in ranges {
             if inner.base_vectors.get(&partition).is_some_and(|base| base.get(&origin) > after_seq) {
                 page.partitions_with_truncated_log.push(partition);
                 continue;
@@ -284,19 +286,19 @@ impl Replica for InMemoryReplica {
             let entries = inner.log.get(&(partition, origin)).into_iter();
             page.entries.extend(
                 entries
-                    .flat_map(|by_seq| by_seq.range(after_seq + 1..=last_seq))
+                    .flat_map(|by_seq| by_seq.range(after_seq + 1..=last_seq_inclusive))
                     .map(|(_, entry)| entry.clone()),
             );
-            page.last_seq_read.insert((partition, origin), last_seq);
+            page.last_seq_read.insert((partition, origin), last_seq_inclusive);
         }
         page
     }
 
-    fn set_serving_deadline(&self, _: std::time::Duration) {}
+    fn allow_serving_requests_until(&self, _: std::time::Duration) {}
 
     fn retire_origins(&self, _: Partition, _: sojourn_model::session::RetiredOrigins) {}
 
-    fn check_for_disk_rollback(&self, _: sojourn_storage::engine::DiskWatermark) {}
+    fn check_for_disk_rollback(&self, _: sojourn_storage::engine::DiskHighWaterMark) {}
 
     fn throttle_writes(&self, _: std::time::Duration) {}
 
@@ -304,11 +306,11 @@ impl Replica for InMemoryReplica {
         &self,
         partition: Partition,
         states: Vec<(Key, Bytes)>,
-        covered: WriteCoverage,
+        covered: WritesInPeerRecords,
     ) -> Result<(), ReplicaError> {
         let mut inner = self.inner.lock();
         inner.states.extend(states);
-        if let WriteCoverage::Partition { whole, .. } = covered {
+        if let WritesInPeerRecords::Partition { whole, .. } = covered {
             inner.base_vectors.insert(partition, whole);
         }
         Ok(())
@@ -335,8 +337,13 @@ impl Replica for InMemoryReplica {
         Ok(self.state(key))
     }
 
-    async fn read(&self, key: Key) -> Result<FullState, ReplicaError> {
+    async fn read(&self, key: Key) -> Result<RecordWithVersionVectors, ReplicaError> {
         let vector = self.version_vector(key.partition(PARTITION_COUNT));
-        Ok(FullState { state: self.state(key), seen: vector.clone(), vector, held_in_part: false })
+        Ok(RecordWithVersionVectors {
+            state: self.state(key),
+            seen: vector.clone(),
+            vector,
+            held_in_part: false,
+        })
     }
 }

@@ -162,7 +162,7 @@ async fn records_are_fetched_and_partial_ones_completed() {
     let from = |replica| fetched.iter().find(|fetched| fetched.replica == ReplicaId(replica)).unwrap();
     assert_eq!((&from(3).state, &from(2).state), (&Some(state.clone()), &None));
     local_node.replica.report_partial(key_in_partition(3));
-    eventually("the partial record is complete", || {
+    eventually("the incomplete record is repaired", || {
         local_node.replica.state(key_in_partition(3)) == Some(state.clone())
     })
     .await;

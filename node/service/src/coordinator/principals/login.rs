@@ -4,16 +4,18 @@ use std::sync::Arc;
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{Changes, Command, Create, Update};
-use sojourn_model::directory::period::{PRINCIPAL_RECORD_PERIOD_MS, PrincipalRecordLocator};
+use sojourn_model::directory::period::{PRINCIPAL_RECORD_TIME_BUCKET_MS, PrincipalRecordLocator};
 use sojourn_model::directory::{Principal, SessionEndCause, SessionLimitAction, SessionListEntry};
-use sojourn_model::session::{Key, SecretHash, VersionVector};
-use sojourn_storage::engine::{Committed, ExecuteOptions};
+use sojourn_model::session::{Key, SessionIdSecretHash, VersionVector};
+use sojourn_storage::engine::{CommittedWrite, ExecuteOptions};
 
-use super::PrincipalLoadScope;
+use super::PrincipalDataToLoad;
 use super::session_limit::excess_session_count;
-use crate::coordinator::validity::revoked_by_principal_error;
-use crate::coordinator::write::{WritePlan, principal_set_by_command};
-use crate::coordinator::{Coordinator, Deadline, ResolvedWriteOptions, SessionTarget, check_principal};
+use crate::coordinator::validity::session_end_cause_to_failure;
+use crate::coordinator::write::{WritePlan, login_principal_of_command};
+use crate::coordinator::{
+    Deadline, RequestCoordinator, RequestedSession, ResolvedWriteOptions, check_principal,
+};
 
 /// The maximum length of a device name, in bytes.
 const DEVICE_NAME_BYTES_MAX: usize = 128;
@@ -21,7 +23,7 @@ const DEVICE_NAME_BYTES_MAX: usize = 128;
 /// A login that must be added to its principal's session list before the session is written.
 pub struct PendingLogin {
     namespace: String,
-    target: SessionTarget,
+    target_session: RequestedSession,
     device_name: String,
     /// The session's absolute deadline, in milliseconds since the Unix epoch.
     absolute_deadline_ms: u64,
@@ -33,11 +35,11 @@ impl PendingLogin {
     pub(in crate::coordinator) fn new(namespace: &str, plan: &WritePlan<'_>) -> Box<Self> {
         Box::new(Self {
             namespace: namespace.to_owned(),
-            target: plan.target,
+            target_session: plan.target_session,
             device_name: plan.device_name.to_owned(),
             absolute_deadline_ms: plan.state_before_write.absolute_deadline_ms,
             command: Command::clone(&plan.command),
-            execute_options: plan.resolved_options.to_execute_options(plan.target),
+            execute_options: plan.resolved_options.to_execute_options(plan.target_session),
         })
     }
 }
@@ -57,13 +59,13 @@ impl SessionListEntryId {
 
 /// A write, not yet committed, that permanently revokes the excess sessions of a principal (user) who has
 /// more sessions than the limit allows.
-pub struct PendingEviction {
+pub struct PendingSessionLimitEviction {
     namespace: String,
     principal: String,
     principal_changes: Changes,
 }
 
-impl PendingEviction {
+impl PendingSessionLimitEviction {
     pub(in crate::coordinator) fn new(
         locator: PrincipalRecordLocator<'_>,
         principal_changes: Changes,
@@ -87,11 +89,11 @@ pub(in crate::coordinator) fn check_device_name(device: &str) -> Result<(), Fail
 /// Chooses how much of a user's session list to load for a login or logout. Enforcing a per-user session
 /// limit needs the whole list, which the limit keeps short. Without a limit, only the session at `key` is
 /// loaded.
-fn choose_load_scope_for_login(key: Key, sessions_max: usize) -> PrincipalLoadScope {
-    if sessions_max > 0 { PrincipalLoadScope::Full } else { PrincipalLoadScope::SingleSession(key) }
+fn choose_user_sessions_to_load(key: Key, sessions_max: usize) -> PrincipalDataToLoad {
+    if sessions_max > 0 { PrincipalDataToLoad::Full } else { PrincipalDataToLoad::SingleSession(key) }
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Loads a principal with its whole session list, from disk if necessary.
     pub(super) async fn load_principal(
         &self,
@@ -99,19 +101,19 @@ impl Coordinator {
         name: &str,
         now_ms: u64,
     ) -> Result<Arc<Principal>, Failure> {
-        self.load_principal_with_scope(namespace, name, PrincipalLoadScope::Full, now_ms).await
+        self.load_principal_data(namespace, name, PrincipalDataToLoad::Full, now_ms).await
     }
 
-    async fn load_principal_with_scope(
+    async fn load_principal_data(
         &self,
         namespace: &str,
         name: &str,
-        scope: PrincipalLoadScope,
+        scope: PrincipalDataToLoad,
         now_ms: u64,
     ) -> Result<Arc<Principal>, Failure> {
-        let locator = self.global_records.principal_locator(namespace, name);
-        let principal = self.drive_with_default_deadline(|progress| {
-            self.global_records.try_get_principal(locator, scope, now_ms, &progress.loaded_records)
+        let locator = self.principals_and_policies.principal_record_locator(namespace, name);
+        let principal = self.run_request_with_default_deadline(|progress| {
+            self.principals_and_policies.try_get_principal(locator, scope, now_ms, &progress.loaded_records)
         });
         Ok(principal.await?.unwrap_or_default())
     }
@@ -126,7 +128,7 @@ impl Coordinator {
         now_ms: u64,
     ) -> Result<Option<u64>, Failure> {
         let principal = self
-            .load_principal_with_scope(namespace, name, PrincipalLoadScope::SingleSession(key), now_ms)
+            .load_principal_data(namespace, name, PrincipalDataToLoad::SingleSession(key), now_ms)
             .await?;
         Ok(principal.sessions_newest_first(now_ms).find(|entry| entry.key == key).map(|entry| entry.login_ms))
     }
@@ -143,7 +145,7 @@ impl Coordinator {
         login: &PendingLogin,
         deadline: Deadline,
     ) -> Result<VersionVector, Failure> {
-        let name = principal_set_by_command(&login.command).unwrap_or_default();
+        let name = login_principal_of_command(&login.command).unwrap_or_default();
         if !name.is_empty() {
             // If other requests rejected this name, a global logout of the principal would be impossible.
             check_principal(name)?;
@@ -152,12 +154,14 @@ impl Coordinator {
         // A login may evict the principal's oldest session, so first check that the engine would accept the
         // write.
         if policy.sessions_max() > 0
-            && let Err(error) =
-                self.engine.dry_run_command(login.target.key, &login.command, &login.execute_options).await
+            && let Err(error) = self
+                .engine
+                .dry_run_command(login.target_session.key, &login.command, &login.execute_options)
+                .await
         {
-            return Err(self.handle_rejected_write(login.target, error).await);
+            return Err(self.handle_rejected_write(login.target_session, error).await);
         }
-        let listing = SessionListEntryId::new(&login.namespace, name, login.target.key);
+        let listing = SessionListEntryId::new(&login.namespace, name, login.target_session.key);
         self.add_to_session_list(&listing, &login.device_name, login.absolute_deadline_ms, deadline).await
     }
 
@@ -181,10 +185,10 @@ impl Coordinator {
         let session_key = *session_key;
         let sessions_max = policy.sessions_max();
         let principal = self
-            .load_principal_with_scope(
+            .load_principal_data(
                 namespace,
                 name,
-                choose_load_scope_for_login(session_key, sessions_max),
+                choose_user_sessions_to_load(session_key, sessions_max),
                 now_ms,
             )
             .await?;
@@ -209,9 +213,9 @@ impl Coordinator {
             Some(previous) if device.is_empty() => previous.device.clone(),
             _ => device.into(),
         };
-        let region = self.router.region().into();
+        let region = self.router.local_region().into();
         let entry = SessionListEntry {
-            login_ms: principal.next_login_time_ms(now_ms),
+            login_ms: principal.timestamp_for_new_login_ms(now_ms),
             key: session_key,
             deadline_ms: absolute_deadline_ms,
             region,
@@ -219,7 +223,7 @@ impl Coordinator {
         };
         let changes = principal.record_login(&entry, sessions_max, &stale_keys, now_ms);
         self.write_session_list(namespace, name, changes, deadline).await?;
-        Ok(principal.global_logout_vector())
+        Ok(principal.global_logout_version_vector())
     }
 
     /// Copies a session's entry into the current session list of its principal (user). A new list is started
@@ -231,10 +235,10 @@ impl Coordinator {
     ) -> Result<(), Failure> {
         let SessionListEntryId { namespace, principal: name, session_key } = listing;
         let principal = self
-            .load_principal_with_scope(
+            .load_principal_data(
                 namespace,
                 name,
-                PrincipalLoadScope::SingleSession(*session_key),
+                PrincipalDataToLoad::SingleSession(*session_key),
                 self.engine.trusted_wall_ms()?,
             )
             .await?;
@@ -250,7 +254,7 @@ impl Coordinator {
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let result = self
-            .update_principal(namespace, principal, changes, ResolvedWriteOptions::default(), deadline)
+            .upsert_principal_record(namespace, principal, changes, ResolvedWriteOptions::default(), deadline)
             .await;
         match result.map(drop) {
             // The list is full, but the login can proceed: a global logout also revokes sessions that are not
@@ -269,10 +273,16 @@ impl Coordinator {
     ///
     /// If the write fails, the error is only logged. The revocation is then not permanent: the sessions may
     /// become valid again once the user is back within the limit.
-    pub(super) async fn persist_eviction(&self, namespace: &str, principal: &str, changes: Changes) {
+    pub(super) async fn revoke_sessions_over_limit(
+        &self,
+        namespace: &str,
+        principal: &str,
+        changes: Changes,
+    ) {
         let deadline = Deadline::after(None, &self.config, &*self.env.clock);
         let resolved_options = ResolvedWriteOptions::default();
-        let result = self.update_principal(namespace, principal, changes, resolved_options, deadline).await;
+        let result =
+            self.upsert_principal_record(namespace, principal, changes, resolved_options, deadline).await;
         if let Err(failure) = result {
             sojourn_base::debug!(
                 reason = failure.reason().as_str(),
@@ -284,9 +294,13 @@ impl Coordinator {
 
     /// Permanently revokes the excess sessions of a principal (user) who is over the session limit. Returns
     /// the error for a client that used one of these sessions.
-    pub(in crate::coordinator) async fn evict_excess_sessions(&self, eviction: PendingEviction) -> Failure {
-        self.persist_eviction(&eviction.namespace, &eviction.principal, eviction.principal_changes).await;
-        revoked_by_principal_error(&SessionEndCause::BySessionsMax)
+    pub(in crate::coordinator) async fn evict_excess_sessions(
+        &self,
+        eviction: PendingSessionLimitEviction,
+    ) -> Failure {
+        self.revoke_sessions_over_limit(&eviction.namespace, &eviction.principal, eviction.principal_changes)
+            .await;
+        session_end_cause_to_failure(&SessionEndCause::BySessionsMax)
     }
 
     /// Removes a session from its principal's session list. Errors are ignored, because a leftover entry does
@@ -299,16 +313,17 @@ impl Coordinator {
         let SessionListEntryId { namespace, principal: name, session_key } = listing;
         let Ok(now_ms) = self.engine.trusted_wall_ms() else { return };
         let Ok(policy) = self.load_policy(namespace).await else { return };
-        let scope = choose_load_scope_for_login(*session_key, policy.sessions_max());
-        let Ok(principal) = self.load_principal_with_scope(namespace, name, scope, now_ms).await else {
+        let scope = choose_user_sessions_to_load(*session_key, policy.sessions_max());
+        let Ok(principal) = self.load_principal_data(namespace, name, scope, now_ms).await else {
             return;
         };
         let Some(changes) = principal.remove_session_list_entry(session_key, policy.sessions_max(), now_ms)
         else {
             return;
         };
-        let result =
-            self.update_principal(namespace, name, changes, ResolvedWriteOptions::default(), deadline).await;
+        let result = self
+            .upsert_principal_record(namespace, name, changes, ResolvedWriteOptions::default(), deadline)
+            .await;
         if let Err(failure) = result {
             sojourn_base::debug!(
                 reason = failure.reason().as_str(),
@@ -321,18 +336,20 @@ impl Coordinator {
     /// the record if necessary.
     ///
     /// Each user has a separate record for each 100-day period. Only the current period's record is written.
-    pub(super) async fn update_principal(
+    pub(super) async fn upsert_principal_record(
         &self,
         namespace: &str,
         principal: &str,
         changes: Changes,
         resolved_options: ResolvedWriteOptions,
         deadline: Deadline,
-    ) -> Result<Committed, Failure> {
+    ) -> Result<CommittedWrite, Failure> {
         let now_ms = self.engine.trusted_wall_ms()?;
-        let (key, expires_at_ms) =
-            self.global_records.principal_locator(namespace, principal).current_key_and_deadline_ms(now_ms);
-        let timeout_ms = expires_at_ms.saturating_sub(now_ms).max(PRINCIPAL_RECORD_PERIOD_MS);
+        let (key, expires_at_ms) = self
+            .principals_and_policies
+            .principal_record_locator(namespace, principal)
+            .current_record_key_and_expiry_ms(now_ms);
+        let timeout_ms = expires_at_ms.saturating_sub(now_ms).max(PRINCIPAL_RECORD_TIME_BUCKET_MS);
         let changes = Principal::with_principal_name(changes, principal);
         let create = Create {
             namespace: Arc::from(namespace),
@@ -340,24 +357,27 @@ impl Coordinator {
             absolute_timeout_ms: timeout_ms,
             changes,
         };
-        self.upsert_global_record(key, create, resolved_options, deadline).await
+        self.upsert_principal_or_policy(key, create, resolved_options, deadline).await
     }
 
     /// Updates a user record or a namespace policy, or creates it if it does not exist.
-    pub(in crate::coordinator) async fn upsert_global_record(
+    pub(in crate::coordinator) async fn upsert_principal_or_policy(
         &self,
         key: Key,
         create: Create,
         ResolvedWriteOptions { client_options, session_limits, needs_revocation_receipt, .. }: ResolvedWriteOptions,
         deadline: Deadline,
-    ) -> Result<Committed, Failure> {
-        let target =
-            SessionTarget { key, partition: self.global_partition(), shown: SecretHash::ORIGINAL_ID };
+    ) -> Result<CommittedWrite, Failure> {
+        let target = RequestedSession {
+            key,
+            partition: self.policy_and_principal_partition(),
+            shown: SessionIdSecretHash::FOR_UNROTATED_ID,
+        };
         let resolved_options = || ResolvedWriteOptions {
             client_options: client_options.clone(),
             session_limits: session_limits.clone(),
             needs_revocation_receipt,
-            is_newly_generated_id: false,
+            is_session_id_newly_generated: false,
         };
         let update = || Command::Update(Update { changes: create.changes.clone(), ..Update::default() });
         match self.write_without_validity_check(target, update(), resolved_options(), deadline).await {

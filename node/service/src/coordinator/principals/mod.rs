@@ -6,6 +6,6 @@ mod records;
 mod session_limit;
 mod sessions;
 
-pub(super) use login::{PendingEviction, PendingLogin, SessionListEntryId, check_device_name};
-pub(super) use records::{EffectivePolicy, GlobalRecordReader, PrincipalLoadScope};
+pub(super) use login::{PendingLogin, PendingSessionLimitEviction, SessionListEntryId, check_device_name};
+pub(super) use records::{EffectivePolicy, PrincipalAndPolicyReader, PrincipalDataToLoad};
 pub use sessions::{ListedSession, PrincipalName};

@@ -8,34 +8,34 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use sojourn_base::status::Failure;
 use sojourn_model::directory::period::PrincipalRecordLocator;
-use sojourn_model::directory::{Policy, Principal};
+use sojourn_model::directory::{NamespacePolicy, Principal};
 use sojourn_model::session::epoch::contains_any_logout;
-use sojourn_model::session::{DecodeError, DecodeLimits, Key, SecretHash, Session, SessionLimits};
-use sojourn_model::step::StepError;
-use sojourn_replication::LookupService;
+use sojourn_model::session::{DecodeError, DecodeLimits, Key, Session, SessionIdSecretHash, SessionLimits};
+use sojourn_model::step::SessionCommandError;
+use sojourn_replication::RemoteSessionLookupService;
 use sojourn_storage::engine::{Engine, EngineError, Record};
 
 use super::cache::DecodedRecordCache;
 use crate::coordinator::progress::LoadedRecords;
-use crate::coordinator::{Attempt, WaitReason};
+use crate::coordinator::{AttemptResult, WaitReason};
 
 /// How long a request waits for other replicas to supply a record that this node's disk has lost.
-const LOST_RECORD_FETCH_TIMEOUT: Duration = Duration::from_secs(1);
+const FETCH_AFTER_DISK_LOSS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum number of namespaces with a cached policy. A full cache is cleared completely.
 const CACHED_NAMESPACES_MAX: usize = 1_024;
 
 /// Reads the principal (user) and namespace policy records, which every node stores, and caches their decoded
 /// form.
-pub(in crate::coordinator) struct GlobalRecordReader {
+pub(in crate::coordinator) struct PrincipalAndPolicyReader {
     engine: Arc<Engine>,
-    lookups: Arc<LookupService>,
-    record_key_secret: [u8; 32],
+    replica_lookup_service: Arc<RemoteSessionLookupService>,
+    secret_for_deriving_record_keys: [u8; 32],
     principal_cache: DecodedRecordCache<Principal>,
     /// A cache of principal (user) records that were decoded without their session lists. Used to check
     /// whether a logout has revoked a session.
     principal_logouts_cache: DecodedRecordCache<Principal>,
-    policy_cache: DecodedRecordCache<Policy>,
+    policy_cache: DecodedRecordCache<NamespacePolicy>,
     /// The session limits that apply unless a namespace's policy overrides them.
     default_session_limits: SessionLimits,
     /// The effective policy of each namespace, cached because every request needs it.
@@ -45,7 +45,7 @@ pub(in crate::coordinator) struct GlobalRecordReader {
 /// A namespace's policy, together with the session limits that result from applying it to the node's
 /// defaults. Valid until the policy's record changes.
 pub(in crate::coordinator) struct EffectivePolicy {
-    pub(in crate::coordinator) policy: Arc<Policy>,
+    pub(in crate::coordinator) policy: Arc<NamespacePolicy>,
     /// The node's session limits, with the policy applied.
     pub(in crate::coordinator) session_limits: Arc<SessionLimits>,
     policy_record_key: Key,
@@ -54,7 +54,7 @@ pub(in crate::coordinator) struct EffectivePolicy {
 
 /// How much of a principal's data to load.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::coordinator) enum PrincipalLoadScope {
+pub(in crate::coordinator) enum PrincipalDataToLoad {
     /// Loads all of the principal's data, including the whole session list.
     Full,
     /// Loads only the principal's logouts. Most principals have none, which a Bloom filter can show without a
@@ -69,18 +69,18 @@ pub(in crate::coordinator) enum PrincipalLoadScope {
     SingleSession(Key),
 }
 
-impl GlobalRecordReader {
+impl PrincipalAndPolicyReader {
     pub(in crate::coordinator) fn new(
         engine: Arc<Engine>,
-        lookups: Arc<LookupService>,
-        record_key_secret: [u8; 32],
+        replica_lookup_service: Arc<RemoteSessionLookupService>,
+        secret_for_deriving_record_keys: [u8; 32],
         default_session_limits: SessionLimits,
     ) -> Self {
         let (principal_cache, principal_logouts_cache, policy_cache, effective_policies) = Default::default();
         Self {
             engine,
-            lookups,
-            record_key_secret,
+            replica_lookup_service,
+            secret_for_deriving_record_keys,
             principal_cache,
             principal_logouts_cache,
             policy_cache,
@@ -89,17 +89,17 @@ impl GlobalRecordReader {
         }
     }
 
-    pub(in crate::coordinator) fn principal_locator<'a>(
+    pub(in crate::coordinator) fn principal_record_locator<'a>(
         &'a self,
         namespace: &'a str,
         principal: &'a str,
     ) -> PrincipalRecordLocator<'a> {
-        PrincipalRecordLocator { secret: &self.record_key_secret, namespace, principal }
+        PrincipalRecordLocator { secret: &self.secret_for_deriving_record_keys, namespace, principal }
     }
 
     /// Returns the key of the record that stores a namespace's policy.
     pub(in crate::coordinator) fn policy_key(&self, namespace: &str) -> Key {
-        Policy::record_key(&self.record_key_secret, namespace)
+        NamespacePolicy::record_key(&self.secret_for_deriving_record_keys, namespace)
     }
 
     /// Returns a user's logouts and session list, or `None` if there are none. `scope` selects how much of
@@ -110,36 +110,36 @@ impl GlobalRecordReader {
     pub(in crate::coordinator) fn try_get_principal(
         &self,
         locator: PrincipalRecordLocator<'_>,
-        scope: PrincipalLoadScope,
+        scope: PrincipalDataToLoad,
         now_ms: u64,
         loaded: &LoadedRecords,
-    ) -> Attempt<Option<Arc<Principal>>> {
+    ) -> AttemptResult<Option<Arc<Principal>>> {
         let filter = self.engine.global_partition_filter();
         let mut periods = Vec::new();
         for key in locator
             .record_keys(now_ms)
-            .filter(|key| scope != PrincipalLoadScope::LogoutsOnly || filter.may_contain_logout(key))
+            .filter(|key| scope != PrincipalDataToLoad::LogoutsOnly || filter.may_contain_logout(key))
         {
             let state = self
                 .engine
-                .try_read_encoded_state(key)
-                .map_or_else(|| loaded.try_get_loaded_state(key, WaitReason::GlobalRecordLoad), Ok);
+                .try_read_record_from_cache(key)
+                .map_or_else(|| loaded.try_get_loaded_state(key, WaitReason::PolicyOrPrincipalLoad), Ok);
             let Some(state) = state? else { continue };
             // The filter has false positives, so check that the record really revokes a session.
-            if scope == PrincipalLoadScope::LogoutsOnly
+            if scope == PrincipalDataToLoad::LogoutsOnly
                 && matches!(contains_any_logout(&state, &DecodeLimits::default()), Ok(false))
             {
                 continue;
             }
             periods.push(match scope {
-                PrincipalLoadScope::Full => self
+                PrincipalDataToLoad::Full => self
                     .principal_cache
                     .get_or_decode(key, &state, || Principal::decode_filtered(&state, |_| true))?,
-                PrincipalLoadScope::LogoutsOnly => {
+                PrincipalDataToLoad::LogoutsOnly => {
                     self.principal_logouts_cache
                         .get_or_decode(key, &state, || Principal::decode_filtered(&state, |_| false))?
                 }
-                PrincipalLoadScope::SingleSession(session_key) => {
+                PrincipalDataToLoad::SingleSession(session_key) => {
                     Arc::new(Principal::decode_filtered(&state, |listed| {
                         listed.session_key == session_key
                             || listed.absolute_deadline_ms <= now_ms
@@ -156,27 +156,27 @@ impl GlobalRecordReader {
 
     /// Returns a namespace's policy and the resulting session limits. Uses the cached value unless the
     /// policy's record has changed.
-    pub(in crate::coordinator) fn try_get_policy(
+    pub(in crate::coordinator) fn try_get_namespace_policy(
         &self,
         namespace: &str,
         loaded: &LoadedRecords,
-    ) -> Attempt<Arc<EffectivePolicy>> {
+    ) -> AttemptResult<Arc<EffectivePolicy>> {
         let filter = self.engine.global_partition_filter();
         let is_current = |cached: &&Arc<EffectivePolicy>| {
-            filter.revision_for_key(&cached.policy_record_key) == cached.policy_record_revision
+            filter.record_change_counter(&cached.policy_record_key) == cached.policy_record_revision
         };
         if let Some(cached) = self.effective_policies.read().get(namespace).filter(is_current) {
             return Ok(Arc::clone(cached));
         }
         let key = self.policy_key(namespace);
         // Get the revision before reading the record, so that the next request notices a concurrent change.
-        let revision = filter.revision_for_key(&key);
-        let Some(state) = self.engine.try_read_encoded_state(key) else {
+        let revision = filter.record_change_counter(&key);
+        let Some(state) = self.engine.try_read_record_from_cache(key) else {
             // The request's copy may be older than the revision, so it is not cached.
             return Ok(self.build_effective_policy(
                 key,
                 revision,
-                loaded.try_get_loaded_state(key, WaitReason::GlobalRecordLoad)?,
+                loaded.try_get_loaded_state(key, WaitReason::PolicyOrPrincipalLoad)?,
             )?);
         };
         let effective = self.build_effective_policy(key, revision, state)?;
@@ -202,16 +202,17 @@ impl GlobalRecordReader {
 
     /// Reads a record from disk, or from another replica if the disk has lost it.
     pub(in crate::coordinator) async fn load_record(&self, key: Key) -> Result<Option<Record>, Failure> {
-        let is_lost = |read: &Result<_, _>| matches!(read, Err(EngineError::Refused(StepError::Partial)));
+        let is_lost =
+            |read: &Result<_, _>| matches!(read, Err(EngineError::Refused(SessionCommandError::Partial)));
         let mut read = self.engine.read(key).await;
         if is_lost(&read) {
             // Without the record, this node cannot tell which sessions were revoked, so fetch it before
             // continuing.
             let is_still_lost = || async { is_lost(&self.engine.read(key).await) };
-            self.lookups
-                .repair_partial_record(
-                    (key, SecretHash::ORIGINAL_ID),
-                    LOST_RECORD_FETCH_TIMEOUT,
+            self.replica_lookup_service
+                .repair_incomplete_record(
+                    (key, SessionIdSecretHash::FOR_UNROTATED_ID),
+                    FETCH_AFTER_DISK_LOSS_TIMEOUT,
                     is_still_lost,
                 )
                 .await;
@@ -220,9 +221,11 @@ impl GlobalRecordReader {
         Ok(read?)
     }
 
-    fn decode_policy(&self, key: Key, state: &Bytes) -> Result<Arc<Policy>, DecodeError> {
-        let read =
-            || Session::decode(state, &DecodeLimits::default()).map(|record| Policy::from_record(&record));
+    fn decode_policy(&self, key: Key, state: &Bytes) -> Result<Arc<NamespacePolicy>, DecodeError> {
+        let read = || {
+            Session::decode(state, &DecodeLimits::default())
+                .map(|record| NamespacePolicy::from_record(&record))
+        };
         self.policy_cache.get_or_decode(key, state, read)
     }
 }

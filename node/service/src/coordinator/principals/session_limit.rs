@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
-use sojourn_model::directory::{Policy, Principal, SessionListEntry};
+use sojourn_model::directory::{NamespacePolicy, Principal, SessionListEntry};
 use sojourn_model::session::{Key, SessionView};
 
 use crate::coordinator::validity::{AccessKind, check_record_validity};
-use crate::coordinator::{Coordinator, Deadline, DenialReason};
+use crate::coordinator::{Deadline, DenialReason, RequestCoordinator};
 
 /// The grace period for an entry in a user's session list whose session record is missing, in milliseconds
 /// since the login. After that, the entry counts as stale. The record can be missing at first because the
 /// entry is written earlier, and may also replicate sooner.
-const ORPHANED_LIST_ENTRY_GRACE_MS: u64 = 60_000;
+const MISSING_SESSION_RECORD_GRACE_MS: u64 = 60_000;
 
 /// The maximum number of a user's sessions that one login checks, in search of expired or revoked sessions
 /// that still count toward the session limit.
@@ -20,14 +20,14 @@ const SESSIONS_CHECKED_PER_LOGIN_MAX: usize = 64;
 
 /// Returns how many of a principal's existing sessions must be removed so that one more fits within the
 /// session limit.
-pub(super) fn excess_session_count(policy: &Policy, existing_count: usize) -> usize {
+pub(super) fn excess_session_count(policy: &NamespacePolicy, existing_count: usize) -> usize {
     match policy.sessions_max() {
         0 => 0,
         sessions_max => (existing_count + 1).saturating_sub(sessions_max),
     }
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Returns the keys of the sessions in `listed` that have expired, were revoked or no longer exist.
     /// Starts with the oldest login, and returns at most [`excess_session_count`] keys.
     ///
@@ -37,7 +37,7 @@ impl Coordinator {
         &self,
         principal: &Principal,
         name: &str,
-        policy: &Policy,
+        policy: &NamespacePolicy,
         listed: &[&SessionListEntry],
         now_ms: u64,
         deadline: Deadline,
@@ -64,26 +64,31 @@ impl Coordinator {
         &self,
         principal: &Principal,
         name: &str,
-        policy: &Policy,
+        policy: &NamespacePolicy,
         entry: &SessionListEntry,
         now_ms: u64,
         wait: Duration,
     ) -> bool {
-        let Ok(found) = self.fetch_session_state(self.target_for_key(entry.key), wait).await else {
+        let Ok(found) = self.fetch_session_state(self.session_target_from_key(entry.key), wait).await else {
             return false;
         };
         let Some(state) = found else {
-            return now_ms > entry.login_ms.saturating_add(ORPHANED_LIST_ENTRY_GRACE_MS);
+            return now_ms > entry.login_ms.saturating_add(MISSING_SESSION_RECORD_GRACE_MS);
         };
         let Ok(mut view) = SessionView::open(&state, &self.decode_limits) else { return false };
-        match check_record_validity(&mut view, AccessKind::InspectByKey, policy, now_ms) {
-            Err(_) | Ok(Err(DenialReason::PartiallyReplicated)) => false,
+        match check_record_validity(&mut view, AccessKind::InspectWithoutSessionId, policy, now_ms) {
+            Err(_) | Ok(Err(DenialReason::LocalRecordIncomplete)) => false,
             Ok(Err(_)) => true,
             // A session that now belongs to another principal, or has no login yet, must not be revoked.
             Ok(Ok(valid)) => valid.auth.is_some_and(|auth| {
                 auth.principal == name
                     && principal
-                        .session_end_cause_given_logouts(&entry.key, &auth.seen_global_logouts, 0, now_ms)
+                        .end_cause_from_logouts_seen_at_login(
+                            &entry.key,
+                            &auth.seen_global_logouts,
+                            0,
+                            now_ms,
+                        )
                         .is_some()
             }),
         }

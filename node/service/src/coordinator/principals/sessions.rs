@@ -6,15 +6,15 @@ use bytes::Bytes;
 use sojourn_base::env::Rng;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::Changes;
-use sojourn_model::directory::{Policy, Principal, SessionListEntry};
-use sojourn_model::session::{Key, SecretHash, Session, SessionView};
-use sojourn_replication::{Consistency, PossiblyStaleDenial};
+use sojourn_model::directory::{NamespacePolicy, Principal, SessionListEntry};
+use sojourn_model::session::{Key, Session, SessionIdSecretHash, SessionView};
+use sojourn_replication::{Consistency, UnconfirmedSessionRejection};
 
 use crate::coordinator::validation::{check_namespace, check_principal, check_revocation_reason};
 use crate::coordinator::validity::{AccessKind, check_record_validity};
 use crate::coordinator::{
-    Coordinator, Deadline, ResolvedWriteOptions, RevocationReceipt, RevocationWaitOptions, SessionTarget,
-    WriteOptions,
+    Deadline, RequestCoordinator, RequestedSession, ResolvedWriteOptions, RevocationReceipt,
+    RevocationWaitOptions, WriteOptions,
 };
 
 /// Identifies a principal by its namespace and name.
@@ -49,7 +49,7 @@ pub struct ListedSession {
     pub level: u32,
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     /// Returns a principal's valid sessions, with the newest login first.
     ///
     /// # Errors
@@ -68,7 +68,7 @@ impl Coordinator {
         // newer one ends.
         let evictions = principal.evict_excess_sessions(policy.sessions_max(), now_ms);
         if !evictions.change_sets.is_empty() {
-            self.persist_eviction(name.namespace, name.principal, evictions).await;
+            self.revoke_sessions_over_limit(name.namespace, name.principal, evictions).await;
         }
         let mut sessions = Vec::new();
         for entry in principal.sessions_newest_first(now_ms) {
@@ -85,7 +85,7 @@ impl Coordinator {
         &self,
         name: PrincipalName<'_>,
         principal: &Principal,
-        policy: &Policy,
+        policy: &NamespacePolicy,
         entry: &SessionListEntry,
         now_ms: u64,
         deadline: Deadline,
@@ -102,17 +102,19 @@ impl Coordinator {
         };
         let wait = deadline.remaining_wait_time(&*self.env.clock);
         // If the record is unavailable, the session may still be valid, so list it without the details.
-        let Ok(state) = self.fetch_session_state(self.target_for_key(entry.key), wait).await else {
+        let Ok(state) = self.fetch_session_state(self.session_target_from_key(entry.key), wait).await else {
             return Ok(Some(listed));
         };
         let Some(state) = state else { return Ok(None) };
         let mut view = SessionView::open(&state, &self.decode_limits)?;
-        let Ok(valid) = check_record_validity(&mut view, AccessKind::InspectByKey, policy, now_ms)? else {
+        let Ok(valid) =
+            check_record_validity(&mut view, AccessKind::InspectWithoutSessionId, policy, now_ms)?
+        else {
             return Ok(None);
         };
         let Some(auth) = valid.auth.filter(|auth| auth.principal == name.principal) else { return Ok(None) };
         if principal
-            .session_end_cause_given_logouts(
+            .end_cause_from_logouts_seen_at_login(
                 &entry.key,
                 &auth.seen_global_logouts,
                 policy.sessions_max(),
@@ -133,7 +135,7 @@ impl Coordinator {
     /// This node is catching up, or the session, its policy or its principal cannot be read.
     pub async fn is_live_by_key(&self, key: Key, deadline: Deadline) -> Result<bool, Failure> {
         self.require_caught_up().await?;
-        let target = self.target_for_key(key);
+        let target = self.session_target_from_key(key);
         match self.fetch_session_state(target, deadline.remaining_wait_time(&*self.env.clock)).await? {
             Some(state) => self.is_live(target, &state, self.engine.trusted_wall_ms()?).await,
             None => Ok(false),
@@ -144,7 +146,7 @@ impl Coordinator {
     /// partition, fetches the state from a quorum of this region's replicas and merges the responses.
     pub(super) async fn fetch_session_state(
         &self,
-        target: SessionTarget,
+        target: RequestedSession,
         wait: Duration,
     ) -> Result<Option<Bytes>, Failure> {
         if self.router.serves_partition(target.partition) {
@@ -175,7 +177,7 @@ impl Coordinator {
         let now_ms = self.engine.trusted_wall_ms()?;
         let mut principal = self.load_principal(name.namespace, name.principal, now_ms).await?;
         // The login may have happened on another node and not have replicated yet.
-        if !principal.is_listed(&key, now_ms) {
+        if !principal.has_session_in_list(&key, now_ms) {
             self.look_up_login_on_replicas(name, &key, now_ms, deadline).await?;
             let now_ms = self.engine.trusted_wall_ms()?;
             principal = self.load_principal(name.namespace, name.principal, now_ms).await?;
@@ -199,20 +201,20 @@ impl Coordinator {
     ) -> Result<(), Failure> {
         self.engine.check_writable()?;
         let (record, _) = self
-            .global_records
-            .principal_locator(name.namespace, name.principal)
-            .current_key_and_deadline_ms(now_ms);
+            .principals_and_policies
+            .principal_record_locator(name.namespace, name.principal)
+            .current_record_key_and_expiry_ms(now_ms);
         let is_unlisted = || async {
             let trusted_ms = self.engine.trusted_wall_ms().ok()?;
             let principal = self.load_principal(name.namespace, name.principal, trusted_ms).await.ok()?;
-            (!principal.is_listed(session, now_ms)).then(PossiblyStaleDenial::default)
+            (!principal.has_session_in_list(session, now_ms)).then(UnconfirmedSessionRejection::default)
         };
         // All logins share one record. Include the session key in the lookup ID, so that each login gets its
         // own lookup.
-        let login = (record, SecretHash(session.0));
+        let login = (record, SessionIdSecretHash(session.0));
         Ok(self
-            .lookups
-            .recheck_rejected_session_on_replicas(
+            .replica_lookup_service
+            .look_up_unknown_or_expired_session(
                 login,
                 deadline.remaining_wait_time(&*self.env.clock),
                 is_unlisted,
@@ -252,7 +254,7 @@ impl Coordinator {
         wait: RevocationWaitOptions,
         deadline: Deadline,
     ) -> Result<RevocationReceipt, Failure> {
-        let awaited_regions = self.resolve_awaited_regions(wait, self.global_partition())?;
+        let awaited_regions = self.resolve_awaited_regions(wait, self.policy_and_principal_partition())?;
         let client_options = self.resolve_write_options(name.namespace, client_options).await?;
         let resolved_options = ResolvedWriteOptions {
             client_options,
@@ -260,12 +262,12 @@ impl Coordinator {
             ..ResolvedWriteOptions::default()
         };
         let committed = self
-            .update_principal(name.namespace, name.principal, changes, resolved_options, deadline)
+            .upsert_principal_record(name.namespace, name.principal, changes, resolved_options, deadline)
             .await?;
         Ok(self
             .wait_for_revocation_receipt(
-                self.global_partition(),
-                &committed.vector_required_for_confirmation(),
+                self.policy_and_principal_partition(),
+                &committed.version_vector_covering_write(),
                 &awaited_regions,
                 deadline,
             )
@@ -284,7 +286,7 @@ impl PrincipalName<'_> {
     }
 }
 
-impl Coordinator {
+impl RequestCoordinator {
     #[deprecated(note = "renamed to `revoke_principal_session`")]
     #[doc(hidden)]
     pub async fn end_session(

@@ -1,10 +1,10 @@
 //! Decodes the response to a forwarded request.
 
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::session::{AuthBlock, Key, Value, ValueKind, VersionVector};
+use sojourn_model::session::{AuthState, Key, Value, ValueKind, VersionVector};
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
-use sojourn_replication::RegionCoverage;
+use sojourn_replication::RegionWriteReplicationStatus;
 
 use crate::coordinator::{
     LiveSession, OperationOutcome, ReadResult, RegionStaleness, RevocationReceipt, RevokeResult, WriteResult,
@@ -42,14 +42,14 @@ pub fn decode_response(reply: Reply) -> Result<SessionResponse, Failure> {
             session: updated,
             causal_token,
             replica_id,
-            expires_after_ms: expires_after_last_use_ms,
+            expires_after_ms: ttl_from_last_use_ms,
         }) => {
             let session_key = session_key_or_zeros(updated.as_ref());
             let written = WriteResult {
                 session: updated.map(decode_session),
                 causal_token,
                 expires_at_ms: 0,
-                expires_after_last_use_ms,
+                ttl_from_last_use_ms,
             };
             (OperationOutcome::Updated(written), session_key, replica_id, String::new())
         }
@@ -57,10 +57,9 @@ pub fn decode_response(reply: Reply) -> Result<SessionResponse, Failure> {
             expires_at_ms,
             causal_token,
             replica_id,
-            expires_after_ms: expires_after_last_use_ms,
+            expires_after_ms: ttl_from_last_use_ms,
         }) => {
-            let written =
-                WriteResult { session: None, causal_token, expires_at_ms, expires_after_last_use_ms };
+            let written = WriteResult { session: None, causal_token, expires_at_ms, ttl_from_last_use_ms };
             (OperationOutcome::Touched(written), session_key_or_zeros(None), replica_id, String::new())
         }
         Reply::Rotate(pb::RotateResponse {
@@ -115,7 +114,7 @@ fn decode_session(session: pb::Session) -> LiveSession {
         expires_at_ms: session.expires_at_ms,
         rotated_at_ms: session.rotated_at_ms,
         id: None,
-        auth: session.auth.map(decode_auth),
+        auth: session.auth.map(decode_auth_state),
         attributes: attributes.collect(),
         counters: session.counters.into_iter().collect(),
         sets: session.sets.into_iter().map(|(name, set)| (name, set.members)).collect(),
@@ -130,8 +129,8 @@ fn decode_value(value: pb::Value) -> Option<Value> {
     })
 }
 
-fn decode_auth(auth: pb::AuthBlock) -> AuthBlock {
-    AuthBlock {
+fn decode_auth_state(auth: pb::AuthBlock) -> AuthState {
+    AuthState {
         principal: auth.principal.into(),
         level: auth.level,
         methods: auth.methods.into_iter().map(Into::into).collect(),
@@ -145,7 +144,7 @@ fn decode_auth(auth: pb::AuthBlock) -> AuthBlock {
 fn decode_receipt(receipt: Option<pb::Receipt>) -> RevocationReceipt {
     let pb::Receipt { regions, token } = receipt.unwrap_or_default();
     let regions = regions.into_iter().map(|region| {
-        let coverage = RegionCoverage {
+        let coverage = RegionWriteReplicationStatus {
             holding: region.replicas_applied as usize,
             replicas: region.replicas as usize,
             complete: region.applied,

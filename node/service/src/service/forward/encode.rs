@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use sojourn_model::command::Changes;
-use sojourn_model::session::{AuthBlock, Name, Value, ValueKind};
+use sojourn_model::session::{AuthState, SessionFieldName, Value, ValueKind};
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_replication::Consistency;
@@ -61,7 +61,7 @@ pub fn encode_request(namespace: &str, session_id: &str, operation: &SessionOper
             touch: rotate.touch,
             return_session: rotate.return_session,
             options: Some(encode_write_options(&rotate.options)),
-            end_if_replaced: rotate.revoke_if_id_replaced,
+            end_if_replaced: rotate.revoke_if_old_id_presented,
         }),
         SessionOperation::Revoke(revoke) => Call::Revoke(pb::RevokeRequest {
             namespace,
@@ -70,10 +70,10 @@ pub fn encode_request(namespace: &str, session_id: &str, operation: &SessionOper
             options: Some(encode_write_options(&revoke.options)),
             wait: Some(encode_revocation_wait_options(&revoke.wait)),
         }),
-        SessionOperation::GetReceipt(query) => Call::Receipt(pb::ReceiptRequest {
+        SessionOperation::GetRevocationReceipt(query) => Call::Receipt(pb::ReceiptRequest {
             namespace,
             session_id,
-            token: query.token.clone(),
+            token: query.revocation_token.clone(),
             wait: Some(encode_revocation_wait_options(&query.regions_to_await)),
         }),
     }
@@ -135,7 +135,7 @@ fn encode_changes(changes: &Changes, device: &str) -> pb::Changes {
         remove_attributes: names_to_strings(&changes.remove_attributes),
         add_counters: changes.add_counters.iter().map(|(name, amount)| (name.to_string(), *amount)).collect(),
         change_sets: sets.collect(),
-        set_auth: changes.set_auth.as_ref().map(encode_auth),
+        set_auth: changes.set_auth.as_ref().map(encode_auth_state),
         device: device.to_owned(),
     }
 }
@@ -150,7 +150,7 @@ fn encode_value(value: &Value) -> pb::Value {
     pb::Value { kind: Some(kind) }
 }
 
-fn encode_auth(auth: &AuthBlock) -> pb::AuthBlock {
+fn encode_auth_state(auth: &AuthState) -> pb::AuthBlock {
     pb::AuthBlock {
         principal: auth.principal.to_string(),
         level: auth.level,
@@ -161,6 +161,6 @@ fn encode_auth(auth: &AuthBlock) -> pb::AuthBlock {
     }
 }
 
-fn names_to_strings(names: &[Name]) -> Vec<String> {
-    names.iter().map(Name::to_string).collect()
+fn names_to_strings(names: &[SessionFieldName]) -> Vec<String> {
+    names.iter().map(SessionFieldName::to_string).collect()
 }

@@ -38,12 +38,12 @@ impl SessionIdCipher {
     }
 
     /// Encrypts the new session ID in the reply to a create or rotate request, in place.
-    pub fn encrypt_reply(&self, reply: &mut Reply) {
+    pub fn encrypt_session_id_in_reply(&self, reply: &mut Reply) {
         session_id_in_reply_mut(reply).into_iter().for_each(|id| self.encrypt_id(id));
     }
 
     /// Decrypts the new session ID in the reply to a create or rotate request, in place.
-    pub(crate) fn decrypt_reply(&self, reply: &mut Reply) {
+    pub(crate) fn decrypt_session_id_in_reply(&self, reply: &mut Reply) {
         session_id_in_reply_mut(reply).into_iter().for_each(|id| self.decrypt_id(id));
     }
 
@@ -165,9 +165,9 @@ mod tests {
             Reply::Touch(pb::TouchResponse::default()),
         ] {
             let mut reply = plain.clone();
-            new_cipher(1).encrypt_reply(&mut reply);
+            new_cipher(1).encrypt_session_id_in_reply(&mut reply);
             assert!(!contains_plaintext_id(&pb::PipelineReply { id: 0, reply: Some(reply.clone()) }));
-            new_cipher(1).decrypt_reply(&mut reply);
+            new_cipher(1).decrypt_session_id_in_reply(&mut reply);
             assert_eq!(reply, plain);
         }
     }

@@ -15,10 +15,10 @@ use tracing::Instrument;
 
 pub(crate) use id_cipher::SessionIdCipher;
 
-use super::{RequestSource, Service, SessionResponse};
+use super::{RequestSource, SessionRequestService, SessionResponse};
 use crate::coordinator::{Deadline, SessionOperation};
 
-impl Service {
+impl SessionRequestService {
     /// Forwards a request to `replicas` in turn, and returns the first response.
     ///
     /// An idempotent request is hedged: if one replica is slow, the request is sent to the next one as well.
@@ -79,7 +79,7 @@ impl Service {
                     rejection = Some(Failure::from(error));
                 }
                 Ok(mut reply) => {
-                    self.id_cipher.decrypt_reply(&mut reply);
+                    self.id_cipher.decrypt_session_id_in_reply(&mut reply);
                     return decode::decode_response(reply);
                 }
                 Err(error) if error.is_safe_to_retry() || is_idempotent(operation) => {
@@ -115,7 +115,7 @@ impl Service {
 fn is_idempotent(operation: &SessionOperation) -> bool {
     match operation {
         SessionOperation::Read(_)
-        | SessionOperation::GetReceipt(_)
+        | SessionOperation::GetRevocationReceipt(_)
         | SessionOperation::Touch(_)
         | SessionOperation::Revoke(_) => true,
         SessionOperation::Create(_) | SessionOperation::Update(_) | SessionOperation::Rotate(_) => false,

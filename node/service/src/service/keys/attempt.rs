@@ -8,27 +8,27 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
-use sojourn_base::telemetry::Method;
+use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyWrite};
 use sojourn_model::directory::period;
 use sojourn_model::session::{Key, SessionView};
-use sojourn_replication::{Consistency, RegionOwnershipView};
+use sojourn_replication::{Consistency, PartitionOwnershipView};
 use tokio::sync::SemaphorePermit;
 
-use super::write::{ApplyOutcome, method_for_write};
+use super::write::{KeyWriteOutcome, metrics_label_for_write};
 use super::{
-    KeyLimits, KeyRequestContext, KeyStatus, RedisKeyAccessMode, RedisKeyService, RedisKeyView,
+    KeyRequestContext, RedisKeyAccessMode, RedisKeyLimits, RedisKeyService, RedisKeyStatus, RedisKeyView,
     UnacknowledgedWrites,
 };
 use crate::access::Role;
-use crate::coordinator::{Attempt, AttemptError, RedisKeyPolicy};
-use crate::service::Permit;
+use crate::coordinator::{AttemptError, AttemptResult, RedisKeyPolicy};
+use crate::service::RequestPermit;
 
 /// The reason why a single-key Redis request cannot complete synchronously, and must be retried with
 /// [`RedisKeyService::execute_transaction`]. The synchronous attempt has changed nothing, even if it called
 /// the command's handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SlowPathReason {
+pub enum RedisSlowPathReason {
     /// This node has no lease (time-limited permission) to read or write the key's partition. The request
     /// must wait for one, or go to the partition's owner.
     NoPartitionLease,
@@ -46,25 +46,30 @@ pub enum SlowPathReason {
     /// before the secret that hashes key names was rotated.
     ///
     /// Until the cluster has upgraded its data format, this applies to every write.
-    LegacyFormat,
+    OldDataFormatOrHashSecret,
     /// The namespace was just flushed, and the flush's cutoff time has not passed yet. The write must wait,
     /// because the flush deletes every key that is created before the cutoff.
-    FlushInProgress,
+    FlushDbInProgress,
 }
 
 /// The request methods that a batch counts separately for the metrics. `Get` must come first, because the
 /// count at index 0 is reported as reads, and all other counts as writes.
-const METRIC_METHOD_LABELS: [Method; 5] =
-    [Method::Get, Method::Create, Method::Update, Method::Touch, Method::Revoke];
+const METRIC_METHOD_LABELS: [RequestMethod; 5] = [
+    RequestMethod::Get,
+    RequestMethod::Create,
+    RequestMethod::Update,
+    RequestMethod::Touch,
+    RequestMethod::Revoke,
+];
 
 /// State that is loaded once for a series of Redis requests in one namespace that this node can serve without
 /// waiting. It consists of the current time, the namespace's policy, and which partitions this node may read
 /// and write locally.
 ///
 /// It contains a lock guard, so it must not be held across an `await`.
-pub struct FastPathBatch<'k> {
+pub struct RedisFastPathContext<'k> {
     service: &'k RedisKeyService,
-    region_view: RwLockReadGuard<'k, RegionOwnershipView>,
+    partition_ownership: RwLockReadGuard<'k, PartitionOwnershipView>,
     policy: RedisKeyPolicy,
     context: KeyRequestContext<'k>,
     started_at: Duration,
@@ -80,20 +85,20 @@ pub struct FastPathBatch<'k> {
 impl RedisKeyService {
     /// Starts a batch of single-key Redis requests that run synchronously, without waiting for disk or
     /// network I/O. Returns `None` if this node is not ready, or if the namespace's policy is not in memory.
-    pub fn begin_batch<'k>(&'k self, namespace: &'k str) -> Option<FastPathBatch<'k>> {
+    pub fn begin_batch<'k>(&'k self, namespace: &'k str) -> Option<RedisFastPathContext<'k>> {
         let started_at = self.monotonic_now();
-        let now_ms = self.coordinator.wall_ms_if_ready().ok()?;
-        let policy = self.coordinator.key_policy_if_in_memory(namespace)?;
-        let region_view = self.replication.region_ownership_view(started_at);
+        let now_ms = self.coordinator.wall_clock_ms_if_node_ready().ok()?;
+        let policy = self.coordinator.cached_policy_for_redis_keys(namespace)?;
+        let partition_ownership = self.replication.partition_owners_and_leases(started_at);
         let context = KeyRequestContext {
             namespace,
             now_ms,
-            limits: KeyLimits::from_policy(&policy),
-            keys_may_exist_on_other_nodes: region_view.redis_keys_may_exist_on_other_nodes(),
+            limits: RedisKeyLimits::from_policy(&policy),
+            keys_may_exist_on_other_nodes: partition_ownership.redis_keys_may_exist_on_other_nodes(),
         };
-        Some(FastPathBatch {
+        Some(RedisFastPathContext {
             service: self,
-            region_view,
+            partition_ownership,
             policy,
             context,
             started_at,
@@ -104,13 +109,13 @@ impl RedisKeyService {
     }
 }
 
-impl FastPathBatch<'_> {
+impl RedisFastPathContext<'_> {
     /// Returns the record key for a Redis key name. Also prefetches the lock of the key's partition into the
     /// CPU cache, to speed up the request that follows.
     #[inline]
     pub fn derive_key_and_prefetch(&self, name: &[u8]) -> Key {
         let key = self.service.record_key(self.context.namespace, name);
-        self.service.coordinator.engine.prefetch_partition_lock(&key);
+        self.service.coordinator.engine.warm_cpu_cache_for_partition_lock(&key);
         key
     }
 
@@ -125,12 +130,12 @@ impl FastPathBatch<'_> {
     /// The caller must not respond until those writes have been acknowledged.
     pub fn attempt_request(
         &mut self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         key: Key,
         access: RedisKeyAccessMode,
         unacknowledged: &mut UnacknowledgedWrites,
         handler: impl FnOnce(&mut RedisKeyView<'_>, &KeyRequestContext<'_>) -> Option<RedisKeyWrite>,
-    ) -> Attempt<(), SlowPathReason> {
+    ) -> AttemptResult<(), RedisSlowPathReason> {
         debug_assert_eq!(permit.namespace(), self.context.namespace);
         permit.require_role(if access.may_write { Role::App } else { Role::Read })?;
         let method = match access.may_write {
@@ -148,36 +153,38 @@ impl FastPathBatch<'_> {
         key: Key,
         access: RedisKeyAccessMode,
         handler: impl FnOnce(&mut RedisKeyView<'_>, &KeyRequestContext<'_>) -> Option<RedisKeyWrite>,
-    ) -> Attempt<Method, SlowPathReason> {
+    ) -> AttemptResult<RequestMethod, RedisSlowPathReason> {
         if !self
-            .region_view
-            .may_read_locally(self.service.coordinator.engine.partition(&key), self.started_at)
+            .partition_ownership
+            .may_read_locally(self.service.coordinator.engine.partition_for_key(&key), self.started_at)
         {
-            return Err(AttemptError::MustWait(SlowPathReason::NoPartitionLease));
+            return Err(AttemptError::MustWait(RedisSlowPathReason::NoPartitionLease));
         }
-        self.with_key_view(key, access, |key_view| drop(handler(key_view, &self.context)))?;
-        Ok(Method::Get)
+        self.try_with_redis_key_state(key, access, |key_view| drop(handler(key_view, &self.context)))?;
+        Ok(RequestMethod::Get)
     }
 
     fn attempt_write(
         &mut self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         key: Key,
         access: RedisKeyAccessMode,
         unacknowledged: &mut UnacknowledgedWrites,
         handler: impl FnOnce(&mut RedisKeyView<'_>, &KeyRequestContext<'_>) -> Option<RedisKeyWrite>,
-    ) -> Attempt<Method, SlowPathReason> {
+    ) -> AttemptResult<RequestMethod, RedisSlowPathReason> {
         let service = self.service;
-        if !self.region_view.may_write_locally(service.coordinator.engine.partition(&key), self.last_write_at)
+        if !self
+            .partition_ownership
+            .may_write_locally(service.coordinator.engine.partition_for_key(&key), self.last_write_at)
         {
-            return Err(AttemptError::MustWait(SlowPathReason::NoPartitionLease));
+            return Err(AttemptError::MustWait(RedisSlowPathReason::NoPartitionLease));
         }
         if !service.is_data_format_upgraded() {
-            return Err(AttemptError::MustWait(SlowPathReason::LegacyFormat));
+            return Err(AttemptError::MustWait(RedisSlowPathReason::OldDataFormatOrHashSecret));
         }
         // A key that is created before the flush's cutoff time would be flushed too.
         if self.context.now_ms < self.policy.namespace_policy().ended_before_ms {
-            return Err(AttemptError::MustWait(SlowPathReason::FlushInProgress));
+            return Err(AttemptError::MustWait(RedisSlowPathReason::FlushDbInProgress));
         }
         if self.in_flight_slot.is_none() {
             self.in_flight_slot = Some(service.coordinator.acquire_in_flight_slot()?);
@@ -186,7 +193,7 @@ impl FastPathBatch<'_> {
             let logged_in = key_view.live_key.as_ref().filter(|live| !live.principal.is_empty());
             let has_principal = logged_in.is_some();
             let needs_listing_renewal = logged_in.is_some_and(|live| {
-                period::needs_new_session_list_entry(&live.record_view, self.context.now_ms)
+                period::must_readd_to_user_session_list(&live.record_view, self.context.now_ms)
             });
             let write = handler(key_view, &self.context);
             let changes_session_list = write.as_ref().is_some_and(|write| {
@@ -195,27 +202,27 @@ impl FastPathBatch<'_> {
             });
             // Updating a session list is a separate write that may wait, so leave it to the slow path.
             if changes_session_list {
-                Err(AttemptError::MustWait(SlowPathReason::NeedsSessionListUpdate))
+                Err(AttemptError::MustWait(RedisSlowPathReason::NeedsSessionListUpdate))
             } else {
                 Ok(write)
             }
         };
         let write = || {
-            let Some(write) = self.with_key_view(key, access, plan_write)?? else {
-                service.add_last_write_to_unacknowledged(key, unacknowledged);
-                return Ok(Method::Get);
+            let Some(write) = self.try_with_redis_key_state(key, access, plan_write)?? else {
+                service.make_reply_wait_for_last_write(key, unacknowledged);
+                return Ok(RequestMethod::Get);
             };
-            let method = method_for_write(&write);
+            let method = metrics_label_for_write(&write);
             let entry = service.authorize_write(permit, key, &write)?;
             let applied =
                 service.apply_write(key, &Command::WriteRedisKey(write), &self.policy, unacknowledged);
             let failure = match applied {
-                Ok(ApplyOutcome::Written) => None,
-                Ok(ApplyOutcome::WouldBlock) => {
-                    return Err(AttemptError::MustWait(SlowPathReason::NeedsDiskIo));
+                Ok(KeyWriteOutcome::Written) => None,
+                Ok(KeyWriteOutcome::WouldBlock) => {
+                    return Err(AttemptError::MustWait(RedisSlowPathReason::NeedsDiskIo));
                 }
-                Ok(ApplyOutcome::KeyDeletedOrRecreated) => {
-                    return Err(AttemptError::MustWait(SlowPathReason::NeedsReplicaQuery));
+                Ok(KeyWriteOutcome::KeyDeletedOrRecreated) => {
+                    return Err(AttemptError::MustWait(RedisSlowPathReason::NeedsReplicaQuery));
                 }
                 Err(failure) => Some(failure),
             };
@@ -227,49 +234,49 @@ impl FastPathBatch<'_> {
         let method = service
             .key_locks
             .run_if_unlocked(key, write)
-            .ok_or(AttemptError::MustWait(SlowPathReason::KeyLocked))??;
+            .ok_or(AttemptError::MustWait(RedisSlowPathReason::KeyLocked))??;
         self.last_write_at = service.monotonic_now();
-        unacknowledged.flag_if_ownership_may_be_lost(&self.region_view, self.last_write_at);
+        unacknowledged.flag_if_ownership_may_be_lost(&self.partition_ownership, self.last_write_at);
         Ok(method)
     }
 
     /// Calls `handler` with the key's state, under the partition's lock. If the state cannot be determined
     /// from memory, returns the reason without calling `handler`.
     #[inline]
-    fn with_key_view<T>(
+    fn try_with_redis_key_state<T>(
         &self,
         key: Key,
         access: RedisKeyAccessMode,
         handler: impl FnOnce(&mut RedisKeyView<'_>) -> T,
-    ) -> Attempt<T, SlowPathReason> {
+    ) -> AttemptResult<T, RedisSlowPathReason> {
         let coordinator = &self.service.coordinator;
         if access.needs_cross_region_lookup && self.policy.read_consistency() != Consistency::LocalOne {
-            return Err(AttemptError::MustWait(SlowPathReason::NeedsReplicaQuery));
+            return Err(AttemptError::MustWait(RedisSlowPathReason::NeedsReplicaQuery));
         }
         let open = |record: Option<&Bytes>| {
             let mut key_view = match record {
-                None if access.needs_cross_region_lookup && self.region_view.has_other_regions() => {
-                    return Err(AttemptError::MustWait(SlowPathReason::NeedsReplicaQuery));
+                None if access.needs_cross_region_lookup && self.partition_ownership.has_other_regions() => {
+                    return Err(AttemptError::MustWait(RedisSlowPathReason::NeedsReplicaQuery));
                 }
-                None if !self.service.id_secrets.alternate_secrets.is_empty() => {
-                    return Err(AttemptError::MustWait(SlowPathReason::LegacyFormat));
+                None if !self.service.session_id_hash_secrets.alternate_secrets.is_empty() => {
+                    return Err(AttemptError::MustWait(RedisSlowPathReason::OldDataFormatOrHashSecret));
                 }
                 None => RedisKeyView::without_record(),
                 Some(record) => {
                     let mut view = SessionView::open(record, &coordinator.decode_limits)?;
                     let checked =
                         coordinator.try_get_key_status(key, &mut view, &self.policy, self.context.now_ms);
-                    let (status, principal) =
-                        checked.map_err(|error| error.map_wait(|_| SlowPathReason::NeedsDiskIo))?;
+                    let (status, principal) = checked
+                        .map_err(|error| error.map_wait_reason(|_| RedisSlowPathReason::NeedsDiskIo))?;
                     RedisKeyView::new(record, view, status, principal)
                 }
             };
             match key_view.status {
-                KeyStatus::PartiallyReplicated => {
-                    Err(AttemptError::MustWait(SlowPathReason::NeedsReplicaQuery))
+                RedisKeyStatus::LocalRecordIncomplete => {
+                    Err(AttemptError::MustWait(RedisSlowPathReason::NeedsReplicaQuery))
                 }
-                _ if key_view.may_be_stored_in_another_record() => {
-                    Err(AttemptError::MustWait(SlowPathReason::LegacyFormat))
+                _ if key_view.may_be_recreated_in_newer_record() => {
+                    Err(AttemptError::MustWait(RedisSlowPathReason::OldDataFormatOrHashSecret))
                 }
                 _ => Ok(handler(&mut key_view)),
             }
@@ -277,11 +284,11 @@ impl FastPathBatch<'_> {
         coordinator
             .engine
             .try_inspect_record(key, open)
-            .unwrap_or(Err(AttemptError::MustWait(SlowPathReason::NeedsDiskIo)))
+            .unwrap_or(Err(AttemptError::MustWait(RedisSlowPathReason::NeedsDiskIo)))
     }
 }
 
-impl Drop for FastPathBatch<'_> {
+impl Drop for RedisFastPathContext<'_> {
     /// Records the batch's metrics. Each request is counted with the batch's mean latency.
     fn drop(&mut self) {
         let total: u32 = self.request_counts_by_method.iter().sum();
@@ -297,11 +304,11 @@ impl Drop for FastPathBatch<'_> {
         {
             counters.latencies().add_many(method, true, mean, count);
         }
-        counters.add_reads(self.request_counts_by_method[0].into());
-        counters.add_writes((total - self.request_counts_by_method[0]).into());
+        counters.add_served_reads(self.request_counts_by_method[0].into());
+        counters.add_served_writes((total - self.request_counts_by_method[0]).into());
     }
 }
 
-#[deprecated(note = "renamed to `FastPathBatch`")]
+#[deprecated(note = "renamed to `RedisFastPathContext`")]
 #[doc(hidden)]
-pub type Batch<'k> = FastPathBatch<'k>;
+pub type Batch<'k> = RedisFastPathContext<'k>;

@@ -13,26 +13,26 @@ use sojourn_model::session::Key;
 use super::RedisKeyService;
 use crate::coordinator::Deadline;
 
-const FORMAT_UPGRADE_FLAG_NAMESPACE: &str = "sojourn";
-const FORMAT_UPGRADE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const DATA_FORMAT_MARKER_NAMESPACE: &str = "sojourn";
+const DATA_FORMAT_UPGRADE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) fn derive_format_upgrade_flag_key(key_secret: &[u8; 32]) -> Key {
-    Key::global(key_secret, "feature", &["generations"])
+pub(super) fn key_of_format_upgrade_marker(key_secret: &[u8; 32]) -> Key {
+    Key::derive_for_cluster_wide_record(key_secret, "feature", &["generations"])
 }
 
 impl RedisKeyService {
     pub(super) fn is_data_format_upgraded(&self) -> bool {
-        self.is_data_format_upgraded.load(Ordering::Relaxed)
+        self.cluster_uses_data_format_v6.load(Ordering::Relaxed)
     }
 
     /// Returns whether the cluster stores Redis keys in the current data format (version 6). Looks for the
     /// replicated record that marks the upgrade, and caches the result once it is `true`.
     pub(super) async fn refresh_data_format_upgraded_flag(&self) -> bool {
         if !self.is_data_format_upgraded()
-            && matches!(self.coordinator.engine.read(self.format_upgrade_flag_key).await, Ok(Some(_)))
+            && matches!(self.coordinator.engine.read(self.data_format_v6_marker_key).await, Ok(Some(_)))
         {
             self.replication.require_redis_key_generations();
-            self.is_data_format_upgraded.store(true, Ordering::Relaxed);
+            self.cluster_uses_data_format_v6.store(true, Ordering::Relaxed);
         }
         self.is_data_format_upgraded()
     }
@@ -46,7 +46,7 @@ impl RedisKeyService {
             return Ok(self.is_data_format_upgraded());
         }
         self.coordinator
-            .create_cluster_flag_record(self.format_upgrade_flag_key, FORMAT_UPGRADE_FLAG_NAMESPACE, deadline)
+            .set_cluster_wide_flag(self.data_format_v6_marker_key, DATA_FORMAT_MARKER_NAMESPACE, deadline)
             .await?;
         Ok(self.refresh_data_format_upgraded_flag().await)
     }
@@ -59,7 +59,7 @@ impl RedisKeyService {
     pub async fn upgrade_data_format(&self) {
         let enable = |deadline| self.try_upgrade_data_format(deadline);
         while !matches!(self.coordinator.run_with_in_flight_slot(None, enable).await, Ok(true)) {
-            tokio::time::sleep(FORMAT_UPGRADE_RETRY_INTERVAL).await;
+            tokio::time::sleep(DATA_FORMAT_UPGRADE_RETRY_INTERVAL).await;
         }
     }
 
@@ -71,7 +71,7 @@ impl RedisKeyService {
         deadline: Deadline,
     ) -> Result<std::sync::Arc<sojourn_model::session::SessionLimits>, Failure> {
         if self.try_upgrade_data_format(deadline).await? {
-            return Ok(self.engine_record_limits.clone());
+            return Ok(self.storage_limits_per_redis_key.clone());
         }
         let message =
             "these Redis keys require data format 6; upgrade all nodes and make sure that they are running";

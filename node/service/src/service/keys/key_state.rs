@@ -4,13 +4,13 @@ use bytes::Bytes;
 use sojourn_model::session::Key;
 use sojourn_replication::PartitionOwner;
 
-use super::KeyStatus;
+use super::RedisKeyStatus;
 
 /// One key of a transaction, with its record and the node that commits its writes.
 pub(super) struct TransactionKeyState {
     pub(super) key_name: Bytes,
     pub(super) record_key: Key,
-    pub(super) legacy_search_result: Option<LegacyRecordSearchResult>,
+    pub(super) old_format_record_search: Option<OldFormatRecordSearchResult>,
     /// The encoded record. Empty if the key has no record.
     pub(super) encoded_record: Bytes,
     pub(super) owner: PartitionOwner,
@@ -19,28 +19,28 @@ pub(super) struct TransactionKeyState {
 /// The result of searching for the record that currently stores a Redis key. The search is needed because the
 /// legacy data format (version 5) created a new, numbered record each time that a deleted or expired key was
 /// written again.
-pub(super) struct LegacyRecordSearchResult {
-    pub(super) legacy_record_number: u32,
+pub(super) struct OldFormatRecordSearchResult {
+    pub(super) key_recreation_count: u32,
     /// The hash of the Redis key's record at the time of the search. Once the record has a different hash,
     /// this result's status and expiry limit are out of date.
-    pub(super) found_record_version: u64,
+    pub(super) found_record_hash: u64,
     /// Why the Redis key no longer exists, such as deleted or expired, according to its newest record. `None`
     /// if one of the key's records is still live.
-    pub(super) status_if_no_record_is_live: Option<KeyStatus>,
+    pub(super) status_if_no_record_is_live: Option<RedisKeyStatus>,
     /// The latest time at which the Redis key may expire if it is created again, in milliseconds since the
     /// Unix epoch.
     ///
     /// In data format 5, a recreated key gets a new record, which readers find by stepping through the
     /// tombstones of the key's earlier records. The new record must therefore not outlive those tombstones.
-    pub(super) new_record_deadline_ms_max: Option<u64>,
+    pub(super) expiry_limit_if_recreated_ms: Option<u64>,
 }
 
 /// One record of a Redis key in the legacy data format (version 5). That format created a new, numbered
 /// record each time that a deleted or expired key was written again.
-pub(super) struct LegacyRecord {
+pub(super) struct OldFormatRecord {
     pub(super) record_key: Key,
     pub(super) encoded_record: Bytes,
-    pub(super) status: KeyStatus,
+    pub(super) status: RedisKeyStatus,
     /// When the record will be garbage-collected, in milliseconds since the Unix epoch. Set only if the
     /// record is in data format 5, and its Redis key has expired or was deleted.
     pub(super) retained_until_ms: Option<u64>,

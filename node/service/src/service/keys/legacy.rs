@@ -12,21 +12,21 @@ use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{RedisKeyAction, RedisKeyWrite, TtlChange};
 use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
-use sojourn_model::session::{Generation, Key, ReplicaId, SessionView};
+use sojourn_model::session::{Key, RedisKeyGeneration, ReplicaId, SessionView};
 use sojourn_model::step::REDIS_DELETE_REASON;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
-use super::key_state::{LegacyRecord, LegacyRecordSearchResult, TransactionKeyState};
+use super::key_state::{OldFormatRecord, OldFormatRecordSearchResult, TransactionKeyState};
 use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
 use super::record::record_version;
-use super::{KeyStatus, RedisKeyService, name, wire};
+use super::{RedisKeyService, RedisKeyStatus, name, wire};
 use crate::coordinator::{Deadline, RedisKeyPolicy};
 
 /// The maximum number of records for one Redis key in the legacy data format (version 5). That format created
 /// a new, numbered record each time that a deleted or expired key was written again.
-const LEGACY_RECORDS_PER_KEY_MAX: u32 = 1 << 20;
+const OLD_FORMAT_RECORDS_PER_KEY_MAX: u32 = 1 << 20;
 
 impl RedisKeyService {
     /// Finds the record that currently stores a Redis key, and saves the result in `key_state`. The legacy
@@ -35,7 +35,7 @@ impl RedisKeyService {
     ///
     /// If the key is not live in any record, selects the record for the next write: the key's first record if
     /// `can_reuse_first_record` is set, and otherwise a new one.
-    pub(super) async fn resolve_legacy_record(
+    pub(super) async fn resolve_old_format_record(
         &self,
         namespace: &Arc<str>,
         key_state: &mut TransactionKeyState,
@@ -43,16 +43,17 @@ impl RedisKeyService {
         can_reuse_first_record: bool,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let find = |number| self.read_legacy_record(namespace, &key_state.key_name, number, policy, deadline);
-        let resolution = |number, found: &LegacyRecord| LegacyRecordSearchResult {
-            legacy_record_number: number,
-            found_record_version: record_version(&found.encoded_record),
+        let find =
+            |number| self.read_old_format_record(namespace, &key_state.key_name, number, policy, deadline);
+        let resolution = |number, found: &OldFormatRecord| OldFormatRecordSearchResult {
+            key_recreation_count: number,
+            found_record_hash: record_version(&found.encoded_record),
             status_if_no_record_is_live: None,
-            new_record_deadline_ms_max: None,
+            expiry_limit_if_recreated_ms: None,
         };
         let base = find(0).await?;
         let Some(base_until_ms) = base.retained_until_ms else {
-            (key_state.record_key, key_state.legacy_search_result) =
+            (key_state.record_key, key_state.old_format_record_search) =
                 (base.record_key, Some(resolution(0, &base)));
             return Ok(());
         };
@@ -60,7 +61,7 @@ impl RedisKeyService {
         // binary search to find the first such record.
         let mut last = (base.status, base_until_ms);
         let mut highest_ended = 0;
-        let mut upper_bound: Option<(u32, LegacyRecord)> = None;
+        let mut upper_bound: Option<(u32, OldFormatRecord)> = None;
         let (number, found) = loop {
             let probe = match upper_bound.take_if(|(number, _)| *number == highest_ended + 1) {
                 Some(upper_bound) => break upper_bound,
@@ -70,32 +71,32 @@ impl RedisKeyService {
             };
             let found = find(probe).await?;
             match found.retained_until_ms {
-                Some(_) if probe >= LEGACY_RECORDS_PER_KEY_MAX && upper_bound.is_none() => {
-                    break (probe, LegacyRecord { status: KeyStatus::NoRecord, ..found });
+                Some(_) if probe >= OLD_FORMAT_RECORDS_PER_KEY_MAX && upper_bound.is_none() => {
+                    break (probe, OldFormatRecord { status: RedisKeyStatus::NoRecord, ..found });
                 }
                 Some(until_ms) => (highest_ended, last) = (probe, (found.status, until_ms)),
                 None => upper_bound = Some((probe, found)),
             }
         };
         let status_if_no_record_is_live = Some(last.0);
-        (key_state.record_key, key_state.legacy_search_result) = match found.status {
-            KeyStatus::NoRecord if can_reuse_first_record => (
+        (key_state.record_key, key_state.old_format_record_search) = match found.status {
+            RedisKeyStatus::NoRecord if can_reuse_first_record => (
                 base.record_key,
-                Some(LegacyRecordSearchResult { status_if_no_record_is_live, ..resolution(0, &base) }),
+                Some(OldFormatRecordSearchResult { status_if_no_record_is_live, ..resolution(0, &base) }),
             ),
-            KeyStatus::NoRecord if found.retained_until_ms.is_some() => {
+            RedisKeyStatus::NoRecord if found.retained_until_ms.is_some() => {
                 return Err(Failure::new(
                     Reason::LimitExceeded,
                     "this key cannot be reused until all nodes are upgraded",
                 ));
             }
-            KeyStatus::NoRecord => {
-                let new_record_deadline_ms_max = Some(base_until_ms.min(last.1));
+            RedisKeyStatus::NoRecord => {
+                let expiry_limit_if_recreated_ms = Some(base_until_ms.min(last.1));
                 (
                     found.record_key,
-                    Some(LegacyRecordSearchResult {
+                    Some(OldFormatRecordSearchResult {
                         status_if_no_record_is_live,
-                        new_record_deadline_ms_max,
+                        expiry_limit_if_recreated_ms,
                         ..resolution(number, &found)
                     }),
                 )
@@ -109,16 +110,16 @@ impl RedisKeyService {
     /// record each time that the key was recreated, and `record_number` selects one of them.
     ///
     /// The record's storage key is a keyed hash, so each configured hashing secret is tried.
-    async fn read_legacy_record(
+    async fn read_old_format_record(
         &self,
         namespace: &Arc<str>,
         name: &[u8],
         record_number: u32,
         policy: &RedisKeyPolicy,
         deadline: Deadline,
-    ) -> Result<LegacyRecord, Failure> {
-        let id = name::session_id_for_legacy_record(name, record_number);
-        for secret in self.id_secrets.iter() {
+    ) -> Result<OldFormatRecord, Failure> {
+        let id = name::session_id_in_data_format_v5(name, record_number);
+        for secret in self.session_id_hash_secrets.iter() {
             let record_key = Key::derive(secret, namespace, &id);
             let encoded_record = self.read_record(namespace, record_key, false, deadline).await?;
             if encoded_record.is_empty() {
@@ -128,23 +129,23 @@ impl RedisKeyService {
             let status =
                 self.coordinator.load_key_status(record_key, &encoded_record, policy, now_ms).await?;
             let view = SessionView::open(&encoded_record, &self.coordinator.decode_limits)?;
-            let has_ended =
-                view.generation() == Generation::NONE && !matches!(status, KeyStatus::Live { .. });
+            let has_ended = view.redis_key_generation() == RedisKeyGeneration::NONE
+                && !matches!(status, RedisKeyStatus::Live { .. });
             let retained_until_ms = has_ended.then(|| view.without_content().retained_until_ms());
-            return Ok(LegacyRecord { record_key, encoded_record, status, retained_until_ms });
+            return Ok(OldFormatRecord { record_key, encoded_record, status, retained_until_ms });
         }
-        let record_key = Key::derive(&self.id_secrets.current_secret, namespace, &id);
-        Ok(LegacyRecord {
+        let record_key = Key::derive(&self.session_id_hash_secrets.current_secret, namespace, &id);
+        Ok(OldFormatRecord {
             record_key,
             encoded_record: Bytes::new(),
-            status: KeyStatus::NoRecord,
+            status: RedisKeyStatus::NoRecord,
             retained_until_ms: None,
         })
     }
 
     /// Runs a Redis key operation on a node that runs the previous release. Such a node has no key locks, so
     /// it detects a conflict only if the key was concurrently created or deleted.
-    pub(super) async fn send_to_legacy_node(
+    pub(super) async fn send_to_node_on_older_release(
         &self,
         replica: ReplicaId,
         request: PartitionOwnerRequest,
@@ -163,9 +164,12 @@ impl RedisKeyService {
                 // node is a replica.
                 if record.is_empty()
                     && needs_cross_region_lookup
-                    && self.coordinator.router.serves_partition(self.coordinator.engine.partition(key))
+                    && self
+                        .coordinator
+                        .router
+                        .serves_partition(self.coordinator.engine.partition_for_key(key))
                 {
-                    let policy = self.coordinator.load_key_policy(&request.namespace).await?;
+                    let policy = self.coordinator.load_namespace_policy_for_redis(&request.namespace).await?;
                     self.coordinator.fetch_key_from_replicas(*key, &policy, true, deadline).await?;
                     record = self.coordinator.load_key_record(*key, deadline).await?;
                 }
@@ -180,12 +184,17 @@ impl RedisKeyService {
                 for (applied_count, (index, write)) in commit.writes.into_iter().enumerate() {
                     let Some(id) = ids.get(index) else { return Ok(PartitionOwnerResponse::Conflict) };
                     let is_unknown = commit.expected_versions.get(index) == Some(&record_version(&[]));
-                    for session_request in build_legacy_requests(&request.namespace, id, write, is_unknown) {
+                    for session_request in
+                        build_requests_for_older_release(&request.namespace, id, write, is_unknown)
+                    {
                         // A rejection is safe to retry only while none of the earlier keys has been written.
-                        match self.forward_to_legacy_node(replica, session_request, deadline).await? {
+                        match self
+                            .forward_to_node_on_older_release(replica, session_request, deadline)
+                            .await?
+                        {
                             PartitionOwnerResponse::Done => {}
                             rejected if applied_count == 0 => return Ok(rejected),
-                            _ => return Err(super::owner::partially_applied_error()),
+                            _ => return Err(super::owner::owner_changed_mid_write_error()),
                         }
                     }
                 }
@@ -194,7 +203,7 @@ impl RedisKeyService {
         }
     }
 
-    async fn forward_to_legacy_node(
+    async fn forward_to_node_on_older_release(
         &self,
         replica: ReplicaId,
         mut request: Call,
@@ -230,7 +239,12 @@ impl RedisKeyService {
 
 /// Translates a write to a Redis key into session requests for a node of the previous release. That node
 /// clamps the timeouts to the range that it supports.
-fn build_legacy_requests(namespace: &str, id: &str, write: RedisKeyWrite, has_no_record: bool) -> Vec<Call> {
+fn build_requests_for_older_release(
+    namespace: &str,
+    id: &str,
+    write: RedisKeyWrite,
+    has_no_record: bool,
+) -> Vec<Call> {
     let create = |idle_timeout_ms: u64, absolute_timeout_ms, changes| {
         Call::Create(pb::CreateRequest {
             namespace: namespace.to_owned(),
@@ -246,11 +260,11 @@ fn build_legacy_requests(namespace: &str, id: &str, write: RedisKeyWrite, has_no
     let idle_timeout_ms = match write.ttl_change {
         TtlChange::Set(ttl_ms) => Some(ttl_ms.max(1)),
         TtlChange::Persist => Some(UNLIMITED_TIMEOUT_MS),
-        TtlChange::Keep | TtlChange::RestoreInitial => None,
+        TtlChange::Keep | TtlChange::ResetToCreationTtl => None,
     };
     let changes = wire::encode_changes(write.changes);
     match write.action {
-        RedisKeyAction::StartGeneration(birth) => {
+        RedisKeyAction::CreateOrReplace(birth) => {
             vec![create(idle_timeout_ms.unwrap_or(birth.idle_timeout_ms), birth.absolute_timeout_ms, changes)]
         }
         RedisKeyAction::Update => vec![Call::Update(pb::UpdateRequest {

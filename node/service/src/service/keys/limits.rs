@@ -3,7 +3,7 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use sojourn_model::session::SessionLimits;
-use sojourn_model::session::retention::{RECORD_RETENTION_MS, UNLIMITED_TIMEOUT_MS};
+use sojourn_model::session::retention::{RETENTION_AFTER_LAST_USE_MS, UNLIMITED_TIMEOUT_MS};
 
 use crate::coordinator::RedisKeyPolicy;
 
@@ -15,7 +15,7 @@ const SET_MEMBERS_MAX: usize = 16_384;
 /// sessions. A session limit applies to them only if the operator has lowered it in the `[session]`
 /// configuration, or if the namespace's policy sets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyLimits {
+pub struct RedisKeyLimits {
     /// The maximum size of a string or of one hash field's value, in bytes.
     pub value_bytes_max: usize,
     /// The maximum total size of a hash's fields and values, or of a set's members, in bytes.
@@ -29,7 +29,7 @@ pub struct KeyLimits {
     pub absolute_timeout_ms: u64,
 }
 
-impl Default for KeyLimits {
+impl Default for RedisKeyLimits {
     fn default() -> Self {
         Self {
             value_bytes_max: KEY_CONTENT_BYTES_MAX,
@@ -42,7 +42,7 @@ impl Default for KeyLimits {
     }
 }
 
-impl KeyLimits {
+impl RedisKeyLimits {
     pub(super) fn from_policy(policy: &RedisKeyPolicy) -> Self {
         let defaults = SessionLimits::default();
         let limits = policy.session_limits();
@@ -51,7 +51,7 @@ impl KeyLimits {
             if limit < defaults || setting.is_some() { limit } else { limit.max(key_default) }
         };
         let time_limit = |limit_ms: u64, setting: Option<u64>| {
-            (limit_ms < RECORD_RETENTION_MS || setting.is_some()).then_some(limit_ms)
+            (limit_ms < RETENTION_AFTER_LAST_USE_MS || setting.is_some()).then_some(limit_ms)
         };
         Self {
             value_bytes_max: size_limit(
@@ -87,9 +87,9 @@ impl KeyLimits {
 
 /// Returns the size limits that the storage engine enforces on a Redis key's record.
 ///
-/// They exceed the [`KeyLimits`] that clients see, to leave space for metadata and for the tombstones of
+/// They exceed the [`RedisKeyLimits`] that clients see, to leave space for metadata and for the tombstones of
 /// removed fields. A record within these limits can still be decoded.
-pub(super) fn engine_record_limits() -> SessionLimits {
+pub(super) fn storage_limits_per_redis_key() -> SessionLimits {
     let bytes_max = KEY_CONTENT_BYTES_MAX * 7 / 4;
     SessionLimits {
         attributes_max: 24_576,

@@ -11,19 +11,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::command::{Changes, RedisKeyAction, RedisKeyWrite, TtlChange};
-use sojourn_model::session::retention::RECORD_RETENTION_MS;
-use sojourn_model::session::{Key, Liveness, Partition, SessionView};
+use sojourn_model::session::retention::RETENTION_AFTER_LAST_USE_MS;
+use sojourn_model::session::{Key, Partition, SessionValidity, SessionView};
 use sojourn_replication::PartitionOwner;
 
 use super::owner_messages::{CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest};
 use super::record::record_version;
-use super::{KeyStatus, RedisKeyService};
+use super::{RedisKeyService, RedisKeyStatus};
 
 const MAINTENANCE_LOOP_INTERVAL: Duration = Duration::from_secs(60);
 /// The delay from startup to the first daily scan that deletes long-lived Redis keys after a logout or flush.
 /// It is short, so that the scan also runs on nodes that restart every day.
-const FIRST_KEY_CHECK_DELAY_MINUTES: u64 = 10;
-const KEY_CHECK_INTERVAL_MINUTES: u64 = 24 * 60;
+const REVOKED_KEY_SCAN_DELAY_MINUTES: u64 = 10;
+const REVOKED_KEY_SCAN_INTERVAL_MINUTES: u64 = 24 * 60;
 const RECORDS_PER_SCAN_PAGE: usize = 128;
 /// The transaction ID for this node's own background writes, such as the daily cleanup of revoked Redis keys.
 /// Clients use random 64-bit IDs, so a collision is negligibly unlikely.
@@ -36,7 +36,7 @@ impl RedisKeyService {
     }
 
     /// Deletes or expires the long-lived Redis keys that a logout or a flush has invalidated. A key is
-    /// long-lived if its TTL exceeds `RECORD_RETENTION_MS`, so that it could outlast the record of the
+    /// long-lived if its TTL exceeds `RETENTION_AFTER_LAST_USE_MS`, so that it could outlast the record of the
     /// logout. Scans only the partitions whose Redis writes this node commits.
     pub(crate) async fn recheck_validity_of_long_lived_keys(&self) -> Result<(), Failure> {
         for partition in (0..Partition::global(self.coordinator.partition_count).0).map(Partition) {
@@ -44,7 +44,7 @@ impl RedisKeyService {
             while self.partition_owner(partition, 0) == PartitionOwner::ThisNode {
                 let page = self.coordinator.engine.scan(partition, after, RECORDS_PER_SCAN_PAGE).await?;
                 for (key, record) in &page {
-                    self.recheck_validity_if_long_lived(*key, record).await?;
+                    self.apply_logouts_to_long_ttl_key(*key, record).await?;
                 }
                 let Some((last, _)) = page.last() else { break };
                 after = Some(*last);
@@ -60,32 +60,34 @@ impl RedisKeyService {
     /// If a logout or a flush has invalidated the key, deletes or expires the key, so that it cannot become
     /// valid again when that record expires. If the key is still valid, renews its entry in its user's
     /// session list.
-    async fn recheck_validity_if_long_lived(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
+    async fn apply_logouts_to_long_ttl_key(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
         let coordinator = &self.coordinator;
         let now_ms = coordinator.engine.trusted_wall_ms()?;
         let view = SessionView::open(record, &coordinator.decode_limits)?;
-        let is_long_lived = view.expires_at_ms().saturating_sub(view.last_seen_ms()) > RECORD_RETENTION_MS;
-        if !is_long_lived || view.liveness(now_ms) != Liveness::Live {
+        let is_long_lived =
+            view.expires_at_ms().saturating_sub(view.last_seen_ms()) > RETENTION_AFTER_LAST_USE_MS;
+        if !is_long_lived || view.liveness(now_ms) != SessionValidity::Live {
             return Ok(());
         }
         let namespace: Arc<str> = view.namespace().into();
-        let policy = coordinator.load_key_policy(&namespace).await?;
+        let policy = coordinator.load_namespace_policy_for_redis(&namespace).await?;
         let (action, ttl_change) = match coordinator.load_key_status(key, record, &policy, now_ms).await? {
-            KeyStatus::LoggedOut => (
-                RedisKeyAction::Delete { namespace: namespace.clone(), should_assign_generation: false },
+            RedisKeyStatus::InvalidatedByLogoutOrRotation => (
+                RedisKeyAction::Delete { namespace: namespace.clone(), allows_recreating_key: false },
                 TtlChange::Keep,
             ),
-            KeyStatus::Expired => (RedisKeyAction::Update, TtlChange::Set(0)),
+            RedisKeyStatus::Expired => (RedisKeyAction::Update, TtlChange::Set(0)),
             _ => {
-                let principal = view.clone().login()?.map(|auth| auth.principal).unwrap_or_default();
+                let principal =
+                    view.clone().into_auth_state()?.map(|auth| auth.principal).unwrap_or_default();
                 return coordinator
-                    .renew_key_in_session_list(key, &view, &principal, self.default_deadline())
+                    .keep_redis_key_in_user_session_list(key, &view, &principal, self.default_deadline())
                     .await;
             }
         };
         let write = RedisKeyWrite {
             action,
-            observed_generation: view.generation(),
+            observed_generation: view.redis_key_generation(),
             now_ms,
             changes: Changes::default(),
             ttl_change,
@@ -114,7 +116,7 @@ async fn run_maintenance_loop(service: Weak<RedisKeyService>) {
         let Some(keys) = service.upgrade() else { return };
         keys.key_locks.remove_expired();
         if keys.refresh_data_format_upgraded_flag().await
-            && minute % KEY_CHECK_INTERVAL_MINUTES == FIRST_KEY_CHECK_DELAY_MINUTES
+            && minute % REVOKED_KEY_SCAN_INTERVAL_MINUTES == REVOKED_KEY_SCAN_DELAY_MINUTES
             && let Err(failure) = keys.recheck_validity_of_long_lived_keys().await
         {
             sojourn_base::warn!(

@@ -35,15 +35,15 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use sojourn_base::status::{Failure, Reason};
-use sojourn_base::telemetry::Counters;
+use sojourn_base::telemetry::RequestCounters;
 use sojourn_model::session::{Key, SessionLimits};
 use sojourn_replication::Replication;
 use tokio::sync::Semaphore;
 
-pub use attempt::{FastPathBatch, SlowPathReason};
-pub(crate) use limits::KeyLimits;
+pub use attempt::{RedisFastPathContext, RedisSlowPathReason};
+pub(crate) use limits::RedisKeyLimits;
 pub use record::{
-    JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, KeyRequestContext, LiveRedisKey, REDIS_SET_NAME,
+    JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, KeyRequestContext, LiveRedisKey, REDIS_SET_STORAGE_NAME,
     RedisKeyView, STRING_VALUE_ATTRIBUTE,
 };
 pub(crate) use scan::ScanResult;
@@ -53,11 +53,11 @@ pub use write::UnacknowledgedWrites;
 
 use self::locks::KeyLockTable;
 use super::target::IdHashSecrets;
-use super::{Permit, SessionIdCipher};
+use super::{RequestPermit, SessionIdCipher};
 use crate::access::{AccessControl, Caller, Role};
-use crate::coordinator::{Coordinator, Deadline, RevocationWaitOptions, WriteOptions};
+use crate::coordinator::{Deadline, RequestCoordinator, RevocationWaitOptions, WriteOptions};
 
-pub use crate::coordinator::{AttemptError, KeyStatus};
+pub use crate::coordinator::{AttemptError, RedisKeyStatus};
 pub use sojourn_storage::engine::PREFETCH_BATCH_SIZE;
 
 // Former names of the items above.
@@ -79,47 +79,47 @@ pub struct RedisKeyAccessMode {
 }
 
 /// The dependencies from which a [`RedisKeyService`] is built.
-pub(super) struct RedisKeyServiceParts {
-    pub(super) coordinator: Arc<Coordinator>,
+pub(super) struct RedisKeyServiceDependencies {
+    pub(super) coordinator: Arc<RequestCoordinator>,
     pub(super) replication: Arc<Replication>,
     pub(super) access_control: Arc<AccessControl>,
-    /// The secret from which [`Key::global`] derives the storage keys of cluster-wide records, which every
+    /// The secret from which [`Key::derive_for_cluster_wide_record`] derives the storage keys of cluster-wide records, which every
     /// node stores.
     pub(super) record_key_secret: [u8; 32],
-    pub(super) id_secrets: IdHashSecrets,
+    pub(super) session_id_hash_secrets: IdHashSecrets,
     pub(super) id_cipher: SessionIdCipher,
 }
 
 /// Serves Redis requests from this node's clients. Also runs the key operations that other nodes send for the
 /// partitions that this node owns.
 pub struct RedisKeyService {
-    coordinator: Arc<Coordinator>,
+    coordinator: Arc<RequestCoordinator>,
     replication: Arc<Replication>,
     access_control: Arc<AccessControl>,
-    id_secrets: IdHashSecrets,
+    session_id_hash_secrets: IdHashSecrets,
     id_cipher: SessionIdCipher,
     key_locks: KeyLockTable,
     /// The key of the flag record whose existence shows that the cluster has upgraded to data format 6, the
     /// current format for Redis keys.
-    format_upgrade_flag_key: Key,
-    is_data_format_upgraded: AtomicBool,
-    engine_record_limits: Arc<SessionLimits>,
+    data_format_v6_marker_key: Key,
+    cluster_uses_data_format_v6: AtomicBool,
+    storage_limits_per_redis_key: Arc<SessionLimits>,
     /// The memory budget that large transactions share for their records. One permit is one byte.
     record_memory_budget: Semaphore,
 }
 
 impl RedisKeyService {
-    pub(super) fn new(parts: RedisKeyServiceParts) -> Arc<Self> {
+    pub(super) fn new(parts: RedisKeyServiceDependencies) -> Arc<Self> {
         let keys = Arc::new(Self {
             id_cipher: parts.id_cipher,
             key_locks: KeyLockTable::new(parts.coordinator.env.clock.clone()),
             coordinator: parts.coordinator,
             replication: parts.replication,
             access_control: parts.access_control,
-            id_secrets: parts.id_secrets,
-            format_upgrade_flag_key: format::derive_format_upgrade_flag_key(&parts.record_key_secret),
-            is_data_format_upgraded: AtomicBool::new(false),
-            engine_record_limits: Arc::new(limits::engine_record_limits()),
+            session_id_hash_secrets: parts.session_id_hash_secrets,
+            data_format_v6_marker_key: format::key_of_format_upgrade_marker(&parts.record_key_secret),
+            cluster_uses_data_format_v6: AtomicBool::new(false),
+            storage_limits_per_redis_key: Arc::new(limits::storage_limits_per_redis_key()),
             record_memory_budget: Semaphore::new(transaction::LOADED_RECORD_BYTES_MAX),
         });
         keys.replication.set_redis_key_request_handler(&keys);
@@ -138,7 +138,7 @@ impl RedisKeyService {
     }
 
     /// Returns the node's request counters.
-    pub fn counters(&self) -> &Arc<Counters> {
+    pub fn counters(&self) -> &Arc<RequestCounters> {
         &self.coordinator.counters
     }
 
@@ -155,7 +155,7 @@ impl RedisKeyService {
     /// Hashes the Redis key `name` to the internal key under which it is stored. The hash uses the same
     /// secret as new session IDs.
     pub fn record_key(&self, namespace: &str, name: &[u8]) -> Key {
-        let secret = &self.id_secrets.current_secret;
+        let secret = &self.session_id_hash_secrets.current_secret;
         // Most key names are their own session ID. Avoid `session_id_for_key_name` for these, because its UTF-8
         // validation slows down `GET`.
         match name::is_usable_as_session_id(name) {
@@ -166,12 +166,12 @@ impl RedisKeyService {
 
     /// Deletes all Redis keys of a namespace in all regions, with a single write that revokes every session
     /// in it. `permit` names the namespace, and must grant the admin role.
-    pub async fn flush_namespace(&self, permit: &Permit<'_>) -> Result<(), Failure> {
+    pub async fn flush_namespace(&self, permit: &RequestPermit<'_>) -> Result<(), Failure> {
         permit.require_role(Role::Admin)?;
         let entry = permit.caller().begin_audit("EndNamespace", permit.namespace())?;
         let revoke = |deadline| {
             let options = WriteOptions::default();
-            self.coordinator.revoke_namespace(
+            self.coordinator.revoke_all_sessions_in_namespace(
                 permit.namespace(),
                 options,
                 RevocationWaitOptions::default(),

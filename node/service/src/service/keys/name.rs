@@ -29,23 +29,23 @@ pub(super) fn session_id_for_key_name(name: &[u8]) -> Cow<'_, str> {
     if is_usable_as_session_id(name) {
         String::from_utf8_lossy(name)
     } else {
-        hash_to_session_id(&[name]).into()
+        derive_session_id_by_hashing(&[name]).into()
     }
 }
 
 /// Returns the ID under which data format 5 stores a version of the Redis key `name`. That format creates a
 /// new record each time that a deleted or expired key is written again. `record_number` counts these records
 /// from 0.
-pub(super) fn session_id_for_legacy_record(name: &[u8], record_number: u32) -> Cow<'_, str> {
+pub(super) fn session_id_in_data_format_v5(name: &[u8], record_number: u32) -> Cow<'_, str> {
     let first = session_id_for_key_name(name);
     if record_number == 0 {
         first
     } else {
-        hash_to_session_id(&[first.as_bytes(), &record_number.to_be_bytes()]).into()
+        derive_session_id_by_hashing(&[first.as_bytes(), &record_number.to_be_bytes()]).into()
     }
 }
 
-fn hash_to_session_id(parts: &[&[u8]]) -> String {
+fn derive_session_id_by_hashing(parts: &[&[u8]]) -> String {
     let mut hasher = blake3::Hasher::new();
     for part in parts {
         hasher.update(&(part.len() as u64).to_be_bytes()).update(part);
@@ -69,7 +69,7 @@ mod tests {
         let ids: std::collections::BTreeSet<String> = names
             .iter()
             .flat_map(|name| {
-                (0..3).map(|generation| session_id_for_legacy_record(name, generation).into_owned())
+                (0..3).map(|generation| session_id_in_data_format_v5(name, generation).into_owned())
             })
             .collect();
         assert_eq!(ids.len(), 18);

@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::WriteDiscardReason;
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyWrite};
-use sojourn_model::session::{AuthBlock, Key, Partition, SessionView};
+use sojourn_model::session::{AuthState, Key, Partition, SessionView};
 use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
 
 use super::locks::KeyLockGuard;
@@ -15,7 +15,7 @@ use super::owner_messages::{
     CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse,
 };
 use super::record::record_version;
-use super::write::ApplyOutcome;
+use super::write::KeyWriteOutcome;
 use super::{RedisKeyService, UnacknowledgedWrites};
 use crate::coordinator::{Deadline, RedisKeyPolicy};
 
@@ -32,7 +32,7 @@ impl RedisKeyService {
                     .await
             }
             PartitionOwnerOperation::Commit(commit) => {
-                self.serve_commit(&namespace, &record_keys, commit, deadline).await
+                self.commit_transaction_as_owner(&namespace, &record_keys, commit, deadline).await
             }
             PartitionOwnerOperation::Abort { transaction_id } => {
                 self.key_locks.release(&record_keys, transaction_id);
@@ -52,7 +52,8 @@ impl RedisKeyService {
     }
 
     fn partitions_for_keys(&self, keys: &[Key]) -> Vec<Partition> {
-        let mut partitions: Vec<_> = keys.iter().map(|key| self.coordinator.engine.partition(key)).collect();
+        let mut partitions: Vec<_> =
+            keys.iter().map(|key| self.coordinator.engine.partition_for_key(key)).collect();
         partitions.dedup();
         partitions
     }
@@ -65,10 +66,10 @@ impl RedisKeyService {
     async fn wait_for_leases(&self, partitions: &[Partition], for_write: bool) -> bool {
         loop {
             // Subscribe before checking, so that a change between the check and the wait is not missed.
-            let changed = self.replication.wait_for_region_ownership_change();
+            let changed = self.replication.wait_for_owner_or_lease_change();
             {
                 let now = self.monotonic_now();
-                let region = self.replication.region_ownership_view(now);
+                let region = self.replication.partition_owners_and_leases(now);
                 let is_allowed = |partition: &Partition| match for_write {
                     true => region.may_write_locally(*partition, now),
                     false => region.may_read_locally(*partition, now),
@@ -103,9 +104,9 @@ impl RedisKeyService {
             transaction_id,
         };
         if needs_lookup {
-            let policy = self.coordinator.load_key_policy(namespace).await?;
+            let policy = self.coordinator.load_namespace_policy_for_redis(namespace).await?;
             let look_up_if_unknown =
-                self.replication.region_ownership_view(self.monotonic_now()).has_other_regions();
+                self.replication.partition_owners_and_leases(self.monotonic_now()).has_other_regions();
             try_join_all(keys.iter().map(|key| {
                 self.coordinator.fetch_key_from_replicas(*key, &policy, look_up_if_unknown, deadline)
             }))
@@ -134,7 +135,7 @@ impl RedisKeyService {
         Ok(PartitionOwnerResponse::Records(records))
     }
 
-    async fn serve_commit(
+    async fn commit_transaction_as_owner(
         &self,
         namespace: &str,
         keys: &[Key],
@@ -144,7 +145,7 @@ impl RedisKeyService {
         let CommitRequest { transaction_id, expected_versions, writes, is_part_of_multi_request_commit } =
             commit;
         let lock_guard = KeyLockGuard { lock_table: &self.key_locks, keys, transaction_id };
-        let policy = self.coordinator.load_key_policy(namespace).await?;
+        let policy = self.coordinator.load_namespace_policy_for_redis(namespace).await?;
         // Wait for the cutoff time of a recent flush, because a key that is created before it would be
         // flushed too.
         let flush_wait_ms =
@@ -192,7 +193,7 @@ impl RedisKeyService {
         }
         // The reply may also depend on keys that were only read, so wait for their earlier writes too.
         if commands.len() < keys.len() {
-            keys.iter().for_each(|key| self.add_last_write_to_unacknowledged(*key, &mut unacknowledged));
+            keys.iter().for_each(|key| self.make_reply_wait_for_last_write(*key, &mut unacknowledged));
         }
         for (key, auth) in ended_logins {
             self.coordinator.remove_key_from_session_list(namespace, key, &auth, deadline).await;
@@ -215,14 +216,14 @@ impl RedisKeyService {
         record: &Bytes,
         write: &mut RedisKeyWrite,
         deadline: Deadline,
-    ) -> Result<Option<AuthBlock>, Failure> {
+    ) -> Result<Option<AuthState>, Failure> {
         let coordinator = &self.coordinator;
         let view = (!record.is_empty())
             .then(|| SessionView::open(record, &coordinator.decode_limits))
             .transpose()?;
-        let previous_login = view.clone().map(SessionView::login).transpose()?.flatten();
+        let previous_login = view.clone().map(SessionView::into_auth_state).transpose()?.flatten();
         let deadline_ms = match (&write.action, &view) {
-            (RedisKeyAction::StartGeneration(birth), _) => {
+            (RedisKeyAction::CreateOrReplace(birth), _) => {
                 write.now_ms.saturating_add(birth.absolute_timeout_ms)
             }
             (_, view) => view.as_ref().map_or(0, SessionView::absolute_deadline_ms),
@@ -235,21 +236,24 @@ impl RedisKeyService {
                 match (same_login, &write.action) {
                     // Compaction continues the same login. Keep it unchanged, so that global logouts that it
                     // has not seen still revoke it.
-                    (Some(same_login), RedisKeyAction::StartGeneration(birth))
-                        if birth.cause == sojourn_model::command::GenerationCause::Compaction =>
+                    (Some(same_login), RedisKeyAction::CreateOrReplace(birth))
+                        if birth.creation_cause
+                            == sojourn_model::command::RedisKeyCreationCause::Compaction =>
                     {
                         auth.clone_from(same_login);
                     }
                     _ => {
                         coordinator
-                            .add_key_to_session_list(namespace, key, deadline_ms, auth, deadline)
+                            .add_redis_key_to_user_sessions(namespace, key, deadline_ms, auth, deadline)
                             .await?
                     }
                 }
                 Ok(previous_login.filter(|previous_login| previous_login.principal != auth.principal))
             }
             (None, RedisKeyAction::Update, Some(view), Some(previous_login)) => {
-                coordinator.renew_key_in_session_list(key, view, &previous_login.principal, deadline).await?;
+                coordinator
+                    .keep_redis_key_in_user_session_list(key, view, &previous_login.principal, deadline)
+                    .await?;
                 Ok(None)
             }
             (None, _, _, previous_login) => Ok(previous_login),
@@ -269,28 +273,30 @@ impl RedisKeyService {
         let mut applied_count = 0;
         while let Some((next_key, command)) = commands.get(applied_count) {
             engine.prepare_redis_write(*next_key, command).await?;
-            if !self.wait_for_leases(&[engine.partition(next_key)], true).await {
+            if !self.wait_for_leases(&[engine.partition_for_key(next_key)], true).await {
                 return if applied_count == 0 {
                     Ok(Some(PartitionOwnerResponse::NotOwner))
                 } else {
-                    Err(partially_applied_error())
+                    Err(owner_changed_mid_write_error())
                 };
             }
             let mut now = self.monotonic_now();
-            let region = self.replication.region_ownership_view(now);
+            let region = self.replication.partition_owners_and_leases(now);
             // Apply as many commands as possible without awaiting. The outer loop waits for a record, log
             // space or a lease when needed.
             while let Some((key, command)) = commands
                 .get(applied_count)
-                .filter(|(key, _)| region.may_write_locally(engine.partition(key), now))
+                .filter(|(key, _)| region.may_write_locally(engine.partition_for_key(key), now))
             {
                 match self.apply_write(*key, command, policy, unacknowledged)? {
-                    ApplyOutcome::Written => {}
-                    ApplyOutcome::WouldBlock => break,
-                    ApplyOutcome::KeyDeletedOrRecreated if applied_count == 0 && !is_multi_request_commit => {
+                    KeyWriteOutcome::Written => {}
+                    KeyWriteOutcome::WouldBlock => break,
+                    KeyWriteOutcome::KeyDeletedOrRecreated
+                        if applied_count == 0 && !is_multi_request_commit =>
+                    {
                         return Ok(Some(PartitionOwnerResponse::Conflict));
                     }
-                    ApplyOutcome::KeyDeletedOrRecreated => self
+                    KeyWriteOutcome::KeyDeletedOrRecreated => self
                         .coordinator
                         .counters
                         .redis()
@@ -305,7 +311,7 @@ impl RedisKeyService {
     }
 }
 
-pub(super) fn partially_applied_error() -> Failure {
+pub(super) fn owner_changed_mid_write_error() -> Failure {
     Failure::new(
         Reason::TimedOut,
         "a key's owner changed during the write; the write may have been partially applied",

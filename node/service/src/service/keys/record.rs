@@ -4,10 +4,10 @@
 
 use bytes::Bytes;
 use sojourn_model::session::retention::{UNLIMITED_TIMEOUT_MS, has_unlimited_lifetime};
-use sojourn_model::session::{Generation, SessionView};
+use sojourn_model::session::{RedisKeyGeneration, SessionView};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{KeyLimits, KeyStatus};
+use super::{RedisKeyLimits, RedisKeyStatus};
 
 /// The name of the attribute that stores a Redis string.
 pub const STRING_VALUE_ATTRIBUTE: &str = "redis.value";
@@ -19,7 +19,7 @@ pub const JSON_MEMBER_ORDER_ATTRIBUTE: &str = "redis.members";
 pub const KEY_NAME_ATTRIBUTE: &str = "redis.key";
 /// The name under which a record stores the members of a Redis set. A session record can contain several
 /// named sets, and a Redis key uses only this one.
-pub const REDIS_SET_NAME: &str = "redis.set";
+pub const REDIS_SET_STORAGE_NAME: &str = "redis.set";
 
 /// The namespace, time and limits that apply to all keys of a request.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +29,7 @@ pub struct KeyRequestContext<'a> {
     /// The time of the request, in milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// The size and TTL limits for the namespace's Redis keys.
-    pub limits: KeyLimits,
+    pub limits: RedisKeyLimits,
     /// Whether a Redis key that is missing on this node may still exist on another node. If so, deleting a
     /// missing key must still write a tombstone.
     ///
@@ -40,10 +40,10 @@ pub struct KeyRequestContext<'a> {
 /// The state of one Redis key, as passed to a request's handler.
 pub struct RedisKeyView<'r> {
     /// Whether the key is live, and if not, why.
-    pub status: KeyStatus,
+    pub status: RedisKeyStatus,
     /// The key's current generation, a version number that increases when the key is deleted and created
     /// again.
-    pub generation: Generation,
+    pub redis_key_generation: RedisKeyGeneration,
     /// Whether this record can be reused when its Redis key is created again after a delete or expiry.
     ///
     /// It is `false` if the record must stay in the previous release's data format, for example during a
@@ -52,7 +52,7 @@ pub struct RedisKeyView<'r> {
     /// The latest allowed expiry time if the key is created in a new record, in milliseconds since the Unix
     /// epoch. Set only while the cluster uses the older on-disk format (version 5), in which a recreated key
     /// gets a new record.
-    pub new_record_deadline_ms_max: Option<u64>,
+    pub expiry_limit_if_recreated_ms: Option<u64>,
     /// The encoded record. Empty if the key has no record.
     pub(crate) encoded_record: &'r [u8],
     /// The key's content and principal. Set only if `status` is `Live`.
@@ -70,10 +70,10 @@ pub struct LiveRedisKey<'r> {
 impl<'r> RedisKeyView<'r> {
     pub(super) fn without_record() -> Self {
         Self {
-            status: KeyStatus::NoRecord,
-            generation: Generation::NONE,
+            status: RedisKeyStatus::NoRecord,
+            redis_key_generation: RedisKeyGeneration::NONE,
             can_recreate_key_in_same_record: true,
-            new_record_deadline_ms_max: None,
+            expiry_limit_if_recreated_ms: None,
             encoded_record: &[],
             live_key: None,
         }
@@ -83,17 +83,17 @@ impl<'r> RedisKeyView<'r> {
     pub(crate) fn new(
         encoded_record: &'r Bytes,
         record_view: SessionView<'r>,
-        status: KeyStatus,
+        status: RedisKeyStatus,
         principal: &'r str,
     ) -> Self {
-        let generation = record_view.generation();
+        let redis_key_generation = record_view.redis_key_generation();
         let live_key =
-            matches!(status, KeyStatus::Live { .. }).then_some(LiveRedisKey { record_view, principal });
+            matches!(status, RedisKeyStatus::Live { .. }).then_some(LiveRedisKey { record_view, principal });
         Self {
             status,
-            generation,
+            redis_key_generation,
             can_recreate_key_in_same_record: true,
-            new_record_deadline_ms_max: None,
+            expiry_limit_if_recreated_ms: None,
             encoded_record,
             live_key,
         }
@@ -101,9 +101,9 @@ impl<'r> RedisKeyView<'r> {
 
     /// Returns whether a newer record may exist for this Redis key. This is possible only in the old data
     /// format (version 5), which started a new record whenever a deleted or expired key was written again.
-    pub(super) fn may_be_stored_in_another_record(&self) -> bool {
-        self.generation == Generation::NONE
-            && !matches!(self.status, KeyStatus::Live { .. } | KeyStatus::NoRecord)
+    pub(super) fn may_be_recreated_in_newer_record(&self) -> bool {
+        self.redis_key_generation == RedisKeyGeneration::NONE
+            && !matches!(self.status, RedisKeyStatus::Live { .. } | RedisKeyStatus::NoRecord)
     }
 
     /// Returns a hash that changes whenever the key is written or expires. All replicas compute the same hash

@@ -13,13 +13,13 @@ use crate::coordinator::{Deadline, PartitionLocation};
 
 /// The maximum delay before a key operation is retried. The retry happens earlier if the region's partition
 /// owners or leases change.
-const RETRY_DELAY_MAX: Duration = Duration::from_millis(20);
+const KEY_OPERATION_RETRY_DELAY_MAX: Duration = Duration::from_millis(20);
 
 impl RedisKeyService {
     /// Returns the replica that commits the partition's Redis writes in this region. If all of the region's
     /// replicas are down, returns a replica in another region, cycling through them as `attempt` increases.
     pub(super) fn partition_owner(&self, partition: Partition, attempt: usize) -> PartitionOwner {
-        let owner = self.replication.region_ownership_view(self.monotonic_now()).owner(partition);
+        let owner = self.replication.partition_owners_and_leases(self.monotonic_now()).owner(partition);
         if owner != PartitionOwner::Unowned {
             return owner;
         }
@@ -28,7 +28,7 @@ impl RedisKeyService {
         replicas.retain(|replica| self.replication.has_open_link(*replica));
         let membership = router.membership();
         let is_local = |replica: &ReplicaId| {
-            membership.nodes.get(replica).is_some_and(|node| node.region == router.region())
+            membership.nodes.get(replica).is_some_and(|node| node.region == router.local_region())
         };
         if replicas.is_empty() || replicas.iter().any(is_local) {
             return owner;
@@ -50,7 +50,7 @@ impl RedisKeyService {
         loop {
             let now = self.monotonic_now();
             let can_read_locally =
-                self.replication.region_ownership_view(now).may_read_locally(partition, now);
+                self.replication.partition_owners_and_leases(now).may_read_locally(partition, now);
             let node = match self.partition_owner(partition, attempt) {
                 owner @ PartitionOwner::Peer(_) if prefers_owner && attempt == 0 => owner,
                 _ if can_read_locally => PartitionOwner::ThisNode,
@@ -78,16 +78,18 @@ impl RedisKeyService {
         let replica = match node {
             PartitionOwner::ThisNode => return self.serve_as_partition_owner(request, deadline).await,
             PartitionOwner::Unowned => return Ok(PartitionOwnerResponse::NotOwner),
-            PartitionOwner::LegacyPeer(replica) => {
-                return Box::pin(self.send_to_legacy_node(replica, request, ids, deadline)).await;
+            PartitionOwner::PeerOnOlderRelease(replica) => {
+                return Box::pin(self.send_to_node_on_older_release(replica, request, ids, deadline)).await;
             }
             PartitionOwner::Peer(replica) => replica,
         };
         let has_writes = matches!(&request.operation, PartitionOwnerOperation::Commit(commit) if !commit.writes.is_empty());
         let expected = wire::ExpectedResponseKind::for_operation(&request.operation);
         let timeout = deadline.remaining_wait_time(&*self.coordinator.env.clock);
-        let was_claimant =
-            self.replication.region_ownership_view(self.monotonic_now()).claims_partition_ownership(replica);
+        let was_claimant = self
+            .replication
+            .partition_owners_and_leases(self.monotonic_now())
+            .claims_partition_ownership(replica);
         let sent =
             self.replication.send_redis_key_request(replica, wire::encode_request(request, timeout), timeout);
         let failed_over = async {
@@ -116,10 +118,10 @@ impl RedisKeyService {
     /// writes.
     async fn wait_for_failover(&self, replica: ReplicaId) {
         loop {
-            let changed = self.replication.wait_for_region_ownership_change();
+            let changed = self.replication.wait_for_owner_or_lease_change();
             if !self
                 .replication
-                .region_ownership_view(self.monotonic_now())
+                .partition_owners_and_leases(self.monotonic_now())
                 .claims_partition_ownership(replica)
             {
                 return;
@@ -134,7 +136,7 @@ impl RedisKeyService {
     /// Fails if the deadline leaves no time to retry. Also fails if this node's storage has failed and no
     /// node in the region accepts Redis writes.
     pub(super) async fn wait_before_retry(&self, deadline: Deadline) -> Result<(), Failure> {
-        if !self.replication.region_ownership_view(self.monotonic_now()).has_partition_owners() {
+        if !self.replication.partition_owners_and_leases(self.monotonic_now()).has_partition_owners() {
             self.coordinator.engine.check_writable()?;
         }
         if deadline.remaining_wait_time(&*self.coordinator.env.clock).is_zero() {
@@ -144,8 +146,11 @@ impl RedisKeyService {
             ));
         }
         // Retry whether the region has changed or the delay has elapsed.
-        let _ =
-            tokio::time::timeout(RETRY_DELAY_MAX, self.replication.wait_for_region_ownership_change()).await;
+        let _ = tokio::time::timeout(
+            KEY_OPERATION_RETRY_DELAY_MAX,
+            self.replication.wait_for_owner_or_lease_change(),
+        )
+        .await;
         Ok(())
     }
 }

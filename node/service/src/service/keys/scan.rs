@@ -5,17 +5,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use sojourn_base::status::Failure;
-use sojourn_model::session::view::ContentEntry;
+use sojourn_model::session::view::SessionFieldView;
 use sojourn_model::session::{Key, Partition, SessionView};
 use sojourn_replication::GRPC_MESSAGE_TARGET_BYTES;
 
 use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
-use super::{KEY_NAME_ATTRIBUTE, KeyStatus, LiveRedisKey, RedisKeyService, wire};
+use super::{KEY_NAME_ATTRIBUTE, LiveRedisKey, RedisKeyService, RedisKeyStatus, wire};
 use crate::access::Role;
-use crate::service::Permit;
+use crate::service::RequestPermit;
 
 /// The maximum number of records that one scan operation examines.
-const RECORDS_PER_SCAN_MAX: usize = 1_024;
+const RECORDS_EXAMINED_PER_SCAN_MAX: usize = 1_024;
 /// The number of records read from the engine at a time, which bounds a scan's memory use.
 const RECORDS_PER_SCAN_PAGE: usize = 128;
 /// The maximum number of partitions whose keys are counted concurrently.
@@ -30,11 +30,11 @@ pub struct ScanResult {
     /// The number of keys under each rule for whether a deleted key may be written again, indexed by the
     /// rule's numeric tag. Each key counts toward the rule that applied at its creation. Index 0 counts keys
     /// with no recorded rule.
-    pub key_counts_by_logout_rule: [u64; 4],
+    pub key_counts_by_after_delete_rule: [u64; 4],
     /// The number of keys that a scan cannot return, because their records do not store the key's name.
     pub keys_without_stored_name: u64,
     /// The number of keys that have a TTL.
-    pub(crate) expiring_key_count: u64,
+    pub(crate) keys_with_ttl_count: u64,
     /// The number of records examined, including those of other namespaces.
     pub(super) examined_record_count: u64,
     /// The record key after which to resume the scan, or `None` if the scan is complete.
@@ -43,17 +43,17 @@ pub struct ScanResult {
 
 impl ScanResult {
     pub fn key_count(&self) -> u64 {
-        self.key_counts_by_logout_rule.iter().sum()
+        self.key_counts_by_after_delete_rule.iter().sum()
     }
 
     pub(super) fn merge_page(&mut self, next: Self) {
         self.key_names.extend(next.key_names);
-        self.key_counts_by_logout_rule
+        self.key_counts_by_after_delete_rule
             .iter_mut()
-            .zip(next.key_counts_by_logout_rule)
+            .zip(next.key_counts_by_after_delete_rule)
             .for_each(|(sum, keys)| *sum += keys);
         self.keys_without_stored_name += next.keys_without_stored_name;
-        self.expiring_key_count += next.expiring_key_count;
+        self.keys_with_ttl_count += next.keys_with_ttl_count;
         self.examined_record_count += next.examined_record_count;
         self.next_cursor = next.next_cursor;
     }
@@ -64,7 +64,7 @@ impl RedisKeyService {
     /// roughly how many stored records to examine, like `COUNT` in Redis's `SCAN`.
     pub async fn scan_keys(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         after: Option<Key>,
         records: usize,
     ) -> Result<ScanResult, Failure> {
@@ -96,7 +96,7 @@ impl RedisKeyService {
     }
 
     /// Counts all keys in the permit's namespace exactly. This reads every record in the region once.
-    pub async fn count_keys(&self, permit: &Permit<'_>) -> Result<ScanResult, Failure> {
+    pub async fn count_keys(&self, permit: &RequestPermit<'_>) -> Result<ScanResult, Failure> {
         permit.require_role(Role::Read)?;
         self.check_ready()?;
         let namespace: &Arc<str> = &permit.namespace().into();
@@ -121,8 +121,14 @@ impl RedisKeyService {
         let mut scanned = ScanResult::default();
         loop {
             scanned.merge_page(
-                self.scan_partition(namespace, partition, scanned.next_cursor, RECORDS_PER_SCAN_MAX, false)
-                    .await?,
+                self.scan_partition(
+                    namespace,
+                    partition,
+                    scanned.next_cursor,
+                    RECORDS_EXAMINED_PER_SCAN_MAX,
+                    false,
+                )
+                .await?,
             );
             if scanned.next_cursor.is_none() {
                 return Ok(scanned);
@@ -160,9 +166,9 @@ impl RedisKeyService {
         include_names: bool,
     ) -> Result<ScanResult, Failure> {
         let coordinator = &self.coordinator;
-        let policy = coordinator.load_key_policy(namespace).await?;
+        let policy = coordinator.load_namespace_policy_for_redis(namespace).await?;
         let mut scanned = ScanResult { next_cursor: after, ..ScanResult::default() };
-        let mut remaining = records_max.clamp(1, RECORDS_PER_SCAN_MAX);
+        let mut remaining = records_max.clamp(1, RECORDS_EXAMINED_PER_SCAN_MAX);
         let mut name_bytes = 0;
         while remaining > 0 {
             let page_size = remaining.min(RECORDS_PER_SCAN_PAGE);
@@ -175,7 +181,7 @@ impl RedisKeyService {
                 if record_view.namespace() != namespace
                     || !matches!(
                         coordinator.load_key_status(*key, record, &policy, now_ms).await?,
-                        KeyStatus::Live { .. }
+                        RedisKeyStatus::Live { .. }
                     )
                 {
                     continue;
@@ -212,16 +218,17 @@ fn add_key_to_scan_result(
     let mut name = None;
     let mut has_content = false;
     key.record_view.for_each_entry(&[""; 0], |entry| match entry {
-        ContentEntry::Attribute(KEY_NAME_ATTRIBUTE, value) => name = Some(value.bytes),
-        ContentEntry::Attribute(..) => has_content = true,
-        ContentEntry::Set(_, members) => has_content |= !members.is_empty(),
-        ContentEntry::Counter(..) => {}
+        SessionFieldView::Attribute(KEY_NAME_ATTRIBUTE, value) => name = Some(value.bytes),
+        SessionFieldView::Attribute(..) => has_content = true,
+        SessionFieldView::Set(_, members) => has_content |= !members.is_empty(),
+        SessionFieldView::Counter(..) => {}
     })?;
     if !has_content {
         return Ok(0);
     }
-    scanned.key_counts_by_logout_rule[usize::from(key.record_view.redis_logout_rule_code() & 3)] += 1;
-    scanned.expiring_key_count += u64::from(key.expires_at_ms().is_some());
+    scanned.key_counts_by_after_delete_rule
+        [usize::from(key.record_view.redis_after_delete_rule_code() & 3)] += 1;
+    scanned.keys_with_ttl_count += u64::from(key.expires_at_ms().is_some());
     scanned.keys_without_stored_name += u64::from(name.is_none());
     let name = name.filter(|_| include_names);
     scanned.key_names.extend(name.map(Bytes::copy_from_slice));

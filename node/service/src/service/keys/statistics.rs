@@ -8,7 +8,7 @@ use sojourn_model::session::{Partition, SessionView};
 
 use super::{RedisKeyService, ScanResult};
 use crate::access::Role;
-use crate::service::Permit;
+use crate::service::RequestPermit;
 
 /// The sample size for estimating the number of keys. The estimate scans whole partitions until it has
 /// examined at least this many records.
@@ -31,7 +31,7 @@ impl RedisKeyService {
     /// Estimates the number of keys in the permit's namespace. The result is exact for up to
     /// `RECORDS_SAMPLED_FOR_KEY_COUNT` records in the region, and is otherwise extrapolated from a sample of
     /// whole partitions.
-    pub async fn estimate_key_count(&self, permit: &Permit<'_>) -> Result<KeyCount, Failure> {
+    pub async fn estimate_key_count(&self, permit: &RequestPermit<'_>) -> Result<KeyCount, Failure> {
         permit.require_role(Role::Read)?;
         self.check_ready()?;
         let namespace = permit.namespace().into();
@@ -51,13 +51,13 @@ impl RedisKeyService {
         let extrapolate = |count: u64| count * u64::from(partitions) / u64::from(counted.max(1));
         Ok(KeyCount {
             total_keys: extrapolate(sum.key_count()),
-            keys_with_ttl: extrapolate(sum.expiring_key_count),
+            keys_with_ttl: extrapolate(sum.keys_with_ttl_count),
         })
     }
 
     /// Returns the namespaces in a sample of this node's records. May miss a namespace that has very few of
     /// the records.
-    pub async fn sample_namespaces(&self) -> Result<BTreeSet<String>, Failure> {
+    pub async fn namespaces_in_sampled_records(&self) -> Result<BTreeSet<String>, Failure> {
         let coordinator = &self.coordinator;
         let partitions = (0..Partition::global(coordinator.partition_count).0).map(Partition);
         let mut namespaces = BTreeSet::new();
@@ -74,7 +74,7 @@ impl RedisKeyService {
     }
 
     /// Returns the memory used by this node's cached records, in bytes.
-    pub fn cache_bytes(&self) -> u64 {
+    pub fn record_cache_used_bytes(&self) -> u64 {
         self.coordinator.engine.stats().cache_bytes
     }
 }

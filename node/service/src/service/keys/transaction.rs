@@ -14,27 +14,27 @@ use futures::TryFutureExt;
 use futures::future::{join_all, try_join_all};
 use sojourn_base::env::Rng;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_base::telemetry::Method;
+use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::RedisKeyWrite;
-use sojourn_model::session::{Generation, Key, SessionView};
+use sojourn_model::session::{Key, RedisKeyGeneration, SessionView};
 use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
 use tokio::sync::SemaphorePermit;
 
 use super::key_state::TransactionKeyState;
 use super::locks::LOCK_TTL;
-use super::owner::partially_applied_error;
+use super::owner::owner_changed_mid_write_error;
 use super::owner_messages::{
     CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse,
 };
 use super::record::record_version;
-use super::write::method_for_write;
+use super::write::metrics_label_for_write;
 use super::{
-    KeyLimits, KeyRequestContext, KeyStatus, RedisKeyAccessMode, RedisKeyService, RedisKeyView,
-    SlowPathReason, name, wire,
+    KeyRequestContext, RedisKeyAccessMode, RedisKeyLimits, RedisKeyService, RedisKeyStatus, RedisKeyView,
+    RedisSlowPathReason, name, wire,
 };
 use crate::access::Role;
 use crate::coordinator::{Deadline, RedisKeyPolicy};
-use crate::service::Permit;
+use crate::service::RequestPermit;
 
 const KEYS_PER_REQUEST_MAX: usize = 65_536;
 /// The maximum total size of the records that one request holds in memory, in bytes. It is also the size of
@@ -42,7 +42,7 @@ const KEYS_PER_REQUEST_MAX: usize = 65_536;
 pub(super) const LOADED_RECORD_BYTES_MAX: usize = 256 << 20;
 /// The number of record bytes that a request may keep in memory without reserving them from the node's shared
 /// memory budget. It is enough for any single key.
-const RECORD_BYTES_EXEMPT_FROM_BUDGET: usize = 2 << 20;
+const BYTES_EXEMPT_FROM_MEMORY_BUDGET: usize = 2 << 20;
 /// The maximum number of times that a Lua script is rerun because it used keys that it did not declare in
 /// `KEYS`.
 const SCRIPT_RERUNS_MAX: usize = 32;
@@ -82,19 +82,19 @@ impl RedisKeyService {
     /// committed. `slow_path_reason` is set if the command was first attempted on the fast path.
     pub async fn execute_transaction(
         self: &Arc<Self>,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         names: Vec<Bytes>,
         mut access: RedisKeyAccessMode,
-        slow_path_reason: Option<SlowPathReason>,
+        slow_path_reason: Option<RedisSlowPathReason>,
         handler: impl FnMut(Vec<(&[u8], RedisKeyView<'_>)>, &KeyRequestContext<'_>) -> CommandHandlerOutcome
         + Send,
     ) -> Result<(), Failure> {
         permit.require_role(Role::Read)?;
         let started_at = self.monotonic_now();
         // The key is contended, so an optimistic commit would probably conflict.
-        access.needs_locks |= slow_path_reason == Some(SlowPathReason::KeyLocked);
+        access.needs_locks |= slow_path_reason == Some(RedisSlowPathReason::KeyLocked);
         let execute = async {
-            let _limit = permit.caller().acquire_in_flight_slot()?;
+            let _limit = permit.caller().acquire_concurrent_request_permit()?;
             let transact = |deadline| async move {
                 let namespace = permit.namespace().into();
                 let mut transaction = Transaction {
@@ -113,12 +113,15 @@ impl RedisKeyService {
         };
         let result = execute.await;
         let counters = &self.coordinator.counters;
-        let method =
-            *result.as_ref().unwrap_or(if access.may_write { &Method::Update } else { &Method::Get });
+        let method = *result.as_ref().unwrap_or(if access.may_write {
+            &RequestMethod::Update
+        } else {
+            &RequestMethod::Get
+        });
         counters.latencies().add(method, result.is_ok(), self.monotonic_now().saturating_sub(started_at));
         match &result {
-            Ok(Method::Get) => counters.add_reads(1),
-            Ok(_) => counters.add_write(),
+            Ok(RequestMethod::Get) => counters.add_served_reads(1),
+            Ok(_) => counters.add_served_write(),
             Err(failure) => counters.add_error(failure.reason().as_str()),
         }
         result.map(drop)
@@ -132,7 +135,7 @@ impl RedisKeyService {
         needs_cross_region_lookup: bool,
         deadline: Deadline,
     ) -> Result<Bytes, Failure> {
-        let partition = self.coordinator.engine.partition(&key);
+        let partition = self.coordinator.engine.partition_for_key(&key);
         let operation = PartitionOwnerOperation::Read { transaction_id: 0, needs_cross_region_lookup };
         let request =
             PartitionOwnerRequest { namespace: namespace.clone(), record_keys: vec![key], operation };
@@ -141,7 +144,7 @@ impl RedisKeyService {
             self.coordinator.engine.try_inspect_record(key, |record| record.is_none()) == Some(true);
         let prefers_owner = needs_cross_region_lookup
             && is_unknown
-            && self.replication.region_ownership_view(self.monotonic_now()).has_other_regions();
+            && self.replication.partition_owners_and_leases(self.monotonic_now()).has_other_regions();
         match self.read_locally_or_at_owner(partition, &request, prefers_owner, deadline).await? {
             PartitionOwnerResponse::Records(mut records) => {
                 records.pop().ok_or_else(wire::malformed_message_error)
@@ -164,7 +167,7 @@ impl Transaction<'_> {
             TransactionKeyState {
                 key_name,
                 record_key,
-                legacy_search_result: None,
+                old_format_record_search: None,
                 encoded_record: Bytes::new(),
                 owner: PartitionOwner::Unowned,
             }
@@ -177,11 +180,11 @@ impl Transaction<'_> {
     /// takes over committing the writes to a key. Returns the `Method` label for the request metrics.
     async fn run_until_committed(
         &mut self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         mut access: RedisKeyAccessMode,
         mut handler: impl FnMut(Vec<(&[u8], RedisKeyView<'_>)>, &KeyRequestContext<'_>) -> CommandHandlerOutcome
         + Send,
-    ) -> Result<Method, Failure> {
+    ) -> Result<RequestMethod, Failure> {
         let service = self.service;
         let generations_enabled = access.may_write && service.try_upgrade_data_format(self.deadline).await?;
         let mut script_reruns = 0;
@@ -196,24 +199,27 @@ impl Transaction<'_> {
                 service.wait_before_retry(self.deadline).await?;
                 continue;
             };
-            let policy = service.coordinator.load_key_policy(&self.namespace).await?;
+            let policy = service.coordinator.load_namespace_policy_for_redis(&self.namespace).await?;
             let now_ms = service.coordinator.engine.trusted_wall_ms()?;
             let statuses = self.load_key_statuses(&policy, now_ms).await?;
-            if self.resolve_legacy_records(&statuses, &policy, access, generations_enabled).await? {
+            if self.resolve_old_format_records(&statuses, &policy, access, generations_enabled).await? {
                 continue;
             }
             let keys_may_exist_on_other_nodes = service
                 .replication
-                .region_ownership_view(service.monotonic_now())
+                .partition_owners_and_leases(service.monotonic_now())
                 .redis_keys_may_exist_on_other_nodes();
             let context = KeyRequestContext {
                 namespace: &self.namespace,
                 now_ms,
-                limits: KeyLimits::from_policy(&policy),
+                limits: RedisKeyLimits::from_policy(&policy),
                 keys_may_exist_on_other_nodes,
             };
             let key_views = self.key_states.iter().zip(statuses).map(|(slot, status)| {
-                Ok((&*slot.key_name, self.build_key_view_for_handler(slot, status, generations_enabled)?))
+                Ok((
+                    &*slot.key_name,
+                    self.build_key_view_for_redis_command(slot, status, generations_enabled)?,
+                ))
             });
             match handler(key_views.collect::<Result<_, Failure>>()?, &context) {
                 CommandHandlerOutcome::NeedsMoreKeys(_) if script_reruns >= SCRIPT_RERUNS_MAX => {
@@ -227,14 +233,16 @@ impl Transaction<'_> {
                     script_reruns += 1;
                     self.add_keys(names)?;
                 }
-                CommandHandlerOutcome::Commit(_) if !access.may_write => return Ok(Method::Get),
+                CommandHandlerOutcome::Commit(_) if !access.may_write => return Ok(RequestMethod::Get),
                 // The locks are about to expire, so start over. A commit on several owners that has lost a
                 // lock could be applied only in part.
                 CommandHandlerOutcome::Commit(_)
                     if self.locked_keys.len() > 1
                         && service.monotonic_now() > locked_at + LOCK_TTL * 3 / 4 => {}
                 CommandHandlerOutcome::Commit(writes) => {
-                    let method = writes.first().map_or(Method::Get, |(_, write)| method_for_write(write));
+                    let method = writes
+                        .first()
+                        .map_or(RequestMethod::Get, |(_, write)| metrics_label_for_write(write));
                     match self.commit(permit, writes).await? {
                         PartitionOwnerResponse::Done => return Ok(method),
                         PartitionOwnerResponse::NotOwner => service.wait_before_retry(self.deadline).await?,
@@ -266,18 +274,18 @@ impl Transaction<'_> {
         let service = self.service;
         let mut can_read_locally = true;
         for slot in &mut self.key_states {
-            let partition = service.coordinator.engine.partition(&slot.record_key);
+            let partition = service.coordinator.engine.partition_for_key(&slot.record_key);
             slot.owner = service.partition_owner(partition, attempt);
             can_read_locally &= service
                 .replication
-                .region_ownership_view(service.monotonic_now())
+                .partition_owners_and_leases(service.monotonic_now())
                 .may_read_locally(partition, service.monotonic_now());
         }
         let takes_locks =
             access.needs_locks || self.key_states.len() > 1 || access.may_write && !can_read_locally;
         // Clear the flag, so that retries do not repeat the lookup.
         let lookup_requested = std::mem::take(&mut access.needs_cross_region_lookup);
-        let needs_lookup = lookup_requested && service.may_need_replica_lookup(&self.namespace).await?;
+        let needs_lookup = lookup_requested && service.may_read_need_other_replicas(&self.namespace).await?;
         if !takes_locks || needs_lookup {
             // With locks, the records are read again below, where they count against the memory budget.
             let keep = |record| if takes_locks { Bytes::new() } else { record };
@@ -315,7 +323,7 @@ impl Transaction<'_> {
                 let response = service
                     .send_to_partition_owner(
                         owner,
-                        self.build_owner_request(remaining, operation),
+                        self.build_partition_owner_request(remaining, operation),
                         &[],
                         self.deadline,
                     )
@@ -344,7 +352,7 @@ impl Transaction<'_> {
             return Err(Failure::new(Reason::LimitExceeded, message));
         }
         let reserved: usize = self.memory_permits.iter().map(SemaphorePermit::num_permits).sum();
-        let missing = bytes.saturating_sub(RECORD_BYTES_EXEMPT_FROM_BUDGET + reserved);
+        let missing = bytes.saturating_sub(BYTES_EXEMPT_FROM_MEMORY_BUDGET + reserved);
         if missing > 0 {
             let overloaded =
                 |_| Failure::new(Reason::Overloaded, "too many large commands are running on this node");
@@ -363,7 +371,7 @@ impl Transaction<'_> {
         for (index, slot) in self.key_states.iter().enumerate() {
             let replica = match slot.owner {
                 PartitionOwner::ThisNode => Some(self.service.coordinator.router.local_replica()),
-                PartitionOwner::Peer(replica) | PartitionOwner::LegacyPeer(replica) => Some(replica),
+                PartitionOwner::Peer(replica) | PartitionOwner::PeerOnOlderRelease(replica) => Some(replica),
                 PartitionOwner::Unowned => None,
             };
             groups.entry(replica).or_insert_with(|| (slot.owner, Vec::new())).1.push(index);
@@ -375,7 +383,7 @@ impl Transaction<'_> {
         groups
     }
 
-    fn build_owner_request(
+    fn build_partition_owner_request(
         &self,
         indexes: &[usize],
         operation: PartitionOwnerOperation,
@@ -388,11 +396,11 @@ impl Transaction<'_> {
         &self,
         policy: &RedisKeyPolicy,
         now_ms: u64,
-    ) -> Result<Vec<KeyStatus>, Failure> {
+    ) -> Result<Vec<RedisKeyStatus>, Failure> {
         let mut statuses = Vec::with_capacity(self.key_states.len());
         for slot in &self.key_states {
             statuses.push(match slot.encoded_record.is_empty() {
-                true => KeyStatus::NoRecord,
+                true => RedisKeyStatus::NoRecord,
                 false => {
                     self.service
                         .coordinator
@@ -408,25 +416,25 @@ impl Transaction<'_> {
     /// affects keys that were written in data format 5, or hashed with an older secret.
     ///
     /// Returns `true` if any search was needed. The caller must then read the keys again.
-    async fn resolve_legacy_records(
+    async fn resolve_old_format_records(
         &mut self,
-        statuses: &[KeyStatus],
+        statuses: &[RedisKeyStatus],
         policy: &RedisKeyPolicy,
         access: RedisKeyAccessMode,
         generations_enabled: bool,
     ) -> Result<bool, Failure> {
         let mut unresolved = Vec::new();
         for (index, (slot, status)) in self.key_states.iter().zip(statuses).enumerate() {
-            let is_needed = match (status, &slot.legacy_search_result) {
-                (KeyStatus::NoRecord, resolution) => {
-                    resolution.is_none() && !self.service.id_secrets.alternate_secrets.is_empty()
+            let is_needed = match (status, &slot.old_format_record_search) {
+                (RedisKeyStatus::NoRecord, resolution) => {
+                    resolution.is_none() && !self.service.session_id_hash_secrets.alternate_secrets.is_empty()
                 }
                 (_, Some(resolution))
-                    if resolution.found_record_version == record_version(&slot.encoded_record) =>
+                    if resolution.found_record_hash == record_version(&slot.encoded_record) =>
                 {
                     false
                 }
-                (status, _) => self.key_view_from_record(slot, *status)?.may_be_stored_in_another_record(),
+                (status, _) => self.key_view_from_record(slot, *status)?.may_be_recreated_in_newer_record(),
             };
             unresolved.extend(is_needed.then_some(index));
         }
@@ -438,7 +446,7 @@ impl Transaction<'_> {
             let slot = &mut self.key_states[index];
             let can_reuse_base = generations_enabled || !access.may_write;
             self.service
-                .resolve_legacy_record(&self.namespace, slot, policy, can_reuse_base, self.deadline)
+                .resolve_old_format_record(&self.namespace, slot, policy, can_reuse_base, self.deadline)
                 .await?;
         }
         Ok(true)
@@ -447,13 +455,13 @@ impl Transaction<'_> {
     fn key_view_from_record<'r>(
         &self,
         slot: &'r TransactionKeyState,
-        status: KeyStatus,
+        status: RedisKeyStatus,
     ) -> Result<RedisKeyView<'r>, Failure> {
         if slot.encoded_record.is_empty() {
             return Ok(RedisKeyView::without_record());
         }
         let mut view = SessionView::open(&slot.encoded_record, &self.service.coordinator.decode_limits)?;
-        let principal = view.take_login()?.map_or("", |auth| auth.principal);
+        let principal = view.take_auth_state()?.map_or("", |auth| auth.principal);
         Ok(RedisKeyView::new(&slot.encoded_record, view, status, principal))
     }
 
@@ -461,31 +469,31 @@ impl Transaction<'_> {
     ///
     /// A key that was written in data format 5 can have several records. If they were searched, the view
     /// includes the result: the key's status, and the latest expiry time that a new record may have.
-    fn build_key_view_for_handler<'r>(
+    fn build_key_view_for_redis_command<'r>(
         &self,
         slot: &'r TransactionKeyState,
-        status: KeyStatus,
+        status: RedisKeyStatus,
         generations_enabled: bool,
     ) -> Result<RedisKeyView<'r>, Failure> {
         let mut key_view = self.key_view_from_record(slot, status)?;
         let legacy_generation =
-            slot.legacy_search_result.as_ref().map_or(0, |resolution| resolution.legacy_record_number);
-        key_view.can_recreate_key_in_same_record =
-            key_view.generation != Generation::NONE || generations_enabled && legacy_generation == 0;
+            slot.old_format_record_search.as_ref().map_or(0, |resolution| resolution.key_recreation_count);
+        key_view.can_recreate_key_in_same_record = key_view.redis_key_generation != RedisKeyGeneration::NONE
+            || generations_enabled && legacy_generation == 0;
         if let Some(resolution) = slot
-            .legacy_search_result
+            .old_format_record_search
             .as_ref()
-            .filter(|candidate| candidate.found_record_version == record_version(&slot.encoded_record))
+            .filter(|candidate| candidate.found_record_hash == record_version(&slot.encoded_record))
         {
             key_view.status = resolution.status_if_no_record_is_live.unwrap_or(key_view.status);
-            key_view.new_record_deadline_ms_max = resolution.new_record_deadline_ms_max;
+            key_view.expiry_limit_if_recreated_ms = resolution.expiry_limit_if_recreated_ms;
         }
         Ok(key_view)
     }
 
     async fn commit(
         &mut self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         writes: Vec<(usize, RedisKeyWrite)>,
     ) -> Result<PartitionOwnerResponse, Failure> {
         // Authorize every write before sending any, so that a denied write leaves all keys unchanged.
@@ -504,9 +512,10 @@ impl Transaction<'_> {
                 self.service.send_to_partition_owner(owner, request, &ids, self.deadline).await
             }
             Some(last) => {
-                let outcomes =
-                    join_all(parts.into_iter().chain([last]).map(|part| self.commit_transaction_part(part)))
-                        .await;
+                let outcomes = join_all(
+                    parts.into_iter().chain([last]).map(|part| self.send_one_of_several_commits(part)),
+                )
+                .await;
                 outcomes.into_iter().collect::<Result<(), Failure>>().map(|()| PartitionOwnerResponse::Done)
             }
         };
@@ -557,20 +566,24 @@ impl Transaction<'_> {
                 is_part_of_multi_request_commit,
             };
             let id = |slot: &TransactionKeyState| {
-                name::session_id_for_legacy_record(
+                name::session_id_in_data_format_v5(
                     &slot.key_name,
-                    slot.legacy_search_result
+                    slot.old_format_record_search
                         .as_ref()
-                        .map_or(0, |resolution| resolution.legacy_record_number),
+                        .map_or(0, |resolution| resolution.key_recreation_count),
                 )
                 .into_owned()
             };
-            let ids = if matches!(owner, PartitionOwner::LegacyPeer(_)) {
+            let ids = if matches!(owner, PartitionOwner::PeerOnOlderRelease(_)) {
                 slots().map(id).collect()
             } else {
                 Vec::new()
             };
-            (owner, self.build_owner_request(&indexes, PartitionOwnerOperation::Commit(commit)), ids)
+            (
+                owner,
+                self.build_partition_owner_request(&indexes, PartitionOwnerOperation::Commit(commit)),
+                ids,
+            )
         };
         chunks.into_iter().map(part).collect()
     }
@@ -580,7 +593,7 @@ impl Transaction<'_> {
     /// If the part is rejected, the transaction cannot restart, because other parts may already be applied.
     /// Each write is instead resent separately to the node that now owns its key. That node checks that the
     /// key's record has not changed.
-    async fn commit_transaction_part(
+    async fn send_one_of_several_commits(
         &self,
         (owner, request, ids): (PartitionOwner, PartitionOwnerRequest, Vec<String>),
     ) -> Result<(), Failure> {
@@ -608,7 +621,8 @@ impl Transaction<'_> {
                 operation: PartitionOwnerOperation::Commit(commit),
             };
             for attempt in 0.. {
-                let owner = service.partition_owner(service.coordinator.engine.partition(&key), attempt);
+                let owner =
+                    service.partition_owner(service.coordinator.engine.partition_for_key(&key), attempt);
                 match service
                     .send_to_partition_owner(
                         owner,
@@ -622,8 +636,8 @@ impl Transaction<'_> {
                     PartitionOwnerResponse::NotOwner => service
                         .wait_before_retry(self.deadline)
                         .await
-                        .map_err(|_| partially_applied_error())?,
-                    _ => return Err(partially_applied_error()),
+                        .map_err(|_| owner_changed_mid_write_error())?,
+                    _ => return Err(owner_changed_mid_write_error()),
                 }
             }
         }
@@ -652,7 +666,7 @@ impl Transaction<'_> {
                     };
                     self.service.coordinator.env.spawn.spawn("keys.abort", Box::pin(release));
                 }
-                PartitionOwner::LegacyPeer(_) | PartitionOwner::Unowned => {}
+                PartitionOwner::PeerOnOlderRelease(_) | PartitionOwner::Unowned => {}
             }
         }
     }
@@ -666,10 +680,10 @@ impl Drop for Transaction<'_> {
 
 impl RedisKeyService {
     /// Returns whether a read command may have to query other replicas.
-    async fn may_need_replica_lookup(&self, namespace: &str) -> Result<bool, Failure> {
-        let level = self.coordinator.load_key_policy(namespace).await?.read_consistency();
+    async fn may_read_need_other_replicas(&self, namespace: &str) -> Result<bool, Failure> {
+        let level = self.coordinator.load_namespace_policy_for_redis(namespace).await?.read_consistency();
         Ok(level != sojourn_replication::Consistency::LocalOne
-            || self.replication.region_ownership_view(self.monotonic_now()).has_other_regions())
+            || self.replication.partition_owners_and_leases(self.monotonic_now()).has_other_regions())
     }
 }
 

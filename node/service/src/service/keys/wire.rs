@@ -7,9 +7,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{
-    Changes, GenerationCause, NewGeneration, RedisKeyAction, RedisKeyWrite, SetChange, TtlChange,
+    Changes, NewRedisKeyProperties, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite, SetMemberChanges,
+    TtlChange,
 };
-use sojourn_model::session::{AuthBlock, Generation, Key, Partition, Value, ValueKind};
+use sojourn_model::session::{AuthState, Key, Partition, RedisKeyGeneration, Value, ValueKind};
 use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::key_request::Operation as Kind;
 use sojourn_proto::session::v1 as session;
@@ -52,7 +53,7 @@ pub(super) fn malformed_message_error() -> Failure {
 #[derive(Clone, Copy)]
 pub(super) enum ExpectedResponseKind {
     Records,
-    Done,
+    SuccessWithoutData,
     ScanPage,
 }
 
@@ -60,7 +61,9 @@ impl ExpectedResponseKind {
     pub(super) fn for_operation(operation: &PartitionOwnerOperation) -> Self {
         match operation {
             PartitionOwnerOperation::Read { .. } => Self::Records,
-            PartitionOwnerOperation::Commit(_) | PartitionOwnerOperation::Abort { .. } => Self::Done,
+            PartitionOwnerOperation::Commit(_) | PartitionOwnerOperation::Abort { .. } => {
+                Self::SuccessWithoutData
+            }
             PartitionOwnerOperation::Scan { .. } => Self::ScanPage,
         }
     }
@@ -155,12 +158,12 @@ fn encode_write((index, write): (usize, RedisKeyWrite)) -> pb::KeyWrite {
         TtlChange::Keep => (pb::TtlChange::Unspecified, 0),
         TtlChange::Set(ttl_ms) => (pb::TtlChange::Set, ttl_ms),
         TtlChange::Persist => (pb::TtlChange::Pin, 0),
-        TtlChange::RestoreInitial => (pb::TtlChange::Unpin, 0),
+        TtlChange::ResetToCreationTtl => (pb::TtlChange::Unpin, 0),
     };
     let mut encoded = pb::KeyWrite {
         key: u32::try_from(index).unwrap_or(u32::MAX),
-        epoch: write.observed_generation.epoch_hlc,
-        renewal: write.observed_generation.rewrites_in_epoch,
+        epoch: write.observed_generation.major_version_hlc,
+        renewal: write.observed_generation.minor_version,
         now_ms: write.now_ms,
         changes: Some(encode_changes(write.changes)),
         ttl_change: ttl_change.into(),
@@ -169,17 +172,17 @@ fn encode_write((index, write): (usize, RedisKeyWrite)) -> pb::KeyWrite {
     };
     let action = match write.action {
         RedisKeyAction::Update => pb::KeyAction::Change,
-        RedisKeyAction::Delete { should_assign_generation: true, .. } => pb::KeyAction::Delete,
-        RedisKeyAction::Delete { should_assign_generation: false, .. } => pb::KeyAction::DeleteSingleUse,
-        RedisKeyAction::StartGeneration(birth) => {
+        RedisKeyAction::Delete { allows_recreating_key: true, .. } => pb::KeyAction::Delete,
+        RedisKeyAction::Delete { allows_recreating_key: false, .. } => pb::KeyAction::DeleteSingleUse,
+        RedisKeyAction::CreateOrReplace(birth) => {
             encoded.idle_timeout_ms = birth.idle_timeout_ms;
             encoded.absolute_timeout_ms = birth.absolute_timeout_ms;
-            encoded.tag = birth.redis_logout_rule_code.into();
-            match birth.cause {
-                GenerationCause::CreationWithoutGeneration => pb::KeyAction::BeginSingleUse,
-                GenerationCause::WriteToAbsentKey => pb::KeyAction::BeginRecreation,
-                GenerationCause::Compaction => pb::KeyAction::BeginCompaction,
-                GenerationCause::DeleteAndRecreate => pb::KeyAction::BeginAfterDelete,
+            encoded.tag = birth.redis_after_delete_rule_code.into();
+            match birth.creation_cause {
+                RedisKeyCreationCause::UnversionedCreation => pb::KeyAction::BeginSingleUse,
+                RedisKeyCreationCause::WriteToAbsentKey => pb::KeyAction::BeginRecreation,
+                RedisKeyCreationCause::Compaction => pb::KeyAction::BeginCompaction,
+                RedisKeyCreationCause::DeleteAndRecreate => pb::KeyAction::BeginAfterDelete,
             }
         }
     };
@@ -187,29 +190,30 @@ fn encode_write((index, write): (usize, RedisKeyWrite)) -> pb::KeyWrite {
 }
 
 fn decode_write(write: pb::KeyWrite, namespace: &Arc<str>) -> Option<(usize, RedisKeyWrite)> {
-    let redis_logout_rule_code =
-        u8::try_from(write.tag).ok().filter(|redis_logout_rule_code| *redis_logout_rule_code < 4)?;
-    let begin = |cause| {
+    let redis_after_delete_rule_code = u8::try_from(write.tag)
+        .ok()
+        .filter(|redis_after_delete_rule_code| *redis_after_delete_rule_code < 4)?;
+    let begin = |creation_cause| {
         let pb::KeyWrite { idle_timeout_ms, absolute_timeout_ms, .. } = write;
-        RedisKeyAction::StartGeneration(NewGeneration {
+        RedisKeyAction::CreateOrReplace(NewRedisKeyProperties {
             namespace: namespace.clone(),
-            cause,
+            creation_cause,
             idle_timeout_ms,
             absolute_timeout_ms,
-            redis_logout_rule_code,
+            redis_after_delete_rule_code,
         })
     };
-    let delete = |should_assign_generation| RedisKeyAction::Delete {
+    let delete = |allows_recreating_key| RedisKeyAction::Delete {
         namespace: namespace.clone(),
-        should_assign_generation,
+        allows_recreating_key,
     };
     let action = match write.action.try_into().ok()? {
         pb::KeyAction::Unspecified => return None,
         pb::KeyAction::Change => RedisKeyAction::Update,
-        pb::KeyAction::BeginSingleUse => begin(GenerationCause::CreationWithoutGeneration),
-        pb::KeyAction::BeginRecreation => begin(GenerationCause::WriteToAbsentKey),
-        pb::KeyAction::BeginCompaction => begin(GenerationCause::Compaction),
-        pb::KeyAction::BeginAfterDelete => begin(GenerationCause::DeleteAndRecreate),
+        pb::KeyAction::BeginSingleUse => begin(RedisKeyCreationCause::UnversionedCreation),
+        pb::KeyAction::BeginRecreation => begin(RedisKeyCreationCause::WriteToAbsentKey),
+        pb::KeyAction::BeginCompaction => begin(RedisKeyCreationCause::Compaction),
+        pb::KeyAction::BeginAfterDelete => begin(RedisKeyCreationCause::DeleteAndRecreate),
         pb::KeyAction::Delete => delete(true),
         pb::KeyAction::DeleteSingleUse => delete(false),
     };
@@ -217,9 +221,10 @@ fn decode_write(write: pb::KeyWrite, namespace: &Arc<str>) -> Option<(usize, Red
         pb::TtlChange::Unspecified => TtlChange::Keep,
         pb::TtlChange::Set => TtlChange::Set(write.ttl_ms),
         pb::TtlChange::Pin => TtlChange::Persist,
-        pb::TtlChange::Unpin => TtlChange::RestoreInitial,
+        pb::TtlChange::Unpin => TtlChange::ResetToCreationTtl,
     };
-    let observed_generation = Generation { epoch_hlc: write.epoch, rewrites_in_epoch: write.renewal };
+    let observed_generation =
+        RedisKeyGeneration { major_version_hlc: write.epoch, minor_version: write.renewal };
     let changes = decode_changes(write.changes?)?;
     Some((
         write.key.try_into().ok()?,
@@ -240,8 +245,9 @@ pub(super) fn encode_changes(changes: Changes) -> session::Changes {
         };
         session::Value { kind: Some(kind) }
     };
-    let set = |SetChange { name, add, remove }| session::SetChange { name: name.to_string(), add, remove };
-    let auth = |auth: AuthBlock| session::AuthBlock {
+    let set =
+        |SetMemberChanges { name, add, remove }| session::SetChange { name: name.to_string(), add, remove };
+    let auth = |auth: AuthState| session::AuthBlock {
         principal: auth.principal.to_string(),
         level: auth.level,
         auth_time_ms: auth.auth_time_ms,
@@ -270,12 +276,12 @@ fn decode_changes(changes: session::Changes) -> Option<Changes> {
         };
         Some((name.into(), Value { kind, bytes }))
     };
-    let set = |session::SetChange { name, add, remove }| SetChange { name: name.into(), add, remove };
-    let auth = |session::AuthBlock { principal, level, auth_time_ms, .. }| AuthBlock {
+    let set = |session::SetChange { name, add, remove }| SetMemberChanges { name: name.into(), add, remove };
+    let auth = |session::AuthBlock { principal, level, auth_time_ms, .. }| AuthState {
         principal: principal.into(),
         level,
         auth_time_ms,
-        ..AuthBlock::default()
+        ..AuthState::default()
     };
     Some(Changes {
         set_attributes: changes.set_attributes.into_iter().map(attribute).collect::<Option<_>>()?,
@@ -296,18 +302,18 @@ fn encode_response(response: Result<PartitionOwnerResponse, Failure>) -> pb::Key
         }
         Ok(PartitionOwnerResponse::ScanPage(ScanResult {
             key_names,
-            key_counts_by_logout_rule,
+            key_counts_by_after_delete_rule,
             keys_without_stored_name,
-            expiring_key_count,
+            keys_with_ttl_count,
             examined_record_count,
             next_cursor,
         })) => {
             let next_cursor = next_cursor.map(|key| Bytes::copy_from_slice(&key.0)).unwrap_or_default();
             let scanned = pb::ScannedKeys {
                 names: key_names,
-                keys_by_tag: key_counts_by_logout_rule.into(),
+                keys_by_tag: key_counts_by_after_delete_rule.into(),
                 unnamed: keys_without_stored_name,
-                expiring: expiring_key_count,
+                expiring: keys_with_ttl_count,
                 examined: examined_record_count,
                 last: next_cursor,
             };
@@ -326,26 +332,26 @@ pub(super) fn decode_response(
     expected: ExpectedResponseKind,
 ) -> Result<PartitionOwnerResponse, Failure> {
     match (response.outcome(), expected) {
-        (pb::KeyOutcome::Done, ExpectedResponseKind::Done) => Ok(PartitionOwnerResponse::Done),
+        (pb::KeyOutcome::Done, ExpectedResponseKind::SuccessWithoutData) => Ok(PartitionOwnerResponse::Done),
         (pb::KeyOutcome::Done, ExpectedResponseKind::Records) => {
             Ok(PartitionOwnerResponse::Records(response.records))
         }
         (pb::KeyOutcome::Done, ExpectedResponseKind::ScanPage) => {
             let pb::ScannedKeys {
                 names: key_names,
-                keys_by_tag: key_counts_by_logout_rule,
+                keys_by_tag: key_counts_by_after_delete_rule,
                 unnamed: keys_without_stored_name,
-                expiring: expiring_key_count,
+                expiring: keys_with_ttl_count,
                 examined: examined_record_count,
                 last,
             } = response.scanned.ok_or_else(malformed_message_error)?;
-            let key_counts_by_logout_rule =
-                key_counts_by_logout_rule.try_into().map_err(|_| malformed_message_error())?;
+            let key_counts_by_after_delete_rule =
+                key_counts_by_after_delete_rule.try_into().map_err(|_| malformed_message_error())?;
             Ok(PartitionOwnerResponse::ScanPage(ScanResult {
                 key_names,
-                key_counts_by_logout_rule,
+                key_counts_by_after_delete_rule,
                 keys_without_stored_name,
-                expiring_key_count,
+                keys_with_ttl_count,
                 examined_record_count,
                 next_cursor: decode_key(&last),
             }))

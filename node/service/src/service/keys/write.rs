@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use sojourn_base::status::{Failure, Reason};
-use sojourn_base::telemetry::Method;
-use sojourn_model::command::{Command, GenerationCause, RedisKeyAction, RedisKeyWrite};
+use sojourn_base::telemetry::RequestMethod;
+use sojourn_model::command::{Command, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};
 use sojourn_model::session::{Dot, Key, Partition};
-use sojourn_model::step::StepError;
+use sojourn_model::step::SessionCommandError;
 use sojourn_replication::core::{LEASE_DURATION, NEIGHBOR_TIMEOUT};
-use sojourn_replication::{Consistency, RegionOwnershipView};
+use sojourn_replication::{Consistency, PartitionOwnershipView};
 use sojourn_storage::engine::{Durability, EngineError, ExecuteOptions, LoggedWrite, NamespaceUsage};
 
 use super::RedisKeyService;
 use crate::access::Role;
-use crate::audit::Entry;
+use crate::audit::AuditEntry;
 use crate::coordinator::RedisKeyPolicy;
-use crate::service::Permit;
+use crate::service::RequestPermit;
 
 /// Writes that have been applied on this node but not yet acknowledged. The responses to their requests must
 /// not be sent until [`RedisKeyService::wait_until_acknowledged`] returns.
@@ -39,19 +39,19 @@ impl UnacknowledgedWrites {
 
     fn add(&mut self, partition: Partition, logged: LoggedWrite) {
         self.sequence_numbers.push((partition, logged.dot.seq));
-        self.last_log_block_number = self.last_log_block_number.max(logged.block_number);
+        self.last_log_block_number = self.last_log_block_number.max(logged.log_block_number);
     }
 
     /// Marks these writes as possibly not atomic if another node may have taken over their partition. That is
     /// possible once this node's write lease has been expired for long enough, for example because the
     /// process was paused between the lease check and the write.
-    pub(super) fn flag_if_ownership_may_be_lost(&mut self, region: &RegionOwnershipView, now: Duration) {
+    pub(super) fn flag_if_ownership_may_be_lost(&mut self, region: &PartitionOwnershipView, now: Duration) {
         self.may_have_lost_partition_ownership |=
             now > region.write_lease_deadline().saturating_add(NEIGHBOR_TIMEOUT - LEASE_DURATION);
     }
 }
 
-pub(super) enum ApplyOutcome {
+pub(super) enum KeyWriteOutcome {
     Written,
     /// The record is not in memory, or the log is full. Nothing was changed.
     WouldBlock,
@@ -60,14 +60,16 @@ pub(super) enum ApplyOutcome {
 }
 
 /// Returns the `Method` label under which a write is counted in the metrics.
-pub(super) fn method_for_write(write: &RedisKeyWrite) -> Method {
+pub(super) fn metrics_label_for_write(write: &RedisKeyWrite) -> RequestMethod {
     match &write.action {
-        RedisKeyAction::StartGeneration(birth) if birth.cause != GenerationCause::Compaction => {
-            Method::Create
+        RedisKeyAction::CreateOrReplace(birth)
+            if birth.creation_cause != RedisKeyCreationCause::Compaction =>
+        {
+            RequestMethod::Create
         }
-        RedisKeyAction::Delete { .. } => Method::Revoke,
-        _ if write.changes.is_empty() => Method::Touch,
-        _ => Method::Update,
+        RedisKeyAction::Delete { .. } => RequestMethod::Revoke,
+        _ if write.changes.is_empty() => RequestMethod::Touch,
+        _ => RequestMethod::Update,
     }
 }
 
@@ -76,13 +78,13 @@ impl RedisKeyService {
     /// be audited, returns the audit log entry for the caller to complete.
     pub(super) fn authorize_write(
         &self,
-        permit: &Permit<'_>,
+        permit: &RequestPermit<'_>,
         key: Key,
         write: &RedisKeyWrite,
-    ) -> Result<Option<Entry>, Failure> {
+    ) -> Result<Option<AuditEntry>, Failure> {
         permit.require_role(Role::App)?;
-        let method = match method_for_write(write) {
-            Method::Create => {
+        let method = match metrics_label_for_write(write) {
+            RequestMethod::Create => {
                 permit.caller().check_session_quota(permit.namespace(), || {
                     let NamespaceUsage { sessions, bytes } =
                         self.coordinator.engine.namespace_usage(permit.namespace());
@@ -90,13 +92,13 @@ impl RedisKeyService {
                 })?;
                 "Create"
             }
-            Method::Revoke => "Revoke",
+            RequestMethod::Revoke => "Revoke",
             _ if write.changes.set_auth.is_some() => "Update",
             _ => return Ok(None),
         };
         let login = write.changes.set_auth.as_ref().is_some_and(|auth| !auth.principal.is_empty());
         let entry = permit.caller().begin_audit(method, permit.namespace())?;
-        Ok(entry.map(|entry| Entry {
+        Ok(entry.map(|entry| AuditEntry {
             login,
             session: format!("{:032x}", u128::from_be_bytes(key.0)),
             ..entry
@@ -111,9 +113,9 @@ impl RedisKeyService {
         command: &Command,
         policy: &RedisKeyPolicy,
         unacknowledged: &mut UnacknowledgedWrites,
-    ) -> Result<ApplyOutcome, Failure> {
+    ) -> Result<KeyWriteOutcome, Failure> {
         let engine = &self.coordinator.engine;
-        let (level, durability) = policy.write_consistency_and_durability();
+        let (level, durability) = policy.default_consistency_and_durability();
         let level = if sojourn_model::injected_bug!(WriteWaitsForAllRegions) {
             Consistency::EachQuorum
         } else {
@@ -122,34 +124,32 @@ impl RedisKeyService {
         let ack = level != Consistency::LocalOne;
         let options = ExecuteOptions {
             ack,
-            limits: Some(self.engine_record_limits.clone()),
+            limits: Some(self.storage_limits_per_redis_key.clone()),
             ..ExecuteOptions::default()
         };
         let logged = match engine.try_write_redis_key(key, command, &options) {
             Ok(Some(logged)) => logged,
-            Ok(None) => return Ok(ApplyOutcome::WouldBlock),
-            Err(EngineError::Refused(StepError::Revoked)) => return Ok(ApplyOutcome::KeyDeletedOrRecreated),
+            Ok(None) => return Ok(KeyWriteOutcome::WouldBlock),
+            Err(EngineError::Refused(SessionCommandError::Revoked)) => {
+                return Ok(KeyWriteOutcome::KeyDeletedOrRecreated);
+            }
             Err(error) => return Err(error.into()),
         };
-        let partition = engine.partition(&key);
+        let partition = engine.partition_for_key(&key);
         unacknowledged.add(partition, logged);
         unacknowledged.required_confirmations.extend(ack.then_some((partition, logged.dot, level)));
         unacknowledged.needs_fsync |= durability == Durability::Synced;
-        Ok(ApplyOutcome::Written)
+        Ok(KeyWriteOutcome::Written)
     }
 
     /// Adds the key's most recent write to `unacknowledged`, the writes that the response must wait for.
     ///
     /// A command needs this if it wrote nothing, but reveals an earlier write. For example, a second `DEL`
     /// reveals the first one, which may not be durable yet.
-    pub(super) fn add_last_write_to_unacknowledged(
-        &self,
-        key: Key,
-        unacknowledged: &mut UnacknowledgedWrites,
-    ) {
+    pub(super) fn make_reply_wait_for_last_write(&self, key: Key, unacknowledged: &mut UnacknowledgedWrites) {
         let engine = &self.coordinator.engine;
         if let Some(logged) = engine.last_logged_write(&key) {
-            unacknowledged.add(engine.partition(&key), logged);
+            unacknowledged.add(engine.partition_for_key(&key), logged);
         }
     }
 
@@ -170,9 +170,9 @@ impl RedisKeyService {
         // If no other replica has the writes in memory, they must at least reach the operating system to
         // survive a process crash.
         if unacknowledged.needs_fsync {
-            engine.wait_for_block_sync(unacknowledged.last_log_block_number).await?;
+            engine.wait_until_log_block_synced(unacknowledged.last_log_block_number).await?;
         } else if !is_replicated {
-            engine.wait_for_block_write(unacknowledged.last_log_block_number).await?;
+            engine.wait_until_log_block_written(unacknowledged.last_log_block_number).await?;
         }
         if !unacknowledged.required_confirmations.is_empty() {
             let wait = deadline.remaining_wait_time(&*self.coordinator.env.clock) / 2;

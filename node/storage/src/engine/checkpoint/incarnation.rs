@@ -3,12 +3,12 @@
 use sojourn_base::env::{Rng, SharedRng};
 
 use crate::engine::error::EngineError;
-use crate::store::keys::{Incarnation, LatestStartupTime, MetaValue};
+use crate::store::keys::{Incarnation, LatestStartupTime, StoreMetadataValue};
 use crate::store::{Batch, Store, StoreError};
 
 /// The maximum step by which a node's incarnation number increases at each startup. The step is random, so
 /// that a node restored from an old disk snapshot is unlikely to reuse a number.
-const INCARNATION_STEP_MAX: u32 = 1 << 14;
+const INCARNATION_INCREASE_PER_START_MAX: u32 = 1 << 14;
 
 /// Saves the time of this startup, unless a later startup time is already stored. Returns the previously
 /// stored time in milliseconds since the Unix epoch, or 0 if there was none.
@@ -32,7 +32,7 @@ pub(super) fn advance_incarnation(store: &dyn Store, rng: &SharedRng) -> Result<
     if sojourn_model::injected_bug!(IncarnationStays) && last > 0 {
         return Ok(last);
     }
-    let step = rng.with(|rng| rng.random_range(1..=INCARNATION_STEP_MAX));
+    let step = rng.with(|rng| rng.random_range(1..=INCARNATION_INCREASE_PER_START_MAX));
     let next = last.checked_add(step).ok_or_else(|| StoreError::Unusable {
         detail: "its restart counter (incarnation number) is exhausted".into(),
     })?;

@@ -4,7 +4,7 @@
 //! it has, peers resend them, and merging is idempotent. New local writes use a new origin, so no dot is
 //! reused.
 
-use sojourn_model::session::{DecodeLimits, Liveness, Partition, Session};
+use sojourn_model::session::{DecodeLimits, Partition, Session, SessionValidity};
 
 use crate::engine::disk::salvage;
 use crate::engine::partition::metadata::PartitionMetadata;
@@ -37,8 +37,8 @@ pub(super) fn rebuild_partition_metadata(
             // A corrupt record is counted here, and quarantined later when the digest rebuild reads it.
             let session =
                 state.and_then(|state| Session::decode(&state.into(), &DecodeLimits::default()).ok());
-            if session.is_some_and(|session| session.liveness(0) == Liveness::Partial) {
-                metadata.partial_record_keys.insert(key);
+            if session.is_some_and(|session| session.liveness(0) == SessionValidity::Partial) {
+                metadata.incomplete_record_keys.insert(key);
             }
             metadata.digest.records += 1;
             after = Some(key);

@@ -21,16 +21,16 @@ use sojourn_model::session::Partition;
 
 use crate::engine::error::EngineError;
 use crate::engine::partition::{CheckpointSnapshot, PartitionState};
-use crate::engine::shared::{EngineShared, PartitionCell};
+use crate::engine::shared::{EngineShared, SharedPartitionState};
 
 /// A checkpoint is forced after this many checkpoint intervals without one. Without this limit, a busy node
 /// would keep postponing checkpoints until its log had grown enough.
-const INTERVALS_BETWEEN_CHECKPOINTS_MAX: u32 = 12;
+const TIMER_TICKS_BETWEEN_CHECKPOINTS_MAX: u32 = 12;
 
 /// Under load, a checkpoint runs once the log has grown by this multiple of the size of the changed records.
 /// It does not run sooner, because writing a byte to the database takes several times as long as writing it
 /// to the log.
-const LOG_GROWTH_TO_DIRTY_BYTES_RATIO: u64 = 4;
+const CHECKPOINT_AT_LOG_TO_DIRTY_RATIO: u64 = 4;
 
 /// The approximate number of groups into which a checkpoint divides the partitions. The groups are
 /// snapshotted and written one at a time.
@@ -38,7 +38,7 @@ const LOG_GROWTH_TO_DIRTY_BYTES_RATIO: u64 = 4;
 /// More groups cost more log syncs, one per group. Fewer groups cost more memory, because a record that
 /// changes between its snapshot and its write is in memory twice.
 const PARTITION_GROUPS_PER_CHECKPOINT: usize = 32;
-const PARTITION_GROUP_DIRTY_BYTES_MIN: usize = 4 << 20;
+const CHECKPOINT_BATCH_BYTES_MIN: usize = 4 << 20;
 
 /// Tracks log growth and elapsed intervals since the last checkpoint, to decide when to run the next one.
 #[derive(Default)]
@@ -65,12 +65,12 @@ impl EngineShared {
         // This limits the log replay after a crash to this many bytes, plus the writes of one interval.
         let replayed_bytes_max = self.config.log_disk_bytes_max / 2;
         is_idle
-            || pacing.timer_ticks_since_checkpoint >= INTERVALS_BETWEEN_CHECKPOINTS_MAX
-            || logged_bytes >= dirty_bytes.saturating_mul(LOG_GROWTH_TO_DIRTY_BYTES_RATIO).min(replayed_bytes_max)
+            || pacing.timer_ticks_since_checkpoint >= TIMER_TICKS_BETWEEN_CHECKPOINTS_MAX
+            || logged_bytes >= dirty_bytes.saturating_mul(CHECKPOINT_AT_LOG_TO_DIRTY_RATIO).min(replayed_bytes_max)
             || self.log.exceeds_disk_limit()
             // Only a checkpoint makes unlogged writes durable, and a node that hands over a partition relies
             // on that.
-            || self.partition_cells.iter().any(|cell| cell.state.lock().has_unlogged_writes())
+            || self.partition_states.iter().any(|cell| cell.state.lock().has_unlogged_writes())
     }
 
     /// Returns reset counters for deciding when the next checkpoint is due. They count the log bytes written
@@ -90,8 +90,8 @@ impl EngineShared {
         let _checkpoint_guard = self.checkpoint_lock.lock().await;
         sojourn_base::debug!("starting a checkpoint");
         let group_bytes = (self.dirty_bytes.load(Ordering::Relaxed) / PARTITION_GROUPS_PER_CHECKPOINT)
-            .max(PARTITION_GROUP_DIRTY_BYTES_MIN);
-        let mut partitions = (0..).map(Partition).zip(&self.partition_cells);
+            .max(CHECKPOINT_BATCH_BYTES_MIN);
+        let mut partitions = (0..).map(Partition).zip(&self.partition_states);
         let mut written_cells = Vec::new();
         while let Some(group) = self.snapshot_next_partition_group(&mut partitions, group_bytes) {
             // Sync the log first. If records survived a crash without their log entries, this node could not
@@ -105,7 +105,7 @@ impl EngineShared {
                     .run_store_operation(move |shared| shared.write_partition_snapshot(partition, snapshot))
                     .await?;
                 assert!(
-                    deltas.all_deltas_reproduce_records,
+                    deltas.has_passed_self_check,
                     "a record merged with its delta differs from the session"
                 );
                 self.with_partition_lock(cell, |state| {
@@ -130,9 +130,9 @@ impl EngineShared {
     /// records total at least `group_bytes`. Returns `None` if no remaining partition has changes.
     fn snapshot_next_partition_group<'c>(
         &self,
-        partitions: impl Iterator<Item = (Partition, &'c PartitionCell)>,
+        partitions: impl Iterator<Item = (Partition, &'c SharedPartitionState)>,
         group_bytes: usize,
-    ) -> Option<Vec<(Partition, &'c PartitionCell, CheckpointSnapshot)>> {
+    ) -> Option<Vec<(Partition, &'c SharedPartitionState, CheckpointSnapshot)>> {
         let now = self.env.clock.monotonic();
         let mut group = Vec::new();
         let mut bytes = 0;
@@ -165,7 +165,7 @@ impl EngineShared {
         // block or later ones, which are kept.
         let newest = self.log.newest_block_number().unwrap_or_default();
         let oldest_needed = self
-            .partition_cells
+            .partition_states
             .iter()
             .filter_map(|cell| cell.state.lock().oldest_block_needed_for_recovery())
             .fold(newest, u64::min);
@@ -173,9 +173,9 @@ impl EngineShared {
             .run_store_operation(move |shared| shared.log.truncate(&*shared.store, oldest_needed))
             .await?;
         if let Some(oldest_remaining) = oldest_remaining {
-            self.partition_cells
-                .iter()
-                .for_each(|cell| cell.state.lock().log_index.remove_entries_before_block(oldest_remaining));
+            self.partition_states.iter().for_each(|cell| {
+                cell.state.lock().log_entry_locations.remove_entries_before_block(oldest_remaining)
+            });
         }
         Ok(())
     }

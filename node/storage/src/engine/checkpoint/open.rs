@@ -5,31 +5,31 @@ use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
 
 use parking_lot::Mutex;
 use sojourn_base::env::{Clock, Environment};
-use sojourn_model::session::hlc::from_wall_ms;
-use sojourn_model::session::retention::RECORD_RETENTION_MS;
+use sojourn_model::session::hlc::timestamp_from_wall_ms;
+use sojourn_model::session::retention::RETENTION_AFTER_LAST_USE_MS;
 use sojourn_model::session::{DecodeLimits, Hlc, Partition};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::incarnation::{advance_incarnation, record_startup_time};
 use super::metadata_rebuild::rebuild_partition_metadata;
-use super::rollback::{DiskRollbackDetector, DiskWatermark, take_rollback_marker};
+use super::rollback::{DiskHighWaterMark, DiskRollbackDetector, take_rollback_marker};
 use super::stored_log::StoredLogSummary;
 use crate::engine::clock::WallClockValidator;
 use crate::engine::disk::salvage;
 use crate::engine::error::EngineError;
 use crate::engine::feeds::commits::CommitRingBuffer;
 use crate::engine::feeds::ended_cache::EndedSessionCache;
-use crate::engine::freshness::ReplicaFreshnessDeadline;
+use crate::engine::freshness::CaughtUpStatusExpiry;
 use crate::engine::log::ReplicationLog;
 use crate::engine::partition::idempotency::IdempotencyCache;
 use crate::engine::partition::metadata::{PartitionMetadata, StoredPartition};
 use crate::engine::partition::{PartitionKeyRange, PartitionState};
 use crate::engine::remote::deferred::DeferredWriteQueue;
-use crate::engine::shared::{EngineShared, PartitionCell, WriteThrottle};
-use crate::engine::stats::EventCounters;
+use crate::engine::shared::{EngineShared, SharedPartitionState, WriteThrottle};
+use crate::engine::stats::EngineMetricCounters;
 use crate::engine::{Engine, EngineConfig};
-use crate::store::keys::{Incarnation, MetaValue, PartitionKey, StoreKey};
+use crate::store::keys::{Incarnation, PartitionKey, StoreKey, StoreMetadataValue};
 use crate::store::{Store, StoreError, Tree};
 
 impl Engine {
@@ -38,7 +38,7 @@ impl Engine {
     /// disk I/O.
     ///
     /// # Errors
-    /// Returns [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if a setting is out
+    /// Returns [`SessionCommandError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if a setting is out
     /// of range, and [`EngineError::Store`] if the disk fails or contains unreadable data.
     pub fn open(
         store: Arc<dyn Store>,
@@ -50,38 +50,42 @@ impl Engine {
         let earlier_incarnation = Incarnation::get(&*store)?.map_or(0, |earlier| earlier.0);
         let latest_wall_ms_before_startup = record_startup_time(&*store, env.clock.wall_ms())?;
         let incarnation = advance_incarnation(&*store, &env.rng)?;
-        let partition_cells = load_partitions(&*store, &config, &*env.clock)?;
+        let partition_states = load_partitions(&*store, &config, &*env.clock)?;
         let StoredLogSummary { block_sizes, next_block_number, highest_timestamp } =
             StoredLogSummary::scan_and_delete_corrupt_blocks(&*store)?;
-        let global_partition_filter = partition_cells
+        let logout_and_policy_change_filter = partition_states
             .last()
-            .map(|global| global.state.lock().init_global_partition_filter())
+            .map(|global| global.state.lock().init_logout_and_policy_change_filter())
             .unwrap_or_default();
         // The upper 48 bits of a hybrid logical clock timestamp are the wall clock time in milliseconds.
         let latest_wall_ms_before_startup = latest_wall_ms_before_startup.max(highest_timestamp >> 16);
         // This matters only if a peer later reveals that the disk is an old snapshot. Peers may then have
         // deleted tombstones that the snapshot never received.
         let is_outdated = latest_wall_ms_before_startup > 0
-            && env.clock.wall_ms().saturating_sub(latest_wall_ms_before_startup) > RECORD_RETENTION_MS;
+            && env.clock.wall_ms().saturating_sub(latest_wall_ms_before_startup)
+                > RETENTION_AFTER_LAST_USE_MS;
         let shared = EngineShared {
             rollback_detector: DiskRollbackDetector::new(
-                DiskWatermark { incarnation: earlier_incarnation, first_unsynced_block: next_block_number },
+                DiskHighWaterMark {
+                    incarnation: earlier_incarnation,
+                    first_unsynced_block: next_block_number,
+                },
                 is_outdated,
                 rollback,
             ),
-            global_partition_filter,
+            logout_and_policy_change_filter,
             log: ReplicationLog::new(&config, block_sizes.clone(), next_block_number, highest_timestamp),
-            commit_buffer: Arc::new(CommitRingBuffer::new(config.feed_bytes_max)),
+            recent_local_commits: Arc::new(CommitRingBuffer::new(config.feed_bytes_max)),
             decode_limits: DecodeLimits::default(),
-            partial_record_fetch_queue: Arc::default(),
+            incomplete_record_fetch_queue: Arc::default(),
             idle_session_queue: Arc::default(),
             ended_session_cache: EndedSessionCache::new(
                 config.final_bytes_max,
                 expired_session_deletion_cutoff_ms(&config, env.clock.wall_ms()),
             ),
-            vector_changes_without_log_entry: AtomicU64::new(0),
+            unlogged_version_vector_change_count: AtomicU64::new(0),
             deferred_writes: Mutex::new(DeferredWriteQueue::default()),
-            deferred_write_notify: Notify::new(),
+            future_dated_write_queued_notify: Notify::new(),
             hybrid_clock: Mutex::new(Hlc::starting_after(timestamp_lower_bound_after_restart(
                 highest_timestamp,
                 &config,
@@ -94,9 +98,9 @@ impl Engine {
             dirty_bytes: AtomicUsize::new(0),
             next_eviction_partition_index: AtomicUsize::new(0),
             disk_read_queue: Mutex::default(),
-            event_counters: EventCounters::default(),
+            event_counters: EngineMetricCounters::default(),
             write_throttle: WriteThrottle::default(),
-            replica_freshness_deadline: ReplicaFreshnessDeadline::default(),
+            caught_up_status_expiry: CaughtUpStatusExpiry::default(),
             namespace_usage_tracker: Mutex::default(),
             checkpoint_request_notify: Notify::new(),
             checkpoint_progress_notify: Notify::new(),
@@ -105,7 +109,7 @@ impl Engine {
             store,
             config,
             env,
-            partition_cells,
+            partition_states,
         };
         let last = block_sizes.keys().next_back();
         shared.replay_log(
@@ -114,19 +118,19 @@ impl Engine {
                 .filter(|block| !sojourn_model::injected_bug!(ReplayDropsLastBlock) || Some(*block) != last)
                 .copied(),
         )?;
-        shared.enqueue_partial_records_for_fetch();
+        shared.queue_incomplete_records_for_repair();
         Ok(Arc::new(Self { shared: Arc::new(shared) }))
     }
 }
 
 impl EngineShared {
-    fn enqueue_partial_records_for_fetch(&self) {
-        for cell in &self.partition_cells {
+    fn queue_incomplete_records_for_repair(&self) {
+        for cell in &self.partition_states {
             cell.state
                 .lock()
-                .partial_record_keys()
+                .incomplete_record_keys()
                 .iter()
-                .for_each(|key| self.partial_record_fetch_queue.push(*key));
+                .for_each(|key| self.incomplete_record_fetch_queue.push(*key));
         }
     }
 }
@@ -145,7 +149,7 @@ fn timestamp_lower_bound_after_restart(logged_hlc: u64, config: &EngineConfig) -
         _ if sojourn_model::injected_bug!(ClockGoesBackAtStart) => 0,
         0 => logged_hlc,
         // Unsynced writes can be up to one sync interval newer than the last logged timestamp.
-        logged_ms => from_wall_ms(logged_ms.saturating_add(config.sync_interval_ms)),
+        logged_ms => timestamp_from_wall_ms(logged_ms.saturating_add(config.sync_interval_ms)),
     }
 }
 
@@ -154,11 +158,11 @@ fn load_partitions(
     store: &dyn Store,
     config: &EngineConfig,
     clock: &dyn Clock,
-) -> Result<Vec<PartitionCell>, EngineError> {
-    let range = PartitionKey::range();
+) -> Result<Vec<SharedPartitionState>, EngineError> {
+    let range = PartitionKey::range_of_all_partitions();
     let count = config.partitions().count();
     let mut stored: Vec<StoredPartition> =
-        (0..count).map(|_| StoredPartition::Active(Box::default())).collect();
+        (0..count).map(|_| StoredPartition::StoredOnThisNode(Box::default())).collect();
     let range = (&*range.from, &*range.to);
     for (store_key, bytes) in salvage::scan_tolerating_corruption(
         store,
@@ -181,25 +185,28 @@ fn load_partitions(
                     partition = number,
                     "corrupt partition metadata; rebuilding it from the records"
                 );
-                StoredPartition::Active(Box::new(rebuild_partition_metadata(store, Partition(number))?))
+                StoredPartition::StoredOnThisNode(Box::new(rebuild_partition_metadata(
+                    store,
+                    Partition(number),
+                )?))
             }
         };
-        if let StoredPartition::Active(metadata) = slot {
+        if let StoredPartition::StoredOnThisNode(metadata) = slot {
             // Time spent waiting before the restart is not persisted, so both timers start over.
-            metadata.received_dots.restart_rejected_entry_timers(clock.wall_ms());
-            metadata.writes_awaiting_log_entries.reset_deadlines(clock.monotonic());
+            metadata.received_dots.reset_rejection_timestamps(clock.wall_ms());
+            metadata.writes_awaiting_log_entries.reset_arrival_deadlines(clock.monotonic());
         }
     }
     let cell = |(partition, stored)| {
         let range = PartitionKeyRange::for_partition(partition, config.partition_count);
         let window = IdempotencyCache::new(config.idempotency_items_max, config.idempotency_window_ms);
         let state = match stored {
-            StoredPartition::Active(metadata) => PartitionState::new(range, *metadata, window),
-            StoredPartition::MovedToOtherNodes { entries_obsolete_before_block } => {
-                PartitionState::new_for_released_partition(range, window, entries_obsolete_before_block)
+            StoredPartition::StoredOnThisNode(metadata) => PartitionState::new(range, *metadata, window),
+            StoredPartition::MovedToOtherNodes { first_log_block_after_move } => {
+                PartitionState::new_for_moved_away_partition(range, window, first_log_block_after_move)
             }
         };
-        PartitionCell { state: Mutex::new(state), vector_advanced_notify: Notify::new() }
+        SharedPartitionState { state: Mutex::new(state), version_vector_advanced_notify: Notify::new() }
     };
     Ok(config.partitions().zip(stored).map(cell).collect())
 }

@@ -11,12 +11,12 @@ use crate::store::keys::{PartitionKey, RecordKey, StoreKey};
 use crate::store::{Batch, StoreError, Tree};
 
 /// The records for which a checkpoint wrote only the changed fields (a delta) instead of the whole record.
-pub(super) struct WrittenDeltas {
+pub(super) struct RecordsCheckpointedAsDeltas {
     /// The key of each record, and the names of the changed fields that were written for it.
     pub(super) changed_fields_by_record_key: Vec<(Key, FieldNames)>,
     /// The result of a self-check: whether merging each delta into the full record on disk gives the current
     /// record. Always `true` if the `verify_excerpts` test setting is off.
-    pub(super) all_deltas_reproduce_records: bool,
+    pub(super) has_passed_self_check: bool,
 }
 
 impl EngineShared {
@@ -26,10 +26,10 @@ impl EngineShared {
         &self,
         partition: Partition,
         snapshot: CheckpointSnapshot,
-    ) -> Result<WrittenDeltas, StoreError> {
+    ) -> Result<RecordsCheckpointedAsDeltas, StoreError> {
         let mut batch = Batch::default();
         let mut changed_fields_by_record_key = Vec::new();
-        let mut all_deltas_reproduce_records = true;
+        let mut has_passed_self_check = true;
         for DirtyRecord { key, encoded_record, delta_state } in snapshot.dirty_records {
             let store_key = RecordKey { partition, key }.encode();
             let delta = encoded_record
@@ -37,8 +37,8 @@ impl EngineShared {
                 .zip(delta_state.as_ref())
                 .and_then(|(encoded_record, delta_state)| self.encode_delta(encoded_record, delta_state));
             if let Some((delta, entries)) = delta {
-                all_deltas_reproduce_records &= !self.config.verify_excerpts
-                    || self.delta_reproduces_state(&store_key, &delta, encoded_record.as_ref());
+                has_passed_self_check &= !self.config.verify_excerpts
+                    || self.stored_record_plus_delta_equals(&store_key, &delta, encoded_record.as_ref());
                 batch.put(Tree::Deltas, store_key, delta);
                 changed_fields_by_record_key.push((key, entries));
                 continue;
@@ -55,12 +55,17 @@ impl EngineShared {
         }
         batch.put(Tree::Partitions, PartitionKey(partition).encode(), snapshot.encoded_metadata);
         self.store.apply(batch)?;
-        Ok(WrittenDeltas { changed_fields_by_record_key, all_deltas_reproduce_records })
+        Ok(RecordsCheckpointedAsDeltas { changed_fields_by_record_key, has_passed_self_check })
     }
 
     /// Returns whether merging the changed fields in `delta` into the record that is stored at `store_key`
     /// yields exactly `state`.
-    fn delta_reproduces_state(&self, store_key: &[u8], delta: &Bytes, state: Option<&Bytes>) -> bool {
+    fn stored_record_plus_delta_equals(
+        &self,
+        store_key: &[u8],
+        delta: &Bytes,
+        state: Option<&Bytes>,
+    ) -> bool {
         // A failed read says nothing about the delta, so it does not count as a mismatch.
         let Ok(Some(base)) = self.store.get(Tree::Records, store_key) else { return true };
         let merged = Session::decode_and_merge([&Bytes::from(base), delta], &self.decode_limits);
@@ -76,9 +81,10 @@ impl EngineShared {
             return None;
         }
         // Decoding is not expected to fail, because the record was validated when it entered memory.
-        let delta = excerpt::extract_selected_entries(state, &entries.to_selection(), &self.decode_limits)
-            .ok()??
-            .encode();
+        let delta =
+            excerpt::extract_selected_entries(state, &entries.to_entry_selection(), &self.decode_limits)
+                .ok()??
+                .encode();
         (delta.len() * 100 <= state.len() * self.config.delta_percent_max).then(|| (delta, entries.clone()))
     }
 }

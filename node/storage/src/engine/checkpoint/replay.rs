@@ -8,7 +8,7 @@ use crate::engine::error::EngineError;
 use crate::engine::log::{LogEntry, read_block};
 use crate::engine::partition::{CacheLookup, LoadedRecord, PartitionState};
 use crate::engine::remote::merge::{MergeOutcome, PendingRecordChange};
-use crate::engine::shared::{EngineShared, PartitionCell};
+use crate::engine::shared::{EngineShared, SharedPartitionState};
 use crate::store::StoreError;
 
 impl EngineShared {
@@ -25,15 +25,20 @@ impl EngineShared {
         Ok(())
     }
 
-    fn replay_entry(&self, cell: &PartitionCell, entry: &LogEntry, block: u64) -> Result<(), EngineError> {
+    fn replay_entry(
+        &self,
+        cell: &SharedPartitionState,
+        entry: &LogEntry,
+        block: u64,
+    ) -> Result<(), EngineError> {
         self.with_partition_lock(cell, |state| {
             // Skip entries from before the partition was released. They are only waiting to be deleted.
-            if state.queue_block_for_cleanup_if_obsolete(block) {
+            if state.queue_log_block_cleanup_if_obsolete(block) {
                 return Ok(());
             }
             // Index the entry even if the checkpoint includes it, because peers may still need it for
             // catch-up.
-            state.log_index.add_entry(entry.dot(), block);
+            state.log_entry_locations.add_entry(entry.dot(), block);
             // A checkpoint writes the version vector and the records atomically, so the records already
             // contain every entry that the vector covers.
             if state.received_dots.contains(entry.dot()) {
@@ -47,7 +52,7 @@ impl EngineShared {
             if sojourn_model::injected_bug!(ReplayDropsRevocations) && fragment.body().is_none() {
                 return Ok(());
             }
-            if let Some(patch) = self.build_merge_patch(state, &entry.key, &fragment) {
+            if let Some(patch) = self.build_patch_for_replicated_write(state, &entry.key, &fragment) {
                 self.apply_merge_patch(state, entry.key, patch, &fragment);
                 return Ok(());
             }
@@ -56,7 +61,7 @@ impl EngineShared {
                 Ok(MergeOutcome::Changed(PendingRecordChange {
                     old_state,
                     new_state: merged,
-                    is_new_state_partial,
+                    is_new_state_incomplete,
                     changed_parts,
                     ..
                 })) => {
@@ -64,7 +69,7 @@ impl EngineShared {
                         entry.key,
                         old_state.as_ref(),
                         Some(merged),
-                        is_new_state_partial,
+                        is_new_state_incomplete,
                         changed_parts,
                     );
                     Ok(())
@@ -88,13 +93,13 @@ impl EngineShared {
         loop {
             match state.look_up_record(&entry.key, loaded.as_ref()) {
                 CacheLookup::Found(record) => return Ok(Some(record)),
-                CacheLookup::Absent | CacheLookup::Quarantined => return Ok(None),
-                CacheLookup::CacheMiss { eviction_count_at_miss } => {
+                CacheLookup::Absent | CacheLookup::LostAwaitingRepair => return Ok(None),
+                CacheLookup::CacheMiss { evictions_before_disk_read } => {
                     let read_outcome = self.read_stored_record(entry.key)?;
                     loaded = Some(LoadedRecord {
                         key: entry.key,
                         read_outcome,
-                        eviction_count_before_read: eviction_count_at_miss,
+                        eviction_count_before_read: evictions_before_disk_read,
                     });
                 }
             }

@@ -5,13 +5,13 @@ use tokio::sync::watch;
 
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
-use crate::store::keys::{DiskRollbackMarker, Incarnation, MetaKey, MetaValue, StoreKey};
+use crate::store::keys::{DiskRollbackMarker, Incarnation, MetaKey, StoreKey, StoreMetadataValue};
 use crate::store::{Batch, Store, StoreError, Tree};
 
 /// Counters that show how recent the data on a node's disk is. They never decrease, even after a power loss,
 /// so a lower value reveals that the disk was restored from an old snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskWatermark {
+pub struct DiskHighWaterMark {
     /// The incarnation (restart counter) of the node's most recent startup on this disk.
     pub incarnation: u32,
     /// The number of the first log block that is not yet synced. All earlier blocks are synced.
@@ -33,28 +33,28 @@ pub enum RollbackAction {
     },
     /// Stop permanently. The snapshot is older than the tombstone retention period, so it could resurrect
     /// deleted keys whose tombstones the peers have already removed.
-    StopPermanently,
+    StopNodePermanently,
 }
 
 /// Detects that the node was started from an old disk snapshot, and reports whether the node must then catch
 /// up, restart or stop permanently.
 pub(in crate::engine) struct DiskRollbackDetector {
-    startup_watermark: DiskWatermark,
+    disk_high_water_mark_at_startup: DiskHighWaterMark,
     /// Whether the data on disk was so old at startup that peers may have deleted the tombstones written
     /// since.
-    is_older_than_tombstone_retention: bool,
+    is_disk_past_tombstone_retention: bool,
     required_action_sender: watch::Sender<Option<RollbackAction>>,
 }
 
 impl DiskRollbackDetector {
     pub(super) fn new(
-        startup_watermark: DiskWatermark,
-        is_older_than_tombstone_retention: bool,
+        disk_high_water_mark_at_startup: DiskHighWaterMark,
+        is_disk_past_tombstone_retention: bool,
         rollback: Option<RollbackAction>,
     ) -> Self {
         Self {
-            startup_watermark,
-            is_older_than_tombstone_retention,
+            disk_high_water_mark_at_startup,
+            is_disk_past_tombstone_retention,
             required_action_sender: watch::Sender::new(rollback),
         }
     }
@@ -71,10 +71,10 @@ const OUTDATED_SNAPSHOT_MESSAGE: &str = "it was restored from a snapshot that is
 /// A node detects a restore by comparing its disk with what its peers remember. This works only once, because
 /// the peers then remember the restored state. The flag preserves the result if the node has to restart.
 pub(super) fn take_rollback_marker(store: &dyn Store) -> Result<Option<RollbackAction>, StoreError> {
-    let Some(DiskRollbackMarker { is_past_tombstone_retention }) = DiskRollbackMarker::get(store)? else {
+    let Some(DiskRollbackMarker { is_snapshot_too_old_to_use }) = DiskRollbackMarker::get(store)? else {
         return Ok(None);
     };
-    if is_past_tombstone_retention {
+    if is_snapshot_too_old_to_use {
         return Err(outdated_snapshot_error());
     }
     let mut batch = Batch::default();
@@ -91,8 +91,8 @@ impl Engine {
     /// Returns the current incarnation (restart counter) and how far the log is synced. Peers remember these
     /// values, so that a later restore of this disk from an old snapshot can be detected.
     #[must_use]
-    pub fn disk_watermark(&self) -> DiskWatermark {
-        DiskWatermark {
+    pub fn disk_watermark(&self) -> DiskHighWaterMark {
+        DiskHighWaterMark {
             incarnation: self.shared.incarnation,
             first_unsynced_block: self.shared.log.first_unsynced_block(),
         }
@@ -102,15 +102,16 @@ impl Engine {
     ///
     /// `remembered` is this node's log position before the restart, as a peer last saw it. If the disk was
     /// behind that position at startup, [`Self::subscribe_disk_rollbacks`] reports a rollback.
-    pub fn check_for_disk_rollback(&self, remembered: DiskWatermark) {
+    pub fn check_for_disk_rollback(&self, remembered: DiskHighWaterMark) {
         let detector = &self.shared.rollback_detector;
-        if remembered.incarnation <= detector.startup_watermark.incarnation
-            && remembered.first_unsynced_block <= detector.startup_watermark.first_unsynced_block
+        if remembered.incarnation <= detector.disk_high_water_mark_at_startup.incarnation
+            && remembered.first_unsynced_block
+                <= detector.disk_high_water_mark_at_startup.first_unsynced_block
         {
             return;
         }
-        let detected = Some(if detector.is_older_than_tombstone_retention {
-            RollbackAction::StopPermanently
+        let detected = Some(if detector.is_disk_past_tombstone_retention {
+            RollbackAction::StopNodePermanently
         } else if remembered.incarnation >= self.shared.incarnation {
             RollbackAction::RestartWithHigherIncarnation {
                 incarnation_known_to_peers: remembered.incarnation,
@@ -136,23 +137,23 @@ impl Engine {
     /// Does nothing if catching up from peers is enough to recover.
     ///
     /// # Errors
-    /// Fails if the disk fails. Always fails for [`RollbackAction::StopPermanently`], with the same error
+    /// Fails if the disk fails. Always fails for [`RollbackAction::StopNodePermanently`], with the same error
     /// that every later startup will report.
-    pub async fn persist_rollback_marker(&self, rollback: RollbackAction) -> Result<(), EngineError> {
+    pub async fn record_start_from_old_snapshot(&self, rollback: RollbackAction) -> Result<(), EngineError> {
         let mut batch = Batch::default();
         match rollback {
             RollbackAction::CatchUpFromPeers => return Ok(()),
             RollbackAction::RestartWithHigherIncarnation { incarnation_known_to_peers } => {
                 Incarnation(incarnation_known_to_peers).put(&mut batch)
             }
-            RollbackAction::StopPermanently => {}
+            RollbackAction::StopNodePermanently => {}
         }
-        let is_past_tombstone_retention = rollback == RollbackAction::StopPermanently;
-        DiskRollbackMarker { is_past_tombstone_retention }.put(&mut batch);
+        let is_snapshot_too_old_to_use = rollback == RollbackAction::StopNodePermanently;
+        DiskRollbackMarker { is_snapshot_too_old_to_use }.put(&mut batch);
         let stored = self.shared.run_store_operation(move |shared| {
             shared.store.apply(batch)?;
             shared.store.sync()?;
-            if is_past_tombstone_retention { Err(outdated_snapshot_error()) } else { Ok(()) }
+            if is_snapshot_too_old_to_use { Err(outdated_snapshot_error()) } else { Ok(()) }
         });
         stored.await
     }

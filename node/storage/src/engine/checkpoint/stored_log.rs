@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use crate::engine::disk::salvage;
 use crate::engine::log::decode_block;
-use crate::store::keys::{BlockKey, StoreKey};
+use crate::store::keys::{LogBlockKey, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
 
 /// The number of log blocks to read from the store at a time.
-const BLOCKS_PER_PAGE: usize = 32;
+const LOG_BLOCKS_PER_STORE_READ: usize = 32;
 
 /// A summary of the log that was found on disk at startup.
 pub(super) struct StoredLogSummary {
@@ -29,18 +29,18 @@ impl StoredLogSummary {
         let mut log = Self { block_sizes: BTreeMap::new(), next_block_number: 1, highest_timestamp: 0 };
         let mut removals = Batch::default();
         loop {
-            let range = BlockKey::range(log.next_block_number, u64::MAX);
+            let range = LogBlockKey::range(log.next_block_number, u64::MAX);
             let range = (&*range.from, &*range.to);
             let page = salvage::scan_tolerating_corruption(
                 store,
                 Tree::Log,
                 range,
-                BlockKey::ENCODED_BYTES,
-                BLOCKS_PER_PAGE,
+                LogBlockKey::ENCODED_BYTES,
+                LOG_BLOCKS_PER_STORE_READ,
             )?;
-            let is_last = page.len() < BLOCKS_PER_PAGE;
+            let is_last = page.len() < LOG_BLOCKS_PER_STORE_READ;
             for (store_key, bytes) in page {
-                let BlockKey(number) = BlockKey::decode(&store_key)?;
+                let LogBlockKey(number) = LogBlockKey::decode(&store_key)?;
                 let size = bytes.as_ref().map_or(0, Vec::len) as u64;
                 let unreadable = || StoreError::Corrupt {
                     place: format!("log block {number}"),

@@ -21,15 +21,15 @@ use sojourn_model::session::{Key, Session, SessionView};
 use crate::engine::Engine;
 use crate::engine::disk::corrupt_record_error;
 use crate::engine::error::EngineError;
-use crate::engine::feeds::KeyFeed;
+use crate::engine::feeds::RecordKeyReceiver;
 use crate::engine::shared::EngineShared;
 use crate::engine::write::ExecuteOptions;
 
 impl Engine {
     /// Subscribes to the keys of sessions that have exceeded their idle timeout according to this replica.
     #[must_use]
-    pub fn subscribe_idle_session_keys(&self) -> KeyFeed {
-        KeyFeed::new(Arc::clone(&self.shared.idle_session_queue))
+    pub fn subscribe_idle_session_keys(&self) -> RecordKeyReceiver {
+        RecordKeyReceiver::new(Arc::clone(&self.shared.idle_session_queue))
     }
 
     /// Returns a session's encoded record without its content. Replicas exchange this metadata to agree that
@@ -40,7 +40,7 @@ impl Engine {
     /// on the first Sojourn release do not know about extensions, and would otherwise end the session early.
     ///
     /// # Errors
-    /// Returns the same errors as [`Engine::read`].
+    /// Returns the same errors as [`Engine::from_view`].
     pub async fn read_session_metadata(&self, key: Key) -> Result<Option<Bytes>, EngineError> {
         let Some(record) = self.read(key).await? else { return Ok(None) };
         let mut metadata = self.shared.decode_session_metadata(&record.state)?;
@@ -55,7 +55,7 @@ impl Engine {
     /// this call dropped the content.
     ///
     /// # Errors
-    /// Returns [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if any metadata is
+    /// Returns [`SessionCommandError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if any metadata is
     /// malformed, and otherwise the same errors as [`Engine::execute`].
     pub async fn expire_session_if_idle(
         &self,
@@ -65,7 +65,7 @@ impl Engine {
         let shared = &self.shared;
         let Some(record) = self.read(key).await? else { return Ok(false) };
         let mut merged = shared.decode_session_metadata(&record.state)?;
-        // Each replica's metadata must show on its own that the session is idle. A partial record may be
+        // Each replica's metadata must show on its own that the session is idle. An incomplete record may be
         // missing a later touch. Also, a replica whose copy is still live may accept a touch, even if the
         // merged metadata looks idle.
         let is_certainly_idle =
@@ -106,7 +106,7 @@ impl EngineShared {
 impl Engine {
     #[deprecated(note = "renamed to `subscribe_idle_session_keys`")]
     #[doc(hidden)]
-    pub fn idle_keys(&self) -> KeyFeed {
+    pub fn idle_keys(&self) -> RecordKeyReceiver {
         self.subscribe_idle_session_keys()
     }
 

@@ -34,7 +34,7 @@ use crate::engine::error::EngineError;
 use crate::engine::namespace_usage::UsageByNamespace;
 use crate::engine::partition::idempotency::IdempotencyCache;
 use crate::engine::partition::metadata;
-use crate::engine::shared::{EngineShared, PartitionCell};
+use crate::engine::shared::{EngineShared, SharedPartitionState};
 use crate::store::keys::{PartitionKey, RecordKey, StoreKey};
 use crate::store::{Batch, StoreError, Tree};
 
@@ -61,7 +61,7 @@ impl Engine {
 
     /// Discards partitions that have moved to other nodes. Drops them from memory immediately, and deletes
     /// their data from disk in the background.
-    pub fn release_partitions(&self, partitions: Vec<Partition>) {
+    pub fn delete_reassigned_partitions(&self, partitions: Vec<Partition>) {
         let shared = &self.shared;
         for partition in &partitions {
             let Some(cell) = shared.partition_cell(*partition) else { continue };
@@ -77,27 +77,27 @@ impl Engine {
             });
             shared.namespace_usage_tracker.lock().set_partition_usage(*partition, UsageByNamespace::new());
             shared.ended_session_cache.remove_partition(*partition, shared.config.partition_count);
-            cell.vector_advanced_notify.notify_waiters();
+            cell.version_vector_advanced_notify.notify_waiters();
         }
-        shared.notify_vector_change_without_entry();
+        shared.notify_unlogged_vector_change();
         sojourn_base::info!(
             partitions = partitions.len(),
             "released partitions that have moved to other nodes"
         );
         shared.spawn_worker(
             "engine released partitions",
-            run_released_partition_cleanup(Arc::clone(shared), partitions),
+            delete_moved_partitions_from_disk(Arc::clone(shared), partitions),
         );
     }
 }
 
 /// Deletes `partitions` from this node's disk after they have moved to other nodes, and logs the result.
 /// After a failure, the deletion resumes at the next startup.
-pub(in crate::engine) async fn run_released_partition_cleanup(
+pub(in crate::engine) async fn delete_moved_partitions_from_disk(
     shared: Arc<EngineShared>,
     partitions: Vec<Partition>,
 ) {
-    match shared.delete_released_partition_data(&partitions).await {
+    match shared.delete_data_of_moved_partitions(&partitions).await {
         Ok(()) => {
             sojourn_base::info!(
                 partitions = partitions.len(),
@@ -117,13 +117,14 @@ impl EngineShared {
 
     /// Returns the partitions that have moved to other nodes, but still have data on this node's disk.
     pub(in crate::engine) fn partitions_pending_cleanup(&self) -> Vec<Partition> {
-        let cells = (0..).map(Partition).zip(&self.partition_cells);
-        let needs_cleanup =
-            |(_, cell): &(Partition, &PartitionCell)| cell.state.lock().pending_disk_cleanup().is_some();
+        let cells = (0..).map(Partition).zip(&self.partition_states);
+        let needs_cleanup = |(_, cell): &(Partition, &SharedPartitionState)| {
+            cell.state.lock().pending_disk_cleanup().is_some()
+        };
         cells.filter(needs_cleanup).map(|(partition, _)| partition).collect()
     }
 
-    async fn delete_released_partition_data(
+    async fn delete_data_of_moved_partitions(
         self: &Arc<Self>,
         partitions: &[Partition],
     ) -> Result<(), EngineError> {
@@ -133,12 +134,12 @@ impl EngineShared {
             let Some(cell) = self.partition_cell(*partition) else { continue };
             let state = cell.state.lock();
             let Some(pending_cleanup) = state.pending_disk_cleanup() else { continue };
-            before_block.insert(*partition, pending_cleanup.entries_obsolete_before_block);
+            before_block.insert(*partition, pending_cleanup.first_log_block_after_move);
             blocks.extend(&pending_cleanup.blocks_to_rewrite);
         }
         // Write the markers first. After a crash, the node must not load a version vector whose records are
         // partly deleted.
-        self.write_released_partition_markers(&before_block).await?;
+        self.mark_partitions_as_moved_on_disk(&before_block).await?;
         for partition in before_block.keys() {
             while self.delete_record_batch(*partition).await? {
                 tokio::time::sleep(PAUSE_BETWEEN_DELETE_BATCHES).await;
@@ -146,7 +147,7 @@ impl EngineShared {
         }
         // The blocks are rewritten in the store, so wait until the log writer has put them there.
         if let Some(last) = blocks.last() {
-            self.log.wait_until_written(*last).await?;
+            self.log.wait_until_block_written(*last).await?;
         }
         let before_block = Arc::new(before_block);
         for number in blocks {
@@ -161,7 +162,7 @@ impl EngineShared {
 
     /// Replaces each partition's metadata on disk with a marker, which says that the partition has moved away
     /// and that its data is being deleted.
-    async fn write_released_partition_markers(
+    async fn mark_partitions_as_moved_on_disk(
         self: &Arc<Self>,
         before_block: &BTreeMap<Partition, u64>,
     ) -> Result<(), EngineError> {
@@ -170,7 +171,7 @@ impl EngineShared {
             batch.put(
                 Tree::Partitions,
                 PartitionKey(*partition).encode(),
-                metadata::encode_released_partition_marker(*before_block),
+                metadata::encode_partition_moved_away_marker(*before_block),
             );
         }
         // A checkpoint in progress would overwrite the markers. Later checkpoints skip these partitions.
@@ -244,7 +245,7 @@ impl EngineShared {
             .await?;
         for cell in before_block.keys().filter_map(|partition| self.partition_cell(*partition)) {
             cell.state.lock().mark_disk_cleanup_finished();
-            cell.vector_advanced_notify.notify_waiters();
+            cell.version_vector_advanced_notify.notify_waiters();
         }
         Ok(())
     }
@@ -265,9 +266,9 @@ impl Engine {
 }
 
 impl Engine {
-    #[deprecated(note = "renamed to `release_partitions`")]
+    #[deprecated(note = "renamed to `delete_reassigned_partitions`")]
     #[doc(hidden)]
     pub fn release(&self, partitions: Vec<Partition>) {
-        self.release_partitions(partitions)
+        self.delete_reassigned_partitions(partitions)
     }
 }

@@ -33,15 +33,15 @@ impl Engine {
             let has_changed = state.pending_disk_cleanup().is_none()
                 && state
                     .received_dots
-                    .retire_origins(&origins_to_retire, self.is_global_partition(partition));
+                    .retire_origins(&origins_to_retire, self.is_policy_and_principal_partition(partition));
             if has_changed {
                 state.mark_metadata_changed();
             }
             has_changed
         });
         if has_changed {
-            cell.vector_advanced_notify.notify_waiters();
-            shared.notify_vector_change_without_entry();
+            cell.version_vector_advanced_notify.notify_waiters();
+            shared.notify_unlogged_vector_change();
         }
     }
 
@@ -53,21 +53,21 @@ impl Engine {
     /// detects such a loss by reading the session's record. That is not possible for a logout of many
     /// sessions, so its entry is converted only if this node is known to have received the logout.
     #[must_use]
-    pub fn normalize_logout_receipt_vector(
+    pub fn make_logout_vector_comparable(
         &self,
         partition: Partition,
         mut vector: VersionVector,
     ) -> VersionVector {
         if let Some(cell) = self.shared.partition_cell(partition) {
-            cell.state
-                .lock()
-                .received_dots
-                .merge_retired_origins_into_one_entry(&mut vector, self.is_global_partition(partition));
+            cell.state.lock().received_dots.merge_retired_origins_into_one_entry(
+                &mut vector,
+                self.is_policy_and_principal_partition(partition),
+            );
         }
         vector
     }
 
-    fn is_global_partition(&self, partition: Partition) -> bool {
+    fn is_policy_and_principal_partition(&self, partition: Partition) -> bool {
         partition == Partition::global(self.shared.config.partition_count)
     }
 }

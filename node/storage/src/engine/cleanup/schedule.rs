@@ -9,7 +9,7 @@ use std::time::Duration;
 /// each node chose its own time, replicas would differ for minutes, and anti-entropy would transfer whole
 /// partitions unnecessarily.
 #[derive(Debug)]
-pub(in crate::engine) struct SweepSchedule {
+pub(in crate::engine) struct ExpiredRecordSweepSchedule {
     time_slot_duration_ms: u64,
     partition_count: u64,
     /// The index of the latest time slot in which a partition's expiry scan (sweep) was started. Slot 0
@@ -17,7 +17,7 @@ pub(in crate::engine) struct SweepSchedule {
     last_swept_time_slot: u64,
 }
 
-impl SweepSchedule {
+impl ExpiredRecordSweepSchedule {
     /// Creates a schedule in which each partition is scanned for expired records once every `round_ms`
     /// milliseconds.
     pub(in crate::engine) fn new(round_ms: u64, partition_count: usize) -> Self {
@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn nodes_sweep_at_same_time_regardless_of_start_time() {
         let swept = |start_ms: u64| {
-            let mut schedule = SweepSchedule::new(4_000, 4);
+            let mut schedule = ExpiredRecordSweepSchedule::new(4_000, 4);
             let mut now_ms = start_ms;
             let mut swept = Vec::new();
             while now_ms < 100_000 {
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn catches_up_missed_slots_once_and_continues_after_clock_correction() {
-        let mut schedule = SweepSchedule::new(4_000, 4);
+        let mut schedule = ExpiredRecordSweepSchedule::new(4_000, 4);
         schedule.next_due_sweep(10_500).unwrap_err();
         let missed: Vec<_> = std::iter::from_fn(|| schedule.next_due_sweep(1_000_500).ok()).collect();
         assert_eq!(missed, [(1, 997_000), (2, 998_000), (3, 999_000), (0, 1_000_000)]);

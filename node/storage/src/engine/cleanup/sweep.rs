@@ -11,14 +11,14 @@ use crate::engine::error::EngineError;
 use crate::engine::namespace_usage::{NamespaceUsage, UsageByNamespace, add_usage};
 use crate::engine::partition::deltas::ChangedRecordParts;
 use crate::engine::partition::{CacheLookup, PartitionState};
-use crate::engine::shared::{EngineShared, PartitionCell};
+use crate::engine::shared::{EngineShared, SharedPartitionState};
 
 /// The action that the periodic expiry scan (the sweep) takes for a record.
 enum SweepAction {
     KeepRecord,
     /// The session has exceeded its idle timeout on this node. Ask the other replicas whether it was used
     /// more recently there.
-    ReportIdleSession,
+    CheckIdleTimeoutWithPeers,
     /// Delete the record, because the session is past the time until which it must be kept, on every node's
     /// clock.
     DeleteRecord,
@@ -34,7 +34,7 @@ impl EngineShared {
     ///
     /// Deadlines are compared with `scheduled_start_ms`. That time is the same on all replicas, so they all
     /// delete the same records.
-    pub(in crate::engine) async fn sweep_partition(
+    pub(in crate::engine) async fn sweep_expired_records(
         self: &Arc<Self>,
         partition: Partition,
         scheduled_start_ms: u64,
@@ -52,7 +52,7 @@ impl EngineShared {
                 let Ok(view) = SessionView::open(state, &self.decode_limits) else { continue };
                 match self.choose_sweep_action(&view, now_ms) {
                     SweepAction::DeleteRecord => self.remove_expired_record(cell, *key, now_ms).await?,
-                    SweepAction::ReportIdleSession => self.idle_session_queue.push(*key),
+                    SweepAction::CheckIdleTimeoutWithPeers => self.idle_session_queue.push(*key),
                     SweepAction::KeepRecord if view.has_ended() => {}
                     SweepAction::KeepRecord => {
                         let session_usage = NamespaceUsage { sessions: 1, bytes: state.len() as u64 };
@@ -68,7 +68,7 @@ impl EngineShared {
         self.with_partition_lock(cell, PartitionState::finish_key_filter_rebuild);
         // Skip the last partition. It is the global partition, which stores principals and policies instead
         // of sessions.
-        if usize::from(partition.0) + 1 < self.partition_cells.len() {
+        if usize::from(partition.0) + 1 < self.partition_states.len() {
             self.namespace_usage_tracker.lock().set_partition_usage(partition, live_usage);
         }
         Ok(())
@@ -81,22 +81,22 @@ impl EngineShared {
             || is_revoked_and_swept
         {
             SweepAction::DeleteRecord
-        } else if view.is_complete()
+        } else if view.has_full_session_state()
             && !view.has_ended()
             && self.has_deadline_passed_on_all_nodes(view.expires_at_ms(), now_ms)
         {
-            SweepAction::ReportIdleSession
+            SweepAction::CheckIdleTimeoutWithPeers
         } else {
             SweepAction::KeepRecord
         }
     }
 
-    fn session_has_content(&self, state: &Bytes) -> bool {
+    fn is_session_content_still_stored(&self, state: &Bytes) -> bool {
         SessionView::open(state, &self.decode_limits).is_ok_and(|view| !view.has_ended())
     }
 
     /// Returns the session's expiry time in milliseconds since the Unix epoch, or `None` if it was revoked.
-    fn expiry_time_ms(&self, state: &Bytes) -> Option<u64> {
+    fn session_expiry_time_ms(&self, state: &Bytes) -> Option<u64> {
         let view = SessionView::open(state, &self.decode_limits).ok()?;
         view.revocation().is_none().then(|| view.expires_at_ms())
     }
@@ -110,7 +110,7 @@ impl EngineShared {
     /// without a fixed lifetime may have been extended since the scan.
     async fn remove_expired_record(
         self: &Arc<Self>,
-        cell: &PartitionCell,
+        cell: &SharedPartitionState,
         key: Key,
         now_ms: u64,
     ) -> Result<(), EngineError> {
@@ -119,8 +119,8 @@ impl EngineShared {
         loop {
             let remove =
                 |partition: &mut PartitionState| match partition.look_up_record(&key, loaded.as_ref()) {
-                    CacheLookup::CacheMiss { eviction_count_at_miss } => Some(eviction_count_at_miss),
-                    CacheLookup::Absent | CacheLookup::Quarantined => None,
+                    CacheLookup::CacheMiss { evictions_before_disk_read } => Some(evictions_before_disk_read),
+                    CacheLookup::Absent | CacheLookup::LostAwaitingRepair => None,
                     CacheLookup::Found(record) if !self.should_remove_record(&record, now_ms) => None,
                     CacheLookup::Found(record) => {
                         partition.replace_record(
@@ -131,9 +131,11 @@ impl EngineShared {
                             ChangedRecordParts::WholeRecord,
                         );
                         let expired_sessions = &self.event_counters.expired_sessions;
-                        expired_sessions
-                            .fetch_add(u64::from(self.session_has_content(&record)), Ordering::Relaxed);
-                        if let Some(expired_ms) = self.expiry_time_ms(&record) {
+                        expired_sessions.fetch_add(
+                            u64::from(self.is_session_content_still_stored(&record)),
+                            Ordering::Relaxed,
+                        );
+                        if let Some(expired_ms) = self.session_expiry_time_ms(&record) {
                             // A lapsed session has already lost its content, so prefer the cached state from
                             // before the lapse.
                             let last_state = self.ended_session_cache.get(&key).unwrap_or(record);
@@ -143,8 +145,8 @@ impl EngineShared {
                     }
                 };
             match self.with_partition_lock(cell, remove) {
-                Some(eviction_count_at_miss) => {
-                    loaded = Some(self.load_record(key, eviction_count_at_miss).await?)
+                Some(evictions_before_disk_read) => {
+                    loaded = Some(self.load_record(key, evictions_before_disk_read).await?)
                 }
                 None => return Ok(()),
             }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use sojourn_model::session::Partition;
 
 use crate::engine::error::EngineError;
-use crate::engine::shared::{EngineShared, PartitionCell};
+use crate::engine::shared::{EngineShared, SharedPartitionState};
 
 /// The number of records to read and hash at a time.
 const RECORDS_PER_PAGE: usize = 256;
 
 impl EngineShared {
     pub(in crate::engine) async fn rebuild_digests(self: &Arc<Self>) {
-        for (number, cell) in self.partition_cells.iter().enumerate() {
+        for (number, cell) in self.partition_states.iter().enumerate() {
             let partition = Partition(u16::try_from(number).unwrap_or(u16::MAX));
             if let Err(error) = self.rebuild_digest(partition, cell).await {
                 sojourn_base::warn!(
@@ -28,7 +28,7 @@ impl EngineShared {
     async fn rebuild_digest(
         self: &Arc<Self>,
         partition: Partition,
-        cell: &PartitionCell,
+        cell: &SharedPartitionState,
     ) -> Result<(), EngineError> {
         loop {
             let after = match cell.state.lock().digest_rebuild() {

@@ -56,7 +56,7 @@ impl EngineShared {
 
     /// Reads a record from the store and validates it. Blocks on disk I/O.
     pub(in crate::engine) fn read_stored_record(&self, key: Key) -> Result<StoreReadOutcome, StoreError> {
-        let found = self.store.get(Tree::Records, &self.record_store_key(key).encode());
+        let found = self.store.get(Tree::Records, &self.store_key_for_record(key).encode());
         self.classify_read_result(
             key,
             found.transpose().map(|state| self.validate_and_merge_delta(key, state?.into())),
@@ -73,7 +73,7 @@ impl EngineShared {
         self.classify_read_result(key, Some(self.validate_and_merge_delta(key, state)))
     }
 
-    fn record_store_key(&self, key: Key) -> RecordKey {
+    fn store_key_for_record(&self, key: Key) -> RecordKey {
         RecordKey { partition: key.partition(self.config.partition_count), key }
     }
 
@@ -107,7 +107,7 @@ impl EngineShared {
         if state.len() < self.config.base_bytes_min {
             return Ok((state, None));
         }
-        let Some(delta) = self.store.get(Tree::Deltas, &self.record_store_key(key).encode())? else {
+        let Some(delta) = self.store.get(Tree::Deltas, &self.store_key_for_record(key).encode())? else {
             return Ok((state, Some(RecordDeltaState::from_stored_delta(None))));
         };
         let delta = Session::decode(&delta.into(), &self.decode_limits).map_err(malformed_record_error)?;
@@ -122,16 +122,16 @@ impl EngineShared {
         }
         self.event_counters.corrupt_records.fetch_add(1, Ordering::Relaxed);
         sojourn_base::error!(
-            partition = self.record_store_key(key).partition.0,
+            partition = self.store_key_for_record(key).partition.0,
             detail,
             "found a corrupt record on disk; fetching it from peers"
         );
-        self.partial_record_fetch_queue.push(key);
+        self.incomplete_record_fetch_queue.push(key);
         StoreReadOutcome::Corrupt
     }
 
     /// Decodes a record's bytes into a session. A decoding failure is reported as a corrupt record.
-    pub(in crate::engine) fn decode_record(&self, state: &Bytes) -> Result<Session, EngineError> {
+    pub(in crate::engine) fn decode_stored_session(&self, state: &Bytes) -> Result<Session, EngineError> {
         Session::decode(state, &self.decode_limits).map_err(corrupt_record_error)
     }
 }

@@ -57,7 +57,7 @@ fn first_corrupt_key(
         while low < high {
             let middle = low + (high - low) / 2;
             key[position] = middle;
-            if has_corrupt_value_up_to(store, tree, from, &key)? {
+            if is_first_value_in_range_corrupt(store, tree, from, &key)? {
                 high = middle;
             } else {
                 low = middle + 1;
@@ -70,7 +70,7 @@ fn first_corrupt_key(
 
 /// Reads only the first entry in the key range `from..=key`, and returns whether its value is corrupt.
 /// Returns `false` if the range is empty.
-fn has_corrupt_value_up_to(
+fn is_first_value_in_range_corrupt(
     store: &dyn Store,
     tree: Tree,
     from: &[u8],

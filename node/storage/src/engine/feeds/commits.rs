@@ -18,7 +18,7 @@ pub(in crate::engine) struct CommitRingBuffer {
     has_readers: AtomicBool,
     new_entry_notify: Notify,
     /// Notified when a write is added that other replicas must confirm.
-    confirmation_needed_notify: Notify,
+    write_needs_replica_ack_notifier: Notify,
     buffered_bytes_max: usize,
 }
 
@@ -54,7 +54,7 @@ impl CommitRingBuffer {
             state: Mutex::default(),
             has_readers: false.into(),
             new_entry_notify: Notify::new(),
-            confirmation_needed_notify: Notify::new(),
+            write_needs_replica_ack_notifier: Notify::new(),
             buffered_bytes_max,
         }
     }
@@ -82,7 +82,7 @@ impl CommitRingBuffer {
         }
         if is_urgent {
             // `notify_one` stores a permit, so it also wakes a reader that starts waiting later.
-            self.confirmation_needed_notify.notify_one();
+            self.write_needs_replica_ack_notifier.notify_one();
         }
     }
 }
@@ -96,14 +96,14 @@ impl CommitRingBuffer {
 pub struct CommitFeed {
     commit_buffer: Arc<CommitRingBuffer>,
     reader_id: u64,
-    skipped_entry_count: u64,
+    entries_missed_by_lagging: u64,
 }
 
 impl Engine {
     /// Subscribes to the writes that this node commits from now on.
     #[must_use]
     pub fn subscribe_commits(&self) -> CommitFeed {
-        CommitFeed::new(Arc::clone(&self.shared.commit_buffer))
+        CommitFeed::new(Arc::clone(&self.shared.recent_local_commits))
     }
 }
 
@@ -115,7 +115,7 @@ impl CommitFeed {
         ring.reader_positions.insert(reader_id, end);
         commit_buffer.has_readers.store(true, Ordering::Release);
         drop(ring);
-        Self { commit_buffer, reader_id, skipped_entry_count: 0 }
+        Self { commit_buffer, reader_id, entries_missed_by_lagging: 0 }
     }
 
     /// Returns all entries committed since the previous call, waiting until there is at least one.
@@ -137,13 +137,13 @@ impl CommitFeed {
     /// Waits until this node commits a write that other replicas must confirm. Only one reader may call this,
     /// because each such write wakes only one waiter.
     pub async fn wait_for_write_needing_confirmation(&self) {
-        self.commit_buffer.confirmation_needed_notify.notified().await;
+        self.commit_buffer.write_needs_replica_ack_notifier.notified().await;
     }
 
     /// Returns how many entries this reader has missed by falling behind.
     #[must_use]
-    pub fn skipped_entry_count(&self) -> u64 {
-        self.skipped_entry_count
+    pub fn entries_missed_by_lagging(&self) -> u64 {
+        self.entries_missed_by_lagging
     }
 
     fn take_new_entries(&mut self) -> Vec<Arc<LogEntry>> {
@@ -151,7 +151,7 @@ impl CommitFeed {
         let end = ring.end_position();
         let next = ring.reader_positions.insert(self.reader_id, end).unwrap_or(end);
         // Entries before the ring's first position were dropped before this reader consumed them.
-        self.skipped_entry_count += ring.oldest_entry_position.saturating_sub(next);
+        self.entries_missed_by_lagging += ring.oldest_entry_position.saturating_sub(next);
         let start_index =
             usize::try_from(next.saturating_sub(ring.oldest_entry_position)).unwrap_or(usize::MAX);
         let entries = ring.entries.iter().skip(start_index).map(|(entry, _)| Arc::clone(entry)).collect();
@@ -184,9 +184,9 @@ impl CommitFeed {
         self.wait_for_write_needing_confirmation().await
     }
 
-    #[deprecated(note = "renamed to `skipped_entry_count`")]
+    #[deprecated(note = "renamed to `entries_missed_by_lagging`")]
     #[doc(hidden)]
     pub fn skipped(&self) -> u64 {
-        self.skipped_entry_count()
+        self.entries_missed_by_lagging()
     }
 }

@@ -27,25 +27,25 @@ struct EndedSessionCacheState {
     /// The eviction queue, oldest insertion first. A key appears again if it is reinserted, so each key is
     /// paired with a number that identifies the insertion.
     insertion_order: VecDeque<(Key, u64)>,
-    last_insertion_serial: u64,
+    total_insertion_count: u64,
     cached_bytes: usize,
-    expiry_history_start_ms: u64,
+    expirations_known_since_ms: u64,
 }
 
 #[derive(Debug)]
 struct EndedSession {
-    final_state: Bytes,
+    last_live_state: Bytes,
     /// When the session expired, in milliseconds since the Unix epoch. `None` if the session was revoked, or
     /// if its record was not deleted because of expiry.
     expired_at_ms: Option<u64>,
-    insertion_serial: u64,
+    insertion_sequence_number: u64,
 }
 
 impl Engine {
     /// Returns the encoded state that a session had just before it was revoked or expired, if that state is
     /// still cached.
     #[must_use]
-    pub fn final_state(&self, key: &Key) -> Option<Bytes> {
+    pub fn last_live_state(&self, key: &Key) -> Option<Bytes> {
         self.shared.ended_session_cache.get(key)
     }
 
@@ -59,20 +59,20 @@ impl Engine {
     /// Returns the time after which `recently_expired_sessions` lists every expired session, in milliseconds
     /// since the Unix epoch. Sessions that expired at or before that time may be missing.
     #[must_use]
-    pub fn expiry_history_start_ms(&self) -> u64 {
-        self.shared.ended_session_cache.expiry_history_start_ms()
+    pub fn expirations_known_since_ms(&self) -> u64 {
+        self.shared.ended_session_cache.expirations_known_since_ms()
     }
 }
 
 impl EndedSessionCache {
     /// Creates an empty cache that uses at most about `cached_bytes_max` bytes.
     ///
-    /// The cache has no complete record of sessions that expired at or before `expiry_history_start_ms`,
+    /// The cache has no complete record of sessions that expired at or before `expirations_known_since_ms`,
     /// because they may already have been deleted.
-    pub(in crate::engine) fn new(cached_bytes_max: usize, expiry_history_start_ms: u64) -> Self {
+    pub(in crate::engine) fn new(cached_bytes_max: usize, expirations_known_since_ms: u64) -> Self {
         Self {
             entries: Mutex::new(EndedSessionCacheState {
-                expiry_history_start_ms,
+                expirations_known_since_ms,
                 ..EndedSessionCacheState::default()
             }),
             cached_bytes_max,
@@ -81,16 +81,17 @@ impl EndedSessionCache {
 
     /// Caches the state that a session had just before it was revoked or expired. `expired_at_ms` is the
     /// expiry time if the session is being deleted because it expired, and `None` otherwise.
-    pub(in crate::engine) fn insert(&self, key: Key, final_state: Bytes, expired_at_ms: Option<u64>) {
+    pub(in crate::engine) fn insert(&self, key: Key, last_live_state: Bytes, expired_at_ms: Option<u64>) {
         let mut entries = self.entries.lock();
-        entries.last_insertion_serial += 1;
-        let insertion_serial = entries.last_insertion_serial;
-        entries.cached_bytes += final_state.len() + ENTRY_OVERHEAD_BYTES;
-        entries.insertion_order.push_back((key, insertion_serial));
-        if let Some(replaced) =
-            entries.sessions_by_key.insert(key, EndedSession { final_state, expired_at_ms, insertion_serial })
+        entries.total_insertion_count += 1;
+        let insertion_sequence_number = entries.total_insertion_count;
+        entries.cached_bytes += last_live_state.len() + ENTRY_OVERHEAD_BYTES;
+        entries.insertion_order.push_back((key, insertion_sequence_number));
+        if let Some(replaced) = entries
+            .sessions_by_key
+            .insert(key, EndedSession { last_live_state, expired_at_ms, insertion_sequence_number })
         {
-            entries.cached_bytes -= replaced.final_state.len() + ENTRY_OVERHEAD_BYTES;
+            entries.cached_bytes -= replaced.last_live_state.len() + ENTRY_OVERHEAD_BYTES;
         }
         while entries.cached_bytes > self.cached_bytes_max && entries.evict_oldest() {}
         entries.compact_insertion_order();
@@ -101,14 +102,14 @@ impl EndedSessionCache {
         let EndedSessionCacheState { sessions_by_key, cached_bytes, .. } = &mut *entries;
         sessions_by_key.retain(|key, ended| {
             let should_keep = key.partition(partition_count) != partition;
-            *cached_bytes -= if should_keep { 0 } else { ended.final_state.len() + ENTRY_OVERHEAD_BYTES };
+            *cached_bytes -= if should_keep { 0 } else { ended.last_live_state.len() + ENTRY_OVERHEAD_BYTES };
             should_keep
         });
     }
 
     /// Returns the state that a session had just before it was revoked or expired, if that state is cached.
     pub(in crate::engine) fn get(&self, key: &Key) -> Option<Bytes> {
-        self.entries.lock().sessions_by_key.get(key).map(|ended| ended.final_state.clone())
+        self.entries.lock().sessions_by_key.get(key).map(|ended| ended.last_live_state.clone())
     }
 
     /// Returns the keys and expiry times of the partition's cached sessions that were deleted after expiring.
@@ -121,8 +122,8 @@ impl EndedSessionCache {
 
     /// Returns how far back the cache's list of expired sessions is complete, in milliseconds since the Unix
     /// epoch. The cache may lack sessions that expired at or before the returned time.
-    fn expiry_history_start_ms(&self) -> u64 {
-        self.entries.lock().expiry_history_start_ms
+    fn expirations_known_since_ms(&self) -> u64 {
+        self.entries.lock().expirations_known_since_ms
     }
 }
 
@@ -133,7 +134,7 @@ impl EndedSessionCacheState {
     fn compact_insertion_order(&mut self) {
         if self.insertion_order.len() > 2 * self.sessions_by_key.len() {
             self.insertion_order.retain(|(key, serial)| {
-                self.sessions_by_key.get(key).is_some_and(|ended| ended.insertion_serial == *serial)
+                self.sessions_by_key.get(key).is_some_and(|ended| ended.insertion_sequence_number == *serial)
             });
         }
     }
@@ -142,12 +143,12 @@ impl EndedSessionCacheState {
     fn evict_oldest(&mut self) -> bool {
         let Some((key, serial)) = self.insertion_order.pop_front() else { return false };
         // A different serial number means that the key was inserted again later, so its current state stays.
-        if self.sessions_by_key.get(&key).is_some_and(|ended| ended.insertion_serial == serial)
+        if self.sessions_by_key.get(&key).is_some_and(|ended| ended.insertion_sequence_number == serial)
             && let Some(ended) = self.sessions_by_key.remove(&key)
         {
-            self.cached_bytes -= ended.final_state.len() + ENTRY_OVERHEAD_BYTES;
-            self.expiry_history_start_ms =
-                self.expiry_history_start_ms.max(ended.expired_at_ms.unwrap_or_default());
+            self.cached_bytes -= ended.last_live_state.len() + ENTRY_OVERHEAD_BYTES;
+            self.expirations_known_since_ms =
+                self.expirations_known_since_ms.max(ended.expired_at_ms.unwrap_or_default());
         }
         true
     }
@@ -160,10 +161,18 @@ impl Engine {
         self.recently_expired_sessions(partition)
     }
 
-    #[deprecated(note = "renamed to `expiry_history_start_ms`")]
+    #[deprecated(note = "renamed to `expirations_known_since_ms`")]
     #[doc(hidden)]
     pub fn removed_unknown_ms(&self) -> u64 {
-        self.expiry_history_start_ms()
+        self.expirations_known_since_ms()
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `last_live_state`")]
+    #[doc(hidden)]
+    pub fn final_state(&self, key: &Key) -> Option<Bytes> {
+        self.last_live_state(key)
     }
 }
 
@@ -178,10 +187,10 @@ mod tests {
         for number in 1..=3 {
             cache.insert(Key([number; 16]), state.clone(), Some(u64::from(number) * 100));
         }
-        assert_eq!(cache.expiry_history_start_ms(), 5);
+        assert_eq!(cache.expirations_known_since_ms(), 5);
         cache.insert(Key([4; 16]), state.clone(), None);
         assert_eq!((cache.get(&Key([1; 16])), cache.get(&Key([4; 16]))), (None, Some(state.clone())));
-        assert_eq!(cache.expiry_history_start_ms(), 100);
+        assert_eq!(cache.expirations_known_since_ms(), 100);
         let mut expired = cache.expired_sessions(Partition(0), 1);
         expired.sort_by_key(|(_, at_ms)| *at_ms);
         assert_eq!(expired, [(Key([2; 16]), 200), (Key([3; 16]), 300)]);

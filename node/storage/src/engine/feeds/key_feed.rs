@@ -1,4 +1,4 @@
-//! Queues the keys of partial records and idle sessions, which replication must query on the other replicas.
+//! Queues the keys of incomplete records and idle sessions, which replication must query on the other replicas.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,18 +12,18 @@ use crate::engine::Engine;
 /// The maximum number of keys in a queue of records to check with other replicas. The queued records are idle
 /// sessions, or records that lack some writes.
 ///
-/// Dropping a key from a full queue is safe. The next expiry scan or [`Engine::list_partial_record_keys`]
+/// Dropping a key from a full queue is safe. The next expiry scan or [`Engine::list_incomplete_record_keys`]
 /// finds it again.
 const QUEUED_KEYS_MAX: usize = 16_384;
 
 /// A queue that drops its oldest keys when it is full.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct KeyQueue {
+pub(in crate::engine) struct BoundedRecordKeyQueue {
     keys: Mutex<VecDeque<Key>>,
     new_key_notify: Notify,
 }
 
-impl KeyQueue {
+impl BoundedRecordKeyQueue {
     pub(in crate::engine) fn push(&self, key: Key) {
         let mut keys = self.keys.lock();
         if keys.len() >= QUEUED_KEYS_MAX {
@@ -39,36 +39,36 @@ impl KeyQueue {
 /// missing some writes, or its session appears to have exceeded its idle timeout. Each key is delivered to
 /// only one reader.
 #[derive(Debug)]
-pub struct KeyFeed {
-    queue: Arc<KeyQueue>,
+pub struct RecordKeyReceiver {
+    queue: Arc<BoundedRecordKeyQueue>,
 }
 
 impl Engine {
     /// Subscribes to the keys of records that are incomplete, because this node has received only some of
     /// their writes. The subscriber should fetch the full records from peers.
     #[must_use]
-    pub fn subscribe_partial_record_keys(&self) -> KeyFeed {
-        KeyFeed::new(Arc::clone(&self.shared.partial_record_fetch_queue))
+    pub fn subscribe_incomplete_record_keys(&self) -> RecordKeyReceiver {
+        RecordKeyReceiver::new(Arc::clone(&self.shared.incomplete_record_fetch_queue))
     }
 
     /// Returns the keys of up to `items_max` records in `partition` whose full state this node still has to
     /// fetch from a peer.
     #[must_use]
-    pub fn list_partial_record_keys(&self, partition: Partition, items_max: usize) -> Vec<Key> {
+    pub fn list_incomplete_record_keys(&self, partition: Partition, items_max: usize) -> Vec<Key> {
         self.shared.partition_cell(partition).map_or_else(Vec::new, |cell| {
-            cell.state.lock().partial_record_keys().iter().take(items_max).copied().collect()
+            cell.state.lock().incomplete_record_keys().iter().take(items_max).copied().collect()
         })
     }
 }
 
-impl KeyFeed {
-    pub(in crate::engine) fn new(queue: Arc<KeyQueue>) -> Self {
+impl RecordKeyReceiver {
+    pub(in crate::engine) fn new(queue: Arc<BoundedRecordKeyQueue>) -> Self {
         Self { queue }
     }
 
     /// Returns all keys queued since the previous call, waiting until there is at least one. A key may appear
     /// more than once.
-    pub async fn next(&mut self) -> Vec<Key> {
+    pub async fn next_record_keys(&mut self) -> Vec<Key> {
         loop {
             let keys: Vec<Key> = self.queue.keys.lock().drain(..).collect();
             if !keys.is_empty() {
@@ -81,15 +81,27 @@ impl KeyFeed {
 }
 
 impl Engine {
-    #[deprecated(note = "renamed to `subscribe_partial_record_keys`")]
+    #[deprecated(note = "renamed to `subscribe_incomplete_record_keys`")]
     #[doc(hidden)]
-    pub fn partial_keys(&self) -> KeyFeed {
-        self.subscribe_partial_record_keys()
+    pub fn partial_keys(&self) -> RecordKeyReceiver {
+        self.subscribe_incomplete_record_keys()
     }
 
-    #[deprecated(note = "renamed to `list_partial_record_keys`")]
+    #[deprecated(note = "renamed to `list_incomplete_record_keys`")]
     #[doc(hidden)]
     pub fn partials(&self, partition: Partition, items_max: usize) -> Vec<Key> {
-        self.list_partial_record_keys(partition, items_max)
+        self.list_incomplete_record_keys(partition, items_max)
+    }
+}
+
+#[deprecated(note = "renamed to `RecordKeyReceiver`")]
+#[doc(hidden)]
+pub type KeyFeed = RecordKeyReceiver;
+
+impl RecordKeyReceiver {
+    #[deprecated(note = "renamed to `next_record_keys`")]
+    #[doc(hidden)]
+    pub async fn next(&mut self) -> Vec<Key> {
+        self.next_record_keys().await
     }
 }

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use sojourn_model::session::{Origin, Partition, RetiredOrigins, VersionVector};
 
 use crate::engine::Engine;
-use crate::engine::log::{ConsecutiveEntries, LogEntry, LogEntryView, LogPosition};
+use crate::engine::log::{ConsecutiveLogEntries, LogEntry, LogEntryView, LogPosition};
 use crate::engine::shared::EngineShared;
 
 /// The next log entries of a partition that a reader has not seen, and the sequence numbers that the reader
@@ -48,10 +48,10 @@ impl UnreadEntries {
 struct UnreadEntryLocations {
     /// Where to continue reading the log, for each node incarnation (origin) that accepted writes. Each value
     /// is a range of unread entries within one log block.
-    next_unread_entries_by_origin: BTreeMap<Origin, ConsecutiveEntries>,
+    next_unread_entries_by_origin: BTreeMap<Origin, ConsecutiveLogEntries>,
     /// The result to return to the log reader, with its `entries` still empty. The other fields, such as the
     /// sequence numbers to skip, are known without reading the log.
-    result_without_entries: UnreadEntries,
+    partially_built_result: UnreadEntries,
 }
 
 impl Engine {
@@ -62,7 +62,7 @@ impl Engine {
     }
 
     /// Returns up to `items_max` log entries of any partition that follow `position`, and the position after
-    /// them. Returns `None` if `position` is no longer in memory; use [`Self::entries_after_vector`] in that
+    /// them. Returns `None` if `position` is no longer in memory; use [`Self::log_entries_after_version_vector`] in that
     /// case.
     #[must_use]
     pub fn entries_after_position(
@@ -75,7 +75,7 @@ impl Engine {
 
     /// Waits until the log has an entry after `position`, or until a version vector changes without a log
     /// entry. `known_change_count` is the caller's last reading of
-    /// [`Self::vector_changes_without_log_entry`].
+    /// [`Self::unlogged_version_vector_change_count`].
     pub async fn wait_for_log_change(&self, position: LogPosition, known_change_count: u64) {
         loop {
             let appended = self.shared.log.wait_for_append();
@@ -83,7 +83,7 @@ impl Engine {
             // Register before checking, so that an entry appended in between is not missed.
             appended.as_mut().enable();
             if self.shared.log.end_position() != position
-                || self.vector_changes_without_log_entry() != known_change_count
+                || self.unlogged_version_vector_change_count() != known_change_count
             {
                 return;
             }
@@ -94,8 +94,8 @@ impl Engine {
     /// Returns how many times since startup a partition's version vector has changed without a new log entry.
     /// That happens, for example, when records are copied from a peer or an invalid entry is rejected.
     #[must_use]
-    pub fn vector_changes_without_log_entry(&self) -> u64 {
-        self.shared.vector_changes_without_log_entry.load(Ordering::Acquire)
+    pub fn unlogged_version_vector_change_count(&self) -> u64 {
+        self.shared.unlogged_version_vector_change_count.load(Ordering::Acquire)
     }
 
     /// Returns a partition's next log entries that the version vector `after` does not cover. Reads at most
@@ -103,18 +103,18 @@ impl Engine {
     ///
     /// The entries of each origin (node incarnation) are returned in sequence order, even if they arrived out
     /// of order. Origins in `retired` are skipped, because the reader needs no more entries from them.
-    pub async fn entries_after_vector(
+    pub async fn log_entries_after_version_vector(
         &self,
         partition: Partition,
         after: &VersionVector,
         retired: &RetiredOrigins,
     ) -> UnreadEntries {
         let shared = &self.shared;
-        let UnreadEntryLocations { next_unread_entries_by_origin, mut result_without_entries } =
+        let UnreadEntryLocations { next_unread_entries_by_origin, mut partially_built_result } =
             shared.locate_unread_entries(partition, after, retired);
         let Some(oldest_block) = next_unread_entries_by_origin.values().map(|run| run.block_number).min()
         else {
-            return result_without_entries;
+            return partially_built_result;
         };
         let next_unread_entries_by_origin: BTreeMap<_, _> = next_unread_entries_by_origin
             .into_iter()
@@ -128,24 +128,24 @@ impl Engine {
                     .filter(|_| entry.record_key.partition(partition_count) == partition);
                 run.is_some_and(|run| (run.first_seq..=run.last_seq).contains(&entry.seq))
             };
-            result_without_entries.entries =
+            partially_built_result.entries =
                 block.entries().filter(is_next).map(LogEntryView::to_entry).collect();
         }
-        if result_without_entries.entries.is_empty() {
+        if partially_built_result.entries.is_empty() {
             // The block was deleted after the index was read, or the disk cannot read it.
-            result_without_entries.lost.extend(
+            partially_built_result.lost.extend(
                 next_unread_entries_by_origin.into_iter().map(|(origin, run)| (origin, run.last_seq)),
             );
         }
-        result_without_entries
+        partially_built_result
     }
 }
 
 impl EngineShared {
     /// Reports that a partition's version vector has changed although no log entry was appended. Increments
     /// the counter of such changes, and wakes the log's readers.
-    pub(in crate::engine) fn notify_vector_change_without_entry(&self) {
-        self.vector_changes_without_log_entry.fetch_add(1, Ordering::AcqRel);
+    pub(in crate::engine) fn notify_unlogged_vector_change(&self) {
+        self.unlogged_version_vector_change_count.fetch_add(1, Ordering::AcqRel);
         self.log.wake_log_readers();
     }
 
@@ -165,25 +165,25 @@ impl EngineShared {
             // The reader does not know that these origins are retired. They are no longer in the version
             // vector, but the log may still have entries from them that the reader has not seen.
             for origin in state
-                .log_index
+                .log_entry_locations
                 .origins()
                 .filter(|origin| floors.contains(*origin) && !retired.contains(*origin))
             {
                 let first = after.get(&origin).saturating_add(1);
-                match state.log_index.first_entry_run_from_seq(&origin, first) {
+                match state.log_entry_locations.next_consecutive_entries(&origin, first) {
                     Some(run) if run.first_seq == first => {
                         next.next_unread_entries_by_origin.insert(origin, run);
                     }
-                    Some(run) => next.result_without_entries.lost.push((origin, run.first_seq - 1)),
+                    Some(run) => next.partially_built_result.lost.push((origin, run.first_seq - 1)),
                     None => {}
                 }
             }
             // Report the retirement last, because the reader then stops asking for those origins' entries.
-            if next.next_unread_entries_by_origin.is_empty() && next.result_without_entries.lost.is_empty() {
-                next.result_without_entries.retired_origins = Some(floors.clone());
+            if next.next_unread_entries_by_origin.is_empty() && next.partially_built_result.lost.is_empty() {
+                next.partially_built_result.retired_origins = Some(floors.clone());
             }
         }
-        for (origin, contiguous_seq) in &state.received_dots.contiguous_vector().dots {
+        for (origin, contiguous_seq) in &state.received_dots.gap_free_version_vector().dots {
             let (origin, contiguous_seq, seq) = (*origin, *contiguous_seq, after.get(origin));
             if contiguous_seq <= seq || origin == Origin::RETIRED || retired.contains(origin) {
                 continue;
@@ -193,20 +193,20 @@ impl EngineShared {
                 .next_received_seq(origin, seq + 1)
                 .filter(|first| *first <= contiguous_seq)
             else {
-                next.result_without_entries.vacant.push((origin, contiguous_seq));
+                next.partially_built_result.vacant.push((origin, contiguous_seq));
                 continue;
             };
-            match state.log_index.first_entry_run_from_seq(&origin, first) {
+            match state.log_entry_locations.next_consecutive_entries(&origin, first) {
                 Some(run) if run.first_seq == first => {
                     next.next_unread_entries_by_origin.insert(
                         origin,
-                        ConsecutiveEntries { last_seq: run.last_seq.min(contiguous_seq), ..run },
+                        ConsecutiveLogEntries { last_seq: run.last_seq.min(contiguous_seq), ..run },
                     );
                 }
                 Some(run) => {
-                    next.result_without_entries.lost.push((origin, contiguous_seq.min(run.first_seq - 1)))
+                    next.partially_built_result.lost.push((origin, contiguous_seq.min(run.first_seq - 1)))
                 }
-                None => next.result_without_entries.lost.push((origin, contiguous_seq)),
+                None => next.partially_built_result.lost.push((origin, contiguous_seq)),
             }
         }
         next
@@ -234,13 +234,13 @@ impl Engine {
         self.wait_for_log_change(place, jumps).await
     }
 
-    #[deprecated(note = "renamed to `vector_changes_without_log_entry`")]
+    #[deprecated(note = "renamed to `unlogged_version_vector_change_count`")]
     #[doc(hidden)]
     pub fn jumps(&self) -> u64 {
-        self.vector_changes_without_log_entry()
+        self.unlogged_version_vector_change_count()
     }
 
-    #[deprecated(note = "renamed to `entries_after_vector`")]
+    #[deprecated(note = "renamed to `log_entries_after_version_vector`")]
     #[doc(hidden)]
     pub async fn entries_beyond(
         &self,
@@ -248,6 +248,6 @@ impl Engine {
         after: &VersionVector,
         retired: &RetiredOrigins,
     ) -> UnreadEntries {
-        self.entries_after_vector(partition, after, retired).await
+        self.log_entries_after_version_vector(partition, after, retired).await
     }
 }

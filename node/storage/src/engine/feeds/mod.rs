@@ -7,10 +7,15 @@ pub(super) mod key_feed;
 mod log;
 
 pub use commits::CommitFeed;
-pub use key_feed::KeyFeed;
+pub use key_feed::RecordKeyReceiver;
 pub use log::UnreadEntries;
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
 pub use self::log::Beyond;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::key_feed::KeyFeed;

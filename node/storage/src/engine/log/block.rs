@@ -57,7 +57,7 @@ impl LogEntry {
     /// Returns whether replication may send this entry ahead of bulk data. That is true for a session
     /// revocation, and for any write that waits for other replicas to confirm it, such as a global logout.
     #[must_use]
-    pub fn is_urgent(&self) -> bool {
+    pub fn has_replication_priority(&self) -> bool {
         self.ack || is_revocation(&self.fragment)
     }
 

@@ -17,7 +17,7 @@ use tokio::sync::{Notify, watch};
 
 pub use block::LogEntry;
 pub(super) use block::{LogBlock, LogEntryView};
-pub(super) use index::{ConsecutiveEntries, LogIndex};
+pub(super) use index::{ConsecutiveLogEntries, LogIndex};
 pub use position::LogPosition;
 
 // Former names of the items above.
@@ -27,7 +27,7 @@ pub use self::position::LogPlace;
 
 use super::EngineConfig;
 use crate::engine::error::EngineError;
-use crate::store::keys::{BlockKey, StoreKey};
+use crate::store::keys::{LogBlockKey, StoreKey};
 use crate::store::{Store, StoreError, Tree};
 
 /// The log writer is woken early once this many full blocks are queued. Otherwise, it wakes only for its
@@ -41,9 +41,9 @@ const QUEUED_BLOCKS_TO_WAKE_WRITER: usize = 4;
 struct WriterProgress {
     /// The number of the first log block that is not yet written to the store. All earlier blocks are
     /// written.
-    first_unwritten_block: u64,
+    first_unwritten_log_block: u64,
     /// The number of the first log block that is not yet synced to disk. All earlier blocks are synced.
-    first_unsynced_block: u64,
+    first_unsynced_log_block: u64,
     failure_reason: Option<Arc<str>>,
 }
 
@@ -90,8 +90,8 @@ impl ReplicationLog {
         hlc: u64,
     ) -> Self {
         let progress = WriterProgress {
-            first_unwritten_block: next_block,
-            first_unsynced_block: next_block,
+            first_unwritten_log_block: next_block,
+            first_unsynced_log_block: next_block,
             failure_reason: None,
         };
         let disk_bytes = stored_block_sizes.values().sum();
@@ -128,7 +128,7 @@ impl ReplicationLog {
     pub(super) fn append(&self, entry: LogEntryView<'_>, hlc: u64, hlc_max: u64) -> Result<u64, EngineError> {
         let mut log_state = self.state.lock();
         if log_state.has_failed {
-            return Err(self.failure_error());
+            return Err(self.log_failed_error());
         }
         if log_state.open_block.highest_timestamp > hlc_max && hlc <= hlc_max {
             // The open block may contain a write with the too-high timestamp. Close it with its header
@@ -202,22 +202,23 @@ impl ReplicationLog {
 
     /// Waits until `block` is synced to disk.
     pub(super) async fn wait_until_synced(&self, block: u64) -> Result<(), EngineError> {
-        self.wait_for_block(block, true).await
+        self.wait_until_block_written_or_synced(block, true).await
     }
 
     /// Returns the number of the first block that is not yet synced to disk.
     pub(super) fn first_unsynced_block(&self) -> u64 {
-        self.writer_progress.borrow().first_unsynced_block
+        self.writer_progress.borrow().first_unsynced_log_block
     }
 
     /// Waits until `block` is written to the store, though not necessarily synced.
-    pub(super) async fn wait_until_written(&self, block: u64) -> Result<(), EngineError> {
-        self.wait_for_block(block, false).await
+    pub(super) async fn wait_until_block_written(&self, block: u64) -> Result<(), EngineError> {
+        self.wait_until_block_written_or_synced(block, false).await
     }
 
-    async fn wait_for_block(&self, block: u64, sync: bool) -> Result<(), EngineError> {
+    async fn wait_until_block_written_or_synced(&self, block: u64, sync: bool) -> Result<(), EngineError> {
         let is_reached = |progress: &WriterProgress| {
-            (if sync { progress.first_unsynced_block } else { progress.first_unwritten_block }) > block
+            (if sync { progress.first_unsynced_log_block } else { progress.first_unwritten_log_block })
+                > block
         };
         let mut progress = self.writer_progress.subscribe();
         if !is_reached(&progress.borrow()) {
@@ -278,7 +279,7 @@ impl ReplicationLog {
         let _ = self.writer_progress.subscribe().wait_for(|progress| progress.failure_reason.is_some()).await;
     }
 
-    fn failure_error(&self) -> EngineError {
+    fn log_failed_error(&self) -> EngineError {
         self.check_health().err().unwrap_or_else(|| EngineError::not_ready("the replication log has failed"))
     }
 
@@ -310,7 +311,7 @@ impl ReplicationLog {
 
 /// Reads and decodes a block from the store. Returns `None` if the block does not exist.
 pub(super) fn read_block(store: &dyn Store, number: u64) -> Result<Option<LogBlock>, StoreError> {
-    let Some(bytes) = store.get(Tree::Log, &BlockKey(number).encode())? else { return Ok(None) };
+    let Some(bytes) = store.get(Tree::Log, &LogBlockKey(number).encode())? else { return Ok(None) };
     decode_block(number, bytes).map(Some)
 }
 

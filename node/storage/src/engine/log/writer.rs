@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{LogBlock, LogEntryView, LogState, ReplicationLog, read_block};
-use crate::store::keys::{BlockKey, StoreKey};
+use crate::store::keys::{LogBlockKey, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
 
 /// The maximum number of old log blocks to delete in one write batch when the log exceeds its size limit.
@@ -18,7 +18,7 @@ pub(in crate::engine) struct LogWriteJob {
 impl ReplicationLog {
     /// Takes the log writer's next job, or returns `None` if there is nothing to do. With `flush_all`, the
     /// job also includes the partly filled current block, and syncs everything.
-    pub(in crate::engine) fn take_write_job(&self, flush_all: bool) -> Option<LogWriteJob> {
+    pub(in crate::engine) fn take_next_disk_write_job(&self, flush_all: bool) -> Option<LogWriteJob> {
         let mut blocks = self.state.lock();
         if blocks.has_failed {
             return None;
@@ -31,7 +31,7 @@ impl ReplicationLog {
         }
         let unsynced = {
             let progress = self.writer_progress.borrow();
-            progress.first_unsynced_block < progress.first_unwritten_block
+            progress.first_unsynced_log_block < progress.first_unwritten_log_block
                 || !blocks.blocks_to_write.is_empty()
         };
         let work = LogWriteJob {
@@ -64,9 +64,9 @@ impl ReplicationLog {
         self.evict_written_blocks(&mut blocks, written.unwrap_or_default());
         drop(blocks);
         self.writer_progress.send_modify(|progress| {
-            progress.first_unwritten_block = written.unwrap_or(progress.first_unwritten_block);
+            progress.first_unwritten_log_block = written.unwrap_or(progress.first_unwritten_log_block);
             if job.should_sync {
-                progress.first_unsynced_block = progress.first_unwritten_block;
+                progress.first_unsynced_log_block = progress.first_unwritten_log_block;
             }
         });
     }
@@ -108,7 +108,7 @@ impl ReplicationLog {
         }
         drop(blocks);
         let mut batch = Batch::default();
-        batch.put(Tree::Log, BlockKey(number).encode(), bytes);
+        batch.put(Tree::Log, LogBlockKey(number).encode(), bytes);
         store.apply(batch)
     }
 
@@ -132,7 +132,7 @@ impl ReplicationLog {
                 };
                 let (number, size) = oldest.remove_entry();
                 blocks.disk_bytes -= size;
-                batch.remove(Tree::Log, BlockKey(number).encode());
+                batch.remove(Tree::Log, LogBlockKey(number).encode());
             }
             let first = blocks
                 .stored_block_sizes
@@ -155,7 +155,7 @@ fn write_blocks(store: &dyn Store, job: &LogWriteJob) -> Result<Vec<u64>, StoreE
         let mut batch = Batch::default();
         let bytes = block.encode();
         sizes.push(bytes.len() as u64);
-        batch.put(Tree::Log, BlockKey(block.number).encode(), bytes);
+        batch.put(Tree::Log, LogBlockKey(block.number).encode(), bytes);
         store.apply(batch)?;
     }
     if job.should_sync {

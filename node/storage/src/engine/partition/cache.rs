@@ -12,7 +12,7 @@ use super::PartitionState;
 pub(in crate::engine) const CACHE_SLOT_OVERHEAD_BYTES: usize = 96;
 
 /// The maximum number of cache entries that one eviction attempt examines.
-pub(in crate::engine) const SLOTS_EXAMINED_PER_EVICTION_MAX: usize = 16;
+pub(in crate::engine) const CACHE_EVICTION_CANDIDATES_MAX: usize = 16;
 
 /// The cache entry for one record.
 #[derive(Debug, Default)]
@@ -59,7 +59,7 @@ impl PartitionState {
 
     /// Returns whether a record in the key range `(after, end]` may have been evicted since the partition's
     /// eviction count was `earlier_eviction_count`.
-    pub(in crate::engine) fn may_have_evicted_in_range(
+    pub(in crate::engine) fn may_have_evicted_record_in_range(
         &self,
         after: Option<Key>,
         end: Option<Key>,
@@ -77,7 +77,7 @@ impl PartitionState {
     /// Prefetches the counters and the log index entry that the next write from `origin` will update, so that
     /// they are in the CPU cache. The record itself is not prefetched.
     pub(in crate::engine) fn prefetch_for_write(&self, origin: &Origin) {
-        self.log_index.prefetch_newest_span(origin);
+        self.log_entry_locations.prefetch_tail_into_cpu_cache(origin);
         // `black_box` keeps the compiler from removing these reads, whose only purpose is to load the cache
         // lines.
         black_box((
@@ -89,7 +89,7 @@ impl PartitionState {
     }
 
     /// Adds an entry for the record at `key` to the cache. The key must not be cached yet.
-    pub(super) fn insert_slot(&mut self, key: Key, slot: CacheSlot) {
+    pub(super) fn insert_cache_entry(&mut self, key: Key, slot: CacheSlot) {
         self.cache_bytes += slot.memory_bytes();
         self.cached_record_count += u64::from(slot.encoded_record.is_some());
         self.cache_slots.get_or_insert_with(key, || slot);
@@ -100,13 +100,13 @@ impl PartitionState {
         self.cached_record_count -= u64::from(slot.encoded_record.is_some());
     }
 
-    /// Tries to evict one record with the CLOCK algorithm, examining at most `SLOTS_EXAMINED_PER_EVICTION_MAX` slots.
+    /// Tries to evict one record with the CLOCK algorithm, examining at most `CACHE_EVICTION_CANDIDATES_MAX` slots.
     /// Returns the number of bytes freed.
-    pub(in crate::engine) fn try_evict_one_record(&mut self) -> usize {
+    pub(in crate::engine) fn free_bytes_by_evicting_one_record(&mut self) -> usize {
         let mut victim = None;
         let mut cursor = None;
         for (key, slot) in
-            self.cache_slots.iter_mut_after(self.eviction_cursor).take(SLOTS_EXAMINED_PER_EVICTION_MAX)
+            self.cache_slots.iter_mut_after(self.eviction_cursor).take(CACHE_EVICTION_CANDIDATES_MAX)
         {
             cursor = Some(*key);
             // A recently used slot gets a second chance: its flag is cleared, and the next pass can evict it.
@@ -116,13 +116,13 @@ impl PartitionState {
             }
         }
         self.eviction_cursor = cursor;
-        victim.map_or(0, |key| self.evict_slot(&key))
+        victim.map_or(0, |key| self.evict_cached_record(&key))
     }
 
-    pub(super) fn evict_slot(&mut self, key: &Key) -> usize {
+    pub(super) fn evict_cached_record(&mut self, key: &Key) -> usize {
         let Some(slot) = self.cache_slots.remove(key) else { return 0 };
         self.subtract_slot_from_totals(&slot);
-        self.delta_tracker.untrack_record(key);
+        self.changed_field_tracker.untrack_record(key);
         self.eviction_history.add_evicted_key(*key);
         slot.memory_bytes()
     }

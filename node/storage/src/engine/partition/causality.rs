@@ -13,16 +13,16 @@ impl PartitionState {
     /// Returns a version vector that covers every write that a reader of the record at `key` may have seen.
     /// This includes writes whose log entries have not arrived yet, if the record was copied from a peer that
     /// had them.
-    pub(in crate::engine) fn writes_visible_in_record(
+    pub(in crate::engine) fn causal_token_vector_for_record(
         &mut self,
         key: &Key,
         now: impl FnOnce() -> Duration,
     ) -> VersionVector {
         let mut seen = self.received_dots.highest_received_seqs();
-        self.writes_awaiting_log_entries.add_record_writes_to_vector(
+        self.writes_received_ahead_of_log.extend_version_vector_for_record(
             key,
             &mut seen,
-            self.received_dots.contiguous_vector(),
+            self.received_dots.gap_free_version_vector(),
             now,
         );
         seen
@@ -31,9 +31,9 @@ impl PartitionState {
     /// Returns a version vector that covers every write that any record in the partition may contain.
     pub(in crate::engine) fn writes_visible_in_partition(&self, now: Duration) -> VersionVector {
         let mut seen = self.received_dots.highest_received_seqs();
-        self.writes_awaiting_log_entries.add_all_awaited_writes_to_vector(
+        self.writes_received_ahead_of_log.merge_all_into_version_vector(
             &mut seen,
-            self.received_dots.contiguous_vector(),
+            self.received_dots.gap_free_version_vector(),
             now,
         );
         seen
@@ -47,27 +47,29 @@ impl PartitionState {
         required: &VersionVector,
         now_ms: u64,
     ) -> bool {
-        self.received_dots.has_received_all(required, now_ms)
+        self.received_dots.has_received_all_writes_in(required, now_ms)
             || self
-                .writes_awaiting_log_entries
-                .exclude_writes_known_in_record(key, required)
-                .is_some_and(|unconfirmed| self.received_dots.has_received_all(&unconfirmed, now_ms))
+                .writes_received_ahead_of_log
+                .writes_possibly_missing_from_record(key, required)
+                .is_some_and(|unconfirmed| {
+                    self.received_dots.has_received_all_writes_in(&unconfirmed, now_ms)
+                })
     }
 
     /// Remembers which writes this node received by copying the record at `key` from a peer. Causal tokens
     /// must include those writes, although their log entries have not arrived yet.
     ///
     /// `vectors` is a pair: the writes that the copy definitely contains, and the writes that it may contain.
-    pub(in crate::engine) fn track_writes_in_merged_peer_state(
+    pub(in crate::engine) fn track_writes_copied_from_peer(
         &mut self,
         key: Key,
         vectors: (&VersionVector, &VersionVector),
         now: Duration,
     ) {
-        self.writes_awaiting_log_entries.track_writes_in_merged_peer_state(
+        self.writes_received_ahead_of_log.track_writes_copied_from_peer(
             key,
             vectors,
-            self.received_dots.contiguous_vector(),
+            self.received_dots.gap_free_version_vector(),
             now,
         );
     }
@@ -77,14 +79,14 @@ impl PartitionState {
     ///
     /// The log entries of those writes may arrive later. Until then, this lets a read of a merged record
     /// include the writes in its causal token.
-    pub(in crate::engine) fn track_writes_in_incoming_transfer(
+    pub(in crate::engine) fn track_writes_in_peer_record_batch(
         &mut self,
         possible_writes: &VersionVector,
         now: Duration,
     ) {
-        self.writes_awaiting_log_entries.track_writes_in_incoming_transfer(
+        self.writes_received_ahead_of_log.track_writes_in_peer_record_batch(
             possible_writes,
-            self.received_dots.contiguous_vector(),
+            self.received_dots.gap_free_version_vector(),
             now,
         );
     }

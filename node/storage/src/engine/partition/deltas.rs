@@ -10,8 +10,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use sojourn_model::session::codec::excerpt::EntrySelection;
-use sojourn_model::session::{Key, Name, Session};
+use sojourn_model::session::codec::excerpt::FieldsToDecode;
+use sojourn_model::session::{Key, Session, SessionFieldName};
 
 /// The parts of a record that have changed since it was last written in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,9 +26,9 @@ pub(in crate::engine) enum ChangedRecordParts {
 /// A set of field names of one session, grouped into attributes, counters and sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::engine) struct FieldNames {
-    attributes: BTreeSet<Name>,
-    counters: BTreeSet<Name>,
-    sets: BTreeSet<Name>,
+    attributes: BTreeSet<SessionFieldName>,
+    counters: BTreeSet<SessionFieldName>,
+    sets: BTreeSet<SessionFieldName>,
 }
 
 /// How a large record differs from its last full copy in the store.
@@ -43,7 +43,7 @@ pub(in crate::engine) struct RecordDeltaState {
 /// Tracks how each large cached record differs from its full copy in the store, so that a checkpoint can
 /// write only the changed fields.
 #[derive(Debug, Default)]
-pub(super) struct DeltaTracker {
+pub(super) struct ChangedFieldTracker {
     delta_state_by_key: BTreeMap<Key, RecordDeltaState>,
 }
 
@@ -67,8 +67,8 @@ impl ChangedRecordParts {
     }
 
     fn from_session_change(fragment: &Session) -> Self {
-        EntrySelection::from_fragment(fragment)
-            .map_or(Self::WholeRecord, |parts| Self::Fields(FieldNames::from_selection(&parts)))
+        FieldsToDecode::from_fragment(fragment)
+            .map_or(Self::WholeRecord, |parts| Self::Fields(FieldNames::from_selected_fields(&parts)))
     }
 
     fn merge(&mut self, other: Self) {
@@ -81,8 +81,8 @@ impl ChangedRecordParts {
 }
 
 impl FieldNames {
-    fn from_selection(parts: &EntrySelection<'_>) -> Self {
-        let names = |names: &[&str]| names.iter().map(|name| Name::from(*name)).collect();
+    fn from_selected_fields(parts: &FieldsToDecode<'_>) -> Self {
+        let names = |names: &[&str]| names.iter().map(|name| SessionFieldName::from(*name)).collect();
         Self {
             attributes: names(&parts.attributes),
             counters: names(&parts.counters),
@@ -90,12 +90,12 @@ impl FieldNames {
         }
     }
 
-    /// Converts the names to an `EntrySelection`, which is used to decode only these fields of a record.
-    pub(in crate::engine) fn to_selection(&self) -> EntrySelection<'_> {
-        fn as_strs(names: &BTreeSet<Name>) -> Vec<&str> {
+    /// Converts the names to an `FieldsToDecode`, which is used to decode only these fields of a record.
+    pub(in crate::engine) fn to_entry_selection(&self) -> FieldsToDecode<'_> {
+        fn as_strs(names: &BTreeSet<SessionFieldName>) -> Vec<&str> {
             names.iter().map(|name| &**name).collect()
         }
-        EntrySelection {
+        FieldsToDecode {
             attributes: as_strs(&self.attributes),
             counters: as_strs(&self.counters),
             sets: as_strs(&self.sets),
@@ -122,7 +122,7 @@ impl RecordDeltaState {
     }
 }
 
-impl DeltaTracker {
+impl ChangedFieldTracker {
     /// Starts tracking which fields of a record change after it was loaded from disk. Only large records are
     /// tracked. For a small record, `delta_state` is `None` and this method does nothing.
     pub(super) fn track_loaded_record(&mut self, key: Key, delta_state: Option<RecordDeltaState>) {
@@ -155,7 +155,7 @@ impl DeltaTracker {
         if let Some(RecordDeltaState { changed_parts: ChangedRecordParts::Fields(entries), .. }) =
             self.delta_state_by_key.get_mut(key)
         {
-            entries.attributes.extend(names.map(Name::from));
+            entries.attributes.extend(names.map(SessionFieldName::from));
         }
     }
 
@@ -166,7 +166,7 @@ impl DeltaTracker {
 
     /// Takes the tracked changes of the record at `key`, so that a checkpoint can write them. If `is_large`
     /// is true, starts tracking the record again for the next checkpoint.
-    pub(super) fn take_delta_state_for_checkpoint(
+    pub(super) fn take_tracked_changes_for_checkpoint(
         &mut self,
         key: Key,
         is_large: bool,

@@ -19,43 +19,43 @@ const BLOOM_FILTER_WORD_COUNT: usize = 1 << 17;
 
 /// The number of revision counters, which let readers check without locking whether a record may have
 /// changed. Each record is hashed to one counter, so several records share a counter.
-const REVISION_COUNTER_COUNT: usize = 1 << 10;
+const RECORD_CHANGE_COUNTER_COUNT: usize = 1 << 10;
 
 /// A lock-free summary of the records that store policies and global logouts. A Bloom filter shows whether a
 /// record may contain a logout. Counters show whether a record may have changed since the caller last read
 /// it.
 #[derive(Debug)]
-pub struct GlobalPartitionFilter {
+pub struct LogoutAndPolicyChangeFilter {
     /// A Bloom filter of the keys whose records contain a logout, or lack writes that might include one.
     logout_bloom_filter: Vec<AtomicU64>,
     /// Whether all records that were on disk at startup have been added to the filter.
-    covers_all_records: AtomicBool,
-    revision_counters: Vec<AtomicU64>,
+    is_startup_scan_complete: AtomicBool,
+    record_change_counters: Vec<AtomicU64>,
 }
 
-impl Default for GlobalPartitionFilter {
+impl Default for LogoutAndPolicyChangeFilter {
     fn default() -> Self {
         let zeros = |count| std::iter::repeat_with(AtomicU64::default).take(count).collect();
         Self {
             logout_bloom_filter: zeros(BLOOM_FILTER_WORD_COUNT),
-            covers_all_records: AtomicBool::new(false),
-            revision_counters: zeros(REVISION_COUNTER_COUNT),
+            is_startup_scan_complete: AtomicBool::new(false),
+            record_change_counters: zeros(RECORD_CHANGE_COUNTER_COUNT),
         }
     }
 }
 
-impl GlobalPartitionFilter {
+impl LogoutAndPolicyChangeFilter {
     /// Checks the Bloom filter for whether the user whose record is at `key` may have logged out of any
     /// session. If this returns false, the record lists no logouts or does not exist, so it need not be read.
     pub fn may_contain_logout(&self, key: &Key) -> bool {
-        let (word, bits) = self.bloom_word_and_mask(key);
-        !self.covers_all_records.load(SeqCst) || word.load(SeqCst) & bits == bits
+        let (word, bits) = self.bloom_filter_word_and_bit_mask(key);
+        !self.is_startup_scan_complete.load(SeqCst) || word.load(SeqCst) & bits == bits
     }
 
     /// Returns a counter that increases whenever the record at `key` changes. It can also increase when other
     /// records change.
-    pub fn revision_for_key(&self, key: &Key) -> u64 {
-        self.revision_counters[key_hash(key) % REVISION_COUNTER_COUNT].load(SeqCst)
+    pub fn record_change_counter(&self, key: &Key) -> u64 {
+        self.record_change_counters[key_hash(key) % RECORD_CHANGE_COUNTER_COUNT].load(SeqCst)
     }
 
     /// Adds a scanned or changed record to the Bloom filter if it contains a logout or cannot be decoded.
@@ -69,35 +69,35 @@ impl GlobalPartitionFilter {
 
     /// Marks the record at `key` as possibly containing a logout. Call this for a record that is missing some
     /// writes, because one of them may be a logout.
-    pub(super) fn add_incomplete_record(&self, key: &Key) {
+    pub(super) fn add_record_with_missing_writes(&self, key: &Key) {
         self.add_key(key);
-        self.bump_revision(key);
+        self.mark_record_changed(key);
     }
 
-    pub(super) fn bump_revision(&self, key: &Key) {
-        self.revision_counters[key_hash(key) % REVISION_COUNTER_COUNT].fetch_add(1, SeqCst);
+    pub(super) fn mark_record_changed(&self, key: &Key) {
+        self.record_change_counters[key_hash(key) % RECORD_CHANGE_COUNTER_COUNT].fetch_add(1, SeqCst);
     }
 
     /// Signals that every record may have changed, by incrementing all change counters. This is needed when
     /// the partition drops all of its records.
-    pub(super) fn bump_all_revisions(&self) {
-        for revision in &self.revision_counters {
+    pub(super) fn mark_all_records_changed(&self) {
+        for revision in &self.record_change_counters {
             revision.fetch_add(1, SeqCst);
         }
     }
 
     /// Marks the Bloom filter as complete, once every record on disk has been scanned. Until then,
     /// `may_contain_logout` returns true for every key.
-    pub(super) fn mark_all_records_added(&self) {
-        self.covers_all_records.store(true, SeqCst);
+    pub(super) fn mark_startup_scan_complete(&self) {
+        self.is_startup_scan_complete.store(true, SeqCst);
     }
 
     fn add_key(&self, key: &Key) {
-        let (word, bits) = self.bloom_word_and_mask(key);
+        let (word, bits) = self.bloom_filter_word_and_bit_mask(key);
         word.fetch_or(bits, SeqCst);
     }
 
-    fn bloom_word_and_mask(&self, key: &Key) -> (&AtomicU64, u64) {
+    fn bloom_filter_word_and_bit_mask(&self, key: &Key) -> (&AtomicU64, u64) {
         let bits = key.0[8..11].iter().fold(0, |bits, byte| bits | 1 << (byte % 64));
         (&self.logout_bloom_filter[key_hash(key) % BLOOM_FILTER_WORD_COUNT], bits)
     }
@@ -113,26 +113,26 @@ mod tests {
     use super::*;
 
     fn key(number: u32) -> Key {
-        Key::global(&[7; 32], "test", &[&number.to_string()])
+        Key::derive_for_cluster_wide_record(&[7; 32], "test", &[&number.to_string()])
     }
 
     #[test]
     fn rules_out_keys_only_when_complete_and_never_incomplete_records() {
-        let filter = GlobalPartitionFilter::default();
-        (0..1_000).for_each(|number| filter.add_incomplete_record(&key(number)));
+        let filter = LogoutAndPolicyChangeFilter::default();
+        (0..1_000).for_each(|number| filter.add_record_with_missing_writes(&key(number)));
         filter.add_record_if_it_has_logout(&key(1_000), &Bytes::from_static(b"malformed"));
         let may_end = || (0..5_000).filter(|number| filter.may_contain_logout(&key(*number)));
         assert_eq!(may_end().count(), 5_000);
-        filter.mark_all_records_added();
+        filter.mark_startup_scan_complete();
         assert!(may_end().eq(0..=1_000));
     }
 
     #[test]
     fn every_change_increments_the_revision() {
-        let filter = GlobalPartitionFilter::default();
-        filter.bump_revision(&key(1));
-        filter.add_incomplete_record(&key(1));
-        filter.bump_all_revisions();
-        assert_eq!((filter.revision_for_key(&key(1)), filter.revision_for_key(&key(2))), (3, 1));
+        let filter = LogoutAndPolicyChangeFilter::default();
+        filter.mark_record_changed(&key(1));
+        filter.add_record_with_missing_writes(&key(1));
+        filter.mark_all_records_changed();
+        assert_eq!((filter.record_change_counter(&key(1)), filter.record_change_counter(&key(2))), (3, 1));
     }
 }

@@ -21,18 +21,18 @@ pub(in crate::engine) struct WriteOutcome {
 /// A compact form of `WriteOutcome`. The common case, a logged create or update, is stored without a heap
 /// allocation.
 #[derive(Debug)]
-enum CompactWriteOutcome {
-    LoggedCreateOrUpdate {
+enum PackedWriteOutcome {
+    InlineCreateOrUpdate {
         is_create: bool,
-        replica: ReplicaId,
-        incarnation: u32,
+        accepting_replica: ReplicaId,
+        node_incarnation: u32,
         seq: u64,
         log_block_number: u64,
     },
     Boxed(Box<WriteOutcome>),
 }
 
-impl CompactWriteOutcome {
+impl PackedWriteOutcome {
     fn new(outcome: WriteOutcome) -> Self {
         match outcome {
             WriteOutcome {
@@ -40,11 +40,12 @@ impl CompactWriteOutcome {
                 dot: Some(dot),
                 log_block_number: Some(log_block_number),
             } => {
-                let Dot { origin: Origin { replica, incarnation }, seq } = dot;
-                Self::LoggedCreateOrUpdate {
+                let Dot { origin: Origin { replica: accepting_replica, incarnation: node_incarnation }, seq } =
+                    dot;
+                Self::InlineCreateOrUpdate {
                     is_create: outcome.reply == Reply::Created,
-                    replica,
-                    incarnation,
+                    accepting_replica,
+                    node_incarnation,
                     seq,
                     log_block_number,
                 }
@@ -55,13 +56,20 @@ impl CompactWriteOutcome {
 
     fn to_outcome(&self) -> WriteOutcome {
         match *self {
-            Self::LoggedCreateOrUpdate { is_create, replica, incarnation, seq, log_block_number } => {
-                WriteOutcome {
-                    reply: if is_create { Reply::Created } else { Reply::Updated },
-                    dot: Some(Dot { origin: Origin { replica, incarnation }, seq }),
-                    log_block_number: Some(log_block_number),
-                }
-            }
+            Self::InlineCreateOrUpdate {
+                is_create,
+                accepting_replica,
+                node_incarnation,
+                seq,
+                log_block_number,
+            } => WriteOutcome {
+                reply: if is_create { Reply::Created } else { Reply::Updated },
+                dot: Some(Dot {
+                    origin: Origin { replica: accepting_replica, incarnation: node_incarnation },
+                    seq,
+                }),
+                log_block_number: Some(log_block_number),
+            },
             Self::Boxed(ref other) => (**other).clone(),
         }
     }
@@ -71,7 +79,7 @@ impl CompactWriteOutcome {
 struct IdempotencyCacheEntry {
     request_hash: u128,
     recorded_at_ms: u64,
-    outcome: CompactWriteOutcome,
+    outcome: PackedWriteOutcome,
 }
 
 /// The outcomes of a partition's recent idempotent writes, limited by count and by age.
@@ -84,12 +92,12 @@ pub(in crate::engine) struct IdempotencyCache {
     entries: VecDeque<IdempotencyCacheEntry>,
     /// The ID of the oldest cache entry. Entries get consecutive IDs as they are inserted, and the IDs wrap
     /// around.
-    oldest_entry_serial: u32,
+    oldest_entry_id: u32,
     /// A hash index that maps a request hash to the ID of its cache entry.
     ///
     /// The table is never iterated, so its order cannot affect determinism. A client that provokes hash
     /// collisions can at worst make a lookup compare every entry once.
-    entry_serials_by_request_hash: HashTable<u32>,
+    entry_ids_by_request_hash: HashTable<u32>,
     entries_max: usize,
     entry_age_max_ms: u64,
 }
@@ -98,8 +106,8 @@ impl IdempotencyCache {
     pub(in crate::engine) fn new(entries_max: usize, entry_age_max_ms: u64) -> Self {
         Self {
             entries: VecDeque::new(),
-            oldest_entry_serial: 0,
-            entry_serials_by_request_hash: HashTable::new(),
+            oldest_entry_id: 0,
+            entry_ids_by_request_hash: HashTable::new(),
             entries_max,
             entry_age_max_ms,
         }
@@ -118,9 +126,9 @@ impl IdempotencyCache {
         now_ms: u64,
     ) -> Option<WriteOutcome> {
         self.remove_expired(now_ms);
-        let item = |number: &u32| self.entries.get(number.wrapping_sub(self.oldest_entry_serial) as usize);
+        let item = |number: &u32| self.entries.get(number.wrapping_sub(self.oldest_entry_id) as usize);
         let found = self
-            .entry_serials_by_request_hash
+            .entry_ids_by_request_hash
             .iter_hash(request_hash as u64)
             .filter_map(item)
             .find(|item| item.request_hash == request_hash);
@@ -138,19 +146,17 @@ impl IdempotencyCache {
         while self.entries.len() >= self.entries_max {
             self.remove_oldest();
         }
-        let Self { entries, oldest_entry_serial, entry_serials_by_request_hash, .. } = self;
-        let number = oldest_entry_serial.wrapping_add(entries.len() as u32);
+        let Self { entries, oldest_entry_id, entry_ids_by_request_hash, .. } = self;
+        let number = oldest_entry_id.wrapping_add(entries.len() as u32);
         entries.push_back(IdempotencyCacheEntry {
             request_hash,
             recorded_at_ms: now_ms,
-            outcome: CompactWriteOutcome::new(outcome),
+            outcome: PackedWriteOutcome::new(outcome),
         });
         let hash = |number: &u32| {
-            entries
-                .get(number.wrapping_sub(*oldest_entry_serial) as usize)
-                .map_or(0, |it| it.request_hash as u64)
+            entries.get(number.wrapping_sub(*oldest_entry_id) as usize).map_or(0, |it| it.request_hash as u64)
         };
-        entry_serials_by_request_hash.insert_unique(request_hash as u64, number, hash);
+        entry_ids_by_request_hash.insert_unique(request_hash as u64, number, hash);
     }
 
     fn remove_expired(&mut self, now_ms: u64) {
@@ -166,12 +172,12 @@ impl IdempotencyCache {
     fn remove_oldest(&mut self) {
         let Some(item) = self.entries.pop_front() else { return };
         if let Ok(entry) = self
-            .entry_serials_by_request_hash
-            .find_entry(item.request_hash as u64, |number| *number == self.oldest_entry_serial)
+            .entry_ids_by_request_hash
+            .find_entry(item.request_hash as u64, |number| *number == self.oldest_entry_id)
         {
             entry.remove();
         }
-        self.oldest_entry_serial = self.oldest_entry_serial.wrapping_add(1);
+        self.oldest_entry_id = self.oldest_entry_id.wrapping_add(1);
     }
 }
 
@@ -185,8 +191,7 @@ mod tests {
 
     #[test]
     fn evicts_entries_by_age_and_count() {
-        let mut window =
-            IdempotencyCache { oldest_entry_serial: u32::MAX - 1, ..IdempotencyCache::new(2, 100) };
+        let mut window = IdempotencyCache { oldest_entry_id: u32::MAX - 1, ..IdempotencyCache::new(2, 100) };
         let calls: Vec<u128> =
             (0u8..3).map(|n| IdempotencyCache::hash_request(&Key([n; 16]), b"retry")).collect();
         window.save_outcome(calls[0], outcome(), 0);
@@ -197,7 +202,7 @@ mod tests {
         }
         assert!(window.find_outcome(calls[0], 200).is_none());
         assert!(window.find_outcome(calls[1], 200).is_some());
-        assert_eq!((window.entries.len(), window.entry_serials_by_request_hash.len()), (2, 2));
+        assert_eq!((window.entries.len(), window.entry_ids_by_request_hash.len()), (2, 2));
     }
 
     #[test]

@@ -20,26 +20,29 @@ const TARGET_BUCKET_LEN: usize = 8;
 /// big-endian number.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct PartitionKeyRange {
-    first_key_prefix: u64,
+    lowest_key_leading_bits: u64,
     /// The number of leading bits that all keys of the partition have in common.
     shared_prefix_bits: u32,
 }
 
 impl PartitionKeyRange {
     /// Returns the key range of `partition`, given the number of partitions. This is the inverse of
-    /// [`Key::partition`].
+    /// [`Key::partition_for_key`].
     pub(in crate::engine) fn for_partition(partition: Partition, partition_count: u32) -> Self {
         let is_global = partition == Partition::global(partition_count);
         let (prefix, shared_prefix_bits) =
             if is_global { (u16::MAX, 16) } else { (partition.0, partition_count.ilog2()) };
-        Self { first_key_prefix: u64::from(prefix).rotate_right(shared_prefix_bits), shared_prefix_bits }
+        Self {
+            lowest_key_leading_bits: u64::from(prefix).rotate_right(shared_prefix_bits),
+            shared_prefix_bits,
+        }
     }
 
     /// Returns how far into the range `key` lies, as a fraction from 0 to 1 in units of 2^-64. Keys outside
     /// the range are clamped to its ends.
     fn fractional_position_of_key(self, key: &Key) -> u64 {
         let leading = (u128::from_be_bytes(key.0) >> 64) as u64;
-        leading.saturating_sub(self.first_key_prefix).min(u64::MAX >> self.shared_prefix_bits)
+        leading.saturating_sub(self.lowest_key_leading_bits).min(u64::MAX >> self.shared_prefix_bits)
             << self.shared_prefix_bits
     }
 }
@@ -120,17 +123,17 @@ impl<V> SortedKeyMap<V> {
     /// Returns the entries whose keys are greater than `key`, in key order. Returns all entries if `key` is
     /// `None`.
     pub(super) fn iter_after(&self, key: Option<Key>) -> impl Iterator<Item = &(Key, V)> {
-        let (bucket, at) = self.bucket_and_index_after(key);
+        let (bucket, at) = self.locate_first_entry_after(key);
         self.buckets[bucket..].iter().flatten().skip(at)
     }
 
     /// Returns the same entries as [`Self::iter_after`], with mutable values.
     pub(super) fn iter_mut_after(&mut self, key: Option<Key>) -> impl Iterator<Item = (&Key, &mut V)> {
-        let (bucket, at) = self.bucket_and_index_after(key);
+        let (bucket, at) = self.locate_first_entry_after(key);
         self.buckets[bucket..].iter_mut().flatten().skip(at).map(|(key, value)| (&*key, value))
     }
 
-    fn bucket_and_index_after(&self, key: Option<Key>) -> (usize, usize) {
+    fn locate_first_entry_after(&self, key: Option<Key>) -> (usize, usize) {
         let (bucket, at) = key.map_or((0, Err(0)), |key| self.locate_key(&key));
         (bucket, at.map_or_else(|at| at, |at| at + 1))
     }
@@ -214,8 +217,9 @@ mod tests {
     fn derived_keys_fill_buckets_evenly() {
         let names = || (0..8_000).map(|number| number.to_string());
         let sessions = names().map(|name| Key::derive(&[1; 32], "shop", &name));
-        let keys: Vec<Key> =
-            sessions.chain(names().map(|name| Key::global(&[1; 32], "user", &[&name]))).collect();
+        let keys: Vec<Key> = sessions
+            .chain(names().map(|name| Key::derive_for_cluster_wide_record(&[1; 32], "user", &[&name])))
+            .collect();
         for (partition, count) in [(0, 1), (1, 1), (0, 8), (5, 8), (7, 8), (8, 8)] {
             let mut map = SortedKeyMap::new(PartitionKeyRange::for_partition(Partition(partition), count));
             for key in keys.iter().filter(|key| key.partition(count) == Partition(partition)) {

@@ -14,10 +14,10 @@ pub(in crate::engine) enum CacheLookup {
     Absent,
     /// The local copy of the record was lost, for example to disk corruption. The record must not be used
     /// until its full state is fetched from a peer.
-    Quarantined,
+    LostAwaitingRepair,
     /// The record is not cached, and must be read from the store. The partition's current eviction count is
     /// included, so that the caller can detect an eviction during that read, which may make its result stale.
-    CacheMiss { eviction_count_at_miss: u64 },
+    CacheMiss { evictions_before_disk_read: u64 },
 }
 
 /// The result of reading a record from the store.

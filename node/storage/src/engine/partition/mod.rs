@@ -28,20 +28,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sojourn_model::session::codec::patch::Patch;
+use sojourn_model::session::codec::patch::EncodedRecordPatch;
 use sojourn_model::session::{Key, VersionVector};
 
-pub(super) use cache::{CACHE_SLOT_OVERHEAD_BYTES, SLOTS_EXAMINED_PER_EVICTION_MAX};
-pub(crate) use global_filter::GlobalPartitionFilter;
+pub(super) use cache::{CACHE_EVICTION_CANDIDATES_MAX, CACHE_SLOT_OVERHEAD_BYTES};
+pub(crate) use global_filter::LogoutAndPolicyChangeFilter;
 pub(super) use key_map::PartitionKeyRange;
 pub(super) use lookup::{CacheLookup, LoadedRecord, StoreReadOutcome};
 pub(super) use snapshot::{CheckpointSnapshot, DirtyRecord};
 
 use super::digest::{PartitionDigest, hash_record};
 use super::log::LogIndex;
-use ahead_of_log::WritesAwaitingLogEntries;
+use ahead_of_log::WritesReceivedAheadOfLog;
 use cache::CacheSlot;
-use deltas::{ChangedRecordParts, DeltaTracker};
+use deltas::{ChangedFieldTracker, ChangedRecordParts};
 use digest_rebuild::DigestRebuild;
 use eviction_history::EvictionHistory;
 use idempotency::IdempotencyCache;
@@ -52,7 +52,7 @@ use vectors::ReceivedDots;
 
 /// A record of at least this many bytes is not hashed after every change. It is hashed only when the
 /// partition's digest is next requested.
-const LAZY_HASH_RECORD_BYTES_MIN: usize = 4 << 10;
+const DEFERRED_HASHING_THRESHOLD_BYTES: usize = 4 << 10;
 
 /// The in-memory state of one partition.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ pub(super) struct PartitionState {
     /// [`CacheSlot::is_dirty`] set.
     dirty_keys: Vec<Key>,
     dirty_bytes: usize,
-    delta_tracker: DeltaTracker,
+    changed_field_tracker: ChangedFieldTracker,
     /// The keys of the records that the current checkpoint is writing to the store.
     keys_being_checkpointed: Vec<Key>,
     /// The keys of the records that were merged with a whole record received from a peer. Such a merge is not
@@ -83,18 +83,18 @@ pub(super) struct PartitionState {
     keys_with_unlogged_writes: BTreeSet<Key>,
     is_metadata_dirty: bool,
     /// The keys of records whose full state must be fetched from a peer.
-    partial_record_keys: BTreeSet<Key>,
+    incomplete_record_keys: BTreeSet<Key>,
     /// The records that need repair because their local copy may have been lost, for example to disk
     /// corruption. Each key maps to a version vector of the writes that a peer's copy must contain to replace
     /// the lost one.
-    lost_writes_by_key: BTreeMap<Key, VersionVector>,
+    writes_needed_for_repair_by_key: BTreeMap<Key, VersionVector>,
     digest: PartitionDigest,
     /// The keys of the records that have not yet been added to `digest`, the hash of the whole partition.
     /// These records cannot be evicted until they are added, which happens by the next checkpoint.
-    keys_missing_from_digest: Vec<Key>,
+    keys_not_yet_hashed_into_digest: Vec<Key>,
     /// Lets requests check, without locking this partition, whether a user was logged out everywhere or a
     /// policy has changed. It is `Some` only in the one partition that stores user records and policies.
-    global_partition_filter: Option<Arc<GlobalPartitionFilter>>,
+    logout_and_policy_change_filter: Option<Arc<LogoutAndPolicyChangeFilter>>,
     /// The progress of recomputing `digest`, the hash of all records in the partition. `None` if no
     /// recomputation is running. While one runs, only the record count in `digest` is correct.
     digest_rebuild: Option<DigestRebuild>,
@@ -105,8 +105,8 @@ pub(super) struct PartitionState {
     /// block number.
     oldest_block_being_checkpointed: Option<u64>,
     pub(super) received_dots: ReceivedDots,
-    writes_awaiting_log_entries: WritesAwaitingLogEntries,
-    pub(super) log_index: LogIndex,
+    writes_received_ahead_of_log: WritesReceivedAheadOfLog,
+    pub(super) log_entry_locations: LogIndex,
     pub(super) idempotency_cache: IdempotencyCache,
     /// The last sequence number that this node assigned to a write before the partition moved to other nodes.
     /// It is 0 if the partition has not moved since startup. If the partition comes back, numbering continues
@@ -131,27 +131,31 @@ impl PartitionState {
             eviction_cursor: None,
             dirty_keys: Vec::new(),
             dirty_bytes: 0,
-            delta_tracker: DeltaTracker::default(),
+            changed_field_tracker: ChangedFieldTracker::default(),
             keys_being_checkpointed: Vec::new(),
             keys_with_unlogged_writes: BTreeSet::new(),
             is_metadata_dirty: false,
-            // The metadata does not say which partial records were lost on disk, so treat all of them as
+            // The metadata does not say which incomplete records were lost on disk, so treat all of them as
             // lost.
-            lost_writes_by_key: metadata.partial_record_keys.iter().map(|key| (*key, seen.clone())).collect(),
-            partial_record_keys: metadata.partial_record_keys,
+            writes_needed_for_repair_by_key: metadata
+                .incomplete_record_keys
+                .iter()
+                .map(|key| (*key, seen.clone()))
+                .collect(),
+            incomplete_record_keys: metadata.incomplete_record_keys,
             digest: metadata.digest,
-            keys_missing_from_digest: Vec::new(),
-            global_partition_filter: None,
+            keys_not_yet_hashed_into_digest: Vec::new(),
+            logout_and_policy_change_filter: None,
             digest_rebuild: metadata.needs_digest_rebuild.then(DigestRebuild::default),
             oldest_uncheckpointed_block: None,
             oldest_block_being_checkpointed: None,
             received_dots: metadata.received_dots,
-            writes_awaiting_log_entries: if sojourn_model::injected_bug!(TokenForgetsAtStart) {
-                WritesAwaitingLogEntries::default()
+            writes_received_ahead_of_log: if sojourn_model::injected_bug!(TokenForgetsAtStart) {
+                WritesReceivedAheadOfLog::default()
             } else {
                 metadata.writes_awaiting_log_entries
             },
-            log_index: LogIndex::default(),
+            log_entry_locations: LogIndex::default(),
             idempotency_cache,
             last_seq_before_partition_moved: 0,
             pending_disk_cleanup: None,
@@ -161,11 +165,11 @@ impl PartitionState {
     /// Creates and returns the lock-free filter with which requests check for user-wide logouts and policy
     /// changes. Call this only on the partition that stores users and policies, and before modifying any of
     /// its records.
-    pub(super) fn init_global_partition_filter(&mut self) -> Arc<GlobalPartitionFilter> {
-        let filter = self.global_partition_filter.insert(Arc::default());
-        self.partial_record_keys.iter().for_each(|key| filter.add_incomplete_record(key));
+    pub(super) fn init_logout_and_policy_change_filter(&mut self) -> Arc<LogoutAndPolicyChangeFilter> {
+        let filter = self.logout_and_policy_change_filter.insert(Arc::default());
+        self.incomplete_record_keys.iter().for_each(|key| filter.add_record_with_missing_writes(key));
         if self.digest.records == 0 || sojourn_model::injected_bug!(FilterIsEmptyAtStart) {
-            filter.mark_all_records_added();
+            filter.mark_startup_scan_complete();
         }
         Arc::clone(filter)
     }
@@ -176,7 +180,7 @@ impl PartitionState {
 
     /// Returns the partition's digest. First hashes any changed records that the digest does not include yet.
     pub(super) fn digest(&mut self) -> PartitionDigest {
-        for key in std::mem::take(&mut self.keys_missing_from_digest) {
+        for key in std::mem::take(&mut self.keys_not_yet_hashed_into_digest) {
             let Some(slot) = self.cache_slots.get_mut(&key) else { continue };
             slot.is_missing_from_digest = false;
             let postponed_hash = slot.encoded_record.as_ref().map_or(0, |state| hash_record(&key, state));
@@ -185,8 +189,8 @@ impl PartitionState {
         self.digest
     }
 
-    pub(super) fn partial_record_keys(&self) -> &BTreeSet<Key> {
-        &self.partial_record_keys
+    pub(super) fn incomplete_record_keys(&self) -> &BTreeSet<Key> {
+        &self.incomplete_record_keys
     }
 
     /// Returns a record's encoded state if it is cached, and marks the record as recently used. A record that
@@ -221,8 +225,8 @@ impl PartitionState {
         };
         match loaded.filter(is_current) {
             Some(LoadedRecord { read_outcome: StoreReadOutcome::Intact(state, base), .. }) => {
-                self.delta_tracker.track_loaded_record(*key, base.clone());
-                self.insert_slot(
+                self.changed_field_tracker.track_loaded_record(*key, base.clone());
+                self.insert_cache_entry(
                     *key,
                     CacheSlot {
                         encoded_record: Some(state.clone()),
@@ -236,21 +240,25 @@ impl PartitionState {
                 // Cache the absence. Otherwise, every lookup of a missing record, such as the policy of a
                 // namespace that has none, would read the disk. The slot is not marked as used, so that
                 // lookups of made-up IDs do not evict real sessions.
-                self.insert_slot(*key, CacheSlot::default());
+                self.insert_cache_entry(*key, CacheSlot::default());
                 self.classify_missing_record(key)
             }
             Some(LoadedRecord { read_outcome: StoreReadOutcome::Corrupt, .. }) => {
                 self.quarantine_corrupt_record(*key);
-                CacheLookup::Quarantined
+                CacheLookup::LostAwaitingRepair
             }
-            None => CacheLookup::CacheMiss { eviction_count_at_miss: self.eviction_count() },
+            None => CacheLookup::CacheMiss { evictions_before_disk_read: self.eviction_count() },
         }
     }
 
     /// Returns why this node has no record for `key`: `Quarantined` if the record must first be fetched from
     /// a peer, or `Absent` if it simply does not exist here.
     fn classify_missing_record(&self, key: &Key) -> CacheLookup {
-        if self.partial_record_keys.contains(key) { CacheLookup::Quarantined } else { CacheLookup::Absent }
+        if self.incomplete_record_keys.contains(key) {
+            CacheLookup::LostAwaitingRepair
+        } else {
+            CacheLookup::Absent
+        }
     }
 
     /// Replaces a record, or removes it if `state` is `None`. `old_state` must be the state that
@@ -264,22 +272,22 @@ impl PartitionState {
         is_partial: bool,
         changed: ChangedRecordParts,
     ) {
-        if let Some(filter) = &self.global_partition_filter {
-            filter.bump_revision(&key);
+        if let Some(filter) = &self.logout_and_policy_change_filter {
+            filter.mark_record_changed(&key);
             state.iter().for_each(|state| filter.add_record_if_it_has_logout(&key, state));
         }
-        self.delta_tracker.track_change(&key, changed);
+        self.changed_field_tracker.track_change(&key, changed);
         debug_assert!(self.cached_record(&key) == old_state, "the old state differs from the cached state");
         // A lost record stays partial until it is restored, regardless of what is merged into it in the
         // meantime.
-        if (is_partial || self.lost_writes_by_key.contains_key(&key)) && state.is_some() {
-            self.partial_record_keys.insert(key);
+        if (is_partial || self.writes_needed_for_repair_by_key.contains_key(&key)) && state.is_some() {
+            self.incomplete_record_keys.insert(key);
         } else {
-            self.partial_record_keys.remove(&key);
-            self.lost_writes_by_key.remove(&key);
+            self.incomplete_record_keys.remove(&key);
+            self.writes_needed_for_repair_by_key.remove(&key);
         }
         match (old_state, &state) {
-            (_, None) => self.writes_awaiting_log_entries.remove_record(&key),
+            (_, None) => self.writes_received_ahead_of_log.stop_tracking_deleted_record(&key),
             (None, Some(_)) => self.stored_key_filter.add(&key),
             (Some(_), Some(_)) => {}
         }
@@ -288,9 +296,14 @@ impl PartitionState {
 
     /// Overwrites attributes of a cached record. The buffer is patched in place unless another reference to
     /// it exists.
-    pub(super) fn patch_record<'n>(&mut self, key: Key, patch: &Patch, names: impl Iterator<Item = &'n str>) {
-        self.global_partition_filter.iter().for_each(|filter| filter.bump_revision(&key));
-        self.delta_tracker.track_overwritten_attributes(&key, names);
+    pub(super) fn patch_cached_attributes<'n>(
+        &mut self,
+        key: Key,
+        patch: &EncodedRecordPatch,
+        names: impl Iterator<Item = &'n str>,
+    ) {
+        self.logout_and_policy_change_filter.iter().for_each(|filter| filter.mark_record_changed(&key));
+        self.changed_field_tracker.track_overwritten_attributes(&key, names);
         self.update_cache_slot(key, |old_state| old_state.map(|old_state| patch.apply(old_state)));
     }
 
@@ -326,10 +339,10 @@ impl PartitionState {
         if let Some(state) = &slot.encoded_record {
             // Postpone hashing a record that is large or changes repeatedly, because only its final state
             // needs a hash.
-            if (was_dirty || state.len() >= LAZY_HASH_RECORD_BYTES_MIN)
+            if (was_dirty || state.len() >= DEFERRED_HASHING_THRESHOLD_BYTES)
                 && !std::mem::replace(&mut slot.is_missing_from_digest, true)
             {
-                self.keys_missing_from_digest.push(key);
+                self.keys_not_yet_hashed_into_digest.push(key);
             }
             self.digest.add_hash(if slot.is_missing_from_digest { 0 } else { hash_record(&key, state) });
             self.digest_rebuild
@@ -358,7 +371,7 @@ impl PartitionState {
     /// filter.
     pub(super) fn add_records_to_key_filters(&mut self, records: &[(Key, Bytes)]) {
         self.stored_key_filter.add_scanned_keys(records.iter().map(|(key, _)| key));
-        if let Some(filter) = &self.global_partition_filter {
+        if let Some(filter) = &self.logout_and_policy_change_filter {
             records.iter().for_each(|(key, state)| filter.add_record_if_it_has_logout(key, state));
         }
     }
@@ -367,7 +380,7 @@ impl PartitionState {
     /// keys. Call this only after `begin_key_filter_rebuild` and a subsequent scan of all records.
     pub(super) fn finish_key_filter_rebuild(&mut self) {
         self.stored_key_filter.finish_rebuild();
-        self.global_partition_filter.iter().for_each(|filter| filter.mark_all_records_added());
+        self.logout_and_policy_change_filter.iter().for_each(|filter| filter.mark_startup_scan_complete());
     }
 
     /// Marks a record as containing writes that are not in the log, and that only a checkpoint can make

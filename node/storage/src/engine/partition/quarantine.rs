@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use crdts::CvRDT;
-use sojourn_model::session::epoch::covers;
+use sojourn_model::session::epoch::includes_all_writes;
 use sojourn_model::session::{Key, VersionVector};
 
 use super::PartitionState;
@@ -19,11 +19,13 @@ impl PartitionState {
         self.digest.records = self.digest.records.saturating_sub(1);
         // The lost state's hash is unknown and cannot be subtracted, so the digest must be rebuilt.
         self.digest_rebuild = Some(DigestRebuild::default());
-        self.partial_record_keys.insert(key);
-        self.global_partition_filter.iter().for_each(|filter| filter.add_incomplete_record(&key));
-        self.lost_writes_by_key.insert(key, self.received_dots.highest_received_seqs());
-        self.writes_awaiting_log_entries.mark_record_lost(&key);
-        self.delta_tracker.mark_record_corrupt(key);
+        self.incomplete_record_keys.insert(key);
+        self.logout_and_policy_change_filter
+            .iter()
+            .for_each(|filter| filter.add_record_with_missing_writes(&key));
+        self.writes_needed_for_repair_by_key.insert(key, self.received_dots.highest_received_seqs());
+        self.writes_received_ahead_of_log.mark_record_lost(&key);
+        self.changed_field_tracker.mark_record_corrupt(key);
         self.update_cache_slot(key, |_| None);
     }
 
@@ -34,9 +36,11 @@ impl PartitionState {
     /// every write that this partition has received so far.
     pub(in crate::engine) fn mark_record_missing_from_transfer(&mut self, key: Key, vector: &VersionVector) {
         let seen = self.received_dots.highest_received_seqs();
-        self.lost_writes_by_key.entry(key).or_insert(seen).merge(vector.clone());
-        self.partial_record_keys.insert(key);
-        self.global_partition_filter.iter().for_each(|filter| filter.add_incomplete_record(&key));
+        self.writes_needed_for_repair_by_key.entry(key).or_insert(seen).merge(vector.clone());
+        self.incomplete_record_keys.insert(key);
+        self.logout_and_policy_change_filter
+            .iter()
+            .for_each(|filter| filter.add_record_with_missing_writes(&key));
         self.mark_metadata_changed();
     }
 
@@ -44,8 +48,9 @@ impl PartitionState {
     /// complete copy contains nothing new.
     ///
     /// Does nothing if the record is waiting for repair, for example after disk corruption.
-    pub(in crate::engine) fn mark_record_complete(&mut self, key: &Key) {
-        if !self.lost_writes_by_key.contains_key(key) && self.partial_record_keys.remove(key) {
+    pub(in crate::engine) fn mark_record_as_needing_no_repair(&mut self, key: &Key) {
+        if !self.writes_needed_for_repair_by_key.contains_key(key) && self.incomplete_record_keys.remove(key)
+        {
             self.mark_metadata_changed();
         }
     }
@@ -57,19 +62,19 @@ impl PartitionState {
     /// is repaired only by a copy with all the writes that it may have had. Peers would never resend a
     /// missing write, because this node's version vector already includes it. Accepting such a copy marks the
     /// record as repaired.
-    pub(in crate::engine) fn try_accept_peer_state(
+    pub(in crate::engine) fn try_accept_peer_copy_of_record(
         &mut self,
         key: &Key,
         covered: Option<&VersionVector>,
         now: Duration,
     ) -> bool {
-        if !self.lost_writes_by_key.contains_key(key) {
+        if !self.writes_needed_for_repair_by_key.contains_key(key) {
             return true;
         }
-        if !covered.is_some_and(|covered| self.vector_covers_lost_writes(key, covered, now)) {
+        if !covered.is_some_and(|covered| self.are_lost_writes_covered_by(key, covered, now)) {
             return false;
         }
-        self.lost_writes_by_key.remove(key);
+        self.writes_needed_for_repair_by_key.remove(key);
         true
     }
 
@@ -78,27 +83,27 @@ impl PartitionState {
     ///
     /// The copy must have every write that the lost record may have had, since any of them could be a
     /// revocation. This includes writes whose log entries have not arrived yet.
-    pub(in crate::engine) fn vector_covers_lost_writes(
+    pub(in crate::engine) fn are_lost_writes_covered_by(
         &mut self,
         key: &Key,
         vector: &VersionVector,
         now: Duration,
     ) -> bool {
-        let Some(mut lost) = self.lost_writes_by_key.get(key).cloned() else { return false };
-        self.writes_awaiting_log_entries.add_record_writes_to_vector(
+        let Some(mut lost) = self.writes_needed_for_repair_by_key.get(key).cloned() else { return false };
+        self.writes_received_ahead_of_log.extend_version_vector_for_record(
             key,
             &mut lost,
-            self.received_dots.contiguous_vector(),
+            self.received_dots.gap_free_version_vector(),
             || now,
         );
         self.received_dots.merge_retired_origins_into_one_entry(&mut lost, false);
-        covers(vector, &lost)
+        includes_all_writes(vector, &lost)
     }
 
     /// Stops waiting for a peer to send a replacement for a record that was lost on disk. Call this if the
     /// session has expired or was deleted, because no peer will then send it.
     pub(in crate::engine) fn abandon_repair(&mut self, key: Key) {
-        if self.partial_record_keys.contains(&key) && !sojourn_model::injected_bug!(OverIsWaitedFor) {
+        if self.incomplete_record_keys.contains(&key) && !sojourn_model::injected_bug!(OverIsWaitedFor) {
             self.replace_record(key, None, None, false, ChangedRecordParts::WholeRecord);
         }
     }

@@ -15,7 +15,7 @@ use super::{PartitionKeyRange, PartitionState};
 pub(in crate::engine) struct ReleasedPartitionCleanup {
     /// The number of the first log block that was started after the partition moved away. All of the
     /// partition's obsolete entries are in earlier blocks.
-    pub(in crate::engine) entries_obsolete_before_block: u64,
+    pub(in crate::engine) first_log_block_after_move: u64,
     /// The numbers of the log blocks that contain the partition's obsolete entries.
     pub(in crate::engine) blocks_to_rewrite: BTreeSet<u64>,
 }
@@ -31,7 +31,7 @@ impl PartitionState {
     pub(in crate::engine) fn reset_after_partition_moved(
         &mut self,
         origin: Origin,
-        entries_obsolete_before_block: u64,
+        first_log_block_after_move: u64,
         window: IdempotencyCache,
     ) {
         let last_seq = if sojourn_model::injected_bug!(ReleaseForgetsNumbers) {
@@ -39,28 +39,28 @@ impl PartitionState {
         } else {
             self.last_assigned_seq(&origin)
         };
-        let blocks_to_rewrite = self.log_index.block_numbers_newest_first().collect();
+        let blocks_to_rewrite = self.log_entry_locations.block_numbers_newest_first().collect();
         // Advance the eviction count, so that store reads that started before the release are treated as
         // stale.
         let evictions = self.eviction_count() + 1;
-        let filter = self.global_partition_filter.take();
+        let filter = self.logout_and_policy_change_filter.take();
         *self = Self::new(self.cache_slots.key_range(), PartitionMetadata::default(), window);
-        self.global_partition_filter = filter.inspect(|filter| filter.bump_all_revisions());
+        self.logout_and_policy_change_filter = filter.inspect(|filter| filter.mark_all_records_changed());
         (self.last_seq_before_partition_moved, self.eviction_history) =
             (last_seq, EvictionHistory::with_eviction_count(evictions));
         self.pending_disk_cleanup =
-            Some(ReleasedPartitionCleanup { entries_obsolete_before_block, blocks_to_rewrite });
+            Some(ReleasedPartitionCleanup { first_log_block_after_move, blocks_to_rewrite });
     }
 
     /// Creates the empty state for a partition that has moved to other nodes. This is used at startup if the
     /// partition's old data is not yet deleted from this disk.
-    pub(in crate::engine) fn new_for_released_partition(
+    pub(in crate::engine) fn new_for_moved_away_partition(
         range: PartitionKeyRange,
         window: IdempotencyCache,
-        entries_obsolete_before_block: u64,
+        first_log_block_after_move: u64,
     ) -> Self {
         let leftovers =
-            ReleasedPartitionCleanup { entries_obsolete_before_block, blocks_to_rewrite: BTreeSet::new() };
+            ReleasedPartitionCleanup { first_log_block_after_move, blocks_to_rewrite: BTreeSet::new() };
         Self {
             pending_disk_cleanup: Some(leftovers),
             ..Self::new(range, PartitionMetadata::default(), window)
@@ -75,11 +75,11 @@ impl PartitionState {
 
     /// Returns whether the partition's entries in the log block `block` are obsolete, because the partition
     /// moved to other nodes after they were written. If so, queues the block for cleanup.
-    pub(in crate::engine) fn queue_block_for_cleanup_if_obsolete(&mut self, block: u64) -> bool {
+    pub(in crate::engine) fn queue_log_block_cleanup_if_obsolete(&mut self, block: u64) -> bool {
         let leftovers = self
             .pending_disk_cleanup
             .as_mut()
-            .filter(|leftovers| block < leftovers.entries_obsolete_before_block);
+            .filter(|leftovers| block < leftovers.first_log_block_after_move);
         leftovers.map(|leftovers| leftovers.blocks_to_rewrite.insert(block)).is_some()
     }
 
@@ -94,14 +94,15 @@ impl PartitionState {
     pub(in crate::engine) fn has_data(&self) -> bool {
         let is_empty = self.digest.records == 0
             && self.received_dots.highest_received_seqs().dots.is_empty()
-            && self.partial_record_keys.is_empty();
+            && self.incomplete_record_keys.is_empty();
         self.pending_disk_cleanup.is_none() && !is_empty
     }
 
     /// Returns the highest sequence number that this node has assigned to a write in this partition since
     /// startup. `local_origin` must identify this node's current incarnation.
     pub(in crate::engine) fn last_assigned_seq(&self, local_origin: &Origin) -> u64 {
-        self.last_seq_before_partition_moved.max(self.received_dots.contiguous_vector().get(local_origin))
+        self.last_seq_before_partition_moved
+            .max(self.received_dots.gap_free_version_vector().get(local_origin))
     }
 
     /// Estimates the total size of the partition's records in bytes from the cached ones. Returns `None` if

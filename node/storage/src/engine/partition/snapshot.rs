@@ -52,7 +52,7 @@ impl PartitionState {
         let digest = self.digest();
         self.oldest_block_being_checkpointed = self.oldest_uncheckpointed_block.take();
         let slots = &mut self.cache_slots;
-        let deltas = &mut self.delta_tracker;
+        let deltas = &mut self.changed_field_tracker;
         let snapshot_record = |key: &Key| {
             let encoded_record = slots.get_mut(key).and_then(|slot| {
                 // The slot stays pinned until `finish_checkpoint`, because the store still has the old state.
@@ -63,7 +63,7 @@ impl PartitionState {
                 encoded_record.as_ref().is_some_and(|encoded_record| encoded_record.len() >= base_bytes_min);
             DirtyRecord {
                 key: *key,
-                delta_state: deltas.take_delta_state_for_checkpoint(*key, is_large),
+                delta_state: deltas.take_tracked_changes_for_checkpoint(*key, is_large),
                 encoded_record,
             }
         };
@@ -73,8 +73,8 @@ impl PartitionState {
             &self.received_dots,
             digest,
             needs_digest_rebuild,
-            &self.partial_record_keys,
-            &self.writes_awaiting_log_entries,
+            &self.incomplete_record_keys,
+            &self.writes_received_ahead_of_log,
             now,
         );
         Some(CheckpointSnapshot { dirty_records, encoded_metadata })
@@ -86,7 +86,7 @@ impl PartitionState {
     pub(in crate::engine) fn finish_checkpoint(&mut self, deltas: Vec<(Key, FieldNames)>) {
         self.oldest_block_being_checkpointed = None;
         for (key, entries) in deltas {
-            self.delta_tracker.on_delta_written(&key, entries);
+            self.changed_field_tracker.on_delta_written(&key, entries);
         }
         for key in std::mem::take(&mut self.keys_being_checkpointed) {
             let Some(slot) = self.cache_slots.get_mut(&key).filter(|slot| !slot.is_dirty) else { continue };
@@ -97,7 +97,7 @@ impl PartitionState {
                 slot.encoded_record = Some(Vec::from(state).into());
             }
             if slot.encoded_record.is_none() {
-                self.evict_slot(&key);
+                self.evict_cached_record(&key);
             }
         }
     }
@@ -153,7 +153,7 @@ mod tests {
         partition.finish_checkpoint(Vec::new());
         partition.on_checkpoint_synced();
         for _ in 0..8 {
-            partition.try_evict_one_record();
+            partition.free_bytes_by_evicting_one_record();
         }
         assert_eq!(Vec::from_iter(partition.cached_records_after(None)), [(rewritten, Some("new".into()))]);
         assert!(

@@ -10,10 +10,10 @@ use sojourn_model::session::Key;
 const WORDS_PER_BLOCK: usize = 8;
 /// The capacity of a Bloom filter, in keys per cache-line-sized block. Once the average reaches this value, a
 /// larger filter is added for further keys.
-const KEYS_PER_BLOCK_MAX: usize = 48;
+const KEYS_PER_BLOOM_FILTER_BLOCK_MAX: usize = 48;
 const BITS_SET_PER_KEY: u32 = 7;
 /// The factor by which each new Bloom filter layer is larger than the previous one.
-const LAYER_GROWTH_FACTOR: usize = 4;
+const BLOOM_LAYER_GROWTH_FACTOR: usize = 4;
 
 /// A Bloom filter of a partition's stored keys. A removed key stays in the filter until the next rebuild.
 #[derive(Debug)]
@@ -60,9 +60,9 @@ impl StoredKeyFilter {
 
     /// Starts rebuilding the Bloom filter of the keys on disk, sized for about `record_count` keys.
     pub(super) fn begin_rebuild(&mut self, record_count: u64) {
-        let blocks = usize::try_from(record_count).unwrap_or_default() / KEYS_PER_BLOCK_MAX + 1;
+        let blocks = usize::try_from(record_count).unwrap_or_default() / KEYS_PER_BLOOM_FILTER_BLOCK_MAX + 1;
         self.filter_being_rebuilt =
-            Some(ScalableBloomFilter(vec![BloomLayer::new(blocks + blocks / LAYER_GROWTH_FACTOR)]));
+            Some(ScalableBloomFilter(vec![BloomLayer::new(blocks + blocks / BLOOM_LAYER_GROWTH_FACTOR)]));
     }
 
     /// Adds scanned keys to the filter that is being rebuilt.
@@ -88,10 +88,12 @@ impl ScalableBloomFilter {
         if self.may_contain(key) {
             return;
         }
-        let is_full =
-            self.0.last().is_none_or(|last| last.key_count >= last.blocks.len() * KEYS_PER_BLOCK_MAX);
+        let is_full = self
+            .0
+            .last()
+            .is_none_or(|last| last.key_count >= last.blocks.len() * KEYS_PER_BLOOM_FILTER_BLOCK_MAX);
         if is_full {
-            let blocks = self.0.last().map_or(1, |last| last.blocks.len() * LAYER_GROWTH_FACTOR);
+            let blocks = self.0.last().map_or(1, |last| last.blocks.len() * BLOOM_LAYER_GROWTH_FACTOR);
             self.0.push(BloomLayer::new(blocks));
         }
         if let Some(last) = self.0.last_mut() {
@@ -106,12 +108,12 @@ impl BloomLayer {
     }
 
     fn may_contain(&self, key: &Key) -> bool {
-        let (block, mut bits) = self.bit_positions(key);
+        let (block, mut bits) = self.block_index_and_bit_masks(key);
         self.blocks.get(block).is_some_and(|block| bits.all(|(word, bit)| block[word] & bit != 0))
     }
 
     fn add(&mut self, key: &Key) {
-        let (block, bits) = self.bit_positions(key);
+        let (block, bits) = self.block_index_and_bit_masks(key);
         if let Some(block) = self.blocks.get_mut(block) {
             bits.for_each(|(word, bit)| block[word] |= bit);
             self.key_count += 1;
@@ -120,7 +122,7 @@ impl BloomLayer {
 
     /// Returns the index of the block for `key`, and the word index and mask of each of the key's bits in
     /// that block. The positions come directly from the key, which is already a hash.
-    fn bit_positions(&self, key: &Key) -> (usize, impl Iterator<Item = (usize, u64)> + use<>) {
+    fn block_index_and_bit_masks(&self, key: &Key) -> (usize, impl Iterator<Item = (usize, u64)> + use<>) {
         let hash = u128::from_be_bytes(key.0);
         let upper = (hash >> 64) as u32 as usize;
         let lower = hash as u64;

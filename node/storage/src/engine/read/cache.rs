@@ -4,8 +4,8 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::engine::partition::{CACHE_SLOT_OVERHEAD_BYTES, PartitionState, SLOTS_EXAMINED_PER_EVICTION_MAX};
-use crate::engine::shared::{EngineShared, PartitionCell};
+use crate::engine::partition::{CACHE_EVICTION_CANDIDATES_MAX, CACHE_SLOT_OVERHEAD_BYTES, PartitionState};
+use crate::engine::shared::{EngineShared, SharedPartitionState};
 
 /// The maximum number of partitions from which one request tries to evict a record.
 const EVICTION_ATTEMPTS_PER_REQUEST_MAX: usize = 4;
@@ -16,14 +16,14 @@ impl EngineShared {
     ///
     /// Modified records cannot be evicted until they are on disk. If the cache stays well over its limit,
     /// this therefore requests a checkpoint.
-    pub(in crate::engine) fn evict_a_few_records(&self, cell: &PartitionCell) {
+    pub(in crate::engine) fn evict_a_few_records(&self, cell: &SharedPartitionState) {
         let mut cell = cell;
         for _ in 0..EVICTION_ATTEMPTS_PER_REQUEST_MAX {
             if self.cache_bytes.load(Ordering::Relaxed) <= self.config.cache_bytes_max() {
                 return;
             }
-            self.with_partition_lock(cell, PartitionState::try_evict_one_record);
-            cell = self.next_eviction_partition().unwrap_or(cell);
+            self.with_partition_lock(cell, PartitionState::free_bytes_by_evicting_one_record);
+            cell = self.next_partition_to_evict_from().unwrap_or(cell);
         }
         // Leave a small excess to later requests. The database rewrites a whole page even for one record, so
         // back-to-back checkpoints would cost several times as much.
@@ -38,20 +38,20 @@ impl EngineShared {
         // The CLOCK algorithm may need two passes over all records to find those that were not used recently.
         let records = self.cache_bytes.load(Ordering::Relaxed) / CACHE_SLOT_OVERHEAD_BYTES;
         let failed_attempts_max =
-            2 * (records / SLOTS_EXAMINED_PER_EVICTION_MAX + 2 * self.partition_cells.len());
+            2 * (records / CACHE_EVICTION_CANDIDATES_MAX + 2 * self.partition_states.len());
         let mut failed_attempts = 0;
         while self.cache_bytes.load(Ordering::Relaxed) > self.config.cache_bytes_max()
             && failed_attempts < failed_attempts_max
         {
-            let Some(cell) = self.next_eviction_partition() else { return };
-            let freed = self.with_partition_lock(cell, PartitionState::try_evict_one_record);
+            let Some(cell) = self.next_partition_to_evict_from() else { return };
+            let freed = self.with_partition_lock(cell, PartitionState::free_bytes_by_evicting_one_record);
             failed_attempts = if freed == 0 { failed_attempts + 1 } else { 0 };
         }
     }
 
-    fn next_eviction_partition(&self) -> Option<&PartitionCell> {
+    fn next_partition_to_evict_from(&self) -> Option<&SharedPartitionState> {
         let next = self.next_eviction_partition_index.fetch_add(1, Ordering::Relaxed)
-            % self.partition_cells.len().max(1);
-        self.partition_cells.get(next)
+            % self.partition_states.len().max(1);
+        self.partition_states.get(next)
     }
 }

@@ -5,26 +5,26 @@ use std::time::Duration;
 use sojourn_model::session::{Key, VersionVector};
 
 use crate::engine::Engine;
-use crate::engine::error::CausalTokenPending;
+use crate::engine::error::ReplicaBehindCausalToken;
 
 impl Engine {
     /// Waits until the record for `key` is at least as new as the version vector `wanted`. The missing writes
     /// can arrive through the replication log, or in a copy of the record from a peer.
     ///
     /// # Errors
-    /// Returns [`CausalTokenPending`] if the writes do not arrive within `timeout`.
+    /// Returns [`ReplicaBehindCausalToken`] if the writes do not arrive within `timeout`.
     pub async fn wait_for_writes(
         &self,
         key: &Key,
         wanted: &VersionVector,
         timeout: Duration,
-    ) -> Result<(), CausalTokenPending> {
-        let (_, cell) = self.shared.partition_cell_for_key(key).map_err(|_| CausalTokenPending)?;
+    ) -> Result<(), ReplicaBehindCausalToken> {
+        let (_, cell) = self.shared.partition_cell_for_key(key).map_err(|_| ReplicaBehindCausalToken)?;
         let has_writes =
             || cell.state.lock().is_record_up_to_date(key, wanted, self.shared.env.clock.wall_ms());
         let wait = async {
             loop {
-                let advanced = cell.vector_advanced_notify.notified();
+                let advanced = cell.version_vector_advanced_notify.notified();
                 tokio::pin!(advanced);
                 // Register before checking, so that a vector advance in between is not missed.
                 advanced.as_mut().enable();
@@ -40,7 +40,7 @@ impl Engine {
         if has_writes() {
             return Ok(());
         }
-        tokio::time::timeout(timeout, wait).await.map_err(|_| CausalTokenPending)
+        tokio::time::timeout(timeout, wait).await.map_err(|_| ReplicaBehindCausalToken)
     }
 }
 
@@ -52,7 +52,7 @@ impl Engine {
         key: &Key,
         wanted: &VersionVector,
         timeout: Duration,
-    ) -> Result<(), CausalTokenPending> {
+    ) -> Result<(), ReplicaBehindCausalToken> {
         self.wait_for_writes(key, wanted, timeout).await
     }
 }

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use sojourn_model::session::{Origin, Partition};
 
 use crate::engine::Engine;
-use crate::engine::log::{ConsecutiveEntries, LogBlock, LogEntry, read_block};
+use crate::engine::log::{ConsecutiveLogEntries, LogBlock, LogEntry, read_block};
 use crate::engine::shared::EngineShared;
 
 /// The maximum number of log blocks that one `Engine::read_log` call reads.
-const BLOCKS_PER_PAGE_MAX: usize = 256;
+const BLOCKS_PER_LOG_READ_MAX: usize = 256;
 
 /// A range of log entries that one origin (node incarnation) wrote in one partition. It includes the sequence
 /// numbers where `after_seq < seq <= last_seq`.
@@ -26,7 +26,7 @@ pub struct LogRange {
     /// The sequence number just before the range (exclusive).
     pub after_seq: u64,
     /// The last sequence number in the range (inclusive).
-    pub last_seq: u64,
+    pub last_seq_inclusive: u64,
 }
 
 /// One size-limited page of entries from the requested [`LogRange`]s.
@@ -43,7 +43,7 @@ pub struct LogPage {
     /// them.
     pub partitions_with_truncated_log: Vec<Partition>,
     /// Whether the page reached its size limit, so that more entries may remain.
-    pub is_full: bool,
+    pub has_reached_size_limit: bool,
 }
 
 /// Collects the page of log entries that one [`Engine::read_log`] call returns.
@@ -52,13 +52,13 @@ struct LogPageBuilder<'a> {
     page: LogPage,
     page_bytes: usize,
     /// For each log block number, the requested entries to read next from that block.
-    next_entries_by_block: BTreeMap<u64, NextEntriesByOrigin>,
+    entries_to_read_by_block_number: BTreeMap<u64, UnreadLogEntriesByRange>,
 }
 
 /// The read position in each requested range of the log. The key is the partition and the node incarnation
 /// that wrote the entries. The value is the entries to read next, and the sequence number at which the range
 /// ends.
-type NextEntriesByOrigin = BTreeMap<(Partition, Origin), (ConsecutiveEntries, u64)>;
+type UnreadLogEntriesByRange = BTreeMap<(Partition, Origin), (ConsecutiveLogEntries, u64)>;
 
 impl Engine {
     /// Reads about `bytes_max` bytes of entries from `ranges`, oldest block first. Returns at least one entry
@@ -69,18 +69,18 @@ impl Engine {
             engine,
             page: LogPage::default(),
             page_bytes: 0,
-            next_entries_by_block: BTreeMap::new(),
+            entries_to_read_by_block_number: BTreeMap::new(),
         };
         ranges.iter().for_each(|range| reader.queue_next_entries(*range));
-        for _ in 0..BLOCKS_PER_PAGE_MAX {
-            let Some((number, runs)) = reader.next_entries_by_block.pop_first() else { break };
+        for _ in 0..BLOCKS_PER_LOG_READ_MAX {
+            let Some((number, runs)) = reader.entries_to_read_by_block_number.pop_first() else { break };
             let block = engine.load_log_block(number).await;
             reader.copy_entries_from_block(block.as_deref(), runs, bytes_max);
-            if reader.page.is_full {
+            if reader.page.has_reached_size_limit {
                 break;
             }
         }
-        reader.page.is_full |= !reader.next_entries_by_block.is_empty();
+        reader.page.has_reached_size_limit |= !reader.entries_to_read_by_block_number.is_empty();
         reader.page.partitions_with_truncated_log.sort_unstable();
         reader.page.partitions_with_truncated_log.dedup();
         reader.page
@@ -90,27 +90,33 @@ impl Engine {
 impl LogPageBuilder<'_> {
     /// Finds the log block that contains the next entries of a range, and queues those entries for reading.
     /// If they are no longer in the log, adds the partition to `partitions_with_truncated_log`.
-    fn queue_next_entries(&mut self, LogRange { partition, origin, after_seq, last_seq }: LogRange) {
+    fn queue_next_entries(
+        &mut self,
+        LogRange { partition, origin, after_seq, last_seq_inclusive }: LogRange,
+    ) {
         let Some(cell) = self.engine.partition_cell(partition) else {
             return self.page.partitions_with_truncated_log.push(partition);
         };
         let state = cell.state.lock();
-        let last = state.received_dots.contiguous_vector().get(&origin).min(last_seq);
+        let last = state.received_dots.gap_free_version_vector().get(&origin).min(last_seq_inclusive);
         if last <= after_seq {
-            self.page.last_seq_read.insert((partition, origin), last_seq);
+            self.page.last_seq_read.insert((partition, origin), last_seq_inclusive);
             return;
         }
         let first =
             state.received_dots.next_received_seq(origin, after_seq + 1).filter(|first| *first <= last);
         match first.and_then(|first| {
-            state.log_index.first_entry_run_from_seq(&origin, first).filter(|run| run.first_seq == first)
+            state
+                .log_entry_locations
+                .next_consecutive_entries(&origin, first)
+                .filter(|run| run.first_seq == first)
         }) {
             Some(run) => {
-                let run = ConsecutiveEntries { last_seq: run.last_seq.min(last), ..run };
-                self.next_entries_by_block
+                let run = ConsecutiveLogEntries { last_seq: run.last_seq.min(last), ..run };
+                self.entries_to_read_by_block_number
                     .entry(run.block_number)
                     .or_default()
-                    .insert((partition, origin), (run, last_seq));
+                    .insert((partition, origin), (run, last_seq_inclusive));
             }
             None => self.page.partitions_with_truncated_log.push(partition),
         }
@@ -122,31 +128,36 @@ impl LogPageBuilder<'_> {
     fn copy_entries_from_block(
         &mut self,
         block: Option<&LogBlock>,
-        mut runs: NextEntriesByOrigin,
+        mut runs: UnreadLogEntriesByRange,
         bytes_max: usize,
     ) {
         for entry in block.into_iter().flat_map(LogBlock::entries) {
             let range_key = (entry.record_key.partition(self.engine.config.partition_count), entry.origin);
-            let is_next = |(run, _): &&mut (ConsecutiveEntries, u64)| {
+            let is_next = |(run, _): &&mut (ConsecutiveLogEntries, u64)| {
                 run.first_seq == entry.seq && run.first_seq <= run.last_seq
             };
             let Some((run, _)) = runs.get_mut(&range_key).filter(is_next) else { continue };
             self.page_bytes += entry.memory_bytes();
             // Always accept the first entry, so that an entry larger than `bytes_max` cannot stall catch-up.
             if self.page_bytes > bytes_max && !self.page.entries.is_empty() {
-                self.page.is_full = true;
+                self.page.has_reached_size_limit = true;
                 return;
             }
             run.first_seq += 1;
             self.page.last_seq_read.insert(range_key, entry.seq);
             self.page.entries.push(entry.to_entry());
         }
-        for ((partition, origin), (run, last_seq)) in runs {
+        for ((partition, origin), (run, last_seq_inclusive)) in runs {
             if run.first_seq <= run.last_seq {
                 // The block was deleted or rewritten after the index was read.
                 self.page.partitions_with_truncated_log.push(partition);
-            } else if run.last_seq < last_seq {
-                self.queue_next_entries(LogRange { partition, origin, after_seq: run.last_seq, last_seq });
+            } else if run.last_seq < last_seq_inclusive {
+                self.queue_next_entries(LogRange {
+                    partition,
+                    origin,
+                    after_seq: run.last_seq,
+                    last_seq_inclusive,
+                });
             }
         }
     }

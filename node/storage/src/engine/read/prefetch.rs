@@ -21,9 +21,9 @@ const PREFETCH_BYTES_PER_RECORD_MAX: usize = 1 << 10;
 impl Engine {
     /// Loads the lock of the key's partition into the CPU cache. Call this before [`Self::prefetch_records`],
     /// which takes that lock. This is only a performance hint.
-    pub fn prefetch_partition_lock(&self, key: &Key) {
+    pub fn warm_cpu_cache_for_partition_lock(&self, key: &Key) {
         prefetch_index(
-            &self.shared.partition_cells,
+            &self.shared.partition_states,
             key.partition(self.shared.config.partition_count).0.into(),
         );
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use sojourn_model::session::{Key, VersionVector};
-use sojourn_model::step::StepError;
+use sojourn_model::step::SessionCommandError;
 
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
@@ -26,7 +26,7 @@ impl Engine {
     /// reference count increment.
     ///
     /// # Errors
-    /// Returns [`StepError::Partial`] if the record was lost on disk and must be fetched from a peer. Returns
+    /// Returns [`SessionCommandError::Partial`] if the record was lost on disk and must be fetched from a peer. Returns
     /// [`EngineError::Store`] if the record is not cached and the disk fails.
     pub async fn read(&self, key: Key) -> Result<Option<Record>, EngineError> {
         let shared = &self.shared;
@@ -36,7 +36,10 @@ impl Engine {
         // in the meantime, the loaded state may be stale and is read again.
         loop {
             let (lookup, vector) = shared.with_partition_lock(cell, |state| {
-                (state.look_up_record(&key, loaded.as_ref()), shared.writes_visible_in_record(state, &key))
+                (
+                    state.look_up_record(&key, loaded.as_ref()),
+                    shared.causal_token_vector_for_record(state, &key),
+                )
             });
             match lookup {
                 CacheLookup::Found(state) => {
@@ -46,9 +49,11 @@ impl Engine {
                     return Ok(Some(Record { state, vector }));
                 }
                 CacheLookup::Absent => return Ok(None),
-                CacheLookup::Quarantined => return Err(EngineError::Refused(StepError::Partial)),
-                CacheLookup::CacheMiss { eviction_count_at_miss } => {
-                    loaded = Some(shared.load_record(key, eviction_count_at_miss).await?)
+                CacheLookup::LostAwaitingRepair => {
+                    return Err(EngineError::Refused(SessionCommandError::Partial));
+                }
+                CacheLookup::CacheMiss { evictions_before_disk_read } => {
+                    loaded = Some(shared.load_record(key, evictions_before_disk_read).await?)
                 }
             }
         }
@@ -57,12 +62,12 @@ impl Engine {
     /// Returns a record's encoded state without waiting for the disk, and without the version vector that
     /// [`Self::try_read`] computes. Returns `Some(None)` if the record does not exist, and `None` if the
     /// caller must use `read` instead.
-    pub fn try_read_encoded_state(&self, key: Key) -> Option<Option<Bytes>> {
+    pub fn try_read_record_from_cache(&self, key: Key) -> Option<Option<Bytes>> {
         let (_, cell) = self.shared.partition_cell_for_key(&key).ok()?;
         match self.shared.with_partition_lock(cell, |state| state.look_up_record(&key, None)) {
             CacheLookup::Found(state) => Some(Some(state)),
             CacheLookup::Absent => Some(None),
-            CacheLookup::CacheMiss { .. } | CacheLookup::Quarantined => None,
+            CacheLookup::CacheMiss { .. } | CacheLookup::LostAwaitingRepair => None,
         }
     }
 
@@ -83,18 +88,18 @@ impl Engine {
     }
 
     /// Reads a record without waiting for the disk. Returns `Some(None)` if the record does not exist, and
-    /// `None` if the caller must use [`Self::read`] instead.
+    /// `None` if the caller must use [`Self::from_view`] instead.
     #[must_use]
-    pub fn try_read(&self, key: Key) -> Option<Option<Record>> {
+    pub fn read_if_in_memory(&self, key: Key) -> Option<Option<Record>> {
         let shared = &self.shared;
         let (_, cell) = shared.partition_cell_for_key(&key).ok()?;
         let look_up_with_vector = |state: &mut PartitionState| {
-            (state.look_up_record(&key, None), shared.writes_visible_in_record(state, &key))
+            (state.look_up_record(&key, None), shared.causal_token_vector_for_record(state, &key))
         };
         match shared.with_partition_lock(cell, look_up_with_vector) {
             (CacheLookup::Found(state), vector) => Some(Some(Record { state, vector })),
             (CacheLookup::Absent, _) => Some(None),
-            (CacheLookup::CacheMiss { .. } | CacheLookup::Quarantined, _) => None,
+            (CacheLookup::CacheMiss { .. } | CacheLookup::LostAwaitingRepair, _) => None,
         }
     }
 }
@@ -102,11 +107,11 @@ impl Engine {
 impl EngineShared {
     /// Returns a version vector that covers every write that a reader of the record at `key` may have seen,
     /// for use in a causal token.
-    pub(in crate::engine) fn writes_visible_in_record(
+    pub(in crate::engine) fn causal_token_vector_for_record(
         &self,
         partition: &mut PartitionState,
         key: &Key,
     ) -> VersionVector {
-        partition.writes_visible_in_record(key, || self.env.clock.monotonic())
+        partition.causal_token_vector_for_record(key, || self.env.clock.monotonic())
     }
 }

@@ -84,8 +84,10 @@ impl EngineShared {
                 (state.has_uncached_records(), state.eviction_count())
             };
             let StoredRecordPage { records, corrupt_keys, last_scanned_key } = if has_uncached_records {
-                self.run_store_operation(move |shared| shared.read_stored_page(partition, after, items_max))
-                    .await?
+                self.run_store_operation(move |shared| {
+                    shared.read_record_page_from_disk(partition, after, items_max)
+                })
+                .await?
             } else {
                 StoredRecordPage::default()
             };
@@ -94,7 +96,8 @@ impl EngineShared {
             let page = self.with_partition_lock(cell, |state| {
                 // Read the page again if a record in its range may have been evicted since the store read.
                 // That record could have been changed and checkpointed, which would make this page stale.
-                if state.may_have_evicted_in_range(after, last_scanned_key, eviction_count_before_read) {
+                if state.may_have_evicted_record_in_range(after, last_scanned_key, eviction_count_before_read)
+                {
                     return None;
                 }
                 // Quarantine corrupt records now. If no peer still has such a record, nothing would ever read
@@ -138,7 +141,7 @@ impl EngineShared {
     }
 
     /// Reads the next page of records from the store, blocking on disk I/O.
-    fn read_stored_page(
+    fn read_record_page_from_disk(
         &self,
         partition: Partition,
         after: Option<Key>,

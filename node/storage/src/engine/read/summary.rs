@@ -10,9 +10,9 @@ impl Engine {
     /// incarnation), it has the sequence number up to which all entries were received. It stops before an
     /// entry that was recently rejected as invalid, so that a peer resends that entry.
     #[must_use]
-    pub fn advertised_vector(&self, partition: Partition) -> VersionVector {
+    pub fn version_vector_for_peers(&self, partition: Partition) -> VersionVector {
         self.shared.partition_cell(partition).map_or_else(VersionVector::new, |cell| {
-            cell.state.lock().received_dots.advertised_vector(self.shared.env.clock.wall_ms())
+            cell.state.lock().received_dots.version_vector_for_peers(self.shared.env.clock.wall_ms())
         })
     }
 
@@ -30,10 +30,10 @@ impl Engine {
     ///
     /// Also returns the old node incarnations that have been pruned from the vector.
     #[must_use]
-    pub fn contiguous_vector(&self, partition: Partition) -> (VersionVector, RetiredOrigins) {
+    pub fn gap_free_version_vector(&self, partition: Partition) -> (VersionVector, RetiredOrigins) {
         self.shared.partition_cell(partition).map_or_else(Default::default, |cell| {
             let vectors = &cell.state.lock().received_dots;
-            let mut contiguous_dots = vectors.contiguous_vector().clone();
+            let mut contiguous_dots = vectors.gap_free_version_vector().clone();
             contiguous_dots.dots.remove(&Origin::RETIRED);
             (contiguous_dots, vectors.retired_origins().clone())
         })
@@ -76,10 +76,10 @@ impl Engine {
 }
 
 impl Engine {
-    #[deprecated(note = "renamed to `contiguous_vector`")]
+    #[deprecated(note = "renamed to `gap_free_version_vector`")]
     #[doc(hidden)]
     pub fn held(&self, partition: Partition) -> (VersionVector, RetiredOrigins) {
-        self.contiguous_vector(partition)
+        self.gap_free_version_vector(partition)
     }
 
     #[deprecated(note = "renamed to `highest_received_seqs`")]
@@ -102,9 +102,9 @@ impl Engine {
 }
 
 impl Engine {
-    #[deprecated(note = "renamed to `advertised_vector`")]
+    #[deprecated(note = "renamed to `version_vector_for_peers`")]
     #[doc(hidden)]
     pub fn vector(&self, partition: Partition) -> VersionVector {
-        self.advertised_vector(partition)
+        self.version_vector_for_peers(partition)
     }
 }

@@ -17,7 +17,7 @@ impl Engine {
     ///
     /// # Errors
     /// Returns [`EngineError::Store`] if the disk fails.
-    pub async fn abandon_repair_if_deleted(
+    pub async fn abandon_repair_if_deleted_by_peer(
         &self,
         key: Key,
         vector: &VersionVector,
@@ -29,16 +29,16 @@ impl Engine {
             let try_abandon = |partition: &mut PartitionState| {
                 let lookup = partition.look_up_record(&key, loaded.as_ref());
                 let now = shared.env.clock.monotonic();
-                let was_deleted_by_peer = matches!(lookup, CacheLookup::Quarantined)
-                    && partition.vector_covers_lost_writes(&key, vector, now);
+                let was_deleted_by_peer = matches!(lookup, CacheLookup::LostAwaitingRepair)
+                    && partition.are_lost_writes_covered_by(&key, vector, now);
                 if was_deleted_by_peer && !sojourn_model::injected_bug!(GoneIsWaitedFor) {
                     partition.abandon_repair(key);
                 }
                 (lookup, was_deleted_by_peer)
             };
             match shared.with_partition_lock(cell, try_abandon) {
-                (CacheLookup::CacheMiss { eviction_count_at_miss }, _) => {
-                    loaded = Some(shared.load_record(key, eviction_count_at_miss).await?)
+                (CacheLookup::CacheMiss { evictions_before_disk_read }, _) => {
+                    loaded = Some(shared.load_record(key, evictions_before_disk_read).await?)
                 }
                 (_, was_deleted_by_peer) => return Ok(was_deleted_by_peer),
             }
@@ -47,9 +47,9 @@ impl Engine {
 }
 
 impl Engine {
-    #[deprecated(note = "renamed to `abandon_repair_if_deleted`")]
+    #[deprecated(note = "renamed to `abandon_repair_if_deleted_by_peer`")]
     #[doc(hidden)]
     pub async fn forgo(&self, key: Key, vector: &VersionVector) -> Result<bool, EngineError> {
-        self.abandon_repair_if_deleted(key, vector).await
+        self.abandon_repair_if_deleted_by_peer(key, vector).await
     }
 }

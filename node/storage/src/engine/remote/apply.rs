@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use sojourn_model::session::{Dot, Partition, Session};
-use sojourn_model::validate::replicated::{LocalWriteRange, newest_hlc, validate_fragment};
+use sojourn_model::validate::replicated::{LocallyAssignedWriteIds, newest_hlc, validate_fragment};
 
 use super::merge::MergeOutcome;
 use crate::engine::Engine;
@@ -18,7 +18,7 @@ use crate::engine::error::EngineError;
 use crate::engine::log::LogEntry;
 use crate::engine::partition::vectors::AddDotOutcome;
 use crate::engine::partition::{LoadedRecord, PartitionState};
-use crate::engine::shared::{EngineShared, PartitionCell};
+use crate::engine::shared::{EngineShared, SharedPartitionState};
 
 /// A log entry from a peer that failed validation. It changed no record, and must not be forwarded.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,14 +54,14 @@ pub struct AppliedEntries {
 enum ApplyEntryOutcome {
     Applied(Arc<LogEntry>),
     Duplicate,
-    DeferredForFutureTimestamp {
+    DeferredUntilClockCatchesUp {
         apply_at_ms: u64,
     },
-    Dropped,
+    DroppedWithoutApplying,
     Rejected(String),
     /// The entry's record is not cached, and must be read from the store before the next attempt.
     CacheMiss {
-        eviction_count_at_miss: u64,
+        evictions_before_disk_read: u64,
     },
 }
 
@@ -100,7 +100,7 @@ impl EngineShared {
             let dot = entry.dot();
             match self.apply_remote_entry(cell, entry, &mut applied).await? {
                 ApplyEntryOutcome::Applied(entry) => {
-                    cell.vector_advanced_notify.notify_waiters();
+                    cell.version_vector_advanced_notify.notify_waiters();
                     applied.new.push(entry);
                     applied.present.push((partition, dot));
                 }
@@ -108,12 +108,12 @@ impl EngineShared {
                 ApplyEntryOutcome::Rejected(reason) => {
                     // A rejected entry can advance the version vector without reaching the log, so wake
                     // everything that waits on the vector.
-                    cell.vector_advanced_notify.notify_waiters();
-                    self.notify_vector_change_without_entry();
+                    cell.version_vector_advanced_notify.notify_waiters();
+                    self.notify_unlogged_vector_change();
                     applied.refused.push(RejectedEntry { partition, dot, reason });
                 }
-                ApplyEntryOutcome::Dropped => applied.dropped += 1,
-                ApplyEntryOutcome::DeferredForFutureTimestamp { .. }
+                ApplyEntryOutcome::DroppedWithoutApplying => applied.dropped += 1,
+                ApplyEntryOutcome::DeferredUntilClockCatchesUp { .. }
                 | ApplyEntryOutcome::CacheMiss { .. } => {}
             }
             self.evict_a_few_records(cell);
@@ -123,7 +123,7 @@ impl EngineShared {
 
     async fn apply_remote_entry(
         self: &Arc<Self>,
-        cell: &PartitionCell,
+        cell: &SharedPartitionState,
         entry: LogEntry,
         applied: &mut AppliedEntries,
     ) -> Result<ApplyEntryOutcome, EngineError> {
@@ -132,15 +132,15 @@ impl EngineShared {
             match self.with_partition_lock(cell, |state| {
                 self.try_merge_remote_entry(state, &entry, loaded.as_ref())
             })? {
-                ApplyEntryOutcome::CacheMiss { eviction_count_at_miss } => {
-                    loaded = Some(self.load_record(entry.key, eviction_count_at_miss).await?)
+                ApplyEntryOutcome::CacheMiss { evictions_before_disk_read } => {
+                    loaded = Some(self.load_record(entry.key, evictions_before_disk_read).await?)
                 }
-                ApplyEntryOutcome::DeferredForFutureTimestamp { apply_at_ms } => {
+                ApplyEntryOutcome::DeferredUntilClockCatchesUp { apply_at_ms } => {
                     let is_deferred =
                         self.deferred_writes.lock().add(apply_at_ms, entry, self.config.held_bytes_max);
-                    self.deferred_write_notify.notify_one();
+                    self.future_dated_write_queued_notify.notify_one();
                     *(if is_deferred { &mut applied.held } else { &mut applied.dropped }) += 1;
-                    return Ok(ApplyEntryOutcome::DeferredForFutureTimestamp { apply_at_ms });
+                    return Ok(ApplyEntryOutcome::DeferredUntilClockCatchesUp { apply_at_ms });
                 }
                 outcome => return Ok(outcome),
             }
@@ -159,7 +159,7 @@ impl EngineShared {
         if partition.pending_disk_cleanup().is_some()
             || partition.received_dots.retired_origins().contains(dot.origin)
         {
-            return Ok(ApplyEntryOutcome::Dropped);
+            return Ok(ApplyEntryOutcome::DroppedWithoutApplying);
         }
         if partition.received_dots.contains(dot) {
             return Ok(ApplyEntryOutcome::Duplicate);
@@ -174,7 +174,7 @@ impl EngineShared {
             ));
         }
         if !partition.received_dots.can_track_dot(dot) {
-            return Ok(ApplyEntryOutcome::Dropped);
+            return Ok(ApplyEntryOutcome::DroppedWithoutApplying);
         }
         let fragment = match self.decode_and_validate_entry(partition, entry) {
             Ok(fragment) => fragment,
@@ -185,21 +185,26 @@ impl EngineShared {
         };
         let now_ms = self.env.clock.wall_ms();
         let hlc = newest_hlc(&fragment);
-        if self.hybrid_clock.lock().observe(hlc, now_ms, self.config.clock_offset_max_ms).is_err() {
+        if self
+            .hybrid_clock
+            .lock()
+            .observe_remote_timestamp(hlc, now_ms, self.config.clock_offset_max_ms)
+            .is_err()
+        {
             // The upper 48 bits of a timestamp are wall clock milliseconds. The entry is due once they are
             // within the allowed clock offset.
             let apply_at_ms = (hlc >> 16).saturating_sub(self.config.clock_offset_max_ms);
-            return Ok(ApplyEntryOutcome::DeferredForFutureTimestamp { apply_at_ms });
+            return Ok(ApplyEntryOutcome::DeferredUntilClockCatchesUp { apply_at_ms });
         }
-        if let Some(patch) = self.build_merge_patch(partition, &entry.key, &fragment) {
+        if let Some(patch) = self.build_patch_for_replicated_write(partition, &entry.key, &fragment) {
             let apply = |partition: &mut PartitionState| {
                 self.apply_merge_patch(partition, entry.key, patch, &fragment)
             };
             return self.append_and_apply_entry(partition, entry, hlc, apply);
         }
         let change = match self.compute_merge(partition, entry.key, fragment, loaded, now_ms) {
-            Ok(MergeOutcome::CacheMiss { eviction_count_at_miss }) => {
-                return Ok(ApplyEntryOutcome::CacheMiss { eviction_count_at_miss });
+            Ok(MergeOutcome::CacheMiss { evictions_before_disk_read }) => {
+                return Ok(ApplyEntryOutcome::CacheMiss { evictions_before_disk_read });
             }
             // Log the entry even though it changes nothing. Otherwise, its origin's sequence numbers would
             // have a gap.
@@ -228,7 +233,7 @@ impl EngineShared {
         if partition.received_dots.add(dot) != AddDotOutcome::Added {
             return Ok(ApplyEntryOutcome::Duplicate);
         }
-        partition.log_index.add_entry(dot, block);
+        partition.log_entry_locations.add_entry(dot, block);
         partition.retain_block_until_checkpoint(block);
         apply(partition);
         Ok(ApplyEntryOutcome::Applied(Arc::new(entry.clone())))
@@ -261,15 +266,15 @@ impl EngineShared {
         partition.received_dots.mark_rejected(entry.dot(), self.env.clock.wall_ms());
         partition.mark_metadata_changed();
         // The record may now be missing a write, so request its full state from peers.
-        self.partial_record_fetch_queue.push(entry.key);
+        self.incomplete_record_fetch_queue.push(entry.key);
         ApplyEntryOutcome::Rejected(reason)
     }
 
     /// Returns this node's identity as a writer (its origin), and the last sequence number that it assigned
     /// in the partition. A peer's write that claims this origin with a higher number is forged.
-    pub(super) fn local_origin_and_last_seq(&self, partition: &PartitionState) -> LocalWriteRange {
+    pub(super) fn local_origin_and_last_seq(&self, partition: &PartitionState) -> LocallyAssignedWriteIds {
         let origin = self.local_origin();
-        LocalWriteRange { origin, last_seq: partition.last_assigned_seq(&origin) }
+        LocallyAssignedWriteIds { origin, last_seq: partition.last_assigned_seq(&origin) }
     }
 }
 

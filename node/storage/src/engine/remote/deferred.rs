@@ -48,7 +48,7 @@ impl DeferredWriteQueue {
     }
 
     /// Removes and returns the entries that can be applied at the wall clock time `now_ms`.
-    pub(in crate::engine) fn take_ready_entries(&mut self, now_ms: u64) -> Vec<LogEntry> {
+    pub(in crate::engine) fn pop_entries_ready_to_apply(&mut self, now_ms: u64) -> Vec<LogEntry> {
         let later = self.entries_by_apply_time_ms.split_off(&now_ms.saturating_add(1));
         let due = std::mem::replace(&mut self.entries_by_apply_time_ms, later);
         let entries: Vec<_> = due.into_values().flatten().collect();

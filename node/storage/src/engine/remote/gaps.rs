@@ -7,7 +7,7 @@ use crate::engine::Engine;
 /// A range of log entries that a partition is missing, although it has received a later entry from the same
 /// origin (node incarnation).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Gap {
+pub struct LogGap {
     /// The partition that is missing the entries.
     pub partition: Partition,
     /// The node incarnation that wrote the missing entries.
@@ -21,12 +21,12 @@ pub struct Gap {
 impl Engine {
     /// Returns the first range of missing log entries for each partition and origin (node incarnation).
     #[must_use]
-    pub fn gaps(&self) -> Vec<Gap> {
+    pub fn log_gaps(&self) -> Vec<LogGap> {
         let mut gaps = Vec::new();
-        for (partition, cell) in (0..).map(Partition).zip(&self.shared.partition_cells) {
+        for (partition, cell) in (0..).map(Partition).zip(&self.shared.partition_states) {
             let state = cell.state.lock();
             let first_gaps = state.received_dots.first_gap_per_origin();
-            gaps.extend(first_gaps.map(|(origin, first, last)| Gap { partition, origin, first, last }));
+            gaps.extend(first_gaps.map(|(origin, first, last)| LogGap { partition, origin, first, last }));
         }
         gaps
     }
@@ -36,7 +36,7 @@ impl Engine {
     /// Also returns `true` if the entries' writer was pruned from this node's version vector, which happens
     /// only once every replica has all of its writes.
     #[must_use]
-    pub fn has_entry_in_gap(&self, gap: Gap) -> bool {
+    pub fn has_any_log_entry_in_range(&self, gap: LogGap) -> bool {
         self.shared.partition_cell(gap.partition).is_some_and(|cell| {
             let vectors = &cell.state.lock().received_dots;
             let next = vectors.next_received_seq(gap.origin, gap.first);
@@ -55,11 +55,11 @@ impl Engine {
 
     /// Advances the version vector past a range of missing log entries. Call this only if no other node has
     /// any of those entries. An entry that still arrives later is applied.
-    pub fn skip_gap(&self, gap: Gap) {
+    pub fn skip_lost_log_entries(&self, gap: LogGap) {
         let Some(cell) = self.shared.partition_cell(gap.partition) else { return };
-        let Gap { partition, origin, first, last } = gap;
+        let LogGap { partition, origin, first, last } = gap;
         let is_skipped = self.shared.with_partition_lock(cell, |state| {
-            let was_still_open = state.received_dots.skip_gap((origin, first, last));
+            let was_still_open = state.received_dots.skip_lost_log_entries((origin, first, last));
             if was_still_open {
                 state.mark_metadata_changed();
             }
@@ -75,17 +75,17 @@ impl Engine {
                 entries,
                 "entries were lost together with the node that wrote them"
             );
-            cell.vector_advanced_notify.notify_waiters();
-            self.shared.notify_vector_change_without_entry();
+            cell.version_vector_advanced_notify.notify_waiters();
+            self.shared.notify_unlogged_vector_change();
         }
     }
 }
 
 impl Engine {
-    #[deprecated(note = "renamed to `has_entry_in_gap`")]
+    #[deprecated(note = "renamed to `has_any_log_entry_in_range`")]
     #[doc(hidden)]
-    pub fn holds_any(&self, gap: Gap) -> bool {
-        self.has_entry_in_gap(gap)
+    pub fn holds_any(&self, gap: LogGap) -> bool {
+        self.has_any_log_entry_in_range(gap)
     }
 
     #[deprecated(note = "renamed to `has_rejected_or_skipped_entries`")]
@@ -94,9 +94,21 @@ impl Engine {
         self.has_rejected_or_skipped_entries(partition)
     }
 
-    #[deprecated(note = "renamed to `skip_gap`")]
+    #[deprecated(note = "renamed to `skip_lost_log_entries`")]
     #[doc(hidden)]
-    pub fn pass_over(&self, gap: Gap) {
-        self.skip_gap(gap)
+    pub fn pass_over(&self, gap: LogGap) {
+        self.skip_lost_log_entries(gap)
+    }
+}
+
+#[deprecated(note = "renamed to `LogGap`")]
+#[doc(hidden)]
+pub type Gap = LogGap;
+
+impl Engine {
+    #[deprecated(note = "renamed to `log_gaps`")]
+    #[doc(hidden)]
+    pub fn gaps(&self) -> Vec<LogGap> {
+        self.log_gaps()
     }
 }

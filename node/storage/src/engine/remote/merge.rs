@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use sojourn_model::session::codec::excerpt;
-use sojourn_model::session::codec::patch::Patch;
-use sojourn_model::session::{DecodeError, Key, Liveness, Session, SessionView};
+use sojourn_model::session::codec::patch::EncodedRecordPatch;
+use sojourn_model::session::{DecodeError, Key, Session, SessionValidity, SessionView};
 
 use crate::engine::partition::deltas::ChangedRecordParts;
 use crate::engine::partition::{CacheLookup, LoadedRecord, PartitionState};
@@ -15,7 +15,7 @@ pub(in crate::engine) struct PendingRecordChange {
     pub(in crate::engine) old_state: Option<Bytes>,
     /// The encoded state after the merge.
     pub(in crate::engine) new_state: Bytes,
-    pub(in crate::engine) is_new_state_partial: bool,
+    pub(in crate::engine) is_new_state_incomplete: bool,
     pub(in crate::engine) changed_parts: ChangedRecordParts,
     /// Whether the merge ends a live session, by revoking or expiring it. The session's content is then
     /// dropped.
@@ -30,7 +30,7 @@ pub(in crate::engine) enum MergeOutcome {
     RetentionExpired,
     /// The record is not cached, and must be read from the store before it can be merged.
     CacheMiss {
-        eviction_count_at_miss: u64,
+        evictions_before_disk_read: u64,
     },
 }
 
@@ -45,13 +45,13 @@ impl EngineShared {
         now_ms: u64,
     ) -> Result<MergeOutcome, DecodeError> {
         let existing = match partition.look_up_record(&key, loaded) {
-            CacheLookup::CacheMiss { eviction_count_at_miss } => {
-                return Ok(MergeOutcome::CacheMiss { eviction_count_at_miss });
+            CacheLookup::CacheMiss { evictions_before_disk_read } => {
+                return Ok(MergeOutcome::CacheMiss { evictions_before_disk_read });
             }
             CacheLookup::Found(existing) => Some(existing),
             // A lost record's full state is fetched from peers. Until then, incoming fragments form a partial
             // record.
-            CacheLookup::Absent | CacheLookup::Quarantined => None,
+            CacheLookup::Absent | CacheLookup::LostAwaitingRepair => None,
         };
         // Do not recreate a record that the sweep may already have deleted. An existing record is always
         // merged, because the incoming state may be a revocation.
@@ -78,7 +78,7 @@ impl EngineShared {
             existing.as_ref().map(|existing| SessionView::open(existing, &self.decode_limits)).transpose()?;
         // Deltas on disk and excerpts are valid only within the generation that they were taken from.
         let is_same_generation =
-            existing_view.is_some_and(|view| view.generation() == other.birth.generation);
+            existing_view.is_some_and(|view| view.redis_key_generation() == other.birth.redis_key_generation);
         let base = existing.as_ref().filter(|_| is_same_generation);
         let changed_parts = ChangedRecordParts::for_write(&other, base, self.config.base_bytes_min);
         let (session, new_state, was_live) = match &existing {
@@ -86,7 +86,7 @@ impl EngineShared {
                 let new_state = other.encode();
                 (other, new_state, false)
             }
-            Some(existing) if is_same_generation => self.merge_preferring_partial_decode(existing, other)?,
+            Some(existing) if is_same_generation => self.merge_with_minimal_decoding(existing, other)?,
             Some(existing) => self.merge_via_full_decode(existing, other)?,
         };
         if existing.as_ref() == Some(&new_state) {
@@ -98,12 +98,12 @@ impl EngineShared {
             Session::decode(&new_state, &self.decode_limits)?;
         }
         // Time 0 is before every deadline, so this checks only whether the session is partial.
-        let is_new_state_partial = session.liveness(0) == Liveness::Partial;
+        let is_new_state_incomplete = session.liveness(0) == SessionValidity::Partial;
         let ends_session = was_live && session.has_ended();
         Ok(MergeOutcome::Changed(PendingRecordChange {
             old_state: existing,
             new_state,
-            is_new_state_partial,
+            is_new_state_incomplete,
             changed_parts,
             ends_session,
         }))
@@ -114,7 +114,7 @@ impl EngineShared {
     ///
     /// Returns the merged session (possibly with only the affected fields), the new encoded record, and
     /// whether the session was live before the merge.
-    fn merge_preferring_partial_decode(
+    fn merge_with_minimal_decoding(
         &self,
         record: &Bytes,
         other: Session,
@@ -160,30 +160,30 @@ impl EngineShared {
     /// Builds a byte-level patch that merges the replicated write `fragment` into the cached record without
     /// decoding it. Returns `None` if the record is not cached, the write cannot be expressed as a patch, or
     /// the result would exceed the size limit.
-    pub(in crate::engine) fn build_merge_patch(
+    pub(in crate::engine) fn build_patch_for_replicated_write(
         &self,
         partition: &mut PartitionState,
         key: &Key,
         fragment: &Session,
-    ) -> Option<Patch> {
+    ) -> Option<EncodedRecordPatch> {
         let record = partition.cached_record(key)?;
-        let patch = Patch::from_fragment(record, fragment, &self.decode_limits)?;
+        let patch = EncodedRecordPatch::from_fragment(record, fragment, &self.decode_limits)?;
         (patch.patched_len(record) <= self.config.limits.session_bytes_max).then_some(patch)
     }
 
-    /// Applies a patch from [`Self::build_merge_patch`] to the cached record.
+    /// Applies a patch from [`Self::build_patch_for_replicated_write`] to the cached record.
     pub(in crate::engine) fn apply_merge_patch(
         &self,
         partition: &mut PartitionState,
         key: Key,
-        patch: Patch,
+        patch: EncodedRecordPatch,
         fragment: &Session,
     ) {
         let full_merge =
             || Some(self.merge_via_full_decode(partition.cached_record(&key)?, fragment.clone()).ok()?.1);
         let expected = self.config.verify_excerpts.then(full_merge);
         let names = fragment.body().into_iter().flat_map(|body| body.attributes.keys());
-        partition.patch_record(key, &patch, names.map(|name| &**name));
+        partition.patch_cached_attributes(key, &patch, names.map(|name| &**name));
         let is_same = expected.is_none_or(|it| it.as_ref() == partition.cached_record(&key));
         assert!(is_same, "patching differs from merging into the whole session");
     }
@@ -198,20 +198,25 @@ impl EngineShared {
         key: Key,
         change: PendingRecordChange,
     ) {
-        let PendingRecordChange { old_state, new_state, is_new_state_partial, changed_parts, ends_session } =
-            change;
+        let PendingRecordChange {
+            old_state,
+            new_state,
+            is_new_state_incomplete,
+            changed_parts,
+            ends_session,
+        } = change;
         partition.replace_record(
             key,
             old_state.as_ref(),
             Some(new_state),
-            is_new_state_partial,
+            is_new_state_incomplete,
             changed_parts,
         );
         if let Some(old_state) = old_state.filter(|_| ends_session) {
             self.ended_session_cache.insert(key, old_state, None);
         }
-        if is_new_state_partial {
-            self.partial_record_fetch_queue.push(key);
+        if is_new_state_incomplete {
+            self.incomplete_record_fetch_queue.push(key);
         }
     }
 }

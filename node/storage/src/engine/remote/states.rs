@@ -1,5 +1,5 @@
 //! Merges full record states from peers, which arrive through partition transfers, repairs and fetches of
-//! partial records.
+//! incomplete records.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use super::merge::MergeOutcome;
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
 use crate::engine::partition::PartitionState;
-use crate::engine::shared::{EngineShared, PartitionCell, unknown_partition_error};
+use crate::engine::shared::{EngineShared, SharedPartitionState, unknown_partition_error};
 
 /// What a peer guarantees about the writes in a batch of full records that it sent.
 ///
 /// The guarantee consists of up to two version vectors: `whole` is a lower bound on the included writes, and
 /// `seen` is an upper bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WriteCoverage {
+pub enum WritesInPeerRecords {
     /// The records that the peer sent may be missing any write. Only an upper bound on their writes is known.
     Unknown {
         /// An upper bound on the writes in the peer's records: they contain no write beyond this version
@@ -46,7 +46,7 @@ pub enum WriteCoverage {
     },
 }
 
-impl WriteCoverage {
+impl WritesInPeerRecords {
     fn writes_guaranteed_to_be_included(&self) -> Option<&VersionVector> {
         match self {
             Self::Unknown { .. } => None,
@@ -56,7 +56,7 @@ impl WriteCoverage {
 }
 
 /// The result of merging one full state from a peer.
-enum StateMergeOutcome {
+enum PeerRecordMergeOutcome {
     Merged,
     Rejected,
     /// The received record was not merged, because its timestamp is too far ahead of this node's clock.
@@ -71,30 +71,30 @@ impl Engine {
     /// contain all the lost writes.
     ///
     /// The peer sends empty bytes for a record that it does not have in full. If the peer is sending the
-    /// whole partition (`WriteCoverage::Partition`), this node then marks that record as incomplete, and
+    /// whole partition (`WritesInPeerRecords::Partition`), this node then marks that record as incomplete, and
     /// fetches it from other peers.
     ///
     /// # Errors
-    /// Returns [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if a record is
+    /// Returns [`SessionCommandError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if a record is
     /// malformed, invalid or belongs to another partition. Returns [`EngineError::NotReady`] if a record's
     /// timestamp is more than `clock_offset_max_ms` ahead of the wall clock, in which case a later retry may
     /// succeed. In both cases, the other records are merged, but the partition's version vector does not
     /// advance.
-    pub async fn merge_states(
+    pub async fn merge_peer_records(
         &self,
         partition: Partition,
         states: Vec<(Key, Bytes)>,
-        covered: WriteCoverage,
+        covered: WritesInPeerRecords,
     ) -> Result<(), EngineError> {
         let shared = &self.shared;
         let cell = shared.partition_cell(partition).ok_or_else(|| unknown_partition_error(partition))?;
-        if let WriteCoverage::Unknown { seen } | WriteCoverage::Partition { seen, .. } = &covered
+        if let WritesInPeerRecords::Unknown { seen } | WritesInPeerRecords::Partition { seen, .. } = &covered
             && !sojourn_model::injected_bug!(TokenForgetsTransfers)
         {
             // Record the transfer before any of its records becomes readable, because a reader's causal token
             // must cover the writes in that record.
             shared.with_partition_lock(cell, |state| {
-                state.track_writes_in_incoming_transfer(seen, shared.env.clock.monotonic())
+                state.track_writes_in_peer_record_batch(seen, shared.env.clock.monotonic())
             });
         }
         if cell.state.lock().pending_disk_cleanup().is_some() {
@@ -106,18 +106,18 @@ impl Engine {
         let mut future_count = 0usize;
         for (key, state) in states {
             shared.wait_for_write_capacity().await?;
-            if self.partition(&key) != partition {
+            if self.partition_for_key(&key) != partition {
                 rejected_count += 1;
                 continue;
             }
             if state.is_empty() {
-                shared.mark_record_missing_from_transfer(cell, key, &covered);
+                shared.queue_fetch_from_other_peers(cell, key, &covered);
                 continue;
             }
-            match shared.merge_peer_state(cell, key, &state, &covered).await? {
-                StateMergeOutcome::Merged => {}
-                StateMergeOutcome::Rejected => rejected_count += 1,
-                StateMergeOutcome::TimestampTooFarAhead => future_count += 1,
+            match shared.merge_record_from_peer(cell, key, &state, &covered).await? {
+                PeerRecordMergeOutcome::Merged => {}
+                PeerRecordMergeOutcome::Rejected => rejected_count += 1,
+                PeerRecordMergeOutcome::TimestampTooFarAhead => future_count += 1,
             }
         }
         if rejected_count > 0 {
@@ -128,7 +128,7 @@ impl Engine {
             let detail = format!("{future_count} records have timestamps too far ahead of this node's clock");
             return Err(EngineError::NotReady { detail });
         }
-        if let WriteCoverage::Partition { mut whole, .. } = covered {
+        if let WritesInPeerRecords::Partition { mut whole, .. } = covered {
             let local_origin = shared.local_origin();
             shared.with_partition_lock(cell, |state| {
                 // A peer must not advance this node's origin past the last sequence number that this node
@@ -140,8 +140,8 @@ impl Engine {
                 state.received_dots.mark_transferred_writes_received(&whole);
                 state.mark_metadata_changed();
             });
-            cell.vector_advanced_notify.notify_waiters();
-            shared.notify_vector_change_without_entry();
+            cell.version_vector_advanced_notify.notify_waiters();
+            shared.notify_unlogged_vector_change();
         }
         Ok(())
     }
@@ -149,26 +149,31 @@ impl Engine {
 
 impl EngineShared {
     /// Handles a record that the sender of a partition transfer could not supply in full, by queuing a fetch
-    /// from other peers. Does nothing unless `covered` is `WriteCoverage::Partition`.
-    fn mark_record_missing_from_transfer(&self, cell: &PartitionCell, key: Key, covered: &WriteCoverage) {
-        let WriteCoverage::Partition { whole, .. } = covered else { return };
+    /// from other peers. Does nothing unless `covered` is `WritesInPeerRecords::Partition`.
+    fn queue_fetch_from_other_peers(
+        &self,
+        cell: &SharedPartitionState,
+        key: Key,
+        covered: &WritesInPeerRecords,
+    ) {
+        let WritesInPeerRecords::Partition { whole, .. } = covered else { return };
         self.with_partition_lock(cell, |partition| partition.mark_record_missing_from_transfer(key, whole));
-        self.partial_record_fetch_queue.push(key);
+        self.incomplete_record_fetch_queue.push(key);
     }
 
-    async fn merge_peer_state(
+    async fn merge_record_from_peer(
         self: &Arc<Self>,
-        cell: &PartitionCell,
+        cell: &SharedPartitionState,
         key: Key,
         state: &Bytes,
-        covered: &WriteCoverage,
-    ) -> Result<StateMergeOutcome, EngineError> {
+        covered: &WritesInPeerRecords,
+    ) -> Result<PeerRecordMergeOutcome, EngineError> {
         let Ok(session) = Session::decode(state, &self.decode_limits) else {
-            return Ok(StateMergeOutcome::Rejected);
+            return Ok(PeerRecordMergeOutcome::Rejected);
         };
         let now_ms = self.env.clock.wall_ms();
         if sojourn_model::injected_bug!(TransferDropsRevocations) && session.body().is_none() {
-            return Ok(StateMergeOutcome::Merged);
+            return Ok(PeerRecordMergeOutcome::Merged);
         }
         let mut loaded = None;
         loop {
@@ -176,24 +181,29 @@ impl EngineShared {
             let merge = |partition: &mut PartitionState| {
                 if check_no_forged_local_writes(&session, self.local_origin_and_last_seq(partition)).is_err()
                 {
-                    return Err(StateMergeOutcome::Rejected);
+                    return Err(PeerRecordMergeOutcome::Rejected);
                 }
                 // A state with a timestamp too far in the future is not merged, and does not advance this
                 // node's clock.
                 let offset_max_ms = self.config.clock_offset_max_ms;
-                if self.hybrid_clock.lock().observe(newest_hlc(&session), now_ms, offset_max_ms).is_err() {
-                    return Err(StateMergeOutcome::TimestampTooFarAhead);
+                if self
+                    .hybrid_clock
+                    .lock()
+                    .observe_remote_timestamp(newest_hlc(&session), now_ms, offset_max_ms)
+                    .is_err()
+                {
+                    return Err(PeerRecordMergeOutcome::TimestampTooFarAhead);
                 }
                 match self.compute_merge(partition, key, session.clone(), loaded.as_ref(), now_ms) {
-                    Ok(MergeOutcome::CacheMiss { eviction_count_at_miss }) => {
-                        return Ok(Some(eviction_count_at_miss));
+                    Ok(MergeOutcome::CacheMiss { evictions_before_disk_read }) => {
+                        return Ok(Some(evictions_before_disk_read));
                     }
                     // The session's retention period has ended, so a lost copy no longer needs repair.
                     Ok(MergeOutcome::RetentionExpired) => partition.abandon_repair(key),
                     // Ignore a state that may be missing some of a lost record's writes. The record stays
                     // lost.
                     Ok(_)
-                        if !partition.try_accept_peer_state(
+                        if !partition.try_accept_peer_copy_of_record(
                             &key,
                             covered.writes_guaranteed_to_be_included(),
                             now,
@@ -202,31 +212,46 @@ impl EngineShared {
                         self.apply_record_change(partition, key, change);
                         // The log has no entry for this change, so only a checkpoint can make it durable.
                         partition.mark_record_has_unlogged_writes(key);
-                        if let WriteCoverage::EachRecord { whole, seen } = covered
+                        if let WritesInPeerRecords::EachRecord { whole, seen } = covered
                             && !sojourn_model::injected_bug!(TokenForgetsRepairs)
                         {
-                            partition.track_writes_in_merged_peer_state(key, (whole, seen), now);
+                            partition.track_writes_copied_from_peer(key, (whole, seen), now);
                         }
                     }
-                    Ok(MergeOutcome::Unchanged) if session.complete => partition.mark_record_complete(&key),
+                    Ok(MergeOutcome::Unchanged) if session.complete => {
+                        partition.mark_record_as_needing_no_repair(&key)
+                    }
                     Ok(MergeOutcome::Unchanged) => {}
-                    Err(_) => return Err(StateMergeOutcome::Rejected),
+                    Err(_) => return Err(PeerRecordMergeOutcome::Rejected),
                 }
                 Ok(None)
             };
             match self.with_partition_lock(cell, merge) {
-                Ok(Some(eviction_count_at_miss)) => {
-                    loaded = Some(self.load_record(key, eviction_count_at_miss).await?)
+                Ok(Some(evictions_before_disk_read)) => {
+                    loaded = Some(self.load_record(key, evictions_before_disk_read).await?)
                 }
                 Ok(None) => break,
                 Err(outcome) => return Ok(outcome),
             }
         }
         self.evict_a_few_records(cell);
-        Ok(StateMergeOutcome::Merged)
+        Ok(PeerRecordMergeOutcome::Merged)
     }
 }
 
-#[deprecated(note = "renamed to `WriteCoverage`")]
+#[deprecated(note = "renamed to `WritesInPeerRecords`")]
 #[doc(hidden)]
-pub type Covered = WriteCoverage;
+pub type Covered = WritesInPeerRecords;
+
+impl Engine {
+    #[deprecated(note = "renamed to `merge_peer_records`")]
+    #[doc(hidden)]
+    pub async fn merge_states(
+        &self,
+        partition: Partition,
+        states: Vec<(Key, Bytes)>,
+        covered: WritesInPeerRecords,
+    ) -> Result<(), EngineError> {
+        self.merge_peer_records(partition, states, covered).await
+    }
+}

@@ -13,7 +13,7 @@ async fn engines_with_record_ahead_of_log(one: &TestNode, two: &TestNode) -> (Ar
     run_command(&from, 2, create_command()).await.unwrap();
     let full = from.read(key(1)).await.unwrap().unwrap();
     let states = vec![(key(1), full.state)];
-    to.merge_states(Partition(0), states, record_coverage(full.vector.clone())).await.unwrap();
+    to.merge_peer_records(Partition(0), states, record_coverage(full.vector.clone())).await.unwrap();
     (from, to)
 }
 
@@ -24,7 +24,7 @@ async fn token_covers_writes_merged_ahead_of_log() {
     let (from, to) = engines_with_record_ahead_of_log(&one, &two).await;
     let read = to.read(key(1)).await.unwrap().unwrap();
     assert_eq!(
-        (read.vector.get(&from.origin()), to.advertised_vector(Partition(0)).get(&from.origin())),
+        (read.vector.get(&from.origin()), to.version_vector_for_peers(Partition(0)).get(&from.origin())),
         (3, 1)
     );
     assert_eq!(
@@ -34,7 +34,7 @@ async fn token_covers_writes_merged_ahead_of_log() {
     );
     assert_eq!(
         to.wait_for_writes(&key(2), &read.vector, Duration::ZERO).await,
-        Err(CausalTokenPending),
+        Err(ReplicaBehindCausalToken),
         "another record must not satisfy the token"
     );
     let written = run_command(&to, 1, set_attribute("c", "d")).await.unwrap().vector;
@@ -55,7 +55,7 @@ async fn token_covers_writes_ahead_of_log_after_restart() {
     let to = two.crash_and_reopen(to);
     let read = to.read(key(1)).await.unwrap().unwrap();
     assert_eq!(
-        (read.vector.get(&from.origin()), to.advertised_vector(Partition(0)).get(&from.origin())),
+        (read.vector.get(&from.origin()), to.version_vector_for_peers(Partition(0)).get(&from.origin())),
         (3, 1)
     );
     assert_eq!(
@@ -84,10 +84,12 @@ async fn corrupt_record_does_not_satisfy_token_until_restored() {
     let store_key = RecordKey { partition: Partition(0), key: key(1) }.encode();
     assert!(two.disk.flip_bit(Tree::Records, &store_key, 5));
     let to = two.open();
-    assert!(matches!(to.read(key(1)).await, Err(EngineError::Refused(StepError::Partial))));
-    assert_eq!(to.wait_for_writes(&key(1), &before, Duration::ZERO).await, Err(CausalTokenPending));
+    assert!(matches!(to.read(key(1)).await, Err(EngineError::Refused(SessionCommandError::Partial))));
+    assert_eq!(to.wait_for_writes(&key(1), &before, Duration::ZERO).await, Err(ReplicaBehindCausalToken));
     let full = from.read(key(1)).await.unwrap().unwrap();
-    to.merge_states(Partition(0), vec![(key(1), full.state)], record_coverage(full.vector)).await.unwrap();
+    to.merge_peer_records(Partition(0), vec![(key(1), full.state)], record_coverage(full.vector))
+        .await
+        .unwrap();
     assert_eq!(to.wait_for_writes(&key(1), &before, Duration::ZERO).await, Ok(()));
 }
 
@@ -108,7 +110,9 @@ async fn lost_record_is_not_restored_from_peer_missing_its_latest_writes() {
     run_command(&from, 1, revoke_command()).await.unwrap();
     let revoked = from.read(key(1)).await.unwrap().unwrap();
     let state = vec![(key(1), revoked.state)];
-    to.merge_states(Partition(0), state.clone(), record_coverage(revoked.vector.clone())).await.unwrap();
+    to.merge_peer_records(Partition(0), state.clone(), record_coverage(revoked.vector.clone()))
+        .await
+        .unwrap();
     to.shutdown().await;
     drop(to);
     let store_key = RecordKey { partition: Partition(0), key: key(1) }.encode();
@@ -117,16 +121,18 @@ async fn lost_record_is_not_restored_from_peer_missing_its_latest_writes() {
     assert!(to.read(key(1)).await.is_err());
     let live = behind.read(key(1)).await.unwrap().unwrap();
     let live_states = vec![(key(1), live.state)];
-    to.merge_states(Partition(0), live_states.clone(), record_coverage(live.vector.clone())).await.unwrap();
-    assert!(!to.abandon_repair_if_deleted(key(1), &live.vector).await.unwrap());
+    to.merge_peer_records(Partition(0), live_states.clone(), record_coverage(live.vector.clone()))
+        .await
+        .unwrap();
+    assert!(!to.abandon_repair_if_deleted_by_peer(key(1), &live.vector).await.unwrap());
     assert_eq!(
-        to.list_partial_record_keys(Partition(0), 9),
+        to.list_incomplete_record_keys(Partition(0), 9),
         [key(1)],
         "a peer that may lack the revocation must not end the repair"
     );
     advance_clock(&two, 600_000);
     assert!(
-        to.abandon_repair_if_deleted(key(1), &live.vector).await.unwrap(),
+        to.abandon_repair_if_deleted_by_peer(key(1), &live.vector).await.unwrap(),
         "the wait for the missing writes must time out"
     );
 }

@@ -37,7 +37,7 @@ async fn catch_up_reads_each_block_about_once_across_partitions() {
     let spawn = Arc::new(CountingSpawn::default());
     let engine = node.open_with_store_and_spawner(Arc::new(node.disk.open()), spawn.clone());
     let mut ranges: Vec<_> = (0..64)
-        .map(|number| LogRange { partition: Partition(number), origin, after_seq: 0, last_seq: 16 })
+        .map(|number| LogRange { partition: Partition(number), origin, after_seq: 0, last_seq_inclusive: 16 })
         .collect();
     let mut entries = 0;
     while !ranges.is_empty() {
@@ -49,7 +49,7 @@ async fn catch_up_reads_each_block_about_once_across_partitions() {
             range.after_seq =
                 page.last_seq_read.get(&(range.partition, origin)).copied().unwrap_or(range.after_seq);
         }
-        ranges.retain(|range| range.after_seq < range.last_seq);
+        ranges.retain(|range| range.after_seq < range.last_seq_inclusive);
     }
     assert_eq!(entries, 4 * 255);
     let reads = spawn.0.load(Ordering::Relaxed);

@@ -1,7 +1,7 @@
 use super::*;
 
-fn clock_verdict(state: ClockState, expected_ms: Option<i64>) -> ClockVerdict {
-    ClockVerdict { state, offset_ms: 0, expected_ms }
+fn clock_verdict(state: ClockState, expected_ms: Option<i64>) -> ClockSkewCheckResult {
+    ClockSkewCheckResult { state, offset_ms: 0, expected_ms }
 }
 
 #[tokio::test(start_paused = true)]
@@ -9,14 +9,14 @@ async fn rejects_writes_while_clock_is_out_of_sync() {
     let node = TestNode::new(1);
     let engine = node.open();
     run_command(&engine, 1, create_command()).await.unwrap();
-    let before = engine.advertised_vector(engine.partition(&key(1)));
+    let before = engine.version_vector_for_peers(engine.partition_for_key(&key(1)));
     engine.set_clock_verdict(clock_verdict(ClockState::Off, None));
     let rejected = run_command(&engine, 1, set_attribute("a", "b")).await;
     assert!(
         matches!(&rejected, Err(EngineError::NotReady { detail }) if detail.contains("clock")),
         "{rejected:?}"
     );
-    assert_eq!(engine.advertised_vector(engine.partition(&key(1))), before);
+    assert_eq!(engine.version_vector_for_peers(engine.partition_for_key(&key(1))), before);
     for state in [ClockState::Disputed, ClockState::Agreed, ClockState::Unheard, ClockState::Alone] {
         engine.set_clock_verdict(clock_verdict(state, None));
         run_command(&engine, 1, set_attribute("a", "b")).await.unwrap();
@@ -47,13 +47,13 @@ async fn sweep_deletes_nothing_while_clock_is_unverified() {
     use ClockState::{Agreed, Alone, Disputed, Off, Unheard};
     for (state, should_exist) in [(Unheard, true), (Disputed, true), (Off, true), (Agreed, false)] {
         engine.set_clock_verdict(clock_verdict(state, None));
-        engine.shared.sweep_partition(engine.partition(&key(1)), u64::MAX).await.unwrap();
+        engine.shared.sweep_expired_records(engine.partition_for_key(&key(1)), u64::MAX).await.unwrap();
         assert_eq!(engine.read(key(1)).await.unwrap().is_some(), should_exist, "{state:?}");
     }
     run_command(&engine, 2, create_command()).await.unwrap();
     node.clock.0.fetch_add(24 * 3_600_000, Ordering::Relaxed);
     engine.set_clock_verdict(clock_verdict(Alone, None));
-    engine.shared.sweep_partition(engine.partition(&key(2)), u64::MAX).await.unwrap();
+    engine.shared.sweep_expired_records(engine.partition_for_key(&key(2)), u64::MAX).await.unwrap();
     assert!(engine.read(key(2)).await.unwrap().is_none());
 }
 

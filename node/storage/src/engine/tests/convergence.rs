@@ -51,7 +51,7 @@ proptest! {
             }
             for partition in [Partition(0), Partition(1)] {
                 assert_eq!(engines[0].digest(partition), engines[1].digest(partition));
-                assert_eq!(engines[0].advertised_vector(partition), engines[1].advertised_vector(partition));
+                assert_eq!(engines[0].version_vector_for_peers(partition), engines[1].version_vector_for_peers(partition));
                 assert_eq!(recompute_digest(&engines[0], partition).await, engines[0].digest(partition));
             }
         });

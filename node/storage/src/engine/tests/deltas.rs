@@ -1,7 +1,7 @@
 //! Tests deltas, which store the changed fields of a large record next to its last full copy on disk.
 
 use proptest::prelude::*;
-use sojourn_model::session::AuthBlock;
+use sojourn_model::session::AuthState;
 
 use super::*;
 use crate::store::Tree;
@@ -88,12 +88,12 @@ async fn delta_is_deleted_with_its_record() {
     with_delta(2).await;
     advance_clock(&node, 3_600_000 + 120_000);
     trust_clock(&engine);
-    engine.shared.sweep_partition(Partition(0), engine.shared.env.clock.wall_ms()).await.unwrap();
+    engine.shared.sweep_expired_records(Partition(0), engine.shared.env.clock.wall_ms()).await.unwrap();
     checkpoint_and_evict(&engine).await;
     assert_eq!(stored_sizes(&engine, 2), [None, None]);
 
     with_delta(3).await;
-    engine.release_partitions(vec![Partition(0)]);
+    engine.delete_reassigned_partitions(vec![Partition(0)]);
     while !engine.shared.partitions_pending_cleanup().is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -115,17 +115,17 @@ async fn record_with_corrupt_delta_is_restored_from_peer() {
     assert!(one.disk.flip_bit(Tree::Deltas, &record_store_key(1), 5));
     let engine = one.open();
     assert_eq!(engine.scan(Partition(0), None, 9).await.unwrap(), []);
-    assert!(matches!(engine.read(key(1)).await, Err(EngineError::Refused(StepError::Partial))));
+    assert!(matches!(engine.read(key(1)).await, Err(EngineError::Refused(SessionCommandError::Partial))));
     let full = peer.read(key(1)).await.unwrap().unwrap();
     let states = vec![(key(1), full.state.clone())];
-    engine.merge_states(Partition(0), states, record_coverage(full.vector)).await.unwrap();
+    engine.merge_peer_records(Partition(0), states, record_coverage(full.vector)).await.unwrap();
     checkpoint_and_evict(&engine).await;
     assert!(stored_sizes(&engine, 1)[1].is_none(), "the corrupt delta must be deleted");
     assert_eq!(one.crash_and_reopen(engine).read(key(1)).await.unwrap().unwrap().state, full.state);
 }
 
 fn any_command() -> impl Strategy<Value = Command> {
-    let login = AuthBlock { principal: "ada".into(), ..AuthBlock::default() };
+    let login = AuthState { principal: "ada".into(), ..AuthState::default() };
     let login = Changes { set_auth: Some(login), ..Changes::default() };
     prop_oneof![
         8 => "[a-h]".prop_map(|name| set_attribute(&name, "value")),

@@ -102,20 +102,20 @@ async fn corrupt_record_is_quarantined_and_fetched() {
     let one = TestNode::new(1);
     let two = TestNode::new(2);
     let engine = open_with_corrupt_record(&one, 2).await;
-    let mut partial_feed = engine.subscribe_partial_record_keys();
-    assert!(matches!(engine.read(key(2)).await, Err(EngineError::Refused(StepError::Partial))));
-    assert_eq!(partial_feed.next().await, [key(2)]);
+    let mut partial_feed = engine.subscribe_incomplete_record_keys();
+    assert!(matches!(engine.read(key(2)).await, Err(EngineError::Refused(SessionCommandError::Partial))));
+    assert_eq!(partial_feed.next_record_keys().await, [key(2)]);
     assert_eq!((engine.stats().corrupt_records, engine.digest(Partition(0)).records), (1, 3));
     assert!(
         matches!(
             run_command(&engine, 2, create_command()).await,
-            Err(EngineError::Refused(StepError::Partial))
+            Err(EngineError::Refused(SessionCommandError::Partial))
         ),
         "a corrupt record must not be recreated"
     );
     assert!(matches!(
         run_command(&engine, 2, set_attribute("a", "b")).await,
-        Err(EngineError::Refused(StepError::Partial))
+        Err(EngineError::Refused(SessionCommandError::Partial))
     ));
     run_command(&engine, 4, set_attribute("a", "b")).await.unwrap();
     engine.shared.rebuild_digests().await;
@@ -126,7 +126,7 @@ async fn corrupt_record_is_quarantined_and_fetched() {
     engine.shutdown().await;
     let engine = one.crash_and_reopen(engine);
     assert_eq!(
-        engine.list_partial_record_keys(Partition(0), 9),
+        engine.list_incomplete_record_keys(Partition(0), 9),
         [key(2)],
         "the pending repair must survive a restart"
     );
@@ -134,16 +134,16 @@ async fn corrupt_record_is_quarantined_and_fetched() {
     let states = vec![(key(2), full.state)];
     let too_old = record_coverage(VersionVector::new());
     for covered in [unknown_coverage(), too_old] {
-        engine.merge_states(Partition(0), states.clone(), covered).await.unwrap();
+        engine.merge_peer_records(Partition(0), states.clone(), covered).await.unwrap();
         assert_eq!(
-            engine.list_partial_record_keys(Partition(0), 9),
+            engine.list_incomplete_record_keys(Partition(0), 9),
             [key(2)],
             "a state that may lack the lost writes must not end the repair"
         );
     }
-    engine.merge_states(Partition(0), states, record_coverage(full.vector)).await.unwrap();
+    engine.merge_peer_records(Partition(0), states, record_coverage(full.vector)).await.unwrap();
     run_command(&engine, 2, set_attribute("a", "b")).await.unwrap();
-    assert!(engine.list_partial_record_keys(Partition(0), 9).is_empty());
+    assert!(engine.list_incomplete_record_keys(Partition(0), 9).is_empty());
     engine.shared.rebuild_digests().await;
     assert_eq!(engine.digest(Partition(0)), recompute_digest(&engine, Partition(0)).await);
 }
@@ -153,30 +153,30 @@ async fn abandons_repair_once_up_to_date_peer_has_deleted_record() {
     let one = TestNode::new(1);
     let engine = open_with_corrupt_record(&one, 2).await;
     assert!(
-        !engine.abandon_repair_if_deleted(key(2), &VersionVector::new()).await.unwrap(),
+        !engine.abandon_repair_if_deleted_by_peer(key(2), &VersionVector::new()).await.unwrap(),
         "there must be no repair to abandon before the loss is detected"
     );
-    assert!(matches!(engine.read(key(2)).await, Err(EngineError::Refused(StepError::Partial))));
+    assert!(matches!(engine.read(key(2)).await, Err(EngineError::Refused(SessionCommandError::Partial))));
     let lost = engine.highest_received_seqs(Partition(0));
     let mut older = lost.clone();
     older.dots.values_mut().for_each(|seq| *seq -= 1);
     assert!(
-        !engine.abandon_repair_if_deleted(key(2), &older).await.unwrap(),
+        !engine.abandon_repair_if_deleted_by_peer(key(2), &older).await.unwrap(),
         "a lagging peer must not cause the repair to be abandoned"
     );
     assert!(
-        !engine.abandon_repair_if_deleted(key(1), &lost).await.unwrap(),
+        !engine.abandon_repair_if_deleted_by_peer(key(1), &lost).await.unwrap(),
         "an intact record must have no repair to abandon"
     );
-    assert_eq!(engine.list_partial_record_keys(Partition(0), 9), [key(2)]);
+    assert_eq!(engine.list_incomplete_record_keys(Partition(0), 9), [key(2)]);
 
     engine.shutdown().await;
     let engine = one.crash_and_reopen(engine);
     assert!(
-        engine.abandon_repair_if_deleted(key(2), &lost).await.unwrap(),
+        engine.abandon_repair_if_deleted_by_peer(key(2), &lost).await.unwrap(),
         "the repair must be abandoned even after a restart"
     );
-    assert!(engine.list_partial_record_keys(Partition(0), 9).is_empty());
+    assert!(engine.list_incomplete_record_keys(Partition(0), 9).is_empty());
     assert!(engine.read(key(2)).await.unwrap().is_none());
     engine.shared.rebuild_digests().await;
     assert_eq!(engine.digest(Partition(0)), recompute_digest(&engine, Partition(0)).await);
@@ -193,8 +193,8 @@ async fn does_not_abandon_repair_after_new_fragment_arrives() {
     let lost = engine.highest_received_seqs(Partition(0));
     run_command(&peer, 2, set_attribute("a", "b")).await.unwrap();
     engine.apply_remote_entries(all_log_entries(&peer).await).await.unwrap();
-    assert!(!engine.abandon_repair_if_deleted(key(2), &lost).await.unwrap());
-    assert_eq!(engine.list_partial_record_keys(Partition(0), 9), [key(2)]);
+    assert!(!engine.abandon_repair_if_deleted_by_peer(key(2), &lost).await.unwrap());
+    assert_eq!(engine.list_incomplete_record_keys(Partition(0), 9), [key(2)]);
 }
 
 #[tokio::test]
@@ -205,28 +205,28 @@ async fn corrupt_record_awaits_repair_until_retention_ends() {
     let engine = open_with_corrupt_record(&one, 2).await;
     let peer = two.open();
     peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
-    assert!(matches!(engine.read(key(2)).await, Err(EngineError::Refused(StepError::Partial))));
+    assert!(matches!(engine.read(key(2)).await, Err(EngineError::Refused(SessionCommandError::Partial))));
     let full = peer.read(key(2)).await.unwrap().unwrap();
     let fetch = || {
         let states = vec![(key(2), full.state.clone())];
-        engine.merge_states(Partition(0), states, record_coverage(VersionVector::new()))
+        engine.merge_peer_records(Partition(0), states, record_coverage(VersionVector::new()))
     };
     advance_clock(&one, LIFETIME_PLUS_MARGIN_MS);
     trust_clock(&engine);
     fetch().await.unwrap();
     assert_eq!(
-        engine.list_partial_record_keys(Partition(0), 9),
+        engine.list_incomplete_record_keys(Partition(0), 9),
         [key(2)],
         "the repair must stay pending within the clock skew margin"
     );
     advance_clock(&one, 1);
     fetch().await.unwrap();
-    assert!(engine.list_partial_record_keys(Partition(0), 9).is_empty());
+    assert!(engine.list_incomplete_record_keys(Partition(0), 9).is_empty());
     assert!(engine.read(key(2)).await.unwrap().is_none());
     engine.persist().await.unwrap();
     let engine = one.crash_and_reopen(engine);
     assert!(
-        engine.list_partial_record_keys(Partition(0), 9).is_empty()
+        engine.list_incomplete_record_keys(Partition(0), 9).is_empty()
             && engine.read(key(2)).await.unwrap().is_none()
     );
     run_command(&engine, 2, create_command()).await.unwrap();
@@ -247,13 +247,13 @@ async fn accepts_peer_entry_for_locally_corrupt_record() {
     assert_eq!((applied.refused.len(), applied.new.len()), (0, 1));
     assert_eq!(engine.stats().corrupt_records, 1);
     assert_eq!(
-        engine.list_partial_record_keys(Partition(0), 9),
+        engine.list_incomplete_record_keys(Partition(0), 9),
         [key(2)],
         "a record with only a fragment must be listed as partial"
     );
     let full = peer.read(key(2)).await.unwrap().unwrap();
     let covered = record_coverage(full.vector);
-    engine.merge_states(Partition(0), vec![(key(2), full.state)], covered).await.unwrap();
+    engine.merge_peer_records(Partition(0), vec![(key(2), full.state)], covered).await.unwrap();
     engine.shared.rebuild_digests().await;
     assert_eq!(engine.digest(Partition(0)), peer.digest(Partition(0)));
 }
@@ -275,7 +275,7 @@ async fn torn_write_crash_preserves_a_prefix_of_writes() {
             }
             if round % 4 == 0 {
                 let block = engine.shared.log.newest_block_number().unwrap();
-                engine.shared.log.wait_until_written(block).await.unwrap();
+                engine.shared.log.wait_until_block_written(block).await.unwrap();
             }
             if round % 10 == seed % 10 {
                 engine.shared.run_checkpoint().await.unwrap();
@@ -295,7 +295,7 @@ async fn torn_write_crash_preserves_a_prefix_of_writes() {
         for partition in [Partition(0), Partition(1)] {
             assert_eq!(recompute_digest(&engine, partition).await, engine.digest(partition), "seed {seed}");
         }
-        let received_count: u64 = engine.advertised_vector(Partition(0)).dots.values().sum();
+        let received_count: u64 = engine.version_vector_for_peers(Partition(0)).dots.values().sum();
         assert_eq!(all_log_entries(&engine).await.len() as u64, received_count, "seed {seed}");
         run_command(&engine, 1, set_attribute("round", "after")).await.unwrap();
     }
@@ -306,15 +306,15 @@ async fn timestamps_stay_monotonic_across_restart() {
     let node = TestNode::new(1);
     let mut engine = node.open();
     engine.execute(key(1), create_command(), &synced_options()).await.unwrap();
-    let mut last = engine.shared.hybrid_clock.lock().last();
+    let mut last = engine.shared.hybrid_clock.lock().last_timestamp();
     for back_ms in [1, 1_000, 6 * 3_600_000] {
         // The crash loses this write locally, but peers may already have its timestamp.
         run_command(&engine, 1, set_attribute("a", "b")).await.unwrap();
-        last = last.max(engine.shared.hybrid_clock.lock().last());
+        last = last.max(engine.shared.hybrid_clock.lock().last_timestamp());
         node.clock.0.fetch_sub(back_ms, Ordering::Relaxed);
         engine = node.crash_and_reopen(engine);
         engine.execute(key(1), set_attribute("a", "c"), &synced_options()).await.unwrap();
-        let stamp = engine.shared.hybrid_clock.lock().last();
+        let stamp = engine.shared.hybrid_clock.lock().last_timestamp();
         assert!(stamp > last, "clock set back {back_ms} ms: {stamp} must follow {last}");
         last = stamp;
         assert_eq!(read_attribute(&engine, 1, "a").await.unwrap(), "c");
@@ -358,7 +358,7 @@ async fn disk_failure_stops_writes_even_if_request_was_canceled() {
     let node = TestNode::new(1);
     let engine = node.open();
     run_command(&engine, 1, create_command()).await.unwrap();
-    let partition = engine.partition(&key(1));
+    let partition = engine.partition_for_key(&key(1));
     let origin = engine.origin();
     engine.shutdown().await;
     drop(engine);
@@ -400,7 +400,7 @@ async fn failed_checkpoint_stops_writes() {
 
 #[tokio::test]
 async fn encrypted_store_with_corrupt_values_opens_and_serves_reads() {
-    use crate::store::keys::{BlockKey, RecordKey, StoreKey};
+    use crate::store::keys::{LogBlockKey, RecordKey, StoreKey};
     use crate::store::{Store, Tree};
     let node = TestNode::new(1);
     let engine = node.open_encrypted();
@@ -411,7 +411,7 @@ async fn encrypted_store_with_corrupt_values_opens_and_serves_reads() {
     drop(engine);
     let store_key = RecordKey { partition: Partition(0), key: key(3) }.encode();
     assert!(node.disk.flip_bit(Tree::Records, &store_key, 200));
-    let last = node.disk.open().last_before(Tree::Log, &BlockKey::upper_bound()).unwrap().unwrap().0;
+    let last = node.disk.open().last_before(Tree::Log, &LogBlockKey::upper_bound()).unwrap().unwrap().0;
     assert!(node.disk.flip_bit(Tree::Log, &last, 200));
     let engine = node.open_encrypted();
     let keys: Vec<Key> =
@@ -421,7 +421,7 @@ async fn encrypted_store_with_corrupt_values_opens_and_serves_reads() {
     engine.shared.rebuild_digests().await;
     assert_eq!(engine.digest(Partition(0)), recompute_digest(&engine, Partition(0)).await);
     assert_eq!(engine.digest(Partition(0)).records, 4);
-    assert!(matches!(engine.read(key(3)).await, Err(EngineError::Refused(StepError::Partial))));
+    assert!(matches!(engine.read(key(3)).await, Err(EngineError::Refused(SessionCommandError::Partial))));
 }
 
 /// Returns an engine that has merged session 1's revoked state from a peer without its log entry. Also
@@ -433,8 +433,8 @@ async fn open_with_merged_revocation(node: &TestNode) -> (Arc<Engine>, Bytes) {
     peer.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
     run_command(&peer, 1, revoke_command()).await.unwrap();
     let state = peer.read(key(1)).await.unwrap().unwrap().state;
-    let partition = engine.partition(&key(1));
-    engine.merge_states(partition, vec![(key(1), state.clone())], unknown_coverage()).await.unwrap();
+    let partition = engine.partition_for_key(&key(1));
+    engine.merge_peer_records(partition, vec![(key(1), state.clone())], unknown_coverage()).await.unwrap();
     (engine, state)
 }
 
@@ -448,7 +448,7 @@ async fn command_waiting_for_checkpoint_can_be_canceled() {
     }
     assert_eq!(run_command(&engine, 1, revoke_command()).await.unwrap().dot, None);
     assert!(
-        !engine.shared.partition_cells[0].state.lock().record_has_unlogged_writes(&key(1)),
+        !engine.shared.partition_states[0].state.lock().record_has_unlogged_writes(&key(1)),
         "the record must have no unlogged writes"
     );
 }
@@ -596,7 +596,7 @@ async fn large_checkpoint_writes_every_partition_group() {
     }
     engine.persist().await.unwrap();
     assert!(
-        engine.shared.partition_cells.iter().all(|cell| cell
+        engine.shared.partition_states.iter().all(|cell| cell
             .state
             .lock()
             .oldest_block_needed_for_recovery()

@@ -1,6 +1,6 @@
 //! Tests that an idle session lapses only when no replica knows of a later touch.
 
-use sojourn_model::session::Liveness;
+use sojourn_model::session::SessionValidity;
 
 use super::*;
 
@@ -15,7 +15,7 @@ async fn read_metadata(engine: &Engine, number: u8) -> Bytes {
     engine.read_session_metadata(key(number)).await.unwrap().unwrap()
 }
 
-fn liveness(state: &Bytes, now_ms: u64) -> Liveness {
+fn liveness(state: &Bytes, now_ms: u64) -> SessionValidity {
     SessionView::open(state, &DecodeLimits::default()).unwrap().liveness(now_ms)
 }
 
@@ -35,13 +35,13 @@ async fn open_with_idle_session() -> (TestNode, Arc<Engine>) {
 async fn sweep_reports_only_idle_sessions_that_have_not_lapsed() {
     let (_, engine) = open_with_idle_session().await;
     run_command(&engine, 3, create_command()).await.unwrap();
-    let partition = engine.partition(&key(1));
+    let partition = engine.partition_for_key(&key(1));
     let mut idle = engine.subscribe_idle_session_keys();
-    engine.shared.sweep_partition(partition, u64::MAX).await.unwrap();
-    assert_eq!(idle.next().await, [key(1)]);
+    engine.shared.sweep_expired_records(partition, u64::MAX).await.unwrap();
+    assert_eq!(idle.next_record_keys().await, [key(1)]);
     assert!(engine.expire_session_if_idle(key(1), &[]).await.unwrap());
-    engine.shared.sweep_partition(partition, u64::MAX).await.unwrap();
-    let again = tokio::time::timeout(Duration::from_secs(1), idle.next()).await;
+    engine.shared.sweep_expired_records(partition, u64::MAX).await.unwrap();
+    let again = tokio::time::timeout(Duration::from_secs(1), idle.next_record_keys()).await;
     assert!(again.is_err(), "an expired session must not be reported again: {again:?}");
 }
 
@@ -62,7 +62,7 @@ async fn namespace_usage_counts_sessions_until_they_end() {
     assert_eq!(engine.namespace_usage(&namespace).sessions, 2);
     assert!(engine.namespace_usage(&namespace).bytes > 20);
     // A principal's record does not count as a session.
-    let user = Key::global(&[7; 32], "principal", &["ada"]);
+    let user = Key::derive_for_cluster_wide_record(&[7; 32], "principal", &["ada"]);
     engine.execute(user, create_command(), &ExecuteOptions::default()).await.unwrap();
     assert_eq!(engine.namespace_usage(&namespace).sessions, 2);
     engine.persist().await.unwrap();
@@ -70,7 +70,7 @@ async fn namespace_usage_counts_sessions_until_they_end() {
     trust_clock(&engine);
     let sweep = async || {
         for partition in engine.config().partitions() {
-            engine.shared.sweep_partition(partition, u64::MAX).await.unwrap();
+            engine.shared.sweep_expired_records(partition, u64::MAX).await.unwrap();
         }
         engine.namespace_usage(&namespace).sessions
     };
@@ -88,28 +88,28 @@ async fn lapse_drops_content_and_keeps_record_until_absolute_deadline() {
     assert!(before.len() > 500 && after.len() < 100, "{} of {} bytes are left", after.len(), before.len());
     assert_eq!(
         liveness(&after, START_MS),
-        Liveness::Expired,
+        SessionValidity::Expired,
         "the session must be expired regardless of the clock"
     );
-    assert_eq!(engine.final_state(&key(1)), Some(before.clone()));
+    assert_eq!(engine.last_live_state(&key(1)), Some(before.clone()));
     assert!(
         !engine.expire_session_if_idle(key(1), &[]).await.unwrap(),
         "a session must not be expired twice"
     );
     assert!(matches!(
         run_command(&engine, 1, Command::Touch).await,
-        Err(EngineError::Refused(StepError::Expired))
+        Err(EngineError::Refused(SessionCommandError::Expired))
     ));
     assert!(matches!(
         run_command(&engine, 1, create_command()).await,
-        Err(EngineError::Refused(StepError::Revoked))
+        Err(EngineError::Refused(SessionCommandError::Revoked))
     ));
     engine.persist().await.unwrap();
     let engine = node.crash_and_reopen(engine);
     trust_clock(&engine);
     assert_eq!(read_state(&engine, 1).await, after, "the expiry must be persisted");
     advance_clock(&node, IDLE_TIMEOUT_MS + REMOVAL_MARGIN_MS + 1);
-    engine.shared.sweep_partition(engine.partition(&key(1)), u64::MAX).await.unwrap();
+    engine.shared.sweep_expired_records(engine.partition_for_key(&key(1)), u64::MAX).await.unwrap();
     assert!(engine.read(key(1)).await.unwrap().is_none());
 }
 
@@ -160,16 +160,19 @@ async fn session_lapses_by_its_latest_idle_timeout() {
             .expires_at_ms();
         let mut idle = engine.subscribe_idle_session_keys();
         advance_clock(&node, timeout_ms + REMOVAL_MARGIN_MS);
-        engine.shared.sweep_partition(engine.partition(&key(1)), u64::MAX).await.unwrap();
-        assert!(tokio::time::timeout(Duration::from_secs(1), idle.next()).await.is_err(), "{timeout_ms}");
+        engine.shared.sweep_expired_records(engine.partition_for_key(&key(1)), u64::MAX).await.unwrap();
+        assert!(
+            tokio::time::timeout(Duration::from_secs(1), idle.next_record_keys()).await.is_err(),
+            "{timeout_ms}"
+        );
         assert!(!engine.expire_session_if_idle(key(1), &[]).await.unwrap(), "{timeout_ms}");
         advance_clock(&node, 1);
-        engine.shared.sweep_partition(engine.partition(&key(1)), u64::MAX).await.unwrap();
-        assert_eq!(idle.next().await, [key(1)]);
+        engine.shared.sweep_expired_records(engine.partition_for_key(&key(1)), u64::MAX).await.unwrap();
+        assert_eq!(idle.next_record_keys().await, [key(1)]);
         assert!(engine.expire_session_if_idle(key(1), &[read_metadata(&engine, 1).await]).await.unwrap());
         let lapsed = read_state(&engine, 1).await;
         let after = SessionView::open(&lapsed, &DecodeLimits::default()).unwrap().expires_at_ms();
-        assert_eq!((liveness(&lapsed, START_MS), after), (Liveness::Expired, before), "{timeout_ms}");
+        assert_eq!((liveness(&lapsed, START_MS), after), (SessionValidity::Expired, before), "{timeout_ms}");
     }
 }
 
@@ -217,10 +220,13 @@ async fn no_lapse_with_partial_metadata_or_unverified_clock() {
     );
     let malformed = engine.expire_session_if_idle(key(1), &[Bytes::from_static(b"?")]).await;
     assert!(
-        matches!(malformed, Err(EngineError::Refused(StepError::InvalidArgument { .. }))),
+        matches!(malformed, Err(EngineError::Refused(SessionCommandError::InvalidArgument { .. }))),
         "{malformed:?}"
     );
-    engine.set_clock_verdict(ClockVerdict { state: ClockState::Unheard, ..ClockVerdict::default() });
+    engine.set_clock_verdict(ClockSkewCheckResult {
+        state: ClockState::Unheard,
+        ..ClockSkewCheckResult::default()
+    });
     assert!(
         !engine.expire_session_if_idle(key(1), std::slice::from_ref(&whole)).await.unwrap(),
         "an unverified clock must not expire a session"

@@ -8,33 +8,33 @@ async fn session_ids_are_never_reused() {
     let engine = node.open();
     assert!(matches!(
         run_command(&engine, 1, set_attribute("a", "b")).await,
-        Err(EngineError::Refused(StepError::NotFound))
+        Err(EngineError::Refused(SessionCommandError::NotFound))
     ));
     run_command(&engine, 1, create_command()).await.unwrap();
     assert!(matches!(
         run_command(&engine, 1, create_command()).await,
-        Err(EngineError::Refused(StepError::AlreadyExists))
+        Err(EngineError::Refused(SessionCommandError::AlreadyExists))
     ));
     let first = run_command(&engine, 1, Command::Revoke { reason: "logout".into() }).await.unwrap();
     let again = run_command(&engine, 1, Command::Revoke { reason: "other".into() }).await.unwrap();
     assert_eq!((again.reply, again.dot), (first.reply, None));
     assert!(matches!(
         run_command(&engine, 1, create_command()).await,
-        Err(EngineError::Refused(StepError::Revoked))
+        Err(EngineError::Refused(SessionCommandError::Revoked))
     ));
     assert!(matches!(
         run_command(&engine, 1, set_attribute("a", "b")).await,
-        Err(EngineError::Refused(StepError::Revoked))
+        Err(EngineError::Refused(SessionCommandError::Revoked))
     ));
     run_command(&engine, 2, create_command()).await.unwrap();
     node.clock.0.fetch_add(1_800_000, Ordering::Relaxed);
     assert!(matches!(
         run_command(&engine, 2, Command::Touch).await,
-        Err(EngineError::Refused(StepError::Expired))
+        Err(EngineError::Refused(SessionCommandError::Expired))
     ));
     assert!(matches!(
         run_command(&engine, 2, create_command()).await,
-        Err(EngineError::Refused(StepError::Revoked))
+        Err(EngineError::Refused(SessionCommandError::Revoked))
     ));
 }
 
@@ -59,13 +59,19 @@ async fn write_exceeding_limit_changes_nothing() {
     run_command(&engine, 1, create_command()).await.unwrap();
     run_command(&engine, 1, set_attribute("a", "b")).await.unwrap();
     let digest = engine.digest(Partition(0));
-    let vector = engine.advertised_vector(Partition(0));
+    let vector = engine.version_vector_for_peers(Partition(0));
     let rejected = run_command(&engine, 1, set_attribute("c", "d")).await;
     assert!(
-        matches!(rejected, Err(EngineError::Refused(StepError::LimitExceeded { limit: 1, actual: 2, .. }))),
+        matches!(
+            rejected,
+            Err(EngineError::Refused(SessionCommandError::LimitExceeded { limit: 1, actual: 2, .. }))
+        ),
         "{rejected:?}"
     );
-    assert_eq!((engine.digest(Partition(0)), engine.advertised_vector(Partition(0))), (digest, vector));
+    assert_eq!(
+        (engine.digest(Partition(0)), engine.version_vector_for_peers(Partition(0))),
+        (digest, vector)
+    );
 }
 
 #[tokio::test]
@@ -85,9 +91,9 @@ async fn dry_run_matches_execute_and_changes_nothing() {
         (3, set_attribute("a", "b")),
         (3, create_command()),
     ] {
-        let before = (engine.digest(Partition(0)), engine.advertised_vector(Partition(0)));
+        let before = (engine.digest(Partition(0)), engine.version_vector_for_peers(Partition(0)));
         let checked = engine.dry_run_command(key(number), &command, &synced_options()).await;
-        assert_eq!((engine.digest(Partition(0)), engine.advertised_vector(Partition(0))), before);
+        assert_eq!((engine.digest(Partition(0)), engine.version_vector_for_peers(Partition(0))), before);
         let error_text = |error: EngineError| error.to_string();
         let executed = run_command(&engine, number, command).await.map(drop);
         assert_eq!(checked.map_err(error_text), executed.map_err(error_text));
@@ -114,7 +120,7 @@ async fn evicted_records_remain_readable() {
     assert_eq!(recompute_digest(&engine, Partition(1)).await, engine.digest(Partition(1)));
     assert!(matches!(
         run_command(&engine, 7, create_command()).await,
-        Err(EngineError::Refused(StepError::AlreadyExists))
+        Err(EngineError::Refused(SessionCommandError::AlreadyExists))
     ));
 }
 
@@ -147,7 +153,7 @@ async fn page_size_is_bounded_for_cached_and_stored_records() {
     };
     let keys = |numbers: std::ops::Range<u8>| -> Vec<Key> {
         let mut keys: Vec<Key> =
-            numbers.map(key).filter(|key| engine.partition(key) == Partition(0)).collect();
+            numbers.map(key).filter(|key| engine.partition_for_key(key) == Partition(0)).collect();
         keys.sort();
         keys
     };
@@ -168,14 +174,17 @@ async fn page_size_is_bounded_for_cached_and_stored_records() {
 async fn records_past_their_deadline_are_removed() {
     let node = TestNode::new(1);
     let engine = node.open();
-    engine.set_clock_verdict(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
+    engine.set_clock_verdict(ClockSkewCheckResult {
+        state: ClockState::Alone,
+        ..ClockSkewCheckResult::default()
+    });
     run_command(&engine, 1, create_command()).await.unwrap();
     engine.shared.run_checkpoint().await.unwrap();
     node.clock.0.fetch_add(3_600_000 + 60_500, Ordering::Relaxed);
-    engine.shared.sweep_partition(Partition(0), u64::MAX).await.unwrap();
+    engine.shared.sweep_expired_records(Partition(0), u64::MAX).await.unwrap();
     assert_eq!(engine.digest(Partition(0)).records, 1);
     node.clock.0.fetch_add(1, Ordering::Relaxed);
-    engine.shared.sweep_partition(Partition(0), u64::MAX).await.unwrap();
+    engine.shared.sweep_expired_records(Partition(0), u64::MAX).await.unwrap();
     assert_eq!(engine.digest(Partition(0)), PartitionDigest::default());
     engine.shutdown().await;
     let engine = node.crash_and_reopen(engine);
@@ -186,7 +195,10 @@ async fn records_past_their_deadline_are_removed() {
 async fn tombstones_and_version_vectors_stay_bounded() {
     let node = TestNode::new(1);
     let engine = node.open();
-    engine.set_clock_verdict(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
+    engine.set_clock_verdict(ClockSkewCheckResult {
+        state: ClockState::Alone,
+        ..ClockSkewCheckResult::default()
+    });
     let mut peak_records = 0;
     for generation in 0..5 {
         for number in generation * 50..(generation + 1) * 50 {
@@ -197,7 +209,7 @@ async fn tombstones_and_version_vectors_stay_bounded() {
         peak_records = peak_records.max(engine.stats().records);
         node.clock.0.fetch_add(3_600_000 + 60_501, Ordering::Relaxed);
         for partition in engine.config().partitions() {
-            engine.shared.sweep_partition(partition, u64::MAX).await.unwrap();
+            engine.shared.sweep_expired_records(partition, u64::MAX).await.unwrap();
         }
         assert_eq!(engine.stats().records, 0, "records must be removed without consulting peers");
     }
@@ -206,7 +218,7 @@ async fn tombstones_and_version_vectors_stay_bounded() {
     let engine = node.crash_and_reopen(engine);
     assert_eq!(engine.stats().records, 0);
     let vectors =
-        engine.config().partitions().map(|partition| engine.advertised_vector(partition).dots.len());
+        engine.config().partitions().map(|partition| engine.version_vector_for_peers(partition).dots.len());
     assert_eq!(vectors.max(), Some(1), "a single writer must need only one vector entry");
 }
 
@@ -222,9 +234,9 @@ async fn lagging_commit_reader_skips_entries_and_counts_them() {
         run_command(&engine, number, create_command()).await.unwrap();
         seen += fast.next().await.len();
     }
-    assert_eq!((seen, fast.skipped_entry_count()), (100, 0));
+    assert_eq!((seen, fast.entries_missed_by_lagging()), (100, 0));
     let late = slow.next().await;
-    assert_eq!(late.len() as u64 + slow.skipped_entry_count(), 100);
+    assert_eq!(late.len() as u64 + slow.entries_missed_by_lagging(), 100);
     assert!(late.iter().map(|entry| entry.memory_bytes()).sum::<usize>() <= 1_000);
     assert!(late.last().is_some_and(|entry| entry.key == key(99)), "the newest entries must be kept");
     run_command(&engine, 100, create_command()).await.unwrap();
@@ -286,7 +298,7 @@ async fn missing_key_is_read_from_disk_only_once() {
         assert!(engine.read(key(100)).await.unwrap().is_none());
     }
     assert_eq!(engine.stats().disk_reads, 1);
-    assert_eq!(engine.try_read(key(100)).map(|found| found.is_none()), Some(true));
+    assert_eq!(engine.read_if_in_memory(key(100)).map(|found| found.is_none()), Some(true));
     run_command(&engine, 100, create_command()).await.unwrap();
     run_command(&engine, 0, set_attribute("a", "b")).await.unwrap();
     let engine = node.crash_and_reopen(engine);
@@ -298,7 +310,7 @@ async fn missing_keys_need_no_disk_read_after_sweep() {
     let node = TestNode::new(1);
     let engine = open_with_eight_uncached_records(&node).await;
     trust_clock(&engine);
-    engine.shared.sweep_partition(engine.partition(&key(0)), u64::MAX).await.unwrap();
+    engine.shared.sweep_expired_records(engine.partition_for_key(&key(0)), u64::MAX).await.unwrap();
     let others = (0..8).map(|number| Key([0, 0, 0, 0, 0, number, 0, 0, 255, number, 3, 5, 7, 11, 13, 17]));
     for other in others {
         assert!(engine.read(other).await.unwrap().is_none());

@@ -1,6 +1,6 @@
 //! Tests tailing the log, and the cache of ended sessions.
 
-use sojourn_model::feed::{DeliveryDecision, ReaderProgress};
+use sojourn_model::feed::{ChangeFeedReaderProgress, DeliveryDecision};
 
 use super::*;
 
@@ -11,18 +11,23 @@ const NO_LIMIT: usize = usize::MAX;
 async fn read_all_unread(
     engine: &Engine,
     partition: Partition,
-    progress: &mut ReaderProgress,
+    progress: &mut ChangeFeedReaderProgress,
 ) -> (Vec<Dot>, usize) {
     let mut delivered = Vec::new();
     let mut lost = 0;
     loop {
-        let beyond =
-            engine.entries_after_vector(partition, progress.vector(), &RetiredOrigins::default()).await;
+        let beyond = engine
+            .log_entries_after_version_vector(
+                partition,
+                progress.delivered_vector(),
+                &RetiredOrigins::default(),
+            )
+            .await;
         if beyond.is_empty() {
             return (delivered, lost);
         }
         for (origin, last) in beyond.vacant {
-            progress.skip_seqs_without_entries(origin, last);
+            progress.skip_missing_log_entries(origin, last);
         }
         for (origin, last) in beyond.lost {
             progress.skip_seqs_deleted_from_log(origin, last);
@@ -53,7 +58,7 @@ async fn reader_gets_local_and_remote_entries_in_arrival_order() {
     let (rest, end) = to.entries_after_position(then, NO_LIMIT).unwrap();
     assert_eq!([first, rest].concat(), entries);
     assert_eq!(to.entries_after_position(end, NO_LIMIT).unwrap().0, []);
-    let grown = to.wait_for_log_change(end, to.vector_changes_without_log_entry());
+    let grown = to.wait_for_log_change(end, to.unlogged_version_vector_change_count());
     let (grown, written) = tokio::join!(
         tokio::time::timeout(Duration::from_secs(30), grown),
         run_command(&to, 2, set_attribute("c", "d"))
@@ -74,9 +79,13 @@ async fn reader_resumes_from_version_vector_after_restart() {
         .await
         .unwrap();
     }
-    let mut progress = ReaderProgress::default();
+    let mut progress = ChangeFeedReaderProgress::default();
     let first = engine
-        .entries_after_vector(Partition(0), progress.vector(), &RetiredOrigins::default())
+        .log_entries_after_version_vector(
+            Partition(0),
+            progress.delivered_vector(),
+            &RetiredOrigins::default(),
+        )
         .await
         .entries;
     assert!(first.len() < 40, "the log must span several blocks");
@@ -86,7 +95,7 @@ async fn reader_resumes_from_version_vector_after_restart() {
     run_command(&engine, 1, set_attribute("a", "after")).await.unwrap();
     let (delivered, lost) = read_all_unread(&engine, Partition(0), &mut progress).await;
     assert_eq!((first.len() + delivered.len(), lost), (41, 0));
-    assert_eq!(progress.vector(), &engine.contiguous_vector(Partition(0)).0);
+    assert_eq!(progress.delivered_vector(), &engine.gap_free_version_vector(Partition(0)).0);
 }
 
 #[tokio::test]
@@ -101,7 +110,7 @@ async fn reports_truncated_entries_as_lost_and_delivers_the_rest() {
     }
     engine.shared.run_checkpoint().await.unwrap();
     assert_eq!(engine.entries_after_position(position, NO_LIMIT), None);
-    let mut progress = ReaderProgress::default();
+    let mut progress = ChangeFeedReaderProgress::default();
     let (delivered, lost) = read_all_unread(&engine, Partition(0), &mut progress).await;
     assert_eq!(lost, 1);
     assert!(!delivered.is_empty() && delivered.len() < 201);
@@ -122,8 +131,10 @@ async fn out_of_order_entries_are_delivered_after_gap_is_filled() {
         run_command(&from, 1, set_attribute("a", value)).await.unwrap();
     }
     let mut entries = all_log_entries(&from).await;
-    let mut progress =
-        ReaderProgress::starting_after(to.contiguous_vector(Partition(0)).0, RetiredOrigins::default());
+    let mut progress = ChangeFeedReaderProgress::starting_after(
+        to.gap_free_version_vector(Partition(0)).0,
+        RetiredOrigins::default(),
+    );
     let missing_entry = entries.remove(1);
     to.apply_remote_entries(entries).await.unwrap();
     let (delivered, _) = read_all_unread(&to, Partition(0), &mut progress).await;
@@ -143,11 +154,11 @@ async fn reader_skips_rejected_entry_and_later_gets_intact_copy() {
     run_command(&from, 1, set_attribute("a", "b")).await.unwrap();
     run_command(&from, 1, set_attribute("a", "c")).await.unwrap();
     let entries = all_log_entries(&from).await;
-    let jumps = to.vector_changes_without_log_entry();
+    let jumps = to.unlogged_version_vector_change_count();
     let poison = LogEntry { fragment: entries[1].fragment.slice(..3), ..entries[1].clone() };
     to.apply_remote_entries(vec![entries[0].clone(), poison, entries[2].clone()]).await.unwrap();
-    assert!(to.vector_changes_without_log_entry() > jumps);
-    let mut progress = ReaderProgress::default();
+    assert!(to.unlogged_version_vector_change_count() > jumps);
+    let mut progress = ChangeFeedReaderProgress::default();
     let (delivered, lost) = read_all_unread(&to, Partition(0), &mut progress).await;
     assert_eq!((delivered.iter().map(|dot| dot.seq).collect::<Vec<_>>(), lost), (vec![1, 3], 0));
     let position = to.log_end();
@@ -168,11 +179,15 @@ async fn reader_reports_transferred_writes_as_lost_and_continues() {
     let to = two.open();
     run_command(&from, 1, create_command()).await.unwrap();
     let full = from.read(key(1)).await.unwrap().unwrap();
-    let mut progress =
-        ReaderProgress::starting_after(to.contiguous_vector(Partition(0)).0, RetiredOrigins::default());
-    let jumps = to.vector_changes_without_log_entry();
-    to.merge_states(Partition(0), vec![(key(1), full.state)], partition_coverage(full.vector)).await.unwrap();
-    assert!(to.vector_changes_without_log_entry() > jumps);
+    let mut progress = ChangeFeedReaderProgress::starting_after(
+        to.gap_free_version_vector(Partition(0)).0,
+        RetiredOrigins::default(),
+    );
+    let jumps = to.unlogged_version_vector_change_count();
+    to.merge_peer_records(Partition(0), vec![(key(1), full.state)], partition_coverage(full.vector))
+        .await
+        .unwrap();
+    assert!(to.unlogged_version_vector_change_count() > jumps);
     assert_eq!(read_all_unread(&to, Partition(0), &mut progress).await, (vec![], 1));
     run_command(&from, 1, set_attribute("a", "b")).await.unwrap();
     to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
@@ -191,18 +206,21 @@ async fn caches_last_state_of_ended_session() {
     }
     let last_state = run_command(&from, 1, set_attribute("a", "b")).await.unwrap().state;
     to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
-    assert_eq!(to.final_state(&key(1)), None);
+    assert_eq!(to.last_live_state(&key(1)), None);
     run_command(&from, 1, Command::Revoke { reason: "logout".into() }).await.unwrap();
-    assert_eq!(from.final_state(&key(1)), Some(last_state.clone()));
+    assert_eq!(from.last_live_state(&key(1)), Some(last_state.clone()));
     // Deliver the revocation first as a state, as read repair does, and then as a log entry.
     let ended = from.read(key(1)).await.unwrap().unwrap().state;
-    to.merge_states(Partition(0), vec![(key(1), ended)], unknown_coverage()).await.unwrap();
-    assert_eq!(to.final_state(&key(1)), Some(last_state.clone()));
+    to.merge_peer_records(Partition(0), vec![(key(1), ended)], unknown_coverage()).await.unwrap();
+    assert_eq!(to.last_live_state(&key(1)), Some(last_state.clone()));
     to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
-    assert_eq!(to.final_state(&key(1)), Some(last_state));
-    to.set_clock_verdict(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
+    assert_eq!(to.last_live_state(&key(1)), Some(last_state));
+    to.set_clock_verdict(ClockSkewCheckResult {
+        state: ClockState::Alone,
+        ..ClockSkewCheckResult::default()
+    });
     two.clock.0.fetch_add(3_600_000 + 60_501, Ordering::Relaxed);
-    to.shared.sweep_partition(Partition(0), u64::MAX).await.unwrap();
+    to.shared.sweep_expired_records(Partition(0), u64::MAX).await.unwrap();
     assert_eq!(to.recently_expired_sessions(Partition(0)), [(key(2), START_MS + 1_800_000)]);
-    assert!(to.expiry_history_start_ms() < START_MS);
+    assert!(to.expirations_known_since_ms() < START_MS);
 }

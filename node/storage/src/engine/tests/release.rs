@@ -3,7 +3,7 @@
 use super::log::read_block;
 use super::*;
 use crate::store::Tree;
-use crate::store::keys::{BlockKey, RecordKey};
+use crate::store::keys::{LogBlockKey, RecordKey};
 
 /// A key number in the released partition. The first bit of a key selects one of the two partitions.
 const RELEASED_KEY: u8 = 1;
@@ -30,7 +30,7 @@ fn count_stored_records_and_entries(engine: &Engine) -> (usize, usize) {
     let shared = &engine.shared;
     let range = RecordKey::range(RELEASED_PARTITION, None);
     let records = shared.store.scan(Tree::Records, &range.from, &range.to, 1_000).unwrap().len();
-    let blocks = BlockKey::range(0, u64::MAX);
+    let blocks = LogBlockKey::range(0, u64::MAX);
     let blocks = shared.store.scan(Tree::Log, &blocks.from, &blocks.to, 1_000).unwrap();
     let entries = blocks.iter().flat_map(|(store_key, _)| {
         let number = u64::from_be_bytes(store_key[..].try_into().unwrap());
@@ -41,7 +41,7 @@ fn count_stored_records_and_entries(engine: &Engine) -> (usize, usize) {
             .map(|entry| entry.to_entry())
             .collect::<Vec<_>>()
     });
-    (records, entries.filter(|entry| engine.partition(&entry.key) == RELEASED_PARTITION).count())
+    (records, entries.filter(|entry| engine.partition_for_key(&entry.key) == RELEASED_PARTITION).count())
 }
 
 #[tokio::test]
@@ -55,9 +55,9 @@ async fn release_deletes_partition_from_memory_and_disk() {
         engine.has_partition_data(RELEASED_PARTITION)
             && engine.estimated_partition_bytes(RELEASED_PARTITION) > Some(800)
     );
-    engine.release_partitions(vec![RELEASED_PARTITION]);
+    engine.delete_reassigned_partitions(vec![RELEASED_PARTITION]);
     assert_eq!(
-        (engine.digest(RELEASED_PARTITION), engine.advertised_vector(RELEASED_PARTITION)),
+        (engine.digest(RELEASED_PARTITION), engine.version_vector_for_peers(RELEASED_PARTITION)),
         (PartitionDigest::default(), VersionVector::new())
     );
     assert!(
@@ -79,7 +79,7 @@ async fn release_deletes_partition_from_memory_and_disk() {
     engine.shared.store.sync().unwrap();
     let engine = node.crash_and_reopen(engine);
     assert_eq!(
-        (engine.digest(RELEASED_PARTITION), engine.advertised_vector(RELEASED_PARTITION)),
+        (engine.digest(RELEASED_PARTITION), engine.version_vector_for_peers(RELEASED_PARTITION)),
         (PartitionDigest::default(), VersionVector::new())
     );
     assert_eq!(digest_and_entry_count(&engine).await, (retained_digest, 4));
@@ -93,13 +93,13 @@ async fn crash_during_release_keeps_all_or_none_of_the_partition() {
         let node = TestNode::new(1);
         let engine = open_with_records(&node).await;
         engine.persist().await.unwrap();
-        let before = (engine.digest(RELEASED_PARTITION), engine.advertised_vector(RELEASED_PARTITION));
-        engine.release_partitions(vec![RELEASED_PARTITION]);
+        let before = (engine.digest(RELEASED_PARTITION), engine.version_vector_for_peers(RELEASED_PARTITION));
+        engine.delete_reassigned_partitions(vec![RELEASED_PARTITION]);
         for _ in 0..steps {
             tokio::time::sleep(Duration::from_micros(500)).await;
         }
         let engine = node.crash_and_reopen(engine);
-        let after = (engine.digest(RELEASED_PARTITION), engine.advertised_vector(RELEASED_PARTITION));
+        let after = (engine.digest(RELEASED_PARTITION), engine.version_vector_for_peers(RELEASED_PARTITION));
         assert_eq!(recompute_digest(&engine, RELEASED_PARTITION).await, after.0);
         if after == before {
             whole += 1;
@@ -124,15 +124,21 @@ async fn reassigned_partition_recovers_local_writes_without_reusing_dots() {
         run_command(&engine, RELEASED_KEY, add_to_counter(5)).await.unwrap();
         other.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
         let digest = engine.digest(RELEASED_PARTITION);
-        let vector = engine.advertised_vector(RELEASED_PARTITION);
-        engine.release_partitions(vec![RELEASED_PARTITION]);
+        let vector = engine.version_vector_for_peers(RELEASED_PARTITION);
+        engine.delete_reassigned_partitions(vec![RELEASED_PARTITION]);
 
         let early = other.read(key(RELEASED_KEY)).await.unwrap().unwrap();
         let entries: Vec<LogEntry> = all_log_entries(&other).await;
-        let entries: Vec<_> =
-            entries.into_iter().filter(|entry| engine.partition(&entry.key) == RELEASED_PARTITION).collect();
+        let entries: Vec<_> = entries
+            .into_iter()
+            .filter(|entry| engine.partition_for_key(&entry.key) == RELEASED_PARTITION)
+            .collect();
         let rejected = engine
-            .merge_states(RELEASED_PARTITION, vec![(key(RELEASED_KEY), early.state)], unknown_coverage())
+            .merge_peer_records(
+                RELEASED_PARTITION,
+                vec![(key(RELEASED_KEY), early.state)],
+                unknown_coverage(),
+            )
             .await;
         assert!(
             matches!(rejected, Err(EngineError::NotReady { .. })),
@@ -145,10 +151,10 @@ async fn reassigned_partition_recovers_local_writes_without_reusing_dots() {
         if is_transferred {
             let states = other.scan(RELEASED_PARTITION, None, 99).await.unwrap();
             engine
-                .merge_states(
+                .merge_peer_records(
                     RELEASED_PARTITION,
                     states,
-                    partition_coverage(other.advertised_vector(RELEASED_PARTITION)),
+                    partition_coverage(other.version_vector_for_peers(RELEASED_PARTITION)),
                 )
                 .await
                 .unwrap();
@@ -156,7 +162,7 @@ async fn reassigned_partition_recovers_local_writes_without_reusing_dots() {
             assert_eq!(engine.apply_remote_entries(entries).await.unwrap().new.len(), 5);
         }
         assert_eq!(
-            (engine.digest(RELEASED_PARTITION), engine.advertised_vector(RELEASED_PARTITION)),
+            (engine.digest(RELEASED_PARTITION), engine.version_vector_for_peers(RELEASED_PARTITION)),
             (digest, vector.clone())
         );
         let written = run_command(&engine, RELEASED_KEY, add_to_counter(2)).await.unwrap();
@@ -181,14 +187,14 @@ async fn write_before_catch_up_does_not_reuse_sequence_numbers() {
     let engine = open_with_records(&one).await;
     let other = two.open();
     other.apply_remote_entries(all_log_entries(&engine).await).await.unwrap();
-    engine.release_partitions(vec![RELEASED_PARTITION]);
+    engine.delete_reassigned_partitions(vec![RELEASED_PARTITION]);
     wait_for_cleanup(&engine).await;
     let written = run_command(&engine, RELEASED_KEY + 9, create_command()).await.unwrap().dot.unwrap();
     assert_eq!(written.seq, 5);
     let earlier = all_log_entries(&other)
         .await
         .into_iter()
-        .filter(|entry| engine.partition(&entry.key) == RELEASED_PARTITION);
+        .filter(|entry| engine.partition_for_key(&entry.key) == RELEASED_PARTITION);
     assert_eq!(engine.apply_remote_entries(earlier.collect()).await.unwrap().new.len(), 4);
-    assert_eq!(engine.advertised_vector(RELEASED_PARTITION).get(&engine.origin()), 5);
+    assert_eq!(engine.version_vector_for_peers(RELEASED_PARTITION).get(&engine.origin()), 5);
 }

@@ -34,7 +34,7 @@ async fn defers_entries_with_future_timestamps() {
     assert_eq!((applied.held, applied.present.len()), (1, 0));
     assert!(to.read(key(1)).await.unwrap().is_none());
     two.clock.0.fetch_add(1, Ordering::Relaxed);
-    let due = to.shared.deferred_writes.lock().take_ready_entries(START_MS + 1);
+    let due = to.shared.deferred_writes.lock().pop_entries_ready_to_apply(START_MS + 1);
     assert_eq!(to.shared.apply_remote_entries(due).await.unwrap().new.len(), 1);
 }
 
@@ -47,20 +47,22 @@ async fn record_stays_partial_until_full_state_arrives() {
     run_command(&from, 1, create_command()).await.unwrap();
     run_command(&from, 1, set_attribute("a", "b")).await.unwrap();
     let late = all_log_entries(&from).await.remove(1);
-    let mut partials = to.subscribe_partial_record_keys();
+    let mut partials = to.subscribe_incomplete_record_keys();
     to.apply_remote_entries(vec![late]).await.unwrap();
-    assert_eq!(partials.next().await, [key(1)]);
+    assert_eq!(partials.next_record_keys().await, [key(1)]);
     assert!(matches!(
         run_command(&to, 1, set_attribute("c", "d")).await,
-        Err(EngineError::Refused(StepError::Partial))
+        Err(EngineError::Refused(SessionCommandError::Partial))
     ));
     let full = from.read(key(1)).await.unwrap().unwrap();
-    to.merge_states(Partition(0), vec![(key(1), full.state)], partition_coverage(full.vector)).await.unwrap();
-    assert!(to.list_partial_record_keys(Partition(0), 9).is_empty());
+    to.merge_peer_records(Partition(0), vec![(key(1), full.state)], partition_coverage(full.vector))
+        .await
+        .unwrap();
+    assert!(to.list_incomplete_record_keys(Partition(0), 9).is_empty());
     assert_eq!(to.digest(Partition(0)), from.digest(Partition(0)));
-    assert_eq!(to.advertised_vector(Partition(0)), from.advertised_vector(Partition(0)));
+    assert_eq!(to.version_vector_for_peers(Partition(0)), from.version_vector_for_peers(Partition(0)));
     let record = to.read(key(1)).await.unwrap().unwrap();
-    assert!(SessionView::open(&record.state, &to.shared.decode_limits).unwrap().is_complete());
+    assert!(SessionView::open(&record.state, &to.shared.decode_limits).unwrap().has_full_session_state());
 }
 
 #[tokio::test]
@@ -72,7 +74,7 @@ async fn causal_wait_completes_when_write_arrives() {
     let mut feed = from.subscribe_commits();
     let token = run_command(&from, 1, create_command()).await.unwrap().vector;
     let soon = Duration::from_millis(5);
-    assert_eq!(to.wait_for_writes(&key(1), &token, soon).await, Err(CausalTokenPending));
+    assert_eq!(to.wait_for_writes(&key(1), &token, soon).await, Err(ReplicaBehindCausalToken));
     let entries = feed.next().await.iter().map(|entry| LogEntry::clone(entry)).collect();
     let record = key(1);
     let (waited, applied) = tokio::join!(
@@ -93,13 +95,13 @@ async fn repeated_revocation_returns_dot_of_original_revocation() {
     to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
     let ended = run_command(&from, 1, revoke_command()).await.unwrap();
     let states = vec![(key(1), ended.state.clone())];
-    to.merge_states(Partition(0), states, unknown_coverage()).await.unwrap();
+    to.merge_peer_records(Partition(0), states, unknown_coverage()).await.unwrap();
     let repeated = run_command(&to, 1, revoke_command()).await.unwrap();
     assert_eq!(
-        (repeated.dot, repeated.vector_required_for_confirmation()),
-        (None, ended.vector_required_for_confirmation())
+        (repeated.dot, repeated.version_vector_covering_write()),
+        (None, ended.version_vector_covering_write())
     );
-    assert_eq!(ended.vector_required_for_confirmation().get(&from.origin()), 2);
+    assert_eq!(ended.version_vector_covering_write().get(&from.origin()), 2);
     assert_eq!(repeated.vector.get(&from.origin()), 2, "the vector must cover the original revocation");
 }
 
@@ -119,7 +121,9 @@ async fn state_past_retention_updates_existing_record_but_creates_none() {
     let stored = to.read(key(1)).await.unwrap().unwrap().state;
     assert!(SessionView::open(&stored, &DecodeLimits::default()).unwrap().revocation().is_some());
     let full = from.read(key(2)).await.unwrap().unwrap();
-    to.merge_states(Partition(0), vec![(key(2), full.state)], record_coverage(full.vector)).await.unwrap();
+    to.merge_peer_records(Partition(0), vec![(key(2), full.state)], record_coverage(full.vector))
+        .await
+        .unwrap();
     assert!(to.read(key(2)).await.unwrap().is_none());
 }
 
@@ -135,31 +139,31 @@ async fn malformed_entry_does_not_block_later_entries_and_is_not_forwarded() {
     }
     let entries = all_log_entries(&from).await;
     let poison = LogEntry { fragment: Bytes::from_static(b"poison"), ..entries[1].clone() };
-    let mut partial_feed = to.subscribe_partial_record_keys();
+    let mut partial_feed = to.subscribe_incomplete_record_keys();
     let sent = vec![entries[0].clone(), poison.clone(), entries[2].clone()];
     let applied = to.apply_remote_entries(sent).await.unwrap();
     let dots = |seqs: [u64; 2]| seqs.map(|seq| (Partition(0), Dot { origin: from.origin(), seq }));
     assert_eq!(applied.present, dots([1, 3]), "a rejected entry must not be acknowledged");
     assert_eq!(applied.new.iter().map(|entry| entry.seq).collect::<Vec<_>>(), [1, 3]);
     assert_eq!(applied.refused[0].dot, poison.dot());
-    let all = from.advertised_vector(Partition(0));
+    let all = from.version_vector_for_peers(Partition(0));
     assert_eq!(
         to.wait_for_writes(&key(1), &all, Duration::ZERO).await,
-        Err(CausalTokenPending),
+        Err(ReplicaBehindCausalToken),
         "a rejected entry must not satisfy a causal token"
     );
     assert_eq!(
-        to.advertised_vector(Partition(0)).get(&from.origin()),
+        to.version_vector_for_peers(Partition(0)).get(&from.origin()),
         1,
         "the advertised vector must stop before the rejected entry"
     );
-    assert_eq!(partial_feed.next().await, [key(1)], "the full state must be requested");
+    assert_eq!(partial_feed.next_record_keys().await, [key(1)], "the full state must be requested");
     let logged = to.read_origin_entries(Partition(0), from.origin(), 0, 9_000).await.unwrap();
     assert_eq!(logged.iter().map(|entry| entry.seq).collect::<Vec<_>>(), [1, 3]);
     // The rejection survives a restart, so an intact copy is still accepted.
     to.shutdown().await;
     let to = two.crash_and_reopen(to);
-    assert_eq!(to.advertised_vector(Partition(0)).get(&from.origin()), 1);
+    assert_eq!(to.version_vector_for_peers(Partition(0)).get(&from.origin()), 1);
     assert_eq!(to.apply_remote_entries(vec![entries[1].clone()]).await.unwrap().new.len(), 1);
     assert_eq!(to.digest(Partition(0)), from.digest(Partition(0)));
     assert_eq!(to.wait_for_writes(&key(1), &all, Duration::ZERO).await, Ok(()));
@@ -201,7 +205,7 @@ async fn forge_entry(node: &TestNode, change: impl FnOnce(&mut Session)) -> LogE
     LogEntry { fragment: fragment.encode(), ..entry }
 }
 
-fn live_body_mut(session: &mut Session) -> &mut sojourn_model::session::Body {
+fn live_body_mut(session: &mut Session) -> &mut sojourn_model::session::LiveSessionBody {
     match &mut session.root {
         sojourn_model::session::SessionState::Live(body) => body,
         sojourn_model::session::SessionState::Revoked(_) => panic!("expected a live session"),
@@ -221,7 +225,7 @@ async fn rejects_fragment_with_forged_writes() {
         sojourn_model::session::Register::default().write(Dot { origin, seq }, START_MS << 16, None)
     };
     let present = |origin, seq| {
-        let presence = sojourn_model::session::MemberPresence::default().add(Dot { origin, seq });
+        let presence = sojourn_model::session::SetMemberPresence::default().add(Dot { origin, seq });
         [(Bytes::from_static(b"member"), presence)].into_iter().collect()
     };
     let share = sojourn_model::session::Counter::default().add(own, 7).unwrap();
@@ -279,24 +283,35 @@ async fn skips_states_with_future_timestamps() {
     one.clock.0.fetch_add(501, Ordering::Relaxed);
     run_command(&from, 2, create_command()).await.unwrap();
     let states = from.scan(Partition(0), None, 9).await.unwrap();
-    let clock = to.shared.hybrid_clock.lock().last();
+    let clock = to.shared.hybrid_clock.lock().last_timestamp();
     let merged = to
-        .merge_states(Partition(0), states.clone(), partition_coverage(from.advertised_vector(Partition(0))))
+        .merge_peer_records(
+            Partition(0),
+            states.clone(),
+            partition_coverage(from.version_vector_for_peers(Partition(0))),
+        )
         .await;
     assert!(matches!(merged, Err(EngineError::NotReady { .. })), "{merged:?}");
     assert!(to.read(key(1)).await.unwrap().is_some());
     assert!(to.read(key(2)).await.unwrap().is_none());
-    assert!(to.advertised_vector(Partition(0)).is_empty(), "the vector must not advance past skipped states");
     assert!(
-        (clock..=START_MS << 16).contains(&to.shared.hybrid_clock.lock().last()),
+        to.version_vector_for_peers(Partition(0)).is_empty(),
+        "the vector must not advance past skipped states"
+    );
+    assert!(
+        (clock..=START_MS << 16).contains(&to.shared.hybrid_clock.lock().last_timestamp()),
         "a future timestamp must not advance the local clock"
     );
     two.clock.0.fetch_add(1, Ordering::Relaxed);
-    to.merge_states(Partition(0), states, partition_coverage(from.advertised_vector(Partition(0))))
-        .await
-        .unwrap();
+    to.merge_peer_records(
+        Partition(0),
+        states,
+        partition_coverage(from.version_vector_for_peers(Partition(0))),
+    )
+    .await
+    .unwrap();
     assert_eq!(to.digest(Partition(0)), from.digest(Partition(0)));
-    let stamp = to.shared.hybrid_clock.lock().last();
+    let stamp = to.shared.hybrid_clock.lock().last_timestamp();
     assert!(stamp >= (START_MS + 501) << 16, "a merged timestamp must advance the local clock");
 }
 
@@ -317,8 +332,8 @@ async fn rejects_state_with_forged_writes() {
     });
     let states = vec![(key(1), entry.await.fragment)];
     assert!(matches!(
-        to.merge_states(Partition(0), states, unknown_coverage()).await,
-        Err(EngineError::Refused(StepError::InvalidArgument { .. }))
+        to.merge_peer_records(Partition(0), states, unknown_coverage()).await,
+        Err(EngineError::Refused(SessionCommandError::InvalidArgument { .. }))
     ));
     assert!(to.read(key(1)).await.unwrap().is_none());
 }

@@ -1,6 +1,6 @@
 //! Tests that causal tokens, receipts and feed cursors stay valid after their origins are retired.
 
-use sojourn_model::feed::ReaderProgress;
+use sojourn_model::feed::ChangeFeedReaderProgress;
 
 use super::*;
 
@@ -23,18 +23,25 @@ async fn open_after_two_restarts(node: &TestNode) -> (Arc<Engine>, Vec<VersionVe
 fn retire_earlier_incarnations(engine: &Engine, partition: Partition) {
     let floors = engine
         .retired_origins(partition)
-        .with_more_origins_retired(&engine.advertised_vector(partition), |origin| origin != engine.origin());
+        .with_more_origins_retired(&engine.version_vector_for_peers(partition), |origin| {
+            origin != engine.origin()
+        });
     engine.retire_origins(partition, floors);
 }
 
 /// Reads the log as the change feed does. Returns the key numbers of the entries, and whether any entries
 /// were missed.
-async fn read_like_change_feed(engine: &Engine, progress: &mut ReaderProgress) -> (Vec<u8>, bool) {
+async fn read_like_change_feed(engine: &Engine, progress: &mut ChangeFeedReaderProgress) -> (Vec<u8>, bool) {
     let mut keys = Vec::new();
     let mut has_missed = false;
     loop {
-        let beyond =
-            engine.entries_after_vector(PARTITION, progress.vector(), progress.retired_origins()).await;
+        let beyond = engine
+            .log_entries_after_version_vector(
+                PARTITION,
+                progress.delivered_vector(),
+                progress.retired_origins(),
+            )
+            .await;
         if beyond.is_empty() {
             return (keys, has_missed);
         }
@@ -65,7 +72,7 @@ async fn retirement_shrinks_tokens_and_keeps_old_tokens_valid() {
         assert_eq!(engine.wait_for_writes(&key(1), earlier, Duration::ZERO).await, Ok(()));
     }
     let empty = TestNode::new(2).open();
-    assert_eq!(empty.wait_for_writes(&key(1), &token, Duration::ZERO).await, Err(CausalTokenPending));
+    assert_eq!(empty.wait_for_writes(&key(1), &token, Duration::ZERO).await, Err(ReplicaBehindCausalToken));
 }
 
 #[tokio::test(start_paused = true)]
@@ -75,11 +82,11 @@ async fn cursor_from_before_retirement_gets_exactly_the_later_entries() {
     retire_earlier_incarnations(&engine, PARTITION);
     run_command(&engine, 5, create_command()).await.unwrap();
     for (seen, vector) in (1..).zip(vectors) {
-        let mut progress = ReaderProgress::starting_after(vector, RetiredOrigins::default());
+        let mut progress = ChangeFeedReaderProgress::starting_after(vector, RetiredOrigins::default());
         let (mut keys, has_missed) = read_like_change_feed(&engine, &mut progress).await;
         keys.sort_unstable();
         assert_eq!((keys, has_missed), ((seen + 1..=5).collect(), false));
-        assert_eq!(progress.vector().dots.len(), 1, "the cursor must shrink too");
+        assert_eq!(progress.delivered_vector().dots.len(), 1, "the cursor must shrink too");
     }
 }
 
@@ -89,19 +96,19 @@ async fn cursor_misses_retired_entries_only_if_unread_and_not_in_log() {
     retire_earlier_incarnations(&source, PARTITION);
     let engine = TestNode::new(2).open();
     engine
-        .merge_states(
+        .merge_peer_records(
             PARTITION,
             source.scan(PARTITION, None, 9).await.unwrap(),
-            partition_coverage(source.advertised_vector(PARTITION)),
+            partition_coverage(source.version_vector_for_peers(PARTITION)),
         )
         .await
         .unwrap();
     engine.retire_origins(PARTITION, source.retired_origins(PARTITION));
-    assert_eq!(engine.advertised_vector(PARTITION), source.advertised_vector(PARTITION));
+    assert_eq!(engine.version_vector_for_peers(PARTITION), source.version_vector_for_peers(PARTITION));
     for (seen, vector) in (1..).zip(vectors) {
         let followed = read_like_change_feed(
             &engine,
-            &mut ReaderProgress::starting_after(vector, RetiredOrigins::default()),
+            &mut ChangeFeedReaderProgress::starting_after(vector, RetiredOrigins::default()),
         )
         .await;
         assert_eq!(followed, (Vec::new(), seen < 4));
@@ -112,22 +119,25 @@ async fn cursor_misses_retired_entries_only_if_unread_and_not_in_log() {
 async fn a_lost_global_logout_is_never_reported_as_applied() {
     let node = TestNode::new(1);
     let engine = node.open();
-    let key = Key::global(&[1; 32], "principal", &["ada"]);
-    let global = engine.partition(&key);
+    let key = Key::derive_for_cluster_wide_record(&[1; 32], "principal", &["ada"]);
+    let global = engine.partition_for_key(&key);
     let durable = engine
         .execute(key, create_command(), &synced_options())
         .await
         .unwrap()
-        .vector_required_for_confirmation();
+        .version_vector_covering_write();
     let lost = engine
         .execute(key, add_to_counter(1), &ExecuteOptions::default())
         .await
         .unwrap()
-        .vector_required_for_confirmation();
+        .version_vector_covering_write();
     let engine = node.crash_and_reopen(engine);
     retire_earlier_incarnations(&engine, global);
-    assert_eq!(engine.normalize_logout_receipt_vector(global, durable), engine.advertised_vector(global));
-    assert_eq!(engine.normalize_logout_receipt_vector(global, lost.clone()), lost);
+    assert_eq!(
+        engine.make_logout_vector_comparable(global, durable),
+        engine.version_vector_for_peers(global)
+    );
+    assert_eq!(engine.make_logout_vector_comparable(global, lost.clone()), lost);
 }
 
 #[tokio::test(start_paused = true)]
@@ -136,7 +146,8 @@ async fn never_retires_current_local_origin() {
     run_command(&engine, 1, create_command()).await.unwrap();
     engine.retire_origins(
         PARTITION,
-        RetiredOrigins::default().with_more_origins_retired(&engine.advertised_vector(PARTITION), |_| true),
+        RetiredOrigins::default()
+            .with_more_origins_retired(&engine.version_vector_for_peers(PARTITION), |_| true),
     );
     assert_eq!(run_command(&engine, 2, create_command()).await.unwrap().dot.map(|dot| dot.seq), Some(2));
 }

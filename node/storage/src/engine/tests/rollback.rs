@@ -15,17 +15,18 @@ async fn detects_rollback_for_lost_block_or_incarnation_but_not_for_crash() {
     engine.check_for_disk_rollback(watermark);
     assert_eq!(*engine.subscribe_disk_rollbacks().borrow(), None);
 
-    engine.check_for_disk_rollback(DiskWatermark {
+    engine.check_for_disk_rollback(DiskHighWaterMark {
         first_unsynced_block: watermark.first_unsynced_block + 1,
         ..watermark
     });
     assert_eq!(*engine.subscribe_disk_rollbacks().borrow(), Some(RollbackAction::CatchUpFromPeers));
 
     let incarnation_known_to_peers = engine.origin().incarnation + 100_000;
-    engine.check_for_disk_rollback(DiskWatermark { incarnation: incarnation_known_to_peers, ..watermark });
+    engine
+        .check_for_disk_rollback(DiskHighWaterMark { incarnation: incarnation_known_to_peers, ..watermark });
     let rollback = engine.subscribe_disk_rollbacks().borrow().unwrap();
     assert_eq!(rollback, RollbackAction::RestartWithHigherIncarnation { incarnation_known_to_peers });
-    engine.persist_rollback_marker(rollback).await.unwrap();
+    engine.record_start_from_old_snapshot(rollback).await.unwrap();
     let engine = node.crash_and_reopen(engine);
     assert!(engine.origin().incarnation > incarnation_known_to_peers);
     assert_eq!(
@@ -39,7 +40,7 @@ async fn detects_rollback_for_lost_block_or_incarnation_but_not_for_crash() {
 #[tokio::test(start_paused = true)]
 async fn outdated_snapshot_fails_every_startup_with_recovery_advice() {
     let engine = TestNode::new(1).open();
-    let error = engine.persist_rollback_marker(RollbackAction::StopPermanently).await.unwrap_err();
+    let error = engine.record_start_from_old_snapshot(RollbackAction::StopNodePermanently).await.unwrap_err();
     assert!(error.to_string().contains("sojourn node replace"), "{error}");
     let shared = &engine.shared;
     let again = Engine::open(shared.store.clone(), shared.config.clone(), shared.env.clone());

@@ -42,10 +42,10 @@ impl EngineShared {
     pub(super) fn has_write_capacity(&self) -> bool {
         self.replica_id.load(Ordering::Acquire) != 0
             && self.log.has_buffer_capacity()
-            && self.is_within_dirty_limit()
+            && self.are_dirty_bytes_within_limit()
     }
 
-    fn is_within_dirty_limit(&self) -> bool {
+    fn are_dirty_bytes_within_limit(&self) -> bool {
         self.dirty_bytes.load(Ordering::Relaxed) <= self.config.dirty_bytes_max()
     }
 
@@ -57,12 +57,12 @@ impl EngineShared {
         }
         self.check_writable()?;
         self.log.wait_for_buffer_capacity().await?;
-        self.request_checkpoints_until(|| self.is_within_dirty_limit()).await
+        self.request_checkpoints_until_done(|| self.are_dirty_bytes_within_limit()).await
     }
 
     /// Asks the checkpoint worker for checkpoints until `is_done` returns `true`. A client request must not
     /// run a checkpoint itself, because the request may be canceled while the checkpoint is half done.
-    pub(super) async fn request_checkpoints_until(
+    pub(super) async fn request_checkpoints_until_done(
         &self,
         is_done: impl Fn() -> bool,
     ) -> Result<(), EngineError> {

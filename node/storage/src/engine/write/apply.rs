@@ -3,9 +3,11 @@
 
 use bytes::Bytes;
 use sojourn_model::command::{Command, Reply};
-use sojourn_model::session::hlc::from_wall_ms;
-use sojourn_model::session::{AttributeRef, Dot, Key, SessionView, SkippedEntryCounts, Stamp};
-use sojourn_model::step::{OverwriteOutcome, StepContext, overwritten_attributes, try_overwrite_attributes};
+use sojourn_model::session::hlc::timestamp_from_wall_ms;
+use sojourn_model::session::{AttributeRef, Dot, Key, SessionView, Stamp, UndecodedSessionFieldCounts};
+use sojourn_model::step::{
+    AttributeOverwriteOutcome, StepContext, overwritten_attributes, try_overwrite_attributes,
+};
 use sojourn_model::validate::limits::check_encoded_size;
 
 use super::ExecuteOptions;
@@ -20,12 +22,12 @@ use crate::engine::shared::EngineShared;
 struct PendingWrite<'w> {
     record_key: Key,
     options: &'w ExecuteOptions,
-    command_context: StepContext<'w>,
+    step_context: StepContext<'w>,
 }
 
 impl PendingWrite<'_> {
     fn to_log_entry(&self, fragment: Bytes) -> LogEntry {
-        let Dot { origin, seq } = self.command_context.dot;
+        let Dot { origin, seq } = self.step_context.dot;
         let ExecuteOptions { ack, trace, .. } = self.options;
         LogEntry { origin, seq, key: self.record_key, ack: *ack, fragment, trace: trace.clone() }
     }
@@ -47,8 +49,7 @@ impl EngineShared {
         if let (Some(record), Some(attributes)) =
             (partition.cached_record(&key), overwritten_attributes(command))
             && let Ok(view) = SessionView::open(record, &self.decode_limits)
-            && let Some(overwrite) =
-                try_overwrite_attributes(view, &attributes, command, &write.command_context)
+            && let Some(overwrite) = try_overwrite_attributes(view, &attributes, command, &write.step_context)
         {
             return self.apply_attribute_overwrite(partition, &write, overwrite, &attributes, command);
         }
@@ -70,11 +71,11 @@ impl EngineShared {
         let configured = self.config.limits_for_partition(record_key.partition(self.config.partition_count));
         let limits = options.limits.as_deref().unwrap_or(configured);
         let stamp = Stamp { hlc: self.next_timestamp(now_ms), origin: dot.origin };
-        let unread = SkippedEntryCounts::default();
+        let unread = UndecodedSessionFieldCounts::default();
         PendingWrite {
             record_key,
             options,
-            command_context: StepContext { dot, stamp, now_ms, shown: options.shown, limits, unread },
+            step_context: StepContext { dot, stamp, now_ms, shown: options.shown, limits, unread },
         }
     }
 
@@ -85,19 +86,15 @@ impl EngineShared {
         &self,
         partition: &mut PartitionState,
         write: &PendingWrite<'_>,
-        overwrite: OverwriteOutcome,
+        overwrite: AttributeOverwriteOutcome,
         attributes: &[AttributeRef<'_>],
         command: &Command,
     ) -> Result<WriteOutcome, EngineError> {
-        let PendingWrite { record_key, command_context, .. } = write;
+        let PendingWrite { record_key, step_context, .. } = write;
         let expected = self.config.verify_excerpts.then(|| {
-            self.recompute_write_for_verification(
-                partition.cached_record(record_key)?,
-                command,
-                command_context,
-            )
+            self.recompute_write_for_verification(partition.cached_record(record_key)?, command, step_context)
         });
-        let OverwriteOutcome::Patch(patch) = overwrite else {
+        let AttributeOverwriteOutcome::RecordChanged(patch) = overwrite else {
             assert!(
                 expected.flatten().is_none(),
                 "an update that produced no patch changes the whole session"
@@ -105,16 +102,16 @@ impl EngineShared {
             return Ok(WriteOutcome { reply: Reply::Updated, dot: None, log_block_number: None });
         };
         let block = self.append_write_to_log(partition, write, patch.encoded_fragment())?;
-        partition.patch_record(*record_key, &patch, attributes.iter().map(|attribute| attribute.name));
+        partition.patch_cached_attributes(
+            *record_key,
+            &patch,
+            attributes.iter().map(|attribute| attribute.name),
+        );
         let fragment = || Bytes::copy_from_slice(patch.encoded_fragment());
         let mut actual = || Some((partition.cached_record(record_key)?.clone(), fragment()));
         assert!(expected.is_none_or(|it| it == actual()), "patching differs from changing the whole session");
-        self.commit_buffer.push(|| write.to_log_entry(fragment()));
-        Ok(WriteOutcome {
-            reply: Reply::Updated,
-            dot: Some(command_context.dot),
-            log_block_number: Some(block),
-        })
+        self.recent_local_commits.push(|| write.to_log_entry(fragment()));
+        Ok(WriteOutcome { reply: Reply::Updated, dot: Some(step_context.dot), log_block_number: Some(block) })
     }
 
     fn apply_command_to_decoded_session(
@@ -123,13 +120,13 @@ impl EngineShared {
         write: &PendingWrite<'_>,
         command: &Command,
     ) -> Result<WriteOutcome, EngineError> {
-        let &PendingWrite { record_key, ref command_context, .. } = write;
+        let &PendingWrite { record_key, ref step_context, .. } = write;
         let old_record = partition.cached_record(&record_key).cloned();
-        let (step, state) = self.evaluate_command(old_record.as_ref(), command, command_context)?;
+        let (step, state) = self.evaluate_command(old_record.as_ref(), command, step_context)?;
         let Some(fragment) = step.fragment else {
             return Ok(WriteOutcome { reply: step.reply, dot: None, log_block_number: None });
         };
-        check_encoded_size(state.len(), command_context.limits)?;
+        check_encoded_size(state.len(), step_context.limits)?;
         let changed =
             ChangedRecordParts::for_write(&fragment, old_record.as_ref(), self.config.base_bytes_min);
         // A create or a revocation replicates its entire state, so reuse the bytes that are already encoded.
@@ -139,8 +136,8 @@ impl EngineShared {
         if let Some(old_record) = old_record.filter(|_| step.state.has_ended()) {
             self.ended_session_cache.insert(record_key, old_record, None);
         }
-        self.commit_buffer.push(|| write.to_log_entry(fragment));
-        Ok(WriteOutcome { reply: step.reply, dot: Some(command_context.dot), log_block_number: Some(block) })
+        self.recent_local_commits.push(|| write.to_log_entry(fragment));
+        Ok(WriteOutcome { reply: step.reply, dot: Some(step_context.dot), log_block_number: Some(block) })
     }
 
     /// Appends a write to the replication log, and returns the number of the log block that contains it.
@@ -153,7 +150,7 @@ impl EngineShared {
         write: &PendingWrite<'_>,
         encoded_change: &[u8],
     ) -> Result<u64, EngineError> {
-        let &PendingWrite { record_key, options, command_context: StepContext { dot, stamp, now_ms, .. } } =
+        let &PendingWrite { record_key, options, step_context: StepContext { dot, stamp, now_ms, .. } } =
             write;
         let entry = LogEntryView {
             origin: dot.origin,
@@ -163,11 +160,11 @@ impl EngineShared {
             encoded_change,
         };
         let hlc_max = self
-            .timestamp_ahead_of_clock_max_ms()
-            .map_or(u64::MAX, |ahead_ms| from_wall_ms(now_ms.saturating_add(ahead_ms)));
+            .future_timestamp_tolerance_ms()
+            .map_or(u64::MAX, |ahead_ms| timestamp_from_wall_ms(now_ms.saturating_add(ahead_ms)));
         let block = self.log.append(entry, stamp.hlc, hlc_max)?;
         partition.received_dots.add(dot);
-        partition.log_index.add_entry(dot, block);
+        partition.log_entry_locations.add_entry(dot, block);
         partition.retain_block_until_checkpoint(block);
         Ok(block)
     }

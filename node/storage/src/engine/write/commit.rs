@@ -3,9 +3,9 @@
 use crdts::CvRDT;
 use sojourn_model::command::{Command, Reply};
 use sojourn_model::session::Key;
-use sojourn_model::step::StepError;
+use sojourn_model::step::SessionCommandError;
 
-use super::{Committed, ExecuteOptions};
+use super::{CommittedWrite, ExecuteOptions};
 use crate::engine::error::EngineError;
 use crate::engine::partition::idempotency::{IdempotencyCache, WriteOutcome};
 use crate::engine::partition::{CacheLookup, LoadedRecord, PartitionState};
@@ -14,9 +14,9 @@ use crate::engine::shared::EngineShared;
 pub(super) enum CommitAttemptOutcome {
     /// The command was executed. The second field is the number of the log block that contains the write, or
     /// `None` if nothing was logged.
-    Executed(Committed, Option<u64>),
+    Executed(CommittedWrite, Option<u64>),
     /// The record is not cached, and must be read from the store before the next attempt.
-    CacheMiss { eviction_count_at_miss: u64 },
+    CacheMiss { evictions_before_disk_read: u64 },
 }
 
 impl EngineShared {
@@ -34,11 +34,13 @@ impl EngineShared {
         match partition.look_up_record(&key, loaded) {
             CacheLookup::Found(_) | CacheLookup::Absent => {}
             // The lost record may have been a revoked session, whose ID must not be created again.
-            CacheLookup::Quarantined => return Err(EngineError::Refused(StepError::Partial)),
+            CacheLookup::LostAwaitingRepair => {
+                return Err(EngineError::Refused(SessionCommandError::Partial));
+            }
             // A newly generated ID cannot have a record on disk, so skip the read.
             CacheLookup::CacheMiss { .. } if options.is_new_key && matches!(command, Command::Create(_)) => {}
-            CacheLookup::CacheMiss { eviction_count_at_miss } => {
-                return Ok(CommitAttemptOutcome::CacheMiss { eviction_count_at_miss });
+            CacheLookup::CacheMiss { evictions_before_disk_read } => {
+                return Ok(CommitAttemptOutcome::CacheMiss { evictions_before_disk_read });
             }
         }
         let now_ms = self.trusted_wall_ms()?;
@@ -64,7 +66,7 @@ impl EngineShared {
         outcome: WriteOutcome,
     ) -> CommitAttemptOutcome {
         let state = partition.cached_record(key).cloned().unwrap_or_default();
-        let mut vector = self.writes_visible_in_record(partition, key);
+        let mut vector = self.causal_token_vector_for_record(partition, key);
         if let Reply::Revoked { dot, .. } = &outcome.reply {
             // The revocation may have arrived in a peer's state before its log entry, so add its dot to the
             // causal token explicitly.
@@ -80,7 +82,7 @@ impl EngineShared {
             vector.dots.remove(&dot.origin);
         }
         CommitAttemptOutcome::Executed(
-            Committed { reply: outcome.reply, dot: outcome.dot, state, vector },
+            CommittedWrite { reply: outcome.reply, dot: outcome.dot, state, vector },
             outcome.log_block_number,
         )
     }

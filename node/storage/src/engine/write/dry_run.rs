@@ -1,8 +1,8 @@
 //! Checks whether a command would be rejected, for callers that must do other work before they execute it.
 
 use sojourn_model::command::Command;
-use sojourn_model::session::hlc::from_wall_ms;
-use sojourn_model::session::{Dot, Key, SkippedEntryCounts, Stamp};
+use sojourn_model::session::hlc::timestamp_from_wall_ms;
+use sojourn_model::session::{Dot, Key, Stamp, UndecodedSessionFieldCounts};
 use sojourn_model::step::StepContext;
 use sojourn_model::validate::limits::check_encoded_size;
 
@@ -45,10 +45,10 @@ impl Engine {
         }
         // The step needs an unused dot and timestamp. Neither is reserved, because the result is discarded.
         let dot = Dot { origin, seq: last_seq + 1 };
-        let stamp = Stamp { hlc: self.highest_timestamp().max(from_wall_ms(now_ms)) + 1, origin };
+        let stamp = Stamp { hlc: self.highest_timestamp().max(timestamp_from_wall_ms(now_ms)) + 1, origin };
         let limits = options.limits.as_deref().unwrap_or(shared.config.limits_for_partition(partition));
         let shown = options.shown;
-        let unread = SkippedEntryCounts::default();
+        let unread = UndecodedSessionFieldCounts::default();
         let ctx = StepContext { dot, stamp, now_ms, shown, limits, unread };
         let (_, state) =
             shared.evaluate_command(record.as_ref().map(|record| &record.state), command, &ctx)?;

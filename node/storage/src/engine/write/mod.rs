@@ -15,13 +15,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sojourn_base::telemetry::TraceParent;
 use sojourn_model::command::{Command, Reply};
-use sojourn_model::session::{Dot, Key, Partition, SecretHash, SessionLimits, SessionView, VersionVector};
+use sojourn_model::session::{
+    Dot, Key, Partition, SessionIdSecretHash, SessionLimits, SessionView, VersionVector,
+};
 
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
 use crate::engine::partition::PartitionState;
 use crate::engine::partition::idempotency::IdempotencyCache;
-use crate::engine::shared::{EngineShared, PartitionCell};
+use crate::engine::shared::{EngineShared, SharedPartitionState};
 use commit::CommitAttemptOutcome;
 pub use redis_key::LoggedWrite;
 
@@ -48,7 +50,7 @@ pub struct ExecuteOptions {
     pub ack: bool,
     /// Proof that the client may access the session: the hash of the secret part of the session ID that it
     /// presented (showed).
-    pub shown: SecretHash,
+    pub shown: SessionIdSecretHash,
     /// Session limits that override the configured ones.
     pub limits: Option<Arc<SessionLimits>>,
     /// The distributed tracing context of the request that makes the write.
@@ -61,7 +63,7 @@ pub struct ExecuteOptions {
 /// The outcome of a command that the storage engine has applied: the client's reply, the session's new state
 /// and the ID of the write.
 #[derive(Debug, Clone)]
-pub struct Committed {
+pub struct CommittedWrite {
     /// The reply to the client.
     pub reply: Reply,
     /// The ID of the write, or `None` if nothing changed.
@@ -73,13 +75,13 @@ pub struct Committed {
     pub vector: VersionVector,
 }
 
-impl Committed {
+impl CommittedWrite {
     /// Returns the version vector that a replica must reach to have applied this command's write. Logout
     /// receipts use it to report which regions have the logout.
     ///
     /// If the command changed nothing, the vector covers the earlier write that had the same effect.
     #[must_use]
-    pub fn vector_required_for_confirmation(&self) -> VersionVector {
+    pub fn version_vector_covering_write(&self) -> VersionVector {
         let revocation_dot = match &self.reply {
             Reply::Revoked { dot, .. } if !sojourn_model::injected_bug!(ReceiptOfOwnVector) => Some(*dot),
             _ => None,
@@ -100,7 +102,7 @@ impl Engine {
         key: Key,
         command: Command,
         options: &ExecuteOptions,
-    ) -> Result<Committed, EngineError> {
+    ) -> Result<CommittedWrite, EngineError> {
         let shared = &self.shared;
         let (partition, cell) = shared.partition_cell_for_key(&key)?;
         shared.wait_while_throttled(partition, &command).await;
@@ -111,8 +113,8 @@ impl Engine {
                 shared.try_commit_command(state, key, &command, options, loaded.as_ref())
             })? {
                 CommitAttemptOutcome::Executed(committed, block) => break (committed, block),
-                CommitAttemptOutcome::CacheMiss { eviction_count_at_miss } => {
-                    loaded = Some(shared.load_record(key, eviction_count_at_miss).await?)
+                CommitAttemptOutcome::CacheMiss { evictions_before_disk_read } => {
+                    loaded = Some(shared.load_record(key, evictions_before_disk_read).await?)
                 }
             }
         };
@@ -121,20 +123,20 @@ impl Engine {
         // for that write. Touches, replay marks and lapses skip this wait.
         match (block, &command) {
             (Some(block), _) if options.durability == Durability::Synced => {
-                self.wait_for_block_sync(block).await?
+                self.wait_until_log_block_synced(block).await?
             }
             (Some(_), _) | (None, Command::Touch | Command::MarkReplay | Command::Lapse { .. }) => {}
             (None, _) => self
                 .wait_until_record_durable(cell, &key, options.durability)
                 .await
-                .map_err(into_unsynced_error)?,
+                .map_err(into_write_not_durable_error)?,
         }
         Ok(committed)
     }
 
     /// Executes a command only if it can finish immediately, and does not wait for a disk sync. Returns the
     /// result and, if a write was logged, the number of its log block. Pass that number to
-    /// [`Self::wait_for_block_sync`] to wait for the sync.
+    /// [`Self::wait_until_log_block_synced`] to wait for the sync.
     ///
     /// Returns `None` if the command would have to wait or was rejected. Nothing has changed in that case,
     /// and the caller should use [`Self::execute`].
@@ -143,7 +145,7 @@ impl Engine {
         key: Key,
         command: &Command,
         options: &ExecuteOptions,
-    ) -> Option<(Committed, Option<u64>)> {
+    ) -> Option<(CommittedWrite, Option<u64>)> {
         let shared = &self.shared;
         let (partition, cell) = shared.partition_cell_for_key(&key).ok()?;
         if !shared.has_write_capacity() || shared.remaining_throttle_time(partition, command).is_some() {
@@ -172,11 +174,11 @@ impl Engine {
     ///
     /// # Errors
     /// Returns [`EngineError::Unsynced`] if the disk has failed.
-    pub async fn wait_for_block_sync(&self, block: u64) -> Result<(), EngineError> {
+    pub async fn wait_until_log_block_synced(&self, block: u64) -> Result<(), EngineError> {
         if sojourn_model::injected_bug!(AcknowledgeBeforeSync) {
             return Ok(());
         }
-        self.shared.log.wait_until_synced(block).await.map_err(into_unsynced_error)
+        self.shared.log.wait_until_synced(block).await.map_err(into_write_not_durable_error)
     }
 
     /// Returns whether this node has already executed a request with this idempotency key. Only requests
@@ -197,7 +199,7 @@ impl Engine {
     /// yet.
     async fn wait_until_record_durable(
         &self,
-        cell: &PartitionCell,
+        cell: &SharedPartitionState,
         key: &Key,
         durability: Durability,
     ) -> Result<(), EngineError> {
@@ -206,7 +208,7 @@ impl Engine {
         match (is_unlogged, self.shared.log.newest_block_number()) {
             (true, _) => {
                 self.shared
-                    .request_checkpoints_until(|| !cell.state.lock().record_has_unlogged_writes(key))
+                    .request_checkpoints_until_done(|| !cell.state.lock().record_has_unlogged_writes(key))
                     .await
             }
             (false, Some(block)) if durability == Durability::Synced => {
@@ -223,9 +225,9 @@ impl EngineShared {
     fn run_post_commit_tasks(
         &self,
         partition: Partition,
-        cell: &PartitionCell,
+        cell: &SharedPartitionState,
         command: &Command,
-        committed: &Committed,
+        committed: &CommittedWrite,
     ) {
         if committed.dot.is_some() {
             match command {
@@ -248,9 +250,9 @@ impl EngineShared {
 
     /// Wakes the tasks that are waiting for new writes in the partition, if `written_dot` is set. Also evicts
     /// records if the cache is over its limit.
-    fn wake_waiters_and_evict_records(&self, cell: &PartitionCell, written_dot: Option<Dot>) {
+    fn wake_waiters_and_evict_records(&self, cell: &SharedPartitionState, written_dot: Option<Dot>) {
         if written_dot.is_some() {
-            cell.vector_advanced_notify.notify_waiters();
+            cell.version_vector_advanced_notify.notify_waiters();
         }
         self.evict_a_few_records(cell);
     }
@@ -264,23 +266,23 @@ fn is_record_known_durable(partition: &PartitionState, key: &Key, durability: Du
 
 /// Converts a sync failure into `EngineError::Unsynced`. A "not ready" error would make the client retry on
 /// another node, although the write may have taken effect here.
-fn into_unsynced_error(error: EngineError) -> EngineError {
+fn into_write_not_durable_error(error: EngineError) -> EngineError {
     EngineError::Unsynced { detail: error.to_string() }
 }
 
-impl Committed {
-    #[deprecated(note = "renamed to `vector_required_for_confirmation`")]
+impl CommittedWrite {
+    #[deprecated(note = "renamed to `version_vector_covering_write`")]
     #[doc(hidden)]
     pub fn applied(&self) -> VersionVector {
-        self.vector_required_for_confirmation()
+        self.version_vector_covering_write()
     }
 }
 
 impl Engine {
-    #[deprecated(note = "renamed to `wait_for_block_sync`")]
+    #[deprecated(note = "renamed to `wait_until_log_block_synced`")]
     #[doc(hidden)]
     pub async fn synced_block(&self, block: u64) -> Result<(), EngineError> {
-        self.wait_for_block_sync(block).await
+        self.wait_until_log_block_synced(block).await
     }
 
     #[deprecated(note = "renamed to `is_duplicate_request`")]
@@ -289,3 +291,7 @@ impl Engine {
         self.is_duplicate_request(key, idempotency_key)
     }
 }
+
+#[deprecated(note = "renamed to `CommittedWrite`")]
+#[doc(hidden)]
+pub type Committed = CommittedWrite;

@@ -15,7 +15,7 @@ pub struct LoggedWrite {
     /// The write's unique ID.
     pub dot: Dot,
     /// The number of the log block that contains the write.
-    pub block_number: u64,
+    pub log_block_number: u64,
 }
 
 impl Engine {
@@ -54,14 +54,14 @@ impl Engine {
             let logged = outcome
                 .dot
                 .zip(outcome.log_block_number)
-                .map(|(dot, block_number)| LoggedWrite { dot, block_number });
+                .map(|(dot, log_block_number)| LoggedWrite { dot, log_block_number });
             Ok(logged.map(|logged| (logged, was_counted, bytes)))
         };
         let Some((logged, was_counted, bytes)) = shared.with_partition_lock(cell, write)? else {
             return Ok(None);
         };
         match action {
-            RedisKeyAction::StartGeneration(birth) if !was_counted => {
+            RedisKeyAction::CreateOrReplace(birth) if !was_counted => {
                 shared.namespace_usage_tracker.lock().add_session(partition, &birth.namespace, bytes);
             }
             RedisKeyAction::Delete { namespace, .. } if was_counted => {
@@ -76,14 +76,14 @@ impl Engine {
     /// Prepares for another attempt at a Redis write. Waits while the disk or a replica in this region is too
     /// far behind, and then loads the record into the cache.
     pub async fn prepare_redis_write(&self, key: Key, command: &Command) -> Result<(), EngineError> {
-        self.shared.wait_while_throttled(self.partition(&key), command).await;
+        self.shared.wait_while_throttled(self.partition_for_key(&key), command).await;
         self.shared.wait_for_write_capacity().await?;
         self.read(key).await.map(drop)
     }
 
     /// Waits until a log block has been written to the operating system, so that it survives a process crash.
-    pub async fn wait_for_block_write(&self, block: u64) -> Result<(), EngineError> {
-        self.shared.log.wait_until_written(block).await.map_err(super::into_unsynced_error)
+    pub async fn wait_until_log_block_written(&self, block: u64) -> Result<(), EngineError> {
+        self.shared.log.wait_until_block_written(block).await.map_err(super::into_write_not_durable_error)
     }
 
     /// Returns the ID of this node's latest write in the key's partition, and the number of the newest log
@@ -92,7 +92,7 @@ impl Engine {
     pub fn last_logged_write(&self, key: &Key) -> Option<LoggedWrite> {
         let origin = self.origin();
         let seq = self.shared.partition_cell_for_key(key).ok()?.1.state.lock().last_assigned_seq(&origin);
-        let block_number = self.shared.log.newest_block_number()?;
-        (seq > 0).then_some(LoggedWrite { dot: Dot { origin, seq }, block_number })
+        let log_block_number = self.shared.log.newest_block_number()?;
+        (seq > 0).then_some(LoggedWrite { dot: Dot { origin, seq }, log_block_number })
     }
 }

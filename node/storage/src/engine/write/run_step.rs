@@ -20,21 +20,24 @@ impl EngineShared {
         command: &Command,
         ctx: &StepContext<'_>,
     ) -> Result<(StepOutput, Bytes), EngineError> {
-        let excerpt_result = self.evaluate_on_accessed_fields(old_record, command, ctx).transpose();
+        let excerpt_result = self.evaluate_command_on_accessed_fields(old_record, command, ctx).transpose();
         if self.config.verify_excerpts
             && let Some(excerpt_result) = &excerpt_result
         {
-            let is_same = match (excerpt_result, self.evaluate_on_whole_session(old_record, command, ctx)) {
-                (Ok((from_excerpt, record)), Ok((from_whole, whole))) => {
-                    (&from_excerpt.fragment, &from_excerpt.reply, record)
-                        == (&from_whole.fragment, &from_whole.reply, &whole)
-                }
-                (Err(from_excerpt), Err(from_whole)) => from_excerpt.to_string() == from_whole.to_string(),
-                _ => false,
-            };
+            let is_same =
+                match (excerpt_result, self.evaluate_command_on_whole_session(old_record, command, ctx)) {
+                    (Ok((from_excerpt, record)), Ok((from_whole, whole))) => {
+                        (&from_excerpt.fragment, &from_excerpt.reply, record)
+                            == (&from_whole.fragment, &from_whole.reply, &whole)
+                    }
+                    (Err(from_excerpt), Err(from_whole)) => {
+                        from_excerpt.to_string() == from_whole.to_string()
+                    }
+                    _ => false,
+                };
             assert!(is_same, "changing an excerpt differs from changing the whole session");
         }
-        excerpt_result.unwrap_or_else(|| self.evaluate_on_whole_session(old_record, command, ctx))
+        excerpt_result.unwrap_or_else(|| self.evaluate_command_on_whole_session(old_record, command, ctx))
     }
 
     /// Runs a command on the fully decoded session, to verify the fast path that patches a record's bytes.
@@ -46,19 +49,19 @@ impl EngineShared {
         command: &Command,
         ctx: &StepContext<'_>,
     ) -> Option<(Bytes, Bytes)> {
-        let (step, record) = self.evaluate_on_whole_session(Some(old_record), command, ctx).ok()?;
+        let (step, record) = self.evaluate_command_on_whole_session(Some(old_record), command, ctx).ok()?;
         Some((record, step.fragment?.encode()))
     }
 
     /// Runs a command on only the fields that it accesses. Returns `None` if the command needs the whole
     /// session.
-    fn evaluate_on_accessed_fields(
+    fn evaluate_command_on_accessed_fields(
         &self,
         old_record: Option<&Bytes>,
         command: &Command,
         ctx: &StepContext<'_>,
     ) -> Result<Option<(StepOutput, Bytes)>, EngineError> {
-        let (Some(old_record), Some(parts)) = (old_record, command.accessed_entries()) else {
+        let (Some(old_record), Some(parts)) = (old_record, command.accessed_session_fields()) else {
             return Ok(None);
         };
         let excerpt =
@@ -73,13 +76,13 @@ impl EngineShared {
         Ok(record.map(|record| (step, record)))
     }
 
-    fn evaluate_on_whole_session(
+    fn evaluate_command_on_whole_session(
         &self,
         old_record: Option<&Bytes>,
         command: &Command,
         ctx: &StepContext<'_>,
     ) -> Result<(StepOutput, Bytes), EngineError> {
-        let session = old_record.map(|old_record| self.decode_record(old_record)).transpose()?;
+        let session = old_record.map(|old_record| self.decode_stored_session(old_record)).transpose()?;
         let step = step(session, command, ctx)?;
         let record = match (&step.fragment, old_record) {
             (None, old_record) => old_record.cloned().unwrap_or_default(),

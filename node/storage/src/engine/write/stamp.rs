@@ -9,7 +9,7 @@ use crate::engine::shared::EngineShared;
 
 impl Engine {
     /// Sets this node's replica ID. The engine rejects writes until it is set.
-    pub fn set_replica(&self, replica: ReplicaId) {
+    pub fn set_replica_id(&self, replica: ReplicaId) {
         self.shared.replica_id.store(replica.0, Ordering::Release);
     }
 
@@ -23,7 +23,7 @@ impl Engine {
     /// Returns the highest timestamp that this node has assigned to a write or received from a peer.
     #[must_use]
     pub fn highest_timestamp(&self) -> u64 {
-        self.shared.hybrid_clock.lock().last()
+        self.shared.hybrid_clock.lock().last_timestamp()
     }
 }
 
@@ -36,7 +36,7 @@ impl EngineShared {
     pub(super) fn next_timestamp(&self, now_ms: u64) -> u64 {
         let mut clock = self.hybrid_clock.lock();
         // Discard any lead that came from a wrong clock. Otherwise, peers would defer all later writes too.
-        if let Some(ahead_max_ms) = self.timestamp_ahead_of_clock_max_ms() {
+        if let Some(ahead_max_ms) = self.future_timestamp_tolerance_ms() {
             clock.rewind_if_ahead(now_ms, ahead_max_ms);
         }
         clock.tick(now_ms)
@@ -45,7 +45,7 @@ impl EngineShared {
     /// Returns how far ahead of the wall clock a valid timestamp can be, in milliseconds. A timestamp that is
     /// further ahead came from a wrong clock. Returns `None` unless this node's own clock agrees with the
     /// majority of nodes.
-    pub(super) fn timestamp_ahead_of_clock_max_ms(&self) -> Option<u64> {
+    pub(super) fn future_timestamp_tolerance_ms(&self) -> Option<u64> {
         // Allow twice the maximum offset: a peer's clock may be ahead by that offset, and the local clock may
         // be set back by as much.
         let ahead_max_ms = 2 * self.config.clock_offset_max_ms;
@@ -59,5 +59,13 @@ impl Engine {
     #[doc(hidden)]
     pub fn last_stamp(&self) -> u64 {
         self.highest_timestamp()
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `set_replica_id`")]
+    #[doc(hidden)]
+    pub fn set_replica(&self, replica: ReplicaId) {
+        self.set_replica_id(replica)
     }
 }

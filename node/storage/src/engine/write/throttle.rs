@@ -20,7 +20,7 @@ impl Engine {
             .throttled_until_us
             .store(u64::try_from(until.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
         if until.is_zero() {
-            throttle.unthrottle_notify.notify_waiters();
+            throttle.throttling_ended_notify.notify_waiters();
         }
     }
 }
@@ -51,7 +51,7 @@ impl EngineShared {
         self.event_counters.throttled_writes.fetch_add(1, Ordering::Relaxed);
         loop {
             // Create the future before checking, so that a release in between is not missed.
-            let released = self.write_throttle.unthrottle_notify.notified();
+            let released = self.write_throttle.throttling_ended_notify.notified();
             let Some(remaining) = self.remaining_throttle_time(partition, command) else { return };
             // A released writer proceeds even if the throttle is set again. Otherwise, newer writers could
             // starve it.

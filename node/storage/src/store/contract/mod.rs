@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use sojourn_base::env::SharedRng;
 
-use super::keys::{BlockKey, KeyRange, StoreKey};
+use super::keys::{KeyRange, LogBlockKey, StoreKey};
 use super::{Batch, Crash, EncryptedStore, SimDisk, SledStore, Store, StoreConfig, Tree};
 
 /// A test disk that can be opened repeatedly. Drop the previous store before opening the disk again.
@@ -151,7 +151,7 @@ fn synced_data_survives_reopening(disk: &dyn TestDisk) {
 /// Checks that the log is keyed by block number, and that a batch cannot mix the log with other trees.
 fn stores_log_blocks_by_number(disk: &dyn TestDisk) {
     let store = disk.open();
-    let key = |number: u64| BlockKey(number).encode();
+    let key = |number: u64| LogBlockKey(number).encode();
     let mut batch = Batch::default();
     for number in [1, 2, 255, 256, 300] {
         batch.put(Tree::Log, key(number), large_value(number as u8));
@@ -161,10 +161,10 @@ fn stores_log_blocks_by_number(disk: &dyn TestDisk) {
     put(&*store, Tree::Records, b"a", b"1");
     let numbers = |store: &dyn Store, range: KeyRange, items_max| {
         let found = store.scan(Tree::Log, &range.from, &range.to, items_max).unwrap();
-        found.into_iter().map(|(key, _)| BlockKey::decode(&key).unwrap().0).collect::<Vec<_>>()
+        found.into_iter().map(|(key, _)| LogBlockKey::decode(&key).unwrap().0).collect::<Vec<_>>()
     };
-    assert_eq!(numbers(&*store, BlockKey::range(2, 300), 9), [2, 255, 256]);
-    assert_eq!(numbers(&*store, BlockKey::range(2, 300), 2), [2, 255]);
+    assert_eq!(numbers(&*store, LogBlockKey::range(2, 300), 9), [2, 255, 256]);
+    assert_eq!(numbers(&*store, LogBlockKey::range(2, 300), 2), [2, 255]);
     batch.put(Tree::Records, b"a".as_slice(), b"2".as_slice());
     assert!(store.apply(batch).is_err(), "a batch that mixes log blocks and records must be rejected");
     let mut batch = Batch::default();
@@ -173,14 +173,14 @@ fn stores_log_blocks_by_number(disk: &dyn TestDisk) {
     store.sync_log().unwrap();
     drop(store);
     let store = disk.open();
-    assert_eq!(numbers(&*store, BlockKey::range(0, u64::MAX), 9), [2, 255, 256]);
+    assert_eq!(numbers(&*store, LogBlockKey::range(0, u64::MAX), 9), [2, 255, 256]);
     assert_eq!(store.get(Tree::Log, &key(2)).unwrap().unwrap(), b"again");
     assert_eq!(store.get(Tree::Log, &key(1)).unwrap(), None);
     let last = |to: &[u8]| {
-        store.last_before(Tree::Log, to).unwrap().map(|(key, _)| BlockKey::decode(&key).unwrap().0)
+        store.last_before(Tree::Log, to).unwrap().map(|(key, _)| LogBlockKey::decode(&key).unwrap().0)
     };
     assert_eq!(
-        (last(&BlockKey::upper_bound()), last(&key(256)), last(&key(2))),
+        (last(&LogBlockKey::upper_bound()), last(&key(256)), last(&key(2))),
         (Some(256), Some(255), None)
     );
     assert_eq!(store.get(Tree::Log, &key(255)).unwrap().unwrap(), large_value(255));

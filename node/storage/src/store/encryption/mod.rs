@@ -21,8 +21,8 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use sojourn_base::env::{Rng, SharedRng};
 use zeroize::Zeroizing;
 
-use super::keys::{DataKeySalts, FORMAT_VERSION, FormatVersion, MetaValue, WrappedKeys};
-use super::{Batch, Entry, Store, StoreError, Tree};
+use super::keys::{DISK_FORMAT_VERSION, DataKeySalts, FormatVersion, StoreMetadataValue, WrappedKeys};
+use super::{Batch, KeyValuePair, Store, StoreError, Tree};
 pub use disk_key::DiskKeys;
 
 const CIPHERTEXT_FORMAT_VERSION: u8 = 1;
@@ -85,7 +85,7 @@ impl EncryptedStore {
                 // Use a random data key, so that the cluster key alone cannot decrypt new values.
                 secrets.push(rng.with(|rng| rng.random()));
                 disk_keys.wrap_data_keys(&secrets, rng)?.put(&mut batch);
-                FormatVersion(FORMAT_VERSION).put(&mut batch);
+                FormatVersion(DISK_FORMAT_VERSION).put(&mut batch);
             }
             None if wrapped.0.is_empty() => secrets.push(derive_data_key(key, &salt)),
             None => {
@@ -147,7 +147,7 @@ impl EncryptedStore {
         Ok(opened.map_err(|_| decryption_error(tree, "authentication failed during decryption"))?.to_vec())
     }
 
-    fn decrypt_entry(&self, tree: Tree, (key, encrypted): Entry) -> Result<Entry, StoreError> {
+    fn decrypt_entry(&self, tree: Tree, (key, encrypted): KeyValuePair) -> Result<KeyValuePair, StoreError> {
         let value = self.decrypt_value(tree, &key, encrypted)?;
         Ok((key, value))
     }
@@ -167,12 +167,18 @@ impl Store for EncryptedStore {
         self.inner.apply(batch)
     }
 
-    fn scan(&self, tree: Tree, from: &[u8], to: &[u8], items_max: usize) -> Result<Vec<Entry>, StoreError> {
+    fn scan(
+        &self,
+        tree: Tree,
+        from: &[u8],
+        to: &[u8],
+        items_max: usize,
+    ) -> Result<Vec<KeyValuePair>, StoreError> {
         let entries = self.inner.scan(tree, from, to, items_max)?;
         entries.into_iter().map(|entry| self.decrypt_entry(tree, entry)).collect()
     }
 
-    fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<Entry>, StoreError> {
+    fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<KeyValuePair>, StoreError> {
         self.inner.last_before(tree, to)?.map(|entry| self.decrypt_entry(tree, entry)).transpose()
     }
 

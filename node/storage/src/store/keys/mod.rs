@@ -3,7 +3,7 @@
 //! | tree | key | value |
 //! |---|---|---|
 //! | Meta | [`MetaKey`] (1 byte) | version, then the content of one of the types below |
-//! | Log | [`BlockKey`]: block number (8 bytes) | version, log block |
+//! | Log | [`LogBlockKey`]: block number (8 bytes) | version, log block |
 //! | Records | [`RecordKey`]: partition (2 bytes), key (16 bytes) | version, encoded session |
 //! | Deltas | same as Records | version, session fragment |
 //! | Partitions | [`PartitionKey`]: partition (2 bytes) | version, partition metadata |
@@ -27,10 +27,10 @@ use super::{Batch, Store, StoreError, Tree};
 ///   one. An earlier release cannot decode it.
 /// - Format 7 adds availability zones to the membership. In each partition's metadata, it also records which
 ///   past node incarnations have been pruned from the version vector.
-pub const FORMAT_VERSION: u32 = 7;
+pub const DISK_FORMAT_VERSION: u32 = 7;
 
 /// The format version that [`prepend_version_byte`] puts at the start of a stored value.
-pub const VALUE_VERSION: u8 = 1;
+pub const VALUE_FORMAT_VERSION: u8 = 1;
 
 /// A half-open range of encoded keys, for [`super::Store::scan`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,17 +44,18 @@ pub struct KeyRange {
 /// Returns `payload` with the version byte prepended.
 #[must_use]
 pub fn prepend_version_byte(payload: &[u8]) -> Vec<u8> {
-    [&[VALUE_VERSION], payload].concat()
+    [&[VALUE_FORMAT_VERSION], payload].concat()
 }
 
 /// Checks that a stored value starts with the expected version byte, and returns the rest. `place` describes
 /// where the value is stored, for error messages.
 pub fn strip_version_byte<'a>(place: &str, value: &'a [u8]) -> Result<&'a [u8], StoreError> {
     match value.split_first() {
-        Some((&VALUE_VERSION, payload)) => Ok(payload),
-        Some((version, _)) => {
-            Err(corruption_error(place, format!("value has version {version}, expected {VALUE_VERSION}")))
-        }
+        Some((&VALUE_FORMAT_VERSION, payload)) => Ok(payload),
+        Some((version, _)) => Err(corruption_error(
+            place,
+            format!("value has version {version}, expected {VALUE_FORMAT_VERSION}"),
+        )),
         None => Err(corruption_error(place, "empty value".to_owned())),
     }
 }
@@ -92,7 +93,7 @@ pub enum MetaKey {
     /// The entry that stores [`DataKeySalts`]: the random salts from which the data encryption keys are
     /// derived.
     SealSalts = 8,
-    /// The entry that stores [`ConfiguredWeight`]: the `node.weight` setting that this node last reported to
+    /// The entry that stores [`ConfiguredNodeWeight`]: the `node.weight` setting that this node last reported to
     /// the cluster.
     ConfiguredWeight = 9,
     /// The entry that stores [`ClusterKeyFingerprint`]: the fingerprint of the secret key that all nodes
@@ -138,9 +139,9 @@ impl StoreKey for MetaKey {
 
 /// A key of [`Tree::Log`], which is the number of a block of log entries. Newer blocks have higher numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct BlockKey(pub u64);
+pub struct LogBlockKey(pub u64);
 
-impl BlockKey {
+impl LogBlockKey {
     /// The length of an encoded key, in bytes.
     pub const ENCODED_BYTES: usize = 8;
 
@@ -158,7 +159,7 @@ impl BlockKey {
     }
 }
 
-impl StoreKey for BlockKey {
+impl StoreKey for LogBlockKey {
     const TREE: Tree = Tree::Log;
 
     fn encode(&self) -> Vec<u8> {
@@ -222,7 +223,7 @@ impl PartitionKey {
 
     /// Returns the key range that covers all partitions.
     #[must_use]
-    pub fn range() -> KeyRange {
+    pub fn range_of_all_partitions() -> KeyRange {
         KeyRange { from: Vec::new(), to: next_possible_key(Self(Partition(u16::MAX)).encode()) }
     }
 }
@@ -304,7 +305,7 @@ impl StoreKey for RaftKey {
 }
 
 /// A typed value that is stored under a fixed key in [`Tree::Meta`].
-pub trait MetaValue: Sized {
+pub trait StoreMetadataValue: Sized {
     /// The fixed key under which values of this type are stored in the node's metadata tree.
     const KEY: MetaKey;
 
@@ -351,7 +352,7 @@ pub struct LatestStartupTime(pub u64);
 pub struct DiskRollbackMarker {
     /// Whether the snapshot is older than the tombstone retention period. Such a snapshot must not be used,
     /// because it could resurrect deleted keys.
-    pub is_past_tombstone_retention: bool,
+    pub is_snapshot_too_old_to_use: bool,
 }
 
 /// The ID of the cluster that this store belongs to.
@@ -365,7 +366,7 @@ pub struct NodeName(pub String);
 /// The `node.weight` setting that this node last reported to the cluster. The weight determines the node's
 /// share of its region's partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ConfiguredWeight(pub u32);
+pub struct ConfiguredNodeWeight(pub u32);
 
 /// One random salt per startup, oldest first. The keys that encrypt the store's values are derived from these
 /// salts.
@@ -388,7 +389,7 @@ pub struct SavedPeerAddresses(pub Vec<u8>);
 /// Implements `MetaValue` for a type, given its key and the functions that encode and decode its payload.
 macro_rules! meta_value {
     ($type:ty, $key:ident, $encode:expr, $decode:expr) => {
-        impl MetaValue for $type {
+        impl StoreMetadataValue for $type {
             const KEY: MetaKey = MetaKey::$key;
 
             fn encode(&self) -> Vec<u8> {
@@ -419,13 +420,13 @@ meta_value!(LatestStartupTime, LatestStart, |it| it.0.to_be_bytes().to_vec(), |b
 meta_value!(
     DiskRollbackMarker,
     DiskRollbackMarker,
-    |it| vec![it.is_past_tombstone_retention.into()],
-    |bytes| { Some(Self { is_past_tombstone_retention: <[u8; 1]>::try_from(bytes).ok()? != [0] }) }
+    |it| vec![it.is_snapshot_too_old_to_use.into()],
+    |bytes| { Some(Self { is_snapshot_too_old_to_use: <[u8; 1]>::try_from(bytes).ok()? != [0] }) }
 );
 meta_value!(ClusterId, ClusterId, |it| it.0.clone().into_bytes(), |bytes| {
     Some(Self(String::from_utf8(bytes.to_vec()).ok()?))
 });
-meta_value!(ConfiguredWeight, ConfiguredWeight, |it| it.0.to_be_bytes().to_vec(), |bytes| {
+meta_value!(ConfiguredNodeWeight, ConfiguredWeight, |it| it.0.to_be_bytes().to_vec(), |bytes| {
     Some(Self(u32::from_be_bytes(bytes.try_into().ok()?)))
 });
 meta_value!(ReplicaId, ReplicaId, |it| it.0.to_be_bytes().to_vec(), |bytes| {
@@ -489,7 +490,7 @@ pub use self::ClusterKeyFingerprint as SealFingerprint;
 #[doc(hidden)]
 pub use self::SavedPeerAddresses as Contacts;
 
-impl BlockKey {
+impl LogBlockKey {
     #[deprecated(note = "renamed to `upper_bound`")]
     #[doc(hidden)]
     pub fn end() -> Vec<u8> {
@@ -513,6 +514,34 @@ impl RecordKey {
     #[deprecated(note = "renamed to `ENCODED_BYTES`")]
     #[doc(hidden)]
     pub const BYTES: usize = Self::ENCODED_BYTES;
+}
+
+#[deprecated(note = "renamed to `DISK_FORMAT_VERSION`")]
+#[doc(hidden)]
+pub const FORMAT_VERSION: u32 = DISK_FORMAT_VERSION;
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::LogBlockKey as BlockKey;
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::StoreMetadataValue as MetaValue;
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::ConfiguredNodeWeight as ConfiguredWeight;
+
+#[deprecated(note = "renamed to `VALUE_FORMAT_VERSION`")]
+#[doc(hidden)]
+pub const VALUE_VERSION: u8 = VALUE_FORMAT_VERSION;
+
+impl PartitionKey {
+    #[deprecated(note = "renamed to `range_of_all_partitions`")]
+    #[doc(hidden)]
+    pub fn range() -> KeyRange {
+        Self::range_of_all_partitions()
+    }
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ proptest! {
         partitions in (any::<u16>(), any::<u16>()),
     ) {
         assert_round_trip_and_order(&records.0, &records.1);
-        assert_round_trip_and_order(&BlockKey(numbers.0), &BlockKey(numbers.1));
+        assert_round_trip_and_order(&LogBlockKey(numbers.0), &LogBlockKey(numbers.1));
         assert_round_trip_and_order(&raft.0, &raft.1);
         assert_round_trip_and_order(&meta.0, &meta.1);
         assert_round_trip_and_order(&PartitionKey(Partition(partitions.0)), &PartitionKey(Partition(partitions.1)));
@@ -62,9 +62,9 @@ proptest! {
         prop_assert_eq!(range_contains(&RecordKey::range(b.partition, None), &key), a.partition == b.partition);
         let after = a.partition == b.partition && a.key > b.key;
         prop_assert_eq!(range_contains(&RecordKey::range(b.partition, Some(b.key)), &key), after);
-        prop_assert!(range_contains(&PartitionKey::range(), &PartitionKey(a.partition).encode()));
-        prop_assert_eq!(range_contains(&BlockKey::range(x, u64::MAX), &BlockKey(y).encode()), x <= y && y < u64::MAX);
-        prop_assert!(BlockKey(x).encode() < BlockKey::upper_bound());
+        prop_assert!(range_contains(&PartitionKey::range_of_all_partitions(), &PartitionKey(a.partition).encode()));
+        prop_assert_eq!(range_contains(&LogBlockKey::range(x, u64::MAX), &LogBlockKey(y).encode()), x <= y && y < u64::MAX);
+        prop_assert!(LogBlockKey(x).encode() < LogBlockKey::upper_bound());
         prop_assert_eq!(range_contains(&RaftKey::log_range(x, u64::MAX), &RaftKey::Log(y).encode()), x <= y && y < u64::MAX);
         prop_assert!(RaftKey::Log(x).encode() < RaftKey::log_upper_bound());
         prop_assert!(RaftKey::Snapshot.encode() < RaftKey::Log(0).encode());
@@ -75,7 +75,7 @@ proptest! {
         number in any::<u64>(), text in ".{0,20}", bytes in any::<[u8; 16]>(),
         salts in proptest::collection::vec(any::<[u8; 16]>(), 0..4), payload in proptest::collection::vec(any::<u8>(), 0..40),
     ) {
-        fn assert_round_trip<V: MetaValue + PartialEq + std::fmt::Debug>(value: &V) {
+        fn assert_round_trip<V: StoreMetadataValue + PartialEq + std::fmt::Debug>(value: &V) {
             assert_eq!(&V::decode(&value.encode()).unwrap(), value);
         }
         assert_round_trip(&FormatVersion(number as u32));
@@ -95,11 +95,11 @@ proptest! {
     #[test]
     fn rejects_invalid_encodings(bytes in proptest::collection::vec(any::<u8>(), 0..24)) {
         prop_assert!(MetaKey::decode(&bytes).is_err() || bytes.len() == 1);
-        prop_assert_eq!(BlockKey::decode(&bytes).is_ok(), bytes.len() == 8);
+        prop_assert_eq!(LogBlockKey::decode(&bytes).is_ok(), bytes.len() == 8);
         prop_assert_eq!(RecordKey::decode(&bytes).is_ok(), bytes.len() == 18);
         prop_assert_eq!(PartitionKey::decode(&bytes).is_ok(), bytes.len() == 2);
         prop_assert!(RaftKey::decode(&bytes).is_err() || bytes.len() == 1 || bytes.len() == 9);
-        if bytes.first() != Some(&VALUE_VERSION) {
+        if bytes.first() != Some(&VALUE_FORMAT_VERSION) {
             prop_assert!(Incarnation::decode(&bytes).is_err() && DataKeySalts::decode(&bytes).is_err());
             prop_assert!(strip_version_byte("here", &bytes).is_err());
         }

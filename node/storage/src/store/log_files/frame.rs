@@ -98,7 +98,7 @@ fn has_valid_checksum(block: &[u8]) -> bool {
 }
 
 /// Returns the number of bytes that a log block occupies together with its trailing checksum.
-pub(super) fn len_with_checksum(block_bytes: usize) -> usize {
+pub(super) fn block_len_with_checksum(block_bytes: usize) -> usize {
     block_bytes + CHECKSUM_BYTES
 }
 
@@ -110,7 +110,7 @@ pub(super) fn scan_frames(file: &[u8]) -> Vec<ScannedFrame> {
     while let Some(frame) = find_next_frame(file, at) {
         // A torn block may be shorter than its header says, so resume the search right after the header.
         at = if frame.is_intact {
-            frame.block_offset() + len_with_checksum(frame.block_len)
+            frame.block_offset() + block_len_with_checksum(frame.block_len)
         } else {
             frame.block_offset()
         };
@@ -127,7 +127,7 @@ fn find_next_frame(file: &[u8], from: usize) -> Option<ScannedFrame> {
         .find_map(|(at, window)| Some((at, decode_header(window)?)))?;
     let file_offset = from + skipped_bytes;
     let block_at = file_offset + HEADER_BYTES;
-    let block = file.get(block_at..).and_then(|rest| rest.get(..len_with_checksum(block_len)));
+    let block = file.get(block_at..).and_then(|rest| rest.get(..block_len_with_checksum(block_len)));
     let is_intact = block.is_some_and(has_valid_checksum);
     Some(ScannedFrame { header, file_offset, block_len, is_intact })
 }
@@ -185,7 +185,7 @@ mod tests {
             prop_assert_eq!(found.len(), blocks.len());
             for ((sequence, found), block) in (1..).zip(found).zip(blocks) {
                 prop_assert!(found.is_intact && found.header.sequence == sequence && found.header.block_number == sequence * 10);
-                let read = file[found.block_offset()..][..len_with_checksum(found.block_len)].to_vec();
+                let read = file[found.block_offset()..][..block_len_with_checksum(found.block_len)].to_vec();
                 prop_assert_eq!(verify_and_strip_checksum(read), Some(block));
             }
         }
@@ -206,7 +206,7 @@ mod tests {
         fn fuzz_truncated_file_keeps_all_complete_frames(blocks in arb_blocks(), at: prop::sample::Index) {
             let file = encode_file(&blocks);
             let cut = at.index(file.len());
-            let whole = scan_frames(&file).into_iter().filter(|found| found.block_offset() + len_with_checksum(found.block_len) <= cut);
+            let whole = scan_frames(&file).into_iter().filter(|found| found.block_offset() + block_len_with_checksum(found.block_len) <= cut);
             let kept = scan_frames(&file[..cut]).into_iter().filter(|found| found.is_intact);
             prop_assert!(kept.eq(whole));
         }

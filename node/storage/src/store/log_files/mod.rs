@@ -106,14 +106,14 @@ impl LogFiles {
     }
 
     /// Returns the highest block number that is below `to`.
-    fn last_block_before(&self, to: u128) -> Option<u64> {
+    fn highest_block_number_below(&self, to: u128) -> Option<u64> {
         let state = self.state.lock();
         state.block_locations.keys().rev().copied().find(|number| u128::from(*number) < to)
     }
 
     /// Appends `changes` to the active log file. Each change is a block number and the block's content, or
     /// `None` to remove the block.
-    fn append_changes<'c>(&self, changes: &'c [(u64, Option<Vec<u8>>)]) -> Result<(), StoreError> {
+    fn append_block_changes<'c>(&self, changes: &'c [(u64, Option<Vec<u8>>)]) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         let (number, file) = self.get_or_create_active_file(&mut state)?;
         let frame = |(sequence, (number, block)): (u64, &'c (u64, Option<Vec<u8>>))| {
@@ -204,7 +204,7 @@ impl LogFiles {
     fn read_block_with_checksum(&self, location: BlockLocation) -> std::io::Result<Vec<u8>> {
         let mut file = File::open(self.file_path(location.file_number))?;
         file.seek(SeekFrom::Start(location.offset_bytes))?;
-        let mut read = vec![0; frame::len_with_checksum(location.length_bytes)];
+        let mut read = vec![0; frame::block_len_with_checksum(location.length_bytes)];
         file.read_exact(&mut read)?;
         Ok(read)
     }

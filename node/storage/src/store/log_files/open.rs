@@ -15,7 +15,7 @@ use crate::store::StoreError;
 use crate::store::files::{io_error_mapper, sync_directory};
 
 /// The number of a log file, and a frame (on-disk record) that was found in it.
-type FrameInFile = (u64, ScannedFrame);
+type FileNumberAndFrame = (u64, ScannedFrame);
 
 impl LogFiles {
     /// Opens the log in `directory`, and creates the directory if it does not exist.
@@ -26,8 +26,8 @@ impl LogFiles {
         }
         let log = Self { directory: directory.to_owned(), state: Mutex::default() };
         let mut state = LogFilesState { next_frame_sequence: 1, ..LogFilesState::default() };
-        let mut frames: Vec<FrameInFile> = Vec::new();
-        for number in list_file_numbers(directory)? {
+        let mut frames: Vec<FileNumberAndFrame> = Vec::new();
+        for number in list_log_file_numbers(directory)? {
             let bytes = fs::read(log.file_path(number)).map_err(io_error_mapper("reading the log"))?;
             state
                 .files_by_number
@@ -72,7 +72,7 @@ impl LogFiles {
     fn truncate_at_frame(
         &self,
         state: &mut LogFilesState,
-        frames: &[FrameInFile],
+        frames: &[FileNumberAndFrame],
         first_torn: usize,
     ) -> Result<(), StoreError> {
         let Some((number, first)) = frames.get(first_torn) else { return Ok(()) };
@@ -99,7 +99,7 @@ impl LogFiles {
 
 /// Returns the index of the first frame (on-disk record) that must be discarded after a crash, or `None` if
 /// the log's end is intact. That is the first unsynced frame that is incomplete or follows a missing frame.
-fn find_torn_tail(frames: &[FrameInFile]) -> Option<usize> {
+fn find_torn_tail(frames: &[FileNumberAndFrame]) -> Option<usize> {
     let synced = frames.iter().map(|(_, found)| found.header.first_unsynced_sequence).max()?;
     let mut expected = synced;
     frames.iter().position(|(_, found)| {
@@ -112,7 +112,7 @@ fn find_torn_tail(frames: &[FrameInFile]) -> Option<usize> {
 
 /// Returns the numbers of the log files in ascending order. A file's number is its name, which is the
 /// sequence number of the first frame (on-disk record) in it.
-fn list_file_numbers(directory: &Path) -> Result<Vec<u64>, StoreError> {
+fn list_log_file_numbers(directory: &Path) -> Result<Vec<u64>, StoreError> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(directory).map_err(io_error_mapper("listing the log files"))? {
         let name = entry.map_err(io_error_mapper("listing the log files"))?.file_name();

@@ -4,7 +4,7 @@ use std::path::Path;
 use super::*;
 
 fn write_block(log: &LogFiles, number: u64, byte: u8, bytes: usize) {
-    log.append_changes(&[(number, Some(vec![byte; bytes]))]).unwrap();
+    log.append_block_changes(&[(number, Some(vec![byte; bytes]))]).unwrap();
 }
 
 fn summarize_blocks(log: &LogFiles) -> BTreeMap<u64, (u8, usize)> {
@@ -46,7 +46,7 @@ fn blocks_survive_restarts_and_obsolete_files_are_deleted() {
                 expected.insert(earlier, (200, 10));
             }
             if let Some(old) = number.checked_sub(20) {
-                log.append_changes(&[(old, None)]).unwrap();
+                log.append_block_changes(&[(old, None)]).unwrap();
                 expected.remove(&old);
             }
         }
@@ -55,7 +55,7 @@ fn blocks_survive_restarts_and_obsolete_files_are_deleted() {
     let log = LogFiles::open(directory.path()).unwrap();
     assert_eq!(summarize_blocks(&log), expected);
     assert!((2..=6).contains(&files_max), "{files_max} files for 20 blocks");
-    log.append_changes(&expected.keys().map(|number| (*number, None)).collect::<Vec<_>>()).unwrap();
+    log.append_block_changes(&expected.keys().map(|number| (*number, None)).collect::<Vec<_>>()).unwrap();
     drop(log);
     assert_eq!(
         summarize_blocks(&LogFiles::open(directory.path()).unwrap()),

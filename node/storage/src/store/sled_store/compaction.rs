@@ -13,13 +13,13 @@ use sojourn_base::env::Environment;
 
 use super::super::StoreError;
 use super::database::SledDatabase;
-use super::layout::{KEY_UPPER_BOUND, SledWritePlan, entry_bytes};
+use super::layout::{KEY_UPPER_BOUND, SledWritePlan, entry_size_bytes};
 use super::usage::ScanCursor;
 use super::{SledStore, StoreConfig, WriterState};
 
 /// Compaction is postponed if the stored data shrank by more than 1/N since the previous check, where N is
 /// this value. This avoids copying data that is about to be deleted.
-const SHRINK_DIVISOR_TO_DELAY_COMPACTION: u64 = 50;
+const RAPID_SHRINK_THRESHOLD_DIVISOR: u64 = 50;
 
 /// The result of one step of background disk maintenance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +85,8 @@ impl ActiveCompaction {
     /// Applies a batch's changes to the new database, but only for keys that the compaction has already
     /// copied. The other keys are copied later, with their new values.
     pub(super) fn apply_batch_to_copied_keys(&self, plan: &SledWritePlan) -> Result<(), StoreError> {
-        self.target_database.apply(plan.sled_writes().filter(|(key, _)| self.copy_cursor.has_passed(key)))
+        self.target_database
+            .apply(plan.sled_writes().filter(|(key, _)| self.copy_cursor.has_scanned_key(key)))
     }
 
     fn copy_next_page(
@@ -119,7 +120,7 @@ impl SledStore {
                 // The delay is finite, because the live data cannot keep shrinking by a fixed share forever.
                 let before = std::mem::replace(&mut writer.live_bytes_at_last_compaction_check, live_bytes);
                 let is_shrinking =
-                    before.saturating_sub(live_bytes) > before / SHRINK_DIVISOR_TO_DELAY_COMPACTION;
+                    before.saturating_sub(live_bytes) > before / RAPID_SHRINK_THRESHOLD_DIVISOR;
                 let compacted = writer.last_compaction_sizes.estimate_compacted_disk_bytes(live_bytes);
                 if is_shrinking
                     || !should_compact(self.database_bytes()?, live_bytes, compacted, &self.config)
@@ -270,7 +271,7 @@ impl ScanPage {
         let mut step = Self { entries: Vec::new(), total_bytes: 0, next_cursor: ScanCursor::Finished };
         for entry in database.range(from, KEY_UPPER_BOUND.to_vec()) {
             let (key, value) = entry?;
-            step.total_bytes += entry_bytes(&key, value.len());
+            step.total_bytes += entry_size_bytes(&key, value.len());
             let last = key.to_vec();
             step.entries.push((key, value));
             if step.total_bytes >= bytes_max {

@@ -26,17 +26,17 @@ use parking_lot::Mutex;
 
 use super::super::StoreError;
 use super::super::files::{io_error_mapper, sync_directory};
-use super::large_batch::JournalFormat;
+use super::large_batch::LargeBatchJournalFormat;
 
 /// The data directory formats that this release can open, newest last. The first line of the `CURRENT` file
 /// must be one of these strings.
 ///
-/// The number in each string is the [`keys::FORMAT_VERSION`] that introduced that directory layout. Format 2
+/// The number in each string is the [`keys::DISK_FORMAT_VERSION`] that introduced that directory layout. Format 2
 /// is absent because it did not change the layout.
 ///
-/// [`keys::FORMAT_VERSION`]: crate::store::keys::FORMAT_VERSION
-const SUPPORTED_DIRECTORY_FORMATS: [&str; 2] = [LEGACY_DIRECTORY_FORMAT, "sojourn store format 3"];
-const LEGACY_DIRECTORY_FORMAT: &str = "sojourn store format 1";
+/// [`keys::DISK_FORMAT_VERSION`]: crate::store::keys::FORMAT_VERSION
+const SUPPORTED_DIRECTORY_FORMATS: [&str; 2] = [DIRECTORY_FORMAT_V1, "sojourn store format 3"];
+const DIRECTORY_FORMAT_V1: &str = "sojourn store format 1";
 const LOCK_FILE: &str = "LOCK";
 const DATABASE_POINTER_FILE: &str = "CURRENT";
 const DATABASE_POINTER_TEMP_FILE: &str = "CURRENT.next";
@@ -71,7 +71,7 @@ impl DataDirectory {
         fs::create_dir_all(path).map_err(io_error_mapper("creating the data directory"))?;
         check_no_unrelated_files(path)?;
         let lock = acquire_directory_lock(path)?;
-        let (format, current) = match read_database_pointer_file(path)? {
+        let (format, current) = match read_format_and_database_number(path)? {
             Some(found) => found,
             None => {
                 write_database_pointer_file(path, 1)?;
@@ -81,7 +81,7 @@ impl DataDirectory {
         let directory = Self {
             path: path.to_owned(),
             current_database_number: Mutex::new(current),
-            needs_log_migration: format == LEGACY_DIRECTORY_FORMAT,
+            needs_log_migration: format == DIRECTORY_FORMAT_V1,
             last_saved_synced_batch_number: Mutex::new(0),
             _lock: lock,
         };
@@ -106,7 +106,7 @@ impl DataDirectory {
 
     /// Returns the path of the journal file that saves a large batch while it is applied in chunks. Each
     /// `format` has its own file name.
-    pub(super) fn journal_path(&self, format: JournalFormat) -> PathBuf {
+    pub(super) fn journal_path(&self, format: LargeBatchJournalFormat) -> PathBuf {
         self.path.join(format.file_name)
     }
 
@@ -248,7 +248,7 @@ fn check_no_unrelated_files(path: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn read_database_pointer_file(path: &Path) -> Result<Option<(&'static str, u32)>, StoreError> {
+fn read_format_and_database_number(path: &Path) -> Result<Option<(&'static str, u32)>, StoreError> {
     let text = match fs::read_to_string(path.join(DATABASE_POINTER_FILE)) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),

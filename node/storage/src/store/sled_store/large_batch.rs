@@ -31,17 +31,17 @@ const CHECKSUM_BYTES: usize = 16;
 /// Crash recovery skips the chunks that were already applied, so it must split the batch exactly as the
 /// release that wrote the journal did. Each chunk size therefore has its own file name.
 #[derive(Clone, Copy)]
-pub(super) struct JournalFormat {
+pub(super) struct LargeBatchJournalFormat {
     pub(super) file_name: &'static str,
     chunk_bytes: usize,
 }
 
-pub(super) const CURRENT_JOURNAL_FORMAT: JournalFormat =
-    JournalFormat { file_name: "BATCH-5", chunk_bytes: 64 << 10 };
+pub(super) const CURRENT_JOURNAL_FORMAT: LargeBatchJournalFormat =
+    LargeBatchJournalFormat { file_name: "BATCH-5", chunk_bytes: 64 << 10 };
 /// The journal file name and chunk size that releases before data format 5 used for large batches. They are
 /// needed to finish a batch that was interrupted before an upgrade.
-pub(super) const LEGACY_JOURNAL_FORMAT: JournalFormat =
-    JournalFormat { file_name: "BATCH", chunk_bytes: 1 << 20 };
+pub(super) const LEGACY_JOURNAL_FORMAT: LargeBatchJournalFormat =
+    LargeBatchJournalFormat { file_name: "BATCH", chunk_bytes: 1 << 20 };
 
 /// Returns whether `batch` is large enough to be applied in chunks.
 pub(super) fn is_large_batch(batch: &Batch) -> bool {
@@ -53,7 +53,10 @@ fn change_size_bytes((_, key, value): &Change) -> usize {
 }
 
 /// Splits `batch` into chunks of about `format.chunk_bytes`, preserving the order of its changes.
-pub(super) fn split_into_chunks(batch: Batch, format: JournalFormat) -> impl Iterator<Item = Batch> {
+pub(super) fn split_into_chunks(
+    batch: Batch,
+    format: LargeBatchJournalFormat,
+) -> impl Iterator<Item = Batch> {
     let mut changes = batch.changes.into_iter();
     std::iter::from_fn(move || {
         let mut chunk = Batch::default();

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::super::{Batch, Entry, StoreError, Tree};
+use super::super::{Batch, KeyValuePair, StoreError, Tree};
 use super::database::{SLED_SEGMENT_BYTES, SledDatabase};
 
 /// The size of the chunks in which a large value is stored, in bytes. A smaller value is stored whole, in one
@@ -24,7 +24,7 @@ use super::database::{SLED_SEGMENT_BYTES, SledDatabase};
 pub(super) const VALUE_CHUNK_BYTES: usize = SLED_SEGMENT_BYTES / 4 / 32;
 const INLINE_VALUE_TAG: u8 = 0;
 const CHUNKED_VALUE_TAG: u8 = 1;
-const CHUNK_KEY_FLAG: u8 = 0x80;
+const VALUE_CHUNK_KEY_PREFIX_BIT: u8 = 0x80;
 /// An upper bound that sorts after every sled key.
 pub(super) const KEY_UPPER_BOUND: [u8; 1] = [0xff];
 
@@ -107,7 +107,7 @@ pub(super) fn scan_entries(
     from: &[u8],
     to: &[u8],
     items_max: usize,
-) -> Result<Option<Vec<Entry>>, StoreError> {
+) -> Result<Option<Vec<KeyValuePair>>, StoreError> {
     let mut entries = Vec::new();
     if from >= to {
         return Ok(Some(entries));
@@ -143,7 +143,7 @@ pub(super) fn last_entry_before(
     database: &SledDatabase,
     tree: Tree,
     to: &[u8],
-) -> Result<Option<Option<Entry>>, StoreError> {
+) -> Result<Option<Option<KeyValuePair>>, StoreError> {
     let Some(found) = database.range(encode_sled_key(tree, &[]), encode_sled_key(tree, to)).next_back()
     else {
         return Ok(Some(None));
@@ -168,7 +168,7 @@ impl SledWritePlan {
     fn put_batch_number(&mut self, number: u64) {
         let value = number.to_be_bytes().to_vec();
         let entry_bytes_before_change =
-            if number > 1 { entry_bytes(&LAST_BATCH_NUMBER_KEY, value.len()) } else { 0 };
+            if number > 1 { entry_size_bytes(&LAST_BATCH_NUMBER_KEY, value.len()) } else { 0 };
         self.changes_by_sled_key.insert(
             LAST_BATCH_NUMBER_KEY.to_vec(),
             SledEntryChange { entry_bytes_before_change, new_value: Some(value) },
@@ -185,13 +185,13 @@ impl SledWritePlan {
         let Some(head) = database.get(&head_key)? else { return Ok(()) };
         if let Some(header) = ChunkedValueHeader::decode(tree, &head)? {
             for chunk_index in 0..header.chunk_count {
-                let piece_key = encode_chunk_sled_key(tree, key, chunk_index);
-                let entry_bytes_before_change = entry_bytes(&piece_key, header.chunk_len(chunk_index));
+                let piece_key = encode_key_for_value_chunk(tree, key, chunk_index);
+                let entry_bytes_before_change = entry_size_bytes(&piece_key, header.chunk_len(chunk_index));
                 self.changes_by_sled_key
                     .insert(piece_key, SledEntryChange { entry_bytes_before_change, new_value: None });
             }
         }
-        let entry_bytes_before_change = entry_bytes(&head_key, head.len());
+        let entry_bytes_before_change = entry_size_bytes(&head_key, head.len());
         self.changes_by_sled_key
             .insert(head_key, SledEntryChange { entry_bytes_before_change, new_value: None });
         Ok(())
@@ -206,7 +206,7 @@ impl SledWritePlan {
         }
         let mut chunk_count = 0;
         for chunk in value.chunks(VALUE_CHUNK_BYTES) {
-            let piece_key = encode_chunk_sled_key(tree, key, chunk_count);
+            let piece_key = encode_key_for_value_chunk(tree, key, chunk_count);
             self.changes_by_sled_key.entry(piece_key).or_default().new_value = Some(chunk.to_vec());
             chunk_count += 1;
         }
@@ -219,12 +219,12 @@ impl SledWritePlan {
 impl SledEntryChange {
     /// Returns the combined size in bytes of `key` and its new value, or 0 if this change deletes the key.
     pub(super) fn entry_bytes_after_change(&self, key: &[u8]) -> u64 {
-        self.new_value.as_ref().map_or(0, |value| entry_bytes(key, value.len()))
+        self.new_value.as_ref().map_or(0, |value| entry_size_bytes(key, value.len()))
     }
 }
 
 /// Returns the size of a sled entry's key and value, in bytes.
-pub(super) fn entry_bytes(key: &[u8], value_bytes: usize) -> u64 {
+pub(super) fn entry_size_bytes(key: &[u8], value_bytes: usize) -> u64 {
     (key.len() + value_bytes) as u64
 }
 
@@ -276,9 +276,10 @@ fn read_inline_or_chunked_value(
         return Ok(Some(head.get(1..).unwrap_or_default().to_vec()));
     };
     let mut value = Vec::new();
-    for found in database
-        .range(encode_chunk_sled_key(tree, key, 0), encode_chunk_sled_key(tree, key, header.chunk_count))
-    {
+    for found in database.range(
+        encode_key_for_value_chunk(tree, key, 0),
+        encode_key_for_value_chunk(tree, key, header.chunk_count),
+    ) {
         value.extend_from_slice(&found?.1);
     }
     let matches_header = value.len() as u64 == header.value_len && xxh3_128(&value) == header.checksum;
@@ -289,9 +290,10 @@ fn encode_sled_key(tree: Tree, key: &[u8]) -> Vec<u8> {
     [&[tree as u8], key].concat()
 }
 
-fn encode_chunk_sled_key(tree: Tree, key: &[u8], chunk_index: u32) -> Vec<u8> {
+fn encode_key_for_value_chunk(tree: Tree, key: &[u8], chunk_index: u32) -> Vec<u8> {
     let length = u32::try_from(key.len()).unwrap_or(u32::MAX);
-    [&[tree as u8 | CHUNK_KEY_FLAG], &length.to_be_bytes()[..], key, &chunk_index.to_be_bytes()].concat()
+    [&[tree as u8 | VALUE_CHUNK_KEY_PREFIX_BIT], &length.to_be_bytes()[..], key, &chunk_index.to_be_bytes()]
+        .concat()
 }
 
 fn corruption_error(tree: Tree, detail: &str) -> StoreError {

@@ -1,6 +1,6 @@
 //! Migrates the log out of the database, where data formats 1 and 2 stored it.
 
-use super::super::keys::BlockKey;
+use super::super::keys::LogBlockKey;
 use super::super::log_files::LogFiles;
 use super::super::{Batch, Store, StoreError, Tree};
 use super::database::SledDatabase;
@@ -9,7 +9,7 @@ use super::{SledStore, layout};
 
 /// The number of log blocks per batch when the replication log is migrated from the database to separate
 /// files.
-const BLOCKS_PER_BATCH: usize = 64;
+const LOG_BLOCKS_PER_MIGRATION_BATCH: usize = 64;
 
 /// Opens the replication log's files. If an earlier release stored the log inside the database, first copies
 /// the log to the files.
@@ -28,7 +28,13 @@ pub(super) fn open_or_migrate_log_files(
     let log = LogFiles::open(&directory.log_path())?;
     let mut from = Vec::new();
     loop {
-        let keys = layout::scan_keys(database, Tree::Log, &from, &BlockKey::upper_bound(), BLOCKS_PER_BATCH)?;
+        let keys = layout::scan_keys(
+            database,
+            Tree::Log,
+            &from,
+            &LogBlockKey::upper_bound(),
+            LOG_BLOCKS_PER_MIGRATION_BATCH,
+        )?;
         let Some(last) = keys.last() else { break };
         from = [last.as_slice(), &[0]].concat();
         let mut batch = Batch::default();
@@ -55,8 +61,8 @@ impl SledStore {
                 &self.database.read(),
                 Tree::Log,
                 &[],
-                &BlockKey::upper_bound(),
-                BLOCKS_PER_BATCH,
+                &LogBlockKey::upper_bound(),
+                LOG_BLOCKS_PER_MIGRATION_BATCH,
             )?;
             if keys.is_empty() {
                 return Ok(());

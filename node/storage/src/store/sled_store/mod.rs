@@ -37,13 +37,13 @@ use layout::SledWritePlan;
 use usage::LiveByteCounter;
 
 use super::log_files::LogFiles;
-use super::{Batch, Entry, Store, StoreConfig, StoreError, Tree};
+use super::{Batch, KeyValuePair, Store, StoreConfig, StoreError, Tree};
 
 /// The number of syncs after startup that always update the `SYNCED` file. Later, only one in
-/// `SYNCS_BETWEEN_BATCH_NUMBER_SAVES` syncs updates it. The file stores the number of the last synced batch,
+/// `SAVE_BATCH_NUMBER_EVERY_N_SYNCS` syncs updates it. The file stores the number of the last synced batch,
 /// which is used to detect lost data.
-const STARTUP_SYNCS_SAVING_BATCH_NUMBER: u64 = 8;
-const SYNCS_BETWEEN_BATCH_NUMBER_SAVES: u64 = 256;
+const INITIAL_SYNCS_TO_RECORD_IN_FILE: u64 = 8;
+const SAVE_BATCH_NUMBER_EVERY_N_SYNCS: u64 = 256;
 
 /// A persistent store in one data directory, based on sled.
 ///
@@ -167,7 +167,7 @@ impl SledStore {
     fn apply_large_batch_chunks(
         &self,
         writer: &mut WriterState,
-        format: large_batch::JournalFormat,
+        format: large_batch::LargeBatchJournalFormat,
         mut chunks: impl Iterator<Item = Batch>,
     ) -> Result<(), StoreError> {
         let applied = chunks.try_for_each(|piece| self.apply_as_one_batch(writer, piece));
@@ -179,7 +179,7 @@ impl SledStore {
     }
 
     /// Finishes applying a large batch that a crash interrupted, if there is one.
-    fn recover_large_batch(&self, format: large_batch::JournalFormat) -> Result<(), StoreError> {
+    fn recover_large_batch(&self, format: large_batch::LargeBatchJournalFormat) -> Result<(), StoreError> {
         let path = self.directory.journal_path(format);
         let mut writer = self.writer_state.lock();
         let missing = large_batch::load_journal(&path)?.and_then(|(previous_batch_number, batch)| {
@@ -245,7 +245,13 @@ impl Store for SledStore {
         self.mark_failed_on_error(self.log_files.apply(batch))
     }
 
-    fn scan(&self, tree: Tree, from: &[u8], to: &[u8], items_max: usize) -> Result<Vec<Entry>, StoreError> {
+    fn scan(
+        &self,
+        tree: Tree,
+        from: &[u8],
+        to: &[u8],
+        items_max: usize,
+    ) -> Result<Vec<KeyValuePair>, StoreError> {
         if tree == Tree::Log {
             return self.log_files.scan(from, to, items_max);
         }
@@ -257,9 +263,9 @@ impl Store for SledStore {
             .ok_or_else(|| layout::inconsistent_chunks_error(tree))
     }
 
-    fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<Entry>, StoreError> {
+    fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<KeyValuePair>, StoreError> {
         if tree == Tree::Log {
-            return self.log_files.last_before(to);
+            return self.log_files.read_last_block_before_key(to);
         }
         if let Some(found) = layout::last_entry_before(&self.database.read(), tree, to)? {
             return Ok(found);
@@ -277,9 +283,7 @@ impl Store for SledStore {
         self.mark_failed_on_error(self.database.read().sync())?;
         // The initial syncs cover what a node writes at startup, such as its incarnation.
         let syncs = self.sync_count.fetch_add(1, Ordering::Relaxed) + 1;
-        if syncs <= STARTUP_SYNCS_SAVING_BATCH_NUMBER
-            || syncs.is_multiple_of(SYNCS_BETWEEN_BATCH_NUMBER_SAVES)
-        {
+        if syncs <= INITIAL_SYNCS_TO_RECORD_IN_FILE || syncs.is_multiple_of(SAVE_BATCH_NUMBER_EVERY_N_SYNCS) {
             self.mark_failed_on_error(self.directory.record_synced_batch(applied))?;
         }
         Ok(())

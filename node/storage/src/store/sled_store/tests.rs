@@ -6,7 +6,7 @@ use sojourn_base::env::Environment;
 
 use super::*;
 use crate::store::StoreError;
-use crate::store::keys::{BlockKey, StoreKey};
+use crate::store::keys::{LogBlockKey, StoreKey};
 
 fn config() -> StoreConfig {
     StoreConfig { compaction_bytes_min: 0, compaction_step_bytes: 8 << 10, ..StoreConfig::default() }
@@ -359,7 +359,7 @@ fn create_legacy_store(directory: &Path) {
     let store = SledStore::open(directory, config()).unwrap();
     let mut batch = Batch::default();
     for number in 1..=150_u64 {
-        batch.put(Tree::Log, BlockKey(number).encode(), vec![number as u8; 20_000]);
+        batch.put(Tree::Log, LogBlockKey(number).encode(), vec![number as u8; 20_000]);
     }
     store.apply_to_database(batch).unwrap();
     drop(store);
@@ -372,10 +372,10 @@ fn log_migration_completes_after_interruption() {
     let directory = tempfile::tempdir().unwrap();
     create_legacy_store(directory.path());
     let blocks = |store: &SledStore| {
-        let blocks = store.scan(Tree::Log, &[], &BlockKey::upper_bound(), usize::MAX).unwrap();
-        assert!((1..=150_u64).map(|n| (BlockKey(n).encode(), vec![n as u8; 20_000])).eq(blocks));
-        let left =
-            layout::scan_keys(&store.database.read(), Tree::Log, &[], &BlockKey::upper_bound(), 9).unwrap();
+        let blocks = store.scan(Tree::Log, &[], &LogBlockKey::upper_bound(), usize::MAX).unwrap();
+        assert!((1..=150_u64).map(|n| (LogBlockKey(n).encode(), vec![n as u8; 20_000])).eq(blocks));
+        let left = layout::scan_keys(&store.database.read(), Tree::Log, &[], &LogBlockKey::upper_bound(), 9)
+            .unwrap();
         assert!(left.is_empty(), "migrated log blocks must be removed from the database");
     };
     let interrupted = tempfile::tempdir().unwrap();
@@ -393,11 +393,11 @@ fn log_migration_completes_after_interruption() {
     let again = SledStore::open(directory.path(), config()).unwrap();
     blocks(&again);
     let mut batch = Batch::default();
-    batch.remove(Tree::Log, BlockKey(1).encode());
+    batch.remove(Tree::Log, LogBlockKey(1).encode());
     again.apply(batch).unwrap();
     drop(again);
     let store = SledStore::open(directory.path(), config()).unwrap();
-    assert_eq!(store.get(Tree::Log, &BlockKey(1).encode()).unwrap(), None);
+    assert_eq!(store.get(Tree::Log, &LogBlockKey(1).encode()).unwrap(), None);
 }
 
 #[test]

@@ -25,7 +25,7 @@ pub(super) enum ScanCursor {
 
 impl ScanCursor {
     /// Returns whether the scan has already processed `key`.
-    pub(super) fn has_passed(&self, key: &[u8]) -> bool {
+    pub(super) fn has_scanned_key(&self, key: &[u8]) -> bool {
         match self {
             Self::NotStarted => false,
             Self::ScannedThrough(last) => key <= last.as_slice(),
@@ -67,7 +67,7 @@ impl LiveByteCounter {
     /// scan of existing entries has not reached yet, because that scan will count them.
     pub(super) fn update_total_for_batch(&mut self, plan: &SledWritePlan) {
         for (key, change) in &plan.changes_by_sled_key {
-            if self.scan_cursor.has_passed(key) {
+            if self.scan_cursor.has_scanned_key(key) {
                 self.counted_bytes = (self.counted_bytes + change.entry_bytes_after_change(key))
                     .saturating_sub(change.entry_bytes_before_change);
             }

@@ -22,7 +22,7 @@ pub(in crate::full_level::clients) fn express_session_key(label: &str) -> String
 
 fn key_name(key: WorkloadKey) -> String {
     let home = key.sole_writer_region.map_or_else(|| "all".to_owned(), |region| region.to_string());
-    let label = format!("{:?}:{home}:{}", key.kind, key.number);
+    let label = format!("{:?}:{home}:{}", key.kind, key.number_within_kind);
     match key.kind {
         KeyKind::ExpressSession => express_session_key(&label),
         KeyKind::PhpSession => format!("PHPREDIS_SESSION:{:032x}", xxh3_128(label.as_bytes())),
@@ -62,12 +62,12 @@ pub(super) fn format_command_lines(id: usize, key: WorkloadKey, command: Workloa
         (WorkloadCommand::ReleaseLock(holder), _) => {
             format!("EVAL \"{RELEASE_LOCK_SCRIPT}\" 1 {name} {holder}")
         }
-        (WorkloadCommand::SetKeyPairInScript, _) => {
+        (WorkloadCommand::SetTwoKeysInScript, _) => {
             format!("EVAL \"{GETSET_TWO_KEYS_SCRIPT}\" 2 {pair} {id}")
         }
-        (WorkloadCommand::SetKeyPairInTransaction, _) => return transaction("GETSET"),
-        (WorkloadCommand::CommitWatchedKeyPair(_), _) => return transaction("SET"),
-        (WorkloadCommand::WatchAndReadKeyPair, _) => {
+        (WorkloadCommand::SetTwoKeysInTransaction, _) => return transaction("GETSET"),
+        (WorkloadCommand::CommitTwoWatchedKeys(_), _) => return transaction("SET"),
+        (WorkloadCommand::WatchAndReadTwoKeys, _) => {
             return vec![format!("WATCH {pair}"), format!("MGET {pair}")];
         }
     };

@@ -33,7 +33,7 @@ impl RedisConnection {
         let network = SimNetwork {
             fault_layer: context.fault_layer.clone(),
             local_host_name: client_host_name(context.region_name()),
-            follows_address_changes: false,
+            simulates_service_discovery: false,
         };
         let config = &node.config;
         let tls = NodeTls::load(&config.tls, CLUSTER_ID, &config.node.identity(), node.clock.clone()).ok()?;
@@ -51,7 +51,10 @@ impl RedisConnection {
     /// Sends one inline command and returns its reply, or `None` after an error reply or an I/O error.
     pub(in crate::full_level::clients) async fn execute(&mut self, line: &str) -> Option<RedisReply> {
         self.send_lines(&format!("{line}\r\n")).await.ok()?;
-        self.read_reply_with_timeout().await.ok().filter(|reply| !matches!(reply, RedisReply::Failed(_)))
+        self.read_reply_with_timeout()
+            .await
+            .ok()
+            .filter(|reply| !matches!(reply, RedisReply::ErrorOrNoReply(_)))
     }
 
     /// Returns whether the node has closed this idle connection. A node closes its Redis connections when it
@@ -80,7 +83,7 @@ impl RedisConnection {
         match (kind, rest) {
             ("$" | "*", "-1") => Ok(RedisReply::Nil),
             ("+", _) => Ok(RedisReply::Text(rest.to_owned())),
-            ("-", _) => Ok(RedisReply::Failed(rest.to_owned())),
+            ("-", _) => Ok(RedisReply::ErrorOrNoReply(rest.to_owned())),
             (":", _) => rest.parse().map(RedisReply::Integer).map_err(io::Error::other),
             ("$", _) => {
                 let length: usize = rest.parse().map_err(io::Error::other)?;
@@ -94,7 +97,8 @@ impl RedisConnection {
                     items.push(Box::pin(self.read_reply()).await?);
                 }
                 // If one command of a transaction failed, the outcome of the whole transaction is unknown.
-                let failure = items.iter().find(|item| matches!(item, RedisReply::Failed(_))).cloned();
+                let failure =
+                    items.iter().find(|item| matches!(item, RedisReply::ErrorOrNoReply(_))).cloned();
                 Ok(failure.unwrap_or(RedisReply::Array(items)))
             }
             _ => Err(io::ErrorKind::InvalidData.into()),

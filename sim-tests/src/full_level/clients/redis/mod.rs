@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 pub(super) use self::commands::express_session_key;
 pub(super) use self::connection::RedisConnection;
 use super::{ClientContext, RETRY_INTERVAL};
-use crate::full_level::blackboard::RunPhase;
+use crate::full_level::blackboard::SimulationPhase;
 use crate::full_level::node::SimNode;
 use crate::plan::redis::{RedisClientTask, ScheduledRedisTask, WorkloadCommand, WorkloadKey};
 use crate::plan::{NodeId, generate_redis_tasks};
@@ -30,8 +30,8 @@ pub(super) async fn run_redis_clients(context: ClientContext) {
     let keys: BTreeSet<WorkloadKey> = steps.iter().flat_map(|step| keys_used_by_task(&step.task)).collect();
     let pool = ConnectionPool { context: context.clone(), idle_connections: Arc::default() };
     let mut tasks = JoinSet::new();
-    if let RunPhase::Chaos { started_at_us } =
-        context.shared_state.wait_for_phase(|stage| *stage > RunPhase::Startup).await
+    if let SimulationPhase::FaultInjection { started_at_us } =
+        context.shared_state.wait_for_phase(|stage| *stage > SimulationPhase::Startup).await
     {
         for step in steps.into_iter().filter(|step| step.region_index == context.region_index) {
             let wait_us = (started_at_us + step.at_ms * 1_000).saturating_sub(context.recorder.now_us());
@@ -42,7 +42,7 @@ pub(super) async fn run_redis_clients(context: ClientContext) {
     tasks.join_all().await;
     context.shared_state.progress.lock().regions_done_with_redis_workload += 1;
 
-    context.shared_state.wait_for_phase(|stage| *stage >= RunPhase::ReplicaComparison).await;
+    context.shared_state.wait_for_phase(|stage| *stage >= SimulationPhase::ReplicaComparison).await;
     let reads: Vec<_> = keys.into_iter().map(|key| (key, WorkloadCommand::Read)).collect();
     for (node_selector, reads) in reads.chunks(END_OF_RUN_READS_PER_PIPELINE_MAX).enumerate() {
         while pool.read_final_key_values(node_selector, reads).await.is_none() {
@@ -56,7 +56,7 @@ fn keys_used_by_task(task: &RedisClientTask) -> Vec<WorkloadKey> {
     match task {
         RedisClientTask::Pipeline(commands) => commands.iter().map(|(key, _)| *key).collect(),
         RedisClientTask::HoldLock(key, _)
-        | RedisClientTask::SetKeyPairWithWatch(key)
+        | RedisClientTask::SetTwoKeysWithWatch(key)
         | RedisClientTask::WebRequest(key, _) => vec![*key],
     }
 }
@@ -93,10 +93,10 @@ impl ConnectionPool {
                     self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::ReleaseLock(id))]).await?;
                 }
             }
-            RedisClientTask::SetKeyPairWithWatch(key) => {
+            RedisClientTask::SetTwoKeysWithWatch(key) => {
                 let (id, _) =
-                    self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::WatchAndReadKeyPair)]).await?;
-                self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::CommitWatchedKeyPair(id))]).await?;
+                    self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::WatchAndReadTwoKeys)]).await?;
+                self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::CommitTwoWatchedKeys(id))]).await?;
             }
             RedisClientTask::WebRequest(key, save_ms) => {
                 self.send_pipeline(&mut pooled, &[(key, WorkloadCommand::Read)]).await?;
@@ -133,7 +133,7 @@ impl ConnectionPool {
         };
         let nodes: Vec<_> = context.nodes.lock().iter().filter(is_eligible).cloned().collect();
         let node = nodes.get(choice.checked_rem(nodes.len())?)?;
-        let start_count = node.start_count();
+        let start_count = node.process_start_count();
         {
             let mut idle = self.idle_connections.lock();
             idle.retain_mut(|pooled| {
@@ -193,16 +193,16 @@ impl ConnectionPool {
                 if io_error.is_none() {
                     match pooled.connection.read_reply_with_timeout().await {
                         // A transaction's first error is the result of the whole transaction.
-                        Ok(_) if matches!(reply, RedisReply::Failed(_)) => {}
+                        Ok(_) if matches!(reply, RedisReply::ErrorOrNoReply(_)) => {}
                         Ok(next) => reply = next,
                         Err(error) => io_error = Some(error),
                     }
                 }
             }
             if let Some(error) = &io_error {
-                reply = RedisReply::Failed(format!("no reply: {}", error.kind()));
+                reply = RedisReply::ErrorOrNoReply(format!("no reply: {}", error.kind()));
             }
-            has_failed |= matches!(reply, RedisReply::Failed(_));
+            has_failed |= matches!(reply, RedisReply::ErrorOrNoReply(_));
             context.recorder.record(RunEvent::RedisRequestCompleted { id, reply: reply.clone() });
             last = Some((id, reply));
         }

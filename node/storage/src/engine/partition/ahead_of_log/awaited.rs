@@ -27,7 +27,7 @@ pub(super) struct AwaitedLogEntries {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct AwaitedLogEntry {
     seq: u64,
-    deadline: Duration,
+    arrival_deadline: Duration,
 }
 
 impl AwaitedLogEntries {
@@ -36,19 +36,22 @@ impl AwaitedLogEntries {
     /// from each writing node.
     ///
     /// The timeouts for these waits are not saved, so the caller must start them with
-    /// [`Self::reset_deadlines`].
-    pub(super) fn from_checkpoint(writes_known_to_be_in_record: VersionVector, seen: VersionVector) -> Self {
-        let awaited = |(origin, seq)| (origin, AwaitedLogEntry { seq, deadline: Duration::ZERO });
+    /// [`Self::reset_arrival_deadlines`].
+    pub(super) fn restore_from_checkpoint(
+        writes_known_to_be_in_record: VersionVector,
+        seen: VersionVector,
+    ) -> Self {
+        let awaited = |(origin, seq)| (origin, AwaitedLogEntry { seq, arrival_deadline: Duration::ZERO });
         Self {
             writes_known_to_be_in_record,
             newest_entry_by_origin: seen.dots.into_iter().map(awaited).collect(),
         }
     }
 
-    pub(super) fn reset_deadlines(&mut self, now: Duration) {
+    pub(super) fn reset_arrival_deadlines(&mut self, now: Duration) {
         self.newest_entry_by_origin
             .values_mut()
-            .for_each(|awaited| awaited.deadline = now + LOG_ENTRY_WAIT_TIMEOUT);
+            .for_each(|awaited| awaited.arrival_deadline = now + LOG_ENTRY_WAIT_TIMEOUT);
     }
 
     /// Starts waiting for the log entries of `writes_to_await`, with a timeout for each newly awaited entry.
@@ -66,7 +69,7 @@ impl AwaitedLogEntries {
         for (origin, seq) in &writes_to_await.dots {
             let awaited = self.newest_entry_by_origin.entry(*origin).or_default();
             if awaited.seq < *seq {
-                *awaited = AwaitedLogEntry { seq: *seq, deadline: now + LOG_ENTRY_WAIT_TIMEOUT };
+                *awaited = AwaitedLogEntry { seq: *seq, arrival_deadline: now + LOG_ENTRY_WAIT_TIMEOUT };
             }
         }
     }
@@ -77,21 +80,21 @@ impl AwaitedLogEntries {
         &mut self,
         received: &VersionVector,
         now: Duration,
-        timed_out: &mut TimedOutLogEntries,
+        timed_out: &mut OverdueLogEntries,
     ) -> bool {
         self.newest_entry_by_origin.retain(|origin, awaited| {
             let is_ahead = received.get(origin) < awaited.seq;
-            if is_ahead && now >= awaited.deadline {
-                timed_out.add(*origin, awaited.seq, received);
+            if is_ahead && now >= awaited.arrival_deadline {
+                timed_out.record_timeout(*origin, awaited.seq, received);
             }
-            is_ahead && now < awaited.deadline
+            is_ahead && now < awaited.arrival_deadline
         });
         !self.newest_entry_by_origin.is_empty()
     }
 
     /// Returns a version vector of the log entries that this node is still waiting for. It omits the entries
     /// that `received` covers, and those for which the wait has timed out.
-    pub(super) fn writes_still_awaiting_entries(
+    pub(super) fn vector_of_still_awaited_entries(
         &self,
         received: &VersionVector,
         now: Duration,
@@ -99,19 +102,19 @@ impl AwaitedLogEntries {
         let ahead = self
             .newest_entry_by_origin
             .iter()
-            .filter(|(origin, it)| received.get(origin) < it.seq && now < it.deadline);
+            .filter(|(origin, it)| received.get(origin) < it.seq && now < it.arrival_deadline);
         VersionVector { dots: ahead.map(|(origin, awaited)| (*origin, awaited.seq)).collect() }
     }
 
     /// Returns the latest deadline of any awaited write.
-    pub(super) fn latest_deadline(&self) -> Duration {
-        self.newest_entry_by_origin.values().map(|awaited| awaited.deadline).max().unwrap_or_default()
+    pub(super) fn latest_arrival_deadline(&self) -> Duration {
+        self.newest_entry_by_origin.values().map(|awaited| awaited.arrival_deadline).max().unwrap_or_default()
     }
 }
 
 /// Limits the map of log entries that did not arrive in time, which has one item per origin (a node between
 /// two restarts). When the map is full, the origin that sorts first is dropped.
-const ORIGINS_WITH_TIMED_OUT_ENTRIES_MAX: usize = 1_024;
+const REMEMBERED_LOG_ENTRY_TIMEOUTS_MAX: usize = 1_024;
 
 /// The replication log entries that did not arrive in time. This node expected them because it already got
 /// their writes in a peer's copy of a record. They are remembered so that it does not wait for them again.
@@ -119,37 +122,37 @@ const ORIGINS_WITH_TIMED_OUT_ENTRIES_MAX: usize = 1_024;
 /// If the node incarnation that wrote an entry later delivers more entries, it was only slow, and the wait
 /// may be repeated.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct TimedOutLogEntries {
-    newest_entry_by_origin: BTreeMap<Origin, TimedOutLogEntry>,
+pub(super) struct OverdueLogEntries {
+    newest_entry_by_origin: BTreeMap<Origin, OverdueLogEntry>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct TimedOutLogEntry {
+struct OverdueLogEntry {
     /// The highest sequence number whose log entry did not arrive in time.
     seq: u64,
     /// The sequence number up to which this node had received the writing node's log entries when it gave up
     /// on the missing entry. If more arrive later, replication was only slow.
-    last_received_seq_at_timeout: u64,
+    received_up_to_seq_at_timeout: u64,
 }
 
-impl TimedOutLogEntries {
-    fn add(&mut self, origin: Origin, seq: u64, received: &VersionVector) {
+impl OverdueLogEntries {
+    fn record_timeout(&mut self, origin: Origin, seq: u64, received: &VersionVector) {
         // Drop the origins that have made progress since their writes were abandoned.
         self.newest_entry_by_origin
-            .retain(|origin, abandoned| abandoned.last_received_seq_at_timeout == received.get(origin));
+            .retain(|origin, abandoned| abandoned.received_up_to_seq_at_timeout == received.get(origin));
         let abandoned = self.newest_entry_by_origin.entry(origin).or_default();
-        *abandoned = TimedOutLogEntry {
+        *abandoned = OverdueLogEntry {
             seq: abandoned.seq.max(seq),
-            last_received_seq_at_timeout: received.get(&origin),
+            received_up_to_seq_at_timeout: received.get(&origin),
         };
-        if self.newest_entry_by_origin.len() > ORIGINS_WITH_TIMED_OUT_ENTRIES_MAX {
+        if self.newest_entry_by_origin.len() > REMEMBERED_LOG_ENTRY_TIMEOUTS_MAX {
             self.newest_entry_by_origin.pop_first();
         }
     }
 
     /// Returns the log entries that are still worth waiting for, as a version vector. These are the entries
     /// in `seen`, except those that are already in `received` and those for which an earlier wait timed out.
-    pub(super) fn exclude_received_and_timed_out(
+    pub(super) fn writes_worth_waiting_for(
         &self,
         seen: &VersionVector,
         received: &VersionVector,
@@ -159,7 +162,7 @@ impl TimedOutLogEntries {
             let abandoned = self
                 .newest_entry_by_origin
                 .get(origin)
-                .filter(|abandoned| abandoned.last_received_seq_at_timeout == received.get(origin));
+                .filter(|abandoned| abandoned.received_up_to_seq_at_timeout == received.get(origin));
             abandoned.is_none_or(|abandoned| abandoned.seq < *seq)
         });
         ahead

@@ -1,6 +1,6 @@
 //! Tracks writes that records contain before the corresponding log entries have arrived.
 //!
-//! A quorum read, a fetch of a partial record or a transfer merges a peer's state into a record. That state
+//! A quorum read, a fetch of an incomplete record or a transfer merges a peer's state into a record. That state
 //! may contain writes that the partition's version vector does not cover yet. A reader of the record still
 //! sees those writes, so its causal token must include them. Otherwise, its next read in another region could
 //! return older data.
@@ -14,16 +14,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crdts::CvRDT;
-use sojourn_model::session::epoch::covers;
+use sojourn_model::session::epoch::includes_all_writes;
 use sojourn_model::session::{Key, VersionVector};
 
 use crate::engine::codec::{ByteReader, MalformedDataError, put_number, put_version_vector};
-use awaited::{AwaitedLogEntries, TimedOutLogEntries};
+use awaited::{AwaitedLogEntries, OverdueLogEntries};
 
 /// The maximum number of records per partition that are waiting for log entries. A record waits when it was
 /// copied from a peer before the log entries of its writes arrived. At the limit, the wait that would time
 /// out first is abandoned.
-const RECORDS_AWAITING_LOG_ENTRIES_MAX: usize = 1_024;
+const TRACKED_RECORDS_AHEAD_OF_LOG_MAX: usize = 1_024;
 
 /// How long a node waits for the log entry of a write that it has received only as part of a copied record. A
 /// restart resets the timer.
@@ -40,32 +40,32 @@ const LOG_ENTRY_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 ///
 /// In all methods, `received` is the partition's version vector.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::engine) struct WritesAwaitingLogEntries {
+pub(in crate::engine) struct WritesReceivedAheadOfLog {
     awaited_entries_by_record_key: BTreeMap<Key, AwaitedLogEntries>,
     /// The log entries that have yet to arrive for writes that a peer may have included in its copy of the
     /// whole partition. Any record may contain those writes.
-    entries_awaited_for_transfer: Option<AwaitedLogEntries>,
-    timed_out_entries: TimedOutLogEntries,
+    entries_awaited_for_partition_copy: Option<AwaitedLogEntries>,
+    entries_no_longer_awaited: OverdueLogEntries,
 }
 
-impl WritesAwaitingLogEntries {
+impl WritesReceivedAheadOfLog {
     /// Tracks writes that reached the record at `key` through a merge with a peer's copy, ahead of their log
     /// entries. Causal tokens must include these writes until the entries arrive.
     ///
     /// `guaranteed_writes` and `possible_writes` are the lower and upper bounds on the writes in that copy.
     /// `received` is the partition's version vector.
-    pub(super) fn track_writes_in_merged_peer_state(
+    pub(super) fn track_writes_copied_from_peer(
         &mut self,
         key: Key,
         (guaranteed_writes, possible_writes): (&VersionVector, &VersionVector),
         received: &VersionVector,
         now: Duration,
     ) {
-        if covers(received, possible_writes) {
+        if includes_all_writes(received, possible_writes) {
             return;
         }
-        self.prune_entries_awaited_for_record(&key, received, now);
-        let ahead = self.timed_out_entries.exclude_received_and_timed_out(possible_writes, received);
+        self.prune_record_writes_ahead_of_log(&key, received, now);
+        let ahead = self.entries_no_longer_awaited.writes_worth_waiting_for(possible_writes, received);
         if ahead.dots.is_empty() {
             return;
         }
@@ -86,16 +86,16 @@ impl WritesAwaitingLogEntries {
     ///
     /// `possible_writes` covers every write that the batch may contain. `received` is the partition's version
     /// vector.
-    pub(super) fn track_writes_in_incoming_transfer(
+    pub(super) fn track_writes_in_peer_record_batch(
         &mut self,
         possible_writes: &VersionVector,
         received: &VersionVector,
         now: Duration,
     ) {
-        self.prune_entries_awaited_for_transfer(received, now);
-        let ahead = self.timed_out_entries.exclude_received_and_timed_out(possible_writes, received);
+        self.prune_transfer_writes_ahead_of_log(received, now);
+        let ahead = self.entries_no_longer_awaited.writes_worth_waiting_for(possible_writes, received);
         if !ahead.dots.is_empty() {
-            self.entries_awaited_for_transfer.get_or_insert_default().start_awaiting_entries(
+            self.entries_awaited_for_partition_copy.get_or_insert_default().start_awaiting_entries(
                 &VersionVector::new(),
                 &ahead,
                 received,
@@ -105,15 +105,15 @@ impl WritesAwaitingLogEntries {
     }
 
     fn untrack_oldest_record_if_full(&mut self, received: &VersionVector, now: Duration) {
-        if self.awaited_entries_by_record_key.len() < RECORDS_AWAITING_LOG_ENTRIES_MAX {
+        if self.awaited_entries_by_record_key.len() < TRACKED_RECORDS_AHEAD_OF_LOG_MAX {
             return;
         }
         self.prune_arrived_and_timed_out_entries(received, now);
-        if self.awaited_entries_by_record_key.len() >= RECORDS_AWAITING_LOG_ENTRIES_MAX {
+        if self.awaited_entries_by_record_key.len() >= TRACKED_RECORDS_AHEAD_OF_LOG_MAX {
             let oldest = self
                 .awaited_entries_by_record_key
                 .iter()
-                .min_by_key(|(_, ahead)| ahead.latest_deadline())
+                .min_by_key(|(_, ahead)| ahead.latest_arrival_deadline())
                 .map(|(key, _)| *key);
             oldest.and_then(|oldest| self.awaited_entries_by_record_key.remove(&oldest));
         }
@@ -122,15 +122,16 @@ impl WritesAwaitingLogEntries {
     /// Updates the list of log entries that this node is waiting for. Removes those that have arrived,
     /// according to `received`, and those whose wait has timed out.
     fn prune_arrived_and_timed_out_entries(&mut self, received: &VersionVector, now: Duration) {
-        self.prune_entries_awaited_for_transfer(received, now);
+        self.prune_transfer_writes_ahead_of_log(received, now);
         self.awaited_entries_by_record_key.retain(|_, ahead| {
-            ahead.retain_entries_still_awaited(received, now, &mut self.timed_out_entries)
+            ahead.retain_entries_still_awaited(received, now, &mut self.entries_no_longer_awaited)
         });
     }
 
-    fn prune_entries_awaited_for_transfer(&mut self, received: &VersionVector, now: Duration) {
-        self.entries_awaited_for_transfer
-            .take_if(|ahead| !ahead.retain_entries_still_awaited(received, now, &mut self.timed_out_entries));
+    fn prune_transfer_writes_ahead_of_log(&mut self, received: &VersionVector, now: Duration) {
+        self.entries_awaited_for_partition_copy.take_if(|ahead| {
+            !ahead.retain_entries_still_awaited(received, now, &mut self.entries_no_longer_awaited)
+        });
     }
 
     /// Stops waiting for log entries that have arrived or timed out. A node waits for a log entry after it
@@ -138,11 +139,11 @@ impl WritesAwaitingLogEntries {
     ///
     /// Checks the waits for the record at `key`, and also those from a transfer of the whole partition, whose
     /// writes may be in any record.
-    fn prune_entries_awaited_for_record(&mut self, key: &Key, received: &VersionVector, now: Duration) {
-        self.prune_entries_awaited_for_transfer(received, now);
+    fn prune_record_writes_ahead_of_log(&mut self, key: &Key, received: &VersionVector, now: Duration) {
+        self.prune_transfer_writes_ahead_of_log(received, now);
         let ahead = self.awaited_entries_by_record_key.get_mut(key);
         if ahead.is_some_and(|ahead| {
-            !ahead.retain_entries_still_awaited(received, now, &mut self.timed_out_entries)
+            !ahead.retain_entries_still_awaited(received, now, &mut self.entries_no_longer_awaited)
         }) {
             self.awaited_entries_by_record_key.remove(key);
         }
@@ -150,7 +151,7 @@ impl WritesAwaitingLogEntries {
 
     /// Adds to `vector` the writes that the record at `key` may already contain, but whose log entries have
     /// not arrived yet. `received` is the partition's version vector.
-    pub(super) fn add_record_writes_to_vector(
+    pub(super) fn extend_version_vector_for_record(
         &mut self,
         key: &Key,
         vector: &mut VersionVector,
@@ -158,29 +159,29 @@ impl WritesAwaitingLogEntries {
         now: impl FnOnce() -> Duration,
     ) {
         // Fast path: usually nothing is ahead of the log, and the clock does not have to be read.
-        if self.entries_awaited_for_transfer.is_none()
+        if self.entries_awaited_for_partition_copy.is_none()
             && !self.awaited_entries_by_record_key.contains_key(key)
         {
             return;
         }
         let now = now();
-        self.prune_entries_awaited_for_record(key, received, now);
+        self.prune_record_writes_ahead_of_log(key, received, now);
         let ahead =
-            self.entries_awaited_for_transfer.iter().chain(self.awaited_entries_by_record_key.get(key));
-        ahead.for_each(|ahead| vector.merge(ahead.writes_still_awaiting_entries(received, now)));
+            self.entries_awaited_for_partition_copy.iter().chain(self.awaited_entries_by_record_key.get(key));
+        ahead.for_each(|ahead| vector.merge(ahead.vector_of_still_awaited_entries(received, now)));
     }
 
     /// Adds to `vector` every write whose log entry this partition is still waiting for. Records that were
     /// copied from peers may already contain these writes. `received` is the partition's version vector.
-    pub(super) fn add_all_awaited_writes_to_vector(
+    pub(super) fn merge_all_into_version_vector(
         &self,
         vector: &mut VersionVector,
         received: &VersionVector,
         now: Duration,
     ) {
         let ahead =
-            self.entries_awaited_for_transfer.iter().chain(self.awaited_entries_by_record_key.values());
-        ahead.for_each(|ahead| vector.merge(ahead.writes_still_awaiting_entries(received, now)));
+            self.entries_awaited_for_partition_copy.iter().chain(self.awaited_entries_by_record_key.values());
+        ahead.for_each(|ahead| vector.merge(ahead.vector_of_still_awaited_entries(received, now)));
     }
 
     /// Returns the writes in `required` that the record at `key` may still lack. Omits the writes that are
@@ -188,7 +189,7 @@ impl WritesAwaitingLogEntries {
     /// the partition's version vector.
     ///
     /// Returns `None` if the record is not waiting for the log entries of any such early writes.
-    pub(super) fn exclude_writes_known_in_record(
+    pub(super) fn writes_possibly_missing_from_record(
         &self,
         key: &Key,
         required: &VersionVector,
@@ -203,7 +204,7 @@ impl WritesAwaitingLogEntries {
 
     /// Stops tracking the record `key`, because it was deleted. A record is tracked while it contains writes
     /// whose log entries have not arrived yet.
-    pub(super) fn remove_record(&mut self, key: &Key) {
+    pub(super) fn stop_tracking_deleted_record(&mut self, key: &Key) {
         self.awaited_entries_by_record_key.remove(key);
     }
 
@@ -218,11 +219,11 @@ impl WritesAwaitingLogEntries {
 
     /// Restarts the timers that limit how long this node waits for the log entries of writes that it has
     /// already merged from a peer's records. Call this at startup, because the deadlines are not persisted.
-    pub(in crate::engine) fn reset_deadlines(&mut self, now: Duration) {
-        self.entries_awaited_for_transfer
+    pub(in crate::engine) fn reset_arrival_deadlines(&mut self, now: Duration) {
+        self.entries_awaited_for_partition_copy
             .iter_mut()
             .chain(self.awaited_entries_by_record_key.values_mut())
-            .for_each(|ahead| ahead.reset_deadlines(now));
+            .for_each(|ahead| ahead.reset_arrival_deadlines(now));
     }
 
     /// Encodes, for a checkpoint, the writes that arrived in a peer's copy of a record and whose log entries
@@ -237,9 +238,9 @@ impl WritesAwaitingLogEntries {
     ///    vector of the writes that it may contain.
     pub(super) fn encode(&self, received: &VersionVector, now: Duration, out: &mut Vec<u8>) {
         let awaited = |ahead: &AwaitedLogEntries| {
-            Some(ahead.writes_still_awaiting_entries(received, now)).filter(|seen| !seen.dots.is_empty())
+            Some(ahead.vector_of_still_awaited_entries(received, now)).filter(|seen| !seen.dots.is_empty())
         };
-        let transfer = self.entries_awaited_for_transfer.as_ref().and_then(awaited);
+        let transfer = self.entries_awaited_for_partition_copy.as_ref().and_then(awaited);
         out.push(u8::from(transfer.is_some()));
         transfer.iter().for_each(|seen| put_version_vector(out, seen));
         let records = self
@@ -263,8 +264,11 @@ impl WritesAwaitingLogEntries {
     pub(super) fn decode(reader: &mut ByteReader) -> Result<Self, MalformedDataError> {
         let mut ahead_of_log = Self::default();
         if reader.read_byte()? != 0 {
-            ahead_of_log.entries_awaited_for_transfer =
-                Some(AwaitedLogEntries::from_checkpoint(VersionVector::new(), reader.read_version_vector()?));
+            ahead_of_log.entries_awaited_for_partition_copy =
+                Some(AwaitedLogEntries::restore_from_checkpoint(
+                    VersionVector::new(),
+                    reader.read_version_vector()?,
+                ));
         }
         for _ in 0..reader.read_varint()? {
             let key = reader.read_key()?;
@@ -272,7 +276,7 @@ impl WritesAwaitingLogEntries {
             let seen = reader.read_version_vector()?;
             ahead_of_log
                 .awaited_entries_by_record_key
-                .insert(key, AwaitedLogEntries::from_checkpoint(confirmed, seen));
+                .insert(key, AwaitedLogEntries::restore_from_checkpoint(confirmed, seen));
         }
         Ok(ahead_of_log)
     }

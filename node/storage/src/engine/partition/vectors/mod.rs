@@ -25,7 +25,7 @@ const REJECTED_DOTS_MAX: usize = 1_024;
 
 /// The maximum number of skipped sequence number ranges that a partition remembers. A range is skipped when
 /// no replica has its log entries.
-const SKIPPED_DOT_RANGES_MAX: usize = 1_024;
+const TRACKED_LOST_WRITE_RANGES_MAX: usize = 1_024;
 
 /// How long this node reports an invalid log entry as missing, in milliseconds, so that a peer with an intact
 /// copy resends it. The time is limited because an entry that is corrupt on every node would otherwise be
@@ -40,20 +40,20 @@ pub(in crate::engine) enum AddDotOutcome {
     /// The write had already been received.
     Duplicate,
     /// The write was not added, because too many entries that arrived out of order are already being tracked.
-    TooManyOutOfOrderRanges,
+    TooManyOutOfOrderEntries,
 }
 
 /// The IDs (dots) of the writes that a partition has received. It also tracks entries that arrived out of
 /// order, were invalid, or were skipped because no replica had them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::engine) struct ReceivedDots {
-    contiguous_vector: VersionVector,
+    gap_free_version_vector: VersionVector,
     /// The IDs of the writes that arrived out of order, while an earlier write from the same node incarnation
     /// was still missing.
     out_of_order_dots: DotRanges,
-    /// The IDs of the writes that were skipped because no replica has their log entries. `contiguous_vector`
+    /// The IDs of the writes that were skipped because no replica has their log entries. `gap_free_version_vector`
     /// counts them as received.
-    dots_skipped_as_lost: DotRanges,
+    permanently_lost_dots: DotRanges,
     /// Maps the ID of each write whose log entry was invalid to the time of its rejection, in milliseconds
     /// since the Unix epoch. These writes still count as received, so that they leave no gap in the version
     /// vector. The times are not persisted, and are 0 after loading from disk.
@@ -69,14 +69,14 @@ pub(in crate::engine) struct ReceivedDots {
 impl ReceivedDots {
     /// Returns the version vector of the log entries that were received without gaps. An entry does not leave
     /// a gap if it was invalid, or if it was skipped because no replica had it.
-    pub(in crate::engine) fn contiguous_vector(&self) -> &VersionVector {
-        &self.contiguous_vector
+    pub(in crate::engine) fn gap_free_version_vector(&self) -> &VersionVector {
+        &self.gap_free_version_vector
     }
 
-    /// Returns the version vector to send to peers. It equals [`Self::contiguous_vector`], except that it
+    /// Returns the version vector to send to peers. It equals [`Self::gap_free_version_vector`], except that it
     /// stops before entries that were recently rejected as invalid, so that peers resend them.
-    pub(in crate::engine) fn advertised_vector(&self, now_ms: u64) -> VersionVector {
-        let mut advertised = self.contiguous_vector.clone();
+    pub(in crate::engine) fn version_vector_for_peers(&self, now_ms: u64) -> VersionVector {
+        let mut advertised = self.gap_free_version_vector.clone();
         for dot in self.recently_rejected_dots(now_ms) {
             if dot.seq <= 1 {
                 advertised.dots.remove(&dot.origin);
@@ -89,8 +89,8 @@ impl ReceivedDots {
 
     /// Returns whether this node has received all writes in `required`. A write that recently arrived as an
     /// invalid log entry counts as missing, because a peer may still send an intact copy.
-    pub(super) fn has_received_all(&self, required: &VersionVector, now_ms: u64) -> bool {
-        self.count_missing_per_origin(&self.contiguous_vector, required).next().is_none()
+    pub(super) fn has_received_all_writes_in(&self, required: &VersionVector, now_ms: u64) -> bool {
+        self.count_missing_per_origin(&self.gap_free_version_vector, required).next().is_none()
             && self.recently_rejected_dots(now_ms).all(|dot| dot.seq > required.get(&dot.origin))
     }
 
@@ -101,8 +101,9 @@ impl ReceivedDots {
         required: &VersionVector,
         now_ms: impl FnOnce() -> u64,
     ) -> u64 {
-        let advertised = (!self.rejected_at_ms_by_dot.is_empty()).then(|| self.advertised_vector(now_ms()));
-        self.count_missing_per_origin(advertised.as_ref().unwrap_or(&self.contiguous_vector), required)
+        let advertised =
+            (!self.rejected_at_ms_by_dot.is_empty()).then(|| self.version_vector_for_peers(now_ms()));
+        self.count_missing_per_origin(advertised.as_ref().unwrap_or(&self.gap_free_version_vector), required)
             .fold(0, u64::saturating_add)
     }
 
@@ -128,14 +129,14 @@ impl ReceivedDots {
             .rejected_at_ms_by_dot
             .iter()
             .filter(move |(_, since_ms)| now_ms < **since_ms + REJECTED_ENTRY_RESEND_WINDOW_MS);
-        recent.map(|(dot, _)| dot).filter(|dot| dot.seq <= self.contiguous_vector.get(&dot.origin))
+        recent.map(|(dot, _)| dot).filter(|dot| dot.seq <= self.gap_free_version_vector.get(&dot.origin))
     }
 
     /// Returns the highest sequence number received from each writing node (origin), even if lower ones are
     /// missing. A client that reads from this replica may see any of these writes, so its causal token must
     /// include them.
     pub(in crate::engine) fn highest_received_seqs(&self) -> VersionVector {
-        let mut seen = self.contiguous_vector.clone();
+        let mut seen = self.gap_free_version_vector.clone();
         seen.dots.extend(self.out_of_order_dots.highest_seq_per_origin());
         seen
     }
@@ -143,9 +144,9 @@ impl ReceivedDots {
     /// Returns whether the write `dot` was received and applied. That excludes invalid entries, and entries
     /// that were skipped because no replica had them.
     pub(in crate::engine) fn contains(&self, dot: Dot) -> bool {
-        self.is_received_or_skipped(dot)
+        self.is_received_or_no_longer_expected(dot)
             && !self.rejected_at_ms_by_dot.contains_key(&dot)
-            && !self.dots_skipped_as_lost.contains(dot)
+            && !self.permanently_lost_dots.contains(dot)
     }
 
     /// Returns whether this node no longer waits for the write with the ID `dot`. That is the case if:
@@ -153,8 +154,8 @@ impl ReceivedDots {
     /// - the write has arrived, even if it was invalid;
     /// - it was skipped because no replica had it; or
     /// - it comes from an old node incarnation that the version vector no longer tracks.
-    fn is_received_or_skipped(&self, dot: Dot) -> bool {
-        dot.seq <= self.contiguous_vector.get(&dot.origin)
+    fn is_received_or_no_longer_expected(&self, dot: Dot) -> bool {
+        dot.seq <= self.gap_free_version_vector.get(&dot.origin)
             || self.out_of_order_dots.contains(dot)
             || self.retired_origins.contains(dot.origin)
     }
@@ -162,18 +163,18 @@ impl ReceivedDots {
     /// Returns whether any log entry is marked as received although it was never applied. That happens when
     /// an entry is invalid, or when no replica has it.
     pub(in crate::engine) fn has_rejected_or_skipped_entries(&self) -> bool {
-        !self.rejected_at_ms_by_dot.is_empty() || self.dots_skipped_as_lost.range_count() > 0
+        !self.rejected_at_ms_by_dot.is_empty() || self.permanently_lost_dots.range_count() > 0
     }
 
     /// Finds the first log entry from the writer `origin`, at or after `seq`, that this node has received and
     /// applied. Returns the entry's sequence number.
     pub(in crate::engine) fn next_received_seq(&self, origin: Origin, mut seq: u64) -> Option<u64> {
         loop {
-            if seq > self.contiguous_vector.get(&origin) {
+            if seq > self.gap_free_version_vector.get(&origin) {
                 seq = self.out_of_order_dots.first_seq_at_or_after(origin, seq)?;
             }
             let dot = Dot { origin, seq };
-            seq = match self.dots_skipped_as_lost.end_of_range_containing(dot) {
+            seq = match self.permanently_lost_dots.end_of_range_containing(dot) {
                 Some(last) => last.checked_add(1)?,
                 None if self.rejected_at_ms_by_dot.contains_key(&dot) => seq.checked_add(1)?,
                 None => return Some(seq),
@@ -186,7 +187,7 @@ impl ReceivedDots {
     pub(in crate::engine) fn first_gap_per_origin(&self) -> impl Iterator<Item = (Origin, u64, u64)> {
         self.out_of_order_dots
             .lowest_range_per_origin()
-            .map(|(origin, first, _)| (origin, self.contiguous_vector.get(&origin) + 1, first - 1))
+            .map(|(origin, first, _)| (origin, self.gap_free_version_vector.get(&origin) + 1, first - 1))
     }
 
     /// Returns whether [`Self::add`] can accept the write ID `dot`. Returns `false` if its sequence number is
@@ -194,24 +195,24 @@ impl ReceivedDots {
     pub(in crate::engine) fn can_track_dot(&self, dot: Dot) -> bool {
         dot.seq > 0
             && (self.out_of_order_dots.range_count() < OUT_OF_ORDER_RANGES_MAX
-                || dot.seq <= self.contiguous_vector.get(&dot.origin).saturating_add(1))
+                || dot.seq <= self.gap_free_version_vector.get(&dot.origin).saturating_add(1))
     }
 
     pub(in crate::engine) fn add(&mut self, dot: Dot) -> AddDotOutcome {
         // A rejected or skipped dot already counts toward the vector, but its entry is new to this replica.
-        if self.rejected_at_ms_by_dot.remove(&dot).is_some() || self.dots_skipped_as_lost.remove(dot) {
+        if self.rejected_at_ms_by_dot.remove(&dot).is_some() || self.permanently_lost_dots.remove(dot) {
             return AddDotOutcome::Added;
         }
-        if self.is_received_or_skipped(dot) {
+        if self.is_received_or_no_longer_expected(dot) {
             return AddDotOutcome::Duplicate;
         }
         if !self.can_track_dot(dot) {
-            return AddDotOutcome::TooManyOutOfOrderRanges;
+            return AddDotOutcome::TooManyOutOfOrderEntries;
         }
-        if dot.seq == self.contiguous_vector.get(&dot.origin) + 1
+        if dot.seq == self.gap_free_version_vector.get(&dot.origin) + 1
             || sojourn_model::injected_bug!(VectorSkipsHoles)
         {
-            self.contiguous_vector.dots.insert(dot.origin, dot.seq);
+            self.gap_free_version_vector.dots.insert(dot.origin, dot.seq);
         } else {
             self.out_of_order_dots.add(dot);
         }
@@ -233,23 +234,23 @@ impl ReceivedDots {
     /// Advances the version vector past a range of missing entries that no peer has. Those entries are still
     /// accepted if they arrive later. Returns false if `gap` is not exactly the first missing range of its
     /// origin.
-    pub(in crate::engine) fn skip_gap(&mut self, gap: (Origin, u64, u64)) -> bool {
+    pub(in crate::engine) fn skip_lost_log_entries(&mut self, gap: (Origin, u64, u64)) -> bool {
         if !self.first_gap_per_origin().any(|open| open == gap) {
             return false;
         }
         let (origin, first, last) = gap;
-        self.dots_skipped_as_lost.add_range(origin, first, last);
-        if self.dots_skipped_as_lost.range_count() > SKIPPED_DOT_RANGES_MAX {
-            self.dots_skipped_as_lost.remove_lowest_range();
+        self.permanently_lost_dots.add_range(origin, first, last);
+        if self.permanently_lost_dots.range_count() > TRACKED_LOST_WRITE_RANGES_MAX {
+            self.permanently_lost_dots.remove_lowest_range();
         }
-        self.contiguous_vector.dots.insert(origin, last);
+        self.gap_free_version_vector.dots.insert(origin, last);
         self.extend_contiguous_vector(origin);
         true
     }
 
     /// Restarts the timers that limit how long this node asks peers to resend the log entries that it
     /// rejected as invalid. Call this at startup, because the timers are not persisted.
-    pub(in crate::engine) fn restart_rejected_entry_timers(&mut self, now_ms: u64) {
+    pub(in crate::engine) fn reset_rejection_timestamps(&mut self, now_ms: u64) {
         self.rejected_at_ms_by_dot.values_mut().for_each(|since_ms| *since_ms = now_ms);
     }
 
@@ -262,9 +263,9 @@ impl ReceivedDots {
             if *origin == Origin::RETIRED || self.retired_origins.contains(*origin) {
                 continue;
             }
-            self.dots_skipped_as_lost.remove_seqs_up_to(*origin, *seq);
-            if *seq > self.contiguous_vector.get(origin) {
-                self.contiguous_vector.dots.insert(*origin, *seq);
+            self.permanently_lost_dots.remove_seqs_up_to(*origin, *seq);
+            if *seq > self.gap_free_version_vector.get(origin) {
+                self.gap_free_version_vector.dots.insert(*origin, *seq);
                 self.extend_contiguous_vector(*origin);
             }
         }
@@ -273,17 +274,17 @@ impl ReceivedDots {
     /// Advances the version vector's counter for one writer (`origin`) up to the next missing sequence
     /// number. This absorbs the entries that had arrived out of order.
     fn extend_contiguous_vector(&mut self, origin: Origin) {
-        let old_end = self.contiguous_vector.get(&origin);
+        let old_end = self.gap_free_version_vector.get(&origin);
         let new_end = self.out_of_order_dots.extend_contiguous_prefix(origin, old_end);
         if new_end > old_end {
-            self.contiguous_vector.dots.insert(origin, new_end);
+            self.gap_free_version_vector.dots.insert(origin, new_end);
         }
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        put_version_vector(out, &self.contiguous_vector);
+        put_version_vector(out, &self.gap_free_version_vector);
         self.out_of_order_dots.encode(out);
-        self.dots_skipped_as_lost.encode(out);
+        self.permanently_lost_dots.encode(out);
         put_number(out, self.rejected_at_ms_by_dot.len() as u64);
         for dot in self.rejected_at_ms_by_dot.keys() {
             put_origin(out, dot.origin);
@@ -292,8 +293,8 @@ impl ReceivedDots {
     }
 
     pub(super) fn decode(reader: &mut ByteReader) -> Result<Self, MalformedDataError> {
-        let mut vectors = Self { contiguous_vector: reader.read_version_vector()?, ..Self::default() };
-        (vectors.out_of_order_dots, vectors.dots_skipped_as_lost) =
+        let mut vectors = Self { gap_free_version_vector: reader.read_version_vector()?, ..Self::default() };
+        (vectors.out_of_order_dots, vectors.permanently_lost_dots) =
             (DotRanges::decode(reader)?, DotRanges::decode(reader)?);
         for _ in 0..reader.read_varint()? {
             vectors

@@ -26,7 +26,8 @@ impl ReceivedDots {
         remember_last_seqs: bool,
     ) -> bool {
         let before = self.retired_origins.clone();
-        let is_exact = before.can_accept_retirement_proposal(&self.contiguous_vector, origins_to_retire);
+        let is_exact =
+            before.can_accept_retirement_proposal(&self.gap_free_version_vector, origins_to_retire);
         self.retired_origins.merge(origins_to_retire);
         if self.retired_origins == before {
             return false;
@@ -38,11 +39,11 @@ impl ReceivedDots {
             .filter(|(origin, _)| self.retired_origins.contains(*origin))
         {
             self.out_of_order_dots.remove_seqs_up_to(origin, u64::MAX);
-            self.dots_skipped_as_lost.remove_seqs_up_to(origin, u64::MAX);
+            self.permanently_lost_dots.remove_seqs_up_to(origin, u64::MAX);
             // This replica's last sequence number is reliable only if it has exactly the entries that are
             // being retired.
             if let Some(last) =
-                self.contiguous_vector.dots.remove(&origin).filter(|_| remember_last_seqs && is_exact)
+                self.gap_free_version_vector.dots.remove(&origin).filter(|_| remember_last_seqs && is_exact)
             {
                 self.last_seqs_of_retired_origins.dots.insert(origin, last);
             }
@@ -59,7 +60,7 @@ impl ReceivedDots {
             oldest.and_then(|oldest| self.last_seqs_of_retired_origins.dots.remove(&oldest));
         }
         self.rejected_at_ms_by_dot.retain(|dot, _| !self.retired_origins.contains(dot.origin));
-        self.contiguous_vector.dots.insert(Origin::RETIRED, self.retired_origins.total_log_entries());
+        self.gap_free_version_vector.dots.insert(Origin::RETIRED, self.retired_origins.total_log_entries());
         true
     }
 
@@ -86,7 +87,7 @@ impl ReceivedDots {
     }
 
     pub(in crate::engine::partition) fn encode_retired_origins(&self, out: &mut Vec<u8>) {
-        put_version_vector(out, &self.retired_origins.to_vector());
+        put_version_vector(out, &self.retired_origins.to_version_vector());
         put_version_vector(out, &self.last_seqs_of_retired_origins);
     }
 
@@ -94,7 +95,7 @@ impl ReceivedDots {
         &mut self,
         reader: &mut ByteReader,
     ) -> Result<(), MalformedDataError> {
-        self.retired_origins = RetiredOrigins::from_vector(&reader.read_version_vector()?);
+        self.retired_origins = RetiredOrigins::from_version_vector(&reader.read_version_vector()?);
         self.last_seqs_of_retired_origins = reader.read_version_vector()?;
         Ok(())
     }

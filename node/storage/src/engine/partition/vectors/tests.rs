@@ -14,9 +14,9 @@ fn contiguous_vector_stops_at_gap_until_it_is_filled() {
     assert_eq!(vectors.add(dot(1, 1)), AddDotOutcome::Added);
     assert_eq!(vectors.add(dot(1, 3)), AddDotOutcome::Added);
     assert_eq!(vectors.add(dot(1, 3)), AddDotOutcome::Duplicate);
-    assert_eq!(vectors.contiguous_vector().get(&dot(1, 1).origin), 1);
+    assert_eq!(vectors.gap_free_version_vector().get(&dot(1, 1).origin), 1);
     assert_eq!(vectors.add(dot(1, 2)), AddDotOutcome::Added);
-    assert_eq!(vectors.contiguous_vector().get(&dot(1, 1).origin), 3);
+    assert_eq!(vectors.gap_free_version_vector().get(&dot(1, 1).origin), 3);
     assert_eq!(vectors.out_of_order_dots.range_count(), 0);
 }
 
@@ -25,7 +25,7 @@ fn highest_received_includes_dots_after_a_gap() {
     let mut vectors = ReceivedDots::default();
     vectors.add(dot(1, 1));
     vectors.add(dot(1, 5));
-    assert_eq!(vectors.contiguous_vector().get(&dot(1, 1).origin), 1);
+    assert_eq!(vectors.gap_free_version_vector().get(&dot(1, 1).origin), 1);
     assert_eq!(vectors.highest_received_seqs().get(&dot(1, 1).origin), 5);
 }
 
@@ -36,7 +36,7 @@ fn rejected_entry_leaves_no_gap_and_is_accepted_later() {
     vectors.mark_rejected(dot(1, 1), 0);
     assert!(vectors.has_rejected_or_skipped_entries());
     assert_eq!(vectors.add(dot(1, 2)), AddDotOutcome::Added);
-    assert_eq!(vectors.contiguous_vector().get(&dot(1, 1).origin), 2);
+    assert_eq!(vectors.gap_free_version_vector().get(&dot(1, 1).origin), 2);
     assert!(!vectors.contains(dot(1, 1)) && vectors.contains(dot(1, 2)));
     let mut bytes = Vec::new();
     vectors.encode(&mut bytes);
@@ -48,7 +48,7 @@ fn rejected_entry_leaves_no_gap_and_is_accepted_later() {
         vectors.mark_rejected(dot(2, seq), 0);
     }
     assert_eq!(vectors.rejected_at_ms_by_dot.len(), REJECTED_DOTS_MAX);
-    let all = vectors.contiguous_vector().clone();
+    let all = vectors.gap_free_version_vector().clone();
     vectors.mark_transferred_writes_received(&all);
     assert!(vectors.rejected_at_ms_by_dot.is_empty());
 }
@@ -62,22 +62,25 @@ fn advertised_vector_excludes_rejected_entry_until_resend_or_timeout() {
     }
     vectors.mark_rejected(dot(1, 3), 1_000);
     vectors.mark_rejected(dot(2, 1), 1_000);
-    assert_eq!(vectors.contiguous_vector().get(&origin), 4);
-    assert_eq!(vectors.advertised_vector(1_000 + REJECTED_ENTRY_RESEND_WINDOW_MS - 1).get(&origin), 2);
-    assert_eq!(vectors.advertised_vector(1_000).get(&dot(2, 1).origin), 0);
+    assert_eq!(vectors.gap_free_version_vector().get(&origin), 4);
+    assert_eq!(vectors.version_vector_for_peers(1_000 + REJECTED_ENTRY_RESEND_WINDOW_MS - 1).get(&origin), 2);
+    assert_eq!(vectors.version_vector_for_peers(1_000).get(&dot(2, 1).origin), 0);
     assert_eq!(
-        vectors.advertised_vector(1_000 + REJECTED_ENTRY_RESEND_WINDOW_MS),
-        *vectors.contiguous_vector()
+        vectors.version_vector_for_peers(1_000 + REJECTED_ENTRY_RESEND_WINDOW_MS),
+        *vectors.gap_free_version_vector()
     );
     let token = |seq| VersionVector::from(crdts::Dot::new(origin, seq));
-    assert!(vectors.has_received_all(&token(2), 1_000) && !vectors.has_received_all(&token(3), 1_000));
     assert!(
-        vectors.has_received_all(&token(4), 1_000 + REJECTED_ENTRY_RESEND_WINDOW_MS)
-            && !vectors.has_received_all(&token(5), u64::MAX)
+        vectors.has_received_all_writes_in(&token(2), 1_000)
+            && !vectors.has_received_all_writes_in(&token(3), 1_000)
+    );
+    assert!(
+        vectors.has_received_all_writes_in(&token(4), 1_000 + REJECTED_ENTRY_RESEND_WINDOW_MS)
+            && !vectors.has_received_all_writes_in(&token(5), u64::MAX)
     );
     vectors.add(dot(1, 3));
-    assert_eq!(vectors.advertised_vector(1_000).get(&origin), 4);
-    assert!(vectors.has_received_all(&token(4), 1_000));
+    assert_eq!(vectors.version_vector_for_peers(1_000).get(&origin), 4);
+    assert!(vectors.has_received_all_writes_in(&token(4), 1_000));
 }
 
 #[test]
@@ -86,11 +89,11 @@ fn skipped_gap_still_accepts_late_entries() {
     let mut vectors = ReceivedDots::default();
     [1, 5, 9].into_iter().for_each(|seq| assert_eq!(vectors.add(dot(1, seq)), AddDotOutcome::Added));
     assert_eq!(vectors.first_gap_per_origin().collect::<Vec<_>>(), [(origin, 2, 4)]);
-    assert!(!vectors.skip_gap((origin, 2, 3)) && !vectors.skip_gap((origin, 6, 8)));
-    assert!(vectors.skip_gap((origin, 2, 4)));
-    assert_eq!(vectors.contiguous_vector().get(&origin), 5);
+    assert!(!vectors.skip_lost_log_entries((origin, 2, 3)) && !vectors.skip_lost_log_entries((origin, 6, 8)));
+    assert!(vectors.skip_lost_log_entries((origin, 2, 4)));
+    assert_eq!(vectors.gap_free_version_vector().get(&origin), 5);
     assert_eq!(
-        vectors.advertised_vector(0).get(&origin),
+        vectors.version_vector_for_peers(0).get(&origin),
         5,
         "the advertised vector must advance past a skipped gap"
     );
@@ -112,7 +115,7 @@ fn skipped_gap_still_accepts_late_entries() {
     assert_eq!(vectors.next_received_seq(origin, 2), Some(3));
     vectors.mark_rejected(dot(1, 6), 0);
     assert_eq!(vectors.next_received_seq(origin, 6), Some(9));
-    let all = vectors.contiguous_vector().clone();
+    let all = vectors.gap_free_version_vector().clone();
     vectors.mark_transferred_writes_received(&all);
     assert!(
         vectors.contains(dot(1, 2)) && !vectors.has_rejected_or_skipped_entries(),
@@ -144,7 +147,7 @@ proptest! {
         for seq in &seqs {
             vectors.add(dot(2, *seq));
         }
-        prop_assert_eq!(vectors.contiguous_vector().get(&dot(2, 1).origin), 59);
+        prop_assert_eq!(vectors.gap_free_version_vector().get(&dot(2, 1).origin), 59);
         prop_assert_eq!(vectors.out_of_order_dots.range_count(), 0);
     }
 }
