@@ -8,7 +8,7 @@
 //! | [`audit`] | The tamper-evident audit log. |
 //!
 //! # Invariants
-//! - Every entry point requires a `Permit`. Only `service/permit.rs` creates one, after it has checked the client's
+//! - Every entry point requires a `RequestPermit`. Only `service/permit.rs` creates one, after it has checked the client's
 //!   grant and rate limit.
 //! - An attempt is synchronous: it returns a result or says what to wait for. One driver does all the waiting.
 //! - One function, in `coordinator/validity.rs`, decides whether a session may be used.

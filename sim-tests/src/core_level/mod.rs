@@ -54,7 +54,7 @@ use crate::plan::{NodeId, Plan};
 use crate::record::RunEvent;
 use crate::recorder::Recorder;
 
-/// A handle to the `World` that the simulation's tasks share.
+/// A handle to the `SimulatedWorld` that the simulation's tasks share.
 type SharedWorld = Arc<Mutex<SimulatedWorld>>;
 
 type SimulationCallback = Box<dyn FnOnce(&mut SimulatedWorld) + Send>;
@@ -223,8 +223,8 @@ impl SimulatedWorld {
     /// Runs `work` as a task of `node`, and passes its result to `on_done`. The first poll of `work` happens
     /// immediately, inside this call.
     ///
-    /// `work` must not lock the `World`, because the caller holds that lock during the first poll. `on_done`
-    /// may use the `World`.
+    /// `work` must not lock the `SimulatedWorld`, because the caller holds that lock during the first poll. `on_done`
+    /// may use the `SimulatedWorld`.
     fn run_on_node<T: Send + 'static>(
         &mut self,
         (node, generation): (NodeId, u64),

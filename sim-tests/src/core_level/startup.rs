@@ -220,7 +220,7 @@ async fn announce_address(
     }
 }
 
-/// Locks the simulation's `World` and runs `action` on it, if the node process that `generation` identifies
+/// Locks the simulation's `SimulatedWorld` and runs `action` on it, if the node process that `generation` identifies
 /// is still alive. Fails if that process is gone, the run has ended, or `action` returns `None`.
 fn with_world_if_process_alive<T>(
     weak_world: &Weak<Mutex<SimulatedWorld>>,

@@ -28,7 +28,7 @@ const PRINCIPAL_RECORD_KIND: &str = "principal";
 
 /// Returns whether a session must be added again to its user's list of sessions.
 ///
-/// The list starts empty every `PRINCIPAL_RECORD_PERIOD_MS`. A session without an absolute timeout can
+/// The list starts empty every `PRINCIPAL_RECORD_TIME_BUCKET_MS`. A session without an absolute timeout can
 /// outlive its entry, so it is added again on its first use in each new period.
 pub fn must_readd_to_user_session_list(view: &SessionView<'_>, now_ms: u64) -> bool {
     view.last_seen_ms() / PRINCIPAL_RECORD_TIME_BUCKET_MS < now_ms / PRINCIPAL_RECORD_TIME_BUCKET_MS

@@ -14,7 +14,7 @@ impl Engine {
 
     /// Returns this node's wall clock minus the median of all nodes' clocks, in milliseconds.
     ///
-    /// Prefer this method to borrowing the value from `clock_verdicts`. A borrow keeps the channel locked,
+    /// Prefer this method to borrowing the value from `subscribe_to_clock_skew_checks`. A borrow keeps the channel locked,
     /// which can deadlock with the task that updates the channel while it holds other locks.
     #[must_use]
     pub fn clock_offset_ms(&self) -> i64 {

@@ -251,7 +251,7 @@ impl PartitionState {
         }
     }
 
-    /// Returns why this node has no record for `key`: `Quarantined` if the record must first be fetched from
+    /// Returns why this node has no record for `key`: `LostAwaitingRepair` if the record must first be fetched from
     /// a peer, or `Absent` if it simply does not exist here.
     fn classify_missing_record(&self, key: &Key) -> CacheLookup {
         if self.incomplete_record_keys.contains(key) {
