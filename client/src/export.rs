@@ -25,7 +25,7 @@ const ATTEMPTS_PER_REQUEST_MAX: u32 = 8;
 
 /// An export in progress, created by [`Client::export`].
 ///
-/// The export applies backpressure: nodes send more records only as you call [`Export::next_record_keys`]. If a stream
+/// The export applies backpressure: nodes send more records only as you call [`Export::next`]. If a stream
 /// fails, the export resumes from the same position at another node.
 pub struct Export {
     client: Arc<ClientInner>,

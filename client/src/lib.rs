@@ -82,7 +82,7 @@ pub use watch::{
 };
 
 /// Protobuf messages of the change feed service, and of the service that explains a session's write history
-/// ([`Client::explain_session_writes`]).
+/// ([`Client::explain`]).
 pub use sojourn_proto::feed::v1 as feed_types;
 
 /// Protobuf messages of the cluster service, used by [`Client::status`] and related methods.

@@ -29,7 +29,7 @@ pub fn current_run_description() -> Option<String> {
 /// report needs.
 ///
 /// # Errors
-/// Returns [`RunError`] if the simulator itself failed or the simulated code panicked.
+/// Returns [`SimulationAborted`] if the simulator itself failed or the simulated code panicked.
 pub fn run(plan: &Plan, keep_timeline: bool) -> Result<RunOutcome, SimulationAborted> {
     run_on_new_thread(plan, keep_timeline, || {})
 }

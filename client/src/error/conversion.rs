@@ -1,4 +1,4 @@
-//! Maps gRPC status codes and error reasons to [`Error`], following the table in docs/reference/grpc.md.
+//! Maps gRPC status codes and error reasons to [`enum@Error`], following the table in docs/reference/grpc.md.
 
 use sojourn_proto::session::v1;
 use tonic::{Code, Status};

@@ -87,7 +87,7 @@ impl Watch {
         }
     }
 
-    /// Returns the feed position after all events that [`Self::next_record_keys`] has returned. Save the position once
+    /// Returns the feed position after all events that [`Self::next`] has returned. Save the position once
     /// you have processed those events, and resume with [`WatchCall::from_cursor`].
     #[must_use]
     pub fn cursor(&self) -> WatchCursor {

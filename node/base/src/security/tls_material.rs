@@ -49,7 +49,7 @@ impl TlsMaterial {
     }
 
     /// Builds the client configuration. It does not check certificate revocation lists, so the caller must
-    /// use [`NodeTls::verify_and_watch_for_revocation`] before it sends any data.
+    /// use `NodeTls::verify_and_watch_for_revocation` before it sends any data.
     pub(super) fn build_client_config(&self) -> Result<ClientConfig, TlsError> {
         let mut config = ClientConfig::builder_with_details(crypto_provider(), self.time_provider())
             .with_protocol_versions(&[&rustls::version::TLS13])

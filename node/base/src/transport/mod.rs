@@ -1,7 +1,7 @@
 //! gRPC over mutual TLS, on top of the `Network` trait that the simulator replaces.
 //!
 //! One port serves all gRPC services. A caller's identity comes from its certificate
-//! ([`crate::security::identity`]), and [`guard`] decides which methods it may call.
+//! ([`crate::security::identity`]), and `guard` decides which methods it may call.
 
 mod admission;
 mod buffers;

@@ -2,7 +2,7 @@
 //!
 //! The request service finds the node that stores the session. On that node, the coordinator checks that the
 //! session is valid, changes it in the engine, and waits for as many other replicas as the consistency level
-//! requires. Each operation is implemented once, as a synchronous [`Attempt`], and a single driver does all
+//! requires. Each operation is implemented once, as a synchronous [`AttemptResult`], and a single driver does all
 //! the waiting. Other replicas are reached only through [`ReplicaClient`], so the simulator runs the
 //! production code.
 

@@ -16,7 +16,7 @@ pub enum RequestSource {
     Peer,
 }
 
-/// A request for a single session. The namespace comes from the request's [`RequestPermit`](super::Permit).
+/// A request for a single session. The namespace comes from the request's [`RequestPermit`](super::RequestPermit).
 pub struct SessionRequest {
     /// Whether the request came from a client or from another node.
     pub source: RequestSource,

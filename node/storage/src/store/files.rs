@@ -16,7 +16,7 @@ pub(super) fn sync_directory(path: &Path) -> std::io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Writes all of `parts` to `out`. This replaces `RegisterWrite::write_all_vectored`, which is not in stable Rust.
+/// Writes all of `parts` to `out`. This replaces `Write::write_all_vectored`, which is not in stable Rust.
 pub(super) fn write_all_vectored(mut out: impl Write, mut parts: &mut [IoSlice<'_>]) -> std::io::Result<()> {
     // Skip leading empty slices. Otherwise, a write of zero bytes would be mistaken for a full file.
     IoSlice::advance_slices(&mut parts, 0);

@@ -40,7 +40,7 @@ impl Engine {
     /// on the first Sojourn release do not know about extensions, and would otherwise end the session early.
     ///
     /// # Errors
-    /// Returns the same errors as [`Engine::from_view`].
+    /// Returns the same errors as [`Engine::read`].
     pub async fn read_session_metadata(&self, key: Key) -> Result<Option<Bytes>, EngineError> {
         let Some(record) = self.read(key).await? else { return Ok(None) };
         let mut metadata = self.shared.decode_session_metadata(&record.state)?;

@@ -27,7 +27,7 @@ pub(in crate::engine) struct PartitionKeyRange {
 
 impl PartitionKeyRange {
     /// Returns the key range of `partition`, given the number of partitions. This is the inverse of
-    /// [`Key::partition_for_key`].
+    /// [`Key::partition`].
     pub(in crate::engine) fn for_partition(partition: Partition, partition_count: u32) -> Self {
         let is_global = partition == Partition::global(partition_count);
         let (prefix, shared_prefix_bits) =

@@ -60,7 +60,7 @@ impl Engine {
     }
 
     /// Returns a record's encoded state without waiting for the disk, and without the version vector that
-    /// [`Self::try_read`] computes. Returns `Some(None)` if the record does not exist, and `None` if the
+    /// [`Self::read_if_in_memory`] computes. Returns `Some(None)` if the record does not exist, and `None` if the
     /// caller must use `read` instead.
     pub fn try_read_record_from_cache(&self, key: Key) -> Option<Option<Bytes>> {
         let (_, cell) = self.shared.partition_cell_for_key(&key).ok()?;
@@ -88,7 +88,7 @@ impl Engine {
     }
 
     /// Reads a record without waiting for the disk. Returns `Some(None)` if the record does not exist, and
-    /// `None` if the caller must use [`Self::from_view`] instead.
+    /// `None` if the caller must use [`Self::read`] instead.
     #[must_use]
     pub fn read_if_in_memory(&self, key: Key) -> Option<Option<Record>> {
         let shared = &self.shared;
