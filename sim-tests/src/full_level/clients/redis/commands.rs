@@ -22,7 +22,18 @@ pub(in crate::full_level::clients) fn express_session_key(label: &str) -> String
 
 fn key_name(key: WorkloadKey) -> String {
     let home = key.sole_writer_region.map_or_else(|| "all".to_owned(), |region| region.to_string());
-    let label = format!("{:?}:{home}:{}", key.kind, key.number_within_kind);
+    // A key's name determines its partition, so changing one of these prefixes changes the run of every seed.
+    let prefix = match key.kind {
+        KeyKind::Text => "Text",
+        KeyKind::Hash => "Hash",
+        KeyKind::Set => "Set",
+        KeyKind::Counter => "Counter",
+        KeyKind::Lock => "Lock",
+        KeyKind::AtomicKeyPair => "Pair",
+        KeyKind::ExpressSession => "ExpressSession",
+        KeyKind::PhpSession => "PhpSession",
+    };
+    let label = format!("{prefix}:{home}:{}", key.number_within_kind);
     match key.kind {
         KeyKind::ExpressSession => express_session_key(&label),
         KeyKind::PhpSession => format!("PHPREDIS_SESSION:{:032x}", xxh3_128(label.as_bytes())),
