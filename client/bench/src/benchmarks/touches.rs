@@ -43,7 +43,7 @@ const MEASUREMENT_DURATION: Duration = Duration::from_secs(12);
 const PHASE_MEASURING: u8 = 1;
 const PHASE_FINISHED: u8 = 2;
 
-/// Counts the touch requests (idle timeout extensions) of all simulated users. `measurement_phase` tells the
+/// Counts the touch requests (idle timeout extensions) of all simulated users. `benchmark_phase` tells the
 /// users when to count.
 #[derive(Default)]
 struct SessionTouchCounters {
