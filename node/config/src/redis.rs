@@ -25,6 +25,9 @@ pub struct RedisConfig {
     /// Whether the port uses TLS with the node's certificate. Clients do not need a certificate. Default:
     /// `false`.
     pub tls: bool,
+    /// Whether the port may listen on a non-loopback address without TLS, as in a service mesh or a private
+    /// network. A password is still required. Default: `false`.
+    pub allow_plaintext: bool,
     /// The file that contains the default user's password. Default: empty. If `users` is empty too, clients
     /// need no password.
     pub password_file: PathBuf,
@@ -82,6 +85,7 @@ impl Default for RedisConfig {
             sentinel_master_name: "mymaster".to_owned(),
             namespace: "redis".to_owned(),
             tls: false,
+            allow_plaintext: false,
             password_file: PathBuf::new(),
             users: BTreeMap::new(),
             connections_max: 10_000,
@@ -123,10 +127,11 @@ impl RedisConfig {
             ));
         }
         let is_local_only = self.listen.is_empty() || is_loopback_address(&self.listen);
-        let is_safe = is_local_only || self.tls && self.has_password();
+        let is_safe = is_local_only || (self.tls || self.allow_plaintext) && self.has_password();
         if !is_safe {
-            let allowed = "a loopback address such as 127.0.0.1:6379, unless redis.tls is true and either \
-                redis.password_file or redis.users is set";
+            let allowed = "a loopback address such as 127.0.0.1:6379, unless the port has a password \
+                (redis.password_file or redis.users) and redis.tls is true; on a private network, set \
+                redis.allow_plaintext instead of redis.tls";
             return Err(invalid_setting_error("redis.listen", &self.listen, allowed));
         }
         Ok(())
@@ -154,3 +159,27 @@ pub type AfterDelete = WriteAfterDeleteRule;
 #[deprecated(note = "renamed to `RedisKeyPrefixConfig`")]
 #[doc(hidden)]
 pub type PrefixConfig = RedisKeyPrefixConfig;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn public_port_needs_a_password_and_either_tls_or_explicit_plaintext() {
+        let is_valid = |tls, allow_plaintext, password_file: &str| {
+            let config = RedisConfig {
+                listen: "0.0.0.0:6379".to_owned(),
+                tls,
+                allow_plaintext,
+                password_file: password_file.into(),
+                ..RedisConfig::default()
+            };
+            config.validate().is_ok()
+        };
+        assert!(is_valid(true, false, "password"));
+        assert!(is_valid(false, true, "password"));
+        assert!(!is_valid(false, false, "password"));
+        assert!(!is_valid(false, true, ""));
+        assert!(!is_valid(true, true, ""));
+    }
+}
