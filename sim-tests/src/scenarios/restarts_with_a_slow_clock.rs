@@ -25,6 +25,9 @@ const RESTART_INTERVAL_MS: u64 = 5_000;
 /// node with a slow clock, because those nodes restart first.
 const RESTART_COUNT_WITH_CLIENT_WRITES: u64 = 3;
 const WRITES_PER_RESTART: u64 = 20;
+/// How long clients pause after a restart. At first, the node leaves writes to its neighbors, whose timestamps
+/// would advance its clock.
+const QUIET_AFTER_RESTART_MS: u64 = 600;
 
 fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
@@ -45,14 +48,20 @@ fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
         let fast_region = builder.random_other_region(0);
         let remote_write = Action::SetAttribute { attribute_index: 0 };
         let remote_client = builder.random_client_in_region(fast_region);
-        builder.begin_step_at_ms(restart_ms - 600).send_with_client_causal_token(
+        builder.begin_step_at_ms(restart_ms - 800).send_with_client_causal_token(
             remote_client,
             session,
             remote_write,
         );
+        // Requests go to the region's nodes in turn. Vary how many precede the restart, so that the next one
+        // sometimes reaches the restarted node before another node's write has advanced its clock.
+        let first_write_ms = restart_ms - 100 * builder.random_in_range(3..6);
         for write in 0..WRITES_PER_RESTART {
             let user = builder.random_client_in_region(0);
-            let at_ms = restart_ms - 300 + write * 100 + builder.random_in_range(0..100);
+            let mut at_ms = first_write_ms + write * 100 + builder.random_in_range(0..100);
+            if at_ms >= restart_ms {
+                at_ms += QUIET_AFTER_RESTART_MS;
+            }
             builder.begin_step_at_ms(at_ms).send_with_client_causal_token(
                 user,
                 session,
