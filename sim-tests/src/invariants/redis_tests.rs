@@ -450,3 +450,16 @@ fn region_may_depend_on_others_only_during_bootstrap() {
     record_sample(&mut bootstrapped, true);
     bootstrapped.apply(|run| run.advance_ms(4_000)).execute(Delete, error_reply()).assert_violates("I31");
 }
+
+#[test]
+fn atomicity_is_required_once_a_region_has_replicas() {
+    let duplicate_increments_after = |ms| {
+        let mut history = HistoryBuilder::new(KeyKind::Counter);
+        let sample = NodeSample { digests_by_partition: [(0, 0)].into(), ..NodeSample::default() };
+        history.run.record(RunEvent::NodeStateSampled { node: NodeId(0), sample }).unwrap();
+        history.apply(|run| run.advance_ms(ms)).execute_concurrently(Increment, Integer(1), Integer(1));
+        history
+    };
+    duplicate_increments_after(900).assert_passes();
+    duplicate_increments_after(1_100).assert_violates("I30");
+}

@@ -1,8 +1,8 @@
 //! Determines when the guarantees for Redis clients apply to a region.
 //!
-//! A region must normally behave like a single Redis server. It is exempt from this guarantee only while its
-//! nodes cannot reach each other, one of its clocks is too far off, or every replica of some partition may be
-//! down or behind.
+//! A region must normally behave like a single Redis server. It is exempt from this guarantee only until it
+//! has its first replicas, and while its nodes cannot reach each other, one of its clocks is too far off, or
+//! every replica of some partition may be down or behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +18,8 @@ const CLOCK_RECOVERY_US_MAX: u64 = 2_000_000;
 /// The time that a node is given to catch up on missed writes after an outage or pause, even if it already
 /// reports that it is ready.
 const CATCH_UP_DURATION_US_MAX: u64 = 3_000_000;
+/// How long the other nodes of a region may take to learn of a layout that one node already uses.
+const LAYOUT_PROPAGATION_US_MAX: u64 = 1_000_000;
 /// How long an acknowledged write may still be in flight to a slow replica.
 const WRITE_IN_FLIGHT_US_MAX: u64 = 20_000;
 
@@ -113,6 +115,7 @@ impl ClusterHealthHistory {
         for region in &mut health.regions {
             region.relaxed_consistency_periods =
                 region.find_periods_of_weak_consistency(plan.shape.replicas_per_region as usize);
+            region.relaxed_consistency_periods.extend(region.period_without_replicas(history));
         }
         health
     }
@@ -278,6 +281,14 @@ impl RegionHealth {
         let is_right = |node: &NodeId| !left.contains(node) && Some(*node) != bridge;
         self.initial_nodes.iter().any(|node| left.contains(node))
             && (self.has_added_nodes || self.initial_nodes.iter().any(is_right))
+    }
+
+    /// Returns the initial period in which the region has no replicas, and forwards commands to another region.
+    /// A forwarded command is concurrent with the first commands that the region commits itself.
+    fn period_without_replicas(&self, history: &RedisHistory) -> Option<TimeSpan> {
+        let first_served_us =
+            self.initial_nodes.iter().filter_map(|node| history.first_partition_served_us.get(node)).min()?;
+        Some(TimeSpan { from_us: 0, until_us: first_served_us + LAYOUT_PROPAGATION_US_MAX })
     }
 
     fn find_periods_of_weak_consistency(&self, replicas: usize) -> Vec<TimeSpan> {

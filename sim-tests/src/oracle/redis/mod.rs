@@ -92,6 +92,8 @@ pub(crate) struct RedisHistory {
     /// When each node first reported that no partitions were being moved between nodes, in microseconds.
     /// Reports from before the fault injection phase are ignored.
     initial_rebalancing_end_us: BTreeMap<NodeId, u64>,
+    /// When each node first reported that it serves a partition, in microseconds.
+    first_partition_served_us: BTreeMap<NodeId, u64>,
     last_event_sequence_number: u64,
     has_chaos_phase_started: bool,
     is_in_replica_comparison_phase: bool,
@@ -111,6 +113,9 @@ impl RedisHistory {
                     self.initial_rebalancing_end_us.entry(*node).or_insert(END_OF_TIME.at_us);
                 if self.has_chaos_phase_started && !sample.is_rebalancing {
                     *layout_ready_us = at_us.min(*layout_ready_us);
+                }
+                if !sample.digests_by_partition.is_empty() {
+                    self.first_partition_served_us.entry(*node).or_insert(at_us);
                 }
             }
             RunEvent::RedisRequestSent(request) => {
