@@ -40,7 +40,7 @@ pub use acks::{AckShortfall, ConfirmationTracker};
 pub use broadcast::{PubSubBroadcast, QueuedBroadcast};
 pub use config::{ReplicationConfig, ReplicationConfigError};
 pub use consistency::Consistency;
-pub use core::{HandoverProgress, PeerState, RegionConnectivity};
+pub use core::{AwaitedPeers, HandoverProgress, PeerState, PeerWaitReason, RegionConnectivity};
 pub use coverage::{
     RegionWriteReplicationStatus, ReplicationStatusByRegion, compute_replication_status_by_region,
 };

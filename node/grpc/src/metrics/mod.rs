@@ -8,7 +8,7 @@ use std::time::Duration;
 use sojourn_base::security::NodeTls;
 use sojourn_base::telemetry::{HistogramSnapshot, LATENCY_BUCKET_BOUNDS_US, WriteDiscardReason};
 use sojourn_membership::Membership;
-use sojourn_replication::PeerState;
+use sojourn_replication::{PeerState, PeerWaitReason};
 use sojourn_storage::engine::EngineStats;
 use sojourn_storage::store::Store;
 
@@ -188,6 +188,17 @@ impl Metrics {
     #[must_use]
     pub fn catch_up_lag(&self) -> Duration {
         self.handler.replication.replication_lag()
+    }
+
+    /// Returns the name of each peer that this node has been waiting for since it started, with the reason.
+    /// Once the result is empty, it stays empty.
+    #[must_use]
+    pub fn awaited_peers(&self) -> Vec<(String, PeerWaitReason)> {
+        let awaited = self.handler.replication.awaited_peers();
+        let membership = self.handler.coordinator.router.membership();
+        let name =
+            |peer| membership.nodes.get(&peer).map_or_else(|| peer.to_string(), |node| node.name.clone());
+        awaited.into_iter().map(|(peer, reason)| (name(peer), reason)).collect()
     }
 
     fn add_replication_metrics(&self, page: &mut MetricsPage, membership: &Membership) {

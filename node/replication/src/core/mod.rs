@@ -64,6 +64,8 @@ pub use lease::{
     LEASE_DURATION, LeaseGrant, LeaseRequest, NEIGHBOR_TIMEOUT, RedisLeaseState, WriteAckStatus,
 };
 pub use peer_status::PeerState;
+pub use readiness::peer_wait::{AwaitedPeers, PeerWaitReason};
+pub(crate) use readiness::peer_wait::{PeerWait, PeerWaitStatus};
 pub use retire::RetiredOriginsByPartition;
 pub use topology::Topology;
 

@@ -57,6 +57,7 @@ impl ReplicationContext {
                     *last = connectivity;
                     has_changed
                 });
+                state.advance_peer_wait(now.monotonic);
             }
             // Execute the effects under the lock, so that each link sends messages in the order in which the
             // core produced them.

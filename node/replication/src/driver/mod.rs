@@ -10,6 +10,7 @@ mod hello;
 pub(crate) mod key_requests;
 mod link;
 mod outgoing;
+mod peer_wait;
 mod probe;
 mod region_access;
 pub(crate) mod request_stream;
@@ -62,7 +63,7 @@ use self::outgoing::PeerSendQueueItem;
 use self::request_stream::RequestStreams;
 use super::acks::ConfirmationTracker;
 use super::config::ReplicationConfig;
-use super::core::{HandoverProgress, PeerState, RegionConnectivity, ReplicationCore, Topology};
+use super::core::{HandoverProgress, PeerState, PeerWait, RegionConnectivity, ReplicationCore, Topology};
 use super::region::PartitionOwnershipState;
 use super::replica::{MembershipReporter, Replica};
 
@@ -118,6 +119,8 @@ pub(crate) struct ReplicationDriverState {
     /// re-creation. The value is from the peer's latest connection. Peers that have not connected since this
     /// node started are absent.
     peer_lacks_redis_key_generations: BTreeMap<ReplicaId, bool>,
+    /// The wait for the peers after this node's start, or `None` once it has ended.
+    peer_wait: Option<PeerWait>,
 }
 
 struct OpenLink {
@@ -159,6 +162,7 @@ impl Replication {
             links: BTreeMap::new(),
             last_assigned_link_id: 0,
             peer_lacks_redis_key_generations: BTreeMap::new(),
+            peer_wait: Some(PeerWait::new(now.monotonic)),
         };
         let (flush_request_sender, barriers) = mpsc::unbounded_channel();
         let (broadcast_queues, broadcast_queue) = super::broadcast::BroadcastQueues::new();

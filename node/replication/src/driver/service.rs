@@ -127,6 +127,7 @@ impl ReplicationService for ReplicationRpcHandler {
                 }
                 _ => sojourn_base::warn!(caller = %identity, %refusal, "rejected a replication link"),
             })?;
+        shared.record_dial_from(peer.replica);
         let (mut pending_link, frames) = shared.new_pending_link(peer.replica, peer.replica);
         pending_link.peer_features = features;
         let task_shared = shared.clone();
@@ -139,7 +140,8 @@ impl ReplicationService for ReplicationRpcHandler {
     async fn fetch(&self, request: Request<pb::FetchRequest>) -> Result<Response<pb::FetchResponse>, Status> {
         let identity = peer_identity(&request)?;
         let pb::FetchRequest { caller, keys, heads } = request.into_inner();
-        self.authorize_caller(caller.as_ref(), &identity)?;
+        let peer = self.authorize_caller(caller.as_ref(), &identity)?;
+        self.context.record_dial_from(peer.replica);
         if keys.len() > fetch::KEYS_PER_FETCH_MAX {
             let message = format!(
                 "the request has {} keys, but the limit is {}",

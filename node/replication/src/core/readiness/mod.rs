@@ -17,6 +17,7 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 mod backlog;
+pub(super) mod peer_wait;
 #[cfg(test)]
 mod tests;
 

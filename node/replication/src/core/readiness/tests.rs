@@ -1,4 +1,5 @@
 use super::super::harness::*;
+use super::peer_wait::{AwaitedPeers, PeerWait, PeerWaitReason, PeerWaitStatus};
 use super::*;
 
 const TIME_STEP: Duration = Duration::from_millis(100);
@@ -122,4 +123,48 @@ fn surviving_region_of_two_reports_no_lag() {
     net.disconnect(1, 2);
     net.run_for(Duration::from_secs(20));
     assert_eq!(lag(&net, 1), Duration::ZERO);
+}
+
+fn awaited(peers: &[u16], reason: PeerWaitReason) -> AwaitedPeers {
+    peers.iter().map(|peer| (ReplicaId(*peer), reason)).collect()
+}
+
+#[test]
+fn peer_wait_lasts_until_every_connected_peer_has_dialed_or_five_minutes() {
+    let net = connected_cluster(&[2, 1]);
+    let core = &net.nodes[&1].core;
+    let mut wait = PeerWait::new(net.now);
+    wait.record_dial(ReplicaId(2));
+    let remote_peer = || awaited(&[3], PeerWaitReason::HasNotDialed);
+    assert_eq!(wait.check(core, net.now + Duration::from_secs(299)), PeerWaitStatus::Waiting(remote_peer()));
+    assert_eq!(wait.check(core, net.now + Duration::from_secs(300)), PeerWaitStatus::TimedOut(remote_peer()));
+    wait.record_dial(ReplicaId(3));
+    assert_eq!(wait.check(core, net.now), PeerWaitStatus::Complete);
+}
+
+#[test]
+fn peer_wait_ignores_peers_that_do_not_connect() {
+    let mut net = TestCluster::new(1, &[2, 1], &ReplicationConfig::default());
+    let wait = PeerWait::new(net.now);
+    let unconnected = awaited(&[2, 3], PeerWaitReason::NotConnected);
+    assert_eq!(wait.check(&net.nodes[&1].core, net.now), PeerWaitStatus::Waiting(unconnected));
+    net.run_for(Duration::from_secs(5));
+    assert_eq!(wait.check(&net.nodes[&1].core, net.now), PeerWaitStatus::Complete);
+}
+
+#[test]
+fn peer_wait_includes_catching_up_with_a_peer_that_connects_late() {
+    let mut net = TestCluster::new(1, &[1, 1], &ReplicationConfig::default());
+    let mut wait = PeerWait::new(net.now);
+    wait.record_dial(ReplicaId(2));
+    (0..50).for_each(|number| net.write(2, number % 4, 10));
+    net.run_for(Duration::from_secs(5));
+    assert!(can_serve(&net, 1));
+    net.connect_all();
+    let is_complete =
+        |net: &TestCluster| wait.check(&net.nodes[&1].core, net.now) == PeerWaitStatus::Complete;
+    while net.deliver_one() {
+        assert!(!is_complete(&net) || net.have_all_writes(&[1]));
+    }
+    assert!(is_complete(&net));
 }
