@@ -79,8 +79,9 @@ pub async fn run(
 /// The node binds its ports early, so that a wrong address is reported immediately. It responds to other
 /// nodes while it starts, because they must reach each other to bootstrap a new cluster.
 ///
-/// On shutdown, the node rejects new requests, finishes those in flight and sends its latest writes to its
-/// peers, all within `api.drain_timeout_ms`. It then writes a checkpoint and syncs it.
+/// On shutdown, the node closes its Redis connections, rejects new requests, finishes those in flight and
+/// sends its latest writes to its peers, all within `api.drain_timeout_ms`. It then writes a checkpoint and
+/// syncs it.
 ///
 /// # Errors
 /// Returns the error that prevented the node from starting, or that stopped it.
@@ -194,9 +195,7 @@ pub async fn run_in_process(
     let reload = node.stream_shutdown.stopping.clone().run_until_cancelled_owned(reloader.run(file_hashes));
     env.spawn.spawn("run.reload", Box::pin(reload.map(drop)));
     let client_buffer_budget = ClientBufferBudget::new(config.transport.client_buffer_bytes_max);
-    if let Some(redis) = redis {
-        redis.spawn_server(&node, &config, &env, client_buffer_budget.clone());
-    }
+    let redis = redis.map(|redis| redis.spawn_server(&node, &config, &env, client_buffer_budget.clone()));
     let close = node.stream_shutdown.closing.clone().cancelled_owned();
     let limits = &config.transport;
     let admission = Arc::new(GrpcAdmissionControl {
@@ -213,8 +212,17 @@ pub async fn run_in_process(
         admission,
         close,
     );
-    let result =
-        node.serve_until_shutdown(server, shutdown, Duration::from_millis(config.api.drain_timeout_ms)).await;
+    let drain_timeout = Duration::from_millis(config.api.drain_timeout_ms);
+    let shutdown = async {
+        shutdown.await;
+        // Redis clients cannot retry a rejected command elsewhere, so they leave while the node is still ready.
+        let started_at = env.clock.monotonic();
+        if let Some(redis) = redis {
+            redis.stop(drain_timeout / 2).await;
+        }
+        drain_timeout.saturating_sub(env.clock.monotonic().saturating_sub(started_at))
+    };
+    let result = node.serve_until_shutdown(server, shutdown, drain_timeout).await;
     node.shut_down_engine_and_membership().await;
     tracing::info!(node = config.node.name, "node has stopped");
     result
@@ -276,7 +284,7 @@ impl BoundRedisListener {
         config: &Config,
         env: &Environment,
         client_buffer_budget: Arc<ClientBufferBudget>,
-    ) {
+    ) -> RunningRedisServer {
         let parts = RedisServerDependencies {
             redis_key_service: node.grpc_api.request_service().redis_key_service().clone(),
             env: env.clone(),
@@ -284,8 +292,27 @@ impl BoundRedisListener {
             passwords: self.passwords,
             client_buffer_budget,
         };
-        let server = RedisServer::new(parts).serve(self.listener, node.stream_shutdown.stopping.clone());
-        env.spawn.spawn("redis.accept", server);
+        let stopping = node.stream_shutdown.stopping.child_token();
+        let stopped = CancellationToken::new();
+        let on_exit = stopped.clone().drop_guard();
+        let server = RedisServer::new(parts).serve(self.listener, stopping.clone());
+        env.spawn.spawn("redis.accept", Box::pin(server.map(move |()| drop(on_exit))));
+        RunningRedisServer { stopping, stopped }
+    }
+}
+
+struct RunningRedisServer {
+    stopping: CancellationToken,
+    stopped: CancellationToken,
+}
+
+impl RunningRedisServer {
+    /// Closes the Redis port, and waits up to `timeout` for the connections to close gracefully.
+    async fn stop(self, timeout: Duration) {
+        self.stopping.cancel();
+        if tokio::time::timeout(timeout, self.stopped.cancelled()).await.is_err() {
+            tracing::warn!("Redis connections were still open when the node stopped accepting requests");
+        }
     }
 }
 
@@ -400,11 +427,12 @@ impl RunningNode {
     }
 
     /// Drives `server` until `shutdown` completes or a fatal error occurs, and then shuts down gracefully.
+    /// `shutdown` returns how much of `drain_timeout` is left.
     async fn serve_until_shutdown(
         &self,
         server: impl Future<Output = Result<(), TransportError>>,
-        shutdown: impl Future<Output = ()>,
-        drain_timeout: Duration,
+        shutdown: impl Future<Output = Duration>,
+        mut drain_timeout: Duration,
     ) -> Result<(), RunError> {
         let server = server.fuse();
         tokio::pin!(server);
@@ -412,7 +440,10 @@ impl RunningNode {
             server_result = &mut server => return Ok(server_result?),
             outcome = self.membership_handle.wait_for_fatal_error() => Err(RunError::Membership(outcome)),
             error = old_snapshot::watch_for_disk_rollback(&self.engine, &self.membership_handle) => Err(error),
-            () = shutdown => Ok(()),
+            time_left = shutdown => {
+                drain_timeout = time_left;
+                Ok(())
+            }
         };
         self.readiness.set(false);
         self.replication.set_serving_requests(false);

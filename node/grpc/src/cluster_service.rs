@@ -116,9 +116,12 @@ impl ClusterServiceImpl {
     fn partition_handover_status(&self) -> pb::Handover {
         let handover = self.handler.replication.handover_progress();
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        // `sojourn node remove` waits for zero. Peers reject a removed node, so a Redis write that it was still
+        // forwarding could be applied without a reply.
+        let is_forwarding = self.handler.request_service.redis_key_service().is_forwarding_while_drained();
         pb::Handover {
             partitions: count(handover.partitions),
-            unconfirmed_partitions: count(handover.unconfirmed),
+            unconfirmed_partitions: count(handover.unconfirmed.max(is_forwarding.into())),
         }
     }
 

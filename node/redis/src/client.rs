@@ -65,6 +65,14 @@ impl SharedServerState {
         self.key_service.check_ready().or_else(|_| fail_with_reply(LOADING_ERROR))
     }
 
+    /// Returns whether a connection must close instead of sending `reply`, because the command failed after
+    /// the node stopped being ready. Clients handle that like a Redis shutdown and reconnect, whereas they
+    /// would pass the error to the application.
+    pub(super) fn must_disconnect_instead_of(&self, reply: &Reply) -> bool {
+        matches!(reply, Reply::Error(error) if error.starts_with("LOADING ") || error.starts_with("TRYAGAIN "))
+            && self.key_service.is_disconnecting_clients()
+    }
+
     /// Counts an HTTP request that arrived on the Redis port, and logs a warning each time the total doubles.
     pub(super) fn report_rejected_http_request(&self, from: &str) {
         let total = self.rejected_http_request_count.fetch_add(1, Ordering::Relaxed) + 1;

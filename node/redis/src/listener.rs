@@ -25,7 +25,9 @@ const REJECTION_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The listener on the Redis port. It enforces the connection limit and, if configured, TLS.
 pub struct RedisListener {
-    listener: Box<dyn Listener>,
+    /// The listening socket, or `None` while the port is closed.
+    listener: Option<Box<dyn Listener>>,
+    address: String,
     pub(super) env: Environment,
     /// The TLS configuration, or `None` if the port accepts plaintext connections.
     tls: Option<NodeTls>,
@@ -63,7 +65,8 @@ impl RedisListener {
     #[must_use]
     pub fn new(listener: Box<dyn Listener>, config: &RedisConfig, tls: &NodeTls, env: &Environment) -> Self {
         Self {
-            listener,
+            listener: Some(listener),
+            address: config.listen.clone(),
             env: env.clone(),
             tls: config.tls.then(|| tls.clone()),
             connection_slots: Arc::new(Semaphore::new(config.connections_max)),
@@ -76,10 +79,28 @@ impl RedisListener {
         }
     }
 
+    /// Closes the port, so that the operating system refuses new connections. Open connections are not
+    /// affected.
+    pub(super) fn close(&mut self) {
+        self.listener = None;
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.listener.is_none()
+    }
+
+    /// Binds the port again after [`Self::close`].
+    pub(super) async fn reopen(&mut self) -> std::io::Result<()> {
+        self.listener = Some(self.env.network.listen(&self.address).await?);
+        Ok(())
+    }
+
     /// Waits for the next connection. Returns `None` if it was rejected because of the connection limit.
+    /// Never completes while the port is closed.
     pub(super) async fn accept(&mut self) -> Option<IncomingConnection> {
+        let Some(listener) = &mut self.listener else { return std::future::pending().await };
         let (stream, addresses) = loop {
-            match self.listener.accept().await {
+            match listener.accept().await {
                 Ok(accepted) => break accepted,
                 Err(error) => {
                     sojourn_base::warn!(%error, "cannot accept a Redis connection");

@@ -12,11 +12,12 @@ use sojourn_service::service::keys::RedisKeyService;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use super::channels::PubSubBroker;
 use super::client::{ClientContext, DATABASE_COUNT, SharedServerState};
 use super::commands::COMMANDS;
-use super::connection::Connection;
+use super::connection::{Connection, handshake_deadline};
 use super::discards::WriteAfterLogoutReporter;
 use super::events::KeyEventNotifier;
 use super::listener::{IncomingConnection, RedisListener};
@@ -25,8 +26,12 @@ use super::rules::KeyPrefixRules;
 use super::script::{ScriptCache, ScriptConcurrencyLimiter};
 use super::stats::ServerInfoStats;
 
-/// How often the server checks whether the node has stopped being ready.
+/// How often the server checks the node's readiness, in addition to being notified of changes.
 const READINESS_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the port stays closed after the node stops being ready. Until its health check fails, a load
+/// balancer sends reconnecting clients back here. Balancers and clients retry a refused connection, whereas
+/// `LOADING` would fail the application's command.
+const PORT_CLOSED_DURATION: Duration = Duration::from_secs(15);
 /// How often the server runs its periodic tasks. They advance the pub/sub timers, emit `expired`
 /// notifications, and update the metric for session keys that are not protected against stale writes.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
@@ -57,6 +62,7 @@ pub struct RedisServerDependencies<'a> {
 pub struct RedisServer {
     server_state: Arc<SharedServerState>,
     env: Environment,
+    open_connections: TaskTracker,
 }
 
 impl RedisServer {
@@ -89,10 +95,11 @@ impl RedisServer {
             config: config.clone(),
             info_command_stats: ServerInfoStats::new(env.clock.monotonic()),
         };
-        Self { server_state: Arc::new(shared), env }
+        Self { server_state: Arc::new(shared), env, open_connections: TaskTracker::new() }
     }
 
-    /// Starts the background tasks, and accepts connections until `stopping` is canceled.
+    /// Starts the background tasks, and accepts connections until `stopping` is canceled. It then closes the
+    /// port, and completes when every connection has closed gracefully.
     ///
     /// The future is boxed so that the caller's crate does not compile the request path again.
     pub fn serve(self, listener: RedisListener, stopping: CancellationToken) -> BoxFuture<'static, ()> {
@@ -112,49 +119,76 @@ impl RedisServer {
             Box::pin(run_maintenance_loop(self.server_state.clone(), stopping.clone())),
         );
         self.run_accept_loop(&mut listener, &stopping).await;
+        self.open_connections.close();
+        self.open_connections.wait().await;
     }
 
+    /// Accepts connections until `stopping` is canceled, and then closes the port and the connections.
+    ///
+    /// Also closes them when the node stops being ready, because clients and load balancers fail over only
+    /// when they reconnect. The port always closes first, so that no client reconnects to this node.
     async fn run_accept_loop(&self, listener: &mut RedisListener, stopping: &CancellationToken) {
-        let mut disconnect = stopping.child_token();
-        let mut was_ready = false;
+        let keys = &self.server_state.key_service;
+        let mut readiness = keys.watch_readiness();
         let mut readiness_checks = tokio::time::interval(READINESS_CHECK_INTERVAL);
         readiness_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut disconnect = CancellationToken::new();
+        let mut was_ready = false;
+        let mut reopen_at = Duration::ZERO;
+        let mut has_reopen_failed = false;
         let mut id = 0;
         loop {
-            let incoming = tokio::select! {
+            tokio::select! {
                 biased;
-                () = stopping.cancelled() => return,
-                _ = readiness_checks.tick() => None,
-                incoming = listener.accept() => {
-                    if incoming.is_none() {
-                        self.server_state.report_rejected_connection("");
+                () = stopping.cancelled() => break,
+                Ok(()) = readiness.changed() => {}
+                _ = readiness_checks.tick() => {}
+                incoming = listener.accept() => match incoming {
+                    Some(incoming) => {
+                        id += 1;
+                        self.spawn_connection(incoming, id, disconnect.clone());
                     }
-                    incoming
-                }
-            };
-            let is_ready = self.server_state.check_ready().is_ok();
-            // Disconnect all clients when the node stops being ready, because clients and load balancers fail
-            // over only when they reconnect.
+                    None => self.server_state.report_rejected_connection(""),
+                },
+            }
+            let is_ready = keys.is_ready();
+            let now = self.env.clock.monotonic();
             if was_ready && !is_ready {
-                std::mem::replace(&mut disconnect, stopping.child_token()).cancel();
+                listener.close();
+                std::mem::take(&mut disconnect).cancel();
+                reopen_at = now + PORT_CLOSED_DURATION;
+            } else if listener.is_closed() && (is_ready || now >= reopen_at) {
+                let reopened = listener.reopen().await;
+                if let (Err(error), false) = (&reopened, has_reopen_failed) {
+                    sojourn_base::error!(%error, "cannot reopen the Redis port (redis.listen); will retry");
+                }
+                has_reopen_failed = reopened.is_err();
             }
             was_ready = is_ready;
-            if let Some(incoming) = incoming {
-                id += 1;
-                self.spawn_connection(incoming, id, disconnect.clone());
-            }
+            keys.set_has_admitted_clients(
+                is_ready || listener.is_closed() && !self.open_connections.is_empty(),
+            );
         }
+        listener.close();
+        disconnect.cancel();
     }
 
     fn spawn_connection(&self, incoming: IncomingConnection, id: i64, disconnect: CancellationToken) {
         let shared = self.server_state.clone();
+        let tracked = self.open_connections.token();
         let serve = async move {
             let counters = shared.key_service.counters().redis();
             counters.record_connection_opened();
-            if let Some(established) = incoming.establish().await {
+            let established = tokio::select! {
+                biased;
+                established = incoming.establish() => established,
+                () = handshake_deadline(&disconnect) => None,
+            };
+            if let Some(established) = established {
                 Connection::serve(shared.clone(), id, established, disconnect).await;
             }
             counters.record_connection_closed();
+            drop(tracked);
         };
         self.env.spawn.spawn("redis.connection", Box::pin(serve));
     }

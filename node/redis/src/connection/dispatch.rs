@@ -63,8 +63,18 @@ impl Connection {
                 self.pipeline.wait_for_earlier_commands(&service, false).await
             }
         }
-        let reply = self.run_command(command, &parts).await.unwrap_or_else(|error| error);
-        self.queue_reply(command, &reply);
+        // A drained node must not report itself as the master, so it does not forward these two.
+        let reply = if matches!(command.name, "sentinel" | "role") {
+            self.run_command(command, &parts).await
+        } else {
+            service.forward_if_drained(self.run_command(command, &parts)).await
+        };
+        let reply = reply.unwrap_or_else(|error| error);
+        if self.client_context.server_state.must_disconnect_instead_of(&reply) {
+            self.is_closing = true;
+        } else {
+            self.queue_reply(command, &reply);
+        }
     }
 
     /// Runs a command to completion and returns its reply. Commands such as `GET` and `SET` do not use this

@@ -272,11 +272,24 @@ fn spawn_key_command(
         let run = |keys: &mut Transaction<'_>| {
             Ok(key_command.run(keys, &args).map_or_else(|error| error, |output| output.into_reply()))
         };
-        let outcome = task_client
-            .run_transaction(&permit, names, (key_command.access, wait), &WatchedKeyVersions::new(), run)
+        let shared = &task_client.server_state;
+        let watched = WatchedKeyVersions::new();
+        let outcome = shared
+            .key_service
+            .forward_if_drained(task_client.run_transaction(
+                &permit,
+                names,
+                (key_command.access, wait),
+                &watched,
+                run,
+            ))
             .await;
         let reply = outcome.unwrap_or_else(Some).unwrap_or(Reply::Nil);
         task_client.record_command_stats(command, &reply);
+        if shared.must_disconnect_instead_of(&reply) {
+            // Dropping `reply_tx` closes the connection after the earlier replies.
+            return;
+        }
         let mut out = Vec::new();
         reply.encode(version, &mut out);
         // The charge travels with the reply, so the reply counts against the memory budget until the pipeline

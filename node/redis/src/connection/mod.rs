@@ -1,5 +1,6 @@
 //! A client connection: its state, and the loop that receives commands and sends replies.
 
+mod closing;
 mod dispatch;
 mod key_commands;
 mod login;
@@ -17,6 +18,8 @@ use sojourn_base::transport::BufferMemoryGuard;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::closing::handshake_deadline;
+use self::closing::{CloseCondition, CloseSchedule, IDLE_TIME_MIN, discard_input};
 use self::key_commands::ActionAfterCommandBatch;
 use self::login::{DEFAULT_USER, LoginState, TIME_TO_AUTHENTICATE_MAX, wait_for_login_timeout_or_eviction};
 use self::pipeline::ReplyPipeline;
@@ -68,13 +71,13 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Serves a connection's commands until the client disconnects. Once `stopping` is canceled, the
-    /// connection reads no more commands, and closes after its in-flight commands have finished.
+    /// Serves a connection's commands until the client disconnects. Once `disconnect` is canceled, the
+    /// connection closes gracefully, as the `closing` module describes.
     pub(super) async fn serve(
         shared: Arc<SharedServerState>,
         id: i64,
         established: EstablishedConnection,
-        stopping: CancellationToken,
+        disconnect: CancellationToken,
     ) {
         let EstablishedConnection {
             mut stream,
@@ -110,12 +113,17 @@ impl Connection {
         tokio::select! {
             biased;
             () = wait_for_login_timeout_or_eviction(unauthenticated_connection_slot, connection.canceled_on_first_login.clone()) => {}
-            () = connection.run_command_loop(&mut stream, stopping) => {}
+            () = connection.run_command_loop(&mut stream, &disconnect) => {}
         }
         connection.client_context.server_state.pubsub_broker.remove_subscriber(connection.subscriber.take());
         drop(connection);
         // Shut down gracefully, so that the client can read the last reply even if it has sent more commands.
-        let _ = tokio::time::timeout(CONNECTION_CLOSE_TIMEOUT, stream.shutdown()).await;
+        let close = async {
+            if stream.shutdown().await.is_ok() && disconnect.is_cancelled() {
+                discard_input(&mut stream).await;
+            }
+        };
+        let _ = tokio::time::timeout(CONNECTION_CLOSE_TIMEOUT, close).await;
     }
 
     /// Returns whether the connection uses RESP2 and has at least one subscription. Such a connection rejects
@@ -140,10 +148,13 @@ impl Connection {
         self.has_authenticated = false;
     }
 
-    async fn run_command_loop(&mut self, stream: &mut Box<dyn env::Connection>, stopping: CancellationToken) {
+    async fn run_command_loop(
+        &mut self,
+        stream: &mut Box<dyn env::Connection>,
+        disconnect: &CancellationToken,
+    ) {
         let mut reader = CommandReader::default();
-        // Use a child token, because polling the shared token takes a lock that all connections contend for.
-        let mut stopped = pin!(stopping.child_token().cancelled_owned());
+        let mut close_schedule = CloseSchedule::new(disconnect);
         // Eviction interrupts only waits for the client. It never interrupts a command, because a commit at
         // several owners must not stop halfway.
         let evicted = self.client_context.buffer_memory_account.close_connection_token().clone();
@@ -166,6 +177,13 @@ impl Connection {
                 }
                 continue;
             }
+            let is_between_commands =
+                !has_commands && !reader.has_partial_command() && !self.multi_exec_state.is_in_multi_block();
+            self.is_closing |= match close_schedule.condition {
+                CloseCondition::Never | CloseCondition::WhenIdle => false,
+                CloseCondition::BetweenCommands => is_between_commands,
+                CloseCondition::Immediately => true,
+            };
             // No further command can start now, so send the replies that are ready.
             self.pipeline.queue_latest_replies_for_sending(&self.client_context.server_state.key_service);
             self.update_buffer_memory_usage(&reader);
@@ -181,6 +199,8 @@ impl Connection {
             }
             let may_run_commands = self.is_authenticated();
             let is_waiting = self.pipeline.has_queued_replies();
+            let closes_if_idle =
+                close_schedule.condition == CloseCondition::WhenIdle && is_between_commands && !is_waiting;
             let receive = poll_fn(|cx| reader.receive_input(|input| pin!(stream.read_buf(input)).poll(cx)));
             // Input and pub/sub messages are read only while the pipeline has capacity, which applies
             // backpressure.
@@ -191,7 +211,8 @@ impl Connection {
                     Some(message) => message.encode(self.protocol_version, &mut self.pipeline.staged_replies),
                     None => return,
                 },
-                () = &mut stopped, if !self.is_closing => self.is_closing = true,
+                () = close_schedule.advance(), if !self.is_closing => {}
+                () = async { tokio::time::sleep(IDLE_TIME_MIN).await }, if closes_if_idle => return,
                 () = self.login_state.password_change_signal.cancelled(), if self.has_authenticated && !self.is_closing => self.is_closing = true,
                 () = &mut eviction => return,
                 () = async { tokio::time::sleep(TIME_TO_AUTHENTICATE_MAX).await }, if !may_run_commands => return,

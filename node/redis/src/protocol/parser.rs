@@ -107,6 +107,11 @@ impl CommandReader {
         }
     }
 
+    /// Returns whether the input ends with bytes that are not part of a parsed, complete command.
+    pub(crate) fn has_partial_command(&self) -> bool {
+        self.arguments_left_to_parse > 0 || self.parse_offset < self.receive_buffer.len()
+    }
+
     /// Returns the memory that the buffers use, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.receive_buffer.capacity() + self.argument_ranges.capacity() * size_of::<Range<usize>>()

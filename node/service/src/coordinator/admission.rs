@@ -69,12 +69,16 @@ impl RequestCoordinator {
         )
     }
 
-    /// Checks that this node is ready to serve requests.
+    /// Checks that this node is ready to serve requests, or is drained and may forward the current request.
     ///
     /// # Errors
     /// The node is starting or shutting down, or its clock cannot be trusted.
     pub fn check_ready(&self) -> Result<(), Failure> {
-        self.wall_clock_ms_if_node_ready().map(drop)
+        self.wall_clock_ms_if_node_ready().map(drop).or_else(|not_ready| {
+            self.remote_reader_if_drained().ok_or(not_ready)?;
+            self.engine.trusted_wall_ms()?;
+            Ok(())
+        })
     }
 
     /// Returns the wall-clock time in milliseconds since the Unix epoch, or an error if this node is not

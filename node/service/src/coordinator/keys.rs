@@ -82,7 +82,7 @@ impl RequestCoordinator {
         &self,
         namespace: &str,
     ) -> Result<RedisKeyPolicy, Failure> {
-        self.run_request_with_default_deadline(|progress| {
+        self.run_with_current_global_records(|progress| {
             self.principals_and_policies
                 .try_get_namespace_policy(namespace, &progress.loaded_records)
                 .map(RedisKeyPolicy)
@@ -120,7 +120,7 @@ impl RequestCoordinator {
             let mut view = SessionView::open(record, &self.decode_limits)?;
             Ok(self.check_key_status(key, &mut view, policy, now_ms, &progress.loaded_records)?.0)
         };
-        self.run_request_with_default_deadline(attempt).await
+        self.run_with_current_global_records(attempt).await
     }
 
     /// Returns whether a Redis key is live, expired, deleted or logged out, by checking the session record in

@@ -91,17 +91,26 @@ impl<T> WaitResult<T> {
 /// After each disk read, the request runs again from the start. By then, the cache may have evicted the
 /// record. These copies keep the request from reloading it indefinitely.
 #[derive(Default)]
-pub(super) struct LoadedRecords(Vec<(Key, Result<Option<Record>, Failure>)>);
+pub(super) struct LoadedRecords {
+    records: Vec<(Key, Result<Option<Record>, Failure>)>,
+    /// Whether this node's own policy and principal records must be ignored, because they may be stale.
+    pub(super) ignores_local_copies: bool,
+}
 
 impl LoadedRecords {
+    /// Returns an empty set for a request that must load every policy and principal record from another node.
+    pub(super) fn without_local_copies() -> Self {
+        Self { records: Vec::new(), ignores_local_copies: true }
+    }
+
     pub(super) fn add(&mut self, key: Key, read: Result<Option<Record>, Failure>) {
-        self.0.push((key, read));
+        self.records.push((key, read));
     }
 
     /// Drops the request's copies of all records. Called after a wait during which newer writes may have
     /// arrived.
     pub(super) fn clear(&mut self) {
-        self.0.clear();
+        self.records.clear();
     }
 
     /// Returns a session's record and version vector from the engine's cache or from this request's copy. If
@@ -135,7 +144,7 @@ impl LoadedRecords {
         key: Key,
         make_wait: fn(Key) -> WaitReason,
     ) -> AttemptResult<Option<Record>> {
-        match self.0.iter().find(|(loaded, _)| *loaded == key) {
+        match self.records.iter().find(|(loaded, _)| *loaded == key) {
             Some((_, read)) => Ok(read.clone()?),
             None => Err(AttemptError::MustWait(make_wait(key))),
         }

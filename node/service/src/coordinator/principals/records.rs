@@ -116,13 +116,14 @@ impl PrincipalAndPolicyReader {
     ) -> AttemptResult<Option<Arc<Principal>>> {
         let filter = self.engine.global_partition_filter();
         let mut periods = Vec::new();
-        for key in locator
-            .record_keys(now_ms)
-            .filter(|key| scope != PrincipalDataToLoad::LogoutsOnly || filter.may_contain_logout(key))
-        {
+        let may_be_needed = |key: &Key| {
+            scope != PrincipalDataToLoad::LogoutsOnly
+                || loaded.ignores_local_copies
+                || filter.may_contain_logout(key)
+        };
+        for key in locator.record_keys(now_ms).filter(may_be_needed) {
             let state = self
-                .engine
-                .try_read_record_from_cache(key)
+                .try_read_local_copy(key, loaded)
                 .map_or_else(|| loaded.try_get_loaded_state(key, WaitReason::PolicyOrPrincipalLoad), Ok);
             let Some(state) = state? else { continue };
             // The filter has false positives, so check that the record really revokes a session.
@@ -163,7 +164,8 @@ impl PrincipalAndPolicyReader {
     ) -> AttemptResult<Arc<EffectivePolicy>> {
         let filter = self.engine.global_partition_filter();
         let is_current = |cached: &&Arc<EffectivePolicy>| {
-            filter.record_change_counter(&cached.policy_record_key) == cached.policy_record_revision
+            !loaded.ignores_local_copies
+                && filter.record_change_counter(&cached.policy_record_key) == cached.policy_record_revision
         };
         if let Some(cached) = self.effective_policies.read().get(namespace).filter(is_current) {
             return Ok(Arc::clone(cached));
@@ -171,7 +173,7 @@ impl PrincipalAndPolicyReader {
         let key = self.policy_key(namespace);
         // Get the revision before reading the record, so that the next request notices a concurrent change.
         let revision = filter.record_change_counter(&key);
-        let Some(state) = self.engine.try_read_record_from_cache(key) else {
+        let Some(state) = self.try_read_local_copy(key, loaded) else {
             // The request's copy may be older than the revision, so it is not cached.
             return Ok(self.build_effective_policy(
                 key,
@@ -186,6 +188,11 @@ impl PrincipalAndPolicyReader {
         }
         cached.insert(namespace.to_owned(), Arc::clone(&effective));
         Ok(effective)
+    }
+
+    /// Returns this node's copy of a record, or `None` if the request must load the record.
+    fn try_read_local_copy(&self, key: Key, loaded: &LoadedRecords) -> Option<Option<Bytes>> {
+        if loaded.ignores_local_copies { None } else { self.engine.try_read_record_from_cache(key) }
     }
 
     fn build_effective_policy(

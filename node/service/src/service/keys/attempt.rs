@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
+use sojourn_base::status::Reason;
 use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyWrite};
 use sojourn_model::directory::period;
@@ -187,7 +188,14 @@ impl RedisFastPathContext<'_> {
             return Err(AttemptError::MustWait(RedisSlowPathReason::FlushDbInProgress));
         }
         if self.in_flight_slot.is_none() {
-            self.in_flight_slot = Some(service.coordinator.acquire_in_flight_slot()?);
+            self.in_flight_slot = Some(match service.coordinator.acquire_in_flight_slot() {
+                Ok(slot) => slot,
+                // The node may have been drained since the batch began. The slow path can still forward.
+                Err(failure) if failure.reason() == Reason::NotReady => {
+                    return Err(AttemptError::MustWait(RedisSlowPathReason::NoPartitionLease));
+                }
+                Err(failure) => return Err(failure.into()),
+            });
         }
         let plan_write = |key_view: &mut RedisKeyView<'_>| {
             let logged_in = key_view.live_key.as_ref().filter(|live| !live.principal.is_empty());

@@ -10,10 +10,12 @@
 //! | `owner`, `locks` | Run those operations on the owner. |
 //! | `write` | Authorizes, applies and acknowledges writes, for both `attempt` and `owner`. |
 //! | `record`, `limits`, `name` | The handler's view of a key, the key limits, and the mapping to session IDs. |
+//! | `drained` | Forwards commands while a drained node closes its connections. |
 //! | `format`, `legacy` | Compatibility with the previous release's data and nodes. |
 //! | `scan`, `statistics`, `maintenance` | Operations on whole databases. |
 
 mod attempt;
+mod drained;
 mod format;
 mod key_state;
 mod legacy;
@@ -38,7 +40,7 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestCounters;
 use sojourn_model::session::{Key, SessionLimits};
 use sojourn_replication::Replication;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 pub use attempt::{RedisFastPathContext, RedisSlowPathReason};
 pub(crate) use limits::RedisKeyLimits;
@@ -106,6 +108,8 @@ pub struct RedisKeyService {
     storage_limits_per_redis_key: Arc<SessionLimits>,
     /// The memory budget that large transactions share for their records. One permit is one byte.
     record_memory_budget: Semaphore,
+    /// See [`Self::set_has_admitted_clients`].
+    has_admitted_clients: AtomicBool,
 }
 
 impl RedisKeyService {
@@ -121,6 +125,7 @@ impl RedisKeyService {
             cluster_uses_data_format_v6: AtomicBool::new(false),
             storage_limits_per_redis_key: Arc::new(limits::storage_limits_per_redis_key()),
             record_memory_budget: Semaphore::new(transaction::LOADED_RECORD_BYTES_MAX),
+            has_admitted_clients: AtomicBool::new(false),
         });
         keys.replication.set_redis_key_request_handler(&keys);
         keys.spawn_maintenance();
@@ -147,7 +152,19 @@ impl RedisKeyService {
         &self.replication
     }
 
-    /// Returns an error if this node is not ready to serve requests.
+    /// Returns whether this node is ready to serve requests.
+    pub fn is_ready(&self) -> bool {
+        self.coordinator.wall_clock_ms_if_node_ready().is_ok()
+    }
+
+    /// Returns a receiver that is notified when the node becomes ready or stops being ready. It may miss a
+    /// jump of the clock, which only [`Self::is_ready`] detects immediately.
+    pub fn watch_readiness(&self) -> watch::Receiver<bool> {
+        self.coordinator.readiness.watch()
+    }
+
+    /// Returns an error if this node can neither serve nor [forward](Self::forward_if_drained) the current
+    /// request.
     pub fn check_ready(&self) -> Result<(), Failure> {
         self.coordinator.check_ready()
     }
@@ -168,6 +185,8 @@ impl RedisKeyService {
     /// in it. `permit` names the namespace, and must grant the admin role.
     pub async fn flush_namespace(&self, permit: &RequestPermit<'_>) -> Result<(), Failure> {
         permit.require_role(Role::Admin)?;
+        // A drained node cannot forward a flush, which writes to the local copy of the global partition.
+        self.coordinator.wall_clock_ms_if_node_ready()?;
         let entry = permit.caller().begin_audit("EndNamespace", permit.namespace())?;
         let revoke = |deadline| {
             let options = WriteOptions::default();
