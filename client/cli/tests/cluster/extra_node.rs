@@ -72,6 +72,25 @@ impl ExtraNode {
         Self { process, log }
     }
 
+    /// Starts a stopped node of the cluster outside `sojourn up`, with each `(section, key, value)` in
+    /// `settings` added to its configuration.
+    pub(crate) fn take_over(cluster: &Cluster, name: &str, settings: &[(&str, &str, &str)]) -> Self {
+        let original = std::fs::read_to_string(identities::config_file(cluster, name)).unwrap();
+        let mut config: toml::Table = toml::from_str(&original).unwrap();
+        for (section, key, value) in settings {
+            config[*section].as_table_mut().unwrap().insert((*key).into(), (*value).into());
+        }
+        let file = cluster.data_dir.path().join(format!("{name}.toml"));
+        std::fs::write(&file, toml::to_string(&config).unwrap()).unwrap();
+        Self::from_config_file(&file)
+    }
+
+    /// Sends `SIGTERM` to the node.
+    pub(crate) fn terminate(&self) {
+        let pid = self.process.id().to_string();
+        assert!(std::process::Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
+    }
+
     /// Waits for the node to exit by itself, and returns its log.
     pub(crate) fn wait_for_exit(&mut self) -> String {
         let started = Instant::now();

@@ -1,0 +1,189 @@
+//! Tests how a node that is drained, removed or stopped disconnects its Redis clients.
+
+use std::io::ErrorKind;
+use std::time::{Duration, Instant};
+
+use sojourn_client::cluster_types::{NodeAction, NodeChange};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::task::block_in_place;
+
+use crate::extra_node::ExtraNode;
+use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const BUSY_CLIENT_COUNT: usize = 4;
+
+struct RedisConnection(BufReader<TcpStream>);
+
+impl RedisConnection {
+    /// Waits until the node responds to `PING`, and returns that connection.
+    async fn open_when_ready(address: &str) -> Self {
+        let started = Instant::now();
+        loop {
+            if let Ok(stream) = TcpStream::connect(address).await {
+                let mut connection = Self(BufReader::new(stream));
+                if connection.run(&["PING"]).await == ["+PONG"] {
+                    return connection;
+                }
+            }
+            assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for {address}");
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Sends inline commands as one pipeline. Returns the replies that arrive before the connection closes,
+    /// with arrays flattened.
+    async fn run(&mut self, commands: &[&str]) -> Vec<String> {
+        let mut replies = Vec::new();
+        if self.0.write_all(format!("{}\r\n", commands.join("\r\n")).as_bytes()).await.is_err() {
+            return replies;
+        }
+        let mut expected = commands.len();
+        while replies.len() < expected {
+            let mut line = String::new();
+            let read = tokio::time::timeout(WAIT_TIMEOUT, self.0.read_line(&mut line)).await.unwrap();
+            match line.trim_end() {
+                _ if !matches!(read, Ok(1..)) => break,
+                array if array.starts_with('*') => expected += array[1..].parse::<usize>().unwrap() - 1,
+                // The value follows on the next line.
+                bulk if bulk.starts_with('$') && bulk != "$-1" => {}
+                reply => replies.push(reply.to_owned()),
+            }
+        }
+        replies
+    }
+}
+
+/// Restarts a node of the cluster with a Redis port.
+async fn enable_redis(cluster: &Cluster, name: &str, address: &str) -> ExtraNode {
+    block_in_place(|| cluster.cli_ok(&["node", "stop", name]));
+    let node = ExtraNode::take_over(cluster, name, &[("redis", "listen", address)]);
+    RedisConnection::open_when_ready(address).await;
+    node
+}
+
+async fn await_closed_port(address: &str) {
+    eventually("the Redis port refuses connections", || async {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        TcpStream::connect(address).await.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+    })
+    .await;
+}
+
+/// Sends pipelines that increment `key` without a pause, until the node closes the connection. Returns the
+/// last acknowledged value.
+async fn increment_until_closed(mut connection: RedisConnection, key: String) -> u64 {
+    let increment = format!("INCR {key}");
+    let get = format!("GET {key}");
+    let mut value = 0;
+    loop {
+        let replies = connection.run(&[&increment, "PING", "MULTI", &increment, "EXEC", &get]).await;
+        if replies.is_empty() {
+            return value;
+        }
+        value += 2;
+        let expected = format!(":{} +PONG +OK +QUEUED :{value} {value}", value - 1);
+        assert_eq!(replies.join(" "), expected, "a pipeline must get all of its replies, or none");
+    }
+}
+
+/// Calls `leave` on a node of a five-node region that has busy and idle clients. Checks that none of them
+/// gets an error, and that no write is applied without a reply.
+async fn assert_clients_leave_cleanly(addresses: [&str; 2], leave: impl FnOnce(&Cluster, &mut ExtraNode)) {
+    let [leaving_address, staying_address] = addresses;
+    let cluster = Cluster::start("eu", 5);
+    let _staying = enable_redis(&cluster, "eu-4", staying_address).await;
+    let mut leaving = enable_redis(&cluster, "eu-5", leaving_address).await;
+    let mut idle = RedisConnection::open_when_ready(leaving_address).await;
+    let mut clients = Vec::new();
+    for number in 0..BUSY_CLIENT_COUNT {
+        let connection = RedisConnection::open_when_ready(leaving_address).await;
+        clients.push(tokio::spawn(increment_until_closed(connection, format!("counter:{number}"))));
+    }
+    let read_counter = |number: usize| async move {
+        let mut connection = RedisConnection::open_when_ready(staying_address).await;
+        connection.run(&[&format!("GET counter:{number}")]).await.concat()
+    };
+    for number in 0..BUSY_CLIENT_COUNT {
+        eventually("the client has started", || async { read_counter(number).await != "$-1" }).await;
+    }
+
+    block_in_place(|| leave(&cluster, &mut leaving));
+
+    for (number, client) in clients.into_iter().enumerate() {
+        let acknowledged = tokio::time::timeout(WAIT_TIMEOUT, client).await.unwrap().unwrap();
+        assert_eq!(read_counter(number).await, acknowledged.to_string(), "a write got no reply");
+    }
+    assert!(idle.run(&["PING"]).await.is_empty(), "the idle connection must be closed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopping_node_closes_connections_between_pipelines() {
+    assert_clients_leave_cleanly(["127.0.0.1:24410", "127.0.0.1:24411"], |_, node| {
+        node.terminate();
+        node.wait_for_exit();
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removed_node_closes_connections_between_pipelines() {
+    assert_clients_leave_cleanly(["127.0.0.1:24412", "127.0.0.1:24413"], |cluster, node| {
+        cluster.cli_ok(&["node", "remove", "eu-5", "--yes"]);
+        node.wait_for_exit();
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drained_node_closes_connections_between_pipelines() {
+    assert_clients_leave_cleanly(["127.0.0.1:24414", "127.0.0.1:24415"], |cluster, _| {
+        cluster.cli_ok(&["node", "drain", "eu-5", "--yes"]);
+    })
+    .await;
+}
+
+/// A drained node no longer receives global logouts, so it must not rely on its own principal records.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drained_node_respects_global_logout_and_then_steers_clients_away() {
+    const ADDRESS: &str = "127.0.0.1:24416";
+    let cluster = Cluster::start("eu", 3);
+    let _node = enable_redis(&cluster, "eu-3", ADDRESS).await;
+    let client = cluster.client("eu").await;
+    let drain = NodeChange { node: "eu-3".into(), action: NodeAction::Drain.into(), ..Default::default() };
+    // The connection stays open only briefly after the drain, so a slow machine may need several rounds.
+    for round in 0.. {
+        assert!(round < 10, "the drained node never forwarded the transaction");
+        let mut connection = RedisConnection::open_when_ready(ADDRESS).await;
+        let key = |user: &str| format!("sess:{user}{round:029}");
+        for user in ["ada", "bob"] {
+            let login = format!(r#"SET {} '{{"passport":{{"user":"{user}"}}}}' EX 600"#, key(user));
+            assert_eq!(connection.run(&[&login]).await, ["+OK"]);
+        }
+        // An open `MULTI` block delays the close.
+        assert_eq!(connection.run(&["MULTI"]).await, ["+OK"]);
+        client.change_nodes(&drain).await.unwrap();
+        await_closed_port(ADDRESS).await;
+        client.end_all_sessions("redis", "ada").wait_all_regions().await.unwrap();
+        let [ada, bob] = ["ada", "bob"].map(|user| format!("EXISTS {}", key(user)));
+        let replies = connection.run(&[&ada, &bob, "EXEC"]).await;
+        if !replies.is_empty() {
+            assert_eq!(replies, ["+QUEUED", "+QUEUED", ":0", ":1"]);
+            break;
+        }
+        block_in_place(|| cluster.cli_ok(&["node", "drain", "eu-3", "--undo", "--yes"]));
+    }
+
+    eventually("the port reopens", || async {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        TcpStream::connect(ADDRESS).await.is_ok()
+    })
+    .await;
+    let mut connection = RedisConnection(BufReader::new(TcpStream::connect(ADDRESS).await.unwrap()));
+    let replies = connection.run(&["PING", "ROLE", "SENTINEL masters", "GET key"]).await;
+    assert_eq!(replies.iter().filter(|reply| reply.starts_with("-LOADING ")).count(), 4, "{replies:?}");
+
+    block_in_place(|| cluster.cli_ok(&["node", "drain", "eu-3", "--undo", "--yes"]));
+    assert_eq!(RedisConnection::open_when_ready(ADDRESS).await.run(&["SET key value"]).await, ["+OK"]);
+}
