@@ -12,13 +12,18 @@ Examples:
   sojourn prepare prod eu/eu-1=eu-1.example us/us-1=us-1.example ap/ap-1=ap-1.example
   sojourn prepare prod eu/eu-4=10.1.0.4   # add a node
   sojourn prepare prod --renew            # renew all certificates for another year
+  sojourn prepare prod --renew --certificate-name sessions.example   # add a load balancer's name
 
 The first node of a new cluster is its bootstrap node. Nodes use port 7001 unless you give a
-port.
+port. They serve Redis clients on port 6379, with TLS and a generated password. Further nodes
+on the same host get the next free Redis port.
+
+Nodes that you add later use the options that the cluster was created with, unless you
+override them. The configuration of an existing node is never changed.
 
 Copy DIR/nodes/NAME to /etc/sojourn on that node's machine. DIR/clients has the client
-certificates for applications and operators. Keep DIR/authority secret: it contains the CA key
-and the cluster key, so anyone who can read it can access the cluster.")]
+certificates for applications and operators, and the Redis password. Keep DIR/authority secret:
+it contains the CA key and the cluster key, so anyone who can read it can access the cluster.")]
 pub(crate) struct PrepareClusterFilesArgs {
     /// Output directory; its name becomes the cluster ID of a new cluster.
     #[arg(value_name = "DIR")]
@@ -32,10 +37,23 @@ pub(crate) struct PrepareClusterFilesArgs {
     /// Validity period of node and client certificates, in days.
     #[arg(long, value_name = "COUNT", default_value_t = 365, value_parser = clap::value_parser!(u16).range(1..=3650))]
     pub(crate) days: u16,
-    /// Listen address for the console and metrics; on a private network, 0.0.0.0:7081 allows remote scraping.
-    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7081")]
-    pub(crate) operations_listen: String,
-    /// Configure nodes to read keys and certificates from /etc/sojourn, not from systemd credentials.
-    #[arg(long)]
-    pub(crate) without_systemd: bool,
+    /// Additional DNS name or IP address for all node certificates, such as a load balancer's; repeatable.
+    #[arg(long = "certificate-name", value_name = "NAME")]
+    pub(crate) certificate_names: Vec<String>,
+    /// Listen address for the console and metrics (127.0.0.1:7081 by default); on a private network,
+    /// 0.0.0.0:7081 allows remote scraping.
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) operations_listen: Option<String>,
+    /// Listen address for Redis clients (port 6379 on all interfaces by default).
+    #[arg(long, value_name = "ADDRESS", requires = "nodes")]
+    pub(crate) redis_listen: Option<String>,
+    /// Serve Redis clients with a password but without TLS, for a service mesh or a private network.
+    #[arg(long, requires = "nodes")]
+    pub(crate) redis_plaintext: bool,
+    /// Do not serve Redis clients.
+    #[arg(long, requires = "nodes", conflicts_with_all = ["redis_listen", "redis_plaintext"])]
+    pub(crate) no_redis: bool,
+    /// Accepted for existing scripts. Nodes now read their files from /etc/sojourn with and without systemd.
+    #[arg(long = "without-systemd", hide = true)]
+    _without_systemd: bool,
 }

@@ -10,6 +10,8 @@ use sojourn_toolkit::host;
 use sojourn_toolkit::private_files::{create_private_dir, read_or_create_secret, write_private_file};
 use time::{Duration, OffsetDateTime};
 
+use super::node_config::render_node_config;
+use super::options::NodeOptions;
 use super::{ClusterSpec, NodeSpec};
 use crate::args::PrepareClusterFilesArgs;
 
@@ -52,6 +54,7 @@ impl ClusterFilesOutputDir {
         &self,
         cluster: &ClusterSpec,
         added: &[NodeSpec],
+        options: &NodeOptions,
         args: &PrepareClusterFilesArgs,
     ) -> Result<(), CliError> {
         create_private_dir(&self.dir)?;
@@ -59,11 +62,18 @@ impl ClusterFilesOutputDir {
         let validity = validity_period_from_now(args.days)?;
         let key = read_or_create_secret(&self.dir.join("authority/cluster.key"))?;
         let password = read_or_create_secret(&self.dir.join("authority/console-password"))?;
+        let has_redis = added.iter().any(|node| node.redis_port.is_some());
+        let redis_password = has_redis
+            .then(|| read_or_create_secret(&self.dir.join("authority/redis-password")))
+            .transpose()?;
         for node in cluster.nodes.iter().filter(|node| args.renew || added.contains(node)) {
             let dir = self.dir.join("nodes").join(&node.name);
             create_private_dir(&dir.join("tls"))?;
-            let pair =
-                ca.issue_node_cert(&cluster.cluster_id, &node.region, &node.name, &[node.host()], validity)?;
+            let mut hosts = vec![node.host()];
+            hosts.extend(
+                cluster.certificate_names.iter().map(String::as_str).filter(|name| *name != node.host()),
+            );
+            let pair = ca.issue_node_cert(&cluster.cluster_id, &node.region, &node.name, &hosts, validity)?;
             pair.write_pem_files(&dir.join("tls/node.pem"), &dir.join("tls/node.key"))?;
             write_private_file(&dir.join("tls/ca.pem"), ca.cert_pem())?;
             // A renewal replaces only the certificates, so that edits to a node's configuration are
@@ -71,7 +81,13 @@ impl ClusterFilesOutputDir {
             if added.contains(node) {
                 write_private_file(&dir.join("cluster.key"), &key)?;
                 write_private_file(&dir.join("console-password"), &password)?;
-                write_non_secret_file(&dir.join("sojournd.toml"), &render_node_config(cluster, node, args))?;
+                if let Some(redis_password) = &redis_password {
+                    write_private_file(&dir.join("redis-password"), redis_password)?;
+                }
+                write_non_secret_file(
+                    &dir.join("sojournd.toml"),
+                    &render_node_config(cluster, node, options),
+                )?;
             }
         }
         for client in CLIENT_CERTIFICATE_NAMES {
@@ -84,9 +100,19 @@ impl ClusterFilesOutputDir {
             pair.write_pem_files(&dir.join("client.pem"), &dir.join("client.key"))?;
             write_private_file(&dir.join("ca.pem"), ca.cert_pem())?;
         }
+        if let Some(redis_password) = &redis_password {
+            write_private_file(&self.dir.join("clients/application/redis-password"), redis_password)?;
+        }
         // Write `cluster.toml` last, so that repeating an interrupted run writes all of its files again.
         let text = toml::to_string(cluster).map_err(|error| CliError::Other(error.to_string()))?;
         write_private_file(&self.dir.join("cluster.toml"), &text)
+    }
+
+    /// Returns whether a node's configuration, as an earlier release generated it, refers to systemd's copy of
+    /// the certificate. systemd updates that copy only when it starts the service.
+    pub(super) fn uses_systemd_credentials(&self, node: &NodeSpec) -> bool {
+        let config = fs::read_to_string(self.dir.join("nodes").join(&node.name).join("sojournd.toml"));
+        config.is_ok_and(|text| text.contains("/run/credentials/sojournd.service/node.pem"))
     }
 
     fn load_or_create_ca(&self, cluster_id: &str) -> Result<CertificateAuthority, CliError> {
@@ -124,49 +150,4 @@ fn validity_period_from_now(days: u16) -> Result<ValidityPeriod, CliError> {
 /// not contain secrets.
 fn write_non_secret_file(path: &Path, text: &str) -> Result<(), CliError> {
     fs::write(path, text).map_err(|error| CliError::from_file_error("cannot write", path, error))
-}
-
-fn render_node_config(cluster: &ClusterSpec, node: &NodeSpec, args: &PrepareClusterFilesArgs) -> String {
-    let quoted = |text: &str| toml::Value::from(text).to_string();
-    let seeds: Vec<String> = cluster.seed_addresses().into_iter().map(quoted).collect();
-    let port = node.address.rsplit(':').next().unwrap_or_default();
-    let wildcard_host = if node.host().contains(':') { "[::]" } else { "0.0.0.0" };
-    let (tls_dir, keys_dir) = if args.without_systemd {
-        ("/etc/sojourn/tls", "/etc/sojourn")
-    } else {
-        // systemd copies the files to this directory; see `LoadCredential` in the unit file.
-        ("/run/credentials/sojournd.service", "/run/credentials/sojournd.service")
-    };
-    format!(
-        r#"# Configuration for node {name}. Run `sojournd --print-default-config` to see all settings.
-[node]
-cluster_id = "{cluster_id}"
-name = "{name}"
-region = "{region}"
-listen = "{wildcard_host}:{port}"
-advertise = {address}
-data_dir = "/var/lib/sojourn"
-founder = "{founder}"
-seeds = [{seeds}]
-
-[tls]
-cert_file = "{tls_dir}/node.pem"
-key_file = "{tls_dir}/node.key"
-ca_file = "{tls_dir}/ca.pem"
-
-[keys]
-cluster_key_file = "{keys_dir}/cluster.key"
-
-[api]
-health_listen = {operations}
-console_password_file = "{keys_dir}/console-password"
-"#,
-        name = node.name,
-        cluster_id = cluster.cluster_id,
-        region = node.region,
-        address = quoted(&node.address),
-        founder = cluster.nodes[0].name,
-        seeds = seeds.join(", "),
-        operations = quoted(&args.operations_listen),
-    )
 }

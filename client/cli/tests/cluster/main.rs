@@ -39,6 +39,7 @@ mod lost_majority;
 mod moves;
 mod node_changes;
 mod policies;
+mod prepare;
 mod principals;
 mod raw_grpc;
 mod read_and_touch;

@@ -1,0 +1,140 @@
+//! Tests the files that `sojourn prepare` generates. `.ci/engines/systemd` runs nodes with them.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Command, Output};
+
+use sojourn_node::config::Config;
+use sojourn_node::env::Environment;
+use sojourn_node::security::NodeTls;
+
+struct Workstation(tempfile::TempDir);
+
+impl Workstation {
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    fn path(&self, file: &str) -> PathBuf {
+        self.0.path().join("prod").join(file)
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.path(file)).unwrap()
+    }
+
+    fn try_prepare(&self, arguments: &str) -> Output {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_sojourn"));
+        command.arg("prepare").arg(self.path("")).args(arguments.split(' ')).output().unwrap()
+    }
+
+    fn prepare(&self, arguments: &str) -> String {
+        let output = self.try_prepare(arguments);
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Parses a node's configuration, with its paths changed to the generated files.
+    fn config(&self, node: &str) -> Config {
+        let dir = self.path(&format!("nodes/{node}"));
+        let text = self.read(&format!("nodes/{node}/sojournd.toml"));
+        Config::parse(&text.replace("/etc/sojourn", dir.to_str().unwrap())).unwrap()
+    }
+
+    fn certificate_covers(&self, node: &str, host: &str) -> bool {
+        let config = self.config(node);
+        let tls = NodeTls::load(&config.tls, "prod", &config.node.identity(), Environment::real().clock);
+        tls.unwrap().certificate_problems(host).is_empty()
+    }
+}
+
+#[test]
+fn new_cluster_serves_redis_with_tls_and_one_password() {
+    let workstation = Workstation::new();
+    let printed = workstation.prepare("eu/a=a.example us/b=[2001:db8::1] --without-systemd");
+    let password = workstation.read("clients/application/redis-password");
+    assert!(password.len() >= 32 && !printed.contains(&password));
+    workstation.prepare("ap/c=c.example --renew");
+    for (node, listen) in [("a", "0.0.0.0:6379"), ("b", "[::]:6379"), ("c", "0.0.0.0:6379")] {
+        let redis = workstation.config(node).redis;
+        assert_eq!((redis.listen.as_str(), redis.tls, redis.allow_plaintext), (listen, true, false));
+        assert_eq!(fs::read_to_string(redis.password_file).unwrap(), password);
+    }
+}
+
+#[test]
+fn nodes_on_one_host_get_different_redis_ports() {
+    let workstation = Workstation::new();
+    workstation.prepare("eu/a=127.0.0.1:7001 eu/b=localhost:6380 eu/c=other.example");
+    workstation.prepare("eu/d=127.0.0.1:7004");
+    let listen = ["a", "b", "c", "d"].map(|node| workstation.config(node).redis.listen);
+    assert_eq!(listen, ["0.0.0.0:6379", "0.0.0.0:6381", "0.0.0.0:6379", "0.0.0.0:6382"]);
+}
+
+#[test]
+fn added_nodes_inherit_the_options_of_their_cluster() {
+    let workstation = Workstation::new();
+    workstation.prepare("eu/a=a --redis-plaintext --redis-listen [::]:7000 --operations-listen 0.0.0.0:9000");
+    workstation.prepare("eu/b=b --no-redis");
+    workstation.prepare("eu/c=c");
+    assert_eq!(workstation.config("b").redis.listen, "");
+    assert!(!workstation.path("nodes/b/redis-password").exists());
+    let Config { redis, api, .. } = workstation.config("c");
+    assert_eq!((redis.listen.as_str(), redis.tls, redis.allow_plaintext), ("[::]:7000", false, true));
+    assert_eq!(api.health_listen, "0.0.0.0:9000");
+}
+
+#[test]
+fn directory_from_an_earlier_release_stays_without_redis() {
+    let workstation = Workstation::new();
+    workstation.prepare("eu/a=a --no-redis");
+    let cluster = "cluster_id = \"prod\"\n\n[[nodes]]\nname = \"a\"\nregion = \"eu\"\naddress = \"a:7001\"\n";
+    fs::write(workstation.path("cluster.toml"), cluster).unwrap();
+    let config = workstation
+        .read("nodes/a/sojournd.toml")
+        .replace("/etc/sojourn/tls", "/run/credentials/sojournd.service");
+    fs::write(workstation.path("nodes/a/sojournd.toml"), &config).unwrap();
+    workstation.prepare("eu/b=b");
+    assert_eq!(workstation.config("b").redis.listen, "");
+    assert!(!workstation.path("authority/redis-password").exists());
+
+    let printed = workstation.prepare("--renew");
+    assert!(printed.contains("on a, and restart") && printed.contains("on b, and reload"), "{printed}");
+    assert_eq!(workstation.read("nodes/a/sojournd.toml"), config);
+    workstation.prepare("eu/c=c --redis-listen 0.0.0.0:6379");
+    assert!(
+        workstation.config("c").redis.tls && workstation.path("clients/application/redis-password").exists()
+    );
+}
+
+#[test]
+fn certificate_names_apply_to_added_nodes_and_survive_renewal() {
+    let workstation = Workstation::new();
+    workstation.prepare("eu/a=a.example --certificate-name lb.example");
+    workstation.prepare("eu/b=b.example");
+    assert!(
+        workstation.certificate_covers("b", "lb.example") && !workstation.certificate_covers("b", "10.0.0.9")
+    );
+    assert_eq!(workstation.try_prepare("eu/c=c --certificate-name 10.0.0.9").status.code(), Some(2));
+    workstation.prepare("--renew --certificate-name 10.0.0.9");
+    workstation.prepare("--renew");
+    for host in ["a.example", "lb.example", "10.0.0.9"] {
+        assert!(workstation.certificate_covers("a", host), "{host}");
+    }
+}
+
+#[test]
+fn invalid_options_are_rejected_before_any_file_is_written() {
+    let workstation = Workstation::new();
+    for arguments in [
+        "eu/a=a --redis-listen 6379",
+        "eu/a=a --redis-listen 0.0.0.0:0",
+        "eu/a=a --no-redis --redis-plaintext",
+        "eu/a=a --certificate-name lb.example:6379",
+        "eu/a=a:1 eu/b=a:2 --redis-listen 0.0.0.0:65535",
+        "--renew --redis-plaintext",
+    ] {
+        assert_eq!(workstation.try_prepare(arguments).status.code(), Some(2), "{arguments}");
+        assert!(!workstation.path("authority").exists(), "{arguments}");
+    }
+}
