@@ -1,28 +1,47 @@
-//! Implements `sojournd --check`, which validates the keys, certificates, passwords, grants and seeds that
-//! the configuration refers to.
+//! Implements `sojournd --check`, which validates the keys, certificates, passwords, grants, directories,
+//! addresses and seeds that the configuration refers to.
 
+use std::io::{self, ErrorKind};
+use std::net::TcpListener;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::fs::{Access, access};
 use sojourn_base::env::Environment;
 use sojourn_base::security::{ClusterKey, NodeTls};
+use sojourn_base::telemetry::LoggingHandle;
 use sojourn_base::transport::TlsChannels;
 use sojourn_config::Config;
 use sojourn_membership::{MembershipError, fetch_key_fingerprints};
 use sojourn_service::access::Grants;
 
+use crate::file_permissions::visit_data_files;
 use crate::run_error::RunError;
 
 /// How long to wait for a response from a seed node, which is an existing node that is contacted to join the
 /// cluster.
 const SEED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Whose permissions the check runs with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Permissions {
+    /// Those of the systemd service, so whatever the check cannot do, the node cannot do either.
+    Service,
+    /// Those of whoever ran the command. The node may run as another user, or on another machine.
+    Caller,
+}
+
 /// Checks for problems that would prevent the node from running. Passes warnings and progress messages to
 /// `report`.
 ///
 /// # Errors
 /// Returns every problem that was found, with advice on how to fix it.
-pub(crate) async fn check_node_setup(config: &Config, report: impl Fn(String)) -> Result<(), RunError> {
+pub(crate) async fn check_node_setup(
+    config: &Config,
+    permissions: Permissions,
+    report: impl Fn(String),
+) -> Result<(), RunError> {
     let env = Environment::real();
     let node = &config.node;
     let mut problems = Vec::new();
@@ -66,11 +85,113 @@ pub(crate) async fn check_node_setup(config: &Config, report: impl Fn(String)) -
         problems.extend(certificate_problems.map(|error| format!("{}: {error}", grants_file.display())));
     }
     problems.extend(tls.as_ref().err().map(ToString::to_string));
+    let unwritable = find_unwritable_paths(config);
+    match permissions {
+        Permissions::Service => problems.extend(unwritable.into_iter().chain(find_unusable_ports(config))),
+        Permissions::Caller => unwritable.iter().for_each(|problem| report(format!("warning: {problem}"))),
+    }
+    if let Some(warning) = systemd_credential_warning(config) {
+        report(format!("warning: {warning}"));
+    }
     if let (Ok(key), Ok(tls)) = (key, tls) {
-        let channels = TlsChannels::new(env, tls, config.transport.clone(), node.routes.clone());
+        let channels = TlsChannels::new(env.clone(), tls, config.transport.clone(), node.routes.clone());
         problems.extend(compare_cluster_key_with_seeds(config, &key, channels, report).await);
     }
-    if problems.is_empty() { Ok(()) } else { Err(RunError::Check(problems)) }
+    // Do this last, so that the other checks do not log.
+    match LoggingHandle::start(&config.telemetry, &node.name, env.clock.clone()) {
+        Ok(logs) => logs.shut_down_tracing(),
+        Err(problem) => problems.push(problem),
+    }
+    if problems.is_empty() {
+        return Ok(());
+    }
+    if permissions == Permissions::Service {
+        problems.push(
+            "checked with the user and sandbox of sojournd.service, which cannot read /home, /root or /tmp, and \
+             by default can write only to /var/lib/sojourn and /var/log/sojourn; if the node does not run as \
+             that service, pass --without-systemd"
+                .to_owned(),
+        );
+    }
+    Err(RunError::Check(problems))
+}
+
+/// Returns a warning if the node's certificate is a systemd credential, which never changes while the node
+/// runs.
+pub(crate) fn systemd_credential_warning(config: &Config) -> Option<String> {
+    config.tls.cert_file.starts_with("/run/credentials").then(|| {
+        "tls.cert_file is a systemd credential, so a renewed certificate takes effect only after a restart; to \
+         reload certificates, refer to the files in /etc/sojourn/tls instead"
+            .to_owned()
+    })
+}
+
+fn find_unwritable_paths(config: &Config) -> Vec<String> {
+    let mut problems = Vec::new();
+    let data_dir = &config.node.data_dir;
+    if let Err(error) = check_data_directory(data_dir) {
+        problems.push(format!("cannot write to {} (node.data_dir): {error}", data_dir.display()));
+    }
+    let audit_file = &config.audit.file;
+    if !audit_file.as_os_str().is_empty()
+        && let Err(error) = check_audit_file(audit_file)
+    {
+        problems.push(format!("cannot write the audit log {} (audit.file): {error}", audit_file.display()));
+    }
+    problems
+}
+
+fn check_data_directory(data_dir: &Path) -> io::Result<()> {
+    let data_dir = std::path::absolute(data_dir)?;
+    // The node creates the directory and its parents if they are missing.
+    let existing = data_dir.ancestors().find(|path| path.exists()).unwrap_or(&data_dir);
+    check_directory_is_writable(existing)?;
+    visit_data_files(&data_dir, &mut |path, _| {
+        access(path, Access::READ_OK | Access::WRITE_OK)
+            .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+    })
+}
+
+fn check_audit_file(file: &Path) -> io::Result<()> {
+    let file = std::path::absolute(file)?;
+    if file.is_dir() {
+        return Err(ErrorKind::IsADirectory.into());
+    }
+    if file.exists() {
+        access(&file, Access::READ_OK | Access::WRITE_OK)?;
+    }
+    // Rotation renames and creates files, and the node does not create the directory.
+    check_directory_is_writable(file.parent().unwrap_or(&file))
+}
+
+fn check_directory_is_writable(dir: &Path) -> io::Result<()> {
+    if !dir.metadata()?.is_dir() {
+        return Err(ErrorKind::NotADirectory.into());
+    }
+    Ok(access(dir, Access::WRITE_OK | Access::EXEC_OK)?)
+}
+
+/// Binds each configured port briefly, and describes those that the node could not bind.
+fn find_unusable_ports(config: &Config) -> Vec<String> {
+    let is_in_use = |error: &io::Error| error.kind() == ErrorKind::AddrInUse;
+    // If the gRPC port is in use, the node is probably running and has bound the other ports itself.
+    let is_running = TcpListener::bind(&config.node.listen).is_err_and(|error| is_in_use(&error));
+    let ports = [
+        ("node.listen", &config.node.listen),
+        ("redis.listen", &config.redis.listen),
+        ("api.health_listen", &config.api.health_listen),
+    ];
+    let mut listeners = Vec::new();
+    let mut problems = Vec::new();
+    for (setting, address) in ports.into_iter().filter(|(_, address)| !address.is_empty()) {
+        match TcpListener::bind(address) {
+            // Keep the port bound, so that two settings with the same port conflict.
+            Ok(listener) => listeners.push(listener),
+            Err(error) if is_running && is_in_use(&error) => {}
+            Err(error) => problems.push(format!("cannot listen on {address} ({setting}): {error}")),
+        }
+    }
+    problems
 }
 
 /// Checks that the seed nodes have the same cluster key as this node, by comparing key fingerprints. Passes

@@ -18,9 +18,13 @@ use sojourn_storage::store::{EncryptedStore, SledStore, Store, check_and_upgrade
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 
+use crate::check::Permissions;
+use crate::file_permissions::{self, PermissionsError};
 use crate::recover::recover_from_lost_raft_majority;
 use crate::run::{ProcessContext, run_in_process};
 use crate::run_error::RunError;
+use crate::supervisor::SystemdNotifier;
+use crate::systemd_unit::{SystemdUnit, UnitError};
 use crate::{check, console, disk_watch, http_server, open_files, probes, supervisor, token_endpoints};
 
 /// The Sojourn server. Runs one node of a cluster.
@@ -36,6 +40,7 @@ struct DaemonArguments {
     /// Validate the configuration, keys, certificates, passwords and grants, then exit.
     ///
     /// Also compares the cluster key with that of each reachable seed. Unreachable seeds cause a warning.
+    /// If you are root and sojournd.service uses the file, the check runs with the service's user and sandbox.
     #[arg(long)]
     check: bool,
     /// Check whether the running node is ready to serve traffic, and exit with code 0 if it is.
@@ -54,6 +59,49 @@ struct DaemonArguments {
     /// Comma-separated names of the lost nodes. They are permanently removed from the cluster.
     #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "recover_majority")]
     lost: Vec<String>,
+    /// Run `--check` or `--recover-majority` as the current user, even if sojournd.service uses the file.
+    #[arg(long)]
+    without_systemd: bool,
+    /// Marks the process that runs `--check` or `--recover-majority` in the sandbox of sojournd.service.
+    #[arg(long, hide = true)]
+    inside_unit: bool,
+    /// Let this group read the configuration file and the files that it refers to, then exit.
+    ///
+    /// Changes only files under the configuration file's directory. sojournd.service runs this as root
+    /// before each start and reload.
+    #[arg(long, value_name = "GROUP", conflicts_with_all = ["check", "health", "recover_majority"])]
+    grant_read_access: Option<String>,
+}
+
+impl DaemonArguments {
+    /// Returns the arguments with which to repeat this command in the sandbox of the systemd unit, or `None`
+    /// if the command must run in this process.
+    fn arguments_inside_unit(&self) -> Option<Vec<String>> {
+        if self.without_systemd || self.inside_unit || self.print_default_config || self.health {
+            return None;
+        }
+        let mut arguments = vec!["--inside-unit".to_owned()];
+        if self.check {
+            arguments.push("--check".to_owned());
+        } else if self.recover_majority {
+            arguments.push("--recover-majority".to_owned());
+            arguments.extend(self.lost.iter().map(|name| format!("--lost={name}")));
+        } else {
+            return None;
+        }
+        Some(arguments)
+    }
+}
+
+/// An error that ends the `sojournd` process.
+#[derive(Debug, thiserror::Error)]
+enum DaemonError {
+    #[error(transparent)]
+    Run(#[from] RunError),
+    #[error(transparent)]
+    Permissions(#[from] PermissionsError),
+    #[error("{0}; to run this command as the current user instead, pass --without-systemd")]
+    Unit(#[from] UnitError),
 }
 
 /// Returns the command-line definition of `sojournd`, for generating its man page.
@@ -66,17 +114,43 @@ pub fn command() -> clap::Command {
 #[must_use]
 pub fn main() -> ExitCode {
     let arguments = DaemonArguments::parse();
-    match run_command(&arguments) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            print_error(&error);
-            ExitCode::FAILURE
+    dispatch(&arguments).unwrap_or_else(|error| {
+        print_error(&error);
+        ExitCode::FAILURE
+    })
+}
+
+/// Runs the command in this process, or in the sandbox of the systemd unit.
+#[allow(clippy::print_stdout, clippy::print_stderr, reason = "this is the command's output")]
+fn dispatch(arguments: &DaemonArguments) -> Result<ExitCode, DaemonError> {
+    let report = |message| println!("{message}");
+    if let Some(path) = &arguments.config {
+        if let Some(group) = &arguments.grant_read_access {
+            file_permissions::grant_read_access(path, group, report)?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        if let Some(unit_arguments) = arguments.arguments_inside_unit()
+            && let Some(unit) = SystemdUnit::find_for_config(path, report)?
+        {
+            let output = unit.run_in_sandbox(&unit_arguments)?;
+            print!("{}", output.stdout);
+            eprint!("{}", output.stderr);
+            return Ok(if output.has_succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
     }
+    let outcome = run_command(arguments);
+    // A recovery that was rejected has opened the database too, and may have created files.
+    if arguments.recover_majority
+        && let Some(config) = arguments.config.as_deref().and_then(|path| Config::read(path).ok())
+    {
+        file_permissions::restore_data_directory_owner(&config.node.data_dir)?;
+    }
+    outcome?;
+    Ok(ExitCode::SUCCESS)
 }
 
 #[allow(clippy::print_stderr, reason = "logs may not be set up when this is needed")]
-fn print_error(error: &RunError) {
+fn print_error(error: &DaemonError) {
     eprintln!("sojournd: {}", sojourn_net::hide_credentials(&error.to_string()));
 }
 
@@ -94,7 +168,9 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
             .map_err(RunError::Health);
     }
     if arguments.check {
-        build_runtime()?.block_on(check::check_node_setup(&config, |message| println!("{message}")))?;
+        let permissions = if arguments.inside_unit { Permissions::Service } else { Permissions::Caller };
+        let check = check::check_node_setup(&config, permissions, |message| println!("{message}"));
+        build_runtime()?.block_on(check)?;
         println!("{} is valid", path.display());
         return Ok(());
     }
@@ -135,6 +211,11 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
             return Ok(());
         }
         open_files::fit_connections_to_open_file_limit(&mut config);
+        if let Some(warning) = check::systemd_credential_warning(&config) {
+            tracing::warn!("{warning}");
+        }
+        let notifier = SystemdNotifier::new(&config, &*store)?;
+        notifier.extend_join_timeout(&mut config);
         let address = config.api.health_listen.clone();
         let connections_max = config.api.http_connections_max;
         let routes = build_operations_http_router(&config, &process, &env)?;
@@ -145,7 +226,7 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
                 let detail = served.err().map_or_else(String::new, |error| error.to_string());
                 Err(RunError::Health(format!("cannot listen on {address} (api.health_listen): {detail}")))
             }
-            () = supervisor::run_systemd_notifier(process.serving.watch()) => Ok(()),
+            () = notifier.run(&process) => Ok(()),
         }
     });
     logs.shut_down_tracing();

@@ -16,6 +16,7 @@ mod check;
 pub mod console;
 pub mod daemon;
 mod disk_watch;
+mod file_permissions;
 mod http_server;
 mod old_snapshot;
 mod open_files;
@@ -26,6 +27,7 @@ mod reload;
 pub mod run;
 mod run_error;
 mod supervisor;
+mod systemd_unit;
 mod token_endpoints;
 
 pub use sojourn_base::{env, security, status, telemetry, transport};

@@ -6,26 +6,100 @@ use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use tokio::sync::{oneshot, watch};
+use sojourn_config::Config;
+use sojourn_membership::MembershipConfig;
+use sojourn_model::session::ReplicaId;
+use sojourn_storage::store::keys::StoreMetadataValue;
+use sojourn_storage::store::{Store, StoreError};
+use tokio::sync::oneshot;
 
-/// Notifies systemd when the node first becomes ready, and sends watchdog pings if the watchdog is enabled.
-/// Never returns.
-pub(crate) async fn run_systemd_notifier(mut readiness: watch::Receiver<bool>) {
-    let ping_watchdog = async {
-        if let Some(timeout) = watchdog_timeout() {
-            loop {
-                notify_systemd("WATCHDOG=1\n");
-                tokio::time::sleep(timeout / 3).await;
+use crate::run::ProcessContext;
+
+/// How long a new node may be unready before it reports a successful start anyway. The delay lets
+/// `systemctl start` report errors such as a port that is in use, or a wrong cluster key.
+const NEW_NODE_START_DELAY: Duration = Duration::from_secs(5);
+
+/// The default join timeout under systemd (one day), where an operator starts the nodes one at a time.
+const SYSTEMD_JOIN_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1_000;
+
+/// How often to check whether a new node has joined its cluster.
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Reports the node's state to systemd. Does nothing if systemd did not start this process.
+pub(crate) struct SystemdNotifier {
+    /// Whether the node has never been a member of a cluster.
+    is_new_node: bool,
+    /// The status to show until a new node has joined.
+    waiting_status: String,
+}
+
+impl SystemdNotifier {
+    pub(crate) fn new(config: &Config, store: &dyn Store) -> Result<Self, StoreError> {
+        let node = &config.node;
+        let seeds = node.seeds.iter().map(String::as_str).filter(|seed| *seed != node.advertised_address());
+        let seeds: Vec<&str> = seeds.collect();
+        let action = if node.is_bootstrap_node() { "bootstrap" } else { "join" };
+        let mut waiting_status = format!("Waiting to {action} cluster {}", node.cluster_id);
+        if !seeds.is_empty() {
+            waiting_status = format!("{waiting_status}; seeds: {}", seeds.join(", "));
+        }
+        Ok(Self { is_new_node: ReplicaId::get(store)?.is_none(), waiting_status })
+    }
+
+    /// Makes a new node keep waiting for its seeds under systemd, unless the join timeout was changed.
+    pub(crate) fn extend_join_timeout(&self, config: &mut Config) {
+        let is_default = config.membership.join_timeout_ms == MembershipConfig::default().join_timeout_ms;
+        if self.is_new_node && is_default && std::env::var_os("NOTIFY_SOCKET").is_some() {
+            config.membership.join_timeout_ms = SYSTEMD_JOIN_TIMEOUT_MS;
+        }
+    }
+
+    /// Reports the start and every change of readiness, and sends watchdog pings. Never returns.
+    pub(crate) async fn run(&self, process: &ProcessContext) {
+        tokio::join!(ping_watchdog(), self.report_start(process), self.report_status(process));
+        std::future::pending().await
+    }
+
+    /// A member has started once it is ready, which paces a rolling restart. A new node cannot become ready
+    /// until other nodes run, so it must not block the operator who is about to start them.
+    async fn report_start(&self, process: &ProcessContext) {
+        let mut readiness = process.serving.watch();
+        tokio::select! {
+            _ = readiness.wait_for(|ready| *ready) => {}
+            () = tokio::time::sleep(NEW_NODE_START_DELAY), if self.is_new_node => {}
+        }
+        notify_systemd("READY=1\n");
+    }
+
+    async fn report_status(&self, process: &ProcessContext) {
+        if self.is_new_node {
+            notify_systemd(&format!("STATUS={}\n", self.waiting_status));
+            // The node publishes its metrics as soon as it has joined.
+            while process.metrics.get().is_none() {
+                tokio::time::sleep(JOIN_POLL_INTERVAL).await;
             }
         }
-    };
-    let notify_ready = async {
-        if readiness.wait_for(|ready| *ready).await.is_ok() {
-            notify_systemd("READY=1\n");
+        let mut readiness = process.serving.watch();
+        loop {
+            let is_ready = *readiness.borrow_and_update();
+            notify_systemd(if is_ready {
+                "STATUS=Ready\n"
+            } else {
+                "STATUS=Not ready; run `sojourn status` for the reason\n"
+            });
+            if readiness.wait_for(|ready| *ready != is_ready).await.is_err() {
+                return;
+            }
         }
-    };
-    tokio::join!(ping_watchdog, notify_ready);
-    std::future::pending().await
+    }
+}
+
+async fn ping_watchdog() {
+    let Some(timeout) = watchdog_timeout() else { return };
+    loop {
+        notify_systemd("WATCHDOG=1\n");
+        tokio::time::sleep(timeout / 3).await;
+    }
 }
 
 /// Returns the systemd watchdog timeout, if the watchdog is enabled for this process. See

@@ -32,6 +32,7 @@ mod redis_operations;
 mod redis_pipelining;
 mod redis_records;
 mod secrets;
+mod service_manager;
 mod session_counts;
 mod single_node;
 mod support;
