@@ -10,7 +10,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
 HOME = Path.home()
-DEADLINE_S = 300
+DEADLINE_S = 180
 NETWORK = "10.79.0"
 
 
@@ -43,6 +43,18 @@ def wait_until(description, condition):
     while not condition():
         assert time.monotonic() < deadline, f"timed out waiting until {description}"
         time.sleep(0.25)
+
+
+def retry(script):
+    """Runs a script on the workstation until it succeeds."""
+    deadline = time.monotonic() + DEADLINE_S
+    while True:
+        try:
+            return shell(script)
+        except AssertionError:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.5)
 
 
 def in_parallel(action, machines):
@@ -111,6 +123,9 @@ class Machine:
         shell(f"mount -t overlay overlay -o {shlex.quote(options)} {self.root}")
         shutil.copy(HOME / "hosts", self.root / "etc/hosts")
         (self.root / "etc/hostname").write_text(self.name)
+        # The machine has no network, and apt would spend seconds parsing Debian's package list.
+        for package_list in (self.root / "var/lib/apt/lists").glob("*_*"):
+            package_list.unlink()
         (self.root / "etc/machine-id").write_text("")
         (self.root / "etc/apt/apt.conf.d/90assume-yes").write_text('APT::Get::Assume-Yes "true";\n')
         for timer in ("apt-daily.timer", "apt-daily-upgrade.timer"):
@@ -123,11 +138,13 @@ class Machine:
             target.parent.chmod(0o700)
         if Path("/dev/loop-control").exists():
             image = self.directory / "disk.ext4"
-            shell(f"truncate --size 1G {image}; mkfs.ext4 -q {image}; mount -o loop {image} {target}")
+            # The file is sparse. On a small disk, `sojourn doctor` would report low disk space.
+            shell(f"truncate --size 8G {image}; mkfs.ext4 -q -T largefile -J size=4 {image}")
+            shell(f"mount -o loop {image} {target}")
             shell(f"rmdir {target}/lost+found")
         else:
             print(f"This host has no loop devices, so the disk of {self.name} is a tmpfs.")
-            shell(f"mount -t tmpfs tmpfs {target}")
+            shell(f"mount -t tmpfs -o size=8G tmpfs {target}")
 
     def run(self, script, status=0):
         return shell(f"ssh root@{self.host} {shlex.quote(script)}", status)

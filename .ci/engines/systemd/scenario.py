@@ -6,7 +6,7 @@ import sys
 import time
 from pathlib import Path
 
-from machines import HOME, Machine, block, create_network, in_parallel, shell, wait_until
+from machines import HOME, Machine, block, create_network, in_parallel, retry, shell, wait_until
 
 CONFIG = "/etc/sojourn/sojournd.toml"
 SOJOURND = f"sojournd --config {CONFIG}"
@@ -51,9 +51,9 @@ def form_cluster(nodes):
     in_parallel(lambda machine: machine.run(block("start")), nodes[1:])
     in_parallel(Machine.wait_until_ready, nodes)
     assert [machine.unit_property("NRestarts") for machine in nodes] == ["0"] * len(nodes)
-    shell(block("look").replace("sojourn doctor", ""))
-    wait_until("doctor finds no problem", lambda: shell("sojourn doctor >/dev/null 2>&1; echo ok", None) == "ok")
-    shell(block("look").partition("sojourn status")[2])
+    add_context, status, doctor = block("look").partition("sojourn status")
+    shell(add_context)
+    retry(status + doctor)
 
 
 def check_redis(nodes):
