@@ -94,6 +94,26 @@ impl<'a> MembershipCommand<'a> {
         Ok(true)
     }
 
+    /// Finishes a command whose change an earlier run has already submitted. A dry run has no plan to show,
+    /// and must not wait for that change.
+    async fn follow_earlier_change(&self) -> Result<(), CliError> {
+        if self.flags.dry_run {
+            self.output.print_json(&json!({ "plan": null, "made": false }));
+            return Ok(());
+        }
+        self.wait_for_rebalancing_and_verify(None, &[]).await
+    }
+
+    /// Drains `nodes`, and waits until other replicas have confirmed that they have all of their data.
+    async fn drain_and_wait_for_handover(&self, nodes: &[Member]) -> Result<(), CliError> {
+        for node in nodes {
+            let target = MembershipChangeTarget::Node(node.clone());
+            self.submit_change(&build_node_change_request(&target, NodeAction::Drain)).await?;
+        }
+        MembershipChangeMonitor::new(self).wait_for_rebalancing(nodes).await?;
+        MembershipChangeMonitor::new(self).wait_for_handover(nodes).await
+    }
+
     /// Waits until rebalancing has finished, and then verifies the replicas and prints the result. `drained`
     /// lists the nodes whose data must have moved to other nodes.
     async fn wait_for_rebalancing_and_verify(
@@ -168,7 +188,7 @@ pub(crate) async fn remove_node(
     let node = snapshot.find_newest_member_with_name(name)?.clone();
     if node.state() == NodeState::Removed {
         output.print_note(format!("{name} is already removed"));
-        return command.wait_for_rebalancing_and_verify(None, &[]).await;
+        return command.follow_earlier_change().await;
     }
     drain_and_remove(
         &command,
@@ -193,7 +213,7 @@ pub(crate) async fn remove_region(
     snapshot.ensure_region_known(name)?;
     if snapshot.members_in_region(name).is_empty() {
         output.print_note(format!("all nodes in region {name} are already removed"));
-        return command.wait_for_rebalancing_and_verify(None, &[]).await;
+        return command.follow_earlier_change().await;
     }
     let question = format!("Permanently remove all nodes in region {name}?");
     drain_and_remove(
@@ -235,17 +255,8 @@ async fn drain_and_remove(
         return Ok(());
     }
     // Drain first and wait for the handover, so that writes that only these nodes have are not lost.
-    for node in &running {
-        command
-            .submit_change(&build_node_change_request(
-                &MembershipChangeTarget::Node(node.clone()),
-                NodeAction::Drain,
-            ))
-            .await?;
-    }
     if !running.is_empty() {
-        MembershipChangeMonitor::new(command).wait_for_rebalancing(&running).await?;
-        MembershipChangeMonitor::new(command).wait_for_handover(&running).await?;
+        command.drain_and_wait_for_handover(&running).await?;
     }
     command.submit_change(&removal).await?;
     command.wait_for_rebalancing_and_verify(Some(&plan), &[]).await?;
@@ -255,6 +266,25 @@ async fn drain_and_remove(
             node.name
         ));
     }
+    Ok(())
+}
+
+/// Drains `node` without a prompt or a time limit, and returns once other replicas have confirmed that they
+/// have all of its data.
+pub(crate) async fn hand_over_data(client: &Client, node: &Member, output: &Output) -> Result<(), CliError> {
+    let flags = MembershipChangeFlags::default();
+    let command = MembershipCommand::new(client, output, &flags, format!("sojourn node drain {}", node.name));
+    command.drain_and_wait_for_handover(std::slice::from_ref(node)).await
+}
+
+/// Submits one membership change for `node`, without waiting for rebalancing.
+pub(crate) async fn submit_node_action(
+    client: &Client,
+    node: &Member,
+    action: NodeAction,
+) -> Result<(), CliError> {
+    let target = MembershipChangeTarget::Node(node.clone());
+    client.change_nodes(&build_node_change_request(&target, action)).await?;
     Ok(())
 }
 
@@ -282,7 +312,9 @@ pub(crate) async fn replace_node(
             )));
         }
         output.print_note(format!("{name} has already been replaced and is now replica {}", node.replica_id));
-    } else if node.state() != NodeState::Removed {
+    } else if node.state() == NodeState::Removed {
+        output.print_note(format!("{name} is already removed"));
+    } else {
         let removal = NodeChange {
             accept_loss: args.accept_loss,
             ..build_node_change_request(&MembershipChangeTarget::Node(node.clone()), NodeAction::Remove)
@@ -299,6 +331,9 @@ pub(crate) async fn replace_node(
         }
         command.submit_change(&removal).await?;
         plan = Some(removal_plan);
+    }
+    if flags.dry_run {
+        return command.follow_earlier_change().await;
     }
     MembershipChangeMonitor::new(&command).wait_for_join(name).await?;
     command.wait_for_rebalancing_and_verify(plan.as_ref(), &[]).await

@@ -72,6 +72,10 @@ async fn drains_and_removes_node_under_load_without_failed_requests() {
     assert_eq!(removed["proof"]["open"], serde_json::json!([]), "{removed}");
     assert_eq!(find_member(&client, "eu-4").await.state(), NodeState::Removed);
     leaving.wait_for_exit();
+    for command in ["remove", "replace"] {
+        let planned = expect_json(&cluster.cli(&["node", command, "eu-4", "--dry-run", "--wait", "10s"]), 0);
+        assert_eq!(planned["made"], false, "a dry run of `node {command}` must not wait for a removed node");
+    }
     expect_json(&cluster.cli(&["node", "remove", "eu-4", "--yes"]), 0);
 
     let sessions = load.finish().await;
