@@ -14,6 +14,7 @@ mod commands;
 mod demo;
 mod doctor;
 mod export;
+mod kubernetes;
 mod nodes;
 mod prepare;
 mod size;
@@ -92,6 +93,7 @@ async fn run_command(cli: Cli, selector: Option<ClusterSelector>, output: &Outpu
         Command::Link(command) => commands::link::run(&resolve_target()?, command, output).await,
         Command::Node(command) => commands::node::run(&resolve_target()?, command, output).await,
         Command::Region(command) => commands::region::run(&resolve_target()?, command, output).await,
+        Command::Kubernetes(command) => kubernetes::run(resolve_target, command, output).await,
         Command::Context(command) => commands::context::run(&cluster_selection, command, output),
         Command::Session(args) => commands::session::run(&resolve_target()?, args, output).await,
         Command::Principal(args) => commands::principal::run(&resolve_target()?, args, output).await,

@@ -27,6 +27,16 @@ pub struct CertAndKey {
 }
 
 impl CertAndKey {
+    /// Returns the certificate in PEM format.
+    pub fn cert_pem(&self) -> &str {
+        &self.cert_pem
+    }
+
+    /// Returns the private key in PEM format.
+    pub fn key_pem(&self) -> &str {
+        &self.key_pem
+    }
+
     /// Writes the certificate and the key to files that only their owner can read.
     pub fn write_pem_files(&self, cert: &Path, key: &Path) -> Result<(), CliError> {
         write_private_file(cert, &self.cert_pem)?;

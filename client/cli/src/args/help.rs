@@ -14,7 +14,7 @@ pub(super) const COMMANDS_BY_HELP_HEADING: [(&str, &[&str]); 7] = [
     ("Try it locally", &["demo", "up", "link"]),
     ("Sessions", &["session", "principal", "policy", "watch", "explain", "archive"]),
     ("Monitoring", &["status", "doctor", "top", "members", "layout"]),
-    ("Cluster management", &["prepare", "context", "node", "region", "size"]),
+    ("Cluster management", &["prepare", "context", "node", "region", "size", "kubernetes"]),
     ("Backup and migration", &["backup", "restore", "namespace", "import"]),
     ("Security", &["access", "audit", "keys"]),
     ("Testing and shell setup", &["soak", "bench", "completions", "manual"]),
@@ -24,7 +24,7 @@ const LOCAL_CLUSTER_FLAGS: &[&str] = &["data", "context"];
 
 /// The cluster selection flags that each command's help shows, as `(command path, flag names)` pairs. A
 /// command that is not listed shows all of those flags.
-const VISIBLE_CLUSTER_FLAGS_BY_COMMAND: [(&str, &[&str]); 18] = [
+const VISIBLE_CLUSTER_FLAGS_BY_COMMAND: [(&str, &[&str]); 21] = [
     ("up", &["data"]),
     ("bench", &["data"]),
     ("link", LOCAL_CLUSTER_FLAGS),
@@ -37,6 +37,9 @@ const VISIBLE_CLUSTER_FLAGS_BY_COMMAND: [(&str, &[&str]); 18] = [
     ("demo", &[]),
     ("prepare", &[]),
     ("size", &[]),
+    ("kubernetes secrets", &[]),
+    ("kubernetes configure", &[]),
+    ("kubernetes check-redis", &[]),
     ("namespace key", &[]),
     ("import", &[]),
     ("access", &[]),

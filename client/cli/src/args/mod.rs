@@ -9,6 +9,7 @@ mod grants;
 mod help;
 mod import;
 mod keys;
+mod kubernetes;
 mod namespace;
 mod node_change;
 mod prepare;
@@ -33,6 +34,9 @@ pub(crate) use self::grants::AccessCommand;
 pub(crate) use self::help::build_cli_parser;
 pub(crate) use self::import::{ImportCommand, ImportRedisArgs};
 pub(crate) use self::keys::KeysCommand;
+pub(crate) use self::kubernetes::{
+    CheckRedisArgs, ClientSecret, ConfigurePodArgs, KubernetesCommand, PodArgs, PreStopArgs, SecretsArgs,
+};
 pub(crate) use self::namespace::{ExportArgs, ImportArgs, NamespaceCommand, RequestRegionAndTimeoutArgs};
 pub(crate) use self::node_change::{
     DrainNodeArgs, MembershipChangeFlags, RegionCommand, RemoveNodeArgs, ReplaceNodeArgs, ReweightNodeArgs,
@@ -89,6 +93,9 @@ pub(crate) enum Command {
     /// Permanently remove a region.
     #[command(subcommand)]
     Region(RegionCommand),
+    /// Run the Helm chart's jobs and hooks inside a pod.
+    #[command(subcommand)]
+    Kubernetes(KubernetesCommand),
     /// Save cluster addresses and credentials under a name.
     #[command(subcommand)]
     Context(ContextCommand),

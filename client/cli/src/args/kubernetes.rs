@@ -1,0 +1,189 @@
+//! Arguments of the `sojourn kubernetes` commands, which the Helm chart runs in its pods.
+
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use sojourn_files::quantity::parse_duration;
+
+/// The subcommands of `sojourn kubernetes`.
+#[derive(Debug, Subcommand)]
+#[command(after_help = "\
+Example:
+  sojourn kubernetes post-start --pod sojourn-eu-0 --volume /var/lib/sojourn
+
+The Helm chart runs these commands for you. They reach the Kubernetes API with the pod's service
+account, so they work only inside a pod.")]
+pub(crate) enum KubernetesCommand {
+    /// Create missing keys and passwords, and issue or renew certificates.
+    Secrets(Box<SecretsArgs>),
+    /// Write a pod's configuration file before its node starts.
+    Configure(ConfigurePodArgs),
+    /// Return the pod's node to service if a scale-in was interrupted.
+    #[command(after_help = "\
+Example:
+  sojourn kubernetes post-start --pod sojourn-eu-3 --volume /var/lib/sojourn")]
+    PostStart(PodArgs),
+    /// Drain and remove the pod's node if its StatefulSet was scaled in.
+    PreStop(PreStopArgs),
+    /// Check that a Redis address accepts a password and serves commands.
+    CheckRedis(CheckRedisArgs),
+}
+
+/// The arguments of `sojourn kubernetes secrets`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+Example:
+  sojourn kubernetes secrets sojourn --cluster-id prod --region eu --redis-url rediss://sojourn:6379
+
+The command is idempotent. It renews a certificate after half of its lifetime. It never replaces
+a key, and it fails if a key is missing while the region has data volumes.")]
+pub(crate) struct SecretsArgs {
+    /// Name of the installation, which is the prefix of its Secrets and pods.
+    pub(crate) name: String,
+    /// Name of the Sojourn cluster.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) cluster_id: String,
+    /// Name of this region.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) region: String,
+    /// Number of pods to issue certificates for.
+    #[arg(long, value_name = "COUNT", default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..=100))]
+    pub(crate) replicas_max: u32,
+    /// Add POD.DOMAIN to each node certificate; repeatable.
+    #[arg(long = "pod-domain", value_name = "DOMAIN")]
+    pub(crate) pod_domains: Vec<String>,
+    /// Add this DNS name or IP address to all node certificates; repeatable.
+    #[arg(long = "host", value_name = "HOST")]
+    pub(crate) hosts: Vec<String>,
+    /// Write an application's credentials to this Secret; repeatable.
+    #[arg(long = "client", value_name = "NAME=NAMESPACE/SECRET")]
+    pub(crate) clients: Vec<ClientSecret>,
+    /// Redis URL for applications, without a password.
+    #[arg(long, value_name = "URL")]
+    pub(crate) redis_url: String,
+    /// Write a join Secret for this other region; repeatable.
+    #[arg(long = "other-region", value_name = "NAME")]
+    pub(crate) other_regions: Vec<String>,
+    /// Lifetime of node and client certificates, in days.
+    #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u16).range(7..=825))]
+    pub(crate) days: u16,
+    /// Reissue all node and client certificates whenever this text changes.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    pub(crate) renewal_id: String,
+    /// Take the shared keys and the CA from this join Secret.
+    #[arg(long, value_name = "SECRET")]
+    pub(crate) join_secret: Option<String>,
+    /// Use the CA in this Secret instead of generating one.
+    #[arg(long, value_name = "SECRET")]
+    pub(crate) ca_secret: Option<String>,
+    /// Use the keys in this Secret instead of generating them.
+    #[arg(long, value_name = "SECRET")]
+    pub(crate) keys_secret: Option<String>,
+    /// Use the passwords in this Secret instead of generating them.
+    #[arg(long, value_name = "SECRET")]
+    pub(crate) passwords_secret: Option<String>,
+    /// Issue no certificates, because another tool such as cert-manager does.
+    #[arg(long, conflicts_with = "ca_secret")]
+    pub(crate) no_certificates: bool,
+}
+
+/// An application's client name, and the Secret that receives its credentials.
+#[derive(Clone, Debug)]
+pub(crate) struct ClientSecret {
+    pub(crate) client: String,
+    pub(crate) namespace: String,
+    pub(crate) secret: String,
+}
+
+impl FromStr for ClientSecret {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        const EXPECTED: &str = "expected NAME=NAMESPACE/SECRET";
+        let (client, location) = text.split_once('=').ok_or(EXPECTED)?;
+        let (namespace, secret) = location.split_once('/').ok_or(EXPECTED)?;
+        if [client, namespace, secret].contains(&"") {
+            return Err(EXPECTED);
+        }
+        Ok(Self { client: client.to_owned(), namespace: namespace.to_owned(), secret: secret.to_owned() })
+    }
+}
+
+/// The options that identify the pod in which a command runs.
+#[derive(Args, Debug)]
+pub(crate) struct PodArgs {
+    /// Name of this pod, which is also the name of its Sojourn node.
+    #[arg(long, env = "SOJOURN_POD", value_name = "NAME")]
+    pub(crate) pod: String,
+    /// Mount point of the pod's data volume.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) volume: PathBuf,
+}
+
+/// The arguments of `sojourn kubernetes configure`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  sojourn kubernetes configure in.json out.toml --pod eu-0 --volume /data --certificates /tls
+
+The command adds the node's name, zone, data directory and certificate to the shared settings.")]
+pub(crate) struct ConfigurePodArgs {
+    /// Settings that all pods share, as JSON.
+    #[arg(value_name = "SETTINGS")]
+    pub(crate) settings: PathBuf,
+    /// Configuration file to write.
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// The pod's name and data volume.
+    #[command(flatten)]
+    pub(crate) pod: PodArgs,
+    /// Directory that contains POD.crt, POD.key and ca.crt.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) certificates: PathBuf,
+    /// Read the zone from a label of this Kubernetes node.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) kubernetes_node: Option<String>,
+    /// Label that contains the zone.
+    #[arg(long, value_name = "LABEL", default_value = "topology.kubernetes.io/zone")]
+    pub(crate) zone_label: String,
+}
+
+/// The arguments of `sojourn kubernetes pre-stop`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  sojourn kubernetes pre-stop --pod sojourn-eu-3 --volume /var/lib/sojourn
+
+The node is removed, and its volume deleted, only after other nodes have confirmed that they have
+its data. If the region would have fewer nodes than the replication factor, the node keeps its
+membership and its volume.")]
+pub(crate) struct PreStopArgs {
+    /// The pod's name and data volume.
+    #[command(flatten)]
+    pub(crate) pod: PodArgs,
+    /// Time for Services to stop sending new connections to the pod.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "3s")]
+    pub(crate) delay: Duration,
+    /// Keep the node and its volume if the drain takes longer than this.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "15m")]
+    pub(crate) drain_timeout: Duration,
+}
+
+/// The arguments of `sojourn kubernetes check-redis`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  sojourn kubernetes check-redis sojourn:6379 --password-file redis-password --ca-file ca.crt")]
+pub(crate) struct CheckRedisArgs {
+    /// Address of the Redis Service.
+    #[arg(value_name = "HOST:PORT")]
+    pub(crate) address: String,
+    /// File that contains the password of the default user.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) password_file: PathBuf,
+    /// Use TLS, and trust the CA certificates in this file.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) ca_file: Option<PathBuf>,
+}

@@ -1,0 +1,74 @@
+//! The `sojourn kubernetes secrets` command, which keeps an installation's keys, passwords and certificates
+//! in Kubernetes Secrets. This file reads and writes the Secrets, and [`plan`] decides what to write.
+//!
+//! The Secrets do not belong to the Helm release, so upgrades and `helm uninstall` leave them unchanged.
+
+mod authority;
+mod plan;
+mod secret;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value as Json, json};
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::host;
+use sojourn_toolkit::output::Output;
+use time::{Duration, OffsetDateTime};
+
+use self::plan::{Installation, VolumeOwner, WriteMode};
+use self::secret::{INSTALLATION_LABEL, Secret};
+use super::api::KubernetesApi;
+use crate::args::SecretsArgs;
+
+pub(super) async fn run(args: &SecretsArgs, output: &Output) -> Result<(), CliError> {
+    let api = KubernetesApi::from_pod_environment()?;
+    let mut installation = Installation {
+        args,
+        namespace: &api.namespace,
+        secrets: BTreeMap::new(),
+        volumes: fetch_volume_owners(&api, &args.name).await?,
+        now: OffsetDateTime::UNIX_EPOCH + Duration::milliseconds(host::now_unix_ms().cast_signed()),
+    };
+    for id in installation.secret_ids() {
+        if let Some(object) = api.get(&id.path()).await? {
+            let secret = Secret::from_object(&id, &object)?;
+            installation.secrets.insert(id, secret);
+        }
+    }
+    let plan = installation.plan()?;
+    for write in &plan.writes {
+        let object = write.secret.to_object(&write.id, &args.name);
+        match write.mode {
+            // If a concurrent run has created the Secret, this fails, and Kubernetes runs the job again.
+            WriteMode::CreateOnly => api.create(&write.id.collection_path(), &object).await?,
+            WriteMode::CreateOrUpdate => api.apply(&write.id.path(), &object).await?,
+        }
+        output.print_line(format!("wrote Secret {}", write.id));
+    }
+    if plan.writes.is_empty() {
+        output.print_line("all Secrets are up to date");
+    }
+    plan.warnings.iter().for_each(|warning| output.print_note(format!("warning: {warning}")));
+    let written: Vec<String> = plan.writes.iter().map(|write| write.id.to_string()).collect();
+    output.print_json(&json!({ "written": written, "warnings": plan.warnings }));
+    Ok(())
+}
+
+/// Returns the cluster and region of each of the installation's data volumes.
+async fn fetch_volume_owners(api: &KubernetesApi, installation: &str) -> Result<Vec<VolumeOwner>, CliError> {
+    let path = format!(
+        "/api/v1/namespaces/{}/persistentvolumeclaims?labelSelector={INSTALLATION_LABEL}%3D{installation}",
+        api.namespace
+    );
+    let list = api.get(&path).await?.unwrap_or_default();
+    // Treating an unexpected response as an empty list would allow new keys for existing data.
+    let claims = list["items"].as_array();
+    let claims = claims.ok_or_else(|| CliError::Other(format!("{path} did not return a list")))?;
+    let owner = |claim: &Json| {
+        let label = |name: &str| claim["metadata"]["labels"][name].as_str().unwrap_or_default().to_owned();
+        VolumeOwner { cluster_id: label("sojourn/cluster-id"), region: label("sojourn/region") }
+    };
+    Ok(claims.iter().map(owner).collect())
+}
