@@ -1,0 +1,127 @@
+{{/* The spec of the Job that runs `sojourn kubernetes secrets`. Takes (list ROOT SERVICE_ACCOUNT). */}}
+{{- define "sojourn.secretsJobSpec" -}}
+{{- $account := last . }}
+{{- with first . -}}
+backoffLimit: 2
+activeDeadlineSeconds: 600
+template:
+  metadata:
+    labels:
+      {{- include "sojourn.labels" . | nindent 6 }}
+      app.kubernetes.io/component: secrets
+  spec:
+    {{- include "sojourn.podDefaults" . | nindent 4 }}
+    serviceAccountName: {{ $account }}
+    restartPolicy: Never
+    containers:
+      - name: secrets
+        {{- include "sojourn.containerDefaults" . | nindent 8 }}
+        resources: {{ toJson .Values.jobResources }}
+        command: [/usr/bin/sojourn, kubernetes, secrets, {{ include "sojourn.name" . | quote }}]
+        args:
+          - --cluster-id={{ .Values.clusterId }}
+          - --region={{ .Values.region }}
+          - --replicas-max={{ int .Values.maxReplicas }}
+          - --days={{ int .Values.tls.days }}
+          - {{ print "--renewal-id=" (include "sojourn.text" .Values.tls.renewalId) | quote }}
+          - --redis-url={{ ternary "rediss" "redis" .Values.redis.tls }}://{{ include "sojourn.serviceHost" . }}:6379
+          {{- $names := include "sojourn.certificateNames" . | fromYaml }}
+          {{- range $names.podDomains }}
+          - --pod-domain={{ . }}
+          {{- end }}
+          {{- range $names.hosts }}
+          - {{ print "--host=" . | quote }}
+          {{- end }}
+          {{- range (include "sojourn.clients" . | fromYaml).clients }}
+          - --client={{ .name }}={{ .namespace }}/{{ .secretName }}
+          {{- end }}
+          {{- range .Values.otherRegions }}
+          - --other-region={{ . }}
+          {{- end }}
+          {{- range $flag, $secret := include "sojourn.givenSecrets" . | fromYaml }}
+          {{- if $secret }}
+          - --{{ $flag }}-secret={{ $secret }}
+          {{- end }}
+          {{- end }}
+          {{- if .Values.tls.certManager.enabled }}
+          - --no-certificates
+          {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The Secrets that the user provides, by purpose, as YAML. */}}
+{{- define "sojourn.givenSecrets" -}}
+join: {{ quote .Values.join.secret }}
+ca: {{ quote .Values.tls.existingCaSecret }}
+keys: {{ quote .Values.keys.existingSecret }}
+passwords: {{ quote .Values.passwords.existingSecret }}
+{{- end }}
+
+{{/* The Job's service account and permissions. Takes (list ROOT SERVICE_ACCOUNT ANNOTATIONS). */}}
+{{- define "sojourn.secretsRbac" -}}
+{{- $root := first . }}
+{{- $account := index . 1 }}
+{{- $annotations := last . }}
+{{- $name := include "sojourn.name" $root }}
+{{- $own := list }}
+{{- range list "ca" "keys" "passwords" "nodes" "operator" "backup" }}
+{{- $own = append $own (print $name "-" .) }}
+{{- end }}
+{{- range $root.Values.otherRegions }}
+{{- $own = append $own (print $name "-join-" .) }}
+{{- end }}
+{{- $secretsByNamespace := dict $root.Release.Namespace $own }}
+{{- range (include "sojourn.clients" $root | fromYaml).clients }}
+{{- $_ := set $secretsByNamespace .namespace (append (get $secretsByNamespace .namespace | default list) .secretName) }}
+{{- end -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "sojourn.metadata" (list $root $account) | nindent 2 }}
+  annotations: {{ toJson $annotations }}
+{{- range $namespace, $secrets := $secretsByNamespace }}
+{{- /* Two installations with the same name can serve one application namespace. */}}
+{{- $role := printf "%s.%s" $account $root.Release.Namespace }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $role }}
+  namespace: {{ quote $namespace }}
+  labels:
+    {{- include "sojourn.labels" $root | nindent 4 }}
+  annotations: {{ toJson $annotations }}
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: {{ toJson $secrets }}
+    verbs: [get, create, patch]
+  {{- if eq $namespace $root.Release.Namespace }}
+  # RBAC cannot restrict a POST to a name. Only a POST fails if the Secret exists, which protects the keys.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [create]
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    verbs: [list]
+  {{- with include "sojourn.givenSecrets" $root | fromYaml | values | compact | sortAlpha }}
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: {{ toJson . }}
+    verbs: [get]
+  {{- end }}
+  {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $role }}
+  namespace: {{ quote $namespace }}
+  labels:
+    {{- include "sojourn.labels" $root | nindent 4 }}
+  annotations: {{ toJson $annotations }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $role }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ $account }}, namespace: {{ quote $root.Release.Namespace }}}
+{{- end }}
+{{- end }}

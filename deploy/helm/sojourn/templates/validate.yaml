@@ -1,0 +1,40 @@
+{{- /* Checks the combinations of values that values.schema.json cannot express. */}}
+{{- if not .Values.image.repository }}
+{{- fail "set image.repository: there is no public Sojourn image, so build one and push it to your registry (see docs/deploy/kubernetes.md)" }}
+{{- end }}
+{{- if or (gt (len (include "sojourn.name" .)) 40) (gt (len (include "sojourn.statefulSet" .)) 52) }}
+{{- fail "the release name is too long for Kubernetes: set fullnameOverride to at most 40 characters, and at most 51 together with the region" }}
+{{- end }}
+{{- if gt (int .Values.replicas) (int .Values.maxReplicas) }}
+{{- fail "replicas must not exceed maxReplicas" }}
+{{- end }}
+{{- if and .Values.join.secret (not .Values.join.seeds) }}
+{{- fail "join.secret needs join.seeds: without them, this region would bootstrap a second cluster" }}
+{{- end }}
+{{- if and .Values.dns.externalDns (not .Values.dns.domain) }}
+{{- fail "dns.externalDns needs dns.domain" }}
+{{- end }}
+{{- if and .Values.backup.enabled (not .Values.backup.volume) }}
+{{- fail "backup.enabled needs backup.volume" }}
+{{- end }}
+{{- if .Values.tls.certManager.enabled }}
+{{- if not .Values.tls.certManager.issuerRef.name }}
+{{- fail "tls.certManager.enabled needs tls.certManager.issuerRef.name" }}
+{{- end }}
+{{- if .Values.tls.existingCaSecret }}
+{{- fail "use only one of tls.certManager.enabled and tls.existingCaSecret" }}
+{{- end }}
+{{- end }}
+{{- if .Values.autoscaling.enabled }}
+{{- if not .Values.serviceMonitor.enabled }}
+{{- fail "autoscaling.enabled needs serviceMonitor.enabled, because KEDA queries Prometheus" }}
+{{- end }}
+{{- if lt (int .Values.replicas) (int .Values.replicationFactor) }}
+{{- fail "with autoscaling.enabled, replicas must be at least replicationFactor" }}
+{{- end }}
+{{- end }}
+{{- range $key, $value := dict "cluster_id" "clusterId" "region" "region" }}
+{{- if hasKey ($.Values.config.node | default dict) $key }}
+{{- fail (printf "set %s instead of config.node.%s" $value $key) }}
+{{- end }}
+{{- end }}
