@@ -1,4 +1,5 @@
-# An example application that mounts a Sojourn client certificate at /run/certificate.
+# An example application that meets the `restricted` Pod Security Standard. It mounts a copy of the Secret that
+# client.yaml issues at /run/certificate, so its namespace needs neither an issuer nor the CA's private key.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -11,20 +12,19 @@ spec:
     metadata:
       labels: {app: shop}
     spec:
-      securityContext: {runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        runAsGroup: 1000
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: shop
           image: registry.example/shop
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: certificate, mountPath: /run/certificate, readOnly: true}
       volumes:
         - name: certificate
-          csi:
-            driver: csi.cert-manager.io
-            readOnly: true
-            volumeAttributes:
-              csi.cert-manager.io/issuer-name: sojourn
-              csi.cert-manager.io/uri-sans: sojourn://prod/client/shop
-              csi.cert-manager.io/key-algorithm: ECDSA
-              csi.cert-manager.io/key-usages: digital signature,client auth
-              csi.cert-manager.io/fs-group: "1000"
+          secret: {secretName: sojourn-client-shop}

@@ -1,4 +1,4 @@
-# Issues certificates for the nodes and applications in its Kubernetes namespace. Use the same CA in all regions.
+# Issues all certificates. Apply it only in Sojourn's namespace, and use the same CA in all regions.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:

@@ -19,6 +19,16 @@ spec:
     - {name: grpc, port: 7001}
     - {name: operations, port: 7081}
 ---
+# Applications connect to this Service, which sends them to a ready node.
+apiVersion: v1
+kind: Service
+metadata:
+  name: sojourn
+spec:
+  selector: {app: sojourn}
+  ports:
+    - {name: grpc, port: 7001}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -6,17 +6,16 @@ spec:
   serviceName: REGION
   replicas: 3
   podManagementPolicy: Parallel
-  # A restarted pod gets a new IP address, which must reach DNS before the rollout stops the next pod.
-  # ExternalDNS syncs once per minute, and its records can be cached for 30 seconds.
-  minReadySeconds: 120
   selector:
     matchLabels: {app: sojourn}
   template:
     metadata:
       labels: {app: sojourn}
     spec:
-      # No preStop hook is needed: on SIGTERM, a node finishes in-flight requests and replicates its last writes.
+      # On SIGTERM, a node finishes in-flight requests and replicates its last writes.
       terminationGracePeriodSeconds: 60
+      # The Service `sojourn` would otherwise define variables with the CLI's prefix, SOJOURN_.
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -61,8 +60,10 @@ spec:
           # /livez also succeeds while a node is waiting to join its cluster.
           livenessProbe:
             httpGet: {path: /livez, port: operations}
+          # A restarted pod is ready only once its peers can reach it at its new address, and it has caught up.
+          # Rollouts and evictions wait for that before they stop the next pod.
           readinessProbe:
-            httpGet: {path: /readyz, port: operations}
+            httpGet: {path: "/readyz?wait_for_peers", port: operations}
             periodSeconds: 2
           resources:
             requests: {cpu: "1", memory: 1Gi}
@@ -90,7 +91,8 @@ spec:
             volumeAttributes:
               csi.cert-manager.io/issuer-name: sojourn
               csi.cert-manager.io/uri-sans: sojourn://prod/node/REGION/${POD_NAME}
-              csi.cert-manager.io/dns-names: ${POD_NAME}.REGION.sojourn.example
+              # The pod's own name, and the names of the Service that clients dial.
+              csi.cert-manager.io/dns-names: ${POD_NAME}.REGION.sojourn.example,sojourn,sojourn.${POD_NAMESPACE},sojourn.${POD_NAMESPACE}.svc,sojourn.${POD_NAMESPACE}.svc.cluster.local
               csi.cert-manager.io/key-algorithm: ECDSA
               csi.cert-manager.io/key-usages: digital signature,server auth,client auth
               # Renew 45 days before expiry, because nodes start to warn at 30 days.
