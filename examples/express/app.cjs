@@ -25,19 +25,20 @@ app.post("/login", (request, response, next) => {
   request.session.regenerate((error) => {
     if (error) return next(error);
     request.session.user = request.body.user;
-    response.send("logged in\n");
+    // Save before responding, so that a failed write is reported instead of ignored.
+    request.session.save((error) => (error ? next(error) : response.send("logged in\n")));
   });
 });
 
 app.get("/me", (request, response) => response.type("text").send(`${request.session.user ?? "nobody"}\n`));
 
-app.post("/visit", (request, response) => {
+app.post("/visit", (request, response, next) => {
   request.session.visits = (request.session.visits ?? 0) + 1;
-  response.send(`${request.session.visits}\n`);
+  request.session.save((error) => (error ? next(error) : response.send(`${request.session.visits}\n`)));
 });
 
 app.post("/logout", (request, response, next) => {
   request.session.destroy((error) => (error ? next(error) : response.send("logged out\n")));
 });
 
-client.connect().then(() => app.listen(process.env.PORT, "127.0.0.1"));
+client.connect().then(() => app.listen(process.env.PORT, process.env.LISTEN_ADDRESS ?? "127.0.0.1"));
