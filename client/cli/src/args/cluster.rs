@@ -14,6 +14,7 @@ use super::node_change::{DrainNodeArgs, RemoveNodeArgs, ReplaceNodeArgs, Reweigh
 Examples:
   sojourn up --regions eu,us,ap --nodes 3 --data ./sojourn-data
   sojourn up --wan 40ms --wan-jitter 5ms --wan-bandwidth 100mbit
+  sojourn up --standalone --redis-port 6379
 
 The data directory stores the development certificates and keys, and each node's configuration,
 log and data. Run `up` on the same directory to resume the cluster, or delete the directory to
@@ -34,6 +35,16 @@ pub(crate) struct UpArgs {
     /// Redis protocol port of the first node [default: 7201, or disabled if the base port is not 7001].
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..))]
     pub(crate) redis_port: Option<u16>,
+    /// Run a single node that logs to the terminal and requires a Redis password, as the development image
+    /// does.
+    ///
+    /// The password is taken from `SOJOURN_REDIS_PASSWORD` or generated, and is stored in the file
+    /// `redis-password` in the data directory.
+    #[arg(long, conflicts_with_all = ["regions", "nodes", "wan", "wan_jitter", "wan_bandwidth"])]
+    pub(crate) standalone: bool,
+    /// Listen on all IPv4 interfaces instead of only on loopback; the Redis and console ports do not use TLS.
+    #[arg(long, requires = "standalone")]
+    pub(crate) all_interfaces: bool,
 }
 
 /// The arguments of `sojourn demo`.

@@ -1,5 +1,6 @@
 //! The `sojourn up` command, which runs a local cluster in the foreground.
 
+use std::env::VarError;
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use serde_json::json;
 use sojourn_toolkit::cluster::control::{self, ControlRequest, ControlResponse};
 use sojourn_toolkit::cluster::{
     BASE_PORT_DEFAULT, LocalCluster, LocalClusterSpec, NodeProcessReport, NodeStatusView,
+    REDIS_PASSWORD_VARIABLE, StandaloneNode,
 };
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
@@ -25,19 +27,28 @@ const TABLE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const HTTP_PORT_DEFAULT: u16 = 7101;
 /// The default Redis port of the first node. It is used only if that node's gRPC port is `BASE_PORT_DEFAULT`.
 const REDIS_PORT_DEFAULT: u16 = 7201;
+/// The region of a standalone node. The examples in the documentation use this name.
+const STANDALONE_REGION: &str = "eu";
 
 /// Runs a local cluster until Ctrl-C or SIGTERM.
-pub(crate) async fn run(data_dir: &Path, args: UpArgs, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn run(data_dir: &Path, mut args: UpArgs, output: &Output) -> Result<(), CliError> {
     if let Ok(ControlResponse::Nodes(nodes)) =
         control::send_control_request(data_dir, &ControlRequest::ListNodes).await
     {
         return Err(CliError::Other(already_running_message(data_dir, &nodes)));
+    }
+    if args.standalone {
+        args.shape.regions = Some(vec![STANDALONE_REGION.to_owned()]);
+        args.shape.nodes = Some(1);
     }
     let mut spec = LocalClusterSpec::new(data_dir, &args.shape, args.base_port)?;
     spec.http_base_port =
         args.operations_port.or_else(|| default_base_port_if_available(&spec, HTTP_PORT_DEFAULT));
     spec.redis_base_port =
         args.redis_port.or_else(|| default_base_port_if_available(&spec, REDIS_PORT_DEFAULT));
+    if args.standalone {
+        return run_standalone(spec, args.all_interfaces, output);
+    }
     // Install the signal handlers before starting any node, so that an early Ctrl-C still stops the nodes
     // cleanly.
     let mut shutdown = ShutdownSignals::new()?;
@@ -52,6 +63,24 @@ pub(crate) async fn run(data_dir: &Path, args: UpArgs, output: &Output) -> Resul
     // Ignore the error: the socket may already be gone.
     let _ = std::fs::remove_file(&cluster.cluster_state().control_socket);
     outcome
+}
+
+/// Replaces this process with the only node of `spec`. Returns only on failure.
+fn run_standalone(spec: LocalClusterSpec, all_interfaces: bool, output: &Output) -> Result<(), CliError> {
+    let password = match std::env::var(REDIS_PASSWORD_VARIABLE) {
+        Ok(password) => Some(password),
+        Err(VarError::NotPresent) => None,
+        // This error's own message would contain the password.
+        Err(VarError::NotUnicode(_)) => {
+            return Err(CliError::Usage(format!("{REDIS_PASSWORD_VARIABLE} is not valid UTF-8")));
+        }
+    };
+    let dir = spec.dir.clone();
+    let node = StandaloneNode::prepare(spec, all_interfaces, password.as_deref())?;
+    output.print_note("starting a development node; never use it in production");
+    output.print_note(format!("the Redis password is in {}", node.redis_password_file().display()));
+    output.print_note(format!("the client certificate is in {}", dir.join("tls").display()));
+    Err(node.exec())
 }
 
 /// Returns `first_port` if the range of ports that starts there, with one port per node, is free. Returns
@@ -164,5 +193,59 @@ impl ShutdownSignals {
             _ = self.sigint_listener.recv() => {}
             _ = self.sigterm_listener.recv() => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sojourn_node::config::Config;
+    use sojourn_toolkit::args::shared::ClusterTopologyArgs;
+    use sojourn_toolkit::cluster::find_free_base_port;
+
+    use super::*;
+
+    fn standalone_spec(dir: &Path) -> LocalClusterSpec {
+        let shape = ClusterTopologyArgs {
+            regions: Some(vec![STANDALONE_REGION.to_owned()]),
+            nodes: Some(1),
+            wan: Duration::ZERO,
+            wan_jitter: Duration::ZERO,
+            wan_bandwidth: None,
+        };
+        let mut spec = LocalClusterSpec::new(dir, &shape, Some(find_free_base_port(1).unwrap())).unwrap();
+        spec.http_base_port = Some(7081);
+        spec.redis_base_port = Some(6379);
+        spec
+    }
+
+    #[test]
+    fn standalone_node_leaves_loopback_only_on_request() {
+        for (all_interfaces, host) in [(false, "127.0.0.1:"), (true, "0.0.0.0:")] {
+            let dir = tempfile::tempdir().unwrap();
+            StandaloneNode::prepare(standalone_spec(dir.path()), all_interfaces, None).unwrap();
+            let config = Config::read(&dir.path().join("config/eu-1.toml")).unwrap();
+            for address in [&config.node.listen, &config.redis.listen, &config.api.health_listen] {
+                assert!(address.starts_with(host), "{address}");
+            }
+            assert_eq!(config.node.advertised_host(), "127.0.0.1");
+            assert!(config.redis.has_password());
+        }
+    }
+
+    #[test]
+    fn standalone_password_is_kept_until_a_valid_one_replaces_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let spec = standalone_spec(dir.path());
+        let password_after_start = |password| {
+            let node = StandaloneNode::prepare(spec.clone(), false, password)?;
+            Ok::<_, CliError>(std::fs::read_to_string(node.redis_password_file()).unwrap())
+        };
+        let generated = password_after_start(None).unwrap();
+        assert_eq!(password_after_start(None).unwrap(), generated);
+        assert_eq!(password_after_start(Some("a chosen password")).unwrap(), "a chosen password");
+
+        let error = password_after_start(Some("hunter2")).unwrap_err().to_string();
+        assert!(error.contains(REDIS_PASSWORD_VARIABLE) && !error.contains("hunter2"), "{error}");
+        assert_eq!(password_after_start(None).unwrap(), "a chosen password");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use clap::builder::BoolishValueParser;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Subcommand};
 
@@ -40,6 +41,16 @@ pub struct ClusterSelectionArgs {
     /// Private key of the client certificate (PEM).
     #[arg(long, global = true, env = "SOJOURN_KEY", value_name = "FILE", help_heading = CLUSTER_SELECTION_HEADING)]
     pub(crate) key: Option<PathBuf>,
+    /// Reach every node through --endpoints instead of at its advertised address, as with a published Docker
+    /// port; with several nodes, the proxy must route by TLS server name (SNI).
+    #[arg(
+        long,
+        global = true,
+        env = "SOJOURN_PROXIED",
+        value_parser = BoolishValueParser::new(),
+        help_heading = CLUSTER_SELECTION_HEADING
+    )]
+    pub(crate) proxied: bool,
 }
 
 /// The command-line option, or its environment variable, with which the user selected a cluster.
@@ -101,7 +112,7 @@ A context is a saved name for a cluster's endpoints and TLS files. A command sel
 from the first of these that is set: command-line flags, environment variables, the current
 context, and finally the local cluster in ./sojourn-data.")]
 pub enum ContextCommand {
-    /// Save --endpoints, --ca, --cert and --key as a named context.
+    /// Save --endpoints, --ca, --cert, --key and --proxied as a named context.
     #[command(after_help = "\
 Example:
   sojourn context add prod --endpoints eu-1.example:7001 --ca ca.pem --cert me.pem --key me.key

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use sojourn_client::{Client, ClientConfig, TlsConfig};
 
+use super::proxy::client_environment;
 use super::state::{ClusterState, NodeEntry};
 use crate::args::shared::CommonRequestArgs;
 use crate::error::CliError;
@@ -52,5 +53,5 @@ async fn connect_to_endpoints(
     let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
     let mut config = ClientConfig::new(endpoints, &state.cluster_id, tls).request_timeout_ms(timeout_ms);
     config.region = region.map(str::to_owned);
-    Ok(Client::connect(config).await?)
+    Ok(Client::connect_with(config, client_environment(&state.proxy_addresses)).await?)
 }

@@ -28,10 +28,15 @@ pub struct ConnectionSettings {
     /// The path of the client's private key.
     #[serde(rename = "key")]
     pub(crate) private_key_file: PathBuf,
+    /// Whether the endpoints are proxies through which every node is reached. It is saved only if set,
+    /// because earlier releases reject unknown keys.
+    #[serde(default, rename = "proxied", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_proxied: bool,
 }
 
 impl ConnectionSettings {
-    /// Builds the settings from `--endpoints`, `--ca`, `--cert` and `--key`, making the paths absolute.
+    /// Builds the settings from `--endpoints`, `--ca`, `--cert`, `--key` and `--proxied`, making the paths
+    /// absolute.
     pub fn from_args(args: &ClusterSelectionArgs) -> Result<Self, CliError> {
         let (false, Some(ca), Some(cert), Some(key)) =
             (args.endpoints.is_empty(), &args.ca, &args.cert, &args.key)
@@ -48,7 +53,13 @@ impl ConnectionSettings {
             ca_file: file(ca)?,
             cert_file: file(cert)?,
             private_key_file: file(key)?,
+            is_proxied: args.proxied,
         })
+    }
+
+    /// Returns the proxies through which every node is reached, or nothing if nodes are dialed directly.
+    pub(super) fn proxy_addresses(&self) -> &[String] {
+        if self.is_proxied { &self.endpoints } else { &[] }
     }
 }
 
@@ -159,6 +170,7 @@ mod tests {
             ca_file: file("ca"),
             cert_file: file("cert"),
             private_key_file: file("key"),
+            is_proxied: false,
         }
     }
 

@@ -10,6 +10,7 @@ use sojourn_files::pem;
 use sojourn_node::security::PeerIdentity;
 
 use super::contexts::{ConnectionSettings, SavedClusterConnections};
+use super::proxy::client_environment;
 use super::state::{ClusterState, NodeEntry};
 use crate::args::access::{ClusterSelectionArgs, ClusterSelector};
 use crate::error::CliError;
@@ -81,7 +82,7 @@ async fn discover_remote_cluster(settings: &ConnectionSettings) -> Result<Cluste
     let cluster_id = validate_tls_files(settings, &tls)?;
     let timeout_ms = u32::try_from(DISCOVERY_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
     let config = ClientConfig::new(&settings.endpoints, &cluster_id, tls).request_timeout_ms(timeout_ms);
-    let client = Client::connect(config).await?;
+    let client = Client::connect_with(config, client_environment(settings.proxy_addresses())).await?;
     // Every client may read the layout. Only operators also see the members that are not in it, such as joining ones.
     let members = match client.members().await {
         Err(error) if error.details().is_some_and(|details| details.reason == "NOT_GRANTED") => {
@@ -102,6 +103,7 @@ async fn discover_remote_cluster(settings: &ConnectionSettings) -> Result<Cluste
         cert_file: settings.cert_file.clone(),
         key_file: settings.private_key_file.clone(),
         control_socket: PathBuf::new(),
+        proxy_addresses: settings.proxy_addresses().to_vec(),
     })
 }
 

@@ -7,8 +7,10 @@ pub mod control;
 mod links;
 mod location;
 mod process;
+mod proxy;
 mod running;
 mod spec;
+mod standalone;
 mod state;
 mod view;
 
@@ -19,5 +21,6 @@ pub use self::location::ClusterLocation;
 pub use self::process::NodeProcessReport;
 pub use self::running::LocalCluster;
 pub use self::spec::{BASE_PORT_DEFAULT, EngineSection, LocalClusterSpec, find_free_base_port};
+pub use self::standalone::{REDIS_PASSWORD_VARIABLE, StandaloneNode};
 pub use self::state::{ClusterState, NodeEntry};
 pub use self::view::{DigestComparison, NodeStatusView, compare_digests, fetch_member_views};

@@ -14,7 +14,7 @@ use crate::error::CliError;
 /// `api.drain_timeout_ms`, which leaves time to flush to disk after in-flight requests finish.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// The program name (`argv[0]`) that makes this binary run as a node.
-const NODE_PROGRAM_NAME: &str = "sojournd";
+pub(super) const NODE_PROGRAM_NAME: &str = "sojournd";
 
 /// The child process of one node, which may be running or stopped.
 #[derive(Debug)]

@@ -195,7 +195,7 @@ impl LocalCluster {
 }
 
 /// Checks that every node's port is free, so that a conflict produces one clear error before any node starts.
-fn ensure_node_ports_free(state: &ClusterState) -> Result<(), CliError> {
+pub(super) fn ensure_node_ports_free(state: &ClusterState) -> Result<(), CliError> {
     for node in &state.nodes {
         if let Err(error) = std::net::TcpListener::bind(&node.address) {
             return Err(CliError::Usage(format!(

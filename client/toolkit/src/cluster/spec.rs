@@ -62,6 +62,11 @@ pub struct LocalClusterSpec {
     pub engine_config: EngineSection,
     /// Whether nodes enforce role-based access control and a rate limit, and write an audit log.
     pub has_access_control: bool,
+    /// Whether nodes listen on all IPv4 interfaces instead of only on loopback. They still advertise their
+    /// loopback addresses.
+    pub(super) listens_on_all_interfaces: bool,
+    /// The file with the Redis password. `None` lets Redis clients connect without one.
+    pub(super) redis_password_file: Option<PathBuf>,
 }
 
 impl LocalClusterSpec {
@@ -88,6 +93,8 @@ impl LocalClusterSpec {
             redis_base_port: None,
             engine_config: EngineSection::default(),
             has_access_control: false,
+            listens_on_all_interfaces: false,
+            redis_password_file: None,
         })
     }
 
@@ -122,6 +129,14 @@ impl LocalClusterSpec {
         let node_index = self.cluster_state.nodes.iter().position(|other| other.name == node.name)?;
         let port = first_port?.checked_add(u16::try_from(node_index).ok()?)?;
         Some(format!("127.0.0.1:{port}"))
+    }
+
+    /// Returns the address that a node binds in order to be reachable at `loopback_address`.
+    fn listen_address(&self, loopback_address: &str) -> String {
+        match sojourn_net::split_address(loopback_address) {
+            Some((_, port)) if self.listens_on_all_interfaces => format!("0.0.0.0:{port}"),
+            _ => loopback_address.to_owned(),
+        }
     }
 
     /// Returns the path of the file that contains the console password for all nodes.
@@ -178,7 +193,7 @@ impl LocalClusterSpec {
                 cluster_id: self.cluster_state.cluster_id.clone(),
                 name: node.name.clone(),
                 region: node.region.clone(),
-                listen: node.address.clone(),
+                listen: self.listen_address(&node.address),
                 advertise: node.address.clone(),
                 data_dir: self.dir.join("nodes").join(&node.name),
                 bootstrap: is_first,
@@ -195,10 +210,14 @@ impl LocalClusterSpec {
             keys: ClusterKeyConfigSection { cluster_key_file: self.cluster_key_file() },
             api: ApiSection {
                 client_supplied_ids_allowed: true,
-                health_listen: self.http_address(node).unwrap_or_default(),
+                health_listen: self.listen_address(&self.http_address(node).unwrap_or_default()),
                 console_password_file: self.console_password_file(),
             },
-            redis: RedisSection { listen: self.redis_address(node).unwrap_or_default() },
+            redis: RedisSection {
+                listen: self.listen_address(&self.redis_address(node).unwrap_or_default()),
+                allow_plaintext: self.listens_on_all_interfaces,
+                password_file: self.redis_password_file.clone(),
+            },
             engine: self.engine_config,
             access: self.has_access_control.then(|| AccessSection { grants_file: self.grants_file() }),
             audit: self.has_access_control.then(|| AuditSection {
@@ -236,6 +255,10 @@ struct AuditSection {
 #[derive(Serialize)]
 struct RedisSection {
     listen: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    allow_plaintext: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    password_file: Option<PathBuf>,
 }
 
 #[derive(Serialize)]

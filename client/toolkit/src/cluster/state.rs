@@ -29,6 +29,9 @@ pub struct ClusterState {
     pub key_file: PathBuf,
     /// The path of the Unix socket on which a running `sojourn up` accepts commands.
     pub control_socket: PathBuf,
+    /// The proxies through which every node is reached. Empty if nodes are dialed directly.
+    #[serde(skip)]
+    pub(super) proxy_addresses: Vec<String>,
 }
 
 /// The name, region and address of one node.
@@ -103,6 +106,7 @@ impl ClusterState {
             cert_file: tls.cert_path(DEV_CLIENT_NAME),
             key_file: tls.key_path(DEV_CLIENT_NAME),
             control_socket: dir.join("control.sock"),
+            proxy_addresses: Vec::new(),
         }
     }
 
