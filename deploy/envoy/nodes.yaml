@@ -1,6 +1,6 @@
-# Balances gRPC connections across the Sojourn nodes in region eu, for clients that cannot discover nodes
-# themselves. The Rust client library does not need a load balancer. TLS is passed through to preserve mTLS,
-# so each node's certificate must also include the load balancer's host name.
+# Balances gRPC connections (port 7000) and Redis connections (port 6379) across the Sojourn nodes in region eu.
+# The Rust client library discovers nodes itself, and does not need a load balancer. TLS is passed through, so
+# each node's certificate must also include the load balancer's host name.
 static_resources:
   listeners:
     - name: sojourn
@@ -14,6 +14,20 @@ static_resources:
                 cluster: nodes
                 # If a node refuses the connection, try another node.
                 max_connect_attempts: 3
+    - name: redis
+      address: {socket_address: {address: 0.0.0.0, port_value: 6379}}
+      filter_chains:
+        - filters:
+            # Use the TCP proxy. Envoy's Redis proxy shares upstream connections, which breaks the logout rules
+            # that depend on what each connection has read.
+            - name: envoy.filters.network.tcp_proxy
+              typed_config:
+                "@type": type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+                stat_prefix: redis
+                cluster: redis
+                max_connect_attempts: 3
+                # Pooled connections can be idle for hours.
+                idle_timeout: 86400s
   clusters:
     - name: nodes
       # Re-resolve DNS names, because node addresses can change.
@@ -51,4 +65,36 @@ static_resources:
             lb_endpoints:
               - endpoint:
                   address: {socket_address: {address: us-1.example, port_value: 7001}}
+                  health_check_config: {port_value: 7081}
+    # The same nodes and settings as above, with the Redis port.
+    - name: redis
+      type: STRICT_DNS
+      connect_timeout: 3s
+      health_checks:
+        - http_health_check: {path: /readyz}
+          interval: 1s
+          no_traffic_interval: 1s
+          timeout: 1s
+          unhealthy_threshold: 2
+          healthy_threshold: 2
+      close_connections_on_host_health_failure: true
+      common_lb_config: {healthy_panic_threshold: {value: 0}}
+      load_assignment:
+        cluster_name: redis
+        policy: {overprovisioning_factor: 300}
+        endpoints:
+          - lb_endpoints:
+              - endpoint:
+                  address: {socket_address: {address: eu-1.example, port_value: 6379}}
+                  health_check_config: {port_value: 7081}
+              - endpoint:
+                  address: {socket_address: {address: eu-2.example, port_value: 6379}}
+                  health_check_config: {port_value: 7081}
+              - endpoint:
+                  address: {socket_address: {address: eu-3.example, port_value: 6379}}
+                  health_check_config: {port_value: 7081}
+          - priority: 1
+            lb_endpoints:
+              - endpoint:
+                  address: {socket_address: {address: us-1.example, port_value: 6379}}
                   health_check_config: {port_value: 7081}
