@@ -11,6 +11,8 @@ x-node: &node
   depends_on:
     setup: {condition: service_completed_successfully}
   restart: on-failure
+  # Longer than a node's graceful shutdown, which waits up to 5 s for requests and then writes a checkpoint.
+  stop_grace_period: 30s
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -20,7 +22,7 @@ x-node: &node
 x-configuration: &configuration ./sojournd.toml:/etc/sojourn/sojournd.toml:ro
 
 services:
-  # Generates the CA, certificates and cluster key in the shared volume. The HAProxy image includes OpenSSL.
+  # Generates the CA, certificates, cluster key and Redis password in the shared volume. The HAProxy image includes OpenSSL.
   setup:
     image: haproxy:3.2
     user: "0:0"
@@ -111,12 +113,16 @@ services:
       - *configuration
       - {type: volume, source: cluster, target: /var/lib/sojourn, volume: {subpath: ap-3, nocopy: true}}
 
-  # Exposes region eu to gRPC clients on the host at localhost:7000.
+  # Exposes the cluster to clients on the host. Set SOJOURN_BIND to publish these ports on another address.
   haproxy:
     image: haproxy:3.2
-    networks: [eu, us]
-    ports: ["127.0.0.1:7000:7000"]
-    volumes: ["../haproxy/haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
+    networks: [eu, us, ap]
+    ports:
+      - "${SOJOURN_BIND:-127.0.0.1}:7000:7000" # gRPC
+      - "${SOJOURN_BIND:-127.0.0.1}:6381:6381" # Redis, region eu
+      - "${SOJOURN_BIND:-127.0.0.1}:6382:6382" # Redis, region us
+      - "${SOJOURN_BIND:-127.0.0.1}:6383:6383" # Redis, region ap
+    volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
 
   # Attached to every region's network, so that it can still scrape a region during a network partition.
   prometheus:
