@@ -15,6 +15,7 @@ mod demo;
 mod doctor;
 mod export;
 mod kubernetes;
+mod migration;
 mod nodes;
 mod prepare;
 mod size;
@@ -32,7 +33,7 @@ use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
-use self::args::{Cli, Command, ImportCommand};
+use self::args::{Cli, Command, ExportCommand, ImportCommand};
 
 /// The executable name that makes this binary run as a server node instead of the CLI.
 const NODE_BINARY_NAME: &str = "sojournd";
@@ -105,7 +106,8 @@ async fn run_command(cli: Cli, selector: Option<ClusterSelector>, output: &Outpu
         Command::Access(command) => commands::access::run(command, output),
         Command::Audit(command) => commands::audit::run(command, output),
         Command::Keys(command) => commands::keys::run(&resolve_target()?, command, output).await,
-        Command::Import(ImportCommand::Redis(args)) => commands::import_redis::run(args, output).await,
+        Command::Import(ImportCommand::Redis(args)) => migration::import(args, output).await,
+        Command::Export(ExportCommand::Redis(args)) => migration::export(args, output).await,
         Command::Archive(args) => commands::archive::run(&resolve_target()?, args, output).await,
         Command::Explain(args) => commands::explain::run(&resolve_target()?, args, output).await,
         Command::Status(args) => commands::status::run(&resolve_target()?, args, output).await,

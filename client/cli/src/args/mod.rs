@@ -32,7 +32,9 @@ pub(crate) use self::directory::{PolicyArgs, PolicyCommand, PolicySetArgs, Princ
 pub(crate) use self::feed::{ArchiveArgs, ExplainArgs, FeedConnectionArgs, WatchArgs};
 pub(crate) use self::grants::AccessCommand;
 pub(crate) use self::help::build_cli_parser;
-pub(crate) use self::import::{ImportCommand, ImportRedisArgs};
+pub(crate) use self::import::{
+    ExportCommand, ExportRedisArgs, ImportCommand, ImportRedisArgs, MassDeletion, MigrationArgs,
+};
 pub(crate) use self::keys::KeysCommand;
 pub(crate) use self::kubernetes::{
     CheckRedisArgs, ClientSecret, ConfigurePodArgs, KubernetesCommand, PodArgs, PreStopArgs, SecretsArgs,
@@ -124,6 +126,9 @@ pub(crate) enum Command {
     /// Migrate sessions from Redis.
     #[command(subcommand)]
     Import(ImportCommand),
+    /// Migrate sessions back to Redis.
+    #[command(subcommand)]
+    Export(ExportCommand),
     /// Stream a namespace's session events.
     Watch(WatchArgs),
     /// Write the final contents of ended sessions to files.

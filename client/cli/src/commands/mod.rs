@@ -7,7 +7,6 @@ pub(crate) mod completions;
 pub(crate) mod context;
 pub(crate) mod explain;
 mod feed;
-pub(crate) mod import_redis;
 pub(crate) mod keys;
 pub(crate) mod layout;
 mod levels;

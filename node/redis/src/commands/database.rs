@@ -1,4 +1,5 @@
-//! Commands that operate on a whole database: `KEYS`, `SCAN`, `DBSIZE`, `FLUSHDB` and `FLUSHALL`.
+//! Commands that operate on a whole database: `KEYS`, `SCAN`, `DBSIZE`, `FLUSHDB`, `FLUSHALL` and
+//! `SOJOURN.LISTED`.
 
 use sojourn_model::session::Key;
 use sojourn_service::access::Role;
@@ -40,6 +41,7 @@ impl ClientContext {
                     .key_count();
                 Ok(Reply::Integer(i64::try_from(keys).unwrap_or(i64::MAX)))
             }
+            "sojourn.listed" => self.run_listed_command(args[1]).await,
             "script" => self.run_script_cache_command(args).await,
             "info" => self.run_info_command(&args[1..]).await,
             _ if !are_valid_flush_options(&args[1..]) => fail_with_reply(SYNTAX_ERROR),
@@ -65,6 +67,18 @@ impl ClientContext {
         )
         .await?;
         Ok(Reply::OK)
+    }
+
+    /// Runs `SOJOURN.LISTED prefix`. The reply says whether the prefix is listed, and how many keys of the
+    /// database `SCAN` cannot return because their names are not stored.
+    async fn run_listed_command(&self, prefix: &[u8]) -> CommandResult {
+        let permit = self.acquire_permit("SOJOURN.LISTED", Role::Export)?;
+        let count = self.server_state.key_service.count_keys(&permit);
+        let counted = SessionRequestService::run_audited(&permit, count).await?;
+        Ok(Reply::Array(vec![
+            Reply::Integer(self.server_state.key_rules.stores_all_key_names_with_prefix(prefix).into()),
+            Reply::Integer(i64::try_from(counted.keys_without_stored_name).unwrap_or(i64::MAX)),
+        ]))
     }
 
     async fn run_keys_command(&self, pattern: &[u8]) -> CommandResult {

@@ -6,6 +6,7 @@ mod hashes;
 mod info;
 mod introspection;
 mod keys;
+mod migration;
 mod multi;
 mod pubsub;
 mod scripts;

@@ -11,7 +11,7 @@ use sojourn_service::service::keys::RedisKeyAccessMode;
 
 use self::KeyPositions::{AllArguments, FirstArgument, KeyValuePairs};
 use super::arguments::{escape_for_error_message, wrong_arity_error};
-use super::{Args, KeyCommandResult, hashes, keys, sets, strings};
+use super::{Args, KeyCommandResult, hashes, keys, migration, sets, strings};
 use crate::error::{CommandResult, fail_with_reply};
 use crate::keyspace::Transaction;
 
@@ -112,6 +112,9 @@ pub(crate) static COMMANDS: &[CommandSpec] = &[
     CommandSpec { name: "client", arity: -2, kind: CommandKind::ConnectionOrServer },
     CommandSpec { name: "command", arity: -1, kind: CommandKind::ConnectionOrServer },
     CommandSpec { name: "config", arity: -2, kind: CommandKind::ConnectionOrServer },
+    key_command_spec("sojourn.inspect", 2, READ_ACCESS, FirstArgument, migration::inspect),
+    key_command_spec("sojourn.cas", -4, WRITE_ACCESS, FirstArgument, migration::compare_and_set),
+    CommandSpec { name: "sojourn.listed", arity: 2, kind: CommandKind::DatabaseWide },
 ];
 
 pub(crate) struct CommandSpec {

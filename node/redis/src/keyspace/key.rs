@@ -125,6 +125,16 @@ impl<'r> KeyInTransaction<'r> {
         self.content.as_ref()
     }
 
+    /// Returns the key's status at the start of the transaction.
+    pub(crate) fn stored_status(&self) -> RedisKeyStatus {
+        self.stored_state.status
+    }
+
+    /// Returns the key's generation at the start of the transaction.
+    pub(crate) fn stored_generation(&self) -> RedisKeyGeneration {
+        self.stored_state.generation
+    }
+
     pub(crate) fn exists(&self) -> bool {
         self.content.is_some()
     }
@@ -306,6 +316,47 @@ impl<'r> KeyInTransaction<'r> {
         self.pending_changes.is_content_fully_replaced = true;
         self.content = Some(content);
         self.set_expiry(expires_at_ms);
+    }
+
+    /// Replaces the key's content with content of any type. An existing key keeps its TTL. Only the fields or
+    /// members that differ are written, so that concurrent changes to the others in another region survive.
+    pub(crate) fn replace_content(&mut self, content: KeyContent<'r>) -> CommandResult<()> {
+        self.check_content_size(&content)?;
+        let changes = &mut self.pending_changes;
+        match (&self.content, &content) {
+            (Some(KeyContent::String(_)), KeyContent::String(_)) => {}
+            (Some(KeyContent::Hash(old)), KeyContent::Hash(new)) => {
+                let differing =
+                    old.keys().chain(new.keys()).filter(|field| old.get(*field) != new.get(*field));
+                changes
+                    .changed_fields_or_members
+                    .extend(differing.map(|field| Bytes::copy_from_slice(field)));
+            }
+            (Some(KeyContent::Set(old)), KeyContent::Set(new)) => {
+                changes.changed_fields_or_members.extend(old.symmetric_difference(new).cloned());
+            }
+            _ => changes.is_content_fully_replaced = true,
+        }
+        self.prepare_for_content_write();
+        self.content = Some(content);
+        Ok(())
+    }
+
+    fn check_content_size(&self, content: &KeyContent<'_>) -> CommandResult<()> {
+        let limits = self.request_context.limits;
+        match content {
+            KeyContent::String(value) => self.check_string_size(value.len()),
+            KeyContent::Hash(fields) => {
+                let longest = fields.values().map(|value| value.len()).max().unwrap_or(0);
+                check_size_limit("a hash field value", longest, limits.value_bytes_max, "bytes")?;
+                check_size_limit("a hash", content.size_bytes(), limits.content_bytes_max, "bytes")?;
+                check_size_limit("a hash", fields.len(), limits.hash_fields_max, "fields")
+            }
+            KeyContent::Set(members) => {
+                check_size_limit("a set", content.size_bytes(), limits.content_bytes_max, "bytes")?;
+                check_size_limit("a set", members.len(), limits.set_members_max, "members")
+            }
+        }
     }
 
     fn take_content(&mut self) -> Option<KeyContent<'r>> {
