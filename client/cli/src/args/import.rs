@@ -70,7 +70,7 @@ pub(crate) struct MigrationArgs {
     /// Copy only keys that start with this prefix.
     #[arg(long, value_name = "TEXT")]
     pub(crate) prefix: String,
-    /// Database number on both sides [default: that of each URL, or else the source's, or else 0].
+    /// Database number on both sides [default: that of each URL, or else that of Redis, or else 0].
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i64).range(0..16))]
     pub(crate) database: Option<i64>,
     /// Keep running and copy new changes and deletions, pausing this long between passes.

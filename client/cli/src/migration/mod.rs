@@ -147,12 +147,12 @@ fn connect(
         ca: args.to_ca.as_deref(),
         cert_and_key: args.to_cert.as_deref().zip(args.to_key.as_deref()),
     };
-    let from = Endpoint::new(&from, args.database, 0)?;
-    let to = Endpoint::new(&to, args.database, from.settings.db())?;
     let (redis, sojourn, redis_kind) = match source {
         Side::Redis => (from, to, StoreKind::RedisSource),
         Side::Sojourn => (to, from, StoreKind::RedisTarget),
     };
+    let redis = Endpoint::new(&redis, args.database, 0)?;
+    let sojourn = Endpoint::new(&sojourn, args.database, redis.settings.db())?;
     let mut binding = Binding {
         addresses: Pair([redis.address.to_string(), sojourn.address.to_string()]),
         databases: Pair([redis.settings.db(), sojourn.settings.db()]),

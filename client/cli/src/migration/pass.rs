@@ -96,7 +96,7 @@ impl Pass<'_, '_> {
             records.filter(|(_, record)| needs_visit(record)).map(|(key, _)| key.clone()).collect();
         self.visited.extend(known.iter().cloned());
         self.sync_keys(&known, true)?;
-        if self.migration.args.mass_deletion.is_none() && !self.migration.args.overwrite {
+        if self.migration.args.mass_deletion.is_none() {
             self.with_reconnects(Self::check_for_mass_deletion)?;
         }
         let deferred = std::mem::take(&mut self.deferred);
@@ -138,6 +138,9 @@ impl Pass<'_, '_> {
 
     fn check_for_mass_deletion(&mut self) -> MigrationResult<()> {
         for ((side, address), tally) in self.tallies.iter().filter(|(_, tally)| tally.lost > 0) {
+            if self.migration.args.overwrite && *side != self.migration.source {
+                continue;
+            }
             // A flush during the pass hits only the keys that were read after it, so sample the earlier ones.
             let sample = &tally.remaining[..tally.remaining.len().min(KEYS_PER_BATCH)];
             let snapshots = self.migration.stores[*side].read(sample)?;
