@@ -141,7 +141,6 @@ class Machine:
             # The file is sparse. On a small disk, `sojourn doctor` would report low disk space.
             shell(f"truncate --size 8G {image}; mkfs.ext4 -q -T largefile -J size=4 {image}")
             shell(f"mount -o loop {image} {target}")
-            shell(f"rmdir {target}/lost+found")
         else:
             print(f"This host has no loop devices, so the disk of {self.name} is a tmpfs.")
             shell(f"mount -t tmpfs -o size=8G tmpfs {target}")

@@ -236,7 +236,8 @@ fn check_no_unrelated_files(path: &Path) -> Result<(), StoreError> {
     }
     for entry in fs::read_dir(path).map_err(io_error_mapper("listing the data directory"))? {
         let name = entry.map_err(io_error_mapper("listing the data directory"))?.file_name();
-        if name != LOCK_FILE && name != DATABASE_POINTER_TEMP_FILE {
+        // The root of a new ext4 file system contains `lost+found`.
+        if name != LOCK_FILE && name != DATABASE_POINTER_TEMP_FILE && name != "lost+found" {
             let detail = format!(
                 "{} contains {name:?} but no {DATABASE_POINTER_FILE} file, so it is not a Sojourn data directory; use an \
                  existing data directory or an empty directory",
