@@ -48,8 +48,11 @@ fn write_disk_probe_file(data_dir: &Path) -> io::Result<()> {
 #[cfg(unix)]
 pub(crate) fn restart_process() -> io::Error {
     use std::os::unix::process::CommandExt;
+    let mut arguments = std::env::args_os();
+    // Keep the process name, because the `sojourn` binary runs as a node only under the name `sojournd`.
+    let name = arguments.next().unwrap_or_default();
     match std::env::current_exe() {
-        Ok(program) => std::process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
+        Ok(program) => std::process::Command::new(program).arg0(name).args(arguments).exec(),
         Err(error) => error,
     }
 }
