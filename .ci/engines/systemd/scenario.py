@@ -6,7 +6,16 @@ import sys
 import time
 from pathlib import Path
 
-from machines import HOME, Machine, block, create_network, in_parallel, retry, shell, wait_until
+from machines import (
+    HOME,
+    Machine,
+    block,
+    create_network,
+    in_parallel,
+    retry,
+    shell,
+    wait_until,
+)
 
 CONFIG = "/etc/sojourn/sojournd.toml"
 SOJOURND = f"sojournd --config {CONFIG}"

@@ -8,21 +8,25 @@ use sojourn_docs::{CodeBlock, PROGRAMS, Page, documented_commands, read_all_page
 
 /// Third-party tools that the documentation may use unchecked, because CI has no multi-machine cluster to run
 /// them against.
-const SYSTEM_PROGRAMS: [&str; 10] = [
+const SYSTEM_PROGRAMS: [&str; 13] = [
     "curl",
     "docker",
     "git",
+    "helm",
     "kubectl",
     "openssl",
     "redis-benchmark",
     "redis-cli",
     "scp",
+    "sha256sum",
     "ssh",
     "systemctl",
+    "tar",
 ];
 
 /// The scripts in `deploy/` and `.ci/` that CI runs or checks.
-const CI_CHECKED_SCRIPTS: [&str; 6] = ["build", "drill", "drill-alerts", "drill-growth", "run", "scale-in"];
+const CI_CHECKED_SCRIPTS: [&str; 7] =
+    ["build", "drill", "drill-alerts", "drill-growth", "release", "run", "scale-in"];
 
 /// TOML sections in the documentation that are not part of the node configuration.
 const NON_CONFIG_SECTIONS: [&str; 5] = ["dependencies", "fault", "grant", "limit", "quota"];

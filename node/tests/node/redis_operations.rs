@@ -71,6 +71,8 @@ async fn ready_node_reports_itself_as_master_and_drained_node_disconnects_client
     let drain = NodeChange { node: "eu-2".into(), action: NodeAction::Drain.into(), ..Default::default() };
     wait_until("draining", || async { cluster.clone().change_nodes(drain.clone()).await.is_ok() }).await;
     assert_eq!(read_until_closed(&mut established).await, "");
+    assert!(TcpStream::connect(&addresses[1]).await.is_err(), "the port must close before the connections");
+    wait_until("the port reopens", async || TcpStream::connect(&addresses[1]).await.is_ok()).await;
     let mut drained = RedisClient::connect(&addresses[1]).await;
     drained
         .assert_replies(&[

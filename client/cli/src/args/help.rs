@@ -33,7 +33,7 @@ const VISIBLE_CLUSTER_FLAGS_BY_COMMAND: [(&str, &[&str]); 22] = [
     ("node restart", LOCAL_CLUSTER_FLAGS),
     ("node list", LOCAL_CLUSTER_FLAGS),
     ("context", &[]),
-    ("context add", &["endpoints", "ca", "cert", "key"]),
+    ("context add", &["endpoints", "ca", "cert", "key", "proxied"]),
     ("demo", &[]),
     ("prepare", &[]),
     ("size", &[]),
