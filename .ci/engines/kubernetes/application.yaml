@@ -18,6 +18,8 @@ spec:
         - name: REDIS_URL
           valueFrom:
             secretKeyRef: {name: sojourn-client-shop, key: redis-url}
+      resources:
+        requests: {cpu: 300m}
       readinessProbe:
         tcpSocket: {port: 8080}
         periodSeconds: 1
