@@ -92,7 +92,7 @@ pub const METHOD_ROLES: &[(&str, Option<Role>)] = &[
 
 /// The gRPC methods and Redis commands that are written to the audit log. An `Update` is audited only if it
 /// logs a user in or out.
-const AUDITED_METHODS: [&str; 14] = [
+const AUDITED_METHODS: [&str; 15] = [
     "Create",
     "Update",
     "Rotate",
@@ -107,6 +107,7 @@ const AUDITED_METHODS: [&str; 14] = [
     "SetLogFilter",
     "KEYS",
     "SCAN",
+    "SOJOURN.LISTED",
 ];
 
 /// Returns the method name without its service prefix if the method is audited, and `None` otherwise.
