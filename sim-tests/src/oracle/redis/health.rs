@@ -102,7 +102,8 @@ impl ClusterHealthHistory {
                 region.record_effect_of_fault(index, planned, span, plan);
             }
         }
-        for (node, impairment, span) in node_outage_spans(events) {
+        for (node, impairment, span) in node_outage_spans(events).into_iter().chain(empty_disk_spans(history))
+        {
             // The region of an added node is not recorded, so charge its outages to every region that gained
             // nodes.
             let is_added = node.0 >= plan.shape.initial_node_count();
@@ -287,7 +288,7 @@ impl RegionHealth {
     /// A forwarded command is concurrent with the first commands that the region commits itself.
     fn period_without_replicas(&self, history: &RedisHistory) -> Option<TimeSpan> {
         let first_served_us =
-            self.initial_nodes.iter().filter_map(|node| history.first_partition_served_us.get(node)).min()?;
+            self.initial_nodes.iter().filter_map(|node| history.next_partition_served_us(*node, 0)).min()?;
         Some(TimeSpan { from_us: 0, until_us: first_served_us + LAYOUT_PROPAGATION_US_MAX })
     }
 
@@ -340,6 +341,16 @@ fn fault_spans<'a>(plan: &'a Plan, events: &[(u64, RunEvent)]) -> Vec<(&'a Plann
         Some((plan.faults.get(*fault)?, TimeSpan { from_us: *at_us, until_us: end_us(*fault) }))
     };
     events.iter().filter_map(span).collect()
+}
+
+/// Returns the periods in which each node had lost its disk, and was not yet a replica again. Such a node
+/// can be ready, but only forwards commands.
+fn empty_disk_spans(history: &RedisHistory) -> impl Iterator<Item = (NodeId, RegionImpairment, TimeSpan)> {
+    history.cluster_events.iter().filter_map(|&(from_us, ref event)| {
+        let RunEvent::DiskDataLost { node, loss: DiskLoss::WholeDisk } = *event else { return None };
+        let until_us = history.next_partition_served_us(node, from_us).unwrap_or(END_OF_TIME.at_us);
+        Some((node, RegionImpairment::IncompleteReplica(Some(node)), TimeSpan { from_us, until_us }))
+    })
 }
 
 /// Returns the periods in which each node was out of service or removed.

@@ -92,14 +92,19 @@ pub(crate) struct RedisHistory {
     /// When each node first reported that no partitions were being moved between nodes, in microseconds.
     /// Reports from before the fault injection phase are ignored.
     initial_rebalancing_end_us: BTreeMap<NodeId, u64>,
-    /// When each node first reported that it serves a partition, in microseconds.
-    first_partition_served_us: BTreeMap<NodeId, u64>,
+    /// The times at which each node reported that it serves a partition, in microseconds and in order.
+    partition_served_times_us: BTreeMap<NodeId, Vec<u64>>,
     last_event_sequence_number: u64,
     has_chaos_phase_started: bool,
     is_in_replica_comparison_phase: bool,
 }
 
 impl RedisHistory {
+    /// Returns the first time, at or after `from_us`, at which `node` reported that it serves a partition.
+    fn next_partition_served_us(&self, node: NodeId, from_us: u64) -> Option<u64> {
+        self.partition_served_times_us.get(&node)?.iter().copied().find(|at_us| *at_us >= from_us)
+    }
+
     pub(super) fn record_event(&mut self, at_us: u64, event: &RunEvent) {
         self.last_event_sequence_number += 1;
         let now = EventTime { event_sequence_number: self.last_event_sequence_number, at_us };
@@ -115,7 +120,7 @@ impl RedisHistory {
                     *layout_ready_us = at_us.min(*layout_ready_us);
                 }
                 if !sample.digests_by_partition.is_empty() {
-                    self.first_partition_served_us.entry(*node).or_insert(at_us);
+                    self.partition_served_times_us.entry(*node).or_default().push(at_us);
                 }
             }
             RunEvent::RedisRequestSent(request) => {
