@@ -45,7 +45,7 @@ mod raw_grpc;
 mod read_and_touch;
 mod receipts;
 mod recovery;
-mod redis_disconnect;
+mod redis_node_changes;
 mod regions;
 mod removed_certificate;
 mod rolling_restart;

@@ -67,7 +67,7 @@ impl Connection {
         let reply = if matches!(command.name, "sentinel" | "role") {
             self.run_command(command, &parts).await
         } else {
-            service.forward_if_drained(self.run_command(command, &parts)).await
+            service.run_with_forwarding(self.run_command(command, &parts)).await
         };
         let reply = reply.unwrap_or_else(|error| error);
         if self.client_context.server_state.must_disconnect_instead_of(&reply) {

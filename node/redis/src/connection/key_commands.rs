@@ -276,7 +276,7 @@ fn spawn_key_command(
         let watched = WatchedKeyVersions::new();
         let outcome = shared
             .key_service
-            .forward_if_drained(task_client.run_transaction(
+            .run_with_forwarding(task_client.run_transaction(
                 &permit,
                 names,
                 (key_command.access, wait),

@@ -75,7 +75,9 @@ impl RequestCoordinator {
     /// The node is starting or shutting down, or its clock cannot be trusted.
     pub fn check_ready(&self) -> Result<(), Failure> {
         self.wall_clock_ms_if_node_ready().map(drop).or_else(|not_ready| {
-            self.remote_reader_if_drained().ok_or(not_ready)?;
+            if !self.may_forward_while_drained() {
+                return Err(not_ready);
+            }
             self.engine.trusted_wall_ms()?;
             Ok(())
         })

@@ -10,13 +10,13 @@
 //! | `owner`, `locks` | Run those operations on the owner. |
 //! | `write` | Authorizes, applies and acknowledges writes, for both `attempt` and `owner`. |
 //! | `record`, `limits`, `name` | The handler's view of a key, the key limits, and the mapping to session IDs. |
-//! | `drained` | Forwards commands while a drained node closes its connections. |
+//! | `forwarding` | Runs commands on a new or drained node, which has no partitions. |
 //! | `format`, `legacy` | Compatibility with the previous release's data and nodes. |
 //! | `scan`, `statistics`, `maintenance` | Operations on whole databases. |
 
 mod attempt;
-mod drained;
 mod format;
+mod forwarding;
 mod key_state;
 mod legacy;
 mod limits;
@@ -163,7 +163,7 @@ impl RedisKeyService {
         self.coordinator.readiness.watch()
     }
 
-    /// Returns an error if this node can neither serve nor [forward](Self::forward_if_drained) the current
+    /// Returns an error if this node can neither serve nor [forward](Self::run_with_forwarding) the current
     /// request.
     pub fn check_ready(&self) -> Result<(), Failure> {
         self.coordinator.check_ready()

@@ -1,4 +1,4 @@
-//! Keeps Redis commands working on a drained node until its connections have closed.
+//! Keeps Redis commands working on a new node, and on a drained node until its connections have closed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,7 +9,7 @@ use sojourn_base::status::Failure;
 use sojourn_model::session::Key;
 
 use super::RedisKeyService;
-use crate::coordinator::{RemoteRecordReader, with_forwarding};
+use crate::coordinator::{Forwarding, RemoteRecordReader, with_forwarding};
 
 impl RedisKeyService {
     /// Sets whether the front end has admitted clients: it is accepting them on a ready node, or is still
@@ -29,14 +29,14 @@ impl RedisKeyService {
         self.has_admitted_clients.load(Ordering::Relaxed) && self.coordinator.is_drained()
     }
 
-    /// Runs a client's `command`. If the node is drained and still has admitted clients, the command is
-    /// forwarded to the owners of its keys instead of being rejected.
-    pub fn forward_if_drained<F: Future>(
+    /// Runs a client's `command`. A node without partitions then reads logouts and policies from another
+    /// node. A drained node that still has admitted clients forwards the command instead of rejecting it.
+    pub fn run_with_forwarding<F: Future>(
         self: &Arc<Self>,
         command: F,
     ) -> impl Future<Output = F::Output> + use<F> {
-        let has_clients = self.has_admitted_clients.load(Ordering::Relaxed);
-        with_forwarding(has_clients.then(|| self.clone() as Arc<dyn RemoteRecordReader>), command)
+        let is_admitted_if_drained = self.has_admitted_clients.load(Ordering::Relaxed);
+        with_forwarding(Forwarding { reader: self.clone(), is_admitted_if_drained }, command)
     }
 }
 

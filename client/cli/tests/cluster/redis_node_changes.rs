@@ -1,4 +1,4 @@
-//! Tests how a node that is drained, removed or stopped disconnects its Redis clients.
+//! Tests the Redis clients of a node that joins the cluster, or is drained, removed or stopped.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::block_in_place;
 
-use crate::extra_node::ExtraNode;
+use crate::extra_node::{ExtraNode, is_extra_node_serving, write_cluster_certificates};
 use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -186,4 +186,40 @@ async fn drained_node_respects_global_logout_and_then_steers_clients_away() {
 
     block_in_place(|| cluster.cli_ok(&["node", "drain", "eu-3", "--undo", "--yes"]));
     assert_eq!(RedisConnection::open_when_ready(ADDRESS).await.run(&["SET key value"]).await, ["+OK"]);
+}
+
+/// A new node is ready before it has synced the global partition, which contains the global logouts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn joining_node_respects_earlier_global_logout() {
+    const ADDRESS: &str = "127.0.0.1:24417";
+    const NEW_NODE_ADDRESS: &str = "127.0.0.1:24418";
+    let data = tempfile::tempdir().unwrap();
+    write_cluster_certificates(&data.path().join("tls"));
+    let cluster = Cluster::start_in(data, "eu", 3);
+    let _node = enable_redis(&cluster, "eu-3", ADDRESS).await;
+    let mut connection = RedisConnection::open_when_ready(ADDRESS).await;
+    let key = |user: &str| format!("sess:{user}{:029}", 0);
+    for user in ["ada", "bob"] {
+        let login = format!(r#"SET {} '{{"passport":{{"user":"{user}"}}}}' EX 600"#, key(user));
+        assert_eq!(connection.run(&[&login]).await, ["+OK"]);
+    }
+    let client = cluster.client("eu").await;
+    client.end_all_sessions("redis", "ada").wait_all_regions().await.unwrap();
+
+    let _new_node = ExtraNode::start_with(&cluster, "127.0.0.1:24419", |mut config| {
+        let redis = config.entry("redis").or_insert_with(|| toml::Table::new().into());
+        redis.as_table_mut().unwrap().insert("listen".into(), NEW_NODE_ADDRESS.into());
+        config
+    });
+    let mut connection = RedisConnection::open_when_ready(NEW_NODE_ADDRESS).await;
+    let [ada, bob] = ["ada", "bob"].map(|user| format!("EXISTS {}", key(user)));
+    let started = Instant::now();
+    loop {
+        let has_joined = is_extra_node_serving(&client).await;
+        assert_eq!(connection.run(&[&ada, &bob]).await, [":0", ":1"]);
+        if has_joined {
+            break;
+        }
+        assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for the node to get partitions");
+    }
 }

@@ -1,9 +1,10 @@
-//! Lets a drained node run Redis commands for the moment that its connections need to close.
+//! Lets a node without partitions run Redis commands: a new node until a layout includes it, and a drained
+//! node for the moment that its connections need to close.
 //!
-//! Redis keys are read and written at their owners, so a node without partitions can still run commands. But
-//! it no longer receives the global partition, and its own copy could miss a global logout. These commands
-//! therefore read policy and principal records from another node. Only requests that run inside
-//! [`with_forwarding`] are admitted. gRPC clients retry at another node instead.
+//! Redis keys are read and written at their owners, so such a node can still run commands. But its copy of
+//! the global partition is not current, and could miss a global logout. Commands that run inside
+//! [`with_forwarding`] therefore read policy and principal records from another node. gRPC requests do not
+//! need this, because a replica checks their sessions.
 
 use std::sync::Arc;
 
@@ -18,7 +19,14 @@ use super::progress::LoadedRecords;
 use super::{AttemptError, AttemptResult, RequestCoordinator, ResumableRequestState, WaitReason};
 
 tokio::task_local! {
-    static REMOTE_READER: Option<Arc<dyn RemoteRecordReader>>;
+    static FORWARDING: Forwarding;
+}
+
+/// What one Redis command needs to run on a node without partitions.
+pub(crate) struct Forwarding {
+    pub(crate) reader: Arc<dyn RemoteRecordReader>,
+    /// Whether the command is admitted even if this node is drained.
+    pub(crate) is_admitted_if_drained: bool,
 }
 
 /// Reads records that this node does not store.
@@ -28,12 +36,12 @@ pub(crate) trait RemoteRecordReader: Send + Sync {
     async fn read_remote_record(&self, key: Key) -> Result<Bytes, Failure>;
 }
 
-/// Runs `request`. If there is a `reader`, the request is admitted even if this node is drained.
+/// Runs `request` with `forwarding` in effect.
 pub(crate) fn with_forwarding<F: Future>(
-    reader: Option<Arc<dyn RemoteRecordReader>>,
+    forwarding: Forwarding,
     request: F,
 ) -> impl Future<Output = F::Output> {
-    REMOTE_READER.scope(reader, request)
+    FORWARDING.scope(forwarding, request)
 }
 
 impl RequestCoordinator {
@@ -45,21 +53,29 @@ impl RequestCoordinator {
             && !membership.serves_traffic(me)
     }
 
-    /// Returns the current request's reader if this node is drained and may forward the request.
-    pub(super) fn remote_reader_if_drained(&self) -> Option<Arc<dyn RemoteRecordReader>> {
-        if self.readiness.is_ready() {
-            return None;
-        }
-        REMOTE_READER.try_with(Clone::clone).ok().flatten().filter(|_| self.is_drained())
+    /// Returns whether this node is drained and may forward the current request.
+    pub(super) fn may_forward_while_drained(&self) -> bool {
+        !self.readiness.is_ready()
+            && FORWARDING.try_with(|forwarding| forwarding.is_admitted_if_drained).unwrap_or(false)
+            && self.is_drained()
     }
 
-    /// Runs an `attempt` that reads only policy and principal records. A drained node reads them from another
-    /// node.
+    /// Returns the current request's reader if this node's copy of the global partition is not current.
+    fn remote_reader_if_needed(&self) -> Option<Arc<dyn RemoteRecordReader>> {
+        // A layout includes a node only once that node has synced the global partition.
+        if self.router.serves_partition(self.policy_and_principal_partition()) {
+            return None;
+        }
+        FORWARDING.try_with(|forwarding| forwarding.reader.clone()).ok()
+    }
+
+    /// Runs an `attempt` that reads only policy and principal records. A node without partitions reads them
+    /// from another node.
     pub(super) async fn run_with_current_global_records<T>(
         &self,
         attempt: impl Fn(&ResumableRequestState) -> AttemptResult<T>,
     ) -> Result<T, Failure> {
-        match self.remote_reader_if_drained() {
+        match self.remote_reader_if_needed() {
             None => self.run_request_with_default_deadline(attempt).await,
             Some(reader) => Box::pin(run_with_remote_records(&*reader, attempt)).await,
         }
@@ -81,7 +97,7 @@ async fn run_with_remote_records<T>(
             Err(AttemptError::MustWait(WaitReason::PolicyOrPrincipalLoad(key))) => key,
             // Evicting a session over its user's limit would write to the global partition.
             Err(AttemptError::MustWait(_)) => {
-                return Err(Failure::new(Reason::NotReady, "this node is drained"));
+                return Err(Failure::new(Reason::NotReady, "this node is joining the cluster or is drained"));
             }
         };
         let state = reader.read_remote_record(key).await?;
