@@ -40,8 +40,8 @@ impl ReplicationCore {
     /// local copy is deleted.
     pub(super) fn advance_handover(&mut self, context: &mut EventContext<'_>) {
         let unassigned = self.vectors_of_moved_partitions(context.local_state);
-        for (id, peer) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
-            let vectors = self.partitions_where_peer_is_behind(*id, peer, &unassigned);
+        for (id, _) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
+            let vectors = self.partitions_where_peer_is_behind(*id, &unassigned, context.local_state);
             if !vectors.is_empty() {
                 context.send_message(*id, PeerControlMessage::Vectors { vectors, reply_wanted: true });
             }
@@ -58,18 +58,18 @@ impl ReplicationCore {
         stored.map(|partition| (partition, local_state.vector(partition))).collect()
     }
 
+    /// Returns the partitions that replica `id` has yet to confirm. This must use the same condition as
+    /// [`Self::is_handover_confirmed`], which also counts entries after a gap. Otherwise, the handover would
+    /// wait for a confirmation that this node never requests.
     fn partitions_where_peer_is_behind(
         &self,
         id: ReplicaId,
-        peer: &super::Peer,
         unassigned: &PartitionVectors,
+        local_state: &dyn LocalStorageView,
     ) -> PartitionVectors {
-        let is_unconfirmed = |(partition, vector): &(&_, &sojourn_model::session::VersionVector)| {
-            let confirmed_seq = |origin| {
-                peer.applied_version_vectors.get(*partition).map_or(0, |confirmed| confirmed.get(origin))
-            };
-            let covered = vector.dots.iter().all(|(origin, seq)| confirmed_seq(origin) >= *seq);
-            self.topology.is_replica_of(id, **partition) && !covered
+        let is_unconfirmed = |(partition, _): &(&Partition, &sojourn_model::session::VersionVector)| {
+            self.topology.is_replica_of(id, **partition)
+                && !self.is_peer_known_to_have_entries(id, **partition, &local_state.seen(**partition))
         };
         unassigned
             .iter()

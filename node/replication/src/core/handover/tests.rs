@@ -94,3 +94,19 @@ fn transfers_unlogged_changes_before_release() {
     net.run_for(RELEASE_DELAY * 2);
     assert_eq!(net.nodes[&3].released_partitions, [PARTITION]);
 }
+
+#[test]
+fn entry_after_a_gap_is_confirmed() {
+    let mut net = cluster_before_handover(4);
+    apply_layout_to_all(&mut net, &layout_without_node_3());
+    net.run_for(RELEASE_DELAY / 4);
+    net.write(1, 0, 10);
+    net.write(1, 0, 10);
+    net.deliver_all();
+    // Node 3 is no longer a replica, so the entry before this late one never arrives.
+    let late_entry = net.nodes[&1].engine.entry(PARTITION, origin(1), 3);
+    net.nodes.get_mut(&3).unwrap().engine.insert(late_entry);
+    assert_eq!(handover_progress(&net, 3).unconfirmed, 1);
+    net.run_for(RELEASE_DELAY / 2);
+    assert_eq!(handover_progress(&net, 3), HandoverProgress { partitions: 1, unconfirmed: 0 });
+}
