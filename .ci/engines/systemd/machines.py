@@ -98,7 +98,7 @@ class Machine:
             *("--register=no", "--keep-unit", "--resolv-conf=off", "--link-journal=no", "--console=pipe"),
             f"--network-namespace-path=/run/netns/{self.name}",
         ]
-        # Each systemd needs a cgroup subtree of its own.
+        # Each systemd needs its own cgroup subtree.
         join_cgroup = f"""
             for cgroup in /sys/fs/cgroup/{{systemd,unified}}/{self.name}; do
               [ ! -d "${{cgroup%/*}}" ] || {{ mkdir "$cgroup"; echo $$ >"$cgroup/cgroup.procs"; }}

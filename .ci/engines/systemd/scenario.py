@@ -196,7 +196,7 @@ def upgrade(machine):
 
 
 def check_upgrade(plain, with_disk):
-    """Each machine is a cluster of its own, so it cannot restore lost data from a peer."""
+    """Each machine is a separate cluster, so it cannot restore lost data from a peer."""
     machines = [plain, with_disk]
     shell("sojourn prepare old " + " ".join(f"eu/{machine.name}={machine.host}" for machine in machines))
     in_parallel(start_previous_release, machines)
