@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import itertools
 import secrets
+from contextlib import suppress
 
-from checks import expect, wait_until
-from resp import Client, Command, Error
-from servers import Cluster
+from checks import expect, require, wait_until
+from resp import Client, Command, Error, Reply
+from servers import Cluster, Node
 
 KEYS = 30
+SCRIPT_ITERATIONS = 1_000_000
+SLOWLY_INCREMENT_EACH = """for _ = 1, tonumber(ARGV[1]) do end
+local results = {} for i, key in ipairs(KEYS) do results[i] = redis.call('incr', key) end return results"""
 
 
 def session_keys() -> list[str]:
@@ -60,3 +65,60 @@ def thawed_node_serves_nothing_stale(cluster: Cluster) -> None:
                 expect(reply, expected, "read at the thawed node")
         cluster.settle()
         expect(reader("MGET", *keys), [None, b"new"] * (KEYS // 2), "reads once the node has caught up")
+
+
+def replies_until_closed(client: Client, count: int) -> list[Reply]:
+    replies = []
+    with suppress(ConnectionError):
+        while len(replies) < count:
+            replies.append(client.read())
+    return replies
+
+
+def counter_keys(count: int) -> list[str]:
+    return [f"count:{secrets.token_hex(8)}" for _ in range(count)]
+
+
+def check_increments(first: list[Reply], second: list[Reply], what: str) -> int:
+    """Checks the keys that had both of their increments acknowledged, and returns their number."""
+    pairs = [pair for pair in zip(first, second, strict=False) if all(isinstance(reply, int) for reply in pair)]
+    for pair in pairs:
+        expect(sorted(pair), [1, 2], f"two acknowledged increments ({what})")
+    return len(pairs)
+
+
+def freeze_before_replication(frozen: Node, other: Node) -> int:
+    keys = counter_keys(300)
+    with frozen.connect() as client, other.connect() as rival:
+        client.send([("INCR", key) for key in keys])
+        # The first reply shows that the other commands are in flight.
+        first = replies_until_closed(client, 1)
+        with frozen.frozen():
+            rival.send([("INCR", key) for key in keys])
+            second = replies_until_closed(rival, len(keys))
+        first += replies_until_closed(client, len(keys) - 1)
+    return check_increments(first, second, "owner frozen before replication")
+
+
+def freeze_before_commit(frozen: Node, other: Node) -> int:
+    keys = counter_keys(KEYS)
+    with other.connect() as client, other.connect() as rival:
+        client.send([("EVAL", SLOWLY_INCREMENT_EACH, len(keys), *keys, 4 * SCRIPT_ITERATIONS)])
+        # When this shorter script ends, the first one has locked its keys, and is still running.
+        rival("EVAL", SLOWLY_INCREMENT_EACH, 0, SCRIPT_ITERATIONS)
+        with frozen.frozen():
+            second = rival("EVAL", SLOWLY_INCREMENT_EACH, len(keys), *keys, 0)
+        first = client.read()
+    if isinstance(first, Error) or isinstance(second, Error):
+        return 0
+    return check_increments(first, second, "owner frozen before a commit")
+
+
+def thawed_owner_acknowledges_no_lost_update(cluster: Cluster) -> str:
+    compared = 0
+    for frozen, other in itertools.pairwise(cluster.nodes):
+        for race in (freeze_before_replication, freeze_before_commit):
+            compared += race(frozen, other)
+            cluster.settle()
+    require(compared > 0, "no key had both increments acknowledged")
+    return f"{compared:,} keys"

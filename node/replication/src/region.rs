@@ -9,7 +9,7 @@ use sojourn_model::placement::Layout;
 use sojourn_model::session::{Partition, ReplicaId};
 use tokio::sync::Notify;
 
-use super::core::{RedisLeaseState, Topology};
+use super::core::{FailoverStatus, RedisLeaseState, Topology};
 
 /// A node renews its Redis leases only for a while after a Redis request. A new request extends that period
 /// if less than this much of it remains.
@@ -72,9 +72,14 @@ impl PartitionOwnershipView {
             && self.owner(partition) == PartitionOwner::ThisNode
     }
 
-    /// Returns the monotonic time before which no other node can take over this node's partitions.
-    pub fn write_lease_deadline(&self) -> Duration {
-        self.read_and_write_leases.may_commit_writes_until
+    /// Returns a number that increases whenever this node resumes ownership after an interruption.
+    pub fn ownership_term(&self) -> u64 {
+        self.read_and_write_leases.ownership_term
+    }
+
+    /// Returns what this node knows about failovers away from it.
+    pub fn failover_status(&self) -> FailoverStatus {
+        self.read_and_write_leases.failover
     }
 
     /// Returns whether `replica` still claims the right to commit Redis writes in this region, as far as this

@@ -61,7 +61,8 @@ pub use event::{
 };
 pub use handover::HandoverProgress;
 pub use lease::{
-    LEASE_DURATION, LeaseGrant, LeaseRequest, NEIGHBOR_TIMEOUT, RedisLeaseState, WriteAckStatus,
+    FailoverStatus, LEASE_DURATION, LeaseGrant, LeaseRequest, NEIGHBOR_TIMEOUT, RedisLeaseState,
+    WriteAckStatus,
 };
 pub use peer_status::PeerState;
 pub use readiness::peer_wait::{AwaitedPeers, PeerWaitReason};

@@ -8,7 +8,7 @@ use sojourn_model::session::{Key, Partition, ReplicaId};
 use tokio::sync::futures::Notified;
 
 use super::Replication;
-use crate::core::Event;
+use crate::core::{Event, FailoverStatus};
 use crate::region::{LEASE_RENEWAL_LEAD_TIME, PartitionOwnershipView};
 
 impl Replication {
@@ -85,6 +85,29 @@ impl Replication {
             shared.partition_ownership.replicate_now_notifier.notify_one();
             // The next iteration checks again, whether an acknowledgment arrived or the wait timed out.
             let _ = tokio::time::timeout(until - now, confirmed).await;
+        }
+    }
+
+    /// Returns whether the region may have continued without this node since `earlier` was read. After a long
+    /// wait or a pause, only the neighbors know that. If they do not respond within `timeout`, returns `true`.
+    pub async fn may_have_failed_over_since(&self, earlier: FailoverStatus, timeout: Duration) -> bool {
+        let clock = &self.context.env.clock;
+        let called_at = clock.monotonic();
+        let mut now = called_at;
+        loop {
+            // Subscribe before checking, so that a change between the check and the wait is not missed.
+            let changed = self.wait_for_owner_or_lease_change();
+            let current = self.partition_owners_and_leases(now).failover_status();
+            if let Some(has_failed_over) = earlier.has_failed_over(called_at, current) {
+                return has_failed_over;
+            }
+            let remaining = (called_at + timeout).saturating_sub(now);
+            if remaining.is_zero() {
+                return true;
+            }
+            // Check again in time to keep the leases renewing.
+            let _ = tokio::time::timeout(remaining.min(LEASE_RENEWAL_LEAD_TIME), changed).await;
+            now = clock.monotonic();
         }
     }
 }

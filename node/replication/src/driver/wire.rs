@@ -100,6 +100,7 @@ pub(super) fn encode_message(message: PeerControlMessage) -> pb::Frame {
         PeerControlMessage::LeaseGrant(grant) => Kind::LeaseGrant(pb::LeaseGrant {
             requested_us: grant.request_sent_at_us,
             cannot_dial: grant.cannot_dial_requester,
+            failovers: grant.times_requester_was_down,
             is_granted: grant.is_granted,
             respected_claim: grant.acked_partition_ownership_claim_id,
             claim: grant.grantor_partition_claim_id,
@@ -198,6 +199,7 @@ pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError>
         Kind::LeaseGrant(grant) => PeerControlMessage::LeaseGrant(LeaseGrant {
             request_sent_at_us: grant.requested_us,
             cannot_dial_requester: grant.cannot_dial,
+            times_requester_was_down: grant.failovers,
             is_granted: grant.is_granted,
             acked_partition_ownership_claim_id: grant.respected_claim,
             grantor_partition_claim_id: grant.claim,

@@ -1,4 +1,5 @@
-//! Decides when a write may be acknowledged without violating the neighbors' read leases.
+//! Decides when a write may be acknowledged without violating the neighbors' read leases, and whether a
+//! failover has overtaken it.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
@@ -18,6 +19,31 @@ pub struct WriteAckStatus {
     pub replication_wait_deadline: Duration,
     /// Whether another replica has the write in memory, so that it survives a crash of this process.
     pub is_replicated: bool,
+}
+
+/// What this node knows about failovers away from it. A neighbor that considers this node down takes over its
+/// partitions, possibly without its latest writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FailoverStatus {
+    /// Increases whenever a neighbor reports that it has considered this node down.
+    pub(super) reported_count: u64,
+    /// The monotonic time before which no further failover can happen.
+    pub(super) none_before: Duration,
+}
+
+impl FailoverStatus {
+    /// Returns whether a failover may have happened between the time of this status and the time `until`.
+    /// Returns `None` if the neighbors must respond again before `current` can settle that.
+    #[must_use]
+    pub fn has_failed_over(self, until: Duration, current: Self) -> Option<bool> {
+        if until < self.none_before {
+            Some(false)
+        } else if current.reported_count != self.reported_count {
+            Some(true)
+        } else {
+            (until < current.none_before).then_some(false)
+        }
+    }
 }
 
 impl ReplicationCore {

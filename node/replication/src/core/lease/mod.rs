@@ -15,7 +15,8 @@
 //!
 //! **Failures.** A neighbor that stays silent for [`NEIGHBOR_TIMEOUT`] is considered down. That timeout is
 //! longer than the neighbor's own leases, so a node that was only paused finds them expired. Nodes that are
-//! running but cannot reach each other continue independently.
+//! running but cannot reach each other continue independently. Each grant reports how often its recipient was
+//! considered down, so that a paused owner does not acknowledge writes that its successor never saw.
 //!
 //! Leases are renewed only while clients use them, so a cluster without Redis clients sends no lease messages
 //! after startup.
@@ -32,7 +33,7 @@ use std::time::Duration;
 use crdts::CvRDT;
 use sojourn_model::session::{Origin, Partition, ReplicaId, VersionVector};
 
-pub use acknowledge::WriteAckStatus;
+pub use acknowledge::{FailoverStatus, WriteAckStatus};
 
 use super::{EventContext, PeerControlMessage, ReplicationCore, startup_connect_timeout};
 use crate::vectors::PartitionVectors;
@@ -85,6 +86,8 @@ pub struct LeaseGrant {
     /// Whether the granting node is unable to open connections to the requester. If so, it cannot forward
     /// Redis writes there, so the requester must not own partitions.
     pub cannot_dial_requester: bool,
+    /// How many times the granting node has considered the requester down.
+    pub times_requester_was_down: u64,
     /// Whether the requester gets the lease, which lets it serve Redis reads from its own copy. A requester
     /// that lags far behind in replication is denied, because writes would have to wait for it.
     pub is_granted: bool,
@@ -114,6 +117,11 @@ pub struct RedisLeaseState {
     pub may_serve_local_reads_until: Duration,
     /// The time until which this node may commit Redis writes for the partitions that it owns.
     pub may_commit_writes_until: Duration,
+    /// Increases whenever this node resumes ownership of its partitions after an interruption. What it read
+    /// or locked in an earlier term may have been overwritten by another owner.
+    pub ownership_term: u64,
+    /// Whether the region may have continued without this node.
+    pub failover: FailoverStatus,
     /// The time at which this node stops renewing its leases for serving Redis keys locally, unless clients
     /// use them again.
     pub renew_leases_until: Duration,
@@ -134,6 +142,8 @@ pub(super) struct LeaseTracker {
     /// Redis writes. 0 if it has no claim.
     partition_ownership_claim_id: u64,
     last_partition_ownership_claim_id: u64,
+    /// How many grants have reported that a neighbor considered this node down.
+    reported_failovers: u64,
     renew_leases_until: Duration,
     next_renewal_at: Duration,
     /// The monotonic time at which this process started, or last resumed after being suspended.
@@ -147,6 +157,12 @@ pub(super) struct LeaseTracker {
 struct SameRegionPeerLeaseState {
     lacks_lease_support: bool,
     is_down: bool,
+    /// How many times this node has considered the peer down.
+    times_down: u64,
+    /// How many times the peer has considered this node down, according to its last grant.
+    times_it_considered_us_down: u64,
+    /// The monotonic time at which this node sent the last lease request that the peer has responded to.
+    last_answered_request_sent_at: Duration,
     /// Whether the peer cannot open connections to this node, as the peer reported in its last response to a
     /// lease request. Reset when the link to the peer changes.
     neighbor_cannot_dial_us: bool,
@@ -189,6 +205,7 @@ impl LeaseTracker {
             is_serving_requests: false,
             partition_ownership_claim_id: 0,
             last_partition_ownership_claim_id: 0,
+            reported_failovers: 0,
             renew_leases_until: Duration::ZERO,
             next_renewal_at: now,
             process_running_since: now,
@@ -236,6 +253,11 @@ impl ReplicationCore {
             } else {
                 leases.renew_leases_until
             },
+            ownership_term: leases.last_partition_ownership_claim_id + leases.reported_failovers,
+            failover: FailoverStatus {
+                reported_count: leases.reported_failovers,
+                none_before: Duration::MAX,
+            },
             ..RedisLeaseState::default()
         };
         state.nodes_claiming_partition_ownership.extend(
@@ -260,6 +282,9 @@ impl ReplicationCore {
             state.may_serve_local_reads_until = state.may_serve_local_reads_until.min(until);
             state.may_commit_writes_until =
                 state.may_commit_writes_until.min(if is_claim_accepted { until } else { Duration::ZERO });
+            // The neighbor's timeout cannot have started before it received that request.
+            state.failover.none_before =
+                state.failover.none_before.min(neighbor.last_answered_request_sent_at + NEIGHBOR_TIMEOUT);
         }
         state.nodes_claiming_partition_ownership.sort_unstable();
         state
@@ -356,7 +381,8 @@ impl ReplicationCore {
         for (id, neighbor) in &mut self.leases.same_region_peers {
             let Some(peer) = self.peers.get(id) else { continue };
             match (&peer.link, neighbor.request_unanswered_since) {
-                (None, _) => neighbor.is_down |= has_passed(peer.disconnected_since, unlinked_wait),
+                (None, _) if has_passed(peer.disconnected_since, unlinked_wait) => neighbor.mark_down(),
+                (None, _) => {}
                 (Some(link), Some(requested_at))
                     if has_passed(requested_at.max(link.last_message_at), NEIGHBOR_TIMEOUT) =>
                 {
@@ -368,7 +394,7 @@ impl ReplicationCore {
         // If most open links are silent, the fault is probably on this node. In that case, only disconnected
         // neighbors count as down.
         if responsive >= silent.len() {
-            silent.into_iter().for_each(|neighbor| neighbor.is_down = true);
+            silent.into_iter().for_each(SameRegionPeerLeaseState::mark_down);
         }
     }
 
@@ -445,8 +471,9 @@ impl ReplicationCore {
         let shared = self.peers.get(&to).map_or(&[][..], |peer| &peer.shared_partitions);
         let Some(neighbor) = self.leases.same_region_peers.get_mut(&to) else { return };
         // Echo a new claim only in the next grant. By then, the driver has published the claim, and no write
-        // under the previous owner is in progress.
-        let acked_partition_ownership_claim_id = neighbor.partition_ownership_claim_id.unwrap_or(0);
+        // under the previous owner is in progress. The claim of a neighbor that was down counts as new.
+        let acked_partition_ownership_claim_id =
+            neighbor.partition_ownership_claim_id.filter(|_| !neighbor.is_down).unwrap_or(0);
         neighbor.record_partition_ownership_claim(request.partition_ownership_claim_id);
         neighbor.is_down = false;
         if is_granted {
@@ -475,6 +502,7 @@ impl ReplicationCore {
                 .get(&to)
                 .and_then(|peer| peer.link.as_ref())
                 .is_some_and(|link| !link.is_dialable),
+            times_requester_was_down: neighbor.times_down,
             is_granted,
             acked_partition_ownership_claim_id,
             grantor_partition_claim_id: self.leases.partition_ownership_claim_id,
@@ -540,6 +568,12 @@ impl ReplicationCore {
         neighbor.neighbor_cannot_dial_us = grant.cannot_dial_requester;
         neighbor.is_down = false;
         neighbor.request_unanswered_since = None;
+        neighbor.last_answered_request_sent_at = requested_at;
+        // Any difference counts, because the neighbor's count starts over when it restarts.
+        if neighbor.times_it_considered_us_down != grant.times_requester_was_down {
+            neighbor.times_it_considered_us_down = grant.times_requester_was_down;
+            self.leases.reported_failovers += 1;
+        }
         // If the grantor has an outdated layout, the unusable grant is its fault, so this node keeps its
         // claim.
         if is_same_placement || grant.layout_version > version {
@@ -603,6 +637,11 @@ impl ReplicationCore {
 }
 
 impl SameRegionPeerLeaseState {
+    fn mark_down(&mut self) {
+        self.times_down += u64::from(!self.is_down);
+        self.is_down = true;
+    }
+
     /// Records that the neighboring node claims ownership, which is the right to commit Redis writes. `claim`
     /// is the ID of that claim, or 0 for no claim, in which case nothing changes.
     ///

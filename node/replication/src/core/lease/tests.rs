@@ -69,6 +69,48 @@ fn ownership_fails_over_from_paused_owner_and_returns() {
     assert_eq!((eligible_writers(&net), eligible_readers(&net)), (vec![1], vec![1, 2, 3]));
 }
 
+fn lease_state(net: &TestCluster, node: u16) -> RedisLeaseState {
+    net.nodes[&node].core.redis_lease_state()
+}
+
+#[test]
+fn paused_owner_learns_whether_it_was_replaced() {
+    // The neighbors' timeout has not passed in the first case, although the owner cannot know that by itself.
+    for (pause_ms, is_replaced) in [(450, false), (800, true), (1_500, true)] {
+        let mut net = single_region_cluster(1);
+        let before = lease_state(&net, 1);
+        net.paused_nodes = vec![1];
+        run_with_leases_for(&mut net, Duration::from_millis(pause_ms));
+        assert_eq!(eligible_writers(&net) == [2], is_replaced, "{pause_ms} ms");
+        let resumed_at = net.now.max(before.failover.none_before);
+        assert_eq!(before.failover.has_failed_over(resumed_at, lease_state(&net, 1).failover), None);
+        net.paused_nodes.clear();
+        net.deliver_all();
+        run_with_leases_for(&mut net, Duration::from_secs(1));
+        let after = lease_state(&net, 1);
+        assert_eq!(
+            before.failover.has_failed_over(resumed_at, after.failover),
+            Some(is_replaced),
+            "{pause_ms} ms"
+        );
+        assert_eq!(after.ownership_term > before.ownership_term, is_replaced, "{pause_ms} ms");
+    }
+}
+
+#[test]
+fn paused_replica_is_not_a_failover_of_the_owner() {
+    let mut net = single_region_cluster(1);
+    let before = lease_state(&net, 1);
+    net.paused_nodes = vec![3];
+    run_with_leases_for(&mut net, Duration::from_secs(1));
+    assert_eq!(before.failover.has_failed_over(net.now, lease_state(&net, 1).failover), Some(false));
+    net.paused_nodes.clear();
+    run_with_leases_for(&mut net, Duration::from_secs(1));
+    let after = lease_state(&net, 1);
+    assert_eq!(before.failover.has_failed_over(net.now, after.failover), Some(false));
+    assert_eq!(after.ownership_term, before.ownership_term);
+}
+
 #[test]
 fn layout_change_in_other_region_keeps_leases() {
     let mut net = cluster_with_leases(1, &[3, 2]);

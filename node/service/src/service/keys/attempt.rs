@@ -215,6 +215,7 @@ impl RedisFastPathContext<'_> {
                 Ok(write)
             }
         };
+        unacknowledged.begin_write(&self.partition_ownership);
         let write = || {
             let Some(write) = self.try_with_redis_key_state(key, access, plan_write)?? else {
                 service.make_reply_wait_for_last_write(key, unacknowledged);
@@ -244,7 +245,6 @@ impl RedisFastPathContext<'_> {
             .run_if_unlocked(key, write)
             .ok_or(AttemptError::MustWait(RedisSlowPathReason::KeyLocked))??;
         self.last_write_at = service.monotonic_now();
-        unacknowledged.flag_if_ownership_may_be_lost(&self.partition_ownership, self.last_write_at);
         Ok(method)
     }
 

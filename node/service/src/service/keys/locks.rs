@@ -31,6 +31,7 @@ struct LockShard {
 #[derive(Clone, Copy)]
 struct LockHolder {
     transaction_id: u64,
+    ownership_term: u64,
     expires_at: Duration,
 }
 
@@ -50,11 +51,17 @@ impl KeyLockTable {
         (!holders.contains_key(&key)).then(write)
     }
 
-    /// Acquires or renews the lock on `key`, and returns whether the transaction already held it.
+    /// Acquires or renews the lock on `key`, and returns whether the transaction already held it in this
+    /// ownership term. A lock from an earlier term did not stop the writes of the node that took over.
     ///
     /// # Errors
     /// Another transaction holds the lock. The error is the time until that lock expires.
-    pub(super) fn try_acquire(&self, key: Key, transaction_id: u64) -> Result<bool, Duration> {
+    pub(super) fn try_acquire(
+        &self,
+        key: Key,
+        transaction_id: u64,
+        ownership_term: u64,
+    ) -> Result<bool, Duration> {
         let now = self.clock.monotonic();
         let mut holders = self.shard_for_key(key).holders_by_key.lock();
         match holders.get(&key).copied().filter(|_| !sojourn_model::injected_bug!(KeyLockIsIgnored)) {
@@ -62,17 +69,20 @@ impl KeyLockTable {
                 Err(other.expires_at - now)
             }
             previous => {
-                holders.insert(key, LockHolder { transaction_id, expires_at: now + LOCK_TTL });
-                Ok(previous.is_some_and(|previous| previous.transaction_id == transaction_id))
+                holders
+                    .insert(key, LockHolder { transaction_id, ownership_term, expires_at: now + LOCK_TTL });
+                Ok(previous.is_some_and(|previous| {
+                    previous.transaction_id == transaction_id && previous.ownership_term == ownership_term
+                }))
             }
         }
     }
 
-    pub(super) async fn acquire(&self, key: Key, transaction_id: u64) {
+    pub(super) async fn acquire(&self, key: Key, transaction_id: u64, ownership_term: u64) {
         loop {
             // Subscribe before trying, so that a release between the attempt and the wait is not missed.
             let released = self.shard_for_key(key).release_notifier.notified();
-            let Err(remaining) = self.try_acquire(key, transaction_id) else { return };
+            let Err(remaining) = self.try_acquire(key, transaction_id, ownership_term) else { return };
             // Retry whether the lock was released or has expired.
             let _ = tokio::time::timeout(remaining, released).await;
         }

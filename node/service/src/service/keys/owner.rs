@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use parking_lot::RwLockReadGuard;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::WriteDiscardReason;
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyWrite};
 use sojourn_model::session::{AuthState, Key, Partition, SessionView};
-use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
+use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner, PartitionOwnershipView};
 
 use super::locks::KeyLockGuard;
 use super::owner_messages::{
@@ -39,7 +40,7 @@ impl RedisKeyService {
                 Ok(PartitionOwnerResponse::Done)
             }
             PartitionOwnerOperation::Scan { partition, records_max, include_key_names } => {
-                if !self.wait_for_leases(&[partition], false).await {
+                if self.wait_for_leases(&[partition], false).await.is_none() {
                     return Ok(PartitionOwnerResponse::NotOwner);
                 }
                 let after = record_keys.first().copied();
@@ -58,12 +59,20 @@ impl RedisKeyService {
         partitions
     }
 
+    fn ownership_term(&self) -> u64 {
+        self.replication.partition_owners_and_leases(self.monotonic_now()).ownership_term()
+    }
+
     /// Waits until this node has a lease (time-limited permission) to read each partition locally, or to
     /// write it if `for_write` is set.
     ///
     /// Only a partition's owner waits. If this node lacks the lease for a partition that it does not own,
-    /// returns `false` immediately.
-    async fn wait_for_leases(&self, partitions: &[Partition], for_write: bool) -> bool {
+    /// returns `None` immediately. Otherwise, returns the view in which it has the leases.
+    async fn wait_for_leases(
+        &self,
+        partitions: &[Partition],
+        for_write: bool,
+    ) -> Option<RwLockReadGuard<'_, PartitionOwnershipView>> {
         loop {
             // Subscribe before checking, so that a change between the check and the wait is not missed.
             let changed = self.replication.wait_for_owner_or_lease_change();
@@ -75,12 +84,12 @@ impl RedisKeyService {
                     false => region.may_read_locally(*partition, now),
                 };
                 if partitions.iter().all(is_allowed) {
-                    return true;
+                    return Some(region);
                 }
                 if partitions.iter().any(|partition| {
                     !is_allowed(partition) && region.owner(*partition) != PartitionOwner::ThisNode
                 }) {
-                    return false;
+                    return None;
                 }
             }
             // Check again within a second, because leases are renewed only while they are being asked for.
@@ -113,9 +122,9 @@ impl RedisKeyService {
             .await?;
         }
         for key in lock_guard.keys {
-            self.key_locks.acquire(*key, transaction_id).await;
+            self.key_locks.acquire(*key, transaction_id, self.ownership_term()).await;
         }
-        if !self.wait_for_leases(&partitions, takes_locks).await {
+        if self.wait_for_leases(&partitions, takes_locks).await.is_none() {
             return Ok(PartitionOwnerResponse::NotOwner);
         }
         let mut records = Vec::new();
@@ -153,12 +162,18 @@ impl RedisKeyService {
         if flush_wait_ms > 0 && !writes.is_empty() {
             tokio::time::sleep(Duration::from_millis(flush_wait_ms)).await;
         }
-        if !self.wait_for_leases(&self.partitions_for_keys(keys), true).await {
+        let mut unacknowledged = UnacknowledgedWrites::default();
+        let Some(ownership_term) =
+            self.wait_for_leases(&self.partitions_for_keys(keys), true).await.map(|region| {
+                unacknowledged.begin_write(&region);
+                region.ownership_term()
+            })
+        else {
             return Ok(PartitionOwnerResponse::NotOwner);
-        }
+        };
         let mut records = Vec::with_capacity(keys.len());
         for (key, expected) in keys.iter().zip(expected_versions) {
-            let Ok(was_held) = self.key_locks.try_acquire(*key, transaction_id) else {
+            let Ok(was_held) = self.key_locks.try_acquire(*key, transaction_id, ownership_term) else {
                 return Ok(PartitionOwnerResponse::Conflict);
             };
             let record =
@@ -184,9 +199,14 @@ impl RedisKeyService {
             commands.push((*key, Command::WriteRedisKey(write)));
         }
         drop(records);
-        let mut unacknowledged = UnacknowledgedWrites::default();
         if let Some(rejected) = self
-            .apply_commands(&commands, &policy, is_part_of_multi_request_commit, &mut unacknowledged)
+            .apply_commands(
+                &commands,
+                &policy,
+                is_part_of_multi_request_commit,
+                ownership_term,
+                &mut unacknowledged,
+            )
             .await?
         {
             return Ok(rejected);
@@ -267,21 +287,23 @@ impl RedisKeyService {
         commands: &[(Key, Command)],
         policy: &RedisKeyPolicy,
         is_multi_request_commit: bool,
+        ownership_term: u64,
         unacknowledged: &mut UnacknowledgedWrites,
     ) -> Result<Option<PartitionOwnerResponse>, Failure> {
         let engine = &self.coordinator.engine;
         let mut applied_count = 0;
         while let Some((next_key, command)) = commands.get(applied_count) {
             engine.prepare_redis_write(*next_key, command).await?;
-            if !self.wait_for_leases(&[engine.partition_for_key(next_key)], true).await {
+            let region = self.wait_for_leases(&[engine.partition_for_key(next_key)], true).await;
+            // The version check is valid only for the term in which it was made.
+            let Some(region) = region.filter(|region| region.ownership_term() == ownership_term) else {
                 return if applied_count == 0 {
                     Ok(Some(PartitionOwnerResponse::NotOwner))
                 } else {
                     Err(owner_changed_mid_write_error())
                 };
-            }
+            };
             let mut now = self.monotonic_now();
-            let region = self.replication.partition_owners_and_leases(now);
             // Apply as many commands as possible without awaiting. The outer loop waits for a record, log
             // space or a lease when needed.
             while let Some((key, command)) = commands
@@ -304,7 +326,6 @@ impl RedisKeyService {
                 }
                 applied_count += 1;
                 now = self.monotonic_now();
-                unacknowledged.flag_if_ownership_may_be_lost(&region, now);
             }
         }
         Ok(None)

@@ -1,13 +1,11 @@
 //! The steps that every write to a Redis key goes through: authorization, application and acknowledgment.
 
-use std::time::Duration;
-
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};
 use sojourn_model::session::{Dot, Key, Partition};
 use sojourn_model::step::SessionCommandError;
-use sojourn_replication::core::{LEASE_DURATION, NEIGHBOR_TIMEOUT};
+use sojourn_replication::core::FailoverStatus;
 use sojourn_replication::{Consistency, PartitionOwnershipView};
 use sojourn_storage::engine::{Durability, EngineError, ExecuteOptions, LoggedWrite, NamespaceUsage};
 
@@ -28,7 +26,8 @@ pub struct UnacknowledgedWrites {
     required_confirmations: Vec<(Partition, Dot, Consistency)>,
     last_log_block_number: u64,
     needs_fsync: bool,
-    may_have_lost_partition_ownership: bool,
+    /// The failover status from before the first write.
+    failover_status: Option<FailoverStatus>,
 }
 
 impl UnacknowledgedWrites {
@@ -42,12 +41,12 @@ impl UnacknowledgedWrites {
         self.last_log_block_number = self.last_log_block_number.max(logged.log_block_number);
     }
 
-    /// Marks these writes as possibly not atomic if another node may have taken over their partition. That is
-    /// possible once this node's write lease has been expired for long enough, for example because the
-    /// process was paused between the lease check and the write.
-    pub(super) fn flag_if_ownership_may_be_lost(&mut self, region: &PartitionOwnershipView, now: Duration) {
-        self.may_have_lost_partition_ownership |=
-            now > region.write_lease_deadline().saturating_add(NEIGHBOR_TIMEOUT - LEASE_DURATION);
+    /// Records the view under which the next write is allowed, so that the acknowledgment can detect a later
+    /// failover. Call this before adding a write.
+    pub(super) fn begin_write(&mut self, region: &PartitionOwnershipView) {
+        if self.is_empty() {
+            self.failover_status = Some(region.failover_status());
+        }
     }
 }
 
@@ -157,8 +156,8 @@ impl RedisKeyService {
     /// of this process.
     ///
     /// # Errors
-    /// Fails if writing or syncing the log fails, or if this node was paused during the writes. They are then
-    /// applied locally, but may be lost or may not have been atomic.
+    /// Fails if writing or syncing the log fails, or if another node took over before the writes were visible.
+    /// They are then applied locally, but may be lost or may not have been atomic.
     pub async fn wait_until_acknowledged(&self, unacknowledged: UnacknowledgedWrites) -> Result<(), Failure> {
         if unacknowledged.is_empty() {
             return Ok(());
@@ -167,6 +166,15 @@ impl RedisKeyService {
         let deadline = self.default_deadline();
         let is_replicated = sojourn_model::injected_bug!(AckSkipsReplicas)
             || self.replication.wait_until_visible_in_region(&unacknowledged.sequence_numbers).await;
+        // This process may have been paused after it applied the writes. Its successor then did not see them,
+        // even if they have replicated since, and may have acknowledged conflicting writes.
+        let timeout = deadline.remaining_wait_time(&*self.coordinator.env.clock) / 2;
+        if let Some(status) = unacknowledged.failover_status
+            && self.replication.may_have_failed_over_since(status, timeout).await
+        {
+            let message = "another node took over during the write; the write may have been applied";
+            return Err(Failure::new(Reason::TimedOut, message));
+        }
         // If no other replica has the writes in memory, they must at least reach the operating system to
         // survive a process crash.
         if unacknowledged.needs_fsync {
@@ -182,10 +190,6 @@ impl RedisKeyService {
             // Missing confirmations are not an error: the write was applied and continues to replicate, and
             // Redis clients have no concept of partial success.
             futures::future::join_all(unacknowledged.required_confirmations.into_iter().map(confirm)).await;
-        }
-        if unacknowledged.may_have_lost_partition_ownership {
-            let message = "this node was paused during the write; the write may have been applied";
-            return Err(Failure::new(Reason::TimedOut, message));
         }
         Ok(())
     }
