@@ -1,17 +1,14 @@
 """Redis servers and a two-region Sojourn cluster on loopback."""
 
 import contextlib
-import random
-import socket
 import ssl
 import subprocess
 
 from checks import wait_until
+from ports import free_ports
 from resp import Client
 
 PASSWORD = "correct-horse-battery-staple-0123456789"
-# Below the ephemeral range, so that no outgoing connection takes a port before its server starts.
-PORTS = range(10_000, 20_000)
 NODES = ("eu-1", "eu-2", "us-1")
 CONFIG = """
 [node]
@@ -41,16 +38,6 @@ starts_with = "app:"
 listed = true
 json = true
 """
-
-
-def free_ports():
-    for port in random.sample(PORTS, len(PORTS)):
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        yield port
 
 
 def responds(client, *command):

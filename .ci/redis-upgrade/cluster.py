@@ -2,14 +2,11 @@
 
 import contextlib
 import http.client
-import random
-import socket
 import subprocess
 
 from checks import DEADLINE_S, expect, require, wait_until
+from ports import free_ports
 
-# Below the ephemeral range, so that no outgoing connection takes the port of a node while it restarts.
-PORTS = range(10_000, 20_000)
 CONFIG = """
 [node]
 cluster_id = "upgrade"
@@ -40,16 +37,6 @@ starts_with = "json:"
 json = true
 listed = true
 """
-
-
-def free_ports():
-    for port in random.sample(PORTS, len(PORTS)):
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        yield port
 
 
 class Node:
