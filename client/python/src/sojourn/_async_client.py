@@ -1,0 +1,109 @@
+"""Runs requests with asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
+
+import httpcore
+
+from . import _directory, _http, _sessions, _tokens
+from ._call import Call, Scope
+from ._core import ClientCore
+from ._steps import Attempt, Outcome, Pause, Reply
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def _awaitable(
+    build: Callable[Concatenate[Scope, P], Call[T]],
+) -> Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]]:
+    async def method(client: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return await client._run(build(client._scope, *args, **kwargs))
+
+    functools.update_wrapper(method, build)
+    return method
+
+
+class AsyncClient(ClientCore):
+    """An asyncio client with the methods of `Client`. Tasks and event loops can share one instance."""
+
+    create = _awaitable(_sessions.create)
+    get = _awaitable(_sessions.get)
+    batch_get = _awaitable(_sessions.batch_get)
+    update = _awaitable(_sessions.update)
+    touch = _awaitable(_sessions.touch)
+    rotate = _awaitable(_sessions.rotate)
+    revoke = _awaitable(_sessions.revoke)
+    receipt = _awaitable(_sessions.receipt)
+    list_sessions = _awaitable(_directory.list_sessions)
+    end_session = _awaitable(_directory.end_session)
+    end_all_sessions = _awaitable(_directory.end_all_sessions)
+    end_namespace = _awaitable(_directory.end_namespace)
+    logout_receipt = _awaitable(_directory.logout_receipt)
+    get_policy = _awaitable(_directory.get_policy)
+    set_policy = _awaitable(_directory.set_policy)
+    list_policies = _awaitable(_directory.list_policies)
+    mint_token = _awaitable(_tokens.mint_token)
+    refresh_token = _awaitable(_tokens.refresh_token)
+    introspect_token = _awaitable(_tokens.introspect_token)
+    get_keys = _awaitable(_tokens.get_keys)
+
+    async def aclose(self) -> None:
+        """Closes the running event loop's idle connections. A later request opens a new one."""
+        for connection in self._idle_connections().drain():
+            await connection.aclose()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_exception: object) -> None:
+        await self.aclose()
+
+    def _reset_process_state(self) -> None:
+        self._idle: dict[asyncio.AbstractEventLoop, _http.IdleConnections[httpcore.AsyncHTTPConnection]] = {}
+
+    def _idle_connections(self) -> _http.IdleConnections[httpcore.AsyncHTTPConnection]:
+        # A connection works only in the event loop that opened it.
+        running = asyncio.get_running_loop()
+        if running not in self._idle:
+            for loop in self._idle.copy():
+                if loop.is_closed():
+                    self._idle.pop(loop, None)
+            self._idle[running] = _http.IdleConnections()
+        return self._idle[running]
+
+    async def _run(self, call: Call[T]) -> T:
+        steps = self._steps(call)
+        outcome: Outcome | None = None
+        while True:
+            try:
+                step = steps.send(outcome)
+            except StopIteration as finished:
+                return cast(T, finished.value)
+            outcome = await (asyncio.sleep(step.seconds) if isinstance(step, Pause) else self._send(step))
+
+    async def _send(self, attempt: Attempt) -> Outcome:
+        idle = self._idle_connections()
+        connection, expired = idle.take(attempt)
+        for stale in expired:
+            await stale.aclose()
+        if connection is None:
+            connection = httpcore.AsyncHTTPConnection(_http.origin(attempt.node), self._tls, _http.KEEPALIVE_SECONDS)
+        body = bytearray()
+        try:
+            async with connection.stream(**_http.request(attempt)) as response:
+                async for chunk in response.aiter_stream():
+                    _http.append_chunk(body, chunk, attempt)
+        except _http.TRANSPORT_ERRORS as error:
+            return _http.failure(error)
+        finally:
+            if not idle.offer(attempt.node, connection):
+                await connection.aclose()
+        return Reply(response.status, bytes(body))

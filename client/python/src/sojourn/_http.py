@@ -1,0 +1,104 @@
+"""The HTTP details that the sync and async clients share."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections import defaultdict, deque
+from collections.abc import Iterator
+from typing import Any, Generic, TypeVar
+
+import httpcore
+
+from ._config import Endpoint
+from ._steps import Attempt, Failure, FailureKind
+from .errors import InvalidResponseError
+
+Connection = TypeVar("Connection", httpcore.HTTPConnection, httpcore.AsyncHTTPConnection)
+
+IDLE_CONNECTIONS_MAX = 32
+# Shorter than the 30 seconds after which a node closes an idle connection.
+KEEPALIVE_SECONDS = 20.0
+# A batch of 256 sessions of the default maximum size, in JSON.
+RESPONSE_BYTES_MAX = 128 * 1024 * 1024
+TRANSPORT_ERRORS = (httpcore.NetworkError, httpcore.TimeoutException, httpcore.RemoteProtocolError, OSError)
+
+
+class _Timeouts:
+    """httpcore looks up a timeout at the start of each phase. This gives each phase only the time that remains."""
+
+    def __init__(self, attempt: Attempt) -> None:
+        self._attempt = attempt
+
+    def get(self, phase: str, _default: None = None) -> float:
+        deadline = self._attempt.connect_deadline if phase == "connect" else self._attempt.deadline
+        # A timeout of 0 would put the socket in non-blocking mode.
+        return max(deadline - time.monotonic(), 0.001)
+
+
+def origin(node: Endpoint) -> httpcore.Origin:
+    return httpcore.Origin(node.scheme.encode(), node.host.encode(), node.port)
+
+
+def request(attempt: Attempt) -> dict[str, Any]:
+    """Returns the arguments for a connection's `stream` method."""
+    node = attempt.node
+    return {
+        "method": "POST",
+        "url": httpcore.URL(scheme=node.scheme, host=node.host, port=node.port, target=f"/{attempt.method}"),
+        "headers": attempt.headers,
+        "content": attempt.body,
+        "extensions": {"timeout": _Timeouts(attempt)},
+    }
+
+
+def append_chunk(body: bytearray, chunk: bytes, attempt: Attempt) -> None:
+    if body and time.monotonic() > attempt.deadline:
+        raise httpcore.ReadTimeout
+    body += chunk
+    if len(body) > RESPONSE_BYTES_MAX:
+        raise InvalidResponseError(f"the response exceeds {RESPONSE_BYTES_MAX} bytes")
+
+
+def failure(error: Exception) -> Failure:
+    if isinstance(error, httpcore.ConnectError | httpcore.ConnectTimeout):
+        return Failure(FailureKind.NOT_SENT, str(error) or type(error).__name__)
+    # The message of a protocol error can quote the response, so report only its type.
+    is_timeout = isinstance(error, httpcore.TimeoutException)
+    return Failure(FailureKind.TIMED_OUT if is_timeout else FailureKind.CONNECTION_LOST, type(error).__name__)
+
+
+class IdleConnections(Generic[Connection]):
+    """Keep-alive connections by node.
+
+    Unlike httpcore's pool, it lets a retry demand a new connection. It needs no lock, because deque operations are
+    atomic and a request has exclusive use of the connection that it takes.
+    """
+
+    def __init__(self) -> None:
+        self._by_node: defaultdict[Endpoint, deque[Connection]] = defaultdict(deque)
+
+    def take(self, attempt: Attempt) -> tuple[Connection | None, list[Connection]]:
+        """Returns a usable connection, if there is one, and the expired ones that the caller must close."""
+        expired: list[Connection] = []
+        with contextlib.suppress(IndexError):
+            while not attempt.needs_new_connection:
+                connection = self._by_node[attempt.node].pop()
+                if not connection.has_expired():
+                    return connection, expired
+                expired.append(connection)
+        return None, expired
+
+    def offer(self, node: Endpoint, connection: Connection) -> bool:
+        """Keeps a connection for reuse. Returns false if the caller must close it."""
+        idle = self._by_node[node]
+        is_kept = connection.is_available() and len(idle) < IDLE_CONNECTIONS_MAX
+        if is_kept:
+            idle.append(connection)
+        return is_kept
+
+    def drain(self) -> Iterator[Connection]:
+        for idle in self._by_node.copy().values():
+            with contextlib.suppress(IndexError):
+                while True:
+                    yield idle.pop()

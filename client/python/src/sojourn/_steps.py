@@ -1,0 +1,52 @@
+"""What the retry logic asks a client to do, and what the client reports back."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Generator
+from dataclasses import dataclass, field
+from typing import TypeAlias, TypeVar
+
+from ._config import Endpoint
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Attempt:
+    """Send one HTTP request. The deadlines are values of `time.monotonic`."""
+
+    node: Endpoint
+    method: str
+    headers: dict[str, str] = field(repr=False)
+    body: bytes = field(repr=False)
+    connect_deadline: float
+    deadline: float
+    needs_new_connection: bool
+
+
+@dataclass(frozen=True)
+class Pause:
+    seconds: float
+
+
+@dataclass(frozen=True)
+class Reply:
+    status: int
+    body: bytes = field(repr=False)
+
+
+class FailureKind(enum.Enum):
+    NOT_SENT = "cannot connect"
+    CONNECTION_LOST = "the connection was lost"
+    TIMED_OUT = "no response in time"
+
+
+@dataclass(frozen=True)
+class Failure:
+    kind: FailureKind
+    detail: str
+
+
+Outcome: TypeAlias = Reply | Failure
+Steps: TypeAlias = Generator[Attempt | Pause, Outcome | None, T]

@@ -1,0 +1,16 @@
+"""A Django session engine: set `SESSION_ENGINE = "sojourn.django"`, and use this package's `SessionMiddleware`."""
+
+from ._middleware import SessionMiddleware
+from ._settings import get_client
+from ._store import SessionStore
+from ._users import aend_all_sessions, alist_sessions, end_all_sessions, list_sessions
+
+__all__ = [
+    "SessionMiddleware",
+    "SessionStore",
+    "aend_all_sessions",
+    "alist_sessions",
+    "end_all_sessions",
+    "get_client",
+    "list_sessions",
+]

@@ -1,0 +1,37 @@
+"""Lists and ends the sessions of a Django user."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from asgiref.sync import sync_to_async
+
+from ..errors import InvalidRequestError
+from ..models import Receipt, SessionSummary, Wait
+from ._settings import get_client
+
+if TYPE_CHECKING:
+    from django.contrib.sessions.backends.base import SessionBase
+    from django.db.models import Model
+
+
+def _principal(user: Model) -> str:
+    if user.pk is None:
+        raise InvalidRequestError("an anonymous or unsaved user has no sessions")
+    # `django.contrib.auth.login` stores the same value in the session.
+    return user._meta.pk.value_to_string(user)
+
+
+def list_sessions(user: Model) -> list[SessionSummary]:
+    """Lists a user's sessions, newest login first."""
+    return get_client().list_sessions(_principal(user))
+
+
+def end_all_sessions(user: Model, *, keep: SessionBase | None = None, wait: Wait | None = None) -> Receipt:
+    """Logs a user out in every region. Pass `request.session` as `keep` to exempt the current session."""
+    kept_id = None if keep is None else keep.session_key
+    return get_client().end_all_sessions(_principal(user), keep=kept_id, wait=wait)
+
+
+alist_sessions = sync_to_async(list_sessions)
+aend_all_sessions = sync_to_async(end_all_sessions)

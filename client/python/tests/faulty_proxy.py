@@ -1,0 +1,69 @@
+"""An HTTP proxy in front of a real node, which records requests and injects faults."""
+
+import http.client
+import json
+import threading
+from contextlib import closing
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import NamedTuple
+from urllib.parse import urlsplit
+
+from support import DEADLINE_S, POLL_S
+
+
+class Request(NamedTuple):
+    method: str
+    headers: http.client.HTTPMessage
+    message: dict
+    client_port: int
+
+
+class FaultyProxy(ThreadingHTTPServer):
+    """Each request consumes one of `faults`. The node applies the request first, unless the fault is a response.
+
+    The faults are "drop" (close the connection), "hang", and a response as a pair of status and body.
+    """
+
+    def __init__(self, node_url):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.node = urlsplit(node_url).netloc
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.faults = []
+        self.requests = []
+        self.stopped = threading.Event()
+        threading.Thread(target=self.serve_forever, args=[POLL_S], daemon=True).start()
+
+    def stop(self):
+        self.stopped.set()
+        self.shutdown()
+        self.server_close()
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def do_POST(self):
+        proxy = self.server
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        proxy.requests.append(Request(self.path.split("/")[-1], self.headers, json.loads(body), self.client_address[1]))
+        fault = proxy.faults.pop(0) if proxy.faults else None
+        status, content = fault if isinstance(fault, tuple) else self.forward(body)
+        if fault == "hang":
+            proxy.stopped.wait()
+        if fault in ("drop", "hang"):
+            self.close_connection = True
+            return
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(content)))
+        self.end_headers()
+        self.wfile.write(content)
+
+    def forward(self, body):
+        with closing(http.client.HTTPConnection(self.server.node, timeout=DEADLINE_S)) as node:
+            node.request("POST", self.path, body, dict(self.headers))
+            response = node.getresponse()
+            return response.status, response.read()
+
+    def log_message(self, *_):
+        pass

@@ -1,0 +1,222 @@
+"""A browser that uses two Django processes, one in each region."""
+
+import base64
+import http.client
+import json
+import os
+import random
+import socket
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from http.cookies import SimpleCookie
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+from support import DEADLINE_S, EU, PATIENT, US, eventually, is_gone, partition
+
+import sojourn
+
+USER = "_auth_user_id"
+
+
+@pytest.fixture(scope="module")
+def sites():
+    command = [sys.executable, Path(__file__).with_name("django_site.py")]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with ExitStack() as stack:
+        processes = {
+            region: stack.enter_context(subprocess.Popen(command, env={**os.environ, "SOJOURN_URL": url}, **pipes))
+            for region, url in (("eu", EU), ("us", US))
+        }
+        yield {region: int(process.stdout.readline()) for region, process in processes.items()}
+
+
+class Browser:
+    def __init__(self, sites, cookies=None):
+        self.sites = sites
+        self.cookies = dict(cookies or {})
+
+    def copy(self):
+        return Browser(self.sites, self.cookies)
+
+    def cookie_header(self):
+        return "; ".join(f"{name}={value}" for name, value in self.cookies.copy().items())
+
+    def send(self, region, *steps):
+        with closing(http.client.HTTPConnection("127.0.0.1", self.sites[region], timeout=DEADLINE_S)) as site:
+            site.request("POST", "/", json.dumps(steps), {"Cookie": self.cookie_header(), "User-Agent": "Test/1.0"})
+            response = site.getresponse()
+            body = response.read()
+        for header in response.headers.get_all("Set-Cookie", []):
+            for name, cookie in SimpleCookie(header).items():
+                if cookie["max-age"] == "0":
+                    self.cookies.pop(name, None)
+                else:
+                    self.cookies[name] = cookie.value
+        return response.status, body
+
+    def visit(self, region, *steps):
+        """Returns the session's fields at the end of the request."""
+        status, body = self.send(region, *steps)
+        assert status == 200
+        return json.loads(body)
+
+    @contextmanager
+    def slow_request(self, region, before, after):
+        """Runs the steps `before` on entry, and the steps `after` on exit. Yields the future status and body."""
+        with ThreadPoolExecutor(1) as thread, socket.create_server(("127.0.0.1", 0)) as listener:
+            listener.settimeout(DEADLINE_S)
+            response = thread.submit(self.send, region, *before, ["pause", listener.getsockname()[1]], *after)
+            with listener.accept()[0]:
+                yield response
+
+
+@pytest.fixture
+def browser(sites):
+    return Browser(sites)
+
+
+@pytest.fixture
+def nodes():
+    with sojourn.Client(EU, namespace="shop", **PATIENT) as eu, sojourn.Client(US, namespace="shop", **PATIENT) as us:
+        yield {"eu": eu, "us": us}
+
+
+def new_user():
+    return random.randrange(2**30)
+
+
+def converge(nodes, browser):
+    """Makes each region read, and store, the writes of both."""
+    for node in nodes.values():
+        session = node.get(browser.cookies["sessionid"], consistency="all")
+    return session
+
+
+def test_120_parallel_requests_in_two_regions_lose_no_field(browser, nodes):
+    browser.visit("eu", ["login", new_user()])
+    expected = {f"field{number}": number for number in range(120)}
+    with ThreadPoolExecutor(120) as threads, socket.create_server(("127.0.0.1", 0), backlog=128) as listener:
+        listener.settimeout(DEADLINE_S)
+        pause = ["pause", listener.getsockname()[1]]
+        requests = [
+            threads.submit(browser.visit, ("eu", "us")[number % 2], ["set", name, number], pause)
+            for name, number in expected.items()
+        ]
+        # Every request has loaded the session before any of them saves it.
+        for paused in [listener.accept()[0] for _ in requests]:
+            paused.close()
+    for request in requests:
+        request.result()
+    converge(nodes, browser)
+    for region in nodes:
+        assert {name: value for name, value in browser.visit(region).items() if name in expected} == expected
+
+
+@pytest.mark.parametrize("change", ["login", "assignment"])
+@pytest.mark.parametrize("region", ["eu", "us"])
+def test_a_change_of_user_replaces_the_session_whole(browser, nodes, region, change):
+    bob = new_user()
+    browser.visit("eu", ["login", new_user()])
+    old_id = browser.cookies["sessionid"]
+    with browser.slow_request(region, [["load"]], [["set", "mfaPassed", True]]):
+        written = browser.visit("eu", ["login", bob] if change == "login" else ["set", USER, str(bob)])
+    session = converge(nodes, browser)
+    assert session.id != old_id
+    assert session.login.principal == str(bob)
+    assert "mfaPassed" not in written
+    for name, node in nodes.items():
+        assert browser.visit(name) == written
+        eventually(lambda node=node: is_gone(node, old_id))
+
+
+def test_a_late_response_leaves_the_new_cookie_in_place(browser):
+    bob = new_user()
+    for first_visit in (["set", "cart", 1], ["login", new_user()]):
+        browser.visit("eu", ["logout"], first_visit)
+        with browser.slow_request("eu", [], [["load"]]) as late:
+            browser.visit("eu", ["login", bob])
+        assert late.result() == (200, b"{}")
+        assert browser.visit("eu")[USER] == str(bob)
+
+
+@pytest.mark.parametrize("stale_step", [["set", "cart", 1], ["cycle"]])
+@pytest.mark.parametrize("logout", ["single", "global"])
+def test_a_stale_save_never_undoes_a_logout(browser, nodes, logout, stale_step):
+    user = new_user()
+    browser.visit("eu", ["login", user])
+    stolen = browser.copy()
+    with browser.slow_request("us", [["load"]], [stale_step]) as stale:
+        if logout == "single":
+            browser.visit("eu", ["logout"])
+            assert browser.cookies == {}
+        else:
+            nodes["eu"].end_all_sessions(str(user))
+        eventually(lambda: is_gone(nodes["us"], stolen.cookies["sessionid"]))
+    assert stale.result()[0] == 400
+    for region, node in nodes.items():
+        assert browser.copy().visit(region) == stolen.copy().visit(region) == {}
+        eventually(lambda node=node: node.list_sessions(str(user)) == [])
+
+
+def test_a_network_partition(browser, nodes):
+    bob = new_user()
+    leaving, switching, newcomer = browser.copy(), browser.copy(), browser.copy()
+    for each in (browser, leaving, switching):
+        each.visit("eu", ["login", new_user()])
+        converge(nodes, each)
+    stolen = leaving.copy()
+    with partition():
+        browser.visit("eu", ["set", "in_eu", 1])
+        assert "in_eu" not in browser.visit("us", ["set", "in_us", 1])
+
+        leaving.visit("eu", ["logout"])
+        stolen.visit("us", ["set", "cart", 1])
+
+        # The previous user's save succeeds, and its response arrives last.
+        with switching.slow_request("us", [["load"]], [["set", "mfaPassed", True]]) as late:
+            written = switching.visit("eu", ["set", USER, str(bob)])
+        assert late.result()[0] == 200
+
+        # The session may be valid, so the request fails instead of logging the user out.
+        newcomer.visit("eu", ["login", bob])
+        assert newcomer.send("us")[0] == 500
+    for each in (browser, switching):
+        converge(nodes, each)
+    for region, node in nodes.items():
+        assert {"in_eu", "in_us"} <= browser.visit(region).keys()
+        assert switching.visit(region) == written
+        assert newcomer.visit(region)[USER] == str(bob)
+        eventually(lambda node=node: is_gone(node, stolen.cookies["sessionid"]))
+
+
+@pytest.mark.parametrize("token", ["%%%", "____", "A" * 4000, "é"])
+def test_a_malformed_causal_cookie_is_ignored(browser, token):
+    browser.visit("eu", ["set", "a", 1])
+    browser.cookies["sessionid-causal"] = token
+    assert browser.visit("eu", ["set", "b", 2]) == {"a": 1, "b": 2}
+
+
+def check_at_gateway(url, browser):
+    with closing(http.client.HTTPConnection(urlsplit(url).netloc, timeout=DEADLINE_S)) as node:
+        headers = {"Sojourn-Api-Key": os.environ["SOJOURN_API_KEY"], "Cookie": browser.cookie_header()}
+        node.request("GET", "/gateway/django", headers=headers)
+        return node.getresponse()
+
+
+def test_the_gateway_endpoint_reads_the_cookie(browser, nodes):
+    user = new_user()
+    nodes["us"].set_policy(sojourn.Policy(token_claims=["tenant"]))
+    browser.visit("eu", ["set", "tenant", "acme"])
+    assert check_at_gateway(US, browser).status == 401
+    browser.visit("eu", ["login", user])
+    response = check_at_gateway(US, browser)
+    assert (response.status, response.headers["Sojourn-User"]) == (200, str(user))
+    assert json.loads(base64.urlsafe_b64decode(response.headers["Sojourn-Claims"] + "==")) == {"tenant": "acme"}
+    assert [summary.device for summary in nodes["eu"].list_sessions(str(user))] == ["Test/1.0"]
+    stolen = browser.copy()
+    browser.visit("eu", ["logout"])
+    eventually(lambda: check_at_gateway(US, stolen).status == 401)

@@ -1,0 +1,16 @@
+"""Needs a cluster whose HTTP port uses TLS."""
+
+import pytest
+from support import DATA, EU
+
+import sojourn
+
+
+def test_the_clusters_ca_is_trusted_if_given(connect):
+    client = connect(EU, ca_file=f"{DATA}/tls/ca.pem")
+    assert client.get(client.create({"a": 1}).id).attributes == {"a": 1}
+
+
+def test_an_unknown_ca_is_rejected(connect):
+    with pytest.raises(sojourn.UnavailableError, match="CERTIFICATE_VERIFY_FAILED"):
+        connect(EU, retries=0).create()
