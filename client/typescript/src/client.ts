@@ -1,0 +1,236 @@
+import {
+  createCall,
+  DIRECTORY,
+  logoutWrite,
+  plainRead,
+  receiptRead,
+  SESSIONS,
+  sessionWrite,
+  TOKENS,
+  tokenCall,
+} from "./calls";
+import { type ClientOptions, resolveConfig } from "./config";
+import * as decode from "./decode";
+import * as encode from "./encode";
+import { errorFromWire } from "./error-mapping";
+import { SessionEndedError, type SojournError } from "./errors";
+import type * as options from "./options";
+import type * as results from "./results";
+import { type Call, Rpc } from "./rpc";
+import type * as wire from "./wire";
+
+/** A client for the session, directory and token services. Create one per process, and share it. */
+export class Sojourn {
+  readonly #rpc: Rpc;
+
+  /** Validates the options. Connections are opened on demand. */
+  constructor(given: ClientOptions = {}) {
+    this.#rpc = new Rpc(resolveConfig(given));
+  }
+
+  /** Creates a session. Keep its `id`, which cannot be retrieved later. */
+  async create(given: options.CreateOptions = {}): Promise<results.Session> {
+    return this.#create(createCall(given));
+  }
+
+  /** Logs a user in with a new session, and revokes the one in `replaces`. This prevents session fixation. */
+  async login(login: string | options.Login, given: options.LoginOptions = {}): Promise<results.Session> {
+    const { replaces, ...rest } = given;
+    const call = createCall({ ...rest, login: typeof login === "string" ? { principal: login } : login });
+    if (replaces !== undefined) {
+      const { namespace, timeoutMs, traceparent, consistency, durability } = rest;
+      const revocation = { reason: "replaced", namespace, timeoutMs, traceparent, consistency, durability };
+      await this.revoke(replaces, revocation).catch((error: unknown) => {
+        if (!(error instanceof SessionEndedError)) throw error;
+      });
+    }
+    return this.#create(call);
+  }
+
+  /** Reads a session, or fails with `SessionEndedError`. It extends the idle timeout only with `touch`. */
+  async get(id: string, given: options.GetOptions = {}): Promise<results.ReadResult> {
+    const { touch, causalToken, allowStale, ...rest } = given;
+    const read = encode.read(rest);
+    const response = await this.#rpc.onSession<wire.GetResponse>(id, {
+      path: `${SESSIONS}/Get`,
+      effect: "read",
+      message: (token) => ({ options: { ...read.options, touch, causalToken: token } }),
+      causalToken,
+      allowStale,
+      ...read.delivery,
+    });
+    return decode.read(id, response);
+  }
+
+  /** Reads up to 256 sessions. Returns a session or an error for each ID. Remembered causal tokens do not apply. */
+  async batchGet(
+    ids: readonly string[],
+    given: options.BatchGetOptions = {},
+  ): Promise<(results.ReadResult | SojournError)[]> {
+    const { causalToken, ...rest } = given;
+    const read = encode.read(rest);
+    const response = await this.#rpc.inNamespace<wire.BatchGetResponse>({
+      path: `${SESSIONS}/BatchGet`,
+      effect: "read",
+      message: (token) => ({ sessionIds: ids, options: { ...read.options, causalToken: token } }),
+      causalToken,
+      ...read.delivery,
+    });
+    return response.results.map((result, index) =>
+      "found" in result ? decode.read(ids[index] as string, result.found) : errorFromWire(result.error),
+    );
+  }
+
+  /** Applies changes atomically. It never recreates a session that has ended. */
+  async update(id: string, given: options.UpdateOptions): Promise<results.UpdateResult> {
+    const { changes, effect, rest } = encode.changes(given);
+    const { touch, returnSession, expect = {}, idleTimeoutMs, exactDeadline, ...write } = rest;
+    const expectedHere = encode.expectations(expect);
+    const fields = { changes, touch, returnSession, expectedHere, idleTimeoutMs, exactDeadline };
+    const call = sessionWrite("Update", expectedHere.length > 0 ? "non-idempotent" : effect, fields, write);
+    return decode.update(id, await this.#rpc.onSession<wire.UpdateResponse>(id, call));
+  }
+
+  /** Extends the idle timeout. */
+  async touch(id: string, given: options.TouchOptions = {}): Promise<results.TouchResult> {
+    const { idleTimeoutMs, exactDeadline, ...write } = given;
+    const call = sessionWrite("Touch", "idempotent", { idleTimeoutMs, exactDeadline }, write);
+    const response = await this.#rpc.onSession<wire.TouchResponse>(id, call);
+    return { expiresAtMs: Number(response.expiresAtMs), causalToken: decode.token(response.causalToken) };
+  }
+
+  /** Gives a session a new ID, and applies changes in the same write. */
+  async rotate(id: string, given: options.RotateOptions = {}): Promise<results.RotateResult> {
+    const { changes, effect, rest } = encode.changes(given);
+    const { graceMs, touch, returnSession, endIfReplaced, ...write } = rest;
+    const call = sessionWrite("Rotate", effect, { changes, graceMs, touch, returnSession, endIfReplaced }, write);
+    const response = await this.#rpc.onSession<wire.RotateResponse>(id, call);
+    return { id: response.sessionId, ...decode.update(response.sessionId, response) };
+  }
+
+  /** Ends a session permanently, in every region. Revoking it twice is not an error. */
+  async revoke(id: string, given: options.RevokeOptions = {}): Promise<results.RevokeResult> {
+    const { reason = "logout", ...rest } = given;
+    // The message has no causal token: a revocation wins over all writes, so it need not wait for any.
+    const call = logoutWrite(`${SESSIONS}/Revoke`, "idempotent", { reason }, rest);
+    const response = await this.#rpc.onSession<wire.RevokeResponse>(id, call);
+    return {
+      revokedAtMs: Number(response.revokedAtMs),
+      reason: response.reason,
+      receipt: decode.receipt(response),
+      causalToken: decode.token(response.causalToken),
+    };
+  }
+
+  /** Reports which regions have applied a `revoke`. `token` is from its receipt. */
+  async receipt(
+    id: string,
+    token: string,
+    given: options.RequestOptions & options.WaitOptions = {},
+  ): Promise<results.Receipt> {
+    return decode.receipt(await this.#rpc.inNamespace(receiptRead(SESSIONS, { sessionId: id }, token, given)));
+  }
+
+  /** Lists a user's sessions, newest login first. */
+  async listSessions(principal: string, given: options.RequestOptions = {}): Promise<results.SessionSummary[]> {
+    const call = plainRead(`${DIRECTORY}/ListSessions`, { principal }, given);
+    const { sessions } = await this.#rpc.inNamespace<{ sessions: wire.SessionSummary[] }>(call);
+    return sessions.map(decode.summary);
+  }
+
+  /** Revokes one of a user's sessions by its `ref` from `listSessions`. */
+  async endSession(principal: string, ref: string, given: options.RevokeOptions = {}): Promise<results.Receipt> {
+    const { reason = "logout", ...rest } = given;
+    const fields = { principal, sessionRef: encode.token("ref", ref), reason };
+    const call = logoutWrite(`${DIRECTORY}/EndSession`, "idempotent", fields, rest);
+    return decode.receipt(await this.#rpc.inNamespace(call));
+  }
+
+  /** Global logout: revokes all of a user's sessions in every region. */
+  async endAllSessions(principal: string, given: options.EndAllSessionsOptions = {}): Promise<results.Receipt> {
+    const { keep, ...rest } = given;
+    const call = logoutWrite(`${DIRECTORY}/EndAllSessions`, "non-idempotent", { principal, keepSessionId: keep }, rest);
+    return decode.receipt(await this.#rpc.inNamespace(call));
+  }
+
+  /** Revokes every session in the namespace. */
+  async endNamespace(given: options.WriteOptions & options.WaitOptions = {}): Promise<results.Receipt> {
+    const call = logoutWrite(`${DIRECTORY}/EndNamespace`, "non-idempotent", {}, given);
+    return decode.receipt(await this.#rpc.inNamespace(call));
+  }
+
+  /** Reports which regions have applied an `endSession`, `endAllSessions` or `endNamespace`. */
+  async logoutReceipt(
+    token: string,
+    given: options.RequestOptions & options.WaitOptions = {},
+  ): Promise<results.Receipt> {
+    return decode.receipt(await this.#rpc.global(receiptRead(DIRECTORY, {}, token, given)));
+  }
+
+  /** Returns the namespace's policy. */
+  async getPolicy(given: options.RequestOptions = {}): Promise<results.Policy> {
+    return decode.policy(await this.#rpc.inNamespace(plainRead(`${DIRECTORY}/GetPolicy`, {}, given)));
+  }
+
+  /** Replaces the namespace's whole policy. */
+  async setPolicy(settings: options.PolicySettings, given: options.SetPolicyOptions = {}): Promise<results.Policy> {
+    const { preset, ...rest } = given;
+    const write = encode.write(rest);
+    const response = await this.#rpc.inNamespace<wire.PolicyResponse>({
+      path: `${DIRECTORY}/SetPolicy`,
+      effect: "non-idempotent",
+      message: () => ({ preset, ...encode.policy(settings), options: write.options }),
+      ...write.delivery,
+    });
+    return decode.policy(response);
+  }
+
+  /** Yields every namespace that has a policy. Pages are fetched on demand, each with its own deadline. */
+  async *listPolicies(
+    given: options.RequestOptions = {},
+  ): AsyncGenerator<{ namespace: string; policy: results.Policy }> {
+    let pageToken = "";
+    do {
+      const call = plainRead(`${DIRECTORY}/ListPolicies`, { pageToken }, given);
+      const page = await this.#rpc.global<wire.ListPoliciesResponse>(call);
+      for (const entry of page.policies) yield { namespace: entry.namespace, policy: decode.policy(entry) };
+      pageToken = page.nextPageToken;
+    } while (pageToken);
+  }
+
+  /** Issues an access token for a session that has a login. */
+  async mint(id: string, given: options.TokenOptions): Promise<results.AccessToken> {
+    return decode.accessToken(await this.#rpc.onSession(id, tokenCall("Mint", "read", {}, given)));
+  }
+
+  /** Issues an access token, extends the idle timeout and rotates the session ID. */
+  async refresh(id: string, given: options.RefreshOptions): Promise<results.RefreshResult> {
+    const { idempotencyKey, ...rest } = given;
+    const call = tokenCall("Refresh", "idempotent", { idempotencyKey: encode.idempotencyKey(idempotencyKey) }, rest);
+    const response = await this.#rpc.onSession<wire.MintResponse>(id, call);
+    return { id: response.sessionId, ...decode.accessToken(response) };
+  }
+
+  /** Reports whether an access token is valid and its session is still live. */
+  async introspect(accessToken: string, given: options.RequestOptions = {}): Promise<results.Introspection> {
+    const call = plainRead(`${TOKENS}/Introspect`, { accessToken }, given);
+    const { active, claims } = await this.#rpc.inNamespace<{ active: boolean; claims: string }>(call);
+    return active ? { active, claims: JSON.parse(claims) } : { active };
+  }
+
+  /** Returns the public keys that verify access tokens. */
+  async getKeys(given: options.RequestOptions = {}): Promise<results.KeySet> {
+    const { jwks } = await this.#rpc.global<{ jwks: string }>(plainRead(`${TOKENS}/GetKeys`, {}, given));
+    return JSON.parse(jwks);
+  }
+
+  /** Closes all connections, and fails requests in flight. Idle connections do not keep the process alive. */
+  close(): void {
+    this.#rpc.close();
+  }
+
+  async #create(call: Call): Promise<results.Session> {
+    const { sessionId, session, causalToken } = await this.#rpc.createSession(call);
+    return decode.session(sessionId, session, causalToken);
+  }
+}

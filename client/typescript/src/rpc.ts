@@ -1,0 +1,67 @@
+import { CausalMemory } from "./causal-memory";
+import type { Config } from "./config";
+import * as decode from "./decode";
+import * as encode from "./encode";
+import { PartialWriteError, UsageError } from "./errors";
+import type { CausalOptions } from "./options";
+import { type Request, Transport } from "./transport";
+import type * as wire from "./wire";
+
+export type Call = Pick<Request, "path" | "effect" | "message"> & encode.Delivery & CausalOptions;
+
+/** Adds the namespace to requests, and carries causal tokens from each response to the session's next request. */
+export class Rpc {
+  readonly #namespace: string;
+  readonly #transport: Transport;
+  readonly #causalMemory: CausalMemory;
+
+  constructor(config: Config) {
+    this.#namespace = config.namespace;
+    this.#transport = new Transport(config);
+    this.#causalMemory = new CausalMemory(config.causalSessionsMax);
+  }
+
+  /** Sends a request that belongs to no namespace. */
+  async global<Response>(call: Call): Promise<Response> {
+    const causalToken = call.causalToken === undefined ? undefined : encode.token("causalToken", call.causalToken);
+    return (await this.#transport.call({ ...call, causalToken })) as Response;
+  }
+
+  inNamespace<Response>(call: Call): Promise<Response> {
+    const namespace = call.namespace ?? this.#namespace;
+    return this.global({ ...call, message: (causalToken) => ({ namespace, ...call.message(causalToken) }) });
+  }
+
+  async createSession(call: Call): Promise<wire.CreateResponse> {
+    const response = await this.inNamespace<wire.CreateResponse>(call);
+    this.#causalMemory.set(call.namespace ?? this.#namespace, response.sessionId, decode.token(response.causalToken));
+    return response;
+  }
+
+  async onSession<Response extends wire.CausalResponse>(sessionId: string, call: Call): Promise<Response> {
+    if (typeof sessionId !== "string") throw new UsageError("the session ID must be a string");
+    const namespace = call.namespace ?? this.#namespace;
+    const remembered = this.#causalMemory.get(namespace, sessionId);
+    try {
+      const response = await this.inNamespace<Response>({
+        ...call,
+        causalToken: call.causalToken ?? remembered,
+        message: (causalToken) => ({ sessionId, ...call.message(causalToken) }),
+      });
+      // A slow read must not replace the token of a write that completed in the meantime.
+      if (call.effect !== "read" || this.#causalMemory.get(namespace, sessionId) === remembered) {
+        this.#causalMemory.set(namespace, sessionId, decode.token(response.causalToken));
+      }
+      return response;
+    } catch (error) {
+      if (error instanceof PartialWriteError && error.causalToken) {
+        this.#causalMemory.set(namespace, sessionId, error.causalToken);
+      }
+      throw error;
+    }
+  }
+
+  close(): void {
+    this.#transport.close();
+  }
+}

@@ -1,0 +1,130 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { type Config, TIMEOUT_MS_MAX } from "./config";
+import { type Attempt, Endpoint, type Failure } from "./endpoint";
+import { EndpointSelector } from "./endpoint-selector";
+import { NotYetError, OutcomeUnknownError, type SojournError, UnavailableError, UsageError } from "./errors";
+import { checkInteger, rejectNonFiniteNumbers } from "./validation";
+
+const BACKOFF_BASE_MS = 50;
+const BACKOFF_MS_MAX = 1_000;
+
+/**
+ * Whether a request may be sent again after an attempt with an unknown outcome.
+ *
+ * A `non-idempotent` write is not even resent to the same URL. Its idempotency key would not protect it, because a
+ * node forgets keys when it restarts, and a load balancer may choose another node.
+ */
+export type Effect = "read" | "idempotent" | "non-idempotent";
+
+export interface Request {
+  path: string;
+  effect: Effect;
+  /** Builds the message. The argument is the causal token in base64, unless an attempt goes without it. */
+  message: (causalToken: string | undefined) => object;
+  causalToken?: string;
+  /** Whether to drop the causal token once a node has rejected it or waited for it in vain. */
+  allowStale?: boolean;
+  /** Whether the node may need the whole deadline, because it waits for other replicas. */
+  waitsForReplicas?: boolean;
+  timeoutMs?: number;
+  traceparent?: string;
+}
+
+/** Runs requests with one deadline over all attempts, failover and backoff. */
+export class Transport {
+  readonly #config: Config;
+  readonly #selector: EndpointSelector;
+  #isClosed = false;
+
+  constructor(config: Config) {
+    this.#config = config;
+    this.#selector = new EndpointSelector(config.urls.map((url) => new Endpoint(url, config)));
+  }
+
+  async call(request: Request): Promise<unknown> {
+    const timeoutMs = checkInteger("timeoutMs", request.timeoutMs ?? this.#config.timeoutMs, 1, TIMEOUT_MS_MAX);
+    const deadline = performance.now() + timeoutMs;
+    const remainingMs = (): number => Math.ceil(deadline - performance.now());
+    const failures = new Failures(request.effect);
+    let causalToken = request.causalToken;
+
+    for (let round = 0; ; round += 1) {
+      let retryAfterMs = 0;
+      for (const endpoint of this.#selector.round()) {
+        for (;;) {
+          if (this.#isClosed) throw failures.unknownOutcome ?? new UsageError("the client is closed");
+          if (remainingMs() <= 0) throw failures.mostInformative();
+          const outcome = await endpoint.send(this.#attempt(request, causalToken, round, remainingMs()));
+          if ("response" in outcome) {
+            this.#selector.markHealthy(endpoint);
+            return outcome.response;
+          }
+          const { error } = outcome;
+          // NOT_YET concerns one session, and says nothing about the node's health.
+          const isNodeFailure = error instanceof UnavailableError && !(error instanceof NotYetError);
+          if (!isNodeFailure) this.#selector.markHealthy(endpoint);
+          if (request.allowStale && causalToken && ["NOT_YET", "MALFORMED_TOKEN"].includes(error.reason)) {
+            causalToken = undefined;
+            continue;
+          }
+          if (isNodeFailure && !outcome.wasConnectionStale) this.#selector.markFailed(endpoint);
+          failures.addOrThrow(outcome);
+          retryAfterMs = Math.max(retryAfterMs, error.retryAfterMs);
+          // Each stale connection is discarded, so this ends with a new connection at the latest.
+          if (!outcome.wasConnectionStale) break;
+        }
+      }
+      const delayMs = retryAfterMs + Math.min(BACKOFF_BASE_MS * 2 ** round, BACKOFF_MS_MAX) * (0.5 + Math.random() / 2);
+      if (round + 1 >= this.#config.attemptsPerNodeMax || delayMs >= remainingMs()) throw failures.mostInformative();
+      await sleep(delayMs);
+    }
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const endpoint of this.#selector.endpoints) endpoint.close();
+  }
+
+  #attempt(request: Request, causalToken: string | undefined, round: number, remainingMs: number): Attempt {
+    const silenceMs = Math.min(this.#config.attemptTimeoutMs * 2 ** round, remainingMs);
+    const needsWholeDeadline = request.effect === "non-idempotent" || request.waitsForReplicas;
+    // The node may wait for the token in vain, so leave time for an attempt without it.
+    const availableMs = request.allowStale && causalToken ? Math.ceil(remainingMs / 2) : remainingMs;
+    // Even an idempotent write must not wait in a hanging node's socket. The node would apply it once it resumes, and
+    // overwrite whatever the caller has written since the failover.
+    const waitsForContinue = request.effect !== "read" || needsWholeDeadline;
+    return {
+      path: request.path,
+      body: JSON.stringify(request.message(causalToken), rejectNonFiniteNumbers),
+      traceparent: request.traceparent,
+      timeoutMs: needsWholeDeadline ? availableMs : Math.min(silenceMs, availableMs),
+      continueTimeoutMs: waitsForContinue ? silenceMs : undefined,
+    };
+  }
+}
+
+/** The failed attempts of one request. */
+class Failures {
+  unknownOutcome: OutcomeUnknownError | undefined;
+  #fromNode: SojournError | undefined;
+  #latest: SojournError | undefined;
+
+  constructor(readonly effect: Effect) {}
+
+  /** Records a failure, or throws if the request must not be retried after it. */
+  addOrThrow({ error, mayHaveBeenApplied }: Failure): void {
+    if (mayHaveBeenApplied && this.effect !== "read") {
+      this.unknownOutcome = new OutcomeUnknownError(error);
+      if (this.effect === "non-idempotent") throw this.unknownOutcome;
+    }
+    if (!(error instanceof UnavailableError)) throw error;
+    if (error.retryAfterMs > 0) this.#fromNode = error;
+    this.#latest = error;
+  }
+
+  /** A possible write ranks first, so that a later failure cannot hide it. A node's own rejection ranks next. */
+  mostInformative(): SojournError {
+    const timedOut = { code: "deadline_exceeded", reason: "TIMED_OUT", message: "the deadline has passed" };
+    return this.unknownOutcome ?? this.#fromNode ?? this.#latest ?? new UnavailableError(timedOut);
+  }
+}

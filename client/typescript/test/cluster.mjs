@@ -1,0 +1,1 @@
+../../../.ci/http/cluster.mjs
