@@ -59,7 +59,7 @@ test("a revocation has a receipt", async () => {
   const { id } = await eu.create();
   const { receipt } = await eu.revoke(id, { reason: "stolen", wait: "all" });
   assert.ok(receipt.complete);
-  const { regions } = await us.receipt(id, receipt.token, { wait: ["eu"] });
+  const { regions } = await us.receipt(id, receipt.token, { wait: ["eu", "us"] });
   assert.deepEqual(
     regions.map(({ region, applied }) => `${region} ${applied}`),
     ["eu true", "us true"],
