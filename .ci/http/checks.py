@@ -1,0 +1,1 @@
+../redis-upgrade/checks.py
