@@ -16,8 +16,13 @@ CACHE = TOOLS / "python-client"
 TOOL_PACKAGES = ["mypy", "ruff", "django-stubs==6.1.4", "flit_core==4.2.0", "setuptools==84.2.1"]
 
 
-def pip(*arguments):
-    command = [CACHE / "bin/python", "-m", "pip", "--quiet", "--disable-pip-version-check"]
+def create_environment(environment):
+    # Installing pip takes several seconds, so the system's pip manages the environment.
+    subprocess.run([sys.executable, "-m", "venv", "--clear", "--without-pip", environment], check=True)
+
+
+def pip(*arguments, environment=CACHE):
+    command = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "--python", environment]
     subprocess.run([*command, *arguments], check=True)
 
 
@@ -27,7 +32,7 @@ def install_tools():
     stamp = CACHE / "installed"
     if stamp.exists() and stamp.read_text() == wanted:
         return
-    subprocess.run([sys.executable, "-m", "venv", "--clear", CACHE], check=True)
+    create_environment(CACHE)
     pip("download", "--dest", CACHE / "wheels", "--requirement", REQUIREMENTS)
     pip("install", "--no-compile", "--constraint", constraints, "--requirement", REQUIREMENTS, *TOOL_PACKAGES)
     download_django_tests()
@@ -44,9 +49,9 @@ def download_django_tests():
 
 
 def install_wheel(environment):
-    subprocess.run([sys.executable, "-m", "venv", "--without-pip", environment], check=True)
+    create_environment(environment)
     pip("wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", environment, PACKAGE)
     (wheel,) = environment.glob("*.whl")
     # Only the wheel's metadata may pull in its dependencies.
     source = ["--no-index", "--find-links", CACHE / "wheels", "--constraint", REQUIREMENTS]
-    pip("--python", environment / "bin/python", "install", "--no-compile", *source, f"{wheel}[django]", "pytest")
+    pip("install", "--no-compile", *source, f"{wheel}[django]", "pytest", environment=environment)
