@@ -2,7 +2,8 @@
 
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
 use sojourn_proto::directory::v1::{
-    GetPolicyRequest, ListPoliciesRequest, ListPoliciesResponse, ListSessionsRequest, Policy, SessionSummary,
+    GetPolicyRequest, GetPolicyResponse, ListPoliciesRequest, ListPoliciesResponse, ListSessionsRequest,
+    Policy, SessionSummary,
 };
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -75,14 +76,22 @@ impl Client {
     /// # Errors
     /// Fails like [`Self::list_sessions`].
     pub async fn policy(&self, namespace: &str) -> Result<Policy, Error> {
+        Ok(self.fetch_policy(namespace).await?.policy.unwrap_or_default())
+    }
+
+    /// Returns the names of the session attributes that a namespace's policy adds to access tokens as claims.
+    ///
+    /// # Errors
+    /// Fails like [`Self::list_sessions`].
+    pub async fn token_claims(&self, namespace: &str) -> Result<Vec<String>, Error> {
+        Ok(self.fetch_policy(namespace).await?.token_claims.unwrap_or_default().attributes)
+    }
+
+    async fn fetch_policy(&self, namespace: &str) -> Result<GetPolicyResponse, Error> {
         let request = GetPolicyRequest { namespace: namespace.into() };
         let rpc =
             |mut node: PrincipalAndPolicyRpcClient, request| async move { node.get_policy(request).await };
-        Ok(self
-            .send_principal_or_policy_request(request, self.settings_for_read(None, None), rpc)
-            .await?
-            .policy
-            .unwrap_or_default())
+        self.send_principal_or_policy_request(request, self.settings_for_read(None, None), rpc).await
     }
 
     /// Replaces a namespace's policy, and returns the new policy. `preset` names a predefined set of timeouts

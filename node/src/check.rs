@@ -13,6 +13,7 @@ use sojourn_base::security::{ClusterKey, NodeTls};
 use sojourn_base::telemetry::LoggingHandle;
 use sojourn_base::transport::TlsChannels;
 use sojourn_config::Config;
+use sojourn_http::HttpPortFiles;
 use sojourn_membership::{MembershipError, fetch_key_fingerprints};
 use sojourn_service::access::Grants;
 
@@ -84,6 +85,8 @@ pub(crate) async fn check_node_setup(
         let certificate_problems = Grants::read(grants_file).err();
         problems.extend(certificate_problems.map(|error| format!("{}: {error}", grants_file.display())));
     }
+    problems.extend(crate::http_port::read_api_keys(config).err().map(|error| error.to_string()));
+    problems.extend(HttpPortFiles::load(&config.http).err().map(|error| error.to_string()));
     problems.extend(tls.as_ref().err().map(ToString::to_string));
     let unwritable = find_unwritable_paths(config);
     match permissions {
@@ -178,6 +181,7 @@ fn find_unusable_ports(config: &Config) -> Vec<String> {
     let is_running = TcpListener::bind(&config.node.listen).is_err_and(|error| is_in_use(&error));
     let ports = [
         ("node.listen", &config.node.listen),
+        ("http.listen", &config.http.listen),
         ("redis.listen", &config.redis.listen),
         ("api.health_listen", &config.api.health_listen),
     ];

@@ -67,12 +67,16 @@ fn input_files(config: &Config) -> Vec<&PathBuf> {
         &config.keys.id_key_file,
         &config.api.console_password_file,
         &config.access.grants_file,
+        &config.access.api_keys_file,
+        &config.http.cert_file,
+        &config.http.key_file,
         &config.redis.password_file,
         &config.telemetry.trace_ca_file,
     ];
     files.extend(&config.tls.crl_file);
     files.extend(&config.keys.other_id_key_files);
     files.extend(config.api.token_clients.values());
+    files.extend(config.http.oidc_providers.iter().map(|provider| &provider.ca_file));
     files.extend(config.redis.users.values());
     files
 }

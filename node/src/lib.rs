@@ -17,6 +17,7 @@ pub mod console;
 pub mod daemon;
 mod disk_watch;
 mod file_permissions;
+mod http_port;
 mod http_server;
 mod old_snapshot;
 mod open_files;

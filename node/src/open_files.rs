@@ -17,6 +17,7 @@ pub(crate) fn fit_connections_to_open_file_limit(config: &mut Config) {
             grpc = config.transport.connections_max,
             redis = config.redis.connections_max,
             http = config.api.http_connections_max,
+            http_api = config.http.connections_max,
             "lowered the connection limits to fit the open file limit; raise it with `ulimit -n` or \
              LimitNOFILE="
         );
@@ -42,6 +43,7 @@ fn raise_open_file_limit() -> Option<usize> {
 fn scale_down_connection_limits(config: &mut Config, open_files_max: usize) -> bool {
     let mut limits = vec![&mut config.transport.connections_max];
     limits.extend((!config.redis.listen.is_empty()).then_some(&mut config.redis.connections_max));
+    limits.extend((!config.http.listen.is_empty()).then_some(&mut config.http.connections_max));
     limits.extend((!config.api.health_listen.is_empty()).then_some(&mut config.api.http_connections_max));
     // Connections that are still in their handshake or are being rejected add up to one eighth to a port's
     // limit.

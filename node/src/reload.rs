@@ -1,13 +1,15 @@
-//! Reloads certificates, CRLs, grants and passwords when their files change, and on SIGHUP.
+//! Reloads certificates, CRLs, grants, API keys and passwords when their files change, and on SIGHUP.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_base::env::Environment;
-use sojourn_base::security::{CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, PasswordStore, TlsFiles};
+use sojourn_base::security::{
+    CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, PasswordStore, ServerCertificate, TlsFiles,
+};
 use sojourn_config::Config;
-use sojourn_service::access::{AccessControl, Grants};
+use sojourn_service::access::{AccessControl, ApiKeyFile, Grants};
 use tokio::sync::Notify;
 use zeroize::Zeroizing;
 
@@ -17,15 +19,17 @@ const FILE_CHANGE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 const RELOAD_DEBOUNCE_INTERVAL: Duration = Duration::from_millis(100);
 const CERTIFICATE_EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Content hashes of the TLS files and the grants file, for detecting changes.
+/// Content hashes of the TLS, grants and API keys files, for detecting changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WatchedFileHashes {
     tls_files_hash: blake3::Hash,
     grants_file_hash: blake3::Hash,
+    api_keys_file_hash: blake3::Hash,
+    http_certificate_hash: blake3::Hash,
 }
 
 impl WatchedFileHashes {
-    /// Hashes the TLS files and the grants file that `config` names. Call this before loading the files, so
+    /// Hashes the files that `config` names. Call this before loading the files, so
     /// that a change between hashing and loading is not missed: the next poll sees a different hash and
     /// reloads the file.
     pub(crate) fn from_config(config: &Config) -> Self {
@@ -33,6 +37,8 @@ impl WatchedFileHashes {
         Self {
             tls_files_hash: hash_files([cert_file, key_file, ca_file].into_iter().chain(crl_file)),
             grants_file_hash: hash_files([&config.access.grants_file]),
+            api_keys_file_hash: hash_files([&config.access.api_keys_file]),
+            http_certificate_hash: hash_files([&config.http.cert_file, &config.http.key_file]),
         }
     }
 }
@@ -53,6 +59,7 @@ pub(crate) struct CredentialReloader {
     pub(crate) tls: NodeTls,
     pub(crate) access_control: Arc<AccessControl>,
     pub(crate) password_stores: Vec<Arc<PasswordStore>>,
+    pub(crate) http_certificate: Option<Arc<ServerCertificate>>,
     /// Notified to request an immediate reload, without waiting for the next poll.
     pub(crate) reload_notify: Arc<Notify>,
 }
@@ -86,6 +93,12 @@ impl CredentialReloader {
                 }
                 if current.grants_file_hash != loaded.grants_file_hash {
                     this.reload_grants();
+                }
+                if current.api_keys_file_hash != loaded.api_keys_file_hash {
+                    this.reload_api_keys();
+                }
+                if current.http_certificate_hash != loaded.http_certificate_hash {
+                    this.reload_http_certificate();
                 }
                 this.password_stores.iter().for_each(|passwords| passwords.reload());
             };
@@ -135,6 +148,28 @@ impl CredentialReloader {
                     "cannot reload the changed grants file; the previous grants remain in effect"
                 );
             }
+        }
+    }
+
+    fn reload_api_keys(&self) {
+        match ApiKeyFile::read(&self.config.access.api_keys_file) {
+            Ok(file) => {
+                self.access_control.replace_api_keys(&file);
+                tracing::info!(keys = file.keys.len(), "reloaded the API keys file");
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot reload the changed API keys file; the previous keys remain valid");
+            }
+        }
+    }
+
+    fn reload_http_certificate(&self) {
+        match self.http_certificate.as_deref().map(ServerCertificate::reload) {
+            Some(Ok(())) => tracing::info!("reloaded http.cert_file; new connections will use it"),
+            Some(Err(error)) => {
+                tracing::warn!(%error, "cannot reload http.cert_file; continuing with the previous certificate");
+            }
+            None => {}
         }
     }
 

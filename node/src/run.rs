@@ -15,6 +15,7 @@ use sojourn_base::transport::{
 };
 use sojourn_config::Config;
 use sojourn_grpc::{ApiDependencies, GrpcApi, Metrics, StreamShutdown, TokenEndpoints};
+use sojourn_http::HttpServerDependencies;
 use sojourn_membership::{LocalNode, MembershipHandle, StartupService};
 use sojourn_model::tokens::TokenIssuer;
 use sojourn_redis::{RedisListener, RedisServer, RedisServerDependencies};
@@ -29,10 +30,10 @@ use tonic::service::Routes;
 
 use crate::admission::GrpcAdmissionControl;
 use crate::console::{Console, ConsoleDependencies};
-use crate::old_snapshot;
 use crate::readiness::{spawn_readiness_task, start_sending_health_to_replication};
 use crate::reload::{CredentialReloader, WatchedFileHashes};
 pub use crate::run_error::RunError;
+use crate::{http_port, old_snapshot};
 
 /// How long to wait during shutdown for idle connections to close.
 const IDLE_CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -110,6 +111,7 @@ pub async fn run_in_process(
         );
     }
     let mut redis = BoundRedisListener::bind(&config, &tls, &env).await?;
+    let http_files = http_port::prepare(&config, &env).await?;
     let token_clients = Arc::new(PasswordStore::from_files(config.token_endpoint_password_files()));
     if let Some(problem) = token_clients.load_error() {
         return Err(RunError::TokenClients(problem));
@@ -118,6 +120,9 @@ pub async fn run_in_process(
     // attempt instead.
     let console_password = Arc::new(PasswordStore::from_files(config.console_password_files()));
     let access_control = init_access_control(&config, &key, &env)?;
+    if let Some(keys) = http_port::read_api_keys(&config)? {
+        access_control.replace_api_keys(&keys);
+    }
     let listener = SharedListener::new(listener);
     let startup_service = StartupService::default();
     // Boxed because the wrapper below would otherwise hold several copies of this large future.
@@ -190,12 +195,28 @@ pub async fn run_in_process(
         tls: tls.clone(),
         access_control: access_control.clone(),
         password_stores,
+        http_certificate: http_files.as_ref().and_then(|files| files.certificate.clone()),
         reload_notify: process.reload_notify.clone(),
     };
     let reload = node.stream_shutdown.stopping.clone().run_until_cancelled_owned(reloader.run(file_hashes));
     env.spawn.spawn("run.reload", Box::pin(reload.map(drop)));
     let client_buffer_budget = ClientBufferBudget::new(config.transport.client_buffer_bytes_max);
     let redis = redis.map(|redis| redis.spawn_server(&node, &config, &env, client_buffer_budget.clone()));
+    if let Some(files) = http_files {
+        let parts = HttpServerDependencies {
+            config: &config,
+            files,
+            grpc_api: &node.grpc_api,
+            access_control: access_control.clone(),
+            node_tls: tls.clone(),
+            client_buffer_budget: client_buffer_budget.clone(),
+            env: env.clone(),
+        };
+        if let Err(error) = http_port::start(parts, node.stream_shutdown.stopping.clone()).await {
+            node.shut_down_engine_and_membership().await;
+            return Err(error);
+        }
+    }
     let close = node.stream_shutdown.closing.clone().cancelled_owned();
     let limits = &config.transport;
     let admission = Arc::new(GrpcAdmissionControl {
@@ -397,11 +418,14 @@ impl RunningNode {
             endings: stream_shutdown.clone(),
             key_secret: key.session_id_hash_secret(),
             tls: tls.clone(),
-            tokens: Arc::new(TokenIssuer::new(
-                id_keys.access_token_signing_secrets(),
-                &config.node.cluster_id,
-                config.api.token_algorithm,
-            )),
+            tokens: Arc::new(
+                TokenIssuer::new(
+                    id_keys.access_token_signing_secrets(),
+                    &config.node.cluster_id,
+                    config.api.token_algorithm,
+                )
+                .with_issuer(&config.api.token_issuer),
+            ),
             config,
             logs: process.logs.clone(),
             cores: process.cores,

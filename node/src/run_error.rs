@@ -77,6 +77,20 @@ pub enum RunError {
     /// operator.
     #[error("the process cannot restart itself and must be started again: {0}")]
     Anew(std::io::Error),
+    /// The API keys file is unreadable or invalid.
+    #[error("access.api_keys_file: {0}")]
+    ApiKeys(sojourn_config::ConfigError),
+    /// The HTTP port's address cannot be bound.
+    #[error("cannot listen on {address} (http.listen): {source}")]
+    HttpListen {
+        /// The configured address.
+        address: String,
+        /// The operating system's error.
+        source: std::io::Error,
+    },
+    /// A file that the HTTP port needs is unusable.
+    #[error(transparent)]
+    HttpPort(#[from] sojourn_http::HttpPortError),
     /// The async runtime or the signal handlers cannot be set up.
     #[error("cannot start the async runtime: {0}")]
     Runtime(String),

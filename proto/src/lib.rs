@@ -8,6 +8,8 @@ pub mod metadata {
     pub const INCARNATION: &str = "sojourn-incarnation";
     /// Sent with a `GetLayout` response: the region of the responding node.
     pub const REGION: &str = "sojourn-region";
+    /// Sent with an error: its machine-readable reason, such as `SESSION_NOT_FOUND`.
+    pub const REASON: &str = "sojourn-reason";
 }
 
 /// The session API: create, read, update, touch, rotate and revoke sessions.

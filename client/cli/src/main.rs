@@ -104,6 +104,7 @@ async fn run_command(cli: Cli, selector: Option<ClusterSelector>, output: &Outpu
         Command::Restore(args) => backup::restore_backups(resolve_target, args, output).await,
         Command::Watch(args) => commands::watch::run(&resolve_target()?, args, output).await,
         Command::Access(command) => commands::access::run(command, output),
+        Command::ApiKey(args) => commands::api_key::run(&cluster_selection.data_dir(), args, output),
         Command::Audit(command) => commands::audit::run(command, output),
         Command::Keys(command) => commands::keys::run(&resolve_target()?, command, output).await,
         Command::Import(ImportCommand::Redis(args)) => migration::import(args, output).await,

@@ -2,7 +2,7 @@
 
 use std::future::IntoFuture;
 
-use sojourn_proto::directory::v1::{Policy, SetPolicyRequest};
+use sojourn_proto::directory::v1::{Policy, SetPolicyRequest, TokenClaims};
 
 use super::builder_macros::{send_by_await, write_settings};
 use crate::client::Client;
@@ -35,15 +35,25 @@ impl<'c> SetPolicyCall<'c> {
         Self { client, request, timeout_ms: None }
     }
 
+    /// Also replaces the list of session attributes that become claims of access tokens. Without this, the
+    /// list is kept.
+    pub fn token_claims(mut self, attributes: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let attributes = attributes.into_iter().map(Into::into).collect();
+        self.request.token_claims = Some(TokenClaims { attributes });
+        self
+    }
+
     async fn send(mut self) -> Result<Policy, Error> {
         let settings = self.prepare();
         let rpc =
             |mut node: PrincipalAndPolicyRpcClient, request| async move { node.set_policy(request).await };
-        Ok(self
-            .client
-            .send_principal_or_policy_request(self.request, settings, rpc)
-            .await?
-            .policy
-            .unwrap_or_default())
+        let has_claims = self.request.token_claims.as_ref().is_some_and(|it| !it.attributes.is_empty());
+        let response = self.client.send_principal_or_policy_request(self.request, settings, rpc).await?;
+        if has_claims && response.token_claims.is_none() {
+            return Err(Error::protocol_violation(
+                "the node set the policy without its token claims; upgrade it",
+            ));
+        }
+        Ok(response.policy.unwrap_or_default())
     }
 }

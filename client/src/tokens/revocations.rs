@@ -166,6 +166,7 @@ mod tests {
 
     fn sample_claims(sub: &str, session: u8, iat: u64, auth_time: u64) -> Claims {
         Claims {
+            other: serde_json::Map::new(),
             sub: sub.into(),
             exp: 0,
             iat,

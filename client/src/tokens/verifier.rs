@@ -1,6 +1,6 @@
 //! Verifies access tokens locally, in the service that receives them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,6 +51,9 @@ pub struct Claims {
     /// of a certificate, which [`TokenVerifier::verify_with_certificate`] checks.
     #[serde(default)]
     pub cnf: HashMap<String, String>,
+    /// The remaining claims by name, including the session attributes that the namespace's policy lists.
+    #[serde(flatten)]
+    pub other: serde_json::Map<String, serde_json::Value>,
 }
 
 /// The reason why a token was rejected. Do not reveal the reason to the sender.
@@ -103,7 +106,8 @@ struct VerifierState {
     client: Client,
     namespace: String,
     audience: String,
-    issuer: String,
+    /// The default issuer, and each issuer that a node has reported. They differ while it is being changed.
+    issuers: RwLock<BTreeSet<String>>,
     verification_keys: RwLock<VerificationKeys>,
     revocations: RwLock<RevocationList>,
     replay_cache: Mutex<ReplayCache>,
@@ -134,11 +138,12 @@ impl Client {
             client: self.clone(),
             namespace: namespace.to_owned(),
             audience: audience.to_owned(),
-            issuer: format!("sojourn://{}", self.cluster_id()),
+            issuers: RwLock::new([format!("sojourn://{}", self.cluster_id())].into()),
             verification_keys: RwLock::new(parse_key_set(&response.jwks)?),
             revocations: RwLock::new(RevocationList::new(feed_started_ms)),
             replay_cache: Mutex::default(),
         });
+        state.accept_issuer(response.issuer);
         let (shutdown_tx, shutdown_rx) = oneshot::channel();
         let task_state = state.clone();
         runtime::spawn(async move {
@@ -226,7 +231,7 @@ impl TokenVerifier {
         let (algorithm, key) =
             key.filter(|_| header.typ.as_deref() == Some("at+jwt")).ok_or(TokenRefused::Invalid)?;
         let mut validation = Validation::new(algorithm);
-        validation.set_issuer(&[&state.issuer]);
+        validation.iss = Some(state.issuers.read().iter().cloned().collect());
         validation.set_audience(&[&state.audience]);
         // Expiry is checked below, against the estimated cluster time.
         validation.validate_exp = false;
@@ -263,6 +268,13 @@ impl TokenVerifier {
 }
 
 impl VerifierState {
+    fn accept_issuer(&self, issuer: String) {
+        // Older nodes report no issuer.
+        if !issuer.is_empty() {
+            self.issuers.write().insert(issuer);
+        }
+    }
+
     async fn follow_revocations(&self, mut watch: Watch) {
         loop {
             while let Some(Ok(events)) = watch.next().await {
@@ -287,8 +299,12 @@ impl VerifierState {
         loop {
             tokio::time::sleep(KEY_REFRESH_INTERVAL).await;
             self.revocations.write().prune_expired(self.client.cluster_clock().now_ms());
-            match self.client.token_keys().await.and_then(|set| parse_key_set(&set)) {
-                Ok(keys) => *self.verification_keys.write() = keys,
+            let response = self.client.fetch_verification_keys().await;
+            match response.and_then(|response| Ok((parse_key_set(&response.jwks)?, response.issuer))) {
+                Ok((keys, issuer)) => {
+                    *self.verification_keys.write() = keys;
+                    self.accept_issuer(issuer);
+                }
                 Err(error) => {
                     tracing::warn!(%error, "failed to refresh token keys; keeping the previous ones")
                 }

@@ -5,6 +5,7 @@
 //! | [`cluster`] | Finds and connects to a cluster, and runs a local one as child processes. |
 //! | [`wan`] | Proxies that add latency, bandwidth limits and network partitions between local regions. |
 //! | [`certificate_authority`], [`dev_ca`] | Issues certificates. |
+//! | [`api_keys`] | Creates and revokes API keys. |
 //! | [`args`], [`error`], [`output`], [`progress`] | Common arguments, exit codes, and text or JSON output. |
 //! | [`private_files`] | Writes files that only their owner can read. |
 //! | [`host`] | The real clock, randomness and task spawning. |
@@ -14,6 +15,7 @@
 //!
 //! Start with `cluster/mod.rs`.
 
+pub mod api_keys;
 pub mod args;
 pub mod certificate_authority;
 pub mod cluster;

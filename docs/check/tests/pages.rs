@@ -29,7 +29,7 @@ const CI_CHECKED_SCRIPTS: [&str; 7] =
     ["build", "drill", "drill-alerts", "drill-growth", "release", "run", "scale-in"];
 
 /// TOML sections in the documentation that are not part of the node configuration.
-const NON_CONFIG_SECTIONS: [&str; 5] = ["dependencies", "fault", "grant", "limit", "quota"];
+const NON_CONFIG_SECTIONS: [&str; 6] = ["dependencies", "fault", "grant", "key", "limit", "quota"];
 
 fn exists_in_repo(path: &Path) -> bool {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path).exists()

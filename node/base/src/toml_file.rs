@@ -58,19 +58,31 @@ fn parse_settings(text: &str) -> Result<Vec<TomlKeyValue>, ConfigError> {
         .map_err(|error| parse_error_at_offset(text, byte_offset_of_error(&error), error.message()))?;
     let mut settings = Vec::new();
     for (section, value) in file.get_ref() {
-        let tables: Vec<&DeTable<'_>> = match value.get_ref() {
-            DeValue::Array(items) => items.iter().filter_map(|item| item.get_ref().as_table()).collect(),
-            other => other.as_table().into_iter().collect(),
-        };
-        settings.extend(tables.into_iter().flatten().map(|(key, value)| TomlKeyValue {
-            section: section.get_ref().to_string(),
-            key: key.get_ref().to_string(),
-            value_span: value.span(),
-            string_value: value.get_ref().as_str().map(str::to_owned),
-        }));
+        let tables = value.get_ref().as_table().into_iter().chain(tables_in_array(value.get_ref()));
+        tables.for_each(|table| collect_settings(section.get_ref(), table, &mut settings));
     }
     settings.sort_by_key(|setting| setting.value_span.start);
     Ok(settings)
+}
+
+/// Adds the settings of one section, and of its entries such as `[[http.gateway]]`. Other nested tables are
+/// skipped, because users choose their keys: a Redis user named `ms` is not a duration.
+fn collect_settings(section: &str, table: &DeTable<'_>, settings: &mut Vec<TomlKeyValue>) {
+    for (key, value) in table {
+        settings.push(TomlKeyValue {
+            section: section.to_owned(),
+            key: key.get_ref().to_string(),
+            value_span: value.span(),
+            string_value: value.get_ref().as_str().map(str::to_owned),
+        });
+        for entry in tables_in_array(value.get_ref()) {
+            collect_settings(&format!("{section}.{}", key.get_ref()), entry, settings);
+        }
+    }
+}
+
+fn tables_in_array<'a, 'i>(value: &'a DeValue<'i>) -> impl Iterator<Item = &'a DeTable<'i>> {
+    value.as_array().into_iter().flatten().filter_map(|item| item.get_ref().as_table())
 }
 
 impl TomlKeyValue {

@@ -67,6 +67,8 @@ pub struct ApiConfig {
     pub metrics_need_login: bool,
     /// The signing algorithm for access tokens. Default: `EdDSA`.
     pub token_algorithm: TokenAlgorithm,
+    /// The `iss` claim of access tokens. Default: empty, which uses `sojourn://` and the cluster ID.
+    pub token_issuer: String,
 }
 
 impl Default for ApiConfig {
@@ -92,6 +94,7 @@ impl Default for ApiConfig {
             token_clients: BTreeMap::new(),
             metrics_need_login: false,
             token_algorithm: TokenAlgorithm::default(),
+            token_issuer: String::new(),
         }
     }
 }
@@ -111,6 +114,10 @@ impl ApiConfig {
                 actual: format!("{host:?}"),
                 allowed: "host names without a scheme, port or wildcard".to_owned(),
             });
+        }
+        if self.token_issuer.len() > 256 || !self.token_issuer.chars().all(|it| it.is_ascii_graphic()) {
+            let allowed = "at most 256 printable ASCII characters without spaces, such as a URL";
+            return Err(super::redis::invalid_setting_error("api.token_issuer", &self.token_issuer, allowed));
         }
         let day_ms = 24 * 60 * 60 * 1_000;
         let check = ConfigError::check_range::<u64>;

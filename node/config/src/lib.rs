@@ -8,6 +8,7 @@
 mod access;
 mod api;
 mod audit;
+mod http;
 mod node;
 mod paths;
 mod redis;
@@ -24,6 +25,7 @@ use sojourn_replication::ReplicationConfig;
 use sojourn_storage::engine::EngineConfig;
 use sojourn_storage::store::StoreConfig;
 
+pub use self::http::{CookieFormat, GatewayConfig, HttpConfig, OidcProviderConfig, is_secure_url};
 pub use access::AccessConfig;
 pub use api::ApiConfig;
 pub use audit::{AUDIT_FILE_COUNT_UPPER_BOUND, AuditConfig, AuditFailureAction};
@@ -84,6 +86,9 @@ pub struct Config {
     /// The audit log's location, rotation and failure handling.
     #[serde(default)]
     pub audit: AuditConfig,
+    /// Settings for the port that serves clients with an API key.
+    #[serde(default)]
+    pub http: HttpConfig,
     /// Settings for the port that serves Redis clients.
     #[serde(default)]
     pub redis: RedisConfig,
@@ -136,6 +141,7 @@ impl Config {
         self.api.validate()?;
         ConfigError::check_range("audit.file_bytes_max", self.audit.file_bytes_max, 1 << 20, 1 << 40)?;
         ConfigError::check_range("audit.files_max", self.audit.files_max, 1, AUDIT_FILE_COUNT_UPPER_BOUND)?;
+        self.http.validate(!self.access.api_keys_file.as_os_str().is_empty())?;
         self.redis.validate()?;
         self.telemetry.validate()
     }
@@ -162,6 +168,7 @@ impl Config {
             api: ApiConfig::default(),
             access: AccessConfig::default(),
             audit: AuditConfig::default(),
+            http: HttpConfig::default(),
             redis: RedisConfig::default(),
             telemetry: TelemetryConfig::default(),
         };

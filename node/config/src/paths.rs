@@ -59,6 +59,9 @@ impl Config {
             ("keys.id_key_file", &mut self.keys.id_key_file),
             ("api.console_password_file", &mut self.api.console_password_file),
             ("access.grants_file", &mut self.access.grants_file),
+            ("access.api_keys_file", &mut self.access.api_keys_file),
+            ("http.cert_file", &mut self.http.cert_file),
+            ("http.key_file", &mut self.http.key_file),
             ("audit.file", &mut self.audit.file),
             ("redis.password_file", &mut self.redis.password_file),
             ("telemetry.trace_ca_file", &mut self.telemetry.trace_ca_file),
@@ -66,6 +69,8 @@ impl Config {
         paths.extend(self.tls.crl_file.iter_mut().map(|path| ("tls.crl_file", path)));
         paths.extend(self.keys.other_id_key_files.iter_mut().map(|path| ("keys.other_id_key_files", path)));
         paths.extend(self.api.token_clients.values_mut().map(|path| ("api.token_clients", path)));
+        let providers = self.http.oidc_providers.iter_mut();
+        paths.extend(providers.map(|provider| ("http.oidc_provider.ca_file", &mut provider.ca_file)));
         paths.extend(self.redis.users.values_mut().map(|path| ("redis.users", path)));
         paths
     }

@@ -138,7 +138,7 @@ impl RedisConfig {
     }
 }
 
-fn invalid_setting_error(field: &str, actual: &str, allowed: &str) -> ConfigError {
+pub(super) fn invalid_setting_error(field: &str, actual: &str, allowed: &str) -> ConfigError {
     ConfigError::OutOfRange {
         field: field.to_owned(),
         actual: format!("{actual:?}"),
@@ -146,7 +146,7 @@ fn invalid_setting_error(field: &str, actual: &str, allowed: &str) -> ConfigErro
     }
 }
 
-fn is_loopback_address(address: &str) -> bool {
+pub(super) fn is_loopback_address(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())

@@ -49,13 +49,14 @@ pub(super) fn start_health_service(
     service
 }
 
-/// Adds server reflection for all of the node's services. Both `v1` and `v1alpha` are served, because many
-/// tools support only `v1alpha`.
-pub(super) fn add_reflection(routes: Routes) -> Routes {
+/// Adds server reflection that lists `services`, or all of the node's services if it is empty. Both `v1` and
+/// `v1alpha` are served, because many tools support only `v1alpha`.
+pub(super) fn add_reflection(routes: Routes, services: &[&str]) -> Routes {
     let builder = || {
-        tonic_reflection::server::Builder::configure()
+        let builder = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
+        services.iter().fold(builder, |builder, name| builder.with_service_name(*name))
     };
     match (builder().build_v1(), builder().build_v1alpha()) {
         (Ok(v1), Ok(v1alpha)) => routes.add_service(v1).add_service(v1alpha),

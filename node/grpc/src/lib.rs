@@ -16,6 +16,7 @@ mod feed;
 mod forwarded;
 mod handler;
 mod health;
+mod http_operations;
 mod keep_alive;
 mod metrics;
 mod node_changes;
@@ -30,8 +31,9 @@ mod timeout;
 mod token_endpoints;
 mod token_service;
 
+pub use http_operations::{AdmittedSession, HttpOperations};
 pub use metrics::Metrics;
-pub use services::{ApiDependencies, GrpcApi};
+pub use services::{APPLICATION_SERVICES, ApiDependencies, GrpcApi};
 pub use sojourn_replication::PubSubBroadcast;
 pub use stream_shutdown::StreamShutdown;
 pub use token_endpoints::{ClientCredentials, TokenEndpointError, TokenEndpoints};

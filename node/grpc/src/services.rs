@@ -33,12 +33,20 @@ use super::feed::FeedServiceImpl;
 use super::forwarded::ForwardedRequestHandler;
 use super::handler::RequestHandler;
 use super::health;
+use super::http_operations::HttpOperations;
 use super::metrics::Metrics;
 use super::pipeline::PipelinedSessionServer;
 use super::session_service::SessionServiceImpl;
 use super::stream_shutdown::StreamShutdown;
 use super::token_endpoints::TokenEndpoints;
 use super::token_service::TokenServiceImpl;
+
+/// The gRPC services that a client can reach with an API key.
+pub const APPLICATION_SERVICES: [&str; 3] = [
+    sojourn_proto::session::v1::session_service_server::SERVICE_NAME,
+    sojourn_proto::directory::v1::directory_service_server::SERVICE_NAME,
+    sojourn_proto::token::v1::token_service_server::SERVICE_NAME,
+];
 
 /// The dependencies for constructing an `Api`.
 pub struct ApiDependencies<'a> {
@@ -225,13 +233,8 @@ impl GrpcApi {
     pub fn routes(&self) -> Routes {
         let bytes_max = self.handler.message_bytes_max;
         let stopping = &self.stream_shutdown.stopping;
-        let sessions = SessionServiceImpl::new(self.handler.clone(), self.stream_shutdown.clone());
-        let sessions = PipelinedSessionServer::new(sessions, bytes_max);
         let cluster =
             self.cluster_service().max_decoding_message_size(bytes_max).max_encoding_message_size(bytes_max);
-        let directory = DirectoryServiceServer::new(DirectoryServiceImpl::new(self.handler.clone()))
-            .max_decoding_message_size(bytes_max)
-            .max_encoding_message_size(bytes_max);
         let feeds = FeedServiceServer::new(FeedServiceImpl::new(self.handler.clone(), stopping.clone()))
             .max_decoding_message_size(bytes_max)
             .max_encoding_message_size(bytes_max);
@@ -242,20 +245,41 @@ impl GrpcApi {
             ExportServiceServer::new(ExportServiceImpl::new(self.handler.clone(), stopping.clone()))
                 .max_decoding_message_size(bytes_max)
                 .max_encoding_message_size(bytes_max);
+        let health = health::start_health_service(&self.handler, &self.readiness_for_health_checks);
+        let routes = self
+            .application_routes()
+            .add_service(cluster)
+            .add_service(feeds)
+            .add_service(explanations)
+            .add_service(exports)
+            .add_service(health);
+        health::add_reflection(routes, &[])
+    }
+
+    /// Returns the services of the HTTP port: [`APPLICATION_SERVICES`], and reflection that lists only them.
+    #[must_use]
+    pub fn http_port_routes(&self) -> Routes {
+        health::add_reflection(self.application_routes(), &APPLICATION_SERVICES)
+    }
+
+    /// Returns the operations of the HTTP port that are not gRPC methods.
+    #[must_use]
+    pub fn http_operations(&self) -> HttpOperations {
+        HttpOperations::new(self.handler.clone(), self.token_issuer.clone())
+    }
+
+    fn application_routes(&self) -> Routes {
+        let bytes_max = self.handler.message_bytes_max;
+        let sessions = SessionServiceImpl::new(self.handler.clone(), self.stream_shutdown.clone());
+        let sessions = PipelinedSessionServer::new(sessions, bytes_max);
+        let directory = DirectoryServiceServer::new(DirectoryServiceImpl::new(self.handler.clone()))
+            .max_decoding_message_size(bytes_max)
+            .max_encoding_message_size(bytes_max);
         let tokens =
             TokenServiceServer::new(TokenServiceImpl::new(self.handler.clone(), self.token_issuer.clone()))
                 .max_decoding_message_size(bytes_max)
                 .max_encoding_message_size(bytes_max);
-        let health = health::start_health_service(&self.handler, &self.readiness_for_health_checks);
-        let routes = Routes::new(sessions)
-            .add_service(cluster)
-            .add_service(directory)
-            .add_service(feeds)
-            .add_service(explanations)
-            .add_service(exports)
-            .add_service(tokens)
-            .add_service(health);
-        health::add_reflection(routes)
+        Routes::new(sessions).add_service(directory).add_service(tokens)
     }
 }
 

@@ -3,14 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use sojourn_base::env::Rng;
 use sojourn_model::session::{Key, SessionIdSecretHash};
-use sojourn_model::tokens::{Claims, TokenIssuer};
+use sojourn_model::tokens::{
+    ATTRIBUTE_CLAIMS_BYTES_MAX, AttributeClaims, AttributeClaimsError, Claims, TokenIssuer,
+};
 use sojourn_proto::token::v1 as pb;
 use sojourn_proto::token::v1::token_service_server::TokenService;
 use sojourn_service::coordinator::{
-    OperationOutcome, ReadOptions, ReadResult, RotateSessionRequest, SessionChanges, SessionOperation,
-    WriteOptions, WriteResult,
+    LiveSession, OperationOutcome, ReadOptions, ReadResult, RotateSessionRequest, SessionChanges,
+    SessionOperation, WriteOptions, WriteResult,
 };
 use sojourn_service::service::{self, RequestPermit, RequestWaitReason};
 use tonic::{Request, Response, Status};
@@ -32,6 +35,14 @@ pub(super) struct TokenServiceImpl {
     token_issuer: Arc<TokenIssuer>,
 }
 
+/// The session that a token is issued for, as a read or a rotation returned it.
+pub(super) struct TokenSession {
+    pub(super) session: LiveSession,
+    pub(super) session_key: Key,
+    new_session_id: String,
+    causal_token: Bytes,
+}
+
 impl TokenServiceImpl {
     #[must_use]
     pub(super) fn new(handler: Arc<RequestHandler>, token_issuer: Arc<TokenIssuer>) -> Self {
@@ -45,13 +56,8 @@ impl TokenServiceImpl {
         timeout: Option<Duration>,
     ) -> Result<pb::MintResponse, Failure> {
         validate_mint_request(&request)?;
-        let options = ReadOptions {
-            causal_token: request.causal_token.clone(),
-            // Require a login, because the token's subject is the session's principal.
-            login_level_min: 1,
-            ..ReadOptions::default()
-        };
-        self.run_session_op_and_sign_token(permit, &request, SessionOperation::Read(options), timeout).await
+        let session = self.run_session_operation(permit, &request, read_login(&request), timeout).await?;
+        self.sign_token(permit, &request, session).await
     }
 
     async fn refresh_access_token(
@@ -71,6 +77,7 @@ impl TokenServiceImpl {
             causal_token: request.causal_token,
         };
         validate_mint_request(&mint)?;
+        self.check_claims_before_rotation(permit, &mint, timeout).await?;
         let causal_token = mint.causal_token.clone();
         // The session ID is the refresh token. Rotate it without a grace period, and revoke the session if
         // the old ID is reused.
@@ -83,18 +90,38 @@ impl TokenServiceImpl {
             revoke_if_old_id_presented: true,
             options: WriteOptions { idempotency_key, causal_token, ..WriteOptions::default() },
         };
-        self.run_session_op_and_sign_token(permit, &mint, SessionOperation::Rotate(rotate), timeout).await
+        let session =
+            self.run_session_operation(permit, &mint, SessionOperation::Rotate(rotate), timeout).await?;
+        self.sign_token(permit, &mint, session).await
     }
 
-    /// Reads the session or rotates its ID, as `operation` specifies, and then signs an access token for the
-    /// session's logged-in user.
-    async fn run_session_op_and_sign_token(
+    /// Fails if the session's attributes cannot become claims. After the rotation, that error would leave the
+    /// client without the session's new ID.
+    async fn check_claims_before_rotation(
+        &self,
+        permit: &RequestPermit<'_>,
+        request: &pb::MintRequest,
+        timeout: Option<Duration>,
+    ) -> Result<(), Failure> {
+        if self.handler.coordinator.policy(&request.namespace).await?.token_claim_names().is_empty() {
+            return Ok(());
+        }
+        match self.run_session_operation(permit, request, read_login(request), timeout).await {
+            Ok(read) => self.attribute_claims(&read.session).await.map(drop),
+            // The rotation handles a replaced ID, which is either a retry or a reuse that ends the session.
+            Err(failure) if failure.reason() == Reason::SessionRotated => Ok(()),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Reads the session or rotates its ID, as `operation` specifies.
+    pub(super) async fn run_session_operation(
         &self,
         permit: &RequestPermit<'_>,
         request: &pb::MintRequest,
         operation: SessionOperation,
         timeout: Option<Duration>,
-    ) -> Result<pb::MintResponse, Failure> {
+    ) -> Result<TokenSession, Failure> {
         let session_request = service::SessionRequest::new(request.session_id.clone(), operation);
         let response = self
             .handler
@@ -107,6 +134,33 @@ impl TokenServiceImpl {
         else {
             return Err(Failure::new(Reason::Internal, "unexpected response type"));
         };
+        Ok(TokenSession { session, session_key, new_session_id, causal_token })
+    }
+
+    /// Returns the session's attributes that its namespace's policy lists as claims.
+    pub(super) async fn attribute_claims(&self, session: &LiveSession) -> Result<AttributeClaims, Failure> {
+        let policy = self.handler.coordinator.policy(&session.namespace).await?;
+        let attributes = session.attributes.iter().map(|(name, value)| (name.as_str(), value));
+        AttributeClaims::select(policy.token_claim_names(), attributes).map_err(|error| {
+            let failure =
+                |reason| Failure::new(reason, error.to_string()).with_metadata("field", "token_claims");
+            match error {
+                AttributeClaimsError::TooLarge(bytes) => failure(Reason::LimitExceeded)
+                    .with_metadata("limit", ATTRIBUTE_CLAIMS_BYTES_MAX)
+                    .with_metadata("actual", bytes),
+                AttributeClaimsError::Unportable(_) => failure(Reason::InvalidField),
+            }
+        })
+    }
+
+    /// Signs an access token for the session's logged-in user.
+    pub(super) async fn sign_token(
+        &self,
+        permit: &RequestPermit<'_>,
+        request: &pb::MintRequest,
+        TokenSession { session, session_key, new_session_id, causal_token }: TokenSession,
+    ) -> Result<pb::MintResponse, Failure> {
+        let attributes = self.attribute_claims(&session).await?;
         let auth = session
             .auth
             .map(convert::encode_auth_state)
@@ -143,7 +197,7 @@ impl TokenServiceImpl {
             iat: now_ms / 1_000,
             jti: format!("{jti:032x}"),
             client_id: permit.caller().name().unwrap_or_default().to_owned(),
-            sid: format!("{:032x}", u128::from_be_bytes(session_key.0)),
+            sid: sid_claim(session_key),
             namespace: request.namespace.clone(),
             acr: auth.level.to_string(),
             amr: auth.methods,
@@ -154,7 +208,8 @@ impl TokenServiceImpl {
                 .collect(),
         };
         let signing_error = |_| Failure::new(Reason::Internal, "cannot sign the token");
-        let access_token = self.token_issuer.sign(&claims).map_err(signing_error)?;
+        let access_token =
+            self.token_issuer.sign_with_attributes(&claims, &attributes).map_err(signing_error)?;
         Ok(pb::MintResponse {
             access_token,
             expires_at_ms: exp * 1_000,
@@ -182,9 +237,20 @@ impl TokenServiceImpl {
                 coordinator.is_live_by_key(key, deadline)
             })
             .await?;
-        let claims = serde_json::to_string(&claims).unwrap_or_default();
+        let claims = TokenIssuer::claims_json(&request.access_token).unwrap_or_default();
         Ok(if live { pb::IntrospectResponse { active: true, claims } } else { Default::default() })
     }
+}
+
+/// Formats a session key as the `sid` claim.
+pub(super) fn sid_claim(session_key: Key) -> String {
+    format!("{:032x}", u128::from_be_bytes(session_key.0))
+}
+
+/// Builds a read that requires a login, because a token's subject is the session's principal.
+fn read_login(request: &pb::MintRequest) -> SessionOperation {
+    let causal_token = request.causal_token.clone();
+    SessionOperation::Read(ReadOptions { causal_token, login_level_min: 1, ..ReadOptions::default() })
 }
 
 /// Returns the thumbprints of the client key and certificate to which the request wants its access token
@@ -242,6 +308,6 @@ unary! {
     introspect: IntrospectRequest -> IntrospectResponse by |this, permit, message, timeout| Self::introspect(this, &permit, message, timeout);
     get_keys: GetKeysRequest -> GetKeysResponse by |this, _permit, _message, _timeout| async {
         let answered_at_ms = this.handler.coordinator.env.clock.wall_ms();
-        Ok::<_, Failure>(pb::GetKeysResponse { jwks: this.token_issuer.jwks_json(answered_at_ms), answered_at_ms })
+        Ok::<_, Failure>(pb::GetKeysResponse { jwks: this.token_issuer.jwks_json(answered_at_ms), answered_at_ms, issuer: this.token_issuer.issuer.clone() })
     };
 }

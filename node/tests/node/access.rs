@@ -1,6 +1,8 @@
 //! Tests access control with two tenants on one node: grants for gRPC and Redis, quotas, per-client limits
 //! and the audit log.
 
+use std::fmt::Debug;
+
 use prost::Message;
 use sojourn_node::access::{METHOD_ROLES, Role};
 use sojourn_node::coordinator::CausalToken;
@@ -12,9 +14,11 @@ use sojourn_proto::export::v1::export_service_client::ExportServiceClient;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
-use tonic::client::Grpc;
+use tonic::body::Body;
+use tonic::client::{Grpc, GrpcService};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
+use tonic::codegen::{Body as HttpBody, StdError};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_types::StatusExt;
@@ -79,7 +83,14 @@ impl Decoder for RawBytesCodec {
 
 /// Calls the gRPC method at `path` with a request that sets only the namespace. This works for any method,
 /// because the namespace is always the first field of a request that has one.
-pub(crate) async fn call_rpc(channel: &Channel, path: &str, namespace: &str) -> Result<(), Status> {
+pub(crate) async fn call_rpc(
+    channel: &(
+         impl GrpcService<Body, ResponseBody: HttpBody<Error: Into<StdError>> + Send + 'static, Error: Debug>
+         + Clone
+     ),
+    path: &str,
+    namespace: &str,
+) -> Result<(), Status> {
     let mut grpc = Grpc::new(channel.clone());
     grpc.ready().await.unwrap();
     let request = pb::GetRequest { namespace: namespace.to_owned(), ..Default::default() }.encode_to_vec();

@@ -1,15 +1,10 @@
 //! Tests Redis clients against real nodes, including gRPC access to the same sessions.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
 use sojourn_proto::session::v1 as pb;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use tonic::Code;
 
 use crate::support::nodes::{
@@ -555,15 +550,7 @@ async fn tls_clients_must_authenticate_with_the_password() {
     let extra_config =
         format!("{}tls = true\npassword_file = '{}'\n", redis_listen_config(&address), password.display());
     let node = cluster.start(0, &extra_config).await;
-    let files = cluster.ca().issue("eu-1", &["sojourn://dev/node/eu/eu-1"]);
-    let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(files.ca_file).unwrap()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
-    let connector = TlsConnector::from(Arc::new(config.with_root_certificates(roots).with_no_client_auth()));
-    let stream = TcpStream::connect(&address).await.unwrap();
-    let name = ServerName::try_from("127.0.0.1").unwrap();
-    let mut redis = RedisClient(BufReader::new(connector.connect(name, stream).await.unwrap()));
+    let mut redis = RedisClient(BufReader::new(cluster.ca().connect(&address).await.unwrap()));
     redis
         .assert_replies(&[
             ("GET k", "NOAUTH Authentication required."),

@@ -3,11 +3,14 @@
 use std::fs::File;
 use std::path::Path;
 
+use serde_json::json;
 use sojourn_proto::session::v1 as pb;
 
 use crate::redis::RedisClient;
 use crate::support::daemon::{ChildGuard, DaemonFixture, http_get};
+use crate::support::http_port::{HttpConnection, api_key, http_port_config};
 use crate::support::nodes::{free_address, wait_until};
+use crate::support::oidc_provider::TestProvider;
 
 /// Returns the concatenated contents of all files under `dir`.
 fn read_all_files(dir: &Path) -> Vec<u8> {
@@ -35,9 +38,14 @@ async fn no_secret_appears_in_logs_on_disk_or_in_metrics() {
     let logs = tempfile::tempdir().unwrap();
     let log = logs.path().join("log");
     let audit = logs.path().join("audit");
+    let api = free_address();
+    let provider = TestProvider::start().await;
+    let http_config = http_port_config(logs.path(), &api)
+        + "[[http.gateway]]\nname = 'shop'\nnamespace = 'shop'\ncookie = 'id'\nlogin_level_min = 0\n"
+        + &provider.config_toml("sso", "shop");
     let daemon = DaemonFixture::new(&format!(
         "[api]\nhealth_listen = '{health}'\n[redis]\nlisten = '{redis}'\n[telemetry]\nlog_filter = 'trace'\n\
-         [audit]\nfile = '{}'\n",
+         [audit]\nfile = '{}'\n{http_config}",
         audit.display()
     ));
     let mut process = daemon.command();
@@ -67,7 +75,19 @@ async fn no_secret_appears_in_logs_on_disk_or_in_metrics() {
         pb::RotateRequest { namespace: namespace.clone(), session_id: created.clone(), ..Default::default() };
     let rotated = sessions.rotate(rotate).await.unwrap().into_inner().session_id;
     let wrong = format!("{}guessed-id", &created[..30]);
+    let mut http = HttpConnection::open_when_ready(&api).await;
+    let keys = [api_key("shop"), api_key("unknown")];
+    let logout_token = provider.logout_token(json!({ "sid": "session-at-the-provider" }));
+    for status in [200, 400] {
+        assert_eq!(http.send_logout_token("sso", &logout_token).await.unwrap().status(), status);
+    }
     for id in [&rotated, &created, &wrong] {
+        for key in &keys {
+            http.call(key, "session.v1.SessionService/Get", &json!({ "namespace": "shop", "sessionId": id }))
+                .await
+                .unwrap();
+            http.check_cookie(key, "shop", &format!("id={id}")).await.unwrap();
+        }
         let get =
             pb::GetRequest { namespace: namespace.clone(), session_id: id.clone(), ..Default::default() };
         let _ = sessions.get(get).await;
@@ -103,6 +123,10 @@ async fn no_secret_appears_in_logs_on_disk_or_in_metrics() {
         &rotated[rotated.len() - 22..],
         &wrong,
         KEY,
+        &keys[0],
+        &keys[1],
+        &logout_token,
+        "session-at-the-provider",
         "ada-lovelace-principal",
         "babbage-principal",
         "csrf-secret-of-ada",

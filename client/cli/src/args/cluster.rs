@@ -35,6 +35,12 @@ pub(crate) struct UpArgs {
     /// Redis protocol port of the first node [default: 7201, or disabled if the base port is not 7001].
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..))]
     pub(crate) redis_port: Option<u16>,
+    /// HTTP API port of the first node [default: 7301, or disabled if the base port is not 7001].
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..))]
+    pub(crate) api_port: Option<u16>,
+    /// TOML file with settings to add to the configuration of every node.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) extra_config: Option<std::path::PathBuf>,
     /// Run a single node that logs to the terminal and requires a Redis password, as the development image
     /// does.
     ///

@@ -196,6 +196,9 @@ pub(crate) struct PolicySetArgs {
     /// Also apply the timeouts to existing sessions that were created with longer ones.
     #[arg(long)]
     pub(crate) tighten_at_once: bool,
+    /// Session attributes to add to access tokens as claims, separated by commas.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub(crate) token_claims: Vec<String>,
     /// Consistency level for writes that do not specify one.
     #[arg(long, value_enum, value_name = "LEVEL")]
     pub(crate) write_consistency: Option<WriteConsistencyLevel>,

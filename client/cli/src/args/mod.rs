@@ -1,5 +1,6 @@
 //! The command-line arguments of every `sojourn` command.
 
+mod api_key;
 mod audit;
 mod backup;
 mod cluster;
@@ -25,6 +26,7 @@ use sojourn_bench::soak::args::SoakArgs;
 use sojourn_toolkit::args::access::{ClusterSelectionArgs, ContextCommand};
 use sojourn_toolkit::output::Format;
 
+pub(crate) use self::api_key::{ApiKeyArgs, ApiKeyCommand};
 pub(crate) use self::audit::AuditCommand;
 pub(crate) use self::backup::{BackupArgs, RestoreArgs};
 pub(crate) use self::cluster::{DemoArgs, LinkCommand, NodeCommand, NodeSelectionArgs, StatusArgs, UpArgs};
@@ -117,6 +119,8 @@ pub(crate) enum Command {
     /// Test an access control (grants) file.
     #[command(subcommand)]
     Access(AccessCommand),
+    /// Create, list and revoke API keys for the HTTP port.
+    ApiKey(ApiKeyArgs),
     /// Verify that an audit log has not been tampered with.
     #[command(subcommand)]
     Audit(AuditCommand),

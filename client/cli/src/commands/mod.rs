@@ -1,6 +1,7 @@
 //! The CLI's commands, one per module, and the helpers that they share.
 
 pub(crate) mod access;
+pub(crate) mod api_key;
 pub(crate) mod archive;
 pub(crate) mod audit;
 pub(crate) mod completions;

@@ -20,33 +20,36 @@ use crate::time_format::format_duration_ms;
 pub(crate) async fn run(target: &ClusterLocation, args: PolicyArgs, output: &Output) -> Result<(), CliError> {
     let client = connect_from_args(&target.load_cluster_state().await?, &args.request_target).await?;
     let namespace_flag = args.request_target.namespace;
-    let (namespace, policy) = match args.command {
+    let (namespace, policy, token_claims) = match args.command {
         PolicyCommand::List => return list_policies(&client, output).await,
         PolicyCommand::Show { positional_namespace } => {
             let namespace = positional_namespace.unwrap_or(namespace_flag);
             let policy = client.policy(&namespace).await?;
-            (namespace, policy)
+            let token_claims = client.token_claims(&namespace).await?;
+            (namespace, policy, token_claims)
         }
         PolicyCommand::Set(args) => {
             let namespace = args.positional_namespace.clone().unwrap_or(namespace_flag);
             let levels = WriteArgs { consistency: args.consistency, durability: args.durability };
             let set = client.set_policy(&namespace, &args.preset, policy_from_args(&args));
-            let policy = with_write_levels!(set, levels).await?;
-            (namespace, policy)
+            let policy = with_write_levels!(set.token_claims(&args.token_claims), levels).await?;
+            (namespace, policy, args.token_claims)
         }
     };
-    print_policy(&namespace, &policy, output);
+    print_policy(&namespace, &policy, &token_claims, output);
     Ok(())
 }
 
 /// Prints the policies of all namespaces, sorted by name. A cluster has few enough namespaces to collect all
 /// pages in memory.
 async fn list_policies(client: &Client, output: &Output) -> Result<(), CliError> {
-    let mut policies: BTreeMap<String, Policy> = BTreeMap::new();
+    let mut policies: BTreeMap<String, _> = BTreeMap::new();
     let mut page_token = Vec::new();
     loop {
         let page = client.list_policies(0, &page_token).await?;
-        let entries = page.policies.into_iter().map(|it| (it.namespace, it.policy.unwrap_or_default()));
+        let entries = page.policies.into_iter().map(|it| {
+            (it.namespace, (it.policy.unwrap_or_default(), it.token_claims.unwrap_or_default().attributes))
+        });
         policies.extend(entries);
         if page.next_page_token.is_empty() {
             break;
@@ -54,16 +57,19 @@ async fn list_policies(client: &Client, output: &Output) -> Result<(), CliError>
         page_token = page.next_page_token.to_vec();
     }
     let mut table = Table::new(["NAMESPACE", "VERSION", "SETTINGS"]);
-    for (namespace, policy) in &policies {
+    for (namespace, (policy, token_claims)) in &policies {
         let set = policy_settings(policy)
             .into_iter()
             .filter_map(|(name, value)| Some(format_policy_setting(name, &value?)));
-        let set: Vec<String> = set.map(|(name, value)| format!("{name}={value}")).collect();
+        let mut set: Vec<String> = set.map(|(name, value)| format!("{name}={value}")).collect();
+        set.extend((!token_claims.is_empty()).then(|| format!("token_claims={}", token_claims.join(","))));
         table.add_row([namespace.clone(), policy.version.to_string(), set.join(" ")]);
     }
     output.print_table(&table);
-    let policies: Vec<_> =
-        policies.iter().map(|(namespace, policy)| policy_to_json(namespace, policy)).collect();
+    let policies: Vec<_> = policies
+        .iter()
+        .map(|(namespace, (policy, claims))| policy_to_json(namespace, policy, claims))
+        .collect();
     output.print_json(&json!({ "policies": policies }));
     Ok(())
 }
@@ -119,7 +125,7 @@ fn format_policy_setting(name: &str, value: &str) -> (String, String) {
     (short.to_owned(), value.parse().map_or_else(|_| value.to_owned(), format_duration_ms))
 }
 
-fn print_policy(namespace: &str, policy: &Policy, output: &Output) {
+fn print_policy(namespace: &str, policy: &Policy, token_claims: &[String], output: &Output) {
     output.print_line(format!("policy for namespace {namespace}, version {}", policy.version));
     let mut table = Table::new(["SETTING", "VALUE"]);
     for (name, value) in policy_settings(policy) {
@@ -127,12 +133,15 @@ fn print_policy(namespace: &str, policy: &Policy, output: &Output) {
             format_policy_setting(name, &value.unwrap_or_else(|| "(node default)".to_owned()));
         table.add_row([name, value]);
     }
+    if !token_claims.is_empty() {
+        table.add_row(["token_claims".to_owned(), token_claims.join(",")]);
+    }
     output.print_table(&table);
-    output.print_json(&policy_to_json(namespace, policy));
+    output.print_json(&policy_to_json(namespace, policy, token_claims));
 }
 
-fn policy_to_json(namespace: &str, policy: &Policy) -> serde_json::Value {
+fn policy_to_json(namespace: &str, policy: &Policy, token_claims: &[String]) -> serde_json::Value {
     let settings: serde_json::Map<_, _> =
         policy_settings(policy).into_iter().map(|(name, value)| (name.to_owned(), json!(value))).collect();
-    json!({ "namespace": namespace, "version": policy.version, "settings": settings })
+    json!({ "namespace": namespace, "version": policy.version, "settings": settings, "token_claims": token_claims })
 }

@@ -27,6 +27,8 @@ const TABLE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const HTTP_PORT_DEFAULT: u16 = 7101;
 /// The default Redis port of the first node. It is used only if that node's gRPC port is `BASE_PORT_DEFAULT`.
 const REDIS_PORT_DEFAULT: u16 = 7201;
+/// The default HTTP API port of the first node, under the same condition.
+const API_PORT_DEFAULT: u16 = 7301;
 /// The region of a standalone node. The examples in the documentation use this name.
 const STANDALONE_REGION: &str = "eu";
 
@@ -46,6 +48,10 @@ pub(crate) async fn run(data_dir: &Path, mut args: UpArgs, output: &Output) -> R
         args.operations_port.or_else(|| default_base_port_if_available(&spec, HTTP_PORT_DEFAULT));
     spec.redis_base_port =
         args.redis_port.or_else(|| default_base_port_if_available(&spec, REDIS_PORT_DEFAULT));
+    spec.api_base_port = args.api_port.or_else(|| default_base_port_if_available(&spec, API_PORT_DEFAULT));
+    if let Some(path) = &args.extra_config {
+        spec.extra_config = read_extra_config(path)?;
+    }
     if args.standalone {
         return run_standalone(spec, args.all_interfaces, output);
     }
@@ -65,6 +71,12 @@ pub(crate) async fn run(data_dir: &Path, mut args: UpArgs, output: &Output) -> R
     outcome
 }
 
+fn read_extra_config(path: &Path) -> Result<toml::Table, CliError> {
+    let text = sojourn_files::text::read(path)
+        .map_err(|error| CliError::from_file_error("cannot read", path, error))?;
+    text.parse().map_err(|error| CliError::Usage(format!("{} is not valid TOML: {error}", path.display())))
+}
+
 /// Replaces this process with the only node of `spec`. Returns only on failure.
 fn run_standalone(spec: LocalClusterSpec, all_interfaces: bool, output: &Output) -> Result<(), CliError> {
     let password = match std::env::var(REDIS_PASSWORD_VARIABLE) {
@@ -76,10 +88,14 @@ fn run_standalone(spec: LocalClusterSpec, all_interfaces: bool, output: &Output)
         }
     };
     let dir = spec.dir.clone();
+    let api_key_file = spec.api_base_port.map(|_| spec.api_key_file());
     let node = StandaloneNode::prepare(spec, all_interfaces, password.as_deref())?;
     output.print_note("starting a development node; never use it in production");
     output.print_note(format!("the Redis password is in {}", node.redis_password_file().display()));
     output.print_note(format!("the client certificate is in {}", dir.join("tls").display()));
+    if let Some(file) = api_key_file {
+        output.print_note(format!("the API key is in {}", file.display()));
+    }
     Err(node.exec())
 }
 
@@ -167,9 +183,32 @@ fn print_getting_started(cluster: &LocalCluster, output: &Output) {
     if let Some(address) = cluster.spec().redis_address(first) {
         output.print_line(format!("redis         {address} (other nodes use the following ports)"));
     }
+    let api_url = cluster.spec().api_url(first);
+    if let Some(url) = &api_url {
+        let key_file = cluster.spec().api_key_file();
+        output.print_line(format!("HTTP API      {url} (other nodes use the following ports)"));
+        output.print_line(format!("API key       {}", key_file.display()));
+        output.print_line("");
+        output.print_line("Create a session over HTTP:");
+        output.print_line(format!("  {}", curl_command(url, &key_file, &state.ca_file)));
+        output.print_line("");
+    }
     output.print_line("Ctrl-C stops all nodes and keeps their data.");
     output.print_line("");
-    output.print_json_line(&json!({ "event": "ready", "cluster": state }));
+    output.print_json_line(&json!({ "event": "ready", "cluster": state, "api_url": api_url }));
+}
+
+/// Returns a shell command that creates a session. It reads the key from its file, so that the key stays out of
+/// terminal logs and shell histories.
+fn curl_command(url: &str, key_file: &Path, ca_file: &Path) -> String {
+    let quote = |path: &Path| format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
+    let trust =
+        if url.starts_with("https:") { format!(" --cacert {}", quote(ca_file)) } else { String::new() };
+    format!(
+        "curl{trust} -H \"Authorization: Bearer $(cat {})\" -H 'Content-Type: application/json' \
+         -d '{{\"namespace\":\"default\"}}' {url}/sojourn.session.v1.SessionService/Create",
+        quote(key_file)
+    )
 }
 
 /// Listeners for SIGINT and SIGTERM, either of which stops the cluster.

@@ -545,7 +545,7 @@ async fn remaining_operations_report_invalid_field() {
         namespace: "shop".into(),
         preset: preset.into(),
         policy,
-        options: None,
+        ..Default::default()
     };
     expect(
         "a preset",

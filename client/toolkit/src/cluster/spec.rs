@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 
 use rand::Rng;
 use serde::Serialize;
+use sojourn_node::config::Config;
 
 use super::state::{ClusterState, NodeEntry};
+use crate::api_keys::{self, LOCAL_KEYS_FILE_NAME};
 use crate::args::shared::ClusterTopologyArgs;
 use crate::dev_ca::TlsDir;
 use crate::error::CliError;
@@ -58,6 +60,11 @@ pub struct LocalClusterSpec {
     /// The Redis port of the first node. Each further node uses the next higher port. `None` disables the
     /// Redis listener on all nodes.
     pub redis_base_port: Option<u16>,
+    /// The first node's port for clients with an API key. Each further node uses the next higher port. `None`
+    /// disables this listener on all nodes.
+    pub api_base_port: Option<u16>,
+    /// Settings that are merged into the configuration of every node.
+    pub extra_config: toml::Table,
     /// The storage engine settings of every node.
     pub engine_config: EngineSection,
     /// Whether nodes enforce role-based access control and a rate limit, and write an audit log.
@@ -91,6 +98,8 @@ impl LocalClusterSpec {
             link_conditions: link,
             http_base_port: None,
             redis_base_port: None,
+            api_base_port: None,
+            extra_config: toml::Table::new(),
             engine_config: EngineSection::default(),
             has_access_control: false,
             listens_on_all_interfaces: false,
@@ -111,7 +120,41 @@ impl LocalClusterSpec {
         if self.has_access_control {
             write_private_file(&self.grants_file(), ALLOW_ALL_GRANTS_TOML)?;
         }
+        if self.api_base_port.is_some() {
+            self.ensure_api_key_exists()?;
+        }
         self.cluster_state.write(&self.dir)
+    }
+
+    /// Creates the cluster's own API key, unless it has one that was not revoked.
+    fn ensure_api_key_exists(&self) -> Result<(), CliError> {
+        let keys_file = self.dir.join(LOCAL_KEYS_FILE_NAME);
+        let key = fs::read_to_string(self.api_key_file()).unwrap_or_default();
+        if keys_file.exists() && api_keys::read(&keys_file)?.keys.iter().any(|it| it.matches(key.trim())) {
+            return Ok(());
+        }
+        let (_, key) = api_keys::create(&keys_file, "client")?;
+        write_private_file(&self.api_key_file(), &format!("{key}\n"))
+    }
+
+    /// Returns the path of the file that contains the cluster's own API key.
+    pub fn api_key_file(&self) -> PathBuf {
+        self.dir.join("api-key")
+    }
+
+    /// Returns the address of a node's port for clients with an API key, or `None` if that port is disabled.
+    pub fn api_address(&self, node: &NodeEntry) -> Option<String> {
+        self.node_address_from_base_port(self.api_base_port, node)
+    }
+
+    /// Returns the URL of that port, as the configuration of a node that has started determines it.
+    pub fn api_url(&self, node: &NodeEntry) -> Option<String> {
+        let uses_tls = Config::read(&self.node_config_file(node)).ok()?.http.uses_tls();
+        Some(format!("{}://{}", if uses_tls { "https" } else { "http" }, self.api_address(node)?))
+    }
+
+    fn node_config_file(&self, node: &NodeEntry) -> PathBuf {
+        self.dir.join("config").join(format!("{}.toml", node.name))
     }
 
     /// Returns the HTTP address of a node's web console and metrics, or `None` if that listener is disabled.
@@ -150,11 +193,12 @@ impl LocalClusterSpec {
         node: &NodeEntry,
         routes: &PeerProxyAddresses,
     ) -> Result<PathBuf, CliError> {
-        let path = self.dir.join("config").join(format!("{}.toml", node.name));
-        let text = toml::to_string(&self.build_node_config(node, routes)).map_err(|error| {
+        let path = self.node_config_file(node);
+        let mut config = toml::Table::try_from(self.build_node_config(node, routes)).map_err(|error| {
             CliError::Other(format!("cannot write the configuration of {}: {error}", node.name))
         })?;
-        write_private_file(&path, &text)?;
+        merge_settings(&mut config, &self.extra_config);
+        write_private_file(&path, &config.to_string())?;
         Ok(path)
     }
 
@@ -219,10 +263,24 @@ impl LocalClusterSpec {
                 password_file: self.redis_password_file.clone(),
             },
             engine: self.engine_config,
-            access: self.has_access_control.then(|| AccessSection { grants_file: self.grants_file() }),
+            http: self.api_address(node).map(|address| HttpSection { listen: self.listen_address(&address) }),
+            access: (self.has_access_control || self.api_base_port.is_some()).then(|| AccessSection {
+                grants_file: self.has_access_control.then(|| self.grants_file()),
+                api_keys_file: self.api_base_port.map(|_| self.dir.join(LOCAL_KEYS_FILE_NAME)),
+            }),
             audit: self.has_access_control.then(|| AuditSection {
                 file: self.dir.join("logs").join(format!("{}.audit.jsonl", node.name)),
             }),
+        }
+    }
+}
+
+/// Adds the settings in `extra` to `config`. Sections are merged, and any other value is replaced.
+fn merge_settings(config: &mut toml::Table, extra: &toml::Table) {
+    for (name, value) in extra {
+        match (config.get_mut(name), value) {
+            (Some(toml::Value::Table(section)), toml::Value::Table(extra)) => merge_settings(section, extra),
+            _ => drop(config.insert(name.clone(), value.clone())),
         }
     }
 }
@@ -237,6 +295,8 @@ struct NodeConfigFile {
     redis: RedisSection,
     engine: EngineSection,
     #[serde(skip_serializing_if = "Option::is_none")]
+    http: Option<HttpSection>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     access: Option<AccessSection>,
     #[serde(skip_serializing_if = "Option::is_none")]
     audit: Option<AuditSection>,
@@ -244,7 +304,15 @@ struct NodeConfigFile {
 
 #[derive(Serialize)]
 struct AccessSection {
-    grants_file: PathBuf,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    grants_file: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    api_keys_file: Option<PathBuf>,
+}
+
+#[derive(Serialize)]
+struct HttpSection {
+    listen: String,
 }
 
 #[derive(Serialize)]
@@ -460,7 +528,7 @@ mod tests {
         let link = BTreeMap::from([("eu-1".to_owned(), "127.0.0.1:9999".to_owned())]);
         let routes = BTreeMap::from([("eu".to_owned(), link)]);
         let path = plan.write_node_config(&plan.cluster_state.nodes[1], &routes).unwrap();
-        let config = sojourn_node::config::Config::read(&path).unwrap();
+        let config = Config::read(&path).unwrap();
         assert_eq!(config.node.name, "us-1");
         assert!(config.audit.file.as_os_str().is_empty());
     }
@@ -473,7 +541,7 @@ mod tests {
         plan.has_access_control = true;
         plan.create_files().unwrap();
         let path = plan.write_node_config(&plan.cluster_state.nodes[0], &PeerProxyAddresses::new()).unwrap();
-        let config = sojourn_node::config::Config::read(&path).unwrap();
+        let config = Config::read(&path).unwrap();
         assert!(!config.audit.file.as_os_str().is_empty());
         let grants = fs::read_to_string(&config.access.grants_file).unwrap();
         let grants = sojourn_node::access::Grants::parse(&grants).unwrap();

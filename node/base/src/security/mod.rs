@@ -6,6 +6,7 @@ pub mod identity;
 pub mod keys;
 mod own_certificate;
 mod password;
+mod server_certificate;
 pub mod tls;
 mod tls_error;
 mod tls_material;
@@ -17,6 +18,7 @@ pub use id_keys::SessionIdKeys;
 pub use identity::{IdentityError, PeerIdentity};
 pub use keys::ClusterKey;
 pub use password::{PasswordFile, PasswordStore, extract_password};
+pub use server_certificate::ServerCertificate;
 pub use tls::{CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, TlsFiles};
 
 // Former names of the items above.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use rustls::pki_types::CertificateDer;
+use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use serde::{Deserialize, Serialize};
 use sojourn_files::pem::{self, PemError};
@@ -71,15 +72,8 @@ impl NodeTls {
         own_identity: &PeerIdentity,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, TlsError> {
-        let certificate_chain = read_pem_file("the certificate", &files.cert_file, pem::parse_certificates)?;
-        let key = read_pem_file("the private key", &files.key_file, pem::parse_private_key)?;
-        let certified = pem::build_certified_key(&certificate_chain, &key).map_err(|reason| {
-            TlsError::InvalidKeyPair {
-                cert_path: files.cert_file.display().to_string(),
-                key_path: files.key_file.display().to_string(),
-                reason,
-            }
-        })?;
+        let certified = read_certified_key(&files.cert_file, &files.key_file)?;
+        let certificate_chain = certified.cert.clone();
         check_local_certificate_identity(&files.cert_file, &certificate_chain, cluster_id, own_identity)?;
         let trust_store = Arc::new(load_trust_store(files, &certificate_chain)?);
         let tls_material = Arc::new(TlsMaterial {
@@ -180,6 +174,17 @@ impl NodeTls {
         let parts = self.configs.borrow().tls_material.clone();
         own_certificate::find_certificate_problems(&parts, host, parts.now())
     }
+}
+
+/// Reads a certificate chain and its private key, and checks that they belong together.
+pub(super) fn read_certified_key(cert_file: &Path, key_file: &Path) -> Result<CertifiedKey, TlsError> {
+    let certificate_chain = read_pem_file("the certificate", cert_file, pem::parse_certificates)?;
+    let key = read_pem_file("the private key", key_file, pem::parse_private_key)?;
+    pem::build_certified_key(&certificate_chain, &key).map_err(|reason| TlsError::InvalidKeyPair {
+        cert_path: cert_file.display().to_string(),
+        key_path: key_file.display().to_string(),
+        reason,
+    })
 }
 
 fn check_local_certificate_identity(

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use sojourn_proto::session::v1 as pb;
+use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -173,12 +174,17 @@ impl From<pb::Error> for Failure {
 /// Converts the protobuf `Error` from a stream or batch response to the equivalent gRPC status.
 #[must_use]
 pub fn to_grpc_status(error: pb::Error) -> Status {
+    // Repeat the reason as plain metadata, for clients that cannot decode the binary details.
+    let mut trailers = MetadataMap::new();
+    if let Ok(reason) = error.reason.parse() {
+        trailers.insert(sojourn_proto::metadata::REASON, reason);
+    }
     let metadata: HashMap<String, String> = error.metadata.into_iter().collect();
     let mut details = ErrorDetails::with_error_info(error.reason, ERROR_INFO_DOMAIN, metadata);
     if error.retry_after_ms > 0 {
         details.set_retry_info(Some(Duration::from_millis(error.retry_after_ms.into())));
     }
-    Status::with_error_details(Code::from_i32(error.code), error.message, details)
+    Status::with_error_details_and_metadata(Code::from_i32(error.code), error.message, details, trailers)
 }
 
 #[deprecated(note = "renamed to `to_grpc_status`")]

@@ -133,6 +133,10 @@ reasons! {
     Internal = "INTERNAL", Internal, 0;
     /// The certificate does not identify a node or client of this cluster.
     BadCertificate = "BAD_CERTIFICATE", Unauthenticated, 0;
+    /// The request has no API key, or its key is unknown or was revoked.
+    BadApiKey = "BAD_API_KEY", Unauthenticated, 0;
+    /// The HTTP port does not serve the request's path, HTTP method, content type or encoding.
+    UnsupportedRequest = "UNSUPPORTED_REQUEST", Unimplemented, 0;
     /// The certificate belongs to a node that was removed from the cluster.
     NodeRemoved = "NODE_REMOVED", PermissionDenied, 0;
     /// The access control rules do not give the client the role that this request needs. Metadata: `client`,

@@ -42,7 +42,7 @@ struct RequestBufferUsage {
 impl StreamMemoryTracker {
     /// Creates a meter that tracks the buffer memory of `request`, and stores the meter in the request's
     /// extensions. Also wraps the request body, so that the body reports its message sizes to the meter.
-    pub(super) fn attach_to_request(
+    pub fn attach_to_request(
         connection_memory_account: ConnectionMemoryAccount,
         request: &mut Request<Body>,
     ) -> Arc<Self> {
@@ -68,7 +68,8 @@ impl StreamMemoryTracker {
         self.connection_memory_account.track_memory(self.request_usage.lock().last_complete_message_bytes)
     }
 
-    pub(super) async fn track_response_memory(&self, mut response: Response<Body>) -> Response<Body> {
+    /// Wraps the body of `response`, so that its messages count toward the connection's memory usage.
+    pub async fn track_response_memory(&self, mut response: Response<Body>) -> Response<Body> {
         if !response.body().is_end_stream() {
             let body = std::mem::take(response.body_mut());
             let mut body = MeteredResponseBody {

@@ -24,6 +24,7 @@ pub use channels::{ExpectedPeerIdentity, PeerAddressOverrides, PeerChannels, Tls
 pub use incoming::PeerConnection;
 pub use limits::TransportLimits;
 pub use metering::StreamMemoryTracker;
+pub use rejection::discard_request_body;
 pub use server::{
     SharedListener, TransportError, serve, serve_until_future_completes, serve_with_admission_policy,
 };

@@ -13,8 +13,13 @@ use crate::status::Failure;
 /// streaming request may never end by itself.
 const BODY_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the error response for `failure` immediately, and reads and discards the request body in the
-/// background.
+/// Returns the error response for `failure` immediately, and discards the request body.
+pub(super) fn reject_request(request: Body, failure: Failure, spawn: &dyn Spawn) -> Response<Body> {
+    discard_request_body(request, spawn);
+    failure.into_status().into_http()
+}
+
+/// Reads and discards a request body in the background.
 ///
 /// Dropping the body would reset its HTTP/2 stream. The `h2` crate remembers only 50 reset streams, and
 /// counts late data for any other reset stream as a protocol error. Too many such errors close the whole
@@ -22,11 +27,10 @@ const BODY_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// A stream stays open while its body is read, so the limit on concurrent streams also bounds the number of
 /// background tasks.
-pub(super) fn reject_request(mut request: Body, failure: Failure, spawn: &dyn Spawn) -> Response<Body> {
+pub fn discard_request_body(mut request: Body, spawn: &dyn Spawn) {
     let drain = async move {
         let frames = async { while let Some(Ok(_)) = request.frame().await {} };
         let _ = tokio::time::timeout(BODY_DRAIN_TIMEOUT, frames).await;
     };
     spawn.spawn("transport.drain", Box::pin(drain));
-    failure.into_status().into_http()
 }

@@ -22,7 +22,10 @@ impl RequestHandler {
         _: Deadline,
     ) -> Result<pb::GetPolicyResponse, Failure> {
         let policy = self.coordinator.policy(&request.namespace).await?;
-        Ok(pb::GetPolicyResponse { policy: Some(encode_policy(&policy)) })
+        Ok(pb::GetPolicyResponse {
+            policy: Some(encode_policy(&policy)),
+            token_claims: encode_token_claims(&policy),
+        })
     }
 
     pub(super) async fn set_policy(
@@ -30,10 +33,15 @@ impl RequestHandler {
         request: pb::SetPolicyRequest,
         deadline: Deadline,
     ) -> Result<pb::SetPolicyResponse, Failure> {
-        let policy = decode_policy(&request.preset, request.policy.unwrap_or_default())?;
+        let mut policy = decode_policy(&request.preset, request.policy.unwrap_or_default())?;
+        policy.token_claims = request.token_claims.map(|claims| claims.attributes);
         let options = convert::decode_write_options(request.options)?;
         let policy = self.coordinator.set_policy(&request.namespace, &policy, options, deadline).await?;
-        Ok(pb::SetPolicyResponse { policy: Some(encode_policy(&policy)), replica_id: self.replica_id() })
+        Ok(pb::SetPolicyResponse {
+            policy: Some(encode_policy(&policy)),
+            replica_id: self.replica_id(),
+            token_claims: encode_token_claims(&policy),
+        })
     }
 
     pub(super) async fn revoke_namespace(
@@ -69,6 +77,7 @@ impl RequestHandler {
                 .map(|(namespace, policy)| pb::NamespacePolicy {
                     namespace,
                     policy: Some(encode_policy(&policy)),
+                    token_claims: encode_token_claims(&policy),
                 })
                 .collect(),
             next_page_token: page.next.map(|key| bytes::Bytes::copy_from_slice(&key.0)).unwrap_or_default(),
@@ -136,6 +145,10 @@ fn encode_policy(policy: &NamespacePolicy) -> pb::Policy {
         read_consistency: policy.read_consistency.and_then(to_protobuf_enum_value),
         durability: policy.durability.and_then(to_protobuf_enum_value),
     }
+}
+
+fn encode_token_claims(policy: &NamespacePolicy) -> Option<pb::TokenClaims> {
+    Some(pb::TokenClaims { attributes: policy.token_claim_names().to_vec() })
 }
 
 /// Converts a consistency or durability level from its protobuf enum value to the unsigned number that a

@@ -10,6 +10,7 @@ pub mod entry;
 pub mod period;
 pub mod policy;
 pub mod principal;
+pub mod provider_logout;
 #[cfg(test)]
 mod testing;
 

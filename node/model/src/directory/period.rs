@@ -35,6 +35,22 @@ pub fn must_readd_to_user_session_list(view: &SessionView<'_>, now_ms: u64) -> b
         && has_unlimited_lifetime(view.created().wall_ms(), view.absolute_deadline_ms())
 }
 
+/// Returns the period that contains `now_ms`, and the time at which that period's records expire.
+pub(super) fn period_and_record_expiry_ms(now_ms: u64) -> (u64, u64) {
+    let period = now_ms / PRINCIPAL_RECORD_TIME_BUCKET_MS;
+    // A record lasts until the end of the next period, so it outlives every session that logs in during this
+    // one.
+    (period, (period + 2).saturating_mul(PRINCIPAL_RECORD_TIME_BUCKET_MS))
+}
+
+/// Returns the periods whose records can affect a session that is live at `now_ms`, oldest first.
+pub(super) fn periods_to_read(now_ms: u64) -> std::ops::RangeInclusive<u64> {
+    let first = now_ms.saturating_sub(PRINCIPAL_RECORD_TIME_BUCKET_MS) / PRINCIPAL_RECORD_TIME_BUCKET_MS;
+    // A writer whose clock is ahead may already be writing to the next period's record.
+    let last = now_ms.saturating_add(CLOCK_SKEW_MS_MAX) / PRINCIPAL_RECORD_TIME_BUCKET_MS;
+    first..=last
+}
+
 /// Derives the storage keys of the records that store a principal's (user's) logins and logouts. A principal
 /// has one record per 100-day period.
 #[derive(Clone, Copy)]
@@ -53,23 +69,15 @@ impl PrincipalRecordLocator<'_> {
     /// expire.
     #[must_use]
     pub fn current_record_key_and_expiry_ms(&self, now_ms: u64) -> (Key, u64) {
-        let period = now_ms / PRINCIPAL_RECORD_TIME_BUCKET_MS;
-        // The record lasts until the end of the next period, so it outlives every session that logs in during
-        // this one.
-        (
-            self.record_key_for_time_period(period),
-            (period + 2).saturating_mul(PRINCIPAL_RECORD_TIME_BUCKET_MS),
-        )
+        let (period, expiry_ms) = period_and_record_expiry_ms(now_ms);
+        (self.record_key_for_time_period(period), expiry_ms)
     }
 
     /// Returns the keys of the records to read when validating one of this user's sessions at `now_ms`,
     /// oldest first. There are several, because a user's logins and logouts are stored in one record per time
     /// period.
     pub fn record_keys(self, now_ms: u64) -> impl Iterator<Item = Key> {
-        let first = now_ms.saturating_sub(PRINCIPAL_RECORD_TIME_BUCKET_MS) / PRINCIPAL_RECORD_TIME_BUCKET_MS;
-        // A writer whose clock is ahead may already be writing to the next period's record.
-        let last = now_ms.saturating_add(CLOCK_SKEW_MS_MAX) / PRINCIPAL_RECORD_TIME_BUCKET_MS;
-        (first..=last).map(move |period| self.record_key_for_time_period(period))
+        periods_to_read(now_ms).map(move |period| self.record_key_for_time_period(period))
     }
 
     fn record_key_for_time_period(&self, period: u64) -> Key {

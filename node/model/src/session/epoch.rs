@@ -13,12 +13,18 @@ pub(crate) const GLOBAL_LOGOUTS_SET_NAME: &str = "logouts";
 /// The name of the set in a user's record that lists the sessions that were ended one by one, rather than by
 /// a global logout. Each member is a session key followed by the reason why the session ended.
 pub(crate) const REVOKED_SESSIONS_SET_NAME: &str = "ended";
+/// The name of the set that stores the logouts that an OpenID Connect provider has sent for one user or
+/// session.
+pub(crate) const PROVIDER_LOGOUTS_SET_NAME: &str = "provider_logouts";
 
-/// Returns whether a principal's record contains a global logout or an individually ended session, without
-/// decoding its content.
+/// Returns whether a record of the global partition contains a global logout, an individually ended session
+/// or a provider's logout, without decoding its content.
 pub fn contains_any_logout(record: &Bytes, limits: &DecodeLimits) -> Result<bool, DecodeError> {
-    SessionView::open(record, limits)?
-        .contains_any_of_named_sets(&[REVOKED_SESSIONS_SET_NAME, GLOBAL_LOGOUTS_SET_NAME])
+    SessionView::open(record, limits)?.contains_any_of_named_sets(&[
+        REVOKED_SESSIONS_SET_NAME,
+        GLOBAL_LOGOUTS_SET_NAME,
+        PROVIDER_LOGOUTS_SET_NAME,
+    ])
 }
 
 /// A version vector of all global logouts ("log out everywhere") of one user.

@@ -6,14 +6,20 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
+mod attribute_claims;
 mod keys;
 
 use std::collections::BTreeMap;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{Header, Validation};
 use serde::{Deserialize, Serialize};
 
+pub use self::attribute_claims::{
+    ATTRIBUTE_CLAIMS_BYTES_MAX, AttributeClaims, AttributeClaimsError, validate_claim_names,
+};
 pub use self::keys::TokenAlgorithm;
 use self::keys::{PublicJwk, SigningKeyId};
 
@@ -73,6 +79,17 @@ pub struct TokenIssuer {
     signing_algorithm: TokenAlgorithm,
     /// The value of the `iss` claim in this cluster's tokens.
     pub issuer: String,
+    /// The issuer of a cluster that configures none. It stays accepted, so that setting an issuer node by node
+    /// invalidates no token.
+    default_issuer: String,
+}
+
+#[derive(Serialize)]
+struct ClaimsWithAttributes<'a> {
+    #[serde(flatten)]
+    claims: &'a Claims,
+    #[serde(flatten)]
+    attributes: &'a AttributeClaims,
 }
 
 #[derive(Serialize)]
@@ -89,7 +106,17 @@ impl TokenIssuer {
         cluster_id: &str,
         signing_algorithm: TokenAlgorithm,
     ) -> Self {
-        Self { signing_secrets_with_names, signing_algorithm, issuer: format!("sojourn://{cluster_id}") }
+        let default_issuer = format!("sojourn://{cluster_id}");
+        Self { signing_secrets_with_names, signing_algorithm, issuer: default_issuer.clone(), default_issuer }
+    }
+
+    /// Sets the `iss` claim of new tokens. An empty `issuer` keeps the default.
+    #[must_use]
+    pub fn with_issuer(mut self, issuer: &str) -> Self {
+        if !issuer.is_empty() {
+            issuer.clone_into(&mut self.issuer);
+        }
+        self
     }
 
     /// Signs `claims`, and returns the encoded JWT.
@@ -97,6 +124,18 @@ impl TokenIssuer {
     /// # Errors
     /// Fails if there is no usable signing key, or if the claims cannot be serialized as JSON.
     pub fn sign(&self, claims: &Claims) -> Result<String, Error> {
+        self.sign_with_attributes(claims, &AttributeClaims::default())
+    }
+
+    /// Like [`Self::sign`], but adds session attributes as further claims.
+    ///
+    /// # Errors
+    /// Also fails if the token would be too long for [`Self::verify`].
+    pub fn sign_with_attributes(
+        &self,
+        claims: &Claims,
+        attributes: &AttributeClaims,
+    ) -> Result<String, Error> {
         let (secret_name, secret) =
             self.signing_secrets_with_names.first().ok_or(ErrorKind::InvalidKeyFormat)?;
         let key_id = SigningKeyId {
@@ -109,7 +148,14 @@ impl TokenIssuer {
             ..Header::new(self.signing_algorithm.to_jwt_algorithm())
         };
         let key = key_id.signing_key(secret).ok_or(ErrorKind::InvalidKeyFormat)?;
-        jsonwebtoken::encode(&header, claims, &key)
+        let token = jsonwebtoken::encode(&header, &ClaimsWithAttributes { claims, attributes }, &key)?;
+        if token.len() > TOKEN_BYTES_MAX { Err(ErrorKind::InvalidToken.into()) } else { Ok(token) }
+    }
+
+    /// Returns all claims of a token that [`Self::verify`] has accepted as JSON, including its attributes.
+    #[must_use]
+    pub fn claims_json(token: &str) -> Option<String> {
+        String::from_utf8(URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()
     }
 
     /// Verifies a token and returns its claims. Returns `None` unless this cluster issued the token and it is
@@ -130,7 +176,7 @@ impl TokenIssuer {
         // Accept only the algorithm of the identified key, so that the `alg` header cannot select a different
         // one.
         let mut validation = Validation::new(key_id.algorithm.to_jwt_algorithm());
-        validation.set_issuer(&[&self.issuer]);
+        validation.set_issuer(&[&self.issuer, &self.default_issuer]);
         // The recipient checks the audience. Expiry is checked below against `now_ms`, because the library
         // would read the system clock.
         (validation.validate_aud, validation.validate_exp) = (false, false);
@@ -187,9 +233,6 @@ impl TokenIssuer {
 
 #[cfg(test)]
 mod tests {
-    use base64::Engine as _;
-    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-
     use super::*;
 
     const NOW_MS: u64 = 1_800_000_000_000;
@@ -222,6 +265,17 @@ mod tests {
             assert_eq!(issuer_with_secret(8, "dev").verify(&token, NOW_MS), None);
             assert_eq!(issuer_with_secret(7, "prod").verify(&token, NOW_MS), None);
         }
+    }
+
+    #[test]
+    fn configured_issuer_also_accepts_tokens_of_the_default_issuer() {
+        let default = issuer_with_secret(7, "dev");
+        let configured = issuer_with_secret(7, "dev").with_issuer("https://sessions.example");
+        let verify =
+            |signing: &TokenIssuer| configured.verify(&signing.sign(&claims(signing)).unwrap(), NOW_MS);
+        assert_eq!(verify(&configured).unwrap().iss, "https://sessions.example");
+        assert_eq!(verify(&default).unwrap().iss, "sojourn://dev");
+        assert_eq!(verify(&default.with_issuer("https://other.example")), None);
     }
 
     #[test]

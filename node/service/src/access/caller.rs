@@ -8,7 +8,7 @@ use sojourn_base::status::{Failure, Reason};
 
 use super::grants::Quota;
 use super::methods::audited_method_name;
-use super::usage::PerClientLimiters;
+use super::usage::{ConcurrencyCounter, PerClientLimiters};
 use super::{AccessControl, ClientConcurrencyPermit, Grants, OUTCOME_OK, Role, sanitize_namespace};
 use crate::audit::AuditEntry;
 
@@ -98,13 +98,27 @@ impl Caller {
     /// Counts a new Redis connection until the returned guard is dropped. Fails if the client has reached its
     /// connection limit.
     pub fn acquire_redis_connection_slot(&self) -> Result<Option<ClientConcurrencyPermit>, Failure> {
+        self.acquire_connection_slot("Redis", |usage| &usage.redis_connections)
+    }
+
+    /// Like [`Self::acquire_redis_connection_slot`], for a connection to the HTTP port.
+    pub fn acquire_http_connection_slot(&self) -> Result<Option<ClientConcurrencyPermit>, Failure> {
+        self.acquire_connection_slot("HTTP", |usage| &usage.http_connections)
+    }
+
+    fn acquire_connection_slot(
+        &self,
+        protocol: &str,
+        counter: fn(&PerClientLimiters) -> &ConcurrencyCounter,
+    ) -> Result<Option<ClientConcurrencyPermit>, Failure> {
         let Some(((client, grants), usage)) = self.client_and_grants().zip(self.usage.as_ref()) else {
             return Ok(None);
         };
         // Count the connection even if there is no limit, because a reload of the grants may add one.
         let limit = grants.connections_max(client).unwrap_or(u32::MAX);
-        usage.redis_connections.try_acquire(limit).map(Some).ok_or_else(|| {
-            let message = format!("{client} has reached its limit of {limit} Redis connections to this node");
+        counter(usage).try_acquire(limit).map(Some).ok_or_else(|| {
+            let message =
+                format!("{client} has reached its limit of {limit} {protocol} connections to this node");
             Failure::new(Reason::TooManyCalls, message)
         })
     }

@@ -92,7 +92,7 @@ pub const METHOD_ROLES: &[(&str, Option<Role>)] = &[
 
 /// The gRPC methods and Redis commands that are written to the audit log. An `Update` is audited only if it
 /// logs a user in or out.
-const AUDITED_METHODS: [&str; 15] = [
+const AUDITED_METHODS: [&str; 16] = [
     "Create",
     "Update",
     "Rotate",
@@ -100,6 +100,7 @@ const AUDITED_METHODS: [&str; 15] = [
     "EndSession",
     "EndAllSessions",
     "EndNamespace",
+    "BackchannelLogout",
     "SetPolicy",
     "Export",
     "Import",

@@ -1,5 +1,6 @@
 //! Access control for clients, based on the grants file. Without a grants file, every client has full access.
 
+mod api_keys;
 mod caller;
 mod grants;
 mod logins;
@@ -17,6 +18,7 @@ use sojourn_base::security::identity::is_valid_name;
 use sojourn_base::status::{Failure, Reason};
 use tokio::sync::watch;
 
+pub use api_keys::{ApiKeyEntry, ApiKeyFile, AuthenticatedApiKey};
 pub use caller::Caller;
 pub use grants::{Grants, GrantsError};
 pub use logins::LoginThrottleKey;
@@ -33,6 +35,7 @@ pub use self::methods::method;
 #[doc(hidden)]
 pub use self::methods::{METHODS, role_of};
 
+use self::api_keys::ClientsByKeyHash;
 use self::logins::FailedLogins;
 use self::methods::{sanitize_request_path_for_audit, short_method_name};
 use self::usage::PerClientLimiters;
@@ -55,7 +58,9 @@ pub struct AccessControl {
     /// Whether a grants file is loaded. Requests check this flag to skip the `grants` lock while access
     /// control is disabled. The flag is never cleared, because grants can be replaced but not removed.
     is_grants_file_loaded: AtomicBool,
-    /// Signaled when the grants are replaced, to wake the streams and connections that depend on them.
+    api_keys: RwLock<ClientsByKeyHash>,
+    /// Signaled when the grants or API keys are replaced, to wake the streams and connections that depend on
+    /// them.
     grants_change_sender: watch::Sender<()>,
     usage_by_client: Mutex<HashMap<Arc<str>, Arc<PerClientLimiters>>>,
     failed_logins: FailedLogins,
@@ -73,6 +78,7 @@ impl AccessControl {
         Arc::new(Self {
             grants,
             is_grants_file_loaded,
+            api_keys: RwLock::default(),
             grants_change_sender: watch::Sender::new(()),
             usage_by_client: Mutex::default(),
             failed_logins: FailedLogins::default(),
@@ -86,8 +92,12 @@ impl AccessControl {
         *self.grants.write() = Some(Arc::new(grants));
         self.is_grants_file_loaded.store(true, Ordering::Release);
         self.grants_change_sender.send_replace(());
+        self.record_reload("grants");
+    }
+
+    fn record_reload(&self, file: &str) {
         self.record_audit_entry(AuditEntry {
-            method: "grants".to_owned(),
+            method: file.to_owned(),
             outcome: OUTCOME_OK.to_owned(),
             ..AuditEntry::default()
         });

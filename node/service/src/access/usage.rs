@@ -12,6 +12,7 @@ pub(super) struct PerClientLimiters {
     pub(super) denial_log_limiter: RateLimiter,
     pub(super) in_flight_requests: ConcurrencyCounter,
     pub(super) redis_connections: ConcurrencyCounter,
+    pub(super) http_connections: ConcurrencyCounter,
 }
 
 /// Counts the requests or connections that a client currently has open.

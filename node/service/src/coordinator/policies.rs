@@ -7,6 +7,7 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::Create;
 use sojourn_model::directory::NamespacePolicy;
 use sojourn_model::session::{Key, SessionLimits, SessionView};
+use sojourn_model::tokens::validate_claim_names;
 
 use super::{
     Deadline, RequestCoordinator, ResolvedWriteOptions, RevocationReceipt, RevocationWaitOptions,
@@ -69,6 +70,8 @@ impl RequestCoordinator {
                 .with_metadata("actual", error.actual)
                 .with_metadata("allowed", format!("{} to {}", error.min, error.max))
         })?;
+        validate_claim_names(policy.token_claim_names())
+            .map_err(|allowed| Failure::invalid_field("token_claims.attributes", &allowed))?;
         let create =
             policy.to_create_command(namespace.into(), &SessionLimits::for_policies_and_principals());
         let resolved_options = ResolvedWriteOptions { client_options, ..ResolvedWriteOptions::default() };
@@ -97,10 +100,7 @@ impl RequestCoordinator {
     ) -> Result<RevocationReceipt, Failure> {
         check_namespace(namespace)?;
         let awaited_regions = self.resolve_awaited_regions(wait, self.policy_and_principal_partition())?;
-        // Another region's clock may be ahead. Add the maximum clock offset to cover the sessions that it has
-        // just created.
-        let now_ms = self.engine.trusted_wall_ms()?;
-        let cutoff_ms = now_ms.saturating_add(self.engine.config().clock_offset_max_ms);
+        let cutoff_ms = self.logout_cutoff_ms(self.engine.trusted_wall_ms()?);
         // Never move the cutoff back: an earlier logout may have come from a node whose clock is ahead of
         // this one.
         let cutoff_ms = cutoff_ms.max(self.load_policy(namespace).await?.ended_before_ms);
@@ -131,14 +131,23 @@ impl RequestCoordinator {
                 deadline,
             )
             .await;
-        // The cutoff is in the future. Wait until it has passed, or a session created right after this
-        // response would be revoked too.
+        self.wait_until_cutoff_has_passed(cutoff_ms).await;
+        Ok(receipt)
+    }
+
+    /// Returns the time before which a logout at `now_ms` ends sessions. Another region's clock may be ahead,
+    /// so the cutoff adds the maximum clock offset to cover the sessions that it has just created.
+    pub(super) fn logout_cutoff_ms(&self, now_ms: u64) -> u64 {
+        now_ms.saturating_add(self.engine.config().clock_offset_max_ms)
+    }
+
+    /// Delays a logout's response, because a session created before the cutoff would be revoked too.
+    pub(super) async fn wait_until_cutoff_has_passed(&self, cutoff_ms: u64) {
         while let Some(remaining_ms) =
             cutoff_ms.checked_sub(self.env.clock.wall_ms()).filter(|millis| *millis > 0)
         {
             tokio::time::sleep(Duration::from_millis(remaining_ms)).await;
         }
-        Ok(receipt)
     }
 
     /// Lists the namespaces that have a policy, starting after the cursor `after`. A page can have fewer than

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY, REVOKE_REASON_NAMESPACE_LOGOUT, Reason};
+use sojourn_model::directory::provider_logout::PROVIDER_LOGOUT_REASON;
 use sojourn_model::directory::{NamespacePolicy, SessionEndCause};
 use sojourn_model::session::{
     AuthStateView, DecodeError, Key, Register, Revocation, Rotation, SessionIdSecretHash, SessionIdStatus,
@@ -108,6 +109,10 @@ impl RequestCoordinator {
             Ok(valid) => valid,
             denied => return Ok(denied),
         };
+        if policy.has_provider_logouts && self.try_check_provider_logouts(view, now_ms, loaded)? {
+            let cause = SessionEndCause::ByName { reason: PROVIDER_LOGOUT_REASON.into() };
+            return Ok(Err(DenialReason::RevokedViaPrincipalRecord(cause)));
+        }
         let Some(auth) = valid.auth.as_ref().filter(|auth| !auth.principal.is_empty()) else {
             return Ok(Ok(valid));
         };

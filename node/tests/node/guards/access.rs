@@ -14,6 +14,7 @@ use super::probe::{Credentials, Probe, ProbeOutcome, post_revoke, post_to_consol
 use super::table::{ALL_ACCESS_PATHS, AccessPath, Guard};
 use crate::access::call_rpc;
 use crate::redis::{RedisClient, redis_listen_config};
+use crate::support::daemon::http_request;
 use crate::support::nodes::{TestCluster, free_address, wait_until};
 
 /// Opens a probe for each path that `guard` applies to, and asserts that each is served. This also opens any
@@ -64,7 +65,7 @@ async fn no_path_reaches_another_tenant_and_each_denial_is_audited() {
         assert_eq!(probe.send_request(OWN_NAMESPACE).await, ProbeOutcome::Served, "{path:?}");
         fixture
             .wait_for_audit_entry(&[
-                ("client", &path.user_name()),
+                ("client", &path.user_name_in(FOREIGN_NAMESPACE)),
                 ("namespace", FOREIGN_NAMESPACE),
                 ("outcome", "NOT_GRANTED"),
             ])
@@ -157,7 +158,7 @@ async fn removing_a_grant_affects_open_connections_and_streams() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_revoked_certificate_or_changed_password_ends_open_connections_on_every_path() {
+async fn revoked_credentials_end_open_connections_on_every_path() {
     let fixture = SecuredNode::start(&default_grants()).await;
     let mut probes = open_served_probes(&fixture, Guard::CredentialRevocation).await;
     // The new CRL is appended to the old one in the same file.
@@ -166,7 +167,9 @@ async fn a_revoked_certificate_or_changed_password_ends_open_connections_on_ever
         authority.crl_pem(&[]) + &authority.crl_pem(&ALL_ACCESS_PATHS.map(AccessPath::certificate_serial));
     let users = ALL_ACCESS_PATHS.map(AccessPath::user_name);
     let passwords = users.iter().map(|user| (user.as_str(), "another password"));
-    fixture.replace_files_and_reload(&passwords.chain([("crl", lists.as_str())]).collect::<Vec<_>>());
+    fixture.replace_files_and_reload(
+        &passwords.chain([("crl", lists.as_str()), ("api-keys", "")]).collect::<Vec<_>>(),
+    );
     probes.iter().for_each(Probe::reload_tls);
     wait_until_none_is_served(&mut probes).await;
     for path in Guard::CredentialRevocation.applicable_paths() {
@@ -212,7 +215,9 @@ async fn connection_limit_applies_per_client_on_every_path() {
             async || Probe::open(&fixture, path, Credentials::Valid).await.send_request(OWN_NAMESPACE).await;
         let mut first = Probe::open(&fixture, path, Credentials::Valid).await;
         assert_eq!(first.send_request(OWN_NAMESPACE).await, ProbeOutcome::Served, "{path:?}");
-        assert_eq!(another().await, ProbeOutcome::Rejected, "{path:?}");
+        // The HTTP port learns the client only from a request, so it rejects that request.
+        let refused = if path.uses_http_port() { ProbeOutcome::Throttled } else { ProbeOutcome::Rejected };
+        assert_eq!(another().await, refused, "{path:?}");
         assert_eq!(first.send_request(OWN_NAMESPACE).await, ProbeOutcome::Served, "{path:?}");
         drop(first);
         wait_until(&format!("{path:?} has room again"), async || another().await == ProbeOutcome::Served)
@@ -267,6 +272,19 @@ async fn cross_site_browser_requests_are_rejected_on_every_path() {
             AccessPath::Redis => "SET key 1",
             AccessPath::Script => "EVAL \"redis.call('SET', 'key', 1)\" 0",
             AccessPath::PubSub => "PUBLISH news hello",
+            AccessPath::Connect | AccessPath::OidcLogout => {
+                let target = match path {
+                    AccessPath::Connect => "/sojourn.session.v1.SessionService/Create",
+                    _ => "/oidc/redis/backchannel-logout",
+                };
+                let response = http_request(
+                    &fixture.api_address,
+                    &format!("POST {target} HTTP/1.1\r\n{cross_site}"),
+                    "",
+                );
+                assert!(response.unwrap().contains("cross-site requests are not allowed"), "{path:?}");
+                continue;
+            }
             AccessPath::Http => {
                 assert!(
                     post_revoke(&fixture, PASSWORD, cross_site, "token=unknown").starts_with("HTTP/1.1 403")

@@ -10,7 +10,9 @@ use sojourn_node::security::TlsFiles;
 use super::table::{ALL_ACCESS_PATHS, AccessPath};
 use crate::redis::RedisClient;
 use crate::support::daemon::{ChildGuard, DaemonFixture, http_get};
+use crate::support::http_port::{HttpConnection, api_key_toml};
 use crate::support::nodes::{TestNode, free_address, wait_until};
+use crate::support::oidc_provider::TestProvider;
 
 /// The namespace that the test users are granted. It corresponds to Redis database 0.
 pub(super) const OWN_NAMESPACE: &str = "redis";
@@ -25,7 +27,11 @@ pub(super) struct SecuredNode {
     pub(super) daemon: DaemonFixture,
     pub(super) node: TestNode,
     pub(super) redis_address: String,
+    /// The address of the operations port.
     pub(super) http_address: String,
+    /// The address of the HTTP port. It has a gateway and a provider for each namespace, named after it.
+    pub(super) api_address: String,
+    pub(super) provider: TestProvider,
     files_dir: tempfile::TempDir,
 }
 
@@ -33,7 +39,16 @@ impl AccessPath {
     /// Returns the user name for this path. Each path has its own user, so that one path's limits do not
     /// affect another.
     pub(super) fn user_name(self) -> String {
-        format!("{self:?}").to_lowercase()
+        self.user_name_in(OWN_NAMESPACE)
+    }
+
+    /// Returns the user name for requests to `namespace`. A provider belongs to a single namespace.
+    pub(super) fn user_name_in(self, namespace: &str) -> String {
+        if self == Self::OidcLogout {
+            format!("oidc.{namespace}")
+        } else {
+            format!("{self:?}").to_lowercase()
+        }
     }
 
     pub(super) fn certificate_uri(self) -> String {
@@ -69,16 +84,29 @@ impl SecuredNode {
         let file = |name: &str| files_dir.path().join(name).display().to_string();
         let users = ALL_ACCESS_PATHS.map(AccessPath::user_name).into_iter().chain([ADMIN_USER.to_owned()]);
         let users = users.inspect(|user| std::fs::write(file(user), PASSWORD).unwrap());
-        let users = users.map(|user| format!("{user} = '{}'", file(&user))).collect::<Vec<_>>().join(", ");
+        let users = users.map(|user| format!("'{user}' = '{}'", file(&user))).collect::<Vec<_>>().join(", ");
         let redis_address = free_address();
         let http_address = free_address();
+        let api_address = free_address();
+        let provider = TestProvider::start().await;
+        let endpoints = [OWN_NAMESPACE, FOREIGN_NAMESPACE].map(|name| {
+            format!("[[http.gateway]]\nname = '{name}'\nnamespace = '{name}'\ncookie = 'id'\nlogin_level_min = 0\n")
+                + &provider.config_toml(name, name)
+        });
+        std::fs::write(
+            file("api-keys"),
+            ALL_ACCESS_PATHS.map(|path| api_key_toml(&path.user_name())).concat(),
+        )
+        .unwrap();
         let daemon = DaemonFixture::new(&format!(
             "[api]\nhealth_listen = '{http_address}'\ntoken_clients = {{ {users} }}\nconsole_password_file = '{}'\n{api_config}\n\
              [redis]\nlisten = '{redis_address}'\nusers = {{ {users} }}\n[transport]\nhandshake_timeout_ms = '1h'\n\
-             [access]\ngrants_file = '{}'\n[audit]\nfile = '{}'\n",
+             [access]\ngrants_file = '{}'\napi_keys_file = '{}'\n[audit]\nfile = '{}'\n[http]\nlisten = '{api_address}'\n{}",
             file("console"),
             file("grants"),
+            file("api-keys"),
             file("audit"),
+            endpoints.concat(),
         ));
         let config = std::fs::read_to_string(&daemon.config_file).unwrap();
         std::fs::write(
@@ -109,7 +137,8 @@ impl SecuredNode {
             http_get(&http_address, "/readyz").is_some_and(|response| response.ends_with("\nready\n"))
         })
         .await;
-        Self { process, daemon, node, redis_address, http_address, files_dir }
+        HttpConnection::open_when_ready(&api_address).await;
+        Self { process, daemon, node, redis_address, http_address, api_address, provider, files_dir }
     }
 
     pub(super) fn file_path(&self, name: &str) -> PathBuf {

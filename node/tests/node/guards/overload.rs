@@ -6,10 +6,13 @@ use std::cell::Cell;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use prost::Message;
+use serde_json::json;
 use sojourn_proto::session::v1 as pb;
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
+use tonic::service::interceptor::InterceptedService;
 
 use super::fixture::{ADMIN_USER, OWN_NAMESPACE, PASSWORD, SecuredNode, default_grants};
 use super::probe::{
@@ -19,6 +22,7 @@ use super::probe::{
 use super::table::{AccessPath, Guard};
 use crate::access::RawBytesCodec;
 use crate::support::daemon::http_get;
+use crate::support::http_port::{AddApiKey, HttpConnection, api_key, channel_with_api_key, response_reason};
 use crate::support::nodes::{set_attribute_request, text_value, wait_until};
 
 /// A shell command that limits the node to 1.5 GiB of address space.
@@ -65,8 +69,21 @@ async fn no_path_lets_a_client_exhaust_the_memory() {
         let fixture = SecuredNode::start_customized(&default_grants(), "", MEMORY_LIMIT_COMMAND).await;
         let padding = "x".repeat(40_000);
         run_with_bystander_client(&fixture, async |rounds| match path {
-            AccessPath::Grpc => leave_responses_unread(&fixture).await,
-            AccessPath::Pipeline => keep_large_streams_open(&fixture).await,
+            AccessPath::Grpc | AccessPath::KeyGrpc => leave_responses_unread(&fixture, path).await,
+            AccessPath::Pipeline | AccessPath::KeyPipeline => keep_large_streams_open(&fixture, path).await,
+            AccessPath::Connect => send_large_json_bodies(&fixture).await,
+            AccessPath::Gateway => {
+                let mut connection = HttpConnection::open(&fixture.api_address).await;
+                let response =
+                    connection.check_cookie(&api_key("gateway"), OWN_NAMESPACE, &padding.repeat(4)).await;
+                assert!(response.is_none_or(|response| response.status() == 431));
+            }
+            AccessPath::OidcLogout => {
+                let token = fixture.provider.logout_token(json!({ "sub": "ada", "padding": padding }));
+                let mut connection = HttpConnection::open(&fixture.api_address).await;
+                let response = connection.send_logout_token(OWN_NAMESPACE, &token).await.unwrap();
+                assert_eq!(response_reason(&response), "LIMIT_EXCEEDED");
+            }
             AccessPath::Redis => request_large_replies(&fixture).await,
             AccessPath::Script => run_hostile_scripts(&fixture, rounds).await,
             AccessPath::PubSub => stall_a_subscriber(&fixture).await,
@@ -90,8 +107,15 @@ async fn open_streams_until_evicted(
     method: &'static str,
     message: Vec<u8>,
 ) {
-    let is_pipeline = path == AccessPath::Pipeline;
-    let mut grpc = Grpc::new(fixture.daemon.cluster.channel_as_client(0, &path.user_name()));
+    let is_pipeline = matches!(path, AccessPath::Pipeline | AccessPath::KeyPipeline);
+    let mut grpc = Grpc::new(if path.uses_http_port() {
+        channel_with_api_key(&fixture.api_address, &api_key(&path.user_name()))
+    } else {
+        InterceptedService::new(
+            fixture.daemon.cluster.channel_as_client(0, &path.user_name()),
+            AddApiKey(None),
+        )
+    });
     let mut streams = Vec::new();
     while !fixture.read_log().contains(EVICTION_LOG_MESSAGE) {
         assert!(streams.len() < 100, "{path:?} must be limited");
@@ -111,7 +135,7 @@ async fn open_streams_until_evicted(
     wait_until("the connection is closed", async || unread.message().await.is_err()).await;
 }
 
-async fn leave_responses_unread(fixture: &SecuredNode) {
+async fn leave_responses_unread(fixture: &SecuredNode, path: AccessPath) {
     let create = pb::CreateRequest { namespace: OWN_NAMESPACE.into(), ..Default::default() };
     let id = fixture.node.session_client().create(create).await.unwrap().into_inner().session_id;
     let update = pb::UpdateRequest {
@@ -123,23 +147,39 @@ async fn leave_responses_unread(fixture: &SecuredNode) {
         pb::BatchGetRequest { namespace: OWN_NAMESPACE.into(), session_ids: vec![id; 60], options: None };
     open_streams_until_evicted(
         fixture,
-        AccessPath::Grpc,
+        path,
         "/sojourn.session.v1.SessionService/BatchGet",
         batch.encode_to_vec(),
     )
     .await;
 }
 
-async fn keep_large_streams_open(fixture: &SecuredNode) {
+async fn keep_large_streams_open(fixture: &SecuredNode, path: AccessPath) {
     let call = pb::PipelineCall { traceparent: "x".repeat(3 << 20), ..Default::default() };
     let message = pb::PipelineRequest { calls: vec![call] }.encode_to_vec();
-    open_streams_until_evicted(
-        fixture,
-        AccessPath::Pipeline,
-        "/sojourn.session.v1.SessionService/Pipeline",
-        message,
-    )
-    .await;
+    open_streams_until_evicted(fixture, path, "/sojourn.session.v1.SessionService/Pipeline", message).await;
+}
+
+async fn send_large_json_bodies(fixture: &SecuredNode) {
+    let key = api_key("connect");
+    for ids in [json!(["x".repeat(5 << 20)]), json!(vec![""; 1 << 20])] {
+        let body = json!({ "namespace": OWN_NAMESPACE, "sessionIds": ids });
+        let mut connection = HttpConnection::open(&fixture.api_address).await;
+        let response = connection.call(&key, "session.v1.SessionService/BatchGet", &body).await.unwrap();
+        assert_eq!(response_reason(&response), "LIMIT_EXCEEDED");
+    }
+    let incomplete_request = format!(
+        "POST /sojourn.session.v1.SessionService/Create HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {key}\r\n\
+         content-type: application/json\r\ncontent-length: 4000000\r\n\r\n{}",
+        " ".repeat(3_999_999)
+    );
+    let mut stalled = Vec::new();
+    while !fixture.read_log().contains(EVICTION_LOG_MESSAGE) {
+        assert!(stalled.len() < 150, "incomplete requests must be limited");
+        let mut stream = TcpStream::connect(&fixture.api_address).await.unwrap();
+        let _ = stream.write_all(incomplete_request.as_bytes()).await;
+        stalled.push(stream);
+    }
 }
 
 async fn request_large_replies(fixture: &SecuredNode) {
@@ -247,9 +287,10 @@ async fn idle_sockets_neither_block_clients_nor_exhaust_file_descriptors() {
     let address_of = |path: &AccessPath| match path {
         AccessPath::Redis | AccessPath::Script | AccessPath::PubSub => &fixture.redis_address,
         AccessPath::Http | AccessPath::Console => &fixture.http_address,
+        _ if path.uses_http_port() => &fixture.api_address,
         _ => grpc,
     };
-    for address in [grpc, &fixture.redis_address, &fixture.http_address] {
+    for address in [grpc, &fixture.redis_address, &fixture.http_address, &fixture.api_address] {
         let mut idle = Vec::new();
         for _ in 0..OPEN_FILES_MAX + 20 {
             idle.push(TcpStream::connect(address).await.unwrap());

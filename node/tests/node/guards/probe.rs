@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
 use sojourn_node::env::Environment;
 use sojourn_node::security::{NodeTls, PeerIdentity, TlsFiles};
 use sojourn_node::transport::{
@@ -15,6 +16,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
@@ -24,6 +26,10 @@ use crate::access::{call_rpc, error_reason};
 use crate::redis::RedisClient;
 use crate::support::TestCa;
 use crate::support::daemon::http_request;
+use crate::support::http_port::{
+    AddApiKey, AuthenticatedChannel, HttpConnection, api_key, channel_with_api_key, response_reason,
+};
+use crate::support::oidc_provider::TestProvider;
 
 type PipelineStream = (mpsc::UnboundedSender<pb::PipelineRequest>, Streaming<pb::PipelineResponse>);
 type ConsoleEventStream = Lines<BufReader<TcpStream>>;
@@ -41,7 +47,7 @@ pub(super) enum ProbeOutcome {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Credentials {
     Valid,
-    /// A wrong password, or a certificate from another CA.
+    /// A wrong password or API key, a certificate from another CA, or a token from another provider.
     Wrong,
 }
 
@@ -53,8 +59,8 @@ pub(super) struct Probe<'a> {
 }
 
 enum ProbeConnection {
-    Grpc(Channel),
-    Pipeline(Channel, Option<PipelineStream>),
+    Grpc(AuthenticatedChannel),
+    Pipeline(AuthenticatedChannel, Option<PipelineStream>),
     Feed(Channel, Option<Streaming<feed::WatchEvents>>),
     /// A node-to-node channel, with its TLS configuration and the files to reload it from.
     Link(Channel, NodeTls, TlsFiles),
@@ -64,12 +70,30 @@ enum ProbeConnection {
     Http(&'static str),
     /// The console's login cookie, and its event stream once opened.
     Console(String, Option<ConsoleEventStream>),
+    /// A connection to the HTTP port, and the API key that is sent with each request.
+    WithApiKey(HttpConnection, String),
+    /// A connection to the HTTP port, and the provider that signs the tokens if it is not the fixture's.
+    OidcLogout(HttpConnection, Option<TestProvider>),
 }
 
 impl<'a> Probe<'a> {
     pub(super) async fn open(fixture: &'a SecuredNode, path: AccessPath, credentials: Credentials) -> Self {
         let password = if credentials == Credentials::Valid { PASSWORD } else { "a wrong password" };
+        let key =
+            api_key(&if credentials == Credentials::Valid { path.user_name() } else { "unknown".into() });
         let state = match path {
+            AccessPath::Connect | AccessPath::Gateway => {
+                ProbeConnection::WithApiKey(HttpConnection::open(&fixture.api_address).await, key)
+            }
+            AccessPath::KeyGrpc => ProbeConnection::Grpc(channel_with_api_key(&fixture.api_address, &key)),
+            AccessPath::KeyPipeline => {
+                ProbeConnection::Pipeline(channel_with_api_key(&fixture.api_address, &key), None)
+            }
+            AccessPath::OidcLogout => {
+                let forger =
+                    if credentials == Credentials::Wrong { Some(TestProvider::start().await) } else { None };
+                ProbeConnection::OidcLogout(HttpConnection::open(&fixture.api_address).await, forger)
+            }
             AccessPath::Redis | AccessPath::Script | AccessPath::PubSub => {
                 let mut redis = RedisClient::connect(&fixture.redis_address).await;
                 redis.run_command(&["AUTH", &path.user_name(), password]).await;
@@ -93,9 +117,10 @@ impl<'a> Probe<'a> {
                 );
                 let channel =
                     channels.channel(fixture.daemon.cluster.listen_address(0), ExpectedPeerIdentity::AnyNode);
+                let without_key = InterceptedService::new(channel.clone(), AddApiKey(None));
                 match path {
-                    AccessPath::Grpc => ProbeConnection::Grpc(channel),
-                    AccessPath::Pipeline => ProbeConnection::Pipeline(channel, None),
+                    AccessPath::Grpc => ProbeConnection::Grpc(without_key),
+                    AccessPath::Pipeline => ProbeConnection::Pipeline(without_key, None),
                     AccessPath::Feed => ProbeConnection::Feed(channel, None),
                     _ => ProbeConnection::Link(channel, tls, files),
                 }
@@ -143,6 +168,24 @@ impl<'a> Probe<'a> {
                         })
                         .await,
                 )
+            }
+            ProbeConnection::WithApiKey(connection, key) => {
+                let response = if self.path == AccessPath::Gateway {
+                    let create = pb::CreateRequest { namespace: namespace.into(), ..Default::default() };
+                    let created =
+                        self.fixture.node.session_client().create(create).await.unwrap().into_inner();
+                    connection.check_cookie(key, namespace, &format!("id={}", created.session_id)).await
+                } else {
+                    connection
+                        .call(key, "session.v1.SessionService/Create", &json!({ "namespace": namespace }))
+                        .await
+                };
+                outcome_from_http_port_response(response)
+            }
+            ProbeConnection::OidcLogout(connection, forger) => {
+                let token =
+                    forger.as_ref().unwrap_or(&self.fixture.provider).logout_token(json!({ "sub": "ada" }));
+                outcome_from_http_port_response(connection.send_logout_token(namespace, &token).await)
             }
             ProbeConnection::Http(password) => outcome_from_http_response(&post_revoke(
                 self.fixture,
@@ -228,7 +271,7 @@ fn load_node_tls(files: &TlsFiles, path: AccessPath) -> NodeTls {
 }
 
 async fn create_on_pipeline(
-    channel: &Channel,
+    channel: &AuthenticatedChannel,
     stream: &mut Option<PipelineStream>,
     namespace: &str,
 ) -> Result<ProbeOutcome, Status> {
@@ -291,7 +334,7 @@ fn outcome_from_reason(reason: &str) -> ProbeOutcome {
         "NOT_GRANTED" => ProbeOutcome::Denied,
         "TOO_MANY_CALLS" => ProbeOutcome::Throttled,
         // An error without a reason is a transport failure.
-        "" => ProbeOutcome::Rejected,
+        "" | "BAD_API_KEY" => ProbeOutcome::Rejected,
         _ => ProbeOutcome::Served,
     }
 }
@@ -320,5 +363,17 @@ fn outcome_from_http_response(response: &str) -> ProbeOutcome {
         Some("503") if response.contains("TOO_MANY_CALLS") => ProbeOutcome::Throttled,
         Some("401") | None => ProbeOutcome::Rejected,
         _ => panic!("{response}"),
+    }
+}
+
+fn outcome_from_http_port_response(response: Option<hyper::Response<String>>) -> ProbeOutcome {
+    let Some(response) = response else { return ProbeOutcome::Rejected };
+    match (response.status().as_u16(), response_reason(&response)) {
+        (200, "") => ProbeOutcome::Served,
+        (403, "NOT_GRANTED") => ProbeOutcome::Denied,
+        (429, "TOO_MANY_CALLS") => ProbeOutcome::Throttled,
+        (401 | 403, "BAD_API_KEY") => ProbeOutcome::Rejected,
+        (400, _) if response.body().contains("signed by a key of the provider") => ProbeOutcome::Rejected,
+        _ => panic!("{response:?}"),
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use prost::Message;
+use serde_json::json;
 use sojourn_node::access::{METHOD_ROLES, Role};
 use sojourn_proto::FILE_DESCRIPTOR_SET;
 
@@ -11,6 +12,7 @@ use super::fixture::{ADMIN_USER, FOREIGN_NAMESPACE, OWN_NAMESPACE, SecuredNode, 
 use super::probe::{ProbeOutcome, outcome_from_grpc_result, outcome_from_redis_reply};
 use crate::access::{call_rpc, error_reason};
 use crate::redis::RedisClient;
+use crate::support::http_port::{HttpConnection, api_key, channel_with_api_key, response_reason};
 use crate::support::nodes::wait_until;
 
 /// The RPCs that are exempt from rate limiting, each with the reason. Operator RPCs are exempt too.
@@ -54,6 +56,37 @@ const COMMANDS_WITHOUT_ROLE: [(&str, &str); 4] = [
 const ALL_TENANT_ROLES: &str = "'app', 'watch', 'export', 'admin'";
 const LOW_RATE_LIMIT_TOML: &str = "[[limit]]\nclient = 'script'\ncalls_per_second_max = 1\n";
 
+fn all_rpc_paths() -> Vec<String> {
+    let files = prost_types::FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).unwrap().file;
+    let services =
+        files.iter().flat_map(|file| file.service.iter().map(move |service| (file.package(), service)));
+    let paths = services.flat_map(|(package, service)| {
+        service.method.iter().map(move |method| format!("/{package}.{}/{}", service.name(), method.name()))
+    });
+    paths.collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn http_port_serves_only_application_services_and_enforces_grants() {
+    let grants = grant_toml("connect", "*", &format!("{ALL_TENANT_ROLES}, 'operate'"));
+    let fixture = SecuredNode::start(&grants).await;
+    let mut connection = HttpConnection::open(&fixture.api_address).await;
+    for path in &all_rpc_paths() {
+        let method = path.strip_prefix("/sojourn.").unwrap();
+        let is_served = ["session.", "directory.", "token."].iter().any(|name| method.starts_with(name));
+        // Even a key with every role must not reach the other services.
+        let (client, expected) =
+            if is_served { ("feed", "NOT_GRANTED") } else { ("connect", "UNSUPPORTED_REQUEST") };
+        let key = api_key(client);
+        let status = call_rpc(&channel_with_api_key(&fixture.api_address, &key), path, "").await.unwrap_err();
+        assert_eq!(error_reason(&status), expected, "{path}");
+        assert_eq!(status.metadata().get("sojourn-reason").unwrap(), expected, "{path}");
+        let response = connection.call(&key, method, &json!({})).await.unwrap();
+        let expected = if method.ends_with("/Pipeline") { "UNSUPPORTED_REQUEST" } else { expected };
+        assert_eq!(response_reason(&response), expected, "{path}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn every_rpc_enforces_grants_and_rate_limits() {
     let fixture = SecuredNode::start(
@@ -64,13 +97,7 @@ async fn every_rpc_enforces_grants_and_rate_limits() {
     .await;
     let [stranger, tenant, slow] =
         ["feed", "grpc", "script"].map(|name| fixture.daemon.cluster.channel_as_client(0, name));
-    let files = prost_types::FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).unwrap().file;
-    let services =
-        files.iter().flat_map(|file| file.service.iter().map(move |service| (file.package(), service)));
-    let paths = services.flat_map(|(package, service)| {
-        service.method.iter().map(move |method| format!("/{package}.{}/{}", service.name(), method.name()))
-    });
-    for path in &paths.collect::<Vec<_>>() {
+    for path in &all_rpc_paths() {
         let Some((_, role)) = METHOD_ROLES.iter().find(|(known, _)| known == path) else {
             let rejected = call_rpc(&fixture.node.channel, path, OWN_NAMESPACE).await.unwrap_err();
             assert_eq!(

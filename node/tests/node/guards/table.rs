@@ -20,10 +20,37 @@ pub(super) enum AccessPath {
     InboundLink,
     /// A connection that this node opens to another node.
     OutboundLink,
+    /// JSON requests with an API key. This path and the following ones use the HTTP port.
+    Connect,
+    KeyGrpc,
+    KeyPipeline,
+    Gateway,
+    OidcLogout,
 }
 
-pub(super) const ALL_ACCESS_PATHS: [AccessPath; 10] =
-    [Grpc, Pipeline, Feed, Redis, Script, PubSub, Http, Console, InboundLink, OutboundLink];
+pub(super) const ALL_ACCESS_PATHS: [AccessPath; 15] = [
+    Grpc,
+    Pipeline,
+    Feed,
+    Redis,
+    Script,
+    PubSub,
+    Http,
+    Console,
+    InboundLink,
+    OutboundLink,
+    Connect,
+    KeyGrpc,
+    KeyPipeline,
+    Gateway,
+    OidcLogout,
+];
+
+impl AccessPath {
+    pub(super) fn uses_http_port(self) -> bool {
+        matches!(self, Connect | KeyGrpc | KeyPipeline | Gateway | OidcLogout)
+    }
+}
 
 /// A security control that the tests check on every access path that it applies to.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +59,7 @@ pub(super) enum Guard {
     /// Enforcement of grants, including an audit entry for each denial.
     Grants,
     GrantRemoval,
-    /// Closing open connections after a certificate is revoked or a password is changed.
+    /// Closing open connections after a certificate or API key is revoked, or a password is changed.
     CredentialRevocation,
     RateLimit,
     ConnectionLimit,
@@ -63,8 +90,23 @@ impl Guard {
                 IdleSockets,
                 Grpc | Pipeline | Feed | Redis | Script | PubSub | Http | Console | InboundLink,
             )
-            | (MemoryExhaustion, Grpc | Pipeline | Redis | Script | PubSub | Http | Console) => None,
+            | (MemoryExhaustion, Grpc | Pipeline | Redis | Script | PubSub | Http | Console)
+            | (
+                Authentication | Grants | GrantRemoval | RateLimit | IdleSockets | MemoryExhaustion,
+                Connect | KeyGrpc | KeyPipeline | Gateway | OidcLogout,
+            )
+            | (CredentialRevocation | ConnectionLimit, Connect | KeyGrpc | KeyPipeline | Gateway)
+            | (CrossSiteRequests, Connect | OidcLogout) => None,
 
+            (CredentialRevocation | ConnectionLimit, OidcLogout) => Some(
+                "the connection has no user; each token is checked against the provider's published keys",
+            ),
+            (PasswordGuessing, Connect | KeyGrpc | KeyPipeline | Gateway | OidcLogout) => {
+                Some("API keys and signatures cannot be guessed")
+            }
+            (CrossSiteRequests, KeyGrpc | KeyPipeline | Gateway) => Some(
+                "a browser has no API key and cannot speak gRPC, and gateways forward cross-site requests",
+            ),
             (Grants | GrantRemoval | RateLimit | ConnectionLimit, Console) => {
                 Some("the console has one user, the operator, and is not subject to grants")
             }

@@ -1,12 +1,18 @@
 //! A certificate authority (CA) that issues certificates and CRLs for tests.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, IsCa, KeyIdMethod,
     KeyPair, KeyUsagePurpose, RevokedCertParams, SanType, date_time_ymd,
 };
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, RootCertStore};
 use sojourn_node::security::TlsFiles;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 /// A test CA that signs node and client certificates.
 pub(crate) struct TestCa {
@@ -54,6 +60,20 @@ impl TestCa {
         std::fs::write(path("key"), key.serialize_pem()).unwrap();
         let ca_file = self.dir.join("ca.pem");
         TlsFiles { cert_file: path("pem"), key_file: path("key"), ca_file, crl_file: None }
+    }
+
+    /// Opens a TLS connection that trusts only this CA, and presents no client certificate.
+    pub(crate) async fn connect(&self, address: &str) -> std::io::Result<TlsStream<TcpStream>> {
+        let mut roots = RootCertStore::empty();
+        roots.add(self.issuer.der().clone()).unwrap();
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config =
+            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+        let connector =
+            TlsConnector::from(Arc::new(config.with_root_certificates(roots).with_no_client_auth()));
+        connector
+            .connect(ServerName::try_from("127.0.0.1").unwrap(), TcpStream::connect(address).await?)
+            .await
     }
 
     /// Writes a CRL that revokes the given serial numbers to `revoked.pem`.

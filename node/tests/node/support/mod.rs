@@ -2,6 +2,8 @@
 
 mod authority;
 pub(crate) mod daemon;
+pub(crate) mod http_port;
 pub(crate) mod nodes;
+pub(crate) mod oidc_provider;
 
 pub(crate) use authority::TestCa;

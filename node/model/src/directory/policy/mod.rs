@@ -37,6 +37,12 @@ pub struct NamespacePolicy {
     ///
     /// Unlike the settings, this field is changed only by [`Self::changes_to_log_out_all_sessions`].
     pub ended_before_ms: u64,
+    /// Whether an OpenID Connect provider has ever sent a logout for this namespace. Until then, requests skip
+    /// the search for such logouts. Only [`Self::changes_to_enable_provider_logouts`] sets it.
+    pub has_provider_logouts: bool,
+    /// The session attributes that become claims of access tokens. Saving a policy in which this is `None`
+    /// keeps the stored list.
+    pub token_claims: Option<Vec<String>>,
     /// The idle timeout in milliseconds. It is both the default and the longest that a client may request.
     pub idle_timeout_ms: Option<u64>,
     /// The absolute timeout in milliseconds. It is both the default and the longest that a client may
@@ -147,6 +153,9 @@ impl NamespacePolicy {
         }
         policy.ended_before_ms =
             body.attributes.get(NAMESPACE_LOGOUT_TIME_ATTRIBUTE).and_then(decode_setting).unwrap_or(0);
+        policy.has_provider_logouts = body.attributes.contains_key(PROVIDER_LOGOUTS_ATTRIBUTE);
+        let token_claims = body.attributes.get(TOKEN_CLAIMS_ATTRIBUTE).and_then(Register::value);
+        policy.token_claims = token_claims.and_then(|names| serde_json::from_slice(&names.bytes).ok());
         let version =
             body.counters.get(POLICY_VERSION_COUNTER_NAME).map_or(0, crate::session::Counter::value);
         policy.version = u64::try_from(version).unwrap_or(0);
@@ -157,8 +166,12 @@ impl NamespacePolicy {
     /// `None`, and increments the policy's version.
     #[must_use]
     pub fn to_stored_record_changes(&self) -> Changes {
-        let set: Vec<(SessionFieldName, Value)> =
+        let mut set: Vec<(SessionFieldName, Value)> =
             self.settings().map(|(name, value)| (Arc::from(name), encode_setting(value))).collect();
+        if let Some(names) = &self.token_claims {
+            let bytes = serde_json::Value::from(names.as_slice()).to_string().into();
+            set.push((TOKEN_CLAIMS_ATTRIBUTE.into(), Value { kind: ValueKind::Json, bytes }));
+        }
         let is_set = |name: &&&str| self.settings().any(|(set, _)| set == **name);
         let removed = Self::SETTINGS.iter().filter(|name| !is_set(name));
         Changes {
@@ -176,6 +189,21 @@ impl NamespacePolicy {
             set_attributes: vec![(NAMESPACE_LOGOUT_TIME_ATTRIBUTE.into(), encode_setting(before_ms))],
             ..Changes::default()
         }
+    }
+
+    /// Returns the changes that set [`Self::has_provider_logouts`].
+    #[must_use]
+    pub fn changes_to_enable_provider_logouts() -> Changes {
+        Changes {
+            set_attributes: vec![(PROVIDER_LOGOUTS_ATTRIBUTE.into(), encode_setting(1))],
+            ..Changes::default()
+        }
+    }
+
+    /// Returns the names of the session attributes that become claims of access tokens.
+    #[must_use]
+    pub fn token_claim_names(&self) -> &[String] {
+        self.token_claims.as_deref().unwrap_or_default()
     }
 
     /// If the write with the ID `dot` logged out all sessions of the namespace, returns its time in
@@ -279,6 +307,12 @@ impl NamespacePolicy {
 
 /// The name of the attribute that stores [`NamespacePolicy::ended_before_ms`].
 const NAMESPACE_LOGOUT_TIME_ATTRIBUTE: &str = "ended_before_ms";
+
+/// The name of the attribute that stores [`NamespacePolicy::has_provider_logouts`].
+const PROVIDER_LOGOUTS_ATTRIBUTE: &str = "has_provider_logouts";
+
+/// The name of the attribute that stores [`NamespacePolicy::token_claims`], as a JSON array.
+const TOKEN_CLAIMS_ATTRIBUTE: &str = "token_claims";
 
 /// The name of the counter that stores the policy's version.
 const POLICY_VERSION_COUNTER_NAME: &str = "version";

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use sojourn_base::status::Failure;
 use sojourn_model::directory::period::PrincipalRecordLocator;
+use sojourn_model::directory::provider_logout::{ProviderClaim, ProviderLogout, ProviderLogoutLocator};
 use sojourn_model::directory::{NamespacePolicy, Principal};
 use sojourn_model::session::epoch::contains_any_logout;
 use sojourn_model::session::{DecodeError, DecodeLimits, Key, Session, SessionIdSecretHash, SessionLimits};
@@ -97,6 +98,34 @@ impl PrincipalAndPolicyReader {
         PrincipalRecordLocator { secret: &self.secret_for_deriving_record_keys, namespace, principal }
     }
 
+    pub(super) fn provider_logout_locator<'a>(
+        &'a self,
+        namespace: &'a str,
+        claim: ProviderClaim,
+        value: &'a str,
+    ) -> ProviderLogoutLocator<'a> {
+        ProviderLogoutLocator { secret: &self.secret_for_deriving_record_keys, namespace, claim, value }
+    }
+
+    /// Returns the logouts that providers have sent for one `sid` or `sub`. For most there are none, which a
+    /// Bloom filter shows without a disk read.
+    pub(super) fn try_get_provider_logouts(
+        &self,
+        locator: ProviderLogoutLocator<'_>,
+        now_ms: u64,
+        loaded: &LoadedRecords,
+    ) -> AttemptResult<Vec<ProviderLogout>> {
+        let filter = self.engine.global_partition_filter();
+        let may_exist = |key: &Key| loaded.ignores_local_copies || filter.may_contain_logout(key);
+        let mut logouts = Vec::new();
+        for key in locator.record_keys(now_ms).filter(may_exist) {
+            if let Some(state) = self.try_read_record(key, loaded)? {
+                logouts.extend(ProviderLogout::read_all(&state)?);
+            }
+        }
+        Ok(logouts)
+    }
+
     /// Returns the key of the record that stores a namespace's policy.
     pub(in crate::coordinator) fn policy_key(&self, namespace: &str) -> Key {
         NamespacePolicy::record_key(&self.secret_for_deriving_record_keys, namespace)
@@ -122,10 +151,7 @@ impl PrincipalAndPolicyReader {
                 || filter.may_contain_logout(key)
         };
         for key in locator.record_keys(now_ms).filter(may_be_needed) {
-            let state = self
-                .try_read_local_copy(key, loaded)
-                .map_or_else(|| loaded.try_get_loaded_state(key, WaitReason::PolicyOrPrincipalLoad), Ok);
-            let Some(state) = state? else { continue };
+            let Some(state) = self.try_read_record(key, loaded)? else { continue };
             // The filter has false positives, so check that the record really revokes a session.
             if scope == PrincipalDataToLoad::LogoutsOnly
                 && matches!(contains_any_logout(&state, &DecodeLimits::default()), Ok(false))
@@ -188,6 +214,12 @@ impl PrincipalAndPolicyReader {
         }
         cached.insert(namespace.to_owned(), Arc::clone(&effective));
         Ok(effective)
+    }
+
+    /// Returns a record, or `None` if it does not exist. Returns `MustWait` if it must be loaded first.
+    fn try_read_record(&self, key: Key, loaded: &LoadedRecords) -> AttemptResult<Option<Bytes>> {
+        self.try_read_local_copy(key, loaded)
+            .map_or_else(|| loaded.try_get_loaded_state(key, WaitReason::PolicyOrPrincipalLoad), Ok)
     }
 
     /// Returns this node's copy of a record, or `None` if the request must load the record.

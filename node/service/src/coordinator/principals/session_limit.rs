@@ -79,18 +79,13 @@ impl RequestCoordinator {
         match check_record_validity(&mut view, AccessKind::InspectWithoutSessionId, policy, now_ms) {
             Err(_) | Ok(Err(DenialReason::LocalRecordIncomplete)) => false,
             Ok(Err(_)) => true,
-            // A session that now belongs to another principal, or has no login yet, must not be revoked.
-            Ok(Ok(valid)) => valid.auth.is_some_and(|auth| {
-                auth.principal == name
-                    && principal
-                        .end_cause_from_logouts_seen_at_login(
-                            &entry.key,
-                            &auth.seen_global_logouts,
-                            0,
-                            now_ms,
-                        )
-                        .is_some()
-            }),
+            Ok(Ok(valid)) => {
+                // A session that now belongs to another principal, or has no login yet, must not be revoked.
+                let Some(auth) = valid.auth.filter(|auth| auth.principal == name) else { return false };
+                let seen = &auth.seen_global_logouts;
+                principal.end_cause_from_logouts_seen_at_login(&entry.key, seen, 0, now_ms).is_some()
+                    || self.is_ended_by_provider(&state, policy, now_ms).await.unwrap_or(false)
+            }
         }
     }
 }

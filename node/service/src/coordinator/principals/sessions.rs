@@ -121,6 +121,7 @@ impl RequestCoordinator {
                 now_ms,
             )
             .is_some()
+            || self.is_ended_by_provider(&state, policy, now_ms).await?
         {
             return Ok(None);
         }

@@ -1,0 +1,117 @@
+//! The operations of the HTTP port that are not gRPC methods: gateway checks and OIDC back-channel logout.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use sojourn_config::GatewayConfig;
+use sojourn_model::session::AuthState;
+use sojourn_model::tokens::TokenIssuer;
+use sojourn_proto::token::v1::MintRequest;
+use sojourn_service::access::{Caller, Role};
+use sojourn_service::coordinator::{LogoutToken, ReadOptions, SessionOperation};
+use sojourn_service::service::RequestPermit;
+
+use super::handler::RequestHandler;
+use super::status::Failure;
+use super::token_service::{TokenServiceImpl, sid_claim};
+
+/// The deadline of a gateway check. It is short because anyone can make a check wait, with a causal token that
+/// covers writes which never happened.
+const GATEWAY_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Runs gateway checks and back-channel logouts through the request service.
+pub struct HttpOperations {
+    handler: Arc<RequestHandler>,
+    token_issuer: Arc<TokenIssuer>,
+    tokens: TokenServiceImpl,
+}
+
+/// A live session that a gateway may admit.
+pub struct AdmittedSession {
+    /// The session's login, which is empty if it has none.
+    pub auth: AuthState,
+    /// The session key in hexadecimal.
+    pub session_key: String,
+    /// The attributes that the namespace's policy lists as claims, as a JSON object.
+    pub claims_json: String,
+    /// An access token, if the gateway has an audience and the session has a login.
+    pub access_token: Option<String>,
+}
+
+impl HttpOperations {
+    pub(super) fn new(handler: Arc<RequestHandler>, token_issuer: Arc<TokenIssuer>) -> Self {
+        Self { tokens: TokenServiceImpl::new(handler.clone(), token_issuer.clone()), token_issuer, handler }
+    }
+
+    /// Returns the public keys of access tokens, as a JSON Web Key Set.
+    #[must_use]
+    pub fn jwks_json(&self) -> String {
+        self.token_issuer.jwks_json(self.handler.coordinator.env.clock.wall_ms())
+    }
+
+    /// Authorizes and rate-limits a gateway check. The check is a write, because it extends the idle timeout.
+    ///
+    /// # Errors
+    /// The client lacks the `app` role in the gateway's namespace, or has exceeded its rate limit.
+    pub fn authorize_gateway_check<'a>(
+        caller: &'a Caller,
+        gateway: &'a GatewayConfig,
+    ) -> Result<RequestPermit<'a>, Failure> {
+        RequestPermit::acquire(caller, "GatewayCheck", Role::App, &gateway.namespace)
+    }
+
+    /// Checks a session for `gateway`, and extends its idle timeout.
+    ///
+    /// # Errors
+    /// The session has ended, lacks the required login, or cannot be checked at the moment.
+    pub async fn check_session(
+        &self,
+        permit: &RequestPermit<'_>,
+        gateway: &GatewayConfig,
+        session_id: &str,
+        causal_token: Bytes,
+    ) -> Result<AdmittedSession, Failure> {
+        let mint = MintRequest {
+            namespace: gateway.namespace.clone(),
+            session_id: session_id.to_owned(),
+            audience: gateway.audience.clone(),
+            lifetime_ms: gateway.token_lifetime_ms,
+            ..MintRequest::default()
+        };
+        let read = SessionOperation::Read(ReadOptions {
+            causal_token,
+            login_level_min: gateway.login_level_min,
+            touch_session: true,
+            ..ReadOptions::default()
+        });
+        let read =
+            self.tokens.run_session_operation(permit, &mint, read, Some(GATEWAY_CHECK_TIMEOUT)).await?;
+        let mut admitted = AdmittedSession {
+            auth: read.session.auth.clone().unwrap_or_default(),
+            session_key: sid_claim(read.session_key),
+            claims_json: self.tokens.attribute_claims(&read.session).await?.to_json(),
+            access_token: None,
+        };
+        if !gateway.audience.is_empty() && !admitted.auth.principal.is_empty() {
+            admitted.access_token = Some(self.tokens.sign_token(permit, &mint, read).await?.access_token);
+        }
+        Ok(admitted)
+    }
+
+    /// Ends the sessions that a verified logout token names. `caller` is the client that stands for its
+    /// provider.
+    ///
+    /// # Errors
+    /// The client lacks the `app` role or exceeds a limit, the token was already used, or the write failed.
+    pub async fn apply_provider_logout(
+        &self,
+        caller: &Caller,
+        namespace: &str,
+        token: &LogoutToken,
+    ) -> Result<(), Failure> {
+        let permit = RequestPermit::acquire(caller, "BackchannelLogout", Role::App, namespace)?;
+        let apply = |deadline| self.handler.coordinator.apply_provider_logout(namespace, token, deadline);
+        self.handler.request_service.run_with_admission_and_audit(&permit, None, apply).await
+    }
+}

@@ -1,0 +1,153 @@
+//! Converts messages between their Connect encodings and binary protobuf.
+
+use bytes::Bytes;
+use prost::Message;
+use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
+use sojourn_base::status::{Failure, Reason};
+
+use crate::response::JSON;
+
+const PROTO: &str = "application/proto";
+
+/// The encoding of a Connect request and its response.
+#[derive(Clone, Copy)]
+pub(super) enum Codec {
+    Json,
+    Proto,
+}
+
+impl Codec {
+    pub(super) fn from_media_type(media_type: &str) -> Option<Self> {
+        [Self::Json, Self::Proto].into_iter().find(|codec| codec.media_type() == media_type)
+    }
+
+    pub(super) fn media_type(self) -> &'static str {
+        match self {
+            Self::Json => JSON,
+            Self::Proto => PROTO,
+        }
+    }
+
+    /// Validates a request body, and returns it as binary protobuf.
+    pub(super) fn decode_request(
+        self,
+        descriptor: MessageDescriptor,
+        body: &[u8],
+    ) -> Result<Vec<u8>, Failure> {
+        let invalid = |problem: String| {
+            let message = format!("the body is not a valid {}: {problem}", descriptor.name());
+            Failure::new(Reason::InvalidField, message)
+                .with_metadata("field", "body")
+                .with_metadata("allowed", descriptor.full_name())
+        };
+        let message = match self {
+            Self::Json => parse_json(descriptor.clone(), body).map_err(|error| invalid(describe(&error))),
+            Self::Proto => DynamicMessage::decode(descriptor.clone(), body)
+                .map_err(|_| invalid("malformed protobuf".to_owned())),
+        };
+        Ok(message?.encode_to_vec())
+    }
+
+    /// Converts a binary protobuf response to this encoding.
+    pub(super) fn encode_response(
+        self,
+        descriptor: MessageDescriptor,
+        message: Bytes,
+    ) -> Result<Vec<u8>, Failure> {
+        if matches!(self, Self::Proto) {
+            return Ok(message.into());
+        }
+        let mut json = serde_json::Serializer::new(Vec::new());
+        // Without default values, a reader would have to know that a missing `active` means `false`.
+        let options = SerializeOptions::new().skip_default_fields(false);
+        DynamicMessage::decode(descriptor, message)
+            .ok()
+            .and_then(|message| message.serialize_with_options(&mut json, &options).ok())
+            .ok_or_else(|| Failure::new(Reason::Internal, "cannot encode the response as JSON"))?;
+        Ok(json.into_inner())
+    }
+}
+
+fn parse_json(descriptor: MessageDescriptor, body: &[u8]) -> Result<DynamicMessage, serde_json::Error> {
+    // Windows tools start a file with a byte order mark, which RFC 8259 allows a parser to ignore.
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let mut json = serde_json::Deserializer::from_slice(body);
+    let message = DynamicMessage::deserialize(descriptor, &mut json)?;
+    json.end()?;
+    Ok(message)
+}
+
+/// Describes a JSON error without the offending value, which the parser's message quotes. It could be a session
+/// ID or user data.
+fn describe(error: &serde_json::Error) -> String {
+    let message = error.to_string();
+    // Syntax errors have fixed messages.
+    if !error.is_data() {
+        return message;
+    }
+    // Shorter than any session ID, so an ID that is used as a field name is not repeated.
+    let is_field_name =
+        |name: &&str| name.len() < 22 && name.chars().all(|it| it.is_ascii_alphabetic() || it == '_');
+    let problem = match message.strip_prefix("unrecognized field name '") {
+        Some(rest) => match rest.split('\'').next().filter(is_field_name) {
+            Some(name) => format!("unknown field `{name}`"),
+            None => "unknown field".to_owned(),
+        },
+        None => "a value has the wrong type or format".to_owned(),
+    };
+    format!("{problem} at line {} column {}", error.line(), error.column())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use sojourn_proto::session::v1::UpdateRequest;
+
+    use super::super::Schema;
+    use super::*;
+
+    static UPDATE: std::sync::LazyLock<MessageDescriptor> = std::sync::LazyLock::new(|| {
+        Schema::load().unwrap().method("/sojourn.session.v1.SessionService/Update").unwrap().input()
+    });
+
+    fn decode(codec: Codec, body: &[u8]) -> Result<UpdateRequest, String> {
+        let message =
+            codec.decode_request(UPDATE.clone(), body).map_err(|failure| failure.into_error().message)?;
+        Ok(UpdateRequest::decode(&message[..]).unwrap())
+    }
+
+    #[test]
+    fn accepts_both_field_name_styles_and_both_integer_forms() {
+        let camel = decode(Codec::Json, br#"{"sessionId": "a", "idleTimeoutMs": "0"}"#).unwrap();
+        let snake =
+            decode(Codec::Json, "\u{feff}{\"session_id\": \"a\", \"idle_timeout_ms\": 0}\r\n".as_bytes());
+        assert_eq!((camel.session_id.as_str(), camel.idle_timeout_ms), ("a", Some(0)));
+        assert_eq!(snake, Ok(camel));
+    }
+
+    #[test]
+    fn errors_locate_the_problem_without_repeating_values() {
+        for (body, expected) in [
+            (r#"{"sesionId": "SECRET"}"#, "unknown field `sesionId` at line 1 column 11"),
+            (r#"{"SECRETSECRETSECRETSECRET": 1}"#, "unknown field at line 1"),
+            (r#"{"touch": "SECRET"}"#, "wrong type or format at line 1 column 18"),
+            (r#"{"options": {"consistency": "SECRET"}}"#, "wrong type or format"),
+            (r#"{"changes": {"setAttributes": {"a": "SECRET"}}}"#, "wrong type or format"),
+            (r#"{"sessionId": "SECRET"} {}"#, "trailing characters"),
+            ("", "EOF"),
+        ] {
+            let error = decode(Codec::Json, body.as_bytes()).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("SECRET"), "{error}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn fuzz_accepted_bodies_are_valid_requests(bytes: Vec<u8>, place: prop::sample::Index, byte: u8) {
+            let _ = decode(Codec::Proto, &bytes);
+            let mut json = br#"{"changes":{"addCounters":{"n":"-1"},"setAttributes":{"a":{"data":"AA=="}}}}"#.to_vec();
+            *place.get_mut(&mut json) = byte;
+            let _ = decode(Codec::Json, &json);
+        }
+    }
+}

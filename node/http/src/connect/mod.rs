@@ -1,0 +1,133 @@
+//! Serves unary requests of the Connect protocol, by converting them to gRPC and back.
+
+mod codec;
+mod openapi;
+mod schema;
+
+use bytes::Bytes;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
+use http_body_util::{BodyExt, Full};
+use prost_reflect::MethodDescriptor;
+use sojourn_base::status::{Failure, Reason};
+use sojourn_proto::session::v1::Error;
+use tonic::body::Body;
+use tonic::{Code, Status};
+use tonic_types::StatusExt;
+
+use self::codec::Codec;
+pub(crate) use self::schema::Schema;
+use crate::connection::ConnectionState;
+use crate::response::{self, Response};
+use crate::router::{Client, media_type, presented_api_key, unsupported_request};
+use crate::server::HttpServer;
+
+/// The size of a gRPC message prefix: one flag byte and a 4-byte length.
+const GRPC_PREFIX_BYTES: usize = 5;
+/// The largest value of the `grpc-timeout` header, which allows eight digits.
+const GRPC_TIMEOUT_MAX: u64 = 99_999_999;
+
+impl HttpServer {
+    pub(crate) async fn handle_connect(
+        &self,
+        connection: &ConnectionState,
+        request: &mut Request<Body>,
+    ) -> Response {
+        let Some(method) = self.schema.method(request.uri().path()) else { return response::unknown_path() };
+        let client = match self.authenticate(connection, presented_api_key(request.headers())) {
+            Ok(client) => client,
+            Err(failure) => return response::connect_error(failure),
+        };
+        let Some(codec) = Codec::from_media_type(&media_type(request.headers())) else {
+            let message = "set Content-Type to application/json, application/proto or application/grpc";
+            return response::unsupported(StatusCode::UNSUPPORTED_MEDIA_TYPE, message);
+        };
+        let call = self.call_unary_method(connection, &client, method, codec, request);
+        match self.run_until_key_revoked(&client, call).await {
+            Ok(message) => response::ok(codec.media_type(), connection.track(message)),
+            Err(failure) => response::connect_error(failure),
+        }
+    }
+
+    async fn call_unary_method(
+        &self,
+        connection: &ConnectionState,
+        client: &Client,
+        method: &MethodDescriptor,
+        codec: Codec,
+        request: &mut Request<Body>,
+    ) -> Result<Vec<u8>, Failure> {
+        if !schema::is_unary(method) {
+            return Err(unsupported_request("streaming methods need gRPC"));
+        }
+        self.access_control.check_method_access(&client.identity(), request.uri().path())?;
+        let headers = grpc_headers(request.headers())?;
+        let body = connection.read_body(request.body_mut(), self.limits.message_bytes_max).await?;
+        let message = codec.decode_request(method.input(), &body)?;
+        drop(body);
+        let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
+        let frame = connection.track([&[0][..], &length, &message].concat());
+        drop(message);
+        let mut grpc_request = Request::new(Body::new(Full::new(frame)));
+        *grpc_request.method_mut() = Method::POST;
+        *grpc_request.uri_mut() = request.uri().clone();
+        *grpc_request.headers_mut() = headers;
+        let response = self.call_service(client, grpc_request).await;
+        codec.encode_response(method.output(), read_grpc_response(response).await.map_err(to_failure)?)
+    }
+}
+
+/// Converts the headers of a Connect request to those of the equivalent gRPC request.
+fn grpc_headers(connect: &HeaderMap) -> Result<HeaderMap, Failure> {
+    if connect.get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
+        return Err(unsupported_request(
+            "compressed requests are not supported; the only encoding is identity",
+        ));
+    }
+    if connect.get("connect-protocol-version").is_some_and(|version| version != "1") {
+        return Err(Failure::invalid_field("Connect-Protocol-Version", "1"));
+    }
+    let mut grpc = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/grpc"))]);
+    if let Some(timeout) = connect.get("connect-timeout-ms") {
+        let timeout_ms = timeout.to_str().ok().and_then(|digits| digits.parse::<u64>().ok());
+        let timeout = timeout_ms.and_then(|ms| format!("{}m", ms.min(GRPC_TIMEOUT_MAX)).parse().ok());
+        let invalid = || Failure::invalid_field("Connect-Timeout-Ms", "a number of milliseconds");
+        grpc.insert("grpc-timeout", timeout.ok_or_else(invalid)?);
+    }
+    if let Some(traceparent) = connect.get("traceparent") {
+        grpc.insert("traceparent", traceparent.clone());
+    }
+    Ok(grpc)
+}
+
+/// Returns the only message of a unary gRPC response.
+async fn read_grpc_response(response: Response) -> Result<Bytes, Status> {
+    let (head, body) = response.into_parts();
+    let body = body.collect().await?;
+    // A response without a message has its status in the headers.
+    if let Some(status) = Status::from_header_map(body.trailers().unwrap_or(&head.headers))
+        && status.code() != Code::Ok
+    {
+        return Err(status);
+    }
+    let frame = body.to_bytes();
+    Ok(frame.slice(GRPC_PREFIX_BYTES.min(frame.len())..))
+}
+
+fn to_failure(status: Status) -> Failure {
+    let details = status.get_error_details();
+    let Some(info) = details.error_info() else {
+        // Only gRPC itself returns errors without a reason, such as for an oversized message.
+        let reason = if status.code() == Code::OutOfRange { Reason::LimitExceeded } else { Reason::Internal };
+        return Failure::new(reason, status.message());
+    };
+    let retry_delay = details.retry_info().and_then(|retry| retry.retry_delay).unwrap_or_default();
+    Failure::from(Error {
+        code: status.code().into(),
+        message: status.message().to_owned(),
+        reason: info.reason.clone(),
+        metadata: info.metadata.clone().into_iter().collect(),
+        retry_after_ms: 0,
+    })
+    .retry_after(retry_delay)
+}

@@ -1,0 +1,26 @@
+//! The HTTP front end, for clients that have an API key instead of a certificate.
+//!
+//! It owns no session logic. Connect requests are converted to gRPC and passed to the same services that the
+//! gRPC port uses, so access control, limits and auditing cannot differ between the ports.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `server`, `connection` | Accept connections, and limit their number, memory and idle time. |
+//! | `router` | Authenticates each request and chooses its handler. |
+//! | `grpc`, `connect` | Serve the session, directory and token services. |
+//! | `gateway` | Checks session cookies for nginx, Envoy and Traefik. |
+//! | `oidc` | Accepts logout tokens from OpenID Connect providers. |
+//! | `response` | Builds responses, including JSON errors. |
+//!
+//! Start with `router.rs`.
+
+mod connect;
+mod connection;
+mod gateway;
+mod grpc;
+mod oidc;
+mod response;
+mod router;
+mod server;
+
+pub use server::{HttpPortError, HttpPortFiles, HttpServer, HttpServerDependencies};

@@ -1,0 +1,169 @@
+//! Sets up the HTTP port, and accepts its connections.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rustls::ServerConfig;
+use sojourn_base::env::{Environment, Listener};
+use sojourn_base::security::{NodeTls, ServerCertificate, TlsError};
+use sojourn_base::transport::{ClientBufferBudget, LruConnectionSlots, TransportLimits};
+use sojourn_config::{Config, GatewayConfig, HttpConfig};
+use sojourn_grpc::{GrpcApi, HttpOperations};
+use sojourn_service::access::AccessControl;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+
+use crate::connect::Schema;
+use crate::connection::serve_connection;
+use crate::oidc::Provider;
+
+/// The maximum number of connections that have not presented a valid API key. They have their own limit, so
+/// that they cannot evict the connections that have.
+const ANONYMOUS_CONNECTIONS_MAX: usize = 1_024;
+/// How long to wait after `accept` fails, for example because the process has run out of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// The reason why the HTTP port cannot be set up.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpPortError {
+    /// The port's own certificate is unusable.
+    #[error("http.cert_file: {0}")]
+    Certificate(#[from] TlsError),
+    /// The CAs for connecting to an OpenID Connect provider are unusable.
+    #[error("http.oidc_provider {provider}: {detail}")]
+    ProviderTrust {
+        /// The provider's name.
+        provider: String,
+        /// What is wrong with the CAs.
+        detail: String,
+    },
+    /// The protobuf descriptors that are compiled into the binary are invalid.
+    #[error("cannot load the API description: {0}")]
+    Schema(#[from] prost_reflect::DescriptorError),
+}
+
+/// The certificates that the `[http]` section refers to. Load them before the node starts, which can take
+/// long, so that a wrong setting is reported immediately.
+pub struct HttpPortFiles {
+    /// The port's own certificate, if it has one.
+    pub certificate: Option<Arc<ServerCertificate>>,
+    providers: BTreeMap<String, Provider>,
+}
+
+impl HttpPortFiles {
+    /// Reads the port's certificate and the CAs of its providers.
+    ///
+    /// # Errors
+    /// Fails if a file is unusable.
+    pub fn load(config: &HttpConfig) -> Result<Self, HttpPortError> {
+        let certificate = config
+            .has_own_certificate()
+            .then(|| ServerCertificate::load(&config.cert_file, &config.key_file));
+        let providers = config.oidc_providers.iter().map(|it| Ok((it.name.clone(), Provider::new(it)?)));
+        Ok(Self {
+            certificate: certificate.transpose()?.map(Arc::new),
+            providers: providers.collect::<Result<_, HttpPortError>>()?,
+        })
+    }
+}
+
+/// The dependencies for constructing an [`HttpServer`].
+pub struct HttpServerDependencies<'a> {
+    /// The node's configuration.
+    pub config: &'a Config,
+    /// The files that the configuration refers to.
+    pub files: HttpPortFiles,
+    /// The services that handle the requests.
+    pub grpc_api: &'a GrpcApi,
+    /// The API keys and grants.
+    pub access_control: Arc<AccessControl>,
+    /// The node's certificate, which the port presents unless it has its own.
+    pub node_tls: NodeTls,
+    /// The memory budget that the clients of all ports share.
+    pub client_buffer_budget: Arc<ClientBufferBudget>,
+    /// The clock, network and task spawner.
+    pub env: Environment,
+}
+
+/// The state that all connections to the HTTP port share.
+pub struct HttpServer {
+    pub(crate) routes: Routes,
+    pub(crate) operations: HttpOperations,
+    pub(crate) schema: Schema,
+    pub(crate) openapi_json: Bytes,
+    pub(crate) gateways: BTreeMap<String, GatewayConfig>,
+    pub(crate) providers: BTreeMap<String, Provider>,
+    pub(crate) access_control: Arc<AccessControl>,
+    pub(crate) limits: TransportLimits,
+    pub(crate) client_buffer_budget: Arc<ClientBufferBudget>,
+    pub(crate) authenticated_slots: Arc<LruConnectionSlots>,
+    anonymous_slots: Arc<LruConnectionSlots>,
+    pub(crate) env: Environment,
+    uses_tls: bool,
+    own_certificate: Option<Arc<ServerCertificate>>,
+    node_tls: NodeTls,
+}
+
+impl HttpServer {
+    /// Creates the server.
+    ///
+    /// # Errors
+    /// Fails only if the binary was built with invalid protobuf descriptors.
+    pub fn new(parts: HttpServerDependencies<'_>) -> Result<Self, HttpPortError> {
+        let config = &parts.config.http;
+        let schema = Schema::load()?;
+        Ok(Self {
+            routes: parts.grpc_api.http_port_routes().prepare(),
+            operations: parts.grpc_api.http_operations(),
+            openapi_json: schema.openapi_json().into(),
+            schema,
+            gateways: config.gateways.iter().map(|gateway| (gateway.name.clone(), gateway.clone())).collect(),
+            providers: parts.files.providers,
+            access_control: parts.access_control,
+            limits: parts.config.transport.clone(),
+            client_buffer_budget: parts.client_buffer_budget,
+            authenticated_slots: LruConnectionSlots::new(config.connections_max),
+            // The node reserves file descriptors for one eighth more connections than a port's limit.
+            anonymous_slots: LruConnectionSlots::new(
+                config.connections_max.div_ceil(8).min(ANONYMOUS_CONNECTIONS_MAX),
+            ),
+            env: parts.env,
+            uses_tls: config.uses_tls(),
+            own_certificate: parts.files.certificate,
+            node_tls: parts.node_tls,
+        })
+    }
+
+    /// Accepts connections until `stopping` is canceled. Open connections then finish their requests and close.
+    pub async fn serve(self, mut listener: Box<dyn Listener>, stopping: CancellationToken) {
+        let server = Arc::new(self);
+        while let Some(accepted) = stopping.run_until_cancelled(listener.accept()).await {
+            match accepted {
+                Ok((stream, addresses)) => {
+                    let slot = server.anonymous_slots.acquire().await;
+                    let from = addresses.peer_address;
+                    let connection = serve_connection(server.clone(), stream, from, slot, stopping.clone());
+                    server.env.spawn.spawn("http.api_connection", Box::pin(connection));
+                }
+                Err(error) => {
+                    sojourn_base::warn!(%error, "cannot accept a connection on the HTTP port");
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                }
+            }
+        }
+    }
+
+    /// Returns the TLS configuration for a new connection, or `None` if the port does not use TLS.
+    pub(crate) fn tls_config(&self) -> Option<Arc<ServerConfig>> {
+        self.uses_tls.then(|| {
+            let mut config = Arc::unwrap_or_clone(match &self.own_certificate {
+                Some(certificate) => certificate.server_config(),
+                None => self.node_tls.server_config_without_client_auth(),
+            });
+            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+            Arc::new(config)
+        })
+    }
+}

@@ -1,0 +1,298 @@
+//! Logouts that an OpenID Connect (OIDC) provider has sent, and the rule that decides which sessions they end.
+//!
+//! A session names its login at the provider in attributes. A logout is stored under that name instead of
+//! under a session key, so it also ends sessions that the receiving node has never seen. Like a principal's
+//! data, logouts are split into one record per period, so that they expire after the sessions that they end.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+
+use super::period::{period_and_record_expiry_ms, periods_to_read};
+use crate::command::{Changes, SetMemberChanges};
+use crate::session::epoch::PROVIDER_LOGOUTS_SET_NAME;
+use crate::session::view::SessionFieldView;
+use crate::session::{DecodeError, DecodeLimits, Key, RegisterWrite, Session, SessionView, ValueKind};
+
+/// The `revoke_reason` of a session that a provider's logout has ended.
+pub const PROVIDER_LOGOUT_REASON: &str = "oidc_logout";
+
+const ISSUER_ATTRIBUTE: &str = "oidc_iss";
+
+/// A claim by which a provider identifies the sessions to end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProviderClaim {
+    /// The `sid` claim, which names one session at the provider.
+    SessionId,
+    /// The `sub` claim, which names a user.
+    Subject,
+}
+
+impl ProviderClaim {
+    /// Returns the name of the session attribute in which applications store this claim.
+    #[must_use]
+    pub const fn attribute(self) -> &'static str {
+        match self {
+            Self::SessionId => "oidc_sid",
+            Self::Subject => "oidc_sub",
+        }
+    }
+}
+
+/// Derives the storage keys of the records that store the logouts for one `sid` or `sub`.
+#[derive(Clone, Copy)]
+pub struct ProviderLogoutLocator<'a> {
+    /// The cluster secret from which record keys are derived.
+    pub secret: &'a [u8; 32],
+    /// The namespace of the sessions.
+    pub namespace: &'a str,
+    /// The claim that identifies the sessions.
+    pub claim: ProviderClaim,
+    /// The claim's value.
+    pub value: &'a str,
+}
+
+impl ProviderLogoutLocator<'_> {
+    /// Returns the key of the record to write at `now_ms`, and that record's expiry time in milliseconds since
+    /// the Unix epoch.
+    #[must_use]
+    pub fn current_record_key_and_expiry_ms(&self, now_ms: u64) -> (Key, u64) {
+        let (period, expiry_ms) = period_and_record_expiry_ms(now_ms);
+        (self.record_key(period), expiry_ms)
+    }
+
+    /// Returns the keys of the records whose logouts can affect a session that is live at `now_ms`.
+    pub fn record_keys(self, now_ms: u64) -> impl Iterator<Item = Key> {
+        periods_to_read(now_ms).map(move |period| self.record_key(period))
+    }
+
+    fn record_key(&self, period: u64) -> Key {
+        Key::derive_for_cluster_wide_record(
+            self.secret,
+            self.claim.attribute(),
+            &[self.namespace, self.value, itoa::Buffer::new().format(period)],
+        )
+    }
+}
+
+/// One logout token that a node has accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProviderLogout {
+    /// Logins before this time are ended, in milliseconds since the Unix epoch.
+    cutoff_ms: u64,
+    issuer_hash: [u8; 16],
+    token_id_hash: [u8; 16],
+    /// Whether the token named one session. Its `sub` then applies only to sessions that store no `sid`.
+    has_session_id: bool,
+}
+
+impl ProviderLogout {
+    /// Describes the logout token with the `jti` claim `token_id`, which ends the logins before `cutoff_ms`.
+    #[must_use]
+    pub fn new(issuer: &str, token_id: &str, has_session_id: bool, cutoff_ms: u64) -> Self {
+        Self { cutoff_ms, issuer_hash: hash(issuer), token_id_hash: hash(token_id), has_session_id }
+    }
+
+    /// Returns whether both logouts come from the same token.
+    #[must_use]
+    pub fn is_same_token(&self, other: &Self) -> bool {
+        (self.issuer_hash, self.token_id_hash) == (other.issuer_hash, other.token_id_hash)
+    }
+
+    /// Returns the changes that add this logout to its record. The set only grows, so merges lose no logout.
+    #[must_use]
+    pub fn to_changes(&self) -> Changes {
+        let cutoff = self.cutoff_ms.to_be_bytes();
+        let flag = [u8::from(self.has_session_id)];
+        let member = [&cutoff[..], &self.issuer_hash, &self.token_id_hash, &flag].concat();
+        let change = SetMemberChanges {
+            name: PROVIDER_LOGOUTS_SET_NAME.into(),
+            add: vec![member.into()],
+            remove: Vec::new(),
+        };
+        Changes { change_sets: vec![change], ..Changes::default() }
+    }
+
+    /// Reads the logouts in an encoded record.
+    ///
+    /// # Errors
+    /// Fails if the record is malformed.
+    pub fn read_all(record: &Bytes) -> Result<Vec<Self>, DecodeError> {
+        let sets = SessionView::open(record, &DecodeLimits::default())?.content()?.sets;
+        let members = sets.iter().filter(|(name, _)| *name == PROVIDER_LOGOUTS_SET_NAME);
+        Ok(members.flat_map(|(_, members)| members).filter_map(|member| Self::decode(member)).collect())
+    }
+
+    fn decode(member: &[u8]) -> Option<Self> {
+        let (cutoff, rest) = member.split_first_chunk::<8>()?;
+        let (issuer_hash, rest) = rest.split_first_chunk::<16>()?;
+        let (token_id_hash, rest) = rest.split_first_chunk::<16>()?;
+        Some(Self {
+            cutoff_ms: u64::from_be_bytes(*cutoff),
+            issuer_hash: *issuer_hash,
+            token_id_hash: *token_id_hash,
+            has_session_id: *rest.first()? != 0,
+        })
+    }
+}
+
+/// The claims of the provider's ID token that a session stores in its attributes.
+pub struct ProviderLogin<'a> {
+    record: &'a Bytes,
+    issuer: Option<Cow<'a, str>>,
+    session_id: Option<Cow<'a, str>>,
+    subject: Option<Cow<'a, str>>,
+}
+
+impl<'a> ProviderLogin<'a> {
+    /// Reads the claims from a session's attributes.
+    ///
+    /// # Errors
+    /// Fails if the record is malformed.
+    pub fn read(mut session: SessionView<'a>) -> Result<Self, DecodeError> {
+        const SESSION_ID: &str = ProviderClaim::SessionId.attribute();
+        const SUBJECT: &str = ProviderClaim::Subject.attribute();
+        let mut login = Self { record: session.record(), issuer: None, session_id: None, subject: None };
+        session.for_each_entry(&[ISSUER_ATTRIBUTE, SESSION_ID, SUBJECT], |entry| {
+            let SessionFieldView::Attribute(name, value) = entry else { return };
+            let field = match name {
+                SESSION_ID => &mut login.session_id,
+                SUBJECT => &mut login.subject,
+                _ => &mut login.issuer,
+            };
+            *field = claim_text(value.kind, value.bytes);
+        })?;
+        Ok(login)
+    }
+
+    /// Returns each claim under which a logout of this session could be stored, with its value.
+    pub fn claims(&self) -> impl Iterator<Item = (ProviderClaim, &str)> {
+        [(ProviderClaim::SessionId, &self.session_id), (ProviderClaim::Subject, &self.subject)]
+            .into_iter()
+            .filter_map(|(claim, value)| Some((claim, value.as_deref()?)))
+    }
+
+    /// Returns whether one of `logouts`, which are stored under this session's `claim`, ends the session.
+    ///
+    /// # Errors
+    /// Fails if the session's record is malformed.
+    pub fn is_ended_by(&self, claim: ProviderClaim, logouts: &[ProviderLogout]) -> Result<bool, DecodeError> {
+        let issuer_hash = self.issuer.as_deref().map(hash);
+        let has_own_session_id = claim == ProviderClaim::Subject && self.session_id.is_some();
+        let applicable = logouts.iter().filter(|logout| {
+            issuer_hash.is_none_or(|issuer_hash| issuer_hash == logout.issuer_hash)
+                && !(logout.has_session_id && has_own_session_id)
+        });
+        let Some(cutoff_ms) = applicable.map(|logout| logout.cutoff_ms).max() else { return Ok(false) };
+        Ok(login_time_ms(&Session::decode(self.record, &DecodeLimits::default())?, claim) < cutoff_ms)
+    }
+}
+
+/// Returns when the session logged in through the provider: the earlier of the times at which its login and
+/// its `claim` were written. A region that has not received a logout may write either one again, in a step-up
+/// or by saving the whole session, and that must not revive the session. A new login writes both.
+fn login_time_ms(session: &Session, claim: ProviderClaim) -> u64 {
+    fn written_ms<T>(write: &RegisterWrite<T>) -> u64 {
+        write.timestamp().wall_ms()
+    }
+    let Some(body) = session.body() else { return 0 };
+    let claim_ms = body.attributes.get(claim.attribute()).and_then(|it| it.winner()).map_or(0, written_ms);
+    body.auth.winning_login().map_or(session.birth.created.wall_ms(), written_ms).min(claim_ms)
+}
+
+/// Reads an attribute as a claim. Some applications store a numeric `sub` as a JSON number, and `null` for a
+/// claim that the ID token lacks.
+fn claim_text(kind: ValueKind, bytes: &[u8]) -> Option<Cow<'_, str>> {
+    let text = std::str::from_utf8(bytes).ok()?;
+    let text = match (kind, text.trim()) {
+        (ValueKind::Json, "null") => return None,
+        (ValueKind::Json, json) => serde_json::from_str(json).map_or(Cow::Borrowed(json), Cow::Owned),
+        (ValueKind::Text | ValueKind::Data, _) => Cow::Borrowed(text),
+    };
+    (!text.is_empty()).then_some(text)
+}
+
+fn hash(text: &str) -> [u8; 16] {
+    let mut hash = [0; 16];
+    blake3::Hasher::new().update(text.as_bytes()).finalize_xof().fill(&mut hash);
+    hash
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::directory::testing::apply_changes;
+    use crate::session::{AuthState, Value};
+    use crate::step::testing::dot;
+
+    const NOW_MS: u64 = 1_800_000_000_000;
+    const ISSUER: &str = "https://sso.example";
+
+    fn set(attributes: &[(&str, &str)], is_login: bool) -> Changes {
+        let value = |json: &str| Value { kind: ValueKind::Json, bytes: json.to_owned().into() };
+        Changes {
+            set_attributes: attributes.iter().map(|(name, json)| ((*name).into(), value(json))).collect(),
+            set_auth: is_login.then(|| AuthState {
+                principal: "ada".into(),
+                level: 1,
+                ..AuthState::default()
+            }),
+            ..Changes::default()
+        }
+    }
+
+    /// Applies each of `writes` 100 ms after the previous one. The logout falls between the first two.
+    fn is_ended(writes: Vec<Changes>, claim: ProviderClaim, token_has_session_id: bool) -> bool {
+        let mut session = None;
+        for (number, changes) in (0..).zip(writes) {
+            apply_changes(&mut session, changes, dot(1, number + 1), NOW_MS + 100 * number);
+        }
+        let mut logouts = None;
+        let logout = ProviderLogout::new(ISSUER, "token", token_has_session_id, NOW_MS + 50);
+        apply_changes(&mut logouts, logout.to_changes(), dot(2, 1), NOW_MS);
+        let logouts = ProviderLogout::read_all(&logouts.unwrap().encode()).unwrap();
+        assert_eq!(logouts, [logout]);
+        let record = session.unwrap().encode();
+        let view = SessionView::open(&record, &DecodeLimits::default()).unwrap();
+        ProviderLogin::read(view).unwrap().is_ended_by(claim, &logouts).unwrap()
+    }
+
+    #[test]
+    fn only_a_new_login_survives_a_logout() {
+        let claim = [("oidc_sub", r#""ada""#)];
+        let after = |write| is_ended(vec![set(&claim, true), write], ProviderClaim::Subject, false);
+        assert!(after(set(&[("cart", "1")], false)));
+        assert!(after(set(&claim, false)), "saving the claim again must not revive the session");
+        assert!(after(set(&[], true)), "a step-up must not revive the session");
+        assert!(!after(set(&claim, true)));
+        assert!(is_ended(vec![set(&claim, false)], ProviderClaim::Subject, false), "no login is needed");
+    }
+
+    #[test]
+    fn token_with_session_id_spares_the_users_other_provider_sessions() {
+        let login = |sid| vec![set(&[("oidc_sid", sid), ("oidc_sub", "7")], true)];
+        assert!(is_ended(login(r#""one""#), ProviderClaim::SessionId, true));
+        assert!(!is_ended(login(r#""other""#), ProviderClaim::Subject, true));
+        assert!(is_ended(login(r#""other""#), ProviderClaim::Subject, false));
+        assert!(is_ended(login("null"), ProviderClaim::Subject, true));
+    }
+
+    #[test]
+    fn logout_spares_sessions_of_another_issuer() {
+        let login = |issuer| vec![set(&[("oidc_iss", issuer), ("oidc_sub", "7")], true)];
+        assert!(is_ended(login(r#""https:\/\/sso.example""#), ProviderClaim::Subject, false));
+        assert!(!is_ended(login(r#""https://other.example""#), ProviderClaim::Subject, false));
+    }
+
+    proptest! {
+        #[test]
+        fn fuzz_arbitrary_bytes_never_panic(bytes: Vec<u8>) {
+            let _ = claim_text(ValueKind::Json, &bytes);
+            prop_assert_eq!(ProviderLogout::decode(&bytes).is_some(), bytes.len() > 40);
+        }
+    }
+}
