@@ -90,8 +90,14 @@ pub enum RunError {
     },
     /// A file that the HTTP port needs is unusable.
     #[error(transparent)]
-    HttpPort(#[from] sojourn_http::HttpPortError),
+    HttpPort(Box<sojourn_http::HttpPortError>),
     /// The async runtime or the signal handlers cannot be set up.
     #[error("cannot start the async runtime: {0}")]
     Runtime(String),
+}
+
+impl From<sojourn_http::HttpPortError> for RunError {
+    fn from(error: sojourn_http::HttpPortError) -> Self {
+        Self::HttpPort(Box::new(error))
+    }
 }
