@@ -7,11 +7,14 @@ use clap::{Args, ValueEnum};
 use sojourn_files::quantity::parse_duration;
 use sojourn_toolkit::args::levels::DurabilityLevel;
 
+const MEASUREMENT_S_DEFAULT: u64 = 3;
+
 /// The command-line arguments of `sojourn bench`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:
   sojourn bench                                        # default benchmarks, about 25 minutes
+  sojourn bench --only replicated                      # three nodes compared with replicated Valkey
   sojourn bench --only reads,writes --seconds 10       # selected benchmarks, measured longer
   sojourn bench --only mix --rate 20000 --seconds 30   # open loop at a fixed request rate
   sojourn bench --only mix --reads 0 --writes 100 --touches 0 --durability synced
@@ -52,9 +55,9 @@ pub struct BenchArgs {
     /// Send the `mix` benchmark's requests at this fixed rate per second (open loop) [default: closed loop].
     #[arg(long, value_name = "PER_SECOND", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub(crate) rate: Option<u32>,
-    /// Measurement time for each workload, in seconds.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    pub(crate) seconds: u64,
+    /// Measurement time for each workload, in seconds [default: 3, or 10 for replicated].
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    pub(crate) seconds: Option<u64>,
     /// Warm-up time before each workload is measured.
     #[arg(long, default_value = "1s", value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) warmup: Duration,
@@ -108,6 +111,9 @@ pub struct BenchArgs {
 /// A benchmark that `--only` can select.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum BenchmarkKind {
+    /// Throughput, CPU, latency and memory of a three-node region compared with a Valkey or Redis primary with
+    /// two replicas, with and without TLS; requires `valkey-server` or `redis-server`.
+    Replicated,
     /// Memory and disk usage per session.
     Memory,
     /// Process memory with `--sessions` cached sessions (at least 100,000), compared with Redis.
@@ -177,6 +183,16 @@ impl RequestMix {
 }
 
 impl BenchArgs {
+    /// Returns the measurement time of a workload that has no default of its own.
+    pub(crate) fn measurement_duration(&self) -> Duration {
+        self.measurement_duration_or(MEASUREMENT_S_DEFAULT)
+    }
+
+    /// Returns the time from `--seconds`, or else `default_s` seconds.
+    pub(crate) fn measurement_duration_or(&self, default_s: u64) -> Duration {
+        Duration::from_secs(self.seconds.unwrap_or(default_s))
+    }
+
     /// Returns the request mix from `--reads`, `--writes` and `--touches`. Fails if all three are 0.
     pub fn request_mix(&self) -> Result<RequestMix, String> {
         let mix =

@@ -17,6 +17,15 @@ pub(crate) struct BaselineBenchmarkReport {
     /// The individual metrics of the earlier run, such as memory usage and ratios between workloads.
     #[serde(rename = "figures")]
     metrics: Vec<BaselineMetric>,
+    /// The earlier run's comparisons with Valkey or Redis.
+    side_by_side: Vec<BaselineTable>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct BaselineTable {
+    title: String,
+    rows: Vec<BaselineMetric>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -33,6 +42,8 @@ struct BaselineWorkload {
 #[serde(default)]
 struct BaselineMetric {
     name: String,
+    /// In a comparison with Valkey or Redis, this is Sojourn's result.
+    #[serde(alias = "sojourn")]
     value: f64,
 }
 
@@ -50,7 +61,10 @@ impl BaselineBenchmarkReport {
         // Some editors and shells add a byte order mark.
         let text = text.trim_start_matches('\u{feff}');
         let baseline: Self = serde_json::from_str(text).map_err(|error| invalid_file(error.to_string()))?;
-        if baseline.workload_results.is_empty() && baseline.metrics.is_empty() {
+        if baseline.workload_results.is_empty()
+            && baseline.metrics.is_empty()
+            && baseline.side_by_side.is_empty()
+        {
             return Err(invalid_file("it contains no results".into()));
         }
         Ok(baseline)
@@ -59,6 +73,15 @@ impl BaselineBenchmarkReport {
     /// Returns a comparison for each metric that appears both in this baseline and in `report`.
     pub(crate) fn compare_with_report(&self, report: &BenchReport) -> Vec<MetricComparison> {
         let mut comparisons = Vec::new();
+        for table in &report.side_by_side {
+            let Some(earlier) = self.side_by_side.iter().find(|earlier| earlier.title == table.title) else {
+                continue;
+            };
+            comparisons.extend(table.rows.iter().filter_map(|row| {
+                let before = earlier.rows.iter().find(|before| before.name == row.name)?;
+                Some(metric_comparison(format!("{}: {}", table.title, row.name), (before.value, row.sojourn)))
+            }));
+        }
         for load in &report.workload_results {
             let Some(before) = self.workload_results.iter().find(|before| before.name == load.name) else {
                 continue;
@@ -88,6 +111,7 @@ fn metric_comparison(name: String, (baseline_value, current_value): (f64, f64)) 
 mod tests {
     use super::*;
     use crate::report::format_comparison_table;
+    use crate::side_by_side::SideBySide;
 
     fn read_baseline(bytes: &[u8]) -> Result<BaselineBenchmarkReport, CliError> {
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -108,6 +132,20 @@ mod tests {
             [MetricComparison { name: "read".into(), baseline_value: 8.0, current_value: 2.0 }]
         );
         assert!(format_comparison_table(&compared).render()[1].ends_with("0.250"));
+    }
+
+    #[test]
+    fn compares_the_rows_of_tables_with_the_same_title() {
+        let report_with = |cpu_us| {
+            let mut table = SideBySide::new("Replicated", "Valkey", Vec::new());
+            table.add_row("GET", [cpu_us, 1.0], "µs", "");
+            BenchReport { side_by_side: vec![table], ..BenchReport::default() }
+        };
+        let earlier = read_baseline(&serde_json::to_vec(&report_with(8.0)).unwrap()).unwrap();
+        assert_eq!(
+            earlier.compare_with_report(&report_with(2.0)),
+            [metric_comparison("Replicated: GET".into(), (8.0, 2.0))]
+        );
     }
 
     #[test]

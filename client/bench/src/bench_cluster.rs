@@ -13,8 +13,9 @@ use sojourn_toolkit::cluster::{
 use sojourn_toolkit::error::CliError;
 use tempfile::TempDir;
 
-use super::procfs;
+use super::{procfs, tls};
 use crate::args::BenchArgs;
+use crate::resp::Endpoint;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for checking whether an existing cluster is already running.
@@ -56,6 +57,20 @@ impl BenchCluster {
         regions: Vec<String>,
     ) -> Result<Self, CliError> {
         Self::start_with_custom_spec(args, regions, |plan| plan.has_access_control = true).await
+    }
+
+    /// Starts a temporary region of `nodes` nodes, which size their caches as they do in production.
+    pub(crate) async fn start_region(
+        args: &BenchArgs,
+        nodes: u16,
+        customize: impl FnOnce(&mut LocalClusterSpec),
+    ) -> Result<Self, CliError> {
+        let regions = super::DEFAULT_SINGLE_REGION.map(String::from).to_vec();
+        Self::start_with_custom_spec(&BenchArgs { nodes, ..args.clone() }, regions, |plan| {
+            plan.engine_config.cache_bytes_max = 0;
+            customize(plan);
+        })
+        .await
     }
 
     async fn start_with_custom_spec(
@@ -169,6 +184,17 @@ impl BenchCluster {
     /// temporary directory.
     pub(crate) fn redis_port(&self) -> Option<u16> {
         self.redis_port
+    }
+
+    /// Returns the Redis port of every node. Fails unless the benchmark created the cluster in a temporary
+    /// directory.
+    pub(crate) fn redis_endpoints(&self) -> Result<Vec<Endpoint>, CliError> {
+        let spec = self.local_cluster()?.spec();
+        let tls = spec.redis_uses_tls.then(|| tls::redis_connector(&self.state)).transpose()?;
+        let endpoint =
+            |node| Some(Endpoint { address: spec.redis_address(node)?.parse().ok()?, tls: tls.clone() });
+        let endpoints: Option<_> = self.state.nodes.iter().map(endpoint).collect();
+        endpoints.ok_or_else(|| CliError::Other("the cluster has no Redis ports".into()))
     }
 
     /// Connects a client to `region`.

@@ -1,5 +1,5 @@
-//! `sojourn bench`: measures throughput, latency and resource usage, with a bare tonic echo server and Redis
-//! as baselines.
+//! `sojourn bench`: measures throughput, latency and resource usage, with Valkey or Redis and a bare tonic
+//! echo server as baselines.
 //!
 //! Results are compared with a baseline from the same run, because absolute numbers depend on the machine. [`soak`]
 //! is a separate command that checks a cluster for lost writes under load.
@@ -15,8 +15,12 @@ pub mod echo;
 mod labels;
 mod procfs;
 mod report;
+mod resp;
 mod sessions;
+mod side_by_side;
+mod single_thread;
 pub mod soak;
+mod tally;
 mod targets;
 mod tls;
 mod workload;
@@ -30,9 +34,10 @@ use sojourn_toolkit::progress::ProgressSpinner;
 
 use self::baseline::BaselineBenchmarkReport;
 use self::bench_cluster::BenchCluster;
+use self::benchmarks::peer::PeerBinary;
 use self::benchmarks::{
     beyond_memory, churn, cross_region, footprint, large_sessions, lifecycle, memory, recovery,
-    redis_clients, replicas, scale, security_overhead, throughput, touches,
+    redis_clients, replicas, replicated, scale, security_overhead, throughput, touches,
 };
 use self::report::BenchReport;
 use self::sessions::SessionShape;
@@ -65,10 +70,7 @@ async fn run_until_interrupted(
     if args.callers > args.sessions.max(1) * 1_000 {
         return Err(CliError::Usage("--callers must not exceed 1,000 times --sessions".into()));
     }
-    tokio::select! {
-        outcome = run_benchmarks(data_dir, &args, output) => outcome,
-        _ = tokio::signal::ctrl_c() => Err(CliError::Other("interrupted".into())),
-    }
+    single_thread::until_interrupted(run_benchmarks(data_dir, &args, output)).await
 }
 
 async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Output) -> Result<(), CliError> {
@@ -81,6 +83,9 @@ async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Outp
     let baseline = args.against.as_deref().map(BaselineBenchmarkReport::read_from_file).transpose()?;
     let mut report = BenchReport::default();
     let progress = ProgressSpinner::new(output);
+    if args.is_any_benchmark_selected(&[BenchmarkKind::Replicated]) {
+        compare_with_peer(args, "replicated cost", replicated::run, &progress, &mut report).await;
+    }
     let mut multi_region_cluster = None;
     if args.is_any_benchmark_selected(&throughput::THROUGHPUT_BENCHMARKS)
         || args.is_any_benchmark_selected(&[BenchmarkKind::Memory])
@@ -169,6 +174,32 @@ async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Outp
         cluster.stop().await?;
     }
     report.ensure_no_failures()
+}
+
+/// Runs a benchmark that needs Valkey or Redis. If neither is installed, the default set skips the benchmark,
+/// and `--only` fails.
+async fn compare_with_peer(
+    args: &BenchArgs,
+    title: &str,
+    benchmark: impl AsyncFnOnce(
+        &BenchArgs,
+        &PeerBinary,
+        &ProgressSpinner,
+        &mut BenchReport,
+    ) -> Result<(), CliError>,
+    progress: &ProgressSpinner,
+    report: &mut BenchReport,
+) {
+    const NO_PEER: &str = "neither valkey-server nor redis-server is in PATH";
+    let run = async |report: &mut BenchReport| match PeerBinary::find().await? {
+        Some(peer) => single_thread::run(benchmark(args, &peer, progress, report)).await,
+        None if args.only.is_empty() => {
+            report.notes.push(format!("skipped {title}: {NO_PEER}"));
+            Ok(())
+        }
+        None => Err(CliError::Other(NO_PEER.into())),
+    };
+    report.run_benchmark(progress, title, run).await;
 }
 
 async fn run_single_region_benchmarks(

@@ -3,10 +3,22 @@
 /// The unit in which `/proc` reports CPU time (one clock tick), in microseconds. Linux's `USER_HZ` is 100
 /// ticks per second.
 const CLOCK_TICK_US: u64 = 10_000;
+/// The number of fields in `/proc/PID/stat` with the process's own CPU time. As many follow for its children.
+const OWN_CPU_FIELD_COUNT: usize = 2;
 
 /// Returns the user plus system CPU time of a process in microseconds, or `None` if `/proc` is unavailable.
 pub(crate) fn cpu_time_us(pid: u32) -> Option<u64> {
-    parse_cpu_us(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+    parse_cpu_us(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?, OWN_CPU_FIELD_COUNT)
+}
+
+/// Like [`cpu_time_us`], but includes the child processes that have exited.
+pub(crate) fn cpu_time_with_children_us(pid: u32) -> Option<u64> {
+    parse_cpu_us(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?, 2 * OWN_CPU_FIELD_COUNT)
+}
+
+/// Returns the highest resident memory (RSS) that a process has had, in bytes.
+pub(crate) fn peak_resident_memory_bytes(pid: u32) -> Option<u64> {
+    parse_memory_bytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "VmHWM:")
 }
 
 /// Returns the resident memory (RSS) of a process in bytes, or `None` if `/proc` is unavailable.
@@ -40,16 +52,14 @@ pub(crate) fn open_socket_count(pid: u32) -> Option<u64> {
     Some(targets.filter(|target| target.to_string_lossy().starts_with("socket:")).count() as u64)
 }
 
-/// Parses the CPU time in microseconds from `/proc/PID/stat`, where `utime` and `stime` are fields 14 and 15
-/// (see proc(5)).
-fn parse_cpu_us(stat: &str) -> Option<u64> {
+/// Sums the first `field_count` CPU times in `/proc/PID/stat`, in microseconds. `utime`, `stime`, `cutime` and
+/// `cstime` are fields 14 to 17 (see proc(5)).
+fn parse_cpu_us(stat: &str, field_count: usize) -> Option<u64> {
     // The process name in field 2 may contain spaces and parentheses, so count fields from its closing
     // parenthesis.
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_ascii_whitespace().skip(11);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    Some((user + system) * CLOCK_TICK_US)
+    (0..field_count).map(|_| Some(fields.next()?.parse::<u64>().ok()? * CLOCK_TICK_US)).sum()
 }
 
 fn parse_memory_bytes(status: &str, field: &str) -> Option<u64> {
@@ -68,8 +78,10 @@ mod tests {
 
     #[test]
     fn parses_cpu_disk_and_memory_fields() {
-        assert_eq!(parse_cpu_us("7 (a b) c) S 1 2 3 4 5 6 7 8 9 10 250 50 0 0 20"), Some(3_000_000));
-        assert_eq!(parse_cpu_us("7 (a) S 1"), None);
+        let stat = "7 (a b) c) S 1 2 3 4 5 6 7 8 9 10 250 50 70 30 20";
+        assert_eq!(parse_cpu_us(stat, 2), Some(3_000_000));
+        assert_eq!(parse_cpu_us(stat, 4), Some(4_000_000));
+        assert_eq!(parse_cpu_us("7 (a) S 1", 2), None);
         assert_eq!(
             parse_disk_written_bytes("rchar: 5\nwrite_bytes: 4096\ncancelled_write_bytes: 7\n"),
             Some(4_096)

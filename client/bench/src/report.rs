@@ -6,11 +6,18 @@ use sojourn_toolkit::output::{Output, Table};
 use sojourn_toolkit::progress::ProgressSpinner;
 
 use super::labels::display_label;
+use super::side_by_side::SideBySide;
+use super::tally::Tally;
 use super::workload::WorkloadMeasurement;
+
+/// The number of bytes in a mebibyte.
+pub(crate) const BYTES_PER_MIB: f64 = (1 << 20) as f64;
 
 /// The results of one `sojourn bench` run.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct BenchReport {
+    /// The comparisons with Valkey or Redis.
+    pub(crate) side_by_side: Vec<SideBySide>,
     /// The throughput and latency of each workload.
     #[serde(rename = "loads")]
     pub(crate) workload_results: Vec<WorkloadResult>,
@@ -123,6 +130,13 @@ impl BenchReport {
         self.metrics.push(Metric { name, value, unit, goal_text });
     }
 
+    /// Adds a note with the reasons why requests of `workload` failed, if any did.
+    pub(crate) fn note_failures(&mut self, workload: &str, tally: &Tally) {
+        self.notes.extend(
+            tally.describe_failures().map(|failures| format!("failed requests ({workload}): {failures}")),
+        );
+    }
+
     /// Runs one benchmark. A failure is recorded in the report instead of being returned, so that later
     /// benchmarks still run.
     pub(crate) async fn run_benchmark(
@@ -152,12 +166,15 @@ impl BenchReport {
     /// Prints the results as tables or JSON, followed by any notes and errors.
     pub(crate) fn print(&self, output: &Output) {
         output.print_json(self);
+        self.side_by_side.iter().for_each(|results| results.print(output));
         if !self.workload_results.is_empty() {
             output.print_table(&self.workload_table());
             output.print_line("Latencies are in µs. CPU is server CPU time per request, in µs.");
             output.print_line("");
         }
-        output.print_table(&self.metric_table());
+        if !self.metrics.is_empty() {
+            output.print_table(&self.metric_table());
+        }
         if !self.baseline_comparisons.is_empty() {
             output.print_line("");
             output.print_table(&format_comparison_table(&self.baseline_comparisons));

@@ -1,6 +1,7 @@
-//! Mutual TLS setup for the echo server and for raw gRPC channels. It matches the TLS that clients and nodes
-//! use.
+//! TLS setup for the echo server, raw gRPC channels and Redis connections. It matches the TLS that clients and
+//! nodes use.
 
+use std::ffi::OsString;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
@@ -43,7 +44,7 @@ pub(crate) fn server_config(ca: &Path, cert: &Path, key: &Path) -> Result<Arc<Se
 
 /// Opens a gRPC channel to `address` (`host:port`), authenticating with the cluster's client certificate.
 pub(crate) async fn connect_channel(state: &ClusterState, address: &str) -> Result<Channel, CliError> {
-    let tls = TlsConnector::from(client_config(state)?);
+    let tls = connector(state, vec![b"h2".to_vec()])?;
     let target = address.to_owned();
     let unreachable = |error| CliError::ClusterUnreachable(format!("cannot connect to {address}: {error}"));
     // The scheme is `http` because the connector below performs the TLS handshake, not tonic.
@@ -65,15 +66,35 @@ pub(crate) async fn connect_channel(state: &ClusterState, address: &str) -> Resu
         .map_err(unreachable)
 }
 
-fn client_config(state: &ClusterState) -> Result<Arc<ClientConfig>, CliError> {
+/// Returns a TLS client for Redis ports that present a certificate of the cluster.
+pub(crate) fn redis_connector(state: &ClusterState) -> Result<TlsConnector, CliError> {
+    connector(state, Vec::new())
+}
+
+/// Returns the arguments that make a Redis server trust the cluster's CA and present its first node's
+/// certificate.
+pub(crate) fn redis_server_certificate_args(state: &ClusterState) -> [OsString; 6] {
+    let node_name = state.nodes.first().map(|node| node.name.as_str()).unwrap_or_default();
+    let node_file = |extension| state.ca_file.with_file_name(format!("{node_name}.{extension}")).into();
+    [
+        "--tls-ca-cert-file".into(),
+        state.ca_file.clone().into(),
+        "--tls-cert-file".into(),
+        node_file("pem"),
+        "--tls-key-file".into(),
+        node_file("key"),
+    ]
+}
+
+fn connector(state: &ClusterState, alpn_protocols: Vec<Vec<u8>>) -> Result<TlsConnector, CliError> {
     let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| invalid_file_error(&state.cert_file, error))?
         .with_root_certificates(load_root_store(&state.ca_file)?)
         .with_client_auth_cert(load_certificates(&state.cert_file)?, load_private_key(&state.key_file)?)
         .map_err(|error| invalid_file_error(&state.cert_file, error))?;
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(Arc::new(config))
+    config.alpn_protocols = alpn_protocols;
+    Ok(Arc::new(config).into())
 }
 
 fn load_root_store(file: &Path) -> Result<RootCertStore, CliError> {

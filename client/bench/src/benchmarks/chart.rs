@@ -3,6 +3,8 @@
 
 use std::fmt::Write;
 
+use crate::report::BYTES_PER_MIB;
+
 const CHART_WIDTH_PX: f64 = 860.0;
 const CHART_HEIGHT_PX: f64 = 424.0;
 /// The space to the left of the plot area, for the axis labels, in pixels.
@@ -15,7 +17,6 @@ const MARGIN_BOTTOM_PX: f64 = 84.0;
 const PHASE_LABEL_ROWS: usize = 4;
 const LABEL_ROW_HEIGHT_PX: f64 = 15.0;
 const LETTER_WIDTH_PX: f64 = 8.0;
-const BYTES_PER_MIB: f64 = (1 << 20) as f64;
 const Y_AXIS_INTERVAL_COUNT: f64 = 5.0;
 
 /// The memory and disk usage at one point in time.

@@ -115,7 +115,7 @@ async fn measure_request_costs(
         report.workload_results.push(result.clone());
         Ok::<_, CliError>(result)
     };
-    let seconds = Duration::from_secs(args.seconds);
+    let seconds = args.measurement_duration();
     let reads = load("read of one attribute", RequestMix::READS_ONLY, seconds).await?;
     let written_before = cluster.total_disk_written_bytes().await;
     let writes =

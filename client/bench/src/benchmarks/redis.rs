@@ -11,8 +11,8 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::procfs;
 use crate::sessions::SessionShape;
+use crate::{procfs, tls};
 
 /// The number of connections that `redis-benchmark` opens.
 const CONNECTION_COUNT: u32 = 50;
@@ -59,21 +59,11 @@ impl RedisServer {
             .map_err(|error| CliError::from_io_error("cannot create a temporary directory", error))?;
         let port = find_free_base_port(2)?;
         let plain_port = port.saturating_add(1);
-        let first_node_name = state.nodes.first().map(|node| node.name.as_str()).unwrap_or_default();
         let path_string = |file: &Path| file.display().to_string();
-        let node_file =
-            |extension| path_string(&state.ca_file.with_file_name(format!("{first_node_name}.{extension}")));
         let ca = path_string(&state.ca_file);
         let process = Command::new("redis-server")
             .args(["--port", &plain_port.to_string(), "--tls-port", &port.to_string(), "--bind", "127.0.0.1"])
-            .args([
-                "--tls-ca-cert-file",
-                &ca,
-                "--tls-cert-file",
-                &node_file("pem"),
-                "--tls-key-file",
-                &node_file("key"),
-            ])
+            .args(tls::redis_server_certificate_args(state))
             .args(["--save", "", "--dir", &path_string(temp_dir.path())])
             .args([
                 "--appendonly",

@@ -27,14 +27,22 @@ pub(super) async fn scrape_inter_node_sent_bytes(
     cluster: &BenchCluster,
     purpose: &str,
 ) -> Result<f64, CliError> {
-    let series = format!("sojourn_sent_bytes_total{{purpose=\"{purpose}\"}} ");
+    sum_series(cluster, &[&format!("sojourn_sent_bytes_total{{purpose=\"{purpose}\"}} ")]).await
+}
+
+/// Returns the sum, over all nodes, of the time series that start with one of `prefixes`. Fails if a node
+/// exports none of them.
+pub(super) async fn sum_series(cluster: &BenchCluster, prefixes: &[&str]) -> Result<f64, CliError> {
     let mut sum = 0.0;
     for address in cluster.all_metrics_addresses() {
         let page = scrape_metrics(&address)
             .await
             .map_err(|error| CliError::from_io_error("cannot read a node's metrics", error))?;
-        let value = page.lines().find_map(|line| line.strip_prefix(&series)?.parse::<f64>().ok());
-        sum += value.ok_or_else(|| CliError::Other(format!("a node does not export the metric {series}")))?;
+        let lines = page.lines().filter(|line| prefixes.iter().any(|prefix| line.starts_with(prefix)));
+        let values = lines.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok());
+        sum += values.reduce(|sum, value| sum + value).ok_or_else(|| {
+            CliError::Other(format!("a node does not export the metric {}", prefixes.join(" or ")))
+        })?;
     }
     Ok(sum)
 }

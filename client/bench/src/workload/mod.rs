@@ -125,12 +125,12 @@ impl Workload {
         request_mix: RequestMix,
         session_distribution: Arc<ZipfDistribution>,
     ) -> Self {
-        let BenchArgs { callers: concurrency, warmup: warmup_duration, seconds, .. } = *args;
+        let BenchArgs { callers: concurrency, warmup: warmup_duration, .. } = *args;
         Self {
             concurrency,
             open_loop_requests_per_s: None,
             warmup_duration,
-            measurement_duration: Duration::from_secs(seconds),
+            measurement_duration: args.measurement_duration(),
             request_mix,
             session_distribution,
         }

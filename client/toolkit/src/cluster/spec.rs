@@ -60,6 +60,8 @@ pub struct LocalClusterSpec {
     /// The Redis port of the first node. Each further node uses the next higher port. `None` disables the
     /// Redis listener on all nodes.
     pub redis_base_port: Option<u16>,
+    /// Whether the Redis ports use TLS.
+    pub redis_uses_tls: bool,
     /// The first node's port for clients with an API key. Each further node uses the next higher port. `None`
     /// disables this listener on all nodes.
     pub api_base_port: Option<u16>,
@@ -98,6 +100,7 @@ impl LocalClusterSpec {
             link_conditions: link,
             http_base_port: None,
             redis_base_port: None,
+            redis_uses_tls: false,
             api_base_port: None,
             extra_config: toml::Table::new(),
             engine_config: EngineSection::default(),
@@ -259,6 +262,7 @@ impl LocalClusterSpec {
             },
             redis: RedisSection {
                 listen: self.listen_address(&self.redis_address(node).unwrap_or_default()),
+                tls: self.redis_uses_tls,
                 allow_plaintext: self.listens_on_all_interfaces,
                 password_file: self.redis_password_file.clone(),
             },
@@ -323,6 +327,8 @@ struct AuditSection {
 #[derive(Serialize)]
 struct RedisSection {
     listen: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    tls: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     allow_plaintext: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
