@@ -15,6 +15,7 @@ const MEASUREMENT_S_DEFAULT: u64 = 3;
 Examples:
   sojourn bench                                        # default benchmarks, about 25 minutes
   sojourn bench --only replicated                      # three nodes compared with replicated Valkey
+  sojourn bench --only latency --picture latency.svg   # latency against load, with a chart
   sojourn bench --only reads,writes --seconds 10       # selected benchmarks, measured longer
   sojourn bench --only mix --rate 20000 --seconds 30   # open loop at a fixed request rate
   sojourn bench --only mix --reads 0 --writes 100 --touches 0 --durability synced
@@ -52,10 +53,11 @@ pub struct BenchArgs {
     /// Number of concurrent callers, each with one request in flight.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) callers: u32,
-    /// Send the `mix` benchmark's requests at this fixed rate per second (open loop) [default: closed loop].
+    /// Send the requests of `mix` and `latency` at this fixed rate per second (open loop) [default: closed loop
+    /// for mix, and several rates for latency].
     #[arg(long, value_name = "PER_SECOND", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub(crate) rate: Option<u32>,
-    /// Measurement time for each workload, in seconds [default: 3, or 10 for replicated].
+    /// Measurement time for each workload, in seconds [default: 3, or 10 for replicated and latency].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(crate) seconds: Option<u64>,
     /// Warm-up time before each workload is measured.
@@ -103,7 +105,7 @@ pub struct BenchArgs {
     /// Session lifetime in the `life` benchmark, in seconds.
     #[arg(long, default_value_t = 300, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(60..=86_400))]
     pub(crate) expire_after_s: u64,
-    /// Write an SVG chart of the `life` benchmark's memory and disk usage to this file.
+    /// Write an SVG chart to this file: latency against load for `latency`, or memory and disk usage for `life`.
     #[arg(long, value_name = "FILE")]
     pub(crate) picture: Option<PathBuf>,
 }
@@ -114,6 +116,9 @@ pub enum BenchmarkKind {
     /// Throughput, CPU, latency and memory of a three-node region compared with a Valkey or Redis primary with
     /// two replicas, with and without TLS; requires `valkey-server` or `redis-server`.
     Replicated,
+    /// Peak throughput of a realistic session mix, and its latency at fixed request rates, on the same two
+    /// deployments as `replicated`.
+    Latency,
     /// Memory and disk usage per session.
     Memory,
     /// Process memory with `--sessions` cached sessions (at least 100,000), compared with Redis.

@@ -13,9 +13,11 @@ mod bench_cluster;
 mod benchmarks;
 pub mod echo;
 mod labels;
+mod precise_timer;
 mod procfs;
 mod report;
 mod resp;
+mod schedule;
 mod sessions;
 mod side_by_side;
 mod single_thread;
@@ -36,7 +38,7 @@ use self::baseline::BaselineBenchmarkReport;
 use self::bench_cluster::BenchCluster;
 use self::benchmarks::peer::PeerBinary;
 use self::benchmarks::{
-    beyond_memory, churn, cross_region, footprint, large_sessions, lifecycle, memory, recovery,
+    beyond_memory, churn, cross_region, footprint, large_sessions, latency, lifecycle, memory, recovery,
     redis_clients, replicas, replicated, scale, security_overhead, throughput, touches,
 };
 use self::report::BenchReport;
@@ -70,6 +72,12 @@ async fn run_until_interrupted(
     if args.callers > args.sessions.max(1) * 1_000 {
         return Err(CliError::Usage("--callers must not exceed 1,000 times --sessions".into()));
     }
+    if args.picture.is_some()
+        && args.only.contains(&BenchmarkKind::Latency)
+        && args.only.contains(&BenchmarkKind::Life)
+    {
+        return Err(CliError::Usage("--picture writes one chart; select either latency or life".into()));
+    }
     single_thread::until_interrupted(run_benchmarks(data_dir, &args, output)).await
 }
 
@@ -85,6 +93,9 @@ async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Outp
     let progress = ProgressSpinner::new(output);
     if args.is_any_benchmark_selected(&[BenchmarkKind::Replicated]) {
         compare_with_peer(args, "replicated cost", replicated::run, &progress, &mut report).await;
+    }
+    if args.is_any_benchmark_selected(&[BenchmarkKind::Latency]) {
+        compare_with_peer(args, "latency of a session mix", latency::run, &progress, &mut report).await;
     }
     let mut multi_region_cluster = None;
     if args.is_any_benchmark_selected(&throughput::THROUGHPUT_BENCHMARKS)

@@ -4,6 +4,7 @@ use serde::Serialize;
 use sojourn_toolkit::output::{Output, Table};
 
 use crate::report::format_number;
+use crate::tally::PERCENTILES;
 
 /// A table of results for both systems.
 #[derive(Clone, Debug, Serialize)]
@@ -50,6 +51,18 @@ impl SideBySide {
             ratio: (peer != 0.0).then(|| sojourn / peer),
             goal_text: goal_text.to_owned(),
         });
+    }
+
+    /// Adds a row for each of [`PERCENTILES`].
+    pub(crate) fn add_percentile_rows(&mut self, name: &str, percentiles_ms: [[f64; 3]; 2]) {
+        for (index, (percentile, _)) in PERCENTILES.into_iter().enumerate() {
+            self.add_row(
+                &format!("{name}: {percentile}"),
+                percentiles_ms.map(|values| values[index]),
+                "ms",
+                "",
+            );
+        }
     }
 
     /// Prints the title, the table and the method.

@@ -8,6 +8,13 @@ use sojourn_toolkit::error::CliError;
 
 use crate::workload::new_latency_histogram;
 
+/// The names and quantiles of the percentiles that latency results report.
+pub(crate) const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
+/// The failure reason of a request that was still unanswered at the end of a run.
+pub(crate) const NO_REPLY: &str = "unanswered at the end";
+/// The failure reason of a request that the load generator was too slow to send.
+pub(crate) const NOT_SENT_IN_TIME: &str = "not sent in time by the load generator";
+
 /// The latencies of a set of requests.
 #[derive(Debug)]
 pub(crate) struct Latencies(Histogram<u64>);
@@ -41,6 +48,12 @@ impl Latencies {
         }
         Ok(self.0.value_at_quantile(quantile) as f64 / 1e3)
     }
+
+    /// Returns the latency at each of [`PERCENTILES`] in milliseconds. Fails if nothing was recorded.
+    pub(crate) fn percentiles_ms(&self) -> Result<[f64; 3], CliError> {
+        let [first, second, third] = PERCENTILES.map(|(_, quantile)| self.quantile_ms(quantile));
+        Ok([first?, second?, third?])
+    }
 }
 
 /// The outcomes of the requests in one run.
@@ -57,6 +70,14 @@ impl Tally {
     /// Creates a tally with no requests.
     pub(crate) fn new() -> Result<Self, CliError> {
         Ok(Self { latencies: Latencies::new()?, success_count: 0, failure_counts_by_reason: BTreeMap::new() })
+    }
+
+    /// Records a successful request. `latency` is `None` during the warm-up.
+    pub(crate) fn record_success(&mut self, latency: Option<Duration>) {
+        self.success_count += 1;
+        if let Some(latency) = latency {
+            self.latencies.record(latency, 1);
+        }
     }
 
     /// Records `count` requests that failed for `reason`.
@@ -91,8 +112,7 @@ mod tests {
         assert!(latencies.quantile_ms(0.5).is_err());
         latencies.record(Duration::from_micros(250), 995);
         latencies.record(Duration::from_millis(2), 5);
-        let quantiles = [0.5, 0.99, 0.999].map(|quantile| latencies.quantile_ms(quantile).unwrap());
-        assert_eq!(quantiles, [0.25, 0.25, 2.0]);
+        assert_eq!(latencies.percentiles_ms().unwrap(), [0.25, 0.25, 2.0]);
     }
 
     #[test]

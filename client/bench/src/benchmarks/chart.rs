@@ -1,12 +1,16 @@
-//! Draws memory and disk usage over time as an SVG chart that is readable on light and dark pages. This
-//! module is pure: it uses no clock, randomness or I/O.
+//! Draws memory and disk usage over time as an SVG chart that is readable on light and dark pages. The
+//! latency chart shares its size, colors and helpers.
 
 use std::fmt::Write;
+use std::path::Path;
 
-use crate::report::BYTES_PER_MIB;
+use sojourn_toolkit::error::CliError;
 
-const CHART_WIDTH_PX: f64 = 860.0;
-const CHART_HEIGHT_PX: f64 = 424.0;
+use crate::report::{BYTES_PER_MIB, BenchReport};
+
+pub(super) const CHART_WIDTH_PX: f64 = 860.0;
+pub(super) const CHART_HEIGHT_PX: f64 = 424.0;
+pub(super) const SERIES_COLORS: [&str; 2] = ["#0969da", "#bc4c00"];
 /// The space to the left of the plot area, for the axis labels, in pixels.
 const MARGIN_LEFT_PX: f64 = 64.0;
 const MARGIN_RIGHT_PX: f64 = 16.0;
@@ -69,13 +73,7 @@ pub(super) fn render_svg(title: &str, samples: &[MemoryAndDiskSample], phases: &
         x_axis_max_s: samples.last().map_or(1.0, |last| last.elapsed_s).max(1.0),
         y_axis_max_mib: round_up_axis_limit(highest as f64 / BYTES_PER_MIB),
     };
-    let mut svg = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {CHART_WIDTH_PX} {CHART_HEIGHT_PX}\" role=\"img\" \
-         font-family=\"system-ui, sans-serif\" font-size=\"13\">\n<title>{0}</title>\n\
-         <rect width=\"100%\" height=\"100%\" fill=\"#ffffff\"/>\n\
-         <text x=\"{MARGIN_LEFT_PX}\" y=\"22\" font-size=\"16\" font-weight=\"600\" fill=\"#1b1f24\">{0}</text>\n",
-        escape_xml(title)
-    );
+    let mut svg = start_svg(title);
     let mut push_line = |line: String| {
         // Writing to a string does not fail.
         let _ = writeln!(svg, "{line}");
@@ -113,8 +111,8 @@ pub(super) fn render_svg(title: &str, samples: &[MemoryAndDiskSample], phases: &
         ));
     }
     let series: [ChartSeries; 2] = [
-        ("process memory", "#0969da", |sample| sample.resident_memory_bytes),
-        ("data directory", "#bc4c00", |sample| sample.disk_bytes),
+        ("process memory", SERIES_COLORS[0], |sample| sample.resident_memory_bytes),
+        ("data directory", SERIES_COLORS[1], |sample| sample.disk_bytes),
     ];
     for ((name, color, value_of), x) in series.into_iter().zip([MARGIN_LEFT_PX, MARGIN_LEFT_PX + 190.0]) {
         let points = samples.iter().map(|it| {
@@ -144,13 +142,31 @@ pub(super) fn render_svg(title: &str, samples: &[MemoryAndDiskSample], phases: &
     svg + "</svg>\n"
 }
 
+/// Returns the start of an SVG document, with the background and the title.
+pub(super) fn start_svg(title: &str) -> String {
+    format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {CHART_WIDTH_PX} {CHART_HEIGHT_PX}\" role=\"img\" \
+         font-family=\"system-ui, sans-serif\" font-size=\"13\">\n<title>{0}</title>\n\
+         <rect width=\"100%\" height=\"100%\" fill=\"#ffffff\"/>\n\
+         <text x=\"{MARGIN_LEFT_PX}\" y=\"22\" font-size=\"16\" font-weight=\"600\" fill=\"#1b1f24\">{0}</text>\n",
+        escape_xml(title)
+    )
+}
+
+/// Writes a chart to `path`, and adds a note about it to the report.
+pub(super) fn save_chart(path: &Path, svg: &str, report: &mut BenchReport) -> Result<(), CliError> {
+    std::fs::write(path, svg).map_err(|error| CliError::from_file_error("cannot write", path, error))?;
+    report.notes.push(format!("saved the chart to {}", path.display()));
+    Ok(())
+}
+
 /// Rounds `value` up to 1, 2 or 5 times a power of ten.
-fn round_up_axis_limit(value: f64) -> f64 {
+pub(super) fn round_up_axis_limit(value: f64) -> f64 {
     let power = 10_f64.powf(value.max(1.0).log10().floor());
     [1.0, 2.0, 5.0, 10.0].map(|step| step * power).into_iter().find(|step| *step >= value).unwrap_or(value)
 }
 
-fn escape_xml(text: &str) -> String {
+pub(super) fn escape_xml(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 

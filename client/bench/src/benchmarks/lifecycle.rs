@@ -1,7 +1,6 @@
 //! Tracks memory and disk usage while many sessions are created, read, updated, reloaded after a restart, and
 //! expire.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use super::chart::{self, BenchmarkPhase, MemoryAndDiskSample};
 use crate::DEFAULT_SINGLE_REGION;
 use crate::args::{BenchArgs, RequestMix};
 use crate::bench_cluster::BenchCluster;
-use crate::report::{BenchReport, WorkloadResult};
+use crate::report::{BYTES_PER_MIB, BenchReport, WorkloadResult};
 use crate::sessions::{self, SessionShape};
 use crate::targets::{BenchmarkRequestSettings, ClientLibraryWorkloadTarget};
 use crate::workload::{Workload, ZipfDistribution};
@@ -108,11 +107,9 @@ pub(crate) async fn run(
     sampler.sample_until_disk_usage_is_stable().await;
     sampler.add_metrics_to_report(count, session_shape, report);
     if let Some(path) = &args.picture {
-        write_chart(
-            path,
-            &chart::render_svg(&format!("{count} sessions, one node"), &sampler.samples, &sampler.phases),
-        )?;
-        report.notes.push(format!("saved the chart to {}", path.display()));
+        let svg =
+            chart::render_svg(&format!("{count} sessions, one node"), &sampler.samples, &sampler.phases);
+        chart::save_chart(path, &svg, report)?;
     }
     cluster.stop().await
 }
@@ -183,7 +180,6 @@ impl MemoryAndDiskSampler<'_> {
     }
 
     fn add_metrics_to_report(&self, count: usize, shape: SessionShape, report: &mut BenchReport) {
-        const BYTES_PER_MIB: f64 = (1 << 20) as f64;
         let peak = |value_of: fn(&MemoryAndDiskSample) -> u64| {
             self.samples.iter().map(value_of).max().unwrap_or_default() as f64
         };
@@ -210,8 +206,4 @@ impl MemoryAndDiskSampler<'_> {
             report.add_metric("disk once all are gone", last.disk_bytes as f64 / BYTES_PER_MIB, "MiB", "");
         }
     }
-}
-
-fn write_chart(path: &Path, svg: &str) -> Result<(), CliError> {
-    std::fs::write(path, svg).map_err(|error| CliError::from_file_error("cannot write", path, error))
 }

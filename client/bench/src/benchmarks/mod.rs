@@ -9,6 +9,7 @@ mod encryption;
 pub(crate) mod footprint;
 mod idle;
 pub(crate) mod large_sessions;
+pub(crate) mod latency;
 pub(crate) mod lifecycle;
 pub(crate) mod memory;
 pub(crate) mod peer;

@@ -17,7 +17,8 @@ use crate::side_by_side::SideBySide;
 /// The number of sessions in both systems.
 pub(super) const SESSION_COUNT: u64 = 100_000;
 const PEER_REPLICA_COUNT: u8 = 2;
-const MEASUREMENT_S_DEFAULT: u64 = 10;
+/// Long enough to include checkpoints and rewrites of the append-only file.
+pub(super) const MEASUREMENT_S_DEFAULT: u64 = 10;
 
 /// A workload, with the goals for its ratios.
 struct Case {

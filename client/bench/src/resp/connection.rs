@@ -33,6 +33,10 @@ impl Endpoint {
         stream.set_nodelay(true)?;
         Ok(stream)
     }
+
+    pub(super) fn connect_error(&self, error: io::Error) -> CliError {
+        CliError::from_io_error(format!("cannot connect to {}", self.address), error)
+    }
 }
 
 trait ByteStream: AsyncRead + AsyncWrite + Unpin {}
@@ -57,9 +61,7 @@ impl Connection {
             };
             Ok(Self { stream, replies: ReplyBuffer::default() })
         };
-        with_timeout(connect).await.map_err(|error| {
-            CliError::from_io_error(format!("cannot connect to {}", endpoint.address), error)
-        })
+        with_timeout(connect).await.map_err(|error| endpoint.connect_error(error))
     }
 
     /// Opens `count` connections, spread evenly over `endpoints`.

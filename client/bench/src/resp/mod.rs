@@ -5,10 +5,13 @@
 
 pub(crate) mod closed_loop;
 mod connection;
+pub(crate) mod open_loop;
 mod reply;
 mod requests;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use self::connection::{Connection, Endpoint};
-pub(crate) use self::requests::{EachSession, RandomSessions, SessionCommand, SessionEncoder};
+pub(crate) use self::requests::{
+    EachSession, Expected, RandomSessions, RequestSource, SessionCommand, SessionEncoder,
+};

@@ -34,6 +34,10 @@ pub(crate) enum SessionCommand {
     Get,
     /// `SET` with `EX`, which creates or saves the session.
     Set,
+    /// `EXPIRE`, which extends the TTL of an existing session.
+    Expire,
+    /// `DEL`, which logs an existing session out.
+    Delete,
 }
 
 /// The reply that makes a request successful.
@@ -109,6 +113,14 @@ impl SessionEncoder {
                 self.generate_value(session);
                 encode_command(out, &[b"SET", &key, &self.value, b"EX", TTL_S]);
                 Expected::Ok
+            }
+            SessionCommand::Expire => {
+                encode_command(out, &[b"EXPIRE", &key, TTL_S]);
+                Expected::Integer(1)
+            }
+            SessionCommand::Delete => {
+                encode_command(out, &[b"DEL", &key]);
+                Expected::Integer(1)
             }
         }
     }

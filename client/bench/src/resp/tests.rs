@@ -7,6 +7,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
 use super::closed_loop::ClosedLoop;
+use super::open_loop::OpenLoop;
 use super::*;
 
 /// Starts a server for one connection. It waits for `stall`, and then answers each command with the next of
@@ -42,4 +43,18 @@ async fn rejected_and_unreplicated_writes_do_not_count_as_served() {
     assert_eq!(tally.success_count, 1);
     assert_eq!(tally.latencies.count(), 1);
     assert_eq!(tally.describe_failures().unwrap(), "1 OOM, 2 wrong reply");
+}
+
+#[tokio::test]
+async fn a_stall_delays_every_request_that_was_due_during_it() {
+    let endpoints = start_server(Duration::from_millis(300), vec!["+OK\r\n"; 100]).await;
+    let load = OpenLoop {
+        connection_count: 1,
+        requests_per_s: 1_000.0,
+        warmup: Duration::ZERO,
+        duration: Duration::from_millis(100),
+    };
+    let tally = load.run(&endpoints, &mut writes(&mut SessionEncoder::new(512), 100)).await.unwrap().tally;
+    assert_eq!(tally.success_count, 100);
+    assert!(tally.latencies.quantile_ms(0.5).unwrap() > 100.0);
 }
