@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use sojourn_files::quantity::parse_duration;
+use sojourn_files::quantity::{parse_bytes, parse_duration};
 use sojourn_toolkit::args::levels::DurabilityLevel;
 
 const MEASUREMENT_S_DEFAULT: u64 = 3;
@@ -23,6 +23,7 @@ Examples:
   sojourn bench --only convergence --regions eu,us,ap --wan 40ms
   sojourn bench --only touches
   sojourn bench --only life --sessions 1000000 --expire-after-s 600 --picture life.svg
+  sojourn bench --only overload --memory-limit 1GiB
   sojourn bench --only recovery --sessions 1000000
   sojourn --output json bench > before.json            # save the results
   sojourn bench --against before.json                  # compare with the saved results
@@ -37,7 +38,7 @@ are more stable than the absolute results. CPU time is that of the server proces
 by the operating system. With --rate, latency is measured from each request's scheduled start,
 so it includes queuing time.")]
 pub struct BenchArgs {
-    /// Comma-separated benchmarks to run [default: all except life, recovery and scale].
+    /// Comma-separated benchmarks to run [default: all except life, overload, recovery and scale].
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
     pub(crate) only: Vec<BenchmarkKind>,
     /// Comma-separated region names [default: eu, or eu,us for the bytes, touches and convergence
@@ -57,7 +58,8 @@ pub struct BenchArgs {
     /// for mix, and several rates for latency].
     #[arg(long, value_name = "PER_SECOND", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub(crate) rate: Option<u32>,
-    /// Measurement time for each workload, in seconds [default: 3, or 10 for replicated and latency].
+    /// Measurement time for each workload, in seconds [default: 3, 10 for replicated and latency, 60 for
+    /// overload].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(crate) seconds: Option<u64>,
     /// Warm-up time before each workload is measured.
@@ -105,6 +107,12 @@ pub struct BenchArgs {
     /// Session lifetime in the `life` benchmark, in seconds.
     #[arg(long, default_value_t = 300, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(60..=86_400))]
     pub(crate) expire_after_s: u64,
+    /// Memory limit of each node in the `overload` benchmark.
+    #[arg(long, default_value = "512MiB", value_name = "SIZE", value_parser = parse_bytes)]
+    pub(crate) memory_limit: u64,
+    /// CPU limit of each node in the `overload` benchmark, in percent of one core.
+    #[arg(long, default_value_t = 10, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(5..=6_400))]
+    pub(crate) cpu_limit: u32,
     /// Write an SVG chart to this file: latency against load for `latency`, or memory and disk usage for `life`.
     #[arg(long, value_name = "FILE")]
     pub(crate) picture: Option<PathBuf>,
@@ -151,6 +159,8 @@ pub enum BenchmarkKind {
     /// Memory and disk usage over the life cycle of `--sessions` sessions: create, read, update, node restart
     /// and expiry (slow).
     Life,
+    /// Goodput, memory and logouts of a node in a cgroup at five times its capacity; requires root (slow).
+    Overload,
     /// Cost of replica catch-up, repair, node restarts, logouts during a write burst, and repeated logins
     /// (slow).
     Recovery,

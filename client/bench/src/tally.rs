@@ -12,6 +12,8 @@ use crate::workload::new_latency_histogram;
 pub(crate) const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
 /// The failure reason of a request that was still unanswered at the end of a run.
 pub(crate) const NO_REPLY: &str = "unanswered at the end";
+/// The failure reason of a request that was not sent, because the server had stopped reading.
+pub(crate) const DROPPED_BY_CLIENT: &str = "dropped by the client under backpressure";
 /// The failure reason of a request that the load generator was too slow to send.
 pub(crate) const NOT_SENT_IN_TIME: &str = "not sent in time by the load generator";
 
@@ -36,6 +38,11 @@ impl Latencies {
     /// Returns the number of recorded requests.
     pub(crate) fn count(&self) -> u64 {
         self.0.len()
+    }
+
+    /// Returns the number of recorded requests that took at most `limit`.
+    pub(crate) fn count_within(&self, limit: Duration) -> u64 {
+        self.0.count_between(0, u64::try_from(limit.as_micros()).unwrap_or(u64::MAX))
     }
 
     /// Returns the latency at `quantile` in milliseconds.
@@ -94,6 +101,11 @@ impl Tally {
         self.failure_counts_by_reason.values().sum()
     }
 
+    /// Returns the number of requests that failed for `reason`.
+    pub(crate) fn failure_count_for(&self, reason: &str) -> u64 {
+        self.failure_counts_by_reason.get(reason).copied().unwrap_or_default()
+    }
+
     /// Lists the failures by reason, as in `3 TRYAGAIN, 1 no reply`. Returns `None` if there were none.
     pub(crate) fn describe_failures(&self) -> Option<String> {
         let counts = self.failure_counts_by_reason.iter().map(|(reason, count)| format!("{count} {reason}"));
@@ -113,6 +125,7 @@ mod tests {
         latencies.record(Duration::from_micros(250), 995);
         latencies.record(Duration::from_millis(2), 5);
         assert_eq!(latencies.percentiles_ms().unwrap(), [0.25, 0.25, 2.0]);
+        assert_eq!(latencies.count_within(Duration::from_millis(1)), 995);
     }
 
     #[test]

@@ -94,6 +94,14 @@ impl Deployment {
         })
     }
 
+    /// Returns Sojourn's cluster. Fails for the peer.
+    pub(super) fn cluster(&self) -> Result<&BenchCluster, CliError> {
+        match &self.servers {
+            Servers::Sojourn(cluster) => Ok(cluster),
+            Servers::Peer(_) => Err(CliError::Other(format!("{} is not a Sojourn cluster", self.name))),
+        }
+    }
+
     /// Returns the ports that accept writes: all of Sojourn's, or the peer's primary.
     pub(super) fn writable_endpoints(&self) -> &[Endpoint] {
         match self.servers {

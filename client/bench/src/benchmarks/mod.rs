@@ -12,6 +12,7 @@ pub(crate) mod large_sessions;
 pub(crate) mod latency;
 pub(crate) mod lifecycle;
 pub(crate) mod memory;
+pub(crate) mod overload;
 pub(crate) mod peer;
 pub(crate) mod recovery;
 mod redis;

@@ -13,5 +13,5 @@ mod tests;
 
 pub(crate) use self::connection::{Connection, Endpoint};
 pub(crate) use self::requests::{
-    EachSession, Expected, RandomSessions, RequestSource, SessionCommand, SessionEncoder,
+    EachSession, Expected, MISSING_KEY, RandomSessions, RequestSource, SessionCommand, SessionEncoder,
 };

@@ -1,7 +1,6 @@
 //! Sends requests at a fixed rate, whether or not the server keeps up. It does not support TLS.
 //!
 //! Requests take turns over the connections, and are pipelined behind unanswered ones, as in `node-redis`.
-//! Latency counts from a request's scheduled time, so a stall cannot hide itself (coordinated omission).
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -21,7 +20,7 @@ use super::reply::ReplyBuffer;
 use super::requests::{Expected, RequestSource};
 use crate::precise_timer::PreciseTimer;
 use crate::schedule::Schedule;
-use crate::tally::{Latencies, NO_REPLY, NOT_SENT_IN_TIME, Tally};
+use crate::tally::{DROPPED_BY_CLIENT, Latencies, NO_REPLY, NOT_SENT_IN_TIME, Tally};
 
 /// The most requests that a late sender encodes before it lets the receivers run.
 const SEND_BATCH_MAX: usize = 256;
@@ -29,7 +28,20 @@ const SEND_BATCH_MAX: usize = 256;
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long a run waits for the last replies.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// With [`Backlog::Dropped`], how much a connection buffers in addition to its socket.
+const UNSENT_BYTES_MAX: usize = 16 << 10;
 const CONNECTION_CLOSED: &str = "connection closed";
+
+/// What happens to the requests that a server is too slow for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Backlog {
+    /// They wait, and the run waits for their replies. Latency counts from the scheduled time, so a stall cannot
+    /// hide itself (coordinated omission).
+    Queued,
+    /// They are dropped while their socket is full, and the run ends on time. Requests are sent in batches to
+    /// save CPU time, and latency counts from there.
+    Dropped,
+}
 
 /// The parameters of an open-loop run.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +54,8 @@ pub(crate) struct OpenLoop {
     pub(crate) warmup: Duration,
     /// How long latencies are recorded.
     pub(crate) duration: Duration,
+    /// What happens if the server does not keep up.
+    pub(crate) backlog: Backlog,
 }
 
 /// The result of an open-loop run.
@@ -73,6 +87,17 @@ struct Sender<'a> {
 }
 
 impl OpenLoop {
+    /// Describes a single client with a light load, without a warm-up.
+    pub(crate) fn on_one_connection(requests_per_s: f64, duration: Duration) -> Self {
+        Self {
+            connection_count: 1,
+            requests_per_s,
+            warmup: Duration::ZERO,
+            duration,
+            backlog: Backlog::Queued,
+        }
+    }
+
     /// Runs the load. A request that is still unanswered at the end counts as failed.
     pub(crate) async fn run(
         self,
@@ -116,7 +141,9 @@ impl OpenLoop {
         let mut turn = 0;
         let start = host::now();
         let mut schedule = Schedule::new(start, self.requests_per_s, self.warmup + self.duration);
-        let deadline = start + self.warmup + self.duration + DRAIN_TIMEOUT;
+        let drops_backlog = self.backlog == Backlog::Dropped;
+        let drain_timeout = if drops_backlog { Duration::ZERO } else { DRAIN_TIMEOUT };
+        let deadline = start + self.warmup + self.duration + drain_timeout;
         loop {
             let now = host::now();
             let is_answered = |sender: &Sender<'_>| sender.shared.in_flight.borrow().is_empty();
@@ -133,15 +160,20 @@ impl OpenLoop {
                     tally.borrow_mut().record_failures(CONNECTION_CLOSED, 1);
                     continue;
                 }
+                if drops_backlog && sender.unsent.len() > UNSENT_BYTES_MAX {
+                    tally.borrow_mut().record_failures(DROPPED_BY_CLIENT, 1);
+                    continue;
+                }
                 request.clear();
                 let Some(expected) = source.encode_next(&mut request) else { continue };
                 sender.unsent.extend_from_slice(&request);
-                let measured_from = is_measured.then_some(scheduled_at);
+                let measured_from = is_measured.then_some(if drops_backlog { now } else { scheduled_at });
                 sender.shared.in_flight.borrow_mut().push_back(InFlightRequest { expected, measured_from });
             }
             senders.iter_mut().for_each(Sender::write_without_waiting);
             let poll_at = now + POLL_INTERVAL;
             let wake_at = match schedule.next_send_time() {
+                Some(send_time) if drops_backlog && send_time > now => poll_at,
                 Some(send_time) if senders.iter().all(|sender| sender.unsent.is_empty()) => send_time,
                 Some(send_time) => send_time.min(poll_at),
                 None => poll_at,

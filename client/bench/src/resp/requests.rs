@@ -24,6 +24,9 @@ const VERSION_RANGE: Range<usize> = 34..50;
 const RANDOM_TEXT_BYTES: usize = 4 << 20;
 const RANDOM_SEED: u64 = 1;
 
+/// The failure reason of a `GET` that found no value.
+pub(crate) const MISSING_KEY: &str = "missing key";
+
 /// Why a request failed: the code of an error reply, or what was wrong with another reply.
 pub(crate) type Failure = Cow<'static, str>;
 
@@ -70,7 +73,7 @@ impl Expected {
                 let code = message.split(|byte| *byte == b' ').next().unwrap_or_default();
                 Err(String::from_utf8_lossy(code).into_owned().into())
             }
-            (_, Reply::Nil) => Err("missing key".into()),
+            (_, Reply::Nil) => Err(MISSING_KEY.into()),
             _ => Err("wrong reply".into()),
         }
     }

@@ -48,12 +48,7 @@ async fn rejected_and_unreplicated_writes_do_not_count_as_served() {
 #[tokio::test]
 async fn a_stall_delays_every_request_that_was_due_during_it() {
     let endpoints = start_server(Duration::from_millis(300), vec!["+OK\r\n"; 100]).await;
-    let load = OpenLoop {
-        connection_count: 1,
-        requests_per_s: 1_000.0,
-        warmup: Duration::ZERO,
-        duration: Duration::from_millis(100),
-    };
+    let load = OpenLoop::on_one_connection(1_000.0, Duration::from_millis(100));
     let tally = load.run(&endpoints, &mut writes(&mut SessionEncoder::new(512), 100)).await.unwrap().tally;
     assert_eq!(tally.success_count, 100);
     assert!(tally.latencies.quantile_ms(0.5).unwrap() > 100.0);

@@ -18,7 +18,7 @@ use crate::args::BenchArgs;
 use crate::report::BenchReport;
 use crate::resp::SessionEncoder;
 use crate::resp::closed_loop::ClosedLoop;
-use crate::resp::open_loop::OpenLoop;
+use crate::resp::open_loop::{Backlog, OpenLoop};
 use crate::side_by_side::SideBySide;
 
 const TITLE: &str = "Session mix";
@@ -117,6 +117,7 @@ impl Subject {
             let load = OpenLoop {
                 connection_count: CONNECTION_COUNT,
                 requests_per_s,
+                backlog: Backlog::Queued,
                 warmup: args.warmup,
                 duration: args.measurement_duration_or(MEASUREMENT_S_DEFAULT),
             };
