@@ -38,7 +38,7 @@ are more stable than the absolute results. CPU time is that of the server proces
 by the operating system. With --rate, latency is measured from each request's scheduled start,
 so it includes queuing time.")]
 pub struct BenchArgs {
-    /// Comma-separated benchmarks to run [default: all except life, overload, recovery and scale].
+    /// Comma-separated benchmarks to run [default: all except lag, life, overload, recovery and scale].
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
     pub(crate) only: Vec<BenchmarkKind>,
     /// Comma-separated region names [default: eu, or eu,us for the bytes, touches and convergence
@@ -54,12 +54,12 @@ pub struct BenchArgs {
     /// Number of concurrent callers, each with one request in flight.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) callers: u32,
-    /// Send the requests of `mix` and `latency` at this fixed rate per second (open loop) [default: closed loop
-    /// for mix, and several rates for latency].
+    /// Send the requests of `mix`, `latency` and `lag` at this fixed rate per second (open loop) [default: closed loop
+    /// for mix, several rates for latency, 200 for lag].
     #[arg(long, value_name = "PER_SECOND", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub(crate) rate: Option<u32>,
-    /// Measurement time for each workload, in seconds [default: 3, 10 for replicated and latency, 60 for
-    /// overload].
+    /// Measurement time for each workload, in seconds [default: 3, 10 for replicated and latency, 30 for lag, 60
+    /// for overload].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(crate) seconds: Option<u64>,
     /// Warm-up time before each workload is measured.
@@ -159,6 +159,9 @@ pub enum BenchmarkKind {
     /// Memory and disk usage over the life cycle of `--sessions` sessions: create, read, update, node restart
     /// and expiry (slow).
     Life,
+    /// Replication lag over a `--wan` link with 0% and 5% packet loss, compared with Valkey or Redis; requires
+    /// root, `unshare` and `ip`.
+    Lag,
     /// Goodput, memory and logouts of a node in a cgroup at five times its capacity; requires root (slow).
     Overload,
     /// Cost of replica catch-up, repair, node restarts, logouts during a write burst, and repeated logins

@@ -73,7 +73,8 @@ impl BenchCluster {
         .await
     }
 
-    async fn start_with_custom_spec(
+    /// Starts a temporary cluster after `customize` has changed its specification.
+    pub(crate) async fn start_with_custom_spec(
         args: &BenchArgs,
         regions: Vec<String>,
         customize: impl FnOnce(&mut LocalClusterSpec),

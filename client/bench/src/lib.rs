@@ -38,7 +38,7 @@ use self::baseline::BaselineBenchmarkReport;
 use self::bench_cluster::BenchCluster;
 use self::benchmarks::peer::PeerBinary;
 use self::benchmarks::{
-    beyond_memory, churn, cross_region, footprint, large_sessions, latency, lifecycle, memory, overload,
+    beyond_memory, churn, cross_region, footprint, lag, large_sessions, latency, lifecycle, memory, overload,
     recovery, redis_clients, replicas, replicated, scale, security_overhead, throughput, touches,
 };
 use self::report::BenchReport;
@@ -169,6 +169,9 @@ async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Outp
         report
             .run_benchmark(&progress, title, async |report| lifecycle::run(args, &progress, report).await)
             .await;
+    }
+    if args.only.contains(&BenchmarkKind::Lag) {
+        compare_with_peer(args, "replication lag", lag::run, &progress, &mut report).await;
     }
     if args.only.contains(&BenchmarkKind::Overload) {
         overload::run(args, &progress, &mut report).await;

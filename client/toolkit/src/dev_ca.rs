@@ -16,12 +16,19 @@ pub(crate) const DEV_CLIENT_NAME: &str = "client";
 #[derive(Clone, Debug)]
 pub struct TlsDir {
     dir: PathBuf,
+    /// A host for which new node certificates are valid, in addition to `localhost` and 127.0.0.1.
+    extra_node_host: Option<String>,
 }
 
 impl TlsDir {
     /// Wraps the path `dir`, without creating the directory.
     pub fn new(dir: PathBuf) -> Self {
-        Self { dir }
+        Self { dir, extra_node_host: None }
+    }
+
+    /// Makes new node certificates valid for `host` too.
+    pub(crate) fn with_extra_node_host(self, host: Option<String>) -> Self {
+        Self { extra_node_host: host, ..self }
     }
 
     /// Returns the path of the CA certificate.
@@ -60,9 +67,10 @@ impl TlsDir {
         let authority =
             CertificateAuthority::new(&format!("Sojourn development CA of {cluster_id}"), validity)?;
         write_private_file(&self.ca_path(), authority.cert_pem())?;
+        let hosts: Vec<_> =
+            ["localhost", "127.0.0.1"].into_iter().chain(self.extra_node_host.as_deref()).collect();
         for (region, name) in nodes {
-            let pair =
-                authority.issue_node_cert(cluster_id, region, name, &["localhost", "127.0.0.1"], validity)?;
+            let pair = authority.issue_node_cert(cluster_id, region, name, &hosts, validity)?;
             self.write_cert_and_key(name, &pair)?;
         }
         self.write_cert_and_key(

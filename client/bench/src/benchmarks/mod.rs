@@ -8,6 +8,8 @@ mod deployment;
 mod encryption;
 pub(crate) mod footprint;
 mod idle;
+#[cfg_attr(not(target_os = "linux"), path = "lag/unsupported.rs")]
+pub(crate) mod lag;
 pub(crate) mod large_sessions;
 pub(crate) mod latency;
 pub(crate) mod lifecycle;

@@ -69,6 +69,8 @@ impl PeerBinary {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PeerTopology<'a> {
     pub(super) replica_count: u16,
+    /// The address at which replicas reach the primary. `None` means 127.0.0.1.
+    pub(super) primary_host: Option<Ipv4Addr>,
     /// The cluster whose certificates secure client connections and replication. `None` disables TLS.
     pub(super) certificates: Option<&'a ClusterState>,
 }
@@ -95,7 +97,11 @@ impl PeerServers {
             command.args(SETTINGS.concat());
             add_listener_arguments(&mut command, port, topology.certificates);
             if port != primary_port {
-                command.args(["--replicaof", "127.0.0.1", &primary_port.to_string()]);
+                let host = topology.primary_host.unwrap_or(Ipv4Addr::LOCALHOST);
+                command.args(["--replicaof", &host.to_string(), &primary_port.to_string()]);
+            } else if topology.primary_host.is_some() {
+                // Redis 7 treats only 127.0.0.1 as local. The primary still listens only on that address.
+                command.args(["--protected-mode", "no"]);
             }
             let endpoint =
                 Endpoint { address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)), tls: tls.clone() };

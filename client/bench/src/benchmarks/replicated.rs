@@ -81,6 +81,7 @@ pub(super) async fn start_both_systems(
     .await?;
     let topology = PeerTopology {
         replica_count: PEER_REPLICA_COUNT.into(),
+        primary_host: None,
         certificates: uses_tls.then(|| cluster.state()),
     };
     let peer = Deployment::start_peer(peer, topology).await?;

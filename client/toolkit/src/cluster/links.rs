@@ -55,8 +55,15 @@ impl WanLinks {
             for destination in
                 spec.cluster_state.nodes.iter().filter(|destination| destination.region != source.region)
             {
-                let address =
-                    links.start_proxy(&source.region, &destination.region, &destination.address).await?;
+                let address = match spec
+                    .cross_region_host
+                    .zip(sojourn_net::split_address(&destination.address))
+                {
+                    Some((host, (_, port))) => format!("{host}:{port}"),
+                    None => {
+                        links.start_proxy(&source.region, &destination.region, &destination.address).await?
+                    }
+                };
                 let routes = links.proxy_addresses_by_source_node.entry(source.name.clone()).or_default();
                 routes
                     .entry(destination.region.clone())

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use rand::Rng;
@@ -54,6 +54,9 @@ pub struct LocalClusterSpec {
     pub cluster_state: ClusterState,
     /// The latency, jitter and bandwidth of the links between regions.
     pub(crate) link_conditions: LinkConditions,
+    /// If set, nodes reach other regions at this host instead of through the emulated links. The caller must
+    /// route it to 127.0.0.1.
+    pub cross_region_host: Option<Ipv4Addr>,
     /// The HTTP port for the first node's web console and metrics. Each further node uses the next higher
     /// port. `None` disables this listener on all nodes.
     pub http_base_port: Option<u16>,
@@ -98,6 +101,7 @@ impl LocalClusterSpec {
             dir,
             cluster_state,
             link_conditions: link,
+            cross_region_host: None,
             http_base_port: None,
             redis_base_port: None,
             redis_uses_tls: false,
@@ -213,6 +217,7 @@ impl LocalClusterSpec {
     /// Returns the directory of the cluster's certificates and private keys.
     pub(crate) fn tls_dir(&self) -> TlsDir {
         TlsDir::new(self.dir.join("tls"))
+            .with_extra_node_host(self.cross_region_host.map(|host| host.to_string()))
     }
 
     fn cluster_key_file(&self) -> PathBuf {
