@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use sojourn_files::quantity::{parse_bytes, parse_duration};
+use sojourn_files::quantity::{parse_bytes, parse_count, parse_duration};
 use sojourn_toolkit::args::levels::DurabilityLevel;
 
 const MEASUREMENT_S_DEFAULT: u64 = 3;
@@ -13,7 +13,7 @@ const MEASUREMENT_S_DEFAULT: u64 = 3;
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:
-  sojourn bench                                        # default benchmarks, about 25 minutes
+  sojourn bench                                        # default benchmarks, about 35 minutes
   sojourn bench --only replicated                      # three nodes compared with replicated Valkey
   sojourn bench --only latency --picture latency.svg   # latency against load, with a chart
   sojourn bench --only reads,writes --seconds 10       # selected benchmarks, measured longer
@@ -24,6 +24,7 @@ Examples:
   sojourn bench --only touches
   sojourn bench --only life --sessions 1000000 --expire-after-s 600 --picture life.svg
   sojourn bench --only overload --memory-limit 1GiB
+  sojourn bench --only volume --volumes 100k,1M
   sojourn bench --only recovery --sessions 1000000
   sojourn --output json bench > before.json            # save the results
   sojourn bench --against before.json                  # compare with the saved results
@@ -38,7 +39,8 @@ are more stable than the absolute results. CPU time is that of the server proces
 by the operating system. With --rate, latency is measured from each request's scheduled start,
 so it includes queuing time.")]
 pub struct BenchArgs {
-    /// Comma-separated benchmarks to run [default: all except lag, life, overload, recovery and scale].
+    /// Comma-separated benchmarks to run [default: all except lag, life, overload, recovery, scale and
+    /// volume].
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
     pub(crate) only: Vec<BenchmarkKind>,
     /// Comma-separated region names [default: eu, or eu,us for the bytes, touches and convergence
@@ -113,6 +115,9 @@ pub struct BenchArgs {
     /// CPU limit of each node in the `overload` benchmark, in percent of one core.
     #[arg(long, default_value_t = 10, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(5..=6_400))]
     pub(crate) cpu_limit: u32,
+    /// Comma-separated numbers of sessions for the `volume` benchmark.
+    #[arg(long, default_value = "1M,10M", value_delimiter = ',', value_name = "COUNTS", value_parser = parse_volume)]
+    pub(crate) volumes: Vec<u64>,
     /// Write an SVG chart to this file: latency against load for `latency`, or memory and disk usage for `life`.
     #[arg(long, value_name = "FILE")]
     pub(crate) picture: Option<PathBuf>,
@@ -169,6 +174,9 @@ pub enum BenchmarkKind {
     Recovery,
     /// Gossip traffic, CPU, sockets and memory of an idle node in clusters of 3 to 25 nodes.
     Scale,
+    /// CPU per request and memory per session at each of `--volumes`, compared with Valkey or Redis, and the
+    /// cost of an ended key (slow).
+    Volume,
     /// Cross-region traffic per changed attribute.
     Bytes,
     /// Cross-region traffic per touch (idle timeout extension), with and without coalescing of touches.
@@ -225,6 +233,14 @@ impl BenchArgs {
     /// `--only`.
     pub fn is_any_benchmark_selected(&self, benchmarks: &[BenchmarkKind]) -> bool {
         self.only.is_empty() || benchmarks.iter().any(|benchmark| self.only.contains(benchmark))
+    }
+}
+
+fn parse_volume(text: &str) -> Result<u64, String> {
+    // With fewer requests, the CPU time would be below the resolution of the kernel's accounting.
+    match parse_count(text)? {
+        ..20_000 => Err("must be at least 20k".into()),
+        count => Ok(count),
     }
 }
 

@@ -39,7 +39,7 @@ use self::bench_cluster::BenchCluster;
 use self::benchmarks::peer::PeerBinary;
 use self::benchmarks::{
     beyond_memory, churn, cross_region, footprint, lag, large_sessions, latency, lifecycle, memory, overload,
-    recovery, redis_clients, replicas, replicated, scale, security_overhead, throughput, touches,
+    recovery, redis_clients, replicas, replicated, scale, security_overhead, throughput, touches, volume,
 };
 use self::report::BenchReport;
 use self::sessions::SessionShape;
@@ -181,6 +181,9 @@ async fn run_benchmarks(data_dir: Option<&Path>, args: &BenchArgs, output: &Outp
     }
     if args.only.contains(&BenchmarkKind::Scale) {
         scale::run(args, &progress, &mut report).await;
+    }
+    if args.only.contains(&BenchmarkKind::Volume) {
+        compare_with_peer(args, "cost by data volume", volume::run, &progress, &mut report).await;
     }
     drop(progress);
     if let Some(baseline) = baseline {

@@ -32,6 +32,11 @@ pub(crate) fn anonymous_memory_bytes(pid: u32) -> Option<u64> {
     parse_memory_bytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "RssAnon:")
 }
 
+/// Returns the memory that the machine can provide without swapping, in bytes.
+pub(crate) fn available_memory_bytes() -> Option<u64> {
+    parse_memory_bytes(&std::fs::read_to_string("/proc/meminfo").ok()?, "MemAvailable:")
+}
+
 /// Returns the total bytes that a process has written to disk, or `None` if `/proc` is unavailable.
 pub(crate) fn disk_written_bytes(pid: u32) -> Option<u64> {
     parse_disk_written_bytes(&std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?)

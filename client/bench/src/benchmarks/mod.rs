@@ -26,6 +26,7 @@ mod scrape;
 pub(crate) mod security_overhead;
 pub(crate) mod throughput;
 pub(crate) mod touches;
+pub(crate) mod volume;
 
 use std::time::Duration;
 
