@@ -37,6 +37,12 @@ pub(crate) fn available_memory_bytes() -> Option<u64> {
     parse_memory_bytes(&std::fs::read_to_string("/proc/meminfo").ok()?, "MemAvailable:")
 }
 
+/// Returns how long the current thread has been running or waiting for a core, in microseconds.
+pub(crate) fn thread_runnable_us() -> Option<u64> {
+    let schedstat = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    schedstat.split_ascii_whitespace().take(2).map(|time_ns| Some(time_ns.parse::<u64>().ok()? / 1_000)).sum()
+}
+
 /// Returns the total bytes that a process has written to disk, or `None` if `/proc` is unavailable.
 pub(crate) fn disk_written_bytes(pid: u32) -> Option<u64> {
     parse_disk_written_bytes(&std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?)

@@ -1,7 +1,7 @@
 //! Runs the system that Sojourn is compared with: a Valkey or Redis primary and its replicas.
 
 use std::fs::File;
-use std::io;
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Stdio;
 use std::time::Duration;
@@ -52,7 +52,10 @@ impl PeerBinary {
         for (command, product) in SERVER_BINARIES {
             let output = match Command::new(command).arg("--version").output().await {
                 Ok(output) => output,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                // A missing binary is reported as denied if `PATH` has an unreadable directory.
+                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
+                    continue;
+                }
                 Err(error) => return Err(CliError::from_io_error(format!("cannot run {command}"), error)),
             };
             let text = String::from_utf8_lossy(&output.stdout);

@@ -12,6 +12,7 @@ mod traffic;
 use std::time::Duration;
 
 use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::host;
 use sojourn_toolkit::progress::ProgressSpinner;
 
 use self::cgroup::{Cgroup, NodeCgroups};
@@ -33,6 +34,9 @@ const OVERLOAD_S_DEFAULT: u64 = 60;
 const OVERLOAD_FACTOR: f64 = 5.0;
 /// The share of the intended load that the generator must offer for the run to count.
 const OFFERED_SHARE_MIN: f64 = 0.95;
+/// The share of the time that the generator's thread may be running or waiting for a core. Above it, requests
+/// and responses queue up inside the generator, which would be mistaken for a slow node.
+const GENERATOR_BUSY_PERCENT_MAX: f64 = 80.0;
 /// The peak is the best closed-loop goodput with these numbers of requests in flight per connection.
 const PEAK_DEPTHS: [usize; 2] = [1, 16];
 /// Each measurement of the peak takes the overload's duration divided by this.
@@ -98,6 +102,11 @@ async fn overload_new_cluster(
     nodes.stop().await
 }
 
+fn generator_runnable_us() -> Result<u64, CliError> {
+    procfs::thread_runnable_us()
+        .ok_or_else(|| CliError::Other("the kernel does not report scheduler statistics".into()))
+}
+
 struct OverloadRun<'a> {
     args: &'a BenchArgs,
     title: &'a str,
@@ -135,10 +144,15 @@ impl OverloadRun<'_> {
         }
         self.add_metric("peak goodput", peak_per_s, "requests/s", "");
         self.begin("overloaded");
+        let started_at = host::now();
+        let runnable_us_before = generator_runnable_us()?;
         let (load, logouts) = tokio::try_join!(
             traffic.offer(OVERLOAD_FACTOR * peak_per_s, duration),
             traffic.log_out(duration)
         )?;
+        let runnable_us = generator_runnable_us()? - runnable_us_before;
+        let busy_percent = 100.0 * runnable_us as f64 / started_at.elapsed().as_micros() as f64;
+        self.add_metric("load generator busy", busy_percent, "%", &format!("≤ {GENERATOR_BUSY_PERCENT_MAX}"));
         self.nodes.cluster()?.local_cluster()?.ensure_no_node_crashed().await?;
         let offered_factor = self.report_load(&load, peak_per_s * duration.as_secs_f64());
         self.begin("recovering");
@@ -146,11 +160,11 @@ impl OverloadRun<'_> {
         self.nodes.wait_until_idle().await?;
         self.report_memory().await?;
         self.report_logouts(&logouts, traffic.count_ended_sessions().await?)?;
-        if offered_factor < OFFERED_SHARE_MIN * OVERLOAD_FACTOR {
-            self.begin("checking the results");
-            return Err(CliError::Other(format!(
-                "the load generator offered only {offered_factor:.1} times the peak; lower --cpu-limit"
-            )));
+        self.begin("checking the results");
+        if offered_factor < OFFERED_SHARE_MIN * OVERLOAD_FACTOR || busy_percent > GENERATOR_BUSY_PERCENT_MAX {
+            return Err(CliError::Other(
+                "the load generator could not keep up, so the results are invalid; lower --cpu-limit".into(),
+            ));
         }
         Ok(())
     }
