@@ -1,8 +1,8 @@
 //! `sojourn bench`: measures throughput, latency and resource usage, with Valkey or Redis and a bare tonic
 //! echo server as baselines.
 //!
-//! Results are compared with a baseline from the same run, because absolute numbers depend on the machine. [`soak`]
-//! is a separate command that checks a cluster for lost writes under load.
+//! Results are compared with a baseline from the same run, because absolute numbers depend on the machine.
+//! [`soak`] is a separate command that checks a cluster for lost writes under load.
 //!
 //! Start with [`run`]. Each benchmark is a module of `benchmarks`.
 

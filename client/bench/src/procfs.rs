@@ -63,8 +63,8 @@ pub(crate) fn open_socket_count(pid: u32) -> Option<u64> {
     Some(targets.filter(|target| target.to_string_lossy().starts_with("socket:")).count() as u64)
 }
 
-/// Sums the first `field_count` CPU times in `/proc/PID/stat`, in microseconds. `utime`, `stime`, `cutime` and
-/// `cstime` are fields 14 to 17 (see proc(5)).
+/// Sums the first `field_count` CPU times in `/proc/PID/stat`, in microseconds. `utime`, `stime`, `cutime`
+/// and `cstime` are fields 14 to 17 (see proc(5)).
 fn parse_cpu_us(stat: &str, field_count: usize) -> Option<u64> {
     // The process name in field 2 may contain spaces and parentheses, so count fields from its closing
     // parenthesis.

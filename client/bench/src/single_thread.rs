@@ -4,8 +4,8 @@ use sojourn_toolkit::error::CliError;
 
 /// Runs `work` and the tasks that it spawns on the current thread, or stops early on Ctrl-C.
 ///
-/// On the CLI's multi-threaded runtime, a worker thread would poll the sockets and then wake this thread. That
-/// handoff would add to every measured latency, and take CPU time from the servers.
+/// On the CLI's multi-threaded runtime, a worker thread would poll the sockets and then wake this thread.
+/// That handoff would add to every measured latency, and take CPU time from the servers.
 pub(crate) async fn run<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
     let outcome = tokio::task::block_in_place(|| {
         let runtime = tokio::runtime::Builder::new_current_thread()

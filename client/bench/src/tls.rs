@@ -1,5 +1,5 @@
-//! TLS setup for the echo server, raw gRPC channels and Redis connections. It matches the TLS that clients and
-//! nodes use.
+//! TLS setup for the echo server, raw gRPC channels and Redis connections. It matches the TLS that clients
+//! and nodes use.
 
 use std::ffi::OsString;
 use std::net::Ipv4Addr;

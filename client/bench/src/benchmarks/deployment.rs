@@ -157,8 +157,8 @@ impl Deployment {
         self.wait_until_quiet_for(quiet_period).await
     }
 
-    /// Like [`Self::wait_until_idle`], for servers that have only served `command` since they were idle. Reads
-    /// defer no work, so they need no quiet period.
+    /// Like [`Self::wait_until_idle`], for servers that have only served `command` since they were idle.
+    /// Reads defer no work, so they need no quiet period.
     pub(super) async fn wait_until_idle_after(&self, command: SessionCommand) -> Result<Usage, CliError> {
         match command {
             SessionCommand::Get => self.wait_until_quiet_for(Duration::ZERO).await,

@@ -134,7 +134,8 @@ impl Comparison<'_> {
                 control_cost = Some(self.measure_cost(peer, &control_name, case, PEER_REPLICA_COUNT).await?);
             }
             let peer_cost = self.measure_cost(peer, &name, case, 0).await?;
-            // Sojourn goes last. Its long quiet period also gives the peer's allocator time to release memory.
+            // Sojourn goes last. Its long quiet period also gives the peer's allocator time to release
+            // memory.
             let sojourn_cost = self.measure_cost(sojourn, &name, case, 0).await?;
             self.add_rows(&name, [&sojourn_cost, &peer_cost], case.cpu_goal, case.p99_goal);
             if let Some(control_cost) = &control_cost {

@@ -153,7 +153,8 @@ async fn measure_system(
 }
 
 /// Logs `key_count` sessions in and out on an empty node, twice. The first round also fills the node's
-/// fixed-size buffers, so only the second counts for memory. Disk space changes in steps, so both count for it.
+/// fixed-size buffers, so only the second counts for memory. Disk space changes in steps, so both count for
+/// it.
 async fn measure_ended_keys(
     args: &BenchArgs,
     key_count: u64,

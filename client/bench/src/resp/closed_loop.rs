@@ -21,7 +21,8 @@ pub(crate) struct ClosedLoop {
     pub(crate) connection_count: usize,
     /// The number of requests that a connection sends before it reads their replies.
     pub(crate) pipeline_depth: usize,
-    /// If positive, each pipeline ends with a `WAIT` for this many replicas. `WAIT` does not count as a request.
+    /// If positive, each pipeline ends with a `WAIT` for this many replicas. `WAIT` does not count as a
+    /// request.
     pub(crate) awaited_replica_count: u8,
     /// How long the load runs before latencies are recorded.
     pub(crate) warmup: Duration,

@@ -35,8 +35,8 @@ const CONNECTION_CLOSED: &str = "connection closed";
 /// What happens to the requests that a server is too slow for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Backlog {
-    /// They wait, and the run waits for their replies. Latency counts from the scheduled time, so a stall cannot
-    /// hide itself (coordinated omission).
+    /// They wait, and the run waits for their replies. Latency counts from the scheduled time, so a stall
+    /// cannot hide itself (coordinated omission).
     Queued,
     /// They are dropped while their socket is full, and the run ends on time. Requests are sent in batches to
     /// save CPU time, and latency counts from there.

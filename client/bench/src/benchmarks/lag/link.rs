@@ -1,8 +1,8 @@
 //! A network link that delays and drops IP packets, so that the kernel's TCP has to recover from real loss.
 //!
-//! [`FAR_HOST`] is routed to a TUN device. The link reads each packet from it, swaps the source and destination
-//! addresses, and writes it back later. A connection to a port of `FAR_HOST` therefore reaches the same port on
-//! 127.0.0.1, and both of its directions cross the link.
+//! [`FAR_HOST`] is routed to a TUN device. The link reads each packet from it, swaps the source and
+//! destination addresses, and writes it back later. A connection to a port of `FAR_HOST` therefore reaches
+//! the same port on 127.0.0.1, and both of its directions cross the link.
 
 use std::cell::Cell;
 use std::collections::VecDeque;

@@ -109,8 +109,8 @@ impl Cgroup {
 pub(super) struct NodeCgroups {
     /// The cgroup in which this process started.
     parent: Cgroup,
-    /// The child to which this process has moved. In cgroup v2, a cgroup whose children have controllers cannot
-    /// contain processes.
+    /// The child to which this process has moved. In cgroup v2, a cgroup whose children have controllers
+    /// cannot contain processes.
     own_child: Option<Cgroup>,
     /// The controllers that this process has enabled for the parent's children.
     enabled_controllers: Vec<&'static str>,
