@@ -117,9 +117,6 @@ pub(super) struct PartitionOwnershipState {
     /// in-flight writes finish.
     pub(super) owners_and_leases: RwLock<PartitionOwnershipView>,
     pub(super) view_change_notifier: Notify,
-    /// Wakes the requests that wait for this node's writes to reach the region's other replicas, whenever an
-    /// acknowledgment may have arrived.
-    pub(super) write_ack_notifier: Notify,
     /// Notified when a request is waiting for its write to reach the region's other replicas. The write is
     /// then sent immediately, instead of waiting to be batched.
     pub(super) replicate_now_notifier: Notify,

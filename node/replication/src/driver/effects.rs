@@ -37,7 +37,7 @@ impl ReplicationContext {
             let may_change_connectivity =
                 matches!(event, Connected { .. } | Disconnected { .. } | Tick | Topology(_));
             let mut state = self.state.lock();
-            let ReplicationDriverState { core, rng, .. } = &mut *state;
+            let ReplicationDriverState { core, rng, ack_waiters, .. } = &mut *state;
             let scheduled_wake_at = core.next_tick_at();
             let effects = core.handle_event(event, now, &*self.local_replica, rng);
             if core.next_tick_at() < scheduled_wake_at {
@@ -49,6 +49,9 @@ impl ReplicationContext {
                     core.topology(),
                     is_new_topology,
                 );
+            }
+            if may_confirm {
+                ack_waiters.wake_unblocked(core, now.monotonic);
             }
             if may_change_connectivity {
                 let connectivity = core.region_connectivity(now.monotonic);
@@ -66,9 +69,6 @@ impl ReplicationContext {
             }
         }
         self.peer_progress_notifier.notify_waiters();
-        if may_confirm {
-            self.partition_ownership.write_ack_notifier.notify_waiters();
-        }
         for work in async_effects {
             self.spawn_effect(work);
         }

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
 use super::Replication;
-use super::request_stream::{BatchingStream, StreamingRpc};
+use super::request_stream::{StreamingRpc, batch_into_messages};
 use crate::forward::ForwardError;
 
 /// A marker type for the `Forward` RPC, which forwards gRPC clients' requests to another node.
@@ -38,7 +38,7 @@ impl StreamingRpc for ForwardRpc {
         mut client: ReplicationServiceClient<Channel>,
         queue: mpsc::UnboundedReceiver<PipelineCall>,
     ) -> BoxFuture<'static, Result<Response<Streaming<PipelineResponse>>, Status>> {
-        let messages = BatchingStream { queue, build_message: |calls| PipelineRequest { calls } };
+        let messages = batch_into_messages(queue, |calls| PipelineRequest { calls });
         Box::pin(async move { client.forward(messages).await })
     }
 }

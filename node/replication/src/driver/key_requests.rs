@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
-use super::request_stream::{BatchingStream, StreamingRpc};
+use super::request_stream::{StreamingRpc, batch_into_messages};
 use super::{Replication, ReplicationContext};
 use crate::forward::ForwardError;
 
@@ -44,7 +44,7 @@ impl StreamingRpc for RedisKeysRpc {
         mut client: ReplicationServiceClient<Channel>,
         queue: mpsc::UnboundedReceiver<pb::KeyRequest>,
     ) -> BoxFuture<'static, Result<Response<Streaming<pb::KeyResponses>>, Status>> {
-        let messages = BatchingStream { queue, build_message: |requests| pb::KeyRequests { requests } };
+        let messages = batch_into_messages(queue, |requests| pb::KeyRequests { requests });
         Box::pin(async move { client.keys(messages).await })
     }
 }
@@ -102,6 +102,6 @@ impl ReplicationContext {
                 }
             }
         });
-        Ok(BatchingStream { queue, build_message: |responses| Ok(pb::KeyResponses { responses }) }.boxed())
+        Ok(batch_into_messages(queue, |responses| Ok(pb::KeyResponses { responses })).boxed())
     }
 }

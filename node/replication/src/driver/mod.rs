@@ -1,5 +1,6 @@
 //! Runs the pure replication core, and performs its I/O: links, timers, log reads and transfers.
 
+mod ack_waiters;
 mod broadcasting;
 mod confirmations;
 mod dial;
@@ -57,6 +58,7 @@ pub use {
 #[doc(hidden)]
 pub use self::hello::{caller, hello};
 
+use self::ack_waiters::AckWaiters;
 use self::forwarding::ForwardRpc;
 use self::key_requests::{RedisKeyRequestHandler, RedisKeysRpc};
 use self::outgoing::PeerSendQueueItem;
@@ -113,6 +115,7 @@ pub(crate) struct ReplicationContext {
 pub(crate) struct ReplicationDriverState {
     pub(crate) core: ReplicationCore,
     rng: StdRng,
+    ack_waiters: AckWaiters,
     links: BTreeMap<ReplicaId, OpenLink>,
     last_assigned_link_id: u64,
     /// Whether each peer runs a release that is too old to version Redis keys across a delete and
@@ -159,6 +162,7 @@ impl Replication {
         let state = ReplicationDriverState {
             core,
             rng,
+            ack_waiters: AckWaiters::default(),
             links: BTreeMap::new(),
             last_assigned_link_id: 0,
             peer_lacks_redis_key_generations: BTreeMap::new(),

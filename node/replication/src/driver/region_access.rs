@@ -8,6 +8,7 @@ use sojourn_model::session::{Key, Partition, ReplicaId};
 use tokio::sync::futures::Notified;
 
 use super::Replication;
+use super::ack_waiters::AwaitedWrite;
 use crate::core::{Event, FailoverStatus};
 use crate::region::{LEASE_RENEWAL_LEAD_TIME, PartitionOwnershipView};
 
@@ -62,29 +63,32 @@ impl Replication {
     pub async fn wait_until_visible_in_region(&self, writes: &[(Partition, u64)]) -> bool {
         let shared = &self.context;
         let written_at = shared.env.clock.monotonic();
+        let mut now = written_at;
         let mut remaining = writes;
         let mut is_replicated = true;
         loop {
-            // Create the notification before checking, so that no acknowledgment is missed in between.
-            let confirmed = shared.partition_ownership.write_ack_notifier.notified();
-            let now = shared.env.clock.monotonic();
-            let until = {
-                let state = shared.state.lock();
+            // Check and register under one lock, so that no acknowledgment is missed in between.
+            let (deadline, unblocked) = {
+                let mut state = shared.state.lock();
                 loop {
-                    let Some(((partition, seq), rest)) = remaining.split_first() else {
+                    // Start with the newest write. It is usually confirmed last, so one wait covers them all.
+                    let Some((&(partition, seq), rest)) = remaining.split_last() else {
                         return is_replicated;
                     };
-                    let awaiting = state.core.write_ack_status(*partition, *seq, written_at, now);
-                    if awaiting.replication_wait_deadline > now {
-                        break awaiting.replication_wait_deadline;
+                    let status = state.core.write_ack_status(partition, seq, written_at, now);
+                    let deadline = status.replication_wait_deadline;
+                    if deadline > now {
+                        let write = AwaitedWrite { partition, seq, written_at, deadline };
+                        break (deadline, state.ack_waiters.register(write));
                     }
-                    is_replicated &= awaiting.is_replicated;
+                    is_replicated &= status.is_replicated;
                     remaining = rest;
                 }
             };
             shared.partition_ownership.replicate_now_notifier.notify_one();
             // The next iteration checks again, whether an acknowledgment arrived or the wait timed out.
-            let _ = tokio::time::timeout(until - now, confirmed).await;
+            let _ = tokio::time::timeout(deadline - now, unblocked).await;
+            now = shared.env.clock.monotonic();
         }
     }
 

@@ -1,9 +1,7 @@
 //! Multiplexes requests to another node over one gRPC stream, and matches responses to requests by ID.
 
 use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::Stream;
@@ -228,27 +226,27 @@ impl<M: StreamingRpc> RequestStream<M> {
     }
 }
 
-/// A stream that packs the items of a queue into gRPC messages. Each message takes the items that are already
-/// queued, without waiting for more.
-pub(super) struct BatchingStream<T, M> {
-    pub(super) queue: mpsc::UnboundedReceiver<T>,
-    pub(super) build_message: fn(Vec<T>) -> M,
-}
-
-impl<T: prost::Message, M> Stream for BatchingStream<T, M> {
-    type Item = M;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<M>> {
-        let Some(first) = ready!(self.queue.poll_recv(cx)) else { return Poll::Ready(None) };
+/// Returns a stream that packs the items of a queue into gRPC messages.
+///
+/// A message costs both nodes as much as several items do. Before it is built, the tasks that are ready to run
+/// therefore get to add their items. It never waits for a timer, so an idle node sends immediately.
+pub(super) fn batch_into_messages<T: prost::Message + 'static, M: 'static>(
+    queue: mpsc::UnboundedReceiver<T>,
+    build_message: fn(Vec<T>) -> M,
+) -> impl Stream<Item = M> + Send + 'static {
+    futures::stream::unfold(queue, move |mut queue| async move {
+        let first = queue.recv().await?;
+        tokio::task::yield_now().await;
         let mut bytes = first.encoded_len();
-        let mut batch = vec![first];
+        let mut batch = Vec::with_capacity(ITEMS_PER_MESSAGE_MAX.min(queue.len() + 1));
+        batch.push(first);
         while bytes < GRPC_MESSAGE_TARGET_BYTES
             && batch.len() < ITEMS_PER_MESSAGE_MAX
-            && let Ok(next) = self.queue.try_recv()
+            && let Ok(next) = queue.try_recv()
         {
             bytes += next.encoded_len();
             batch.push(next);
         }
-        Poll::Ready(Some((self.build_message)(batch)))
-    }
+        Some((build_message(batch), queue))
+    })
 }

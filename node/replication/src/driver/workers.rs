@@ -81,6 +81,9 @@ impl ReplicationContext {
                 () = self.partition_ownership.replicate_now_notifier.notified() => {}
                 () = tokio::time::sleep(PUSH_BATCHING_DELAY) => {}
             }
+            // The runtime runs a woken task next, which would give each waiting request its own message. Let
+            // the requests that have already arrived commit their writes first.
+            tokio::task::yield_now().await;
         }
     }
 
