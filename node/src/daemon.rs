@@ -9,9 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use clap::{CommandFactory, Parser};
 use sojourn_base::env::Environment;
 use sojourn_base::security::ClusterKey;
-use sojourn_base::telemetry::{
-    LoggingHandle, available_cpu_cores, cache_bytes_for_memory_budget, default_record_cache_bytes,
-};
+use sojourn_base::telemetry::{LoggingHandle, available_cpu_cores};
 use sojourn_config::Config;
 use sojourn_model::tokens::TokenIssuer;
 use sojourn_storage::store::{EncryptedStore, SledStore, Store, check_and_upgrade_format_version};
@@ -20,8 +18,9 @@ use tokio::sync::Notify;
 
 use crate::check::Permissions;
 use crate::file_permissions::{self, PermissionsError};
+use crate::memory_budget::MemoryBudget;
 use crate::recover::recover_from_lost_raft_majority;
-use crate::run::{ProcessContext, run_in_process};
+use crate::run::{ProcessContext, run_with_memory_budget};
 use crate::run_error::RunError;
 use crate::supervisor::SystemdNotifier;
 use crate::systemd_unit::{SystemdUnit, UnitError};
@@ -174,12 +173,7 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         println!("{} is valid", path.display());
         return Ok(());
     }
-    // The setting is a memory target for the whole process (0 means automatic). The engine needs the share
-    // that is available for cached records.
-    config.engine.cache_bytes_max = match config.engine.cache_bytes_max {
-        0 => default_record_cache_bytes(),
-        process_bytes => cache_bytes_for_memory_budget(process_bytes),
-    };
+    let memory_budget = MemoryBudget::divide(&mut config.engine, &mut config.api);
     let env = Environment::real();
     let runtime = build_runtime()?;
     let logs = {
@@ -221,7 +215,7 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         let routes = build_operations_http_router(&config, &process, &env)?;
         let spawn = env.spawn.clone();
         tokio::select! {
-            node_result = run_in_process(&process, config, env, store, shutdown) => node_result,
+            node_result = run_with_memory_budget(&process, Some(memory_budget), config, env, store, shutdown) => node_result,
             served = http_server::serve_http(&address, connections_max, routes, &*spawn), if !address.is_empty() => {
                 let detail = served.err().map_or_else(String::new, |error| error.to_string());
                 Err(RunError::Health(format!("cannot listen on {address} (api.health_listen): {detail}")))

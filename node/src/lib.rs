@@ -19,6 +19,7 @@ mod disk_watch;
 mod file_permissions;
 mod http_port;
 mod http_server;
+mod memory_budget;
 mod old_snapshot;
 mod open_files;
 mod probes;

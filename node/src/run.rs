@@ -30,6 +30,7 @@ use tonic::service::Routes;
 
 use crate::admission::GrpcAdmissionControl;
 use crate::console::{Console, ConsoleDependencies};
+use crate::memory_budget::MemoryBudget;
 use crate::readiness::{spawn_readiness_task, start_sending_health_to_replication};
 use crate::reload::{CredentialReloader, WatchedFileHashes};
 pub use crate::run_error::RunError;
@@ -88,6 +89,18 @@ pub async fn run(
 /// Returns the error that prevented the node from starting, or that stopped it.
 pub async fn run_in_process(
     process: &ProcessContext,
+    config: Config,
+    env: Environment,
+    store: Arc<dyn Store>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), RunError> {
+    run_with_memory_budget(process, None, config, env, store, shutdown).await
+}
+
+/// Runs a node like [`run_in_process`]. Only a node that has the process to itself gets a `memory_budget`.
+pub(crate) async fn run_with_memory_budget(
+    process: &ProcessContext,
+    memory_budget: Option<MemoryBudget>,
     config: Config,
     env: Environment,
     store: Arc<dyn Store>,
@@ -187,6 +200,11 @@ pub async fn run_in_process(
         disk_failed.cancel();
     };
     env.spawn.spawn("run.disk", Box::pin(watch_disk));
+    if let Some(budget) = memory_budget {
+        let stopping = node.stream_shutdown.stopping.clone();
+        let enforce = stopping.run_until_cancelled_owned(budget.enforce(node.engine.clone()));
+        env.spawn.spawn("run.memory", Box::pin(enforce.map(drop)));
+    }
     let mut password_stores = vec![token_clients, console_password];
     password_stores.extend(redis.as_ref().map(|redis| redis.passwords.clone()));
     let reloader = CredentialReloader {

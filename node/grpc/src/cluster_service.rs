@@ -213,7 +213,7 @@ impl ClusterService for ClusterServiceImpl {
             duration_bounds_us: LATENCY_BUCKET_BOUNDS_US.to_vec(),
             ends: Some(handler.encode_expiry_and_logout_counts(&engine_stats)),
             revocations_ages: handler.encode_revocation_lags(),
-            cache_bytes_max: handler.coordinator.engine.config().cache_bytes_max() as u64,
+            cache_bytes_max: handler.coordinator.engine.cache_limit_bytes() as u64,
             cores: handler.cpu_cores,
             disk_key: self.disk_and_id_key_info.disk_key_kind.into(),
             id_key_fingerprints: self.disk_and_id_key_info.session_id_hash_key_fingerprints.clone(),

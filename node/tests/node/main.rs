@@ -25,6 +25,7 @@ mod id_keys;
 mod idle_expiry;
 mod kill;
 mod known_vulnerabilities;
+mod load_shedding;
 mod metrics;
 mod oidc_logout;
 mod redis;

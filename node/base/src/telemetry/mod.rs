@@ -23,7 +23,10 @@ pub use logs::init_logs;
 pub use macros::LogTarget;
 pub use readiness::Readiness;
 pub use redis::{CommandCountBatch, CommandStats, ConnectionCounts, RedisCounters, WriteDiscardReason};
-pub use resources::{available_cpu_cores, cache_bytes_for_memory_budget, default_record_cache_bytes};
+pub use resources::{
+    available_cpu_cores, available_memory_bytes, cache_bytes_for_memory_budget, default_record_cache_bytes,
+    resident_memory_bytes,
+};
 pub use traces::{TraceParent, TraceSampler};
 #[doc(hidden)]
 pub use tracing;

@@ -15,11 +15,25 @@ const SESSION_CACHE_BYTES_MIN: u64 = 64 << 20;
 /// subtracting a fixed overhead. The other half is left for bursts, the page cache and other processes.
 #[must_use]
 pub fn default_record_cache_bytes() -> usize {
+    usize::try_from(cache_bytes_for_total_memory(available_memory_bytes())).unwrap_or(usize::MAX)
+}
+
+/// Returns the machine's memory or the limit of this process's cgroup, whichever is lower, in bytes.
+#[must_use]
+pub fn available_memory_bytes() -> u64 {
     let mut system = System::new();
     system.refresh_memory();
     let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let allowed = cgroup_memory_limit_bytes(&cgroups, Path::new("/sys/fs/cgroup")).unwrap_or(u64::MAX);
-    usize::try_from(cache_bytes_for_total_memory(system.total_memory().min(allowed))).unwrap_or(usize::MAX)
+    system.total_memory().min(allowed)
+}
+
+/// Returns the resident memory of this process in bytes, or `None` on systems without `/proc`.
+#[must_use]
+pub fn resident_memory_bytes() -> Option<usize> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let value = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    value.trim().strip_suffix(" kB")?.parse::<usize>().ok()?.checked_mul(1_024)
 }
 
 /// Returns the lowest memory limit of this process's cgroup and its ancestors, in bytes. `cgroups` is the

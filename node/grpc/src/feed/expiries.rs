@@ -90,7 +90,9 @@ impl RequestHandler {
                     check_record(key, &record.state);
                 }
             }
-            None => self.for_each_record(partition, &mut check_record).await?,
+            None => {
+                self.for_each_record_not_yet_reported(partition, reported_until, &mut check_record).await?
+            }
         }
         // Check the removed sessions last. A record that is removed during the scan then appears in at least
         // one of the two sources.
@@ -107,14 +109,21 @@ impl RequestHandler {
         Ok(scan)
     }
 
-    async fn for_each_record(
+    /// Visits every record whose expiry may come after `reported_until`, and possibly others.
+    async fn for_each_record_not_yet_reported(
         &self,
         partition: Partition,
+        reported_until: ExpiryEventPosition,
         visit: &mut (impl FnMut(Key, &Bytes) + Send),
     ) -> Result<(), EngineError> {
+        let engine = &self.coordinator.engine;
+        // The position's own millisecond may be reported only in part.
+        let expired_by_ms = reported_until.ms.saturating_sub(1);
         let mut after = None;
         loop {
-            let page = self.coordinator.engine.scan(partition, after, RECORDS_PER_SCAN_BATCH).await?;
+            let page = engine
+                .scan_without_cold_tombstones(partition, expired_by_ms, after, RECORDS_PER_SCAN_BATCH)
+                .await?;
             page.iter().for_each(|(key, state)| visit(*key, state));
             match page.last().filter(|_| page.len() == RECORDS_PER_SCAN_BATCH) {
                 Some((last, _)) => after = Some(*last),

@@ -129,7 +129,7 @@ impl Metrics {
             "Memory used by cached records",
             count_to_f64(stats.cache_bytes),
         );
-        let cache_limit = self.handler.coordinator.engine.config().cache_bytes_max() as u64;
+        let cache_limit = self.handler.coordinator.engine.cache_limit_bytes() as u64;
         page.add_gauge(
             "sojourn_cache_limit_bytes",
             "Memory limit for cached records",

@@ -1,12 +1,13 @@
 //! The `Pipeline` RPC, which multiplexes many requests on one stream.
 //!
 //! Each request in a message is attempted synchronously. Requests that must wait run concurrently, up to a
-//! limit. Responses that are ready at the same time are batched into one message.
+//! limit. Responses that are ready at the same time are batched into one message. Under overload, requests that
+//! have waited too long in the `queue` are rejected.
 
 mod encoded;
+mod queue;
 mod service;
 
-use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -15,22 +16,35 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use prost::Message;
-use sojourn_base::transport::{BufferMemoryGuard, StreamMemoryTracker};
+use sojourn_base::status::Reason;
+use sojourn_base::transport::StreamMemoryTracker;
 use sojourn_model::session::{DecodeError, Key};
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_service::access::Caller;
 use sojourn_service::coordinator::{LiveSessionRecord, ReadResult};
 use sojourn_service::service::RequestSource;
+use tokio::time::Sleep;
 use tonic::Status;
 use tracing::Instrument;
 
+use self::queue::{DequeuedRequest, RequestQueue};
 use super::convert;
 use super::handler::{FirstAttemptOutcome, RequestHandler};
 use super::status::Failure;
 use super::stream_shutdown::{ShutdownListener, StreamShutdown};
 
 pub(super) use service::PipelinedSessionServer;
+
+/// How long a stream starts requests before other streams get their turn. It bounds how long a client with few
+/// requests, such as a logout, waits behind clients with many.
+const TURN_DURATION: Duration = Duration::from_micros(200);
+
+/// How long finished responses may wait for more responses while the stream has requests queued.
+const RESPONSE_BATCHING_TIME_MAX: Duration = Duration::from_millis(5);
+
+/// How often a stream that holds requests back checks whether it may continue.
+const HELD_REQUEST_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A buffer that collects several responses into one message of a `Pipeline` stream.
 pub(super) trait ResponseBatch: Default + Unpin {
@@ -99,14 +113,16 @@ pub(super) struct PipelineResponseStream<S, R> {
     caller: Caller,
     /// The request stream, or `None` once the client has closed it.
     request_stream: Option<S>,
-    unstarted_requests: VecDeque<pb::PipelineCall>,
+    unstarted_requests: RequestQueue,
+    /// The monotonic time at which the current turn began, or `None` between turns.
+    turn_started_at: Option<Duration>,
+    /// The monotonic time at which the first turn ended that left responses in `response_batch`.
+    responses_held_since: Option<Duration>,
+    held_request_timer: Option<Pin<Box<Sleep>>>,
     in_flight_requests: FuturesUnordered<BoxFuture<'static, pb::PipelineReply>>,
     shutdown_listener: ShutdownListener,
     /// Tracks the memory that the stream's buffered messages use. `None` on streams between nodes.
     pub(super) memory_meter: Option<Arc<StreamMemoryTracker>>,
-    /// Counts the client's latest message toward the stream's memory usage. Each in-flight request from that
-    /// message has a clone of this guard, because any one request keeps the whole message in memory.
-    request_message_memory_guard: Option<Arc<BufferMemoryGuard>>,
     response_batch: R,
 }
 
@@ -123,7 +139,7 @@ where
         requests: S,
         stream_shutdown: &StreamShutdown,
     ) -> Self {
-        let unstarted_requests = VecDeque::new();
+        let unstarted_requests = RequestQueue::default();
         let in_flight_requests = FuturesUnordered::new();
         let shutdown_listener = stream_shutdown.register_stream();
         let response_batch = R::default();
@@ -136,38 +152,60 @@ where
             in_flight_requests,
             shutdown_listener,
             memory_meter: None,
-            request_message_memory_guard: None,
+            turn_started_at: None,
+            responses_held_since: None,
+            held_request_timer: None,
             response_batch,
         }
     }
 
-    /// Refills the queue of unstarted requests from the client's next message, if the queue is empty. Returns
-    /// `true` if the queue already had requests or a message was read.
-    fn read_requests_if_queue_empty(&mut self, cx: &mut Context<'_>) -> Result<bool, Status> {
-        if !self.unstarted_requests.is_empty() {
-            return Ok(true);
-        }
-        self.request_message_memory_guard = None;
-        let Some(requests) = &mut self.request_stream else { return Ok(false) };
-        match requests.poll_next_unpin(cx) {
-            Poll::Ready(Some(message)) => {
-                self.unstarted_requests = message?.calls.into();
-                self.shutdown_listener.reset_idle_timer();
-                Ok(true)
+    /// Queues the messages that have arrived, as far as the queue has room.
+    fn read_requests(&mut self, cx: &mut Context<'_>, now: Duration) -> Result<(), Status> {
+        // Another node's messages have no memory meter to limit them, so they are read one at a time.
+        let requests_max =
+            self.memory_meter.as_ref().map_or(1, |_| self.handler.pipeline_size_and_request_limits().1);
+        while self.unstarted_requests.has_room(requests_max)
+            && let Some(requests) = &mut self.request_stream
+        {
+            match requests.poll_next_unpin(cx) {
+                Poll::Ready(Some(message)) => {
+                    let memory_guard =
+                        self.memory_meter.as_ref().map(|meter| meter.count_last_message_as_buffered());
+                    self.unstarted_requests.push(message?.calls, now, memory_guard);
+                    self.shutdown_listener.reset_idle_timer();
+                }
+                Poll::Ready(None) => self.request_stream = None,
+                Poll::Pending => break,
             }
-            Poll::Ready(None) => {
-                self.request_stream = None;
-                Ok(false)
-            }
-            Poll::Pending => Ok(false),
         }
+        Ok(())
+    }
+
+    /// Returns whether the oldest queued request may start or be rejected now.
+    fn may_take_next_request(&self, in_flight_max: usize, now: Duration) -> bool {
+        let queue = &self.unstarted_requests;
+        if queue.is_empty() || self.in_flight_requests.len() >= in_flight_max {
+            return false;
+        }
+        // While the disk is behind, requests wait in the queue, where they can still be rejected at no cost.
+        self.in_flight_requests.is_empty()
+            || !self.handler.coordinator.engine.has_disk_backlog()
+            || queue.is_oldest_a_logout()
+            || queue.has_oldest_waited_too_long(now)
+    }
+
+    fn take_response_message(&mut self) -> Option<R::Message> {
+        self.responses_held_since = None;
+        self.response_batch.take_message()
     }
 
     /// Starts the next queued request, and returns its response if it completed immediately. Returns `None`
     /// in two cases: the request is still in flight, or it was a read whose response was written directly to
     /// `response_batch`.
-    fn start_next_request(&mut self, cx: &mut Context<'_>) -> Option<pb::PipelineReply> {
-        let pb::PipelineCall { id, timeout_ms, call, traceparent } = self.unstarted_requests.pop_front()?;
+    fn start_next_request(&mut self, cx: &mut Context<'_>, now: Duration) -> Option<pb::PipelineReply> {
+        let DequeuedRequest { request, has_waited_too_long, memory_guard } =
+            self.unstarted_requests.pop(now)?;
+        let pb::PipelineCall { id, timeout_ms, call, traceparent } = request;
         let with_id = move |reply| pb::PipelineReply { id, reply: Some(reply) };
         let Some(mut call) = call else {
             let failure =
@@ -176,6 +214,13 @@ where
         };
         let handler = &self.handler;
         let (method, namespace) = convert::take_method_and_namespace(&mut call);
+        if has_waited_too_long {
+            let failure =
+                Failure::new(Reason::Overloaded, "this node is overloaded; the request was not run");
+            return Some(with_id(convert::error_reply(
+                handler.request_service.record_rejection(method, failure),
+            )));
+        }
         let permit = match handler.request_service.acquire_permit(&self.caller, method, &namespace) {
             Ok(permit) => permit,
             Err(failure) => return Some(with_id(convert::error_reply(failure))),
@@ -193,14 +238,8 @@ where
         let timeout = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms.into()));
         let handler = Arc::clone(handler);
         let permit = permit.into_owned();
-        let retain = |meter: &Arc<StreamMemoryTracker>| {
-            self.request_message_memory_guard
-                .get_or_insert_with(|| Arc::new(meter.count_last_message_as_buffered()))
-                .clone()
-        };
-        let charge = self.memory_meter.as_ref().map(retain);
         let mut running: BoxFuture<'static, pb::PipelineReply> = Box::pin(async move {
-            let _charge = charge;
+            let _memory_guard = memory_guard;
             with_id(handler.finish_request(&permit, pending, timeout).instrument(span).await)
         });
         // Poll once now, so that a request which completes without waiting never enters the in-flight set.
@@ -227,29 +266,52 @@ where
         while this.response_batch.size_bytes() < bytes_max {
             // Most requests complete immediately, so the set is usually empty. Skip it then, because polling
             // it has a cost.
-            let done = if this.in_flight_requests.is_empty() {
-                Poll::Pending
-            } else {
-                this.in_flight_requests.poll_next_unpin(cx)
-            };
-            let reply = match done {
-                Poll::Ready(Some(reply)) => Some(reply),
-                // Stop reading at the in-flight limit, which applies backpressure to the client.
-                _ if this.in_flight_requests.len() >= in_flight_max => break,
-                _ => match this.read_requests_if_queue_empty(cx) {
-                    Err(status) => return Poll::Ready(Some(Err(status))),
-                    Ok(false) => break,
-                    Ok(true) => this.start_next_request(cx),
-                },
-            };
-            if let Some(reply) = reply {
+            if !this.in_flight_requests.is_empty()
+                && let Poll::Ready(Some(reply)) = this.in_flight_requests.poll_next_unpin(cx)
+            {
+                this.response_batch.push(reply);
+                continue;
+            }
+            let now = this.handler.coordinator.env.clock.monotonic();
+            let is_new_turn = this.turn_started_at.is_none();
+            let turn_ends_at = *this.turn_started_at.get_or_insert(now) + TURN_DURATION;
+            if now >= turn_ends_at && !this.unstarted_requests.is_empty() {
+                let held_since = *this.responses_held_since.get_or_insert(now);
+                if now >= held_since + RESPONSE_BATCHING_TIME_MAX
+                    && let Some(message) = this.take_response_message()
+                {
+                    return Poll::Ready(Some(Ok(message)));
+                }
+                this.turn_started_at = None;
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            if (is_new_turn || !this.may_take_next_request(in_flight_max, now))
+                && let Err(status) = this.read_requests(cx, now)
+            {
+                return Poll::Ready(Some(Err(status)));
+            }
+            if !this.may_take_next_request(in_flight_max, now) {
+                this.turn_started_at = None;
+                break;
+            }
+            if let Some(reply) = this.start_next_request(cx, now) {
                 this.response_batch.push(reply);
             }
         }
-        if let Some(message) = this.response_batch.take_message() {
+        if let Some(message) = this.take_response_message() {
             return Poll::Ready(Some(Ok(message)));
         }
-        if !this.unstarted_requests.is_empty() || !this.in_flight_requests.is_empty() {
+        if !this.unstarted_requests.is_empty() {
+            // The disk can catch up while this stream's own requests keep waiting, for example for another region.
+            let timer =
+                this.held_request_timer.insert(Box::pin(tokio::time::sleep(HELD_REQUEST_CHECK_INTERVAL)));
+            if timer.as_mut().poll(cx).is_ready() {
+                cx.waker().wake_by_ref();
+            }
+            return Poll::Pending;
+        }
+        if !this.in_flight_requests.is_empty() {
             return Poll::Pending;
         }
         if this.request_stream.is_none() {

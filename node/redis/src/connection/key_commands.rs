@@ -2,6 +2,7 @@
 //! its own task, so that it does not block the commands behind it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -20,6 +21,10 @@ use crate::commands::{Args, Command, KeyCommand, args_as_byte_slices};
 use crate::error::CommandResult;
 use crate::keyspace::Transaction;
 use crate::protocol::{CommandReader, ProtocolVersion, RawCommand, Reply};
+
+/// How long a connection starts commands before other connections get their turn. It bounds how long a client
+/// with few commands, such as a logout, waits behind clients with many.
+const TURN_DURATION: Duration = Duration::from_micros(200);
 
 /// The connection's next step after it has started a batch of single-key commands.
 pub(super) enum ActionAfterCommandBatch {
@@ -79,6 +84,7 @@ impl Connection {
         self.pipeline.staged_replies.reserve(reader.commands().map(reply_bytes).sum());
         let mut tally = keys.counters().redis().start_command_count_batch();
         let mut started = 0;
+        let mut turn_started_at = None;
         let mut commands = reader.commands();
         let mut is_exhausted = false;
         let mut group = SmallVec::<[BufferedCommand<'_>; PREFETCH_BATCH_SIZE]>::new();
@@ -110,6 +116,13 @@ impl Connection {
                     ActionAfterCommandBatch::YieldToOtherTasks
                 };
             }
+            // Most batches have only one group, and need not read the clock.
+            if !is_exhausted || started > 0 {
+                let now = self.client_context.server_state.env.clock.monotonic();
+                if now >= *turn_started_at.get_or_insert(now) + TURN_DURATION {
+                    break ActionAfterCommandBatch::YieldToOtherTasks;
+                }
+            }
             batch.prefetch_records(
                 group.iter().map(|received| (received.storage_key, received.key_command.access.may_write)),
             );
@@ -133,8 +146,8 @@ impl Connection {
                     request,
                 );
                 started += 1;
-                if !self.pipeline.has_capacity() {
-                    break 'burst ActionAfterCommandBatch::ContinueCommandLoop;
+                if !self.pipeline.has_capacity(keys) {
+                    break 'burst ActionAfterCommandBatch::YieldToOtherTasks;
                 }
             }
         };

@@ -161,7 +161,7 @@ impl Connection {
         let mut eviction = pin!(evicted.cancelled());
         loop {
             let has_commands = !self.is_closing && self.try_parse_commands(&mut reader);
-            if has_commands && self.pipeline.has_capacity() {
+            if has_commands && self.pipeline.has_capacity(&self.client_context.server_state.key_service) {
                 match self.start_command_batch(&mut reader) {
                     ActionAfterCommandBatch::ContinueCommandLoop => {}
                     // Let other connections run their pending commands first, so that all replies are sent
@@ -193,7 +193,8 @@ impl Connection {
                 return;
             }
             self.update_buffer_memory_usage(&reader);
-            let has_room = !self.is_closing && self.pipeline.has_capacity();
+            let has_room =
+                !self.is_closing && self.pipeline.has_capacity(&self.client_context.server_state.key_service);
             if has_commands && has_room {
                 continue;
             }

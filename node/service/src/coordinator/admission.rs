@@ -12,6 +12,17 @@ use super::{AttemptResult, Deadline, RequestCoordinator, RequestedSession, Resum
 /// for one round trip between regions.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 
+/// The number of in-flight slots, beyond `api.calls_max`, that only logouts may use.
+pub(super) const LOGOUT_SLOT_COUNT: u32 = 1_024;
+
+/// Determines whether a request is still admitted when `api.calls_max` requests are in flight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RequestPriority {
+    Normal,
+    /// A rejected logout leaves a session usable, so an overload of other requests must not cause that.
+    Logout,
+}
+
 impl RequestCoordinator {
     /// Runs a request with a deadline, if this node is ready and has a free in-flight slot.
     ///
@@ -22,14 +33,30 @@ impl RequestCoordinator {
         timeout: Option<Duration>,
         handler: impl FnOnce(Deadline) -> Outcome,
     ) -> Result<T, Failure> {
-        let _slot = self.acquire_in_flight_slot()?;
+        self.run_with_priority(RequestPriority::Normal, timeout, handler).await
+    }
+
+    /// Runs a request like [`Self::run_with_in_flight_slot`], but with the given priority.
+    pub(crate) async fn run_with_priority<T, Outcome: Future<Output = Result<T, Failure>>>(
+        &self,
+        priority: RequestPriority,
+        timeout: Option<Duration>,
+        handler: impl FnOnce(Deadline) -> Outcome,
+    ) -> Result<T, Failure> {
+        let _slot = self.acquire_in_flight_slot(priority)?;
         self.run_with_deadline(timeout, handler).await
     }
 
     /// Acquires one of this node's slots for in-flight requests. A graceful shutdown waits until the slot is
     /// released. Fails if the node is not ready or has no free slot.
-    pub(crate) fn acquire_in_flight_slot(&self) -> Result<SemaphorePermit<'_>, Failure> {
-        let slot = self.in_flight_request_permits.try_acquire();
+    pub(crate) fn acquire_in_flight_slot(
+        &self,
+        priority: RequestPriority,
+    ) -> Result<SemaphorePermit<'_>, Failure> {
+        let slot = self.in_flight_request_permits.try_acquire().or_else(|error| match priority {
+            RequestPriority::Logout => self.logout_permits.try_acquire(),
+            RequestPriority::Normal => Err(error),
+        });
         // Shutdown marks the node as not ready and then waits for all slots. Taking the slot before the
         // readiness check ensures that no write is accepted after the final flush to disk.
         self.check_ready()?;
@@ -37,6 +64,11 @@ impl RequestCoordinator {
             let message = "this node has too many requests in flight (api.calls_max)";
             Failure::new(Reason::Overloaded, message)
         })
+    }
+
+    /// Returns the number of requests that have a regular in-flight slot.
+    pub(crate) fn in_flight_request_count(&self) -> usize {
+        self.config.calls_max.saturating_sub(self.in_flight_request_permits.available_permits())
     }
 
     /// Returns the wall-clock time in milliseconds since the Unix epoch. Fails if this node's clock cannot be
@@ -124,6 +156,7 @@ impl RequestCoordinator {
         let slot_count = u32::try_from(self.config.calls_max).unwrap_or(u32::MAX);
         // Acquiring fails only if the semaphore is closed, and it is never closed.
         let _ = self.in_flight_request_permits.acquire_many(slot_count).await;
+        let _ = self.logout_permits.acquire_many(LOGOUT_SLOT_COUNT).await;
     }
 }
 

@@ -165,6 +165,12 @@ impl RequestCoordinator {
         Ok((status, ""))
     }
 
+    /// Returns whether `record` is only partly replicated, so that the rest must be fetched before it is used.
+    pub(crate) fn is_incomplete_record(&self, record: &Bytes) -> bool {
+        SessionView::open(record, &self.decode_limits)
+            .is_ok_and(|view| view.liveness(self.env.clock.wall_ms()) == SessionValidity::Partial)
+    }
+
     /// Returns this replica's record of a Redis key, or empty bytes if there is none. If the record is only
     /// partly replicated, first tries to fetch the rest from other replicas.
     pub(crate) async fn load_key_record(&self, key: Key, deadline: Deadline) -> Result<Bytes, Failure> {
@@ -176,9 +182,7 @@ impl RequestCoordinator {
                 .try_get_encoded_state(&self.engine, key)
                 .map_err(|error| denials.handle_read_error(error))?;
             let state = state.unwrap_or_default();
-            let is_partial =
-                |view: SessionView<'_>| view.liveness(self.env.clock.wall_ms()) == SessionValidity::Partial;
-            if SessionView::open(&state, &self.decode_limits).is_ok_and(is_partial) {
+            if self.is_incomplete_record(&state) {
                 progress
                     .incomplete_record_fetch_result
                     .result_or_must_wait_error(|| WaitReason::IncompleteRecordFetch(requested_session))?;

@@ -51,6 +51,7 @@ use sojourn_storage::engine::Engine;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use admission::RequestPriority;
 pub use attempt::{AttemptError, AttemptResult, WaitReason};
 pub use causal_token::CausalToken;
 pub use commit::ResolvedWriteOptions;
@@ -151,6 +152,8 @@ pub struct RequestCoordinator {
     pub readiness: Arc<Readiness>,
     /// One permit per in-flight request, up to `api.calls_max`.
     in_flight_request_permits: Semaphore,
+    /// The permits that logouts use once `in_flight_request_permits` has none left.
+    logout_permits: Semaphore,
     /// The number of partitions in the cluster.
     pub partition_count: u32,
     principals_and_policies: PrincipalAndPolicyReader,
@@ -188,6 +191,7 @@ impl RequestCoordinator {
             router: Router::new(parts.membership, parts.replica, parts.region),
             env: parts.env,
             in_flight_request_permits: Semaphore::new(parts.config.calls_max),
+            logout_permits: Semaphore::new(admission::LOGOUT_SLOT_COUNT as usize),
             config: parts.config,
             session_limits: parts.limits,
             decode_limits: DecodeLimits::default(),

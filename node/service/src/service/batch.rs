@@ -48,7 +48,7 @@ impl SessionRequestService {
         let started_at = self.coordinator.env.clock.monotonic();
         let results = match self.choose_admission_mode(batch.source, || false) {
             Ok(admission) => {
-                self.run_with_admission(admission, timeout, |deadline| {
+                self.run_with_admission(permit, admission, timeout, |deadline| {
                     self.run_batch_reads(permit, batch, deadline)
                 })
                 .await

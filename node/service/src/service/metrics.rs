@@ -25,7 +25,7 @@ impl SessionRequestService {
     }
 
     /// Records a request that was rejected before it started, and returns `failure` unchanged.
-    pub(super) fn record_rejection(&self, method: RequestMethod, failure: Failure) -> Failure {
+    pub fn record_rejection(&self, method: RequestMethod, failure: Failure) -> Failure {
         self.record_request_metrics(method, Some(&failure), self.coordinator.env.clock.monotonic());
         failure
     }

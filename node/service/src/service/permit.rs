@@ -8,6 +8,7 @@ use sojourn_base::telemetry::RequestMethod;
 
 use super::SessionRequestService;
 use crate::access::{Caller, Role, role_for_method};
+use crate::coordinator::RequestPriority;
 
 /// Proof that a request in one namespace has passed its client's access control check and rate limit.
 pub struct RequestPermit<'a> {
@@ -92,6 +93,17 @@ impl<'a> RequestPermit<'a> {
 
     pub(super) fn method_name(&self) -> &'static str {
         self.method_name
+    }
+
+    pub(super) fn priority(&self) -> RequestPriority {
+        match self.method_name {
+            "/sojourn.session.v1.SessionService/Revoke"
+            | "/sojourn.directory.v1.DirectoryService/EndSession"
+            | "/sojourn.directory.v1.DirectoryService/EndAllSessions"
+            | "DEL"
+            | "UNLINK" => RequestPriority::Logout,
+            _ => RequestPriority::Normal,
+        }
     }
 
     /// Returns the only namespace that the request may access.

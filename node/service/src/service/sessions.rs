@@ -99,7 +99,7 @@ impl SessionRequestService {
         let is_retry = || self.is_retry_of_applied_write(namespace, &request);
         let response = match self.choose_admission_mode(source, is_retry) {
             Ok(admission) => {
-                self.run_with_admission(admission, timeout, |deadline| {
+                self.run_with_admission(permit, admission, timeout, |deadline| {
                     self.dispatch_request(namespace, &mut request, wait, deadline)
                 })
                 .await
@@ -143,13 +143,14 @@ impl SessionRequestService {
     /// limit on concurrent requests.
     pub(super) async fn run_with_admission<T, Work: Future<Output = Result<T, Failure>>>(
         &self,
+        permit: &RequestPermit<'_>,
         admission: InFlightLimitMode,
         timeout: Option<Duration>,
         work: impl FnOnce(Deadline) -> Work,
     ) -> Result<T, Failure> {
         match admission {
             InFlightLimitMode::CountsTowardLimit => {
-                self.coordinator.run_with_in_flight_slot(timeout, work).await
+                self.coordinator.run_with_priority(permit.priority(), timeout, work).await
             }
             InFlightLimitMode::RetryOfAppliedWrite => self.coordinator.run_with_deadline(timeout, work).await,
         }

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::EngineConfig;
 use super::checkpoint::rollback::DiskRollbackDetector;
 use super::clock::WallClockValidator;
+use super::disk::backlog::DiskBacklog;
 use super::disk::read_queue::DiskReadQueue;
 use super::error::EngineError;
 use super::feeds::commits::CommitRingBuffer;
@@ -67,10 +68,13 @@ pub(super) struct EngineShared {
     pub(super) replica_id: AtomicU16,
     /// The memory used by cached records, in bytes.
     pub(super) cache_bytes: AtomicUsize,
+    /// The limit for `cache_bytes`. It is lower than the configured one while the process is short of memory.
+    pub(super) cache_limit_bytes: AtomicUsize,
     /// The memory used by records that are waiting for a checkpoint, in bytes.
     pub(super) dirty_bytes: AtomicUsize,
     /// The index of the next partition to evict records from, modulo the number of partitions.
     pub(super) next_eviction_partition_index: AtomicUsize,
+    pub(super) disk_backlog: DiskBacklog,
     pub(super) disk_read_queue: Mutex<DiskReadQueue>,
     pub(super) event_counters: EngineMetricCounters,
     pub(super) write_throttle: WriteThrottle,
@@ -120,7 +124,7 @@ impl EngineShared {
         // Request a checkpoint just before writers would have to wait for one. An earlier checkpoint would
         // repeatedly rewrite large sessions that change often. Only the write that crosses the threshold
         // makes the request.
-        let checkpoint_threshold = self.config.dirty_bytes_max() / 16 * 15;
+        let checkpoint_threshold = self.dirty_limit_bytes() / 16 * 15;
         if dirty_before < checkpoint_threshold && dirty_after >= checkpoint_threshold {
             self.checkpoint_request_notify.notify_one();
         }

@@ -188,7 +188,7 @@ impl RedisFastPathContext<'_> {
             return Err(AttemptError::MustWait(RedisSlowPathReason::FlushDbInProgress));
         }
         if self.in_flight_slot.is_none() {
-            self.in_flight_slot = Some(match service.coordinator.acquire_in_flight_slot() {
+            self.in_flight_slot = Some(match service.coordinator.acquire_in_flight_slot(permit.priority()) {
                 Ok(slot) => slot,
                 // The node may have been drained since the batch began. The slow path can still forward.
                 Err(failure) if failure.reason() == Reason::NotReady => {

@@ -45,8 +45,8 @@ impl RedisKeyService {
         {
             return Ok(self.is_data_format_upgraded());
         }
-        self.coordinator
-            .set_cluster_wide_flag(self.data_format_v6_marker_key, DATA_FORMAT_MARKER_NAMESPACE, deadline)
+        let marker_key = self.data_format_v6_marker_key;
+        Box::pin(self.coordinator.set_cluster_wide_flag(marker_key, DATA_FORMAT_MARKER_NAMESPACE, deadline))
             .await?;
         Ok(self.refresh_data_format_upgraded_flag().await)
     }

@@ -157,6 +157,11 @@ impl RedisKeyService {
         self.coordinator.wall_clock_ms_if_node_ready().is_ok()
     }
 
+    /// Returns the number of requests that are waiting on this node, for example for the disk or another node.
+    pub fn in_flight_request_count(&self) -> usize {
+        self.coordinator.in_flight_request_count()
+    }
+
     /// Returns a receiver that is notified when the node becomes ready or stops being ready. It may miss a
     /// jump of the clock, which only [`Self::is_ready`] detects immediately.
     pub fn watch_readiness(&self) -> watch::Receiver<bool> {

@@ -1,4 +1,6 @@
 //! Runs key operations on a partition's owner, both for this node's clients and for other nodes.
+//!
+//! The rare waits are boxed, to keep the future of a plain commit small.
 
 use std::time::Duration;
 
@@ -29,8 +31,14 @@ impl RedisKeyService {
         let PartitionOwnerRequest { namespace, record_keys, operation } = request;
         match operation {
             PartitionOwnerOperation::Read { transaction_id, needs_cross_region_lookup } => {
-                self.serve_read(&namespace, &record_keys, transaction_id, needs_cross_region_lookup, deadline)
-                    .await
+                let read = self.serve_read(
+                    &namespace,
+                    &record_keys,
+                    transaction_id,
+                    needs_cross_region_lookup,
+                    deadline,
+                );
+                Box::pin(read).await
             }
             PartitionOwnerOperation::Commit(commit) => {
                 self.commit_transaction_as_owner(&namespace, &record_keys, commit, deadline).await
@@ -44,10 +52,9 @@ impl RedisKeyService {
                     return Ok(PartitionOwnerResponse::NotOwner);
                 }
                 let after = record_keys.first().copied();
-                Ok(PartitionOwnerResponse::ScanPage(
-                    self.scan_local_partition(&namespace, partition, after, records_max, include_key_names)
-                        .await?,
-                ))
+                let scan =
+                    self.scan_local_partition(&namespace, partition, after, records_max, include_key_names);
+                Ok(PartitionOwnerResponse::ScanPage(Box::pin(scan).await?))
             }
         }
     }
@@ -176,8 +183,12 @@ impl RedisKeyService {
             let Ok(was_held) = self.key_locks.try_acquire(*key, transaction_id, ownership_term) else {
                 return Ok(PartitionOwnerResponse::Conflict);
             };
-            let record =
-                self.coordinator.engine.read(*key).await?.map(|record| record.state).unwrap_or_default();
+            let engine = &self.coordinator.engine;
+            let record = match engine.try_read_record_from_cache(*key) {
+                Some(cached) => cached,
+                None => Box::pin(engine.read(*key)).await?.map(|record| record.state),
+            };
+            let record = record.unwrap_or_default();
             // One request of a multi-request commit skips the version check if it still holds its lock. Only
             // a replicated entry can have changed the record, and that counts as a concurrent write.
             if !(is_part_of_multi_request_commit && was_held)
@@ -216,7 +227,7 @@ impl RedisKeyService {
             keys.iter().for_each(|key| self.make_reply_wait_for_last_write(*key, &mut unacknowledged));
         }
         for (key, auth) in ended_logins {
-            self.coordinator.remove_key_from_session_list(namespace, key, &auth, deadline).await;
+            Box::pin(self.coordinator.remove_key_from_session_list(namespace, key, &auth, deadline)).await;
         }
         // The writes are applied, so other transactions need not wait for the acknowledgments.
         drop(lock_guard);
@@ -263,16 +274,21 @@ impl RedisKeyService {
                         auth.clone_from(same_login);
                     }
                     _ => {
-                        coordinator
-                            .add_redis_key_to_user_sessions(namespace, key, deadline_ms, auth, deadline)
-                            .await?
+                        let add = coordinator.add_redis_key_to_user_sessions(
+                            namespace,
+                            key,
+                            deadline_ms,
+                            auth,
+                            deadline,
+                        );
+                        Box::pin(add).await?
                     }
                 }
                 Ok(previous_login.filter(|previous_login| previous_login.principal != auth.principal))
             }
             (None, RedisKeyAction::Update, Some(view), Some(previous_login)) => {
-                coordinator
-                    .keep_redis_key_in_user_session_list(key, view, &previous_login.principal, deadline)
+                let principal = &previous_login.principal;
+                Box::pin(coordinator.keep_redis_key_in_user_session_list(key, view, principal, deadline))
                     .await?;
                 Ok(None)
             }
@@ -292,8 +308,11 @@ impl RedisKeyService {
     ) -> Result<Option<PartitionOwnerResponse>, Failure> {
         let engine = &self.coordinator.engine;
         let mut applied_count = 0;
+        let mut would_block = false;
         while let Some((next_key, command)) = commands.get(applied_count) {
-            engine.prepare_redis_write(*next_key, command).await?;
+            if std::mem::take(&mut would_block) {
+                Box::pin(engine.prepare_redis_write(*next_key, command)).await?;
+            }
             let region = self.wait_for_leases(&[engine.partition_for_key(next_key)], true).await;
             // The version check is valid only for the term in which it was made.
             let Some(region) = region.filter(|region| region.ownership_term() == ownership_term) else {
@@ -312,7 +331,10 @@ impl RedisKeyService {
             {
                 match self.apply_write(*key, command, policy, unacknowledged)? {
                     KeyWriteOutcome::Written => {}
-                    KeyWriteOutcome::WouldBlock => break,
+                    KeyWriteOutcome::WouldBlock => {
+                        would_block = true;
+                        break;
+                    }
                     KeyWriteOutcome::KeyDeletedOrRecreated
                         if applied_count == 0 && !is_multi_request_commit =>
                     {

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sojourn_model::command::RedisKeyWrite;
+use sojourn_model::command::{RedisKeyAction, RedisKeyWrite};
 use sojourn_model::session::{Key, Partition};
 
 use super::ScanResult;
+use crate::coordinator::RequestPriority;
 
 /// A request to a partition's owner, the replica that commits the partition's Redis writes in its region. All
 /// keys in the request have the same owner.
@@ -37,6 +38,17 @@ pub(super) enum PartitionOwnerOperation {
         records_max: usize,
         include_key_names: bool,
     },
+}
+
+impl PartitionOwnerOperation {
+    pub(super) fn priority(&self) -> RequestPriority {
+        let is_delete =
+            |(_, write): &(usize, RedisKeyWrite)| matches!(write.action, RedisKeyAction::Delete { .. });
+        match self {
+            Self::Commit(commit) if commit.writes.iter().any(is_delete) => RequestPriority::Logout,
+            _ => RequestPriority::Normal,
+        }
+    }
 }
 
 /// The writes that a transaction sends to one partition owner, with the record versions that the writes are

@@ -76,7 +76,9 @@ impl RedisKeyService {
         deadline: Deadline,
     ) -> Result<PartitionOwnerResponse, Failure> {
         let replica = match node {
-            PartitionOwner::ThisNode => return self.serve_as_partition_owner(request, deadline).await,
+            PartitionOwner::ThisNode => {
+                return Box::pin(self.serve_as_partition_owner(request, deadline)).await;
+            }
             PartitionOwner::Unowned => return Ok(PartitionOwnerResponse::NotOwner),
             PartitionOwner::PeerOnOlderRelease(replica) => {
                 return Box::pin(self.send_to_node_on_older_release(replica, request, ids, deadline)).await;

@@ -172,7 +172,10 @@ impl RedisKeyService {
         let mut name_bytes = 0;
         while remaining > 0 {
             let page_size = remaining.min(RECORDS_PER_SCAN_PAGE);
-            let page = coordinator.engine.scan(partition, scanned.next_cursor, page_size).await?;
+            let page = coordinator
+                .engine
+                .scan_without_cold_tombstones(partition, u64::MAX, scanned.next_cursor, page_size)
+                .await?;
             let now_ms = coordinator.engine.trusted_wall_ms()?;
             for (key, record) in &page {
                 scanned.examined_record_count += 1;

@@ -4,6 +4,9 @@
 //! commands. A single-key write first runs optimistically against the local replica, and is committed if the
 //! owner has the same version. Multi-key requests and retries after a conflict first lock their keys at the
 //! owners (two-phase locking), which makes them atomic across the region.
+//!
+//! Most writes in a replicated region take this path, because another node owns their key. Their future is
+//! copied several times before it runs, so the rare waits are boxed to keep it small.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -109,7 +112,7 @@ impl RedisKeyService {
                 transaction.add_keys(names)?;
                 transaction.run_until_committed(permit, access, handler).await
             };
-            self.coordinator.run_with_in_flight_slot(None, transact).await
+            self.coordinator.run_with_priority(permit.priority(), None, transact).await
         };
         let result = execute.await;
         let counters = &self.coordinator.counters;
@@ -129,6 +132,30 @@ impl RedisKeyService {
 
     /// Reads a key's record from an up-to-date replica. Returns empty bytes if there is none.
     pub(super) async fn read_record(
+        &self,
+        namespace: &Arc<str>,
+        key: Key,
+        needs_cross_region_lookup: bool,
+        deadline: Deadline,
+    ) -> Result<Bytes, Failure> {
+        if !needs_cross_region_lookup && let Some(record) = self.try_read_record_locally(key) {
+            return Ok(record);
+        }
+        Box::pin(self.read_record_with_waits(namespace, key, needs_cross_region_lookup, deadline)).await
+    }
+
+    /// Returns a key's record if this node has a read lease for it, and has all of it in memory.
+    fn try_read_record_locally(&self, key: Key) -> Option<Bytes> {
+        let partition = self.coordinator.engine.partition_for_key(&key);
+        let now = self.monotonic_now();
+        if !self.replication.partition_owners_and_leases(now).may_read_locally(partition, now) {
+            return None;
+        }
+        let record = self.coordinator.engine.try_read_record_from_cache(key)?.unwrap_or_default();
+        (!self.coordinator.is_incomplete_record(&record)).then_some(record)
+    }
+
+    async fn read_record_with_waits(
         &self,
         namespace: &Arc<str>,
         key: Key,
@@ -272,39 +299,41 @@ impl Transaction<'_> {
         attempt: usize,
     ) -> Result<Option<Duration>, Failure> {
         let service = self.service;
+        let now = service.monotonic_now();
         let mut can_read_locally = true;
         for slot in &mut self.key_states {
             let partition = service.coordinator.engine.partition_for_key(&slot.record_key);
             slot.owner = service.partition_owner(partition, attempt);
-            can_read_locally &= service
-                .replication
-                .partition_owners_and_leases(service.monotonic_now())
-                .may_read_locally(partition, service.monotonic_now());
+            can_read_locally &=
+                service.replication.partition_owners_and_leases(now).may_read_locally(partition, now);
         }
         let takes_locks =
             access.needs_locks || self.key_states.len() > 1 || access.may_write && !can_read_locally;
         // Clear the flag, so that retries do not repeat the lookup.
         let lookup_requested = std::mem::take(&mut access.needs_cross_region_lookup);
         let needs_lookup = lookup_requested && service.may_read_need_other_replicas(&self.namespace).await?;
-        if !takes_locks || needs_lookup {
-            // With locks, the records are read again below, where they count against the memory budget.
-            let keep = |record| if takes_locks { Bytes::new() } else { record };
-            let read = |slot: &TransactionKeyState| {
-                service
-                    .read_record(&self.namespace, slot.record_key, lookup_requested, self.deadline)
-                    .map_ok(keep)
-            };
-            // Without locks there is at most one key, so overwriting `records` for each chunk loses nothing.
-            let mut records = Vec::new();
-            for slots in self.key_states.chunks(256) {
-                records = try_join_all(slots.iter().map(read)).await?;
+        if !takes_locks {
+            // Without locks there is at most one key.
+            for slot in &mut self.key_states {
+                slot.encoded_record = service
+                    .read_record(&self.namespace, slot.record_key, needs_lookup, self.deadline)
+                    .await?;
             }
-            if !takes_locks {
-                self.key_states
-                    .iter_mut()
-                    .zip(records)
-                    .for_each(|(slot, record)| slot.encoded_record = record);
-                return Ok(Some(service.monotonic_now()));
+            return Ok(Some(now));
+        }
+        Box::pin(self.lock_and_read_keys(needs_lookup)).await
+    }
+
+    /// Locks and reads all keys at their owners, and returns like [`Self::read_and_lock_keys`].
+    async fn lock_and_read_keys(&mut self, needs_lookup: bool) -> Result<Option<Duration>, Failure> {
+        let service = self.service;
+        if needs_lookup {
+            // The records are read again below, where they count against the memory budget.
+            let look_up = |slot: &TransactionKeyState| {
+                service.read_record(&self.namespace, slot.record_key, true, self.deadline).map_ok(drop)
+            };
+            for slots in self.key_states.chunks(256) {
+                try_join_all(slots.iter().map(look_up)).await?;
             }
         }
         let locked_at = service.monotonic_now();
@@ -445,9 +474,14 @@ impl Transaction<'_> {
         for index in unresolved {
             let slot = &mut self.key_states[index];
             let can_reuse_base = generations_enabled || !access.may_write;
-            self.service
-                .resolve_old_format_record(&self.namespace, slot, policy, can_reuse_base, self.deadline)
-                .await?;
+            let resolve = self.service.resolve_old_format_record(
+                &self.namespace,
+                slot,
+                policy,
+                can_reuse_base,
+                self.deadline,
+            );
+            Box::pin(resolve).await?;
         }
         Ok(true)
     }

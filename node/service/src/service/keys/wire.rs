@@ -31,7 +31,7 @@ impl RedisKeyRequestHandler for RedisKeyService {
                 let request = decode_request(request).ok_or_else(malformed_message_error)?;
                 // A graceful shutdown waits for accepted requests, and leaves new ones to the next owner.
                 // Aborts are always accepted, because they only release locks.
-                let _in_flight = match self.coordinator.acquire_in_flight_slot() {
+                let _in_flight = match self.coordinator.acquire_in_flight_slot(request.operation.priority()) {
                     Ok(in_flight) => Some(in_flight),
                     Err(_) if matches!(request.operation, PartitionOwnerOperation::Abort { .. }) => None,
                     Err(_) => return Ok(PartitionOwnerResponse::NotOwner),

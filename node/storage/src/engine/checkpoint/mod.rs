@@ -101,15 +101,16 @@ impl EngineShared {
                 self.log.wait_until_synced(block).await?;
             }
             for (partition, cell, snapshot) in group {
-                let deltas = self
+                let written = self
                     .run_store_operation(move |shared| shared.write_partition_snapshot(partition, snapshot))
                     .await?;
                 assert!(
-                    deltas.has_passed_self_check,
+                    written.has_passed_self_check,
                     "a record merged with its delta differs from the session"
                 );
                 self.with_partition_lock(cell, |state| {
-                    state.finish_checkpoint(deltas.changed_fields_by_record_key)
+                    state.finish_checkpoint(written.changed_fields_by_record_key);
+                    state.evict_stored_tombstones(written.tombstones);
                 });
                 self.checkpoint_progress_notify.notify_waiters();
                 written_cells.push(cell);

@@ -16,6 +16,7 @@ use super::metadata_rebuild::rebuild_partition_metadata;
 use super::rollback::{DiskHighWaterMark, DiskRollbackDetector, take_rollback_marker};
 use super::stored_log::StoredLogSummary;
 use crate::engine::clock::WallClockValidator;
+use crate::engine::disk::backlog::DiskBacklog;
 use crate::engine::disk::salvage;
 use crate::engine::error::EngineError;
 use crate::engine::feeds::commits::CommitRingBuffer;
@@ -95,8 +96,10 @@ impl Engine {
             incarnation,
             replica_id: AtomicU16::new(0),
             cache_bytes: AtomicUsize::new(0),
+            cache_limit_bytes: AtomicUsize::new(config.cache_bytes_max()),
             dirty_bytes: AtomicUsize::new(0),
             next_eviction_partition_index: AtomicUsize::new(0),
+            disk_backlog: DiskBacklog::default(),
             disk_read_queue: Mutex::default(),
             event_counters: EngineMetricCounters::default(),
             write_throttle: WriteThrottle::default(),

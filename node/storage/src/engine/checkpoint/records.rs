@@ -5,14 +5,15 @@ use sojourn_model::session::codec::excerpt;
 use sojourn_model::session::{Key, Partition, Session};
 
 use crate::engine::partition::deltas::{ChangedRecordParts, FieldNames, RecordDeltaState};
-use crate::engine::partition::{CheckpointSnapshot, DirtyRecord};
+use crate::engine::partition::{CheckpointSnapshot, DirtyRecord, Tombstone};
 use crate::engine::shared::EngineShared;
 use crate::store::keys::{PartitionKey, RecordKey, StoreKey};
 use crate::store::{Batch, StoreError, Tree};
 
-/// The records for which a checkpoint wrote only the changed fields (a delta) instead of the whole record.
-pub(super) struct RecordsCheckpointedAsDeltas {
-    /// The key of each record, and the names of the changed fields that were written for it.
+/// What a checkpoint has written for one partition.
+pub(super) struct WrittenPartition {
+    pub(super) tombstones: Vec<(Key, Tombstone)>,
+    /// The records for which only the changed fields (a delta) were written, with the names of those fields.
     pub(super) changed_fields_by_record_key: Vec<(Key, FieldNames)>,
     /// The result of a self-check: whether merging each delta into the full record on disk gives the current
     /// record. Always `true` if the `verify_excerpts` test setting is off.
@@ -20,18 +21,20 @@ pub(super) struct RecordsCheckpointedAsDeltas {
 }
 
 impl EngineShared {
-    /// Writes a partition's changed records and metadata to the store in one batch. Returns the records for
-    /// which only the changed fields (a delta) were written. Blocks on disk I/O.
+    /// Writes a partition's changed records and metadata to the store in one batch. Blocks on disk I/O.
     pub(super) fn write_partition_snapshot(
         &self,
         partition: Partition,
         snapshot: CheckpointSnapshot,
-    ) -> Result<RecordsCheckpointedAsDeltas, StoreError> {
+    ) -> Result<WrittenPartition, StoreError> {
         let mut batch = Batch::default();
         let mut changed_fields_by_record_key = Vec::new();
+        let mut tombstones = Vec::new();
         let mut has_passed_self_check = true;
         for DirtyRecord { key, encoded_record, delta_state } in snapshot.dirty_records {
             let store_key = RecordKey { partition, key }.encode();
+            let tombstone = encoded_record.as_ref().and_then(|record| self.as_tombstone(key, record));
+            tombstones.extend(tombstone.map(|tombstone| (key, tombstone)));
             let delta = encoded_record
                 .as_ref()
                 .zip(delta_state.as_ref())
@@ -55,7 +58,7 @@ impl EngineShared {
         }
         batch.put(Tree::Partitions, PartitionKey(partition).encode(), snapshot.encoded_metadata);
         self.store.apply(batch)?;
-        Ok(RecordsCheckpointedAsDeltas { changed_fields_by_record_key, has_passed_self_check })
+        Ok(WrittenPartition { tombstones, changed_fields_by_record_key, has_passed_self_check })
     }
 
     /// Returns whether merging the changed fields in `delta` into the record that is stored at `store_key`

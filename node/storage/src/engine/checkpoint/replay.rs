@@ -6,7 +6,7 @@ use sojourn_model::session::Session;
 use crate::engine::disk::corrupt_record_error;
 use crate::engine::error::EngineError;
 use crate::engine::log::{LogEntry, read_block};
-use crate::engine::partition::{CacheLookup, LoadedRecord, PartitionState};
+use crate::engine::partition::{CacheLookup, PartitionState};
 use crate::engine::remote::merge::{MergeOutcome, PendingRecordChange};
 use crate::engine::shared::{EngineShared, SharedPartitionState};
 use crate::store::StoreError;
@@ -96,11 +96,7 @@ impl EngineShared {
                 CacheLookup::Absent | CacheLookup::LostAwaitingRepair => return Ok(None),
                 CacheLookup::CacheMiss { evictions_before_disk_read } => {
                     let read_outcome = self.read_stored_record(entry.key)?;
-                    loaded = Some(LoadedRecord {
-                        key: entry.key,
-                        read_outcome,
-                        eviction_count_before_read: evictions_before_disk_read,
-                    });
+                    loaded = Some(self.to_loaded_record(entry.key, read_outcome, evictions_before_disk_read));
                 }
             }
         }

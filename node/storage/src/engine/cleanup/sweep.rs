@@ -11,6 +11,7 @@ use crate::engine::error::EngineError;
 use crate::engine::namespace_usage::{NamespaceUsage, UsageByNamespace, add_usage};
 use crate::engine::partition::deltas::ChangedRecordParts;
 use crate::engine::partition::{CacheLookup, PartitionState};
+use crate::engine::read::ScanScope;
 use crate::engine::shared::{EngineShared, SharedPartitionState};
 
 /// The action that the periodic expiry scan (the sweep) takes for a record.
@@ -29,8 +30,8 @@ const RECORDS_PER_PAGE: usize = 256;
 
 impl EngineShared {
     /// Scans a partition and deletes its expired records. Sessions that appear idle are only queued, because
-    /// another replica may have seen a more recent use. Also recounts the namespace usage, and rebuilds the
-    /// Bloom filter of stored keys.
+    /// another replica may have seen a more recent use. Also evicts unused tombstones, recounts the
+    /// namespace usage, and rebuilds the Bloom filter of stored keys.
     ///
     /// Deadlines are compared with `scheduled_start_ms`. That time is the same on all replicas, so they all
     /// delete the same records.
@@ -44,7 +45,7 @@ impl EngineShared {
         let mut live_usage = UsageByNamespace::new();
         self.with_partition_lock(cell, PartitionState::begin_key_filter_rebuild);
         loop {
-            let page = self.scan_records(partition, after, RECORDS_PER_PAGE).await?;
+            let page = self.scan_records(partition, ScanScope::AllRecords, after, RECORDS_PER_PAGE).await?;
             self.with_partition_lock(cell, |state| state.add_records_to_key_filters(&page));
             let Some(now_ms) = self.wall_ms_if_safe_for_deletion() else { return Ok(()) };
             let now_ms = now_ms.min(scheduled_start_ms);
@@ -53,7 +54,9 @@ impl EngineShared {
                 match self.choose_sweep_action(&view, now_ms) {
                     SweepAction::DeleteRecord => self.remove_expired_record(cell, *key, now_ms).await?,
                     SweepAction::CheckIdleTimeoutWithPeers => self.idle_session_queue.push(*key),
-                    SweepAction::KeepRecord if view.has_ended() => {}
+                    SweepAction::KeepRecord if view.has_ended() => {
+                        self.with_partition_lock(cell, |state| state.evict_tombstone_if_unused(key));
+                    }
                     SweepAction::KeepRecord => {
                         let session_usage = NamespaceUsage { sessions: 1, bytes: state.len() as u64 };
                         add_usage(&mut live_usage, view.namespace(), session_usage);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use sojourn_model::session::Partition;
 
 use crate::engine::error::EngineError;
+use crate::engine::read::ScanScope;
 use crate::engine::shared::{EngineShared, SharedPartitionState};
 
 /// The number of records to read and hash at a time.
@@ -37,9 +38,15 @@ impl EngineShared {
             };
             // Hash the page while holding the lock under which it was assembled. Otherwise, a concurrent
             // change would be counted incorrectly.
-            self.read_record_page(partition, after, RECORDS_PER_PAGE, |state, records, end| {
-                state.advance_digest_rebuild(after, records, *end);
-            })
+            self.read_record_page(
+                partition,
+                ScanScope::AllRecords,
+                after,
+                RECORDS_PER_PAGE,
+                |state, records, end| {
+                    state.advance_digest_rebuild(after, records, *end);
+                },
+            )
             .await?;
         }
     }

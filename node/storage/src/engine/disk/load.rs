@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use sojourn_model::session::{DecodeError, Key, Session};
+use sojourn_model::session::{DecodeError, Key, Partition, Session, SessionView};
 use tokio::sync::oneshot;
 
 use crate::engine::error::EngineError;
 use crate::engine::partition::deltas::RecordDeltaState;
-use crate::engine::partition::{LoadedRecord, StoreReadOutcome};
+use crate::engine::partition::{LoadedRecord, StoreReadOutcome, Tombstone};
 use crate::engine::shared::EngineShared;
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{StoreError, Tree};
@@ -27,13 +27,37 @@ impl EngineShared {
         eviction_count_before_read: u64,
     ) -> Result<LoadedRecord, EngineError> {
         self.event_counters.disk_reads.fetch_add(1, Ordering::Relaxed);
+        let _waiting = self.disk_backlog.add_operation();
         let (send, receive) = oneshot::channel();
         if self.disk_read_queue.lock().enqueue(key, send) {
             let shared = Arc::clone(self);
             self.env.spawn.blocking(Box::new(move || shared.drain_read_queue()));
         }
         let stored = receive.await.map_err(|_| EngineError::not_ready("the storage engine has stopped"))?;
-        Ok(LoadedRecord { key, read_outcome: stored?, eviction_count_before_read })
+        Ok(self.to_loaded_record(key, stored?, eviction_count_before_read))
+    }
+
+    pub(in crate::engine) fn to_loaded_record(
+        &self,
+        key: Key,
+        read_outcome: StoreReadOutcome,
+        eviction_count_before_read: u64,
+    ) -> LoadedRecord {
+        let tombstone = match &read_outcome {
+            StoreReadOutcome::Intact(record, _) => self.as_tombstone(key, record),
+            StoreReadOutcome::Absent | StoreReadOutcome::Corrupt => None,
+        };
+        LoadedRecord { key, read_outcome, tombstone, eviction_count_before_read }
+    }
+
+    /// Returns `Some` if `record` is a tombstone that need not stay in memory. Policies and principals never
+    /// count, because requests for other sessions read them.
+    pub(in crate::engine) fn as_tombstone(&self, key: Key, record: &Bytes) -> Option<Tombstone> {
+        let partition_count = self.config.partition_count;
+        if key.partition(partition_count) == Partition::global(partition_count) {
+            return None;
+        }
+        Tombstone::from_record(&SessionView::open(record, &self.decode_limits).ok()?)
     }
 
     /// Serves queued reads until the queue is empty. Blocks on disk I/O.

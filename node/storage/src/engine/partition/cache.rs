@@ -29,6 +29,8 @@ pub(super) struct CacheSlot {
     /// Whether this record's hash has yet to be added to the partition's digest. A record that is large or
     /// changes repeatedly is hashed only when the digest is next needed, instead of after every change.
     pub(super) is_missing_from_digest: bool,
+    /// Whether the record is a tombstone that is already in the store. Such a slot is never pinned.
+    pub(super) is_tombstone: bool,
 }
 
 impl CacheSlot {
@@ -122,6 +124,9 @@ impl PartitionState {
     pub(super) fn evict_cached_record(&mut self, key: &Key) -> usize {
         let Some(slot) = self.cache_slots.remove(key) else { return 0 };
         self.subtract_slot_from_totals(&slot);
+        if slot.is_tombstone {
+            self.evicted_tombstones.on_evicted();
+        }
         self.changed_field_tracker.untrack_record(key);
         self.eviction_history.add_evicted_key(*key);
         slot.memory_bytes()

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use sojourn_model::session::Key;
 
+use super::Tombstone;
 use super::deltas::RecordDeltaState;
 
 /// The result of looking up a record in the cache.
@@ -36,6 +37,7 @@ pub(in crate::engine) enum StoreReadOutcome {
 pub(in crate::engine) struct LoadedRecord {
     pub(in crate::engine) key: Key,
     pub(in crate::engine) read_outcome: StoreReadOutcome,
+    pub(in crate::engine) tombstone: Option<Tombstone>,
     /// The number of records that the partition had evicted when the read started. If this record was evicted
     /// after that, the result may be stale.
     pub(in crate::engine) eviction_count_before_read: u64,

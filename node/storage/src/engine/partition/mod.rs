@@ -22,6 +22,7 @@ mod ranges;
 mod released;
 mod snapshot;
 mod stored_keys;
+mod tombstones;
 pub(super) mod vectors;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +37,7 @@ pub(crate) use global_filter::LogoutAndPolicyChangeFilter;
 pub(super) use key_map::PartitionKeyRange;
 pub(super) use lookup::{CacheLookup, LoadedRecord, StoreReadOutcome};
 pub(super) use snapshot::{CheckpointSnapshot, DirtyRecord};
+pub(super) use tombstones::Tombstone;
 
 use super::digest::{PartitionDigest, hash_record};
 use super::log::LogIndex;
@@ -48,6 +50,7 @@ use idempotency::IdempotencyCache;
 use key_map::SortedKeyMap;
 use metadata::PartitionMetadata;
 use stored_keys::StoredKeyFilter;
+use tombstones::EvictedTombstones;
 use vectors::ReceivedDots;
 
 /// A record of at least this many bytes is not hashed after every change. It is hashed only when the
@@ -67,6 +70,7 @@ pub(super) struct PartitionState {
     /// The recently evicted keys. If a record was evicted while it was being read from the store, the result
     /// of that read may be stale.
     eviction_history: EvictionHistory,
+    evicted_tombstones: EvictedTombstones,
     stored_key_filter: StoredKeyFilter,
     /// The key at which the last cache eviction scan stopped (the "hand" of the CLOCK algorithm). The next
     /// scan continues after it.
@@ -127,6 +131,7 @@ impl PartitionState {
             cache_bytes: 0,
             cached_record_count: 0,
             eviction_history: EvictionHistory::default(),
+            evicted_tombstones: EvictedTombstones::default(),
             stored_key_filter: StoredKeyFilter::new(metadata.digest.records),
             eviction_cursor: None,
             dirty_keys: Vec::new(),
@@ -224,13 +229,17 @@ impl PartitionState {
                     .may_have_evicted_since(loaded.eviction_count_before_read, |evicted| evicted == key)
         };
         match loaded.filter(is_current) {
-            Some(LoadedRecord { read_outcome: StoreReadOutcome::Intact(state, base), .. }) => {
+            Some(LoadedRecord { read_outcome: StoreReadOutcome::Intact(state, base), tombstone, .. }) => {
+                if let Some(tombstone) = tombstone {
+                    self.evicted_tombstones.on_loaded(*tombstone);
+                }
                 self.changed_field_tracker.track_loaded_record(*key, base.clone());
                 self.insert_cache_entry(
                     *key,
                     CacheSlot {
                         encoded_record: Some(state.clone()),
                         is_recently_used: true,
+                        is_tombstone: tombstone.is_some(),
                         ..CacheSlot::default()
                     },
                 );
@@ -334,6 +343,7 @@ impl PartitionState {
             is_pinned: true,
             is_dirty: true,
             is_recently_used: true,
+            is_tombstone: false,
             ..*slot
         };
         if let Some(state) = &slot.encoded_record {

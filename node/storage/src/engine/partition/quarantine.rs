@@ -11,12 +11,15 @@ use sojourn_model::session::{Key, VersionVector};
 use super::PartitionState;
 use super::deltas::ChangedRecordParts;
 use super::digest_rebuild::DigestRebuild;
+use super::tombstones::EvictedTombstones;
 
 impl PartitionState {
     /// Removes an uncached record that is corrupt on disk, and marks it as lost until a peer's copy replaces
     /// it. Also starts rebuilding the partition's digest.
     pub(super) fn quarantine_corrupt_record(&mut self, key: Key) {
         self.digest.records = self.digest.records.saturating_sub(1);
+        // The corrupt record may have been one of the counted tombstones.
+        self.evicted_tombstones = EvictedTombstones::default();
         // The lost state's hash is unknown and cannot be subtracted, so the digest must be rebuilt.
         self.digest_rebuild = Some(DigestRebuild::default());
         self.incomplete_record_keys.insert(key);

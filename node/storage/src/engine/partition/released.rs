@@ -105,14 +105,15 @@ impl PartitionState {
             .max(self.received_dots.gap_free_version_vector().get(local_origin))
     }
 
-    /// Estimates the total size of the partition's records in bytes from the cached ones. Returns `None` if
-    /// there are records, but none is cached.
+    /// Estimates the total size of the partition's records in bytes from the cached ones, ignoring evicted
+    /// tombstones. Returns `None` if there are records, but none is cached.
     pub(in crate::engine) fn estimated_total_record_bytes(&self) -> Option<u64> {
-        if self.digest.records == 0 {
+        let record_count = self.digest.records.saturating_sub(self.evicted_tombstones.count());
+        if record_count == 0 {
             return Some(0);
         }
         let cached_bytes =
             self.cache_bytes.saturating_sub(self.cache_slots.len() * super::CACHE_SLOT_OVERHEAD_BYTES) as u64;
-        cached_bytes.saturating_mul(self.digest.records).checked_div(self.cached_record_count)
+        cached_bytes.saturating_mul(record_count).checked_div(self.cached_record_count)
     }
 }

@@ -14,6 +14,8 @@ const KEYS_PER_BLOOM_FILTER_BLOCK_MAX: usize = 48;
 const BITS_SET_PER_KEY: u32 = 7;
 /// The factor by which each new Bloom filter layer is larger than the previous one.
 const BLOOM_LAYER_GROWTH_FACTOR: usize = 4;
+/// The size of the first layer, in blocks. Every full layer adds false positives, so tiny layers are avoided.
+const FIRST_LAYER_BLOCKS: usize = 16;
 
 /// A Bloom filter of a partition's stored keys. A removed key stays in the filter until the next rebuild.
 #[derive(Debug)]
@@ -93,7 +95,10 @@ impl ScalableBloomFilter {
             .last()
             .is_none_or(|last| last.key_count >= last.blocks.len() * KEYS_PER_BLOOM_FILTER_BLOCK_MAX);
         if is_full {
-            let blocks = self.0.last().map_or(1, |last| last.blocks.len() * BLOOM_LAYER_GROWTH_FACTOR);
+            let blocks = self
+                .0
+                .last()
+                .map_or(FIRST_LAYER_BLOCKS, |last| last.blocks.len() * BLOOM_LAYER_GROWTH_FACTOR);
             self.0.push(BloomLayer::new(blocks));
         }
         if let Some(last) = self.0.last_mut() {

@@ -1,16 +1,56 @@
-//! Evicts cached records to keep their memory within `cache_bytes_max`.
+//! Evicts cached records to keep their memory within the cache limit.
 //!
 //! Only clean records can be evicted. A dirty record stays in memory until a checkpoint has written it.
 
 use std::sync::atomic::Ordering;
 
+use crate::engine::Engine;
 use crate::engine::partition::{CACHE_EVICTION_CANDIDATES_MAX, CACHE_SLOT_OVERHEAD_BYTES, PartitionState};
 use crate::engine::shared::{EngineShared, SharedPartitionState};
 
 /// The maximum number of partitions from which one request tries to evict a record.
 const EVICTION_ATTEMPTS_PER_REQUEST_MAX: usize = 4;
 
+impl Engine {
+    /// Returns the memory that cached records use, in bytes.
+    #[must_use]
+    pub fn cache_bytes(&self) -> usize {
+        self.shared.cache_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the current memory limit for cached records, in bytes.
+    #[must_use]
+    pub fn cache_limit_bytes(&self) -> usize {
+        self.shared.cache_limit_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Changes the memory limit for cached records, and evicts the records that exceed it. The limit never
+    /// exceeds the configured `cache_bytes_max`.
+    pub fn set_cache_limit_bytes(&self, bytes: usize) {
+        let shared = &self.shared;
+        let bytes = bytes.min(shared.config.cache_bytes_max());
+        if shared.cache_limit_bytes.swap(bytes, Ordering::Relaxed) <= bytes {
+            return;
+        }
+        shared.evict_until_within_limit();
+        if self.cache_bytes() > bytes {
+            shared.checkpoint_request_notify.notify_one();
+        }
+    }
+}
+
 impl EngineShared {
+    /// Returns the current size limit for the records that are waiting for a checkpoint, in bytes. They cannot
+    /// be evicted, so they must fit in a cache whose limit was lowered.
+    pub(in crate::engine) fn dirty_limit_bytes(&self) -> usize {
+        let configured = self.config.dirty_bytes_max();
+        let cache_limit = self.cache_limit_bytes.load(Ordering::Relaxed);
+        if cache_limit == self.config.cache_bytes_max() {
+            return configured;
+        }
+        configured.min(cache_limit / 4 * 3)
+    }
+
     /// Evicts a few records if the cache is over its limit, starting with the given partition. Every request
     /// that caches a record calls this, which spreads the cost of eviction.
     ///
@@ -19,7 +59,7 @@ impl EngineShared {
     pub(in crate::engine) fn evict_a_few_records(&self, cell: &SharedPartitionState) {
         let mut cell = cell;
         for _ in 0..EVICTION_ATTEMPTS_PER_REQUEST_MAX {
-            if self.cache_bytes.load(Ordering::Relaxed) <= self.config.cache_bytes_max() {
+            if self.cache_bytes.load(Ordering::Relaxed) <= self.cache_limit_bytes.load(Ordering::Relaxed) {
                 return;
             }
             self.with_partition_lock(cell, PartitionState::free_bytes_by_evicting_one_record);
@@ -27,7 +67,7 @@ impl EngineShared {
         }
         // Leave a small excess to later requests. The database rewrites a whole page even for one record, so
         // back-to-back checkpoints would cost several times as much.
-        let bytes_max = self.config.cache_bytes_max();
+        let bytes_max = self.cache_limit_bytes.load(Ordering::Relaxed);
         if self.cache_bytes.load(Ordering::Relaxed).saturating_sub(bytes_max) > bytes_max / 32 {
             self.checkpoint_request_notify.notify_one();
         }
@@ -40,7 +80,7 @@ impl EngineShared {
         let failed_attempts_max =
             2 * (records / CACHE_EVICTION_CANDIDATES_MAX + 2 * self.partition_states.len());
         let mut failed_attempts = 0;
-        while self.cache_bytes.load(Ordering::Relaxed) > self.config.cache_bytes_max()
+        while self.cache_bytes.load(Ordering::Relaxed) > self.cache_limit_bytes.load(Ordering::Relaxed)
             && failed_attempts < failed_attempts_max
         {
             let Some(cell) = self.next_partition_to_evict_from() else { return };

@@ -5,9 +5,10 @@
 
 use prefetch_index::prefetch_index;
 use smallvec::SmallVec;
-use sojourn_model::session::Key;
+use sojourn_model::session::{Key, Origin};
 
 use crate::engine::Engine;
+use crate::engine::shared::EngineShared;
 
 /// The number of requests whose records are loaded into the CPU cache together. Their partitions stay locked
 /// meanwhile, so a larger batch would delay other threads.
@@ -32,19 +33,25 @@ impl Engine {
     /// request will write it. This is only a performance hint: it never waits for a lock, and does not affect
     /// any result.
     pub fn prefetch_records(&self, requests: impl Iterator<Item = (Key, bool)>) {
-        let shared = &self.shared;
         let origin = self.origin();
-        let lock = |(key, is_write): (Key, bool)| {
-            let cell = shared.partition_cell(key.partition(shared.config.partition_count))?;
-            Some((cell.state.try_lock()?, key, is_write))
+        self.shared.prefetch_records(requests.map(|(key, is_write)| (key, is_write.then_some(origin))));
+    }
+}
+
+impl EngineShared {
+    /// Prefetches like [`Engine::prefetch_records`]. Each item is a key, and the origin that will write it.
+    pub(in crate::engine) fn prefetch_records(&self, requests: impl Iterator<Item = (Key, Option<Origin>)>) {
+        let lock = |(key, writer): (Key, Option<Origin>)| {
+            let cell = self.partition_cell(key.partition(self.config.partition_count))?;
+            Some((cell.state.try_lock()?, key, writer))
         };
         // Take all locks first, so that no atomic operation separates the loads that should overlap.
         let mut locked: SmallVec<[_; PREFETCH_BATCH_SIZE]> = requests.filter_map(lock).collect();
         for (partition, key, _) in &locked {
             partition.prefetch_slot(key);
         }
-        for (partition, ..) in locked.iter().filter(|(.., is_write)| *is_write) {
-            partition.prefetch_for_write(&origin);
+        for (partition, _, writer) in &locked {
+            writer.iter().for_each(|origin| partition.prefetch_for_write(origin));
         }
         for (partition, key, _) in &mut locked {
             let Some(record) = partition.cached_record(key) else { continue };

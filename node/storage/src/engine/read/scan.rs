@@ -9,13 +9,23 @@ use sojourn_model::session::{Key, Partition};
 use crate::engine::Engine;
 use crate::engine::disk::salvage;
 use crate::engine::error::EngineError;
-use crate::engine::partition::{LoadedRecord, PartitionState, StoreReadOutcome};
+use crate::engine::partition::{PartitionState, StoreReadOutcome};
 use crate::engine::shared::{EngineShared, unknown_partition_error};
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{StoreError, Tree};
 
 /// A page of record keys and their encoded states, in key order.
 type RecordPage = Vec<(Key, Bytes)>;
+
+/// The records that a scan must return.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::engine) enum ScanScope {
+    AllRecords,
+    /// The scan may omit sessions that were revoked, or that expired no later than this time.
+    NotEndedBy {
+        expired_by_ms: u64,
+    },
+}
 
 /// One page of records as read from the store, before the cached records are merged in.
 #[derive(Default)]
@@ -38,7 +48,22 @@ impl Engine {
         after: Option<Key>,
         items_max: usize,
     ) -> Result<Vec<(Key, Bytes)>, EngineError> {
-        self.shared.scan_records(partition, after, items_max).await
+        self.shared.scan_records(partition, ScanScope::AllRecords, after, items_max).await
+    }
+
+    /// Scans like [`Self::scan`], but may omit sessions that were revoked, or that expired no later than
+    /// `expired_by_ms`. Their tombstones are usually only on disk, so this scan can avoid reading the disk.
+    ///
+    /// # Errors
+    /// Returns [`EngineError::Store`] if the disk fails.
+    pub async fn scan_without_cold_tombstones(
+        &self,
+        partition: Partition,
+        expired_by_ms: u64,
+        after: Option<Key>,
+        items_max: usize,
+    ) -> Result<Vec<(Key, Bytes)>, EngineError> {
+        self.shared.scan_records(partition, ScanScope::NotEndedBy { expired_by_ms }, after, items_max).await
     }
 }
 
@@ -46,13 +71,14 @@ impl EngineShared {
     pub(in crate::engine) async fn scan_records(
         self: &Arc<Self>,
         partition: Partition,
+        scope: ScanScope,
         after: Option<Key>,
         items_max: usize,
     ) -> Result<RecordPage, EngineError> {
         let mut records = Vec::new();
         let mut cursor = after;
         loop {
-            let page = self.read_record_page(partition, cursor, items_max, |_, _, _| {});
+            let page = self.read_record_page(partition, scope, cursor, items_max, |_, _, _| {});
             let (page, end) = page.await?;
             records.extend(page);
             // A short page does not mean the end of the partition, because some of its records may have been
@@ -73,17 +99,24 @@ impl EngineShared {
     pub(in crate::engine) async fn read_record_page(
         self: &Arc<Self>,
         partition: Partition,
+        scope: ScanScope,
         after: Option<Key>,
         items_max: usize,
         use_page: impl Fn(&mut PartitionState, &[(Key, Bytes)], &Option<Key>) + Send,
     ) -> Result<(RecordPage, Option<Key>), EngineError> {
         let cell = self.partition_cell(partition).ok_or_else(|| unknown_partition_error(partition))?;
         loop {
-            let (has_uncached_records, eviction_count_before_read) = {
+            let (needs_disk, eviction_count_before_read) = {
                 let state = cell.state.lock();
-                (state.has_uncached_records(), state.eviction_count())
+                let is_cache_enough = match scope {
+                    ScanScope::AllRecords => false,
+                    ScanScope::NotEndedBy { expired_by_ms } => {
+                        state.has_only_tombstones_on_disk(expired_by_ms)
+                    }
+                };
+                (state.has_uncached_records() && !is_cache_enough, state.eviction_count())
             };
-            let StoredRecordPage { records, corrupt_keys, last_scanned_key } = if has_uncached_records {
+            let StoredRecordPage { records, corrupt_keys, last_scanned_key } = if needs_disk {
                 self.run_store_operation(move |shared| {
                     shared.read_record_page_from_disk(partition, after, items_max)
                 })
@@ -103,11 +136,8 @@ impl EngineShared {
                 // Quarantine corrupt records now. If no peer still has such a record, nothing would ever read
                 // it, and it would stay in the record count permanently.
                 for key in corrupt_keys {
-                    let loaded = LoadedRecord {
-                        key,
-                        read_outcome: StoreReadOutcome::Corrupt,
-                        eviction_count_before_read,
-                    };
+                    let loaded =
+                        self.to_loaded_record(key, StoreReadOutcome::Corrupt, eviction_count_before_read);
                     state.look_up_record(&key, Some(&loaded));
                 }
                 let cached = state.cached_records_after(after);

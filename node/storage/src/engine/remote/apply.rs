@@ -18,6 +18,7 @@ use crate::engine::error::EngineError;
 use crate::engine::log::LogEntry;
 use crate::engine::partition::vectors::AddDotOutcome;
 use crate::engine::partition::{LoadedRecord, PartitionState};
+use crate::engine::read::PREFETCH_BATCH_SIZE;
 use crate::engine::shared::{EngineShared, SharedPartitionState};
 
 /// A log entry from a peer that failed validation. It changed no record, and must not be forwarded.
@@ -94,7 +95,16 @@ impl EngineShared {
         entries: Vec<LogEntry>,
     ) -> Result<AppliedEntries, EngineError> {
         let mut applied = AppliedEntries::default();
-        for entry in entries {
+        let mut entries = entries.into_iter();
+        let mut prefetched_count = 0;
+        loop {
+            if prefetched_count == 0 {
+                let upcoming = entries.as_slice().iter().take(PREFETCH_BATCH_SIZE);
+                self.prefetch_records(upcoming.map(|entry| (entry.key, Some(entry.origin))));
+                prefetched_count = PREFETCH_BATCH_SIZE;
+            }
+            prefetched_count -= 1;
+            let Some(entry) = entries.next() else { break };
             self.wait_for_write_capacity().await?;
             let (partition, cell) = self.partition_cell_for_key(&entry.key)?;
             let dot = entry.dot();

@@ -136,7 +136,13 @@ async fn page_size_is_bounded_for_cached_and_stored_records() {
         loop {
             let (page, end) = engine
                 .shared
-                .read_record_page(Partition(0), after, RECORDS_PER_PAGE, |_, _, _| {})
+                .read_record_page(
+                    Partition(0),
+                    crate::engine::read::ScanScope::AllRecords,
+                    after,
+                    RECORDS_PER_PAGE,
+                    |_, _, _| {},
+                )
                 .await
                 .unwrap();
             assert!(

@@ -9,6 +9,7 @@ mod disk;
 mod idle;
 mod local;
 mod log_feed;
+mod memory;
 mod release;
 mod remote;
 mod retire;

@@ -2,10 +2,17 @@
 
 use std::sync::atomic::Ordering;
 
+use sojourn_model::command::{Command, RedisKeyAction};
+use sojourn_model::session::Partition;
+
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
 use crate::engine::shared::EngineShared;
 use crate::store::StoreError;
+
+/// Urgent writes may exceed the limit on dirty records by the limit divided by this value. A logout then does not
+/// wait for a checkpoint while other writes do.
+const URGENT_DIRTY_RESERVE_DIVISOR: usize = 8;
 
 impl Engine {
     /// Checks whether the engine accepts writes.
@@ -38,26 +45,57 @@ impl EngineShared {
         Ok(())
     }
 
-    /// Returns whether a write can be admitted without waiting.
-    pub(super) fn has_write_capacity(&self) -> bool {
-        self.replica_id.load(Ordering::Acquire) != 0
-            && self.log.has_buffer_capacity()
-            && self.are_dirty_bytes_within_limit()
+    /// Returns whether `command` can be admitted without waiting.
+    pub(super) fn may_write_now(&self, partition: Partition, command: &Command) -> bool {
+        self.has_write_capacity(self.is_urgent(partition, command))
+            && self.remaining_throttle_time(partition, command).is_none()
     }
 
-    fn are_dirty_bytes_within_limit(&self) -> bool {
-        self.dirty_bytes.load(Ordering::Relaxed) <= self.config.dirty_bytes_max()
+    /// Waits until `command` can be admitted. Fails if the engine does not accept writes.
+    pub(super) async fn wait_until_may_write(
+        &self,
+        partition: Partition,
+        command: &Command,
+    ) -> Result<(), EngineError> {
+        self.wait_while_throttled(partition, command).await;
+        self.wait_for_capacity(self.is_urgent(partition, command)).await
+    }
+
+    /// Returns whether `command` may be part of a logout, which backpressure on other writes must not delay.
+    pub(super) fn is_urgent(&self, partition: Partition, command: &Command) -> bool {
+        match command {
+            Command::Revoke { .. } => true,
+            Command::WriteRedisKey(write) => matches!(write.action, RedisKeyAction::Delete { .. }),
+            _ => partition == Partition::global(self.config.partition_count),
+        }
+    }
+
+    fn has_write_capacity(&self, is_urgent: bool) -> bool {
+        self.replica_id.load(Ordering::Acquire) != 0
+            && self.log.has_buffer_capacity()
+            && self.are_dirty_bytes_within_limit(is_urgent)
+    }
+
+    fn are_dirty_bytes_within_limit(&self, is_urgent: bool) -> bool {
+        let limit = self.dirty_limit_bytes();
+        let reserve = if is_urgent { limit / URGENT_DIRTY_RESERVE_DIVISOR } else { 0 };
+        self.dirty_bytes.load(Ordering::Relaxed) <= limit.saturating_add(reserve)
     }
 
     /// Waits until unwritten log entries and dirty records are within their memory limits. Fails if the
     /// engine does not accept writes.
     pub(in crate::engine) async fn wait_for_write_capacity(&self) -> Result<(), EngineError> {
-        if self.has_write_capacity() {
+        self.wait_for_capacity(false).await
+    }
+
+    async fn wait_for_capacity(&self, is_urgent: bool) -> Result<(), EngineError> {
+        if self.has_write_capacity(is_urgent) {
             return Ok(());
         }
         self.check_writable()?;
+        let _waiting = self.disk_backlog.add_operation();
         self.log.wait_for_buffer_capacity().await?;
-        self.request_checkpoints_until_done(|| self.are_dirty_bytes_within_limit()).await
+        self.request_checkpoints_until_done(|| self.are_dirty_bytes_within_limit(is_urgent)).await
     }
 
     /// Asks the checkpoint worker for checkpoints until `is_done` returns `true`. A client request must not

@@ -105,8 +105,7 @@ impl Engine {
     ) -> Result<CommittedWrite, EngineError> {
         let shared = &self.shared;
         let (partition, cell) = shared.partition_cell_for_key(&key)?;
-        shared.wait_while_throttled(partition, &command).await;
-        shared.wait_for_write_capacity().await?;
+        shared.wait_until_may_write(partition, &command).await?;
         let mut loaded = None;
         let (committed, block) = loop {
             match shared.with_partition_lock(cell, |state| {
@@ -148,7 +147,7 @@ impl Engine {
     ) -> Option<(CommittedWrite, Option<u64>)> {
         let shared = &self.shared;
         let (partition, cell) = shared.partition_cell_for_key(&key).ok()?;
-        if !shared.has_write_capacity() || shared.remaining_throttle_time(partition, command).is_some() {
+        if !shared.may_write_now(partition, command) {
             return None;
         }
         let attempt = shared

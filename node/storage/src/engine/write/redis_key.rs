@@ -30,7 +30,7 @@ impl Engine {
     ) -> Result<Option<LoggedWrite>, EngineError> {
         let shared = &self.shared;
         let (partition, cell) = shared.partition_cell_for_key(&key)?;
-        if !shared.has_write_capacity() || shared.remaining_throttle_time(partition, command).is_some() {
+        if !shared.may_write_now(partition, command) {
             return Ok(None);
         }
         let action =
@@ -76,8 +76,7 @@ impl Engine {
     /// Prepares for another attempt at a Redis write. Waits while the disk or a replica in this region is too
     /// far behind, and then loads the record into the cache.
     pub async fn prepare_redis_write(&self, key: Key, command: &Command) -> Result<(), EngineError> {
-        self.shared.wait_while_throttled(self.partition_for_key(&key), command).await;
-        self.shared.wait_for_write_capacity().await?;
+        self.shared.wait_until_may_write(self.partition_for_key(&key), command).await?;
         self.read(key).await.map(drop)
     }
 

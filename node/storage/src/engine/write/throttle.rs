@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use sojourn_model::command::{Command, RedisKeyAction};
+use sojourn_model::command::Command;
 use sojourn_model::session::Partition;
 
 use crate::engine::Engine;
@@ -33,10 +33,7 @@ impl EngineShared {
         command: &Command,
     ) -> Option<Duration> {
         let until_us = self.write_throttle.throttled_until_us.load(Ordering::Relaxed);
-        if until_us == 0
-            || is_revocation_or_delete(command)
-            || partition == Partition::global(self.config.partition_count)
-        {
+        if until_us == 0 || self.is_urgent(partition, command) {
             return None;
         }
         Duration::from_micros(until_us)
@@ -59,13 +56,5 @@ impl EngineShared {
                 return;
             }
         }
-    }
-}
-
-fn is_revocation_or_delete(command: &Command) -> bool {
-    match command {
-        Command::Revoke { .. } => true,
-        Command::WriteRedisKey(write) => matches!(write.action, RedisKeyAction::Delete { .. }),
-        _ => false,
     }
 }

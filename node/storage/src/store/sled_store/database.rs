@@ -30,6 +30,16 @@ const OPEN_RETRY_DELAY_MS: u64 = 25;
 /// queues two disk writes, plus one per segment that it fills, so this limit keeps a thread free.
 const UNFLUSHED_BATCHES_MAX: u64 = 2;
 
+/// The number of bytes of a page for which one access is reported to sled's cache.
+///
+/// sled 0.34 queues accesses in each of its 256 cache shards, and evicts only once a shard has queued 64
+/// (`Lru::accessed`). With one access per page, up to 16,384 pages stay in memory beyond the cache's capacity:
+/// 100 MB for small sessions, and gigabytes for large ones. Repeating an access in proportion to the page's size
+/// limits that excess to about 16 MiB on average.
+const PAGE_BYTES_PER_CACHE_ACCESS: usize = 2 << 10;
+/// The typical number of entries in a page. sled splits a page when it has more than 16.
+const ENTRIES_PER_PAGE: usize = 8;
+
 /// An open sled database, with a separate handle for syncing its data file.
 pub(super) struct SledDatabase {
     db: sled::Db,
@@ -55,7 +65,18 @@ impl SledDatabase {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<sled::IVec>, StoreError> {
-        self.db.get(key).map_err(sled_error_mapper("reading"))
+        let value = self.db.get(key).map_err(sled_error_mapper("reading"))?;
+        let page_bytes = value.as_ref().map_or(0, |value| value.len() * ENTRIES_PER_PAGE);
+        self.report_cache_accesses(key, page_bytes / PAGE_BYTES_PER_CACHE_ACCESS);
+        Ok(value)
+    }
+
+    /// Accesses the page that contains `key`. See [`PAGE_BYTES_PER_CACHE_ACCESS`].
+    fn report_cache_accesses(&self, key: &[u8], count: usize) {
+        for _ in 0..count {
+            // The caller has just read this page. An error now changes nothing, and recurs on the next read.
+            let _ = self.db.contains_key(key);
+        }
     }
 
     /// Returns a double-ended iterator over the entries with `from <= key < to`.
@@ -64,7 +85,14 @@ impl SledDatabase {
         from: Vec<u8>,
         to: Vec<u8>,
     ) -> impl DoubleEndedIterator<Item = Result<(sled::IVec, sled::IVec), StoreError>> {
-        self.db.range(from..to).map(|entry| entry.map_err(sled_error_mapper("scanning")))
+        let mut unreported_bytes = 0;
+        self.db.range(from..to).map(move |entry| {
+            let (key, value) = entry.map_err(sled_error_mapper("scanning"))?;
+            unreported_bytes += value.len();
+            self.report_cache_accesses(&key, unreported_bytes / PAGE_BYTES_PER_CACHE_ACCESS);
+            unreported_bytes %= PAGE_BYTES_PER_CACHE_ACCESS;
+            Ok((key, value))
+        })
     }
 
     /// Applies `writes` atomically. A value of `None` removes the key.

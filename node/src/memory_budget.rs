@@ -1,0 +1,160 @@
+//! Keeps the process within its memory budget (`engine.cache_bytes_max`).
+//!
+//! The cache and the larger buffers get fixed shares of the budget. The remaining memory cannot be predicted:
+//! it depends on the database, the connections and heap fragmentation. The node therefore also watches its
+//! resident memory, and lowers the cache limit when that approaches the budget.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sojourn_base::telemetry::{
+    available_memory_bytes, cache_bytes_for_memory_budget, default_record_cache_bytes, resident_memory_bytes,
+};
+use sojourn_config::ApiConfig;
+use sojourn_storage::engine::{Engine, EngineConfig};
+
+/// How often resident memory is checked while it is above half of the budget.
+const CHECK_INTERVAL_NEAR_BUDGET: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL_FAR_FROM_BUDGET: Duration = Duration::from_millis(500);
+
+/// The least memory that is kept free below the budget. It absorbs the short-lived allocations of a checkpoint
+/// or a compaction, which are too fast to make room for.
+const HEADROOM_BYTES_MIN: usize = 48 << 20;
+
+/// The cache limit never falls below this size, or checkpoints would run back to back.
+const CACHE_LIMIT_BYTES_MIN: usize = 16 << 20;
+
+/// A waiting request uses about 4 KiB, so this ratio lets all of them use an eighth of the budget.
+const BUDGET_BYTES_PER_IN_FLIGHT_REQUEST: usize = 32 << 10;
+const IN_FLIGHT_REQUESTS_MIN: usize = 4_096;
+
+/// The memory that the whole process may use.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemoryBudget {
+    process_bytes: usize,
+}
+
+impl MemoryBudget {
+    /// Reads the budget from `engine.cache_bytes_max`, and replaces that setting with the cache's share. Also
+    /// lowers the limits that still have their default values, if those are too high for the budget.
+    pub(crate) fn divide(engine: &mut EngineConfig, api: &mut ApiConfig) -> Self {
+        let configured = engine.cache_bytes_max;
+        let process_bytes = if configured == 0 {
+            engine.cache_bytes_max = default_record_cache_bytes();
+            // A cgroup's limit also covers kernel memory and file pages that are not written back yet.
+            usize::try_from(available_memory_bytes() / 8 * 7).unwrap_or(usize::MAX)
+        } else {
+            engine.cache_bytes_max = cache_bytes_for_memory_budget(configured);
+            configured
+        };
+        let defaults = EngineConfig::default();
+        let shrink = |setting: &mut usize, default: usize, share: usize| {
+            if *setting == default {
+                *setting = default.min(share.max(1 << 20));
+            }
+        };
+        let log_pending_share = (process_bytes / 32).max(engine.block_bytes_max);
+        shrink(&mut engine.log_pending_bytes_max, defaults.log_pending_bytes_max, log_pending_share);
+        shrink(&mut engine.log_memory_bytes_max, defaults.log_memory_bytes_max, process_bytes / 128);
+        shrink(&mut engine.feed_bytes_max, defaults.feed_bytes_max, process_bytes / 32);
+        shrink(&mut engine.final_bytes_max, defaults.final_bytes_max, process_bytes / 32);
+        if api.calls_max == ApiConfig::default().calls_max {
+            let calls_max = (process_bytes / BUDGET_BYTES_PER_IN_FLIGHT_REQUEST).max(IN_FLIGHT_REQUESTS_MIN);
+            api.calls_max = api.calls_max.min(calls_max);
+        }
+        if engine.dirty_bytes_max == 0 {
+            engine.dirty_bytes_max = (engine.cache_bytes_max / 4 * 3).max(CACHE_LIMIT_BYTES_MIN);
+        }
+        Self { process_bytes }
+    }
+
+    /// Adjusts the engine's cache limit for as long as the future is polled. Returns immediately on a system
+    /// that does not report resident memory.
+    pub(crate) async fn enforce(self, engine: Arc<Engine>) {
+        let mut controller = CacheLimitController::new(self.process_bytes);
+        let mut has_warned = false;
+        while let Some(resident_bytes) = resident_memory_bytes() {
+            let limit = engine.cache_limit_bytes();
+            engine.set_cache_limit_bytes(controller.next_limit(limit, engine.cache_bytes(), resident_bytes));
+            if resident_bytes > self.process_bytes && !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(
+                    resident_bytes,
+                    budget_bytes = self.process_bytes,
+                    "the process exceeds its memory budget; raise engine.cache_bytes_max or the memory limit"
+                );
+            }
+            let is_near = resident_bytes > self.process_bytes / 2;
+            let interval = if is_near { CHECK_INTERVAL_NEAR_BUDGET } else { CHECK_INTERVAL_FAR_FROM_BUDGET };
+            tokio::time::sleep(interval).await;
+        }
+    }
+}
+
+/// Computes cache limits that keep resident memory at or below a target.
+struct CacheLimitController {
+    target_bytes: usize,
+    /// The highest resident memory for which the cache has already been shrunk.
+    ///
+    /// Eviction frees small blocks all over the heap. The allocator reuses them, but can rarely return them to
+    /// the system, so resident memory stays high. Only further growth may therefore shrink the cache again.
+    compensated_bytes: usize,
+}
+
+impl CacheLimitController {
+    fn new(process_bytes: usize) -> Self {
+        let headroom = (process_bytes / 8).max(HEADROOM_BYTES_MIN);
+        let target_bytes = process_bytes.saturating_sub(headroom);
+        Self { target_bytes, compensated_bytes: target_bytes }
+    }
+
+    fn next_limit(&mut self, limit: usize, cache_bytes: usize, resident_bytes: usize) -> usize {
+        if resident_bytes > self.compensated_bytes {
+            let growth = resident_bytes - self.compensated_bytes;
+            self.compensated_bytes = resident_bytes;
+            return limit.min(cache_bytes).saturating_sub(growth).max(CACHE_LIMIT_BYTES_MIN.min(limit));
+        }
+        let spare_bytes = self.target_bytes.saturating_sub(resident_bytes);
+        if spare_bytes > 0 {
+            self.compensated_bytes = self.target_bytes;
+        }
+        // Grow slowly, and only by memory that the cache has not been offered yet.
+        limit.max(limit.saturating_add(spare_bytes / 32).min(cache_bytes + spare_bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn small_budget_shrinks_only_default_buffers() {
+        let mut small =
+            EngineConfig { cache_bytes_max: 256 * MIB, final_bytes_max: 20 * MIB, ..EngineConfig::default() };
+        let mut api = ApiConfig::default();
+        MemoryBudget::divide(&mut small, &mut api);
+        assert_eq!(api.calls_max, 8_192);
+        assert_eq!(small.cache_bytes_max, 128 * MIB);
+        assert_eq!((small.log_pending_bytes_max, small.final_bytes_max), (8 * MIB, 20 * MIB));
+        assert!(small.dirty_bytes_max() < small.cache_bytes_max);
+        small.validate().unwrap();
+
+        let mut large = EngineConfig { cache_bytes_max: 8_192 * MIB, ..EngineConfig::default() };
+        MemoryBudget::divide(&mut large, &mut ApiConfig::default());
+        assert_eq!(large.log_pending_bytes_max, EngineConfig::default().log_pending_bytes_max);
+    }
+
+    #[test]
+    fn cache_shrinks_once_for_each_growth_and_recovers() {
+        let mut controller = CacheLimitController::new(1_024 * MIB);
+        let target = 896 * MIB;
+        assert_eq!(controller.next_limit(640 * MIB, 600 * MIB, target), 640 * MIB);
+        assert_eq!(controller.next_limit(640 * MIB, 600 * MIB, target + 10 * MIB), 590 * MIB);
+        assert_eq!(controller.next_limit(590 * MIB, 590 * MIB, target + 10 * MIB), 590 * MIB);
+        assert_eq!(controller.next_limit(590 * MIB, 590 * MIB, target + 15 * MIB), 585 * MIB);
+        assert_eq!(controller.next_limit(585 * MIB, 585 * MIB, 2_000 * MIB), CACHE_LIMIT_BYTES_MIN);
+        assert_eq!(controller.next_limit(16 * MIB, 16 * MIB, target - 320 * MIB), 26 * MIB);
+        assert_eq!(controller.next_limit(26 * MIB, 26 * MIB, target + MIB), 25 * MIB);
+    }
+}

@@ -1,0 +1,90 @@
+//! Tests what stays in memory: tombstones, the cache limit and the limit on dirty records.
+
+use futures::FutureExt;
+
+use super::*;
+
+const PARTITION: Partition = Partition(0);
+
+async fn scan_keys_without_cold_tombstones(engine: &Engine, expired_by_ms: u64) -> Vec<Key> {
+    let records = engine.scan_without_cold_tombstones(PARTITION, expired_by_ms, None, 1_000).await.unwrap();
+    records.into_iter().map(|(key, _)| key).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn tombstones_leave_memory_and_still_reject_writes() {
+    let engine = TestNode::new(1).open();
+    trust_clock(&engine);
+    for number in 0..100 {
+        run_command(&engine, number, create_command()).await.unwrap();
+        run_command(&engine, number, revoke_command()).await.unwrap();
+    }
+    engine.persist().await.unwrap();
+    assert_eq!((engine.stats().records, engine.cache_bytes()), (100, 0));
+    assert_eq!(recompute_digest(&engine, PARTITION).await, engine.digest(PARTITION));
+
+    for command in [create_command(), set_attribute("a", "stale")] {
+        assert!(matches!(run_command(&engine, 7, command).await, Err(EngineError::Refused(_))));
+    }
+    // The first sweep finds the loaded tombstone recently used, and the second evicts it.
+    for is_cached in [true, false] {
+        engine.shared.sweep_expired_records(PARTITION, u64::MAX).await.unwrap();
+        assert_eq!(engine.cache_bytes() > 0, is_cached);
+    }
+    assert_eq!(engine.stats().records, 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn scan_skips_the_disk_only_if_it_has_nothing_but_old_tombstones() {
+    let node = TestNode::new(1);
+    let engine = node.open();
+    trust_clock(&engine);
+    run_command(&engine, 1, create_command()).await.unwrap();
+    let expired_at_ms = START_MS + 1_800_000;
+    advance_clock(&node, 1_900_000);
+    assert!(engine.expire_session_if_idle(key(1), &[]).await.unwrap());
+    for number in [2, 3] {
+        run_command(&engine, number, create_command()).await.unwrap();
+    }
+    run_command(&engine, 2, revoke_command()).await.unwrap();
+    engine.persist().await.unwrap();
+    let all = [key(1), key(2), key(3)];
+    assert_eq!(scan_keys_without_cold_tombstones(&engine, expired_at_ms).await, [key(3)]);
+    assert_eq!(scan_keys_without_cold_tombstones(&engine, expired_at_ms - 1).await, all);
+
+    // A tombstone that was loaded again must not be mistaken for the live record that is evicted after it.
+    engine.read(key(2)).await.unwrap();
+    engine.set_cache_limit_bytes(0);
+    engine.set_cache_limit_bytes(usize::MAX);
+    engine.read(key(2)).await.unwrap();
+    assert_eq!(scan_keys_without_cold_tombstones(&engine, u64::MAX).await, all);
+
+    let engine = node.crash_and_reopen(engine);
+    assert_eq!(scan_keys_without_cold_tombstones(&engine, u64::MAX).await, all);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lowering_the_cache_limit_evicts_records() {
+    let engine = TestNode::new(1).open();
+    for number in 0..200 {
+        run_command(&engine, number, create_command()).await.unwrap();
+    }
+    engine.persist().await.unwrap();
+    let half = engine.cache_bytes() / 2;
+    engine.set_cache_limit_bytes(half);
+    assert!((1..=half).contains(&engine.cache_bytes()), "{:?}", engine.stats());
+    engine.set_cache_limit_bytes(usize::MAX);
+    assert_eq!(engine.cache_limit_bytes(), engine.config().cache_bytes_max());
+}
+
+#[tokio::test(start_paused = true)]
+async fn logout_does_not_wait_for_a_checkpoint_while_other_writes_do() {
+    let mut node = TestNode::new(1);
+    node.config.dirty_bytes_max = 8_192;
+    let engine = node.open();
+    let _no_checkpoints = engine.shared.checkpoint_lock.lock().await;
+    let is_admitted = |number: &u8| run_command(&engine, *number, create_command()).now_or_never().is_some();
+    let admitted_count = (0..200).take_while(is_admitted).count();
+    assert!((10..200).contains(&admitted_count), "{admitted_count}");
+    run_command(&engine, 0, revoke_command()).now_or_never().expect("the logout must not wait").unwrap();
+}
