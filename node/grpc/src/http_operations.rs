@@ -87,14 +87,16 @@ impl HttpOperations {
         });
         let read =
             self.tokens.run_session_operation(permit, &mint, read, Some(GATEWAY_CHECK_TIMEOUT)).await?;
+        let attributes = self.tokens.attribute_claims(&read.session).await?;
         let mut admitted = AdmittedSession {
             auth: read.session.auth.clone().unwrap_or_default(),
             session_key: sid_claim(read.session_key),
-            claims_json: self.tokens.attribute_claims(&read.session).await?.to_json(),
+            claims_json: attributes.to_json(),
             access_token: None,
         };
         if !gateway.audience.is_empty() && !admitted.auth.principal.is_empty() {
-            admitted.access_token = Some(self.tokens.sign_token(permit, &mint, read).await?.access_token);
+            admitted.access_token =
+                Some(self.tokens.sign_token(permit, &mint, read, attributes).await?.access_token);
         }
         Ok(admitted)
     }

@@ -57,7 +57,8 @@ impl TokenServiceImpl {
     ) -> Result<pb::MintResponse, Failure> {
         validate_mint_request(&request)?;
         let session = self.run_session_operation(permit, &request, read_login(&request), timeout).await?;
-        self.sign_token(permit, &request, session).await
+        let attributes = self.attribute_claims(&session.session).await?;
+        self.sign_token(permit, &request, session, attributes).await
     }
 
     async fn refresh_access_token(
@@ -92,7 +93,8 @@ impl TokenServiceImpl {
         };
         let session =
             self.run_session_operation(permit, &mint, SessionOperation::Rotate(rotate), timeout).await?;
-        self.sign_token(permit, &mint, session).await
+        let attributes = self.attribute_claims(&session.session).await?;
+        self.sign_token(permit, &mint, session, attributes).await
     }
 
     /// Fails if the session's attributes cannot become claims. After the rotation, that error would leave the
@@ -159,8 +161,8 @@ impl TokenServiceImpl {
         permit: &RequestPermit<'_>,
         request: &pb::MintRequest,
         TokenSession { session, session_key, new_session_id, causal_token }: TokenSession,
+        attributes: AttributeClaims,
     ) -> Result<pb::MintResponse, Failure> {
-        let attributes = self.attribute_claims(&session).await?;
         let auth = session
             .auth
             .map(convert::encode_auth_state)
