@@ -97,7 +97,7 @@ pub struct ClientConfig {
     /// The maximum retry backoff, in milliseconds. Default: 1,000.
     pub backoff_max_ms: u32,
     /// The maximum number of requests in flight on one gRPC stream. Further requests wait until an earlier
-    /// one completes. Default: 1,024.
+    /// one completes. The client lowers this limit while the node is overloaded. Default: 1,024.
     pub in_flight_max: usize,
     /// The maximum size of one stream's send queue, in bytes. Requests that do not fit fail with
     /// [`Error::Overloaded`](crate::Error::Overloaded). Default: 16 MiB.

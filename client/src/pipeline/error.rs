@@ -19,6 +19,10 @@ pub(super) fn node_restarted_error() -> Error {
     Error::unavailable("the node has restarted")
 }
 
+pub(super) fn node_overloaded_error() -> Error {
+    Error::Overloaded(Details::from_message("the node is overloaded, so the request was not sent".to_owned()))
+}
+
 pub(super) fn queue_full_error(bytes_max: usize) -> Error {
     let message = format!("the send queue for this node is full (limit: {bytes_max} bytes)");
     Error::Overloaded(Details::from_message(message))

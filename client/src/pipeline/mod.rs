@@ -7,6 +7,7 @@ mod state;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod window;
 
 pub(crate) use self::error::PipelineError;
 pub(crate) use self::limits::PipelineLimits;

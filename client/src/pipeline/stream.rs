@@ -9,15 +9,18 @@ use std::task::Waker;
 use parking_lot::Mutex;
 use prost::Message;
 use sojourn_proto::session::v1::pipeline_call::Call;
+use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::{PipelineCall, PipelineReply};
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::error::{
-    PipelineError, PipelineResult, node_restarted_error, queue_full_error, request_too_large_error,
+    PipelineError, PipelineResult, node_overloaded_error, node_restarted_error, queue_full_error,
+    request_too_large_error,
 };
 use super::limits::PipelineLimits;
 use super::state::{InFlightRequestSlot, PipelineState, QueuedRequest};
+use super::window::{RequestWindow, WindowError};
 use crate::error::Error;
 use crate::trace;
 
@@ -25,7 +28,7 @@ use crate::trace;
 /// across an `await`.
 pub(crate) struct Pipeline {
     limits: PipelineLimits,
-    in_flight_permits: Semaphore,
+    window: RequestWindow,
     state: Mutex<PipelineState>,
     close_signal: Notify,
     received_response_count: AtomicU64,
@@ -42,7 +45,7 @@ impl Pipeline {
     pub(crate) fn new(limits: PipelineLimits) -> Arc<Self> {
         Arc::new(Self {
             limits,
-            in_flight_permits: Semaphore::new(limits.in_flight_requests_max),
+            window: RequestWindow::new(limits.in_flight_requests_max),
             state: Mutex::default(),
             close_signal: Notify::new(),
             received_response_count: AtomicU64::new(0),
@@ -62,18 +65,28 @@ impl Pipeline {
         timeout_ms: u32,
         deadline: Instant,
     ) -> PipelineResult {
-        let _permit = match timeout_at(deadline, self.in_flight_permits.acquire()).await {
-            Ok(Ok(permit)) => permit,
-            Ok(Err(_)) => return Err(PipelineError::NotExecuted(self.close_error())),
-            Err(_) => return Err(PipelineError::NotExecuted(Error::DeadlineExceeded)),
-        };
+        let permit =
+            self.window.acquire(deadline, matches!(call, Call::Revoke(_))).await.map_err(|error| {
+                PipelineError::NotExecuted(match error {
+                    WindowError::Closed => self.close_error(),
+                    WindowError::DeadlineExceeded => Error::DeadlineExceeded,
+                    WindowError::NodeOverloaded => node_overloaded_error(),
+                })
+            })?;
         let (mut guard, response) = self.enqueue_request(required_incarnation, call, timeout_ms)?;
         match timeout_at(deadline, response).await {
             Ok(response) => {
                 guard.cancel_on_drop = false;
+                match &response {
+                    Ok(Ok(Reply::Error(error))) if error.reason == "OVERLOADED" => {
+                        self.window.on_rejected(permit)
+                    }
+                    _ => self.window.on_served(),
+                }
                 response.unwrap_or_else(|_| Err(PipelineError::OutcomeUnknown(self.close_error())))
             }
             Err(_) if guard.cancel_and_check_if_sent() => {
+                self.window.on_timed_out(permit);
                 Err(PipelineError::OutcomeUnknown(Error::DeadlineExceeded))
             }
             Err(_) => Err(PipelineError::NotExecuted(Error::DeadlineExceeded)),
@@ -82,7 +95,7 @@ impl Pipeline {
 
     /// Returns true if the pipeline accepts no more requests.
     pub(crate) fn is_closed(&self) -> bool {
-        self.in_flight_permits.is_closed()
+        self.window.is_closed()
     }
 
     /// Records the node's incarnation (restart counter), which the node reports when it accepts the stream.
@@ -129,7 +142,7 @@ impl Pipeline {
     }
 
     fn fail_all_requests(&self, error: Error, error_if_sent: fn(Error) -> PipelineError) {
-        self.in_flight_permits.close();
+        self.window.close();
         let mut state = self.state.lock();
         if state.close_error.is_some() {
             return;

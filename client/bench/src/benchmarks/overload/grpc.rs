@@ -158,7 +158,7 @@ async fn send_on_schedule(
         while let Some(joined) = in_flight.try_join_next() {
             match joined.map_err(|error| CliError::Other(format!("a request's task failed: {error}")))? {
                 Ok(latency) => tally.record_success(Some(latency)),
-                // Only a node gives a reason. Without one, the client's own send queue was full.
+                // Only a node gives a reason. Without one, the client did not send the request.
                 Err(Error::Overloaded(details)) if details.reason.is_empty() => {
                     tally.record_failures(DROPPED_BY_CLIENT, 1);
                 }
