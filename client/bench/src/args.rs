@@ -209,7 +209,7 @@ impl RequestMix {
 }
 
 impl BenchArgs {
-    /// Returns the measurement time of a workload that has no default of its own.
+    /// Returns the measurement time of a workload that has no specific default.
     pub(crate) fn measurement_duration(&self) -> Duration {
         self.measurement_duration_or(MEASUREMENT_S_DEFAULT)
     }

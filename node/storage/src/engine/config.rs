@@ -27,7 +27,8 @@ pub struct EngineConfig {
     /// the cache gets a share, and 0 derives the budget from the machine's memory.
     pub cache_bytes_max: usize,
     /// The maximum total size of the records that are waiting for a checkpoint, in bytes. Writes wait when it
-    /// is exceeded. The default is 0, which means half of the cache, but at least 64 MiB.
+    /// is exceeded. The default is 0, which means half of the cache, but at least 64 MiB. `sojournd`
+    /// derives a different default from its memory budget.
     pub dirty_bytes_max: usize,
     /// The interval between checkpoints, in milliseconds. The default is 5,000.
     ///

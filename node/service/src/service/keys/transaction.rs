@@ -129,56 +129,6 @@ impl RedisKeyService {
         }
         result.map(drop)
     }
-
-    /// Reads a key's record from an up-to-date replica. Returns empty bytes if there is none.
-    pub(super) async fn read_record(
-        &self,
-        namespace: &Arc<str>,
-        key: Key,
-        needs_cross_region_lookup: bool,
-        deadline: Deadline,
-    ) -> Result<Bytes, Failure> {
-        if !needs_cross_region_lookup && let Some(record) = self.try_read_record_locally(key) {
-            return Ok(record);
-        }
-        Box::pin(self.read_record_with_waits(namespace, key, needs_cross_region_lookup, deadline)).await
-    }
-
-    /// Returns a key's record if this node has a read lease for it, and has all of it in memory.
-    fn try_read_record_locally(&self, key: Key) -> Option<Bytes> {
-        let partition = self.coordinator.engine.partition_for_key(&key);
-        let now = self.monotonic_now();
-        if !self.replication.partition_owners_and_leases(now).may_read_locally(partition, now) {
-            return None;
-        }
-        let record = self.coordinator.engine.try_read_record_from_cache(key)?.unwrap_or_default();
-        (!self.coordinator.is_incomplete_record(&record)).then_some(record)
-    }
-
-    async fn read_record_with_waits(
-        &self,
-        namespace: &Arc<str>,
-        key: Key,
-        needs_cross_region_lookup: bool,
-        deadline: Deadline,
-    ) -> Result<Bytes, Failure> {
-        let partition = self.coordinator.engine.partition_for_key(&key);
-        let operation = PartitionOwnerOperation::Read { transaction_id: 0, needs_cross_region_lookup };
-        let request =
-            PartitionOwnerRequest { namespace: namespace.clone(), record_keys: vec![key], operation };
-        // Let the owner do the lookup, so that a write that follows this read finds the key there.
-        let is_unknown =
-            self.coordinator.engine.try_inspect_record(key, |record| record.is_none()) == Some(true);
-        let prefers_owner = needs_cross_region_lookup
-            && is_unknown
-            && self.replication.partition_owners_and_leases(self.monotonic_now()).has_other_regions();
-        match self.read_locally_or_at_owner(partition, &request, prefers_owner, deadline).await? {
-            PartitionOwnerResponse::Records(mut records) => {
-                records.pop().ok_or_else(wire::malformed_message_error)
-            }
-            _ => Err(wire::malformed_message_error()),
-        }
-    }
 }
 
 impl Transaction<'_> {

@@ -96,14 +96,11 @@ impl EngineShared {
     ) -> Result<AppliedEntries, EngineError> {
         let mut applied = AppliedEntries::default();
         let mut entries = entries.into_iter();
-        let mut prefetched_count = 0;
-        loop {
-            if prefetched_count == 0 {
+        for index in 0.. {
+            if index % PREFETCH_BATCH_SIZE == 0 {
                 let upcoming = entries.as_slice().iter().take(PREFETCH_BATCH_SIZE);
                 self.prefetch_records(upcoming.map(|entry| (entry.key, Some(entry.origin))));
-                prefetched_count = PREFETCH_BATCH_SIZE;
             }
-            prefetched_count -= 1;
             let Some(entry) = entries.next() else { break };
             self.wait_for_write_capacity().await?;
             let (partition, cell) = self.partition_cell_for_key(&entry.key)?;
