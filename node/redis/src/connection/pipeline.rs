@@ -12,11 +12,9 @@ use sojourn_service::service::keys::{RedisKeyService, UnacknowledgedWrites};
 /// The maximum number of reply segments that one connection can queue. A segment contains the replies of one
 /// or more consecutive commands.
 const QUEUED_REPLY_SEGMENTS_MAX: usize = 512;
-/// The lower limit on reply segments that applies while the node has `BUSY_NODE_IN_FLIGHT_REQUESTS` requests in
-/// flight. More concurrency would not raise throughput then. It would only make the commands of every client time
-/// out, so further commands wait in the socket instead.
+/// The lower limit on reply segments that applies while the node is saturated. More concurrency would only make
+/// the commands of every client time out, so further commands wait in the socket instead.
 const QUEUED_REPLY_SEGMENTS_MAX_WHILE_BUSY: usize = 16;
-const BUSY_NODE_IN_FLIGHT_REQUESTS: usize = 1_024;
 /// The maximum total size of a connection's queued replies and of the arguments of its in-flight commands, in
 /// bytes. No new command starts while the connection is at this limit.
 const QUEUED_REPLY_BYTES_MAX: usize = 4 << 20;
@@ -84,8 +82,8 @@ impl ReplyPipeline {
     /// Returns whether the pipeline is below its size limits, so that the connection may start another
     /// command. Otherwise, the connection must first send some replies.
     pub(super) fn has_capacity(&self, service: &RedisKeyService) -> bool {
-        let is_held_back = self.queued_segments.len() >= QUEUED_REPLY_SEGMENTS_MAX_WHILE_BUSY
-            && service.in_flight_request_count() >= BUSY_NODE_IN_FLIGHT_REQUESTS;
+        let is_held_back =
+            self.queued_segments.len() >= QUEUED_REPLY_SEGMENTS_MAX_WHILE_BUSY && service.is_saturated();
         !is_held_back
             && self.ready_replies.len() + self.staged_replies.len() < REPLY_FLUSH_THRESHOLD_BYTES
             && self.queued_segments.len() < QUEUED_REPLY_SEGMENTS_MAX

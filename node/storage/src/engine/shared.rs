@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::EngineConfig;
+use super::checkpoint::progress::CheckpointProgress;
 use super::checkpoint::rollback::DiskRollbackDetector;
 use super::clock::WallClockValidator;
 use super::disk::backlog::DiskBacklog;
@@ -24,6 +25,7 @@ use super::namespace_usage::NamespaceUsageTracker;
 use super::partition::{LogoutAndPolicyChangeFilter, PartitionState};
 use super::remote::deferred::DeferredWriteQueue;
 use super::stats::EngineMetricCounters;
+use super::write::stalled::StalledWriteQueue;
 
 use crate::store::Store;
 
@@ -82,8 +84,9 @@ pub(super) struct EngineShared {
     pub(super) rollback_detector: DiskRollbackDetector,
     pub(super) namespace_usage_tracker: Mutex<NamespaceUsageTracker>,
     pub(super) checkpoint_request_notify: Notify,
-    /// Notified when a checkpoint has written a partition, has synced the store or has failed. Also notified
-    /// at shutdown.
+    pub(super) checkpoint_progress: CheckpointProgress,
+    pub(super) stalled_writes: StalledWriteQueue,
+    /// Notified while a checkpoint makes progress, and when it ends. Also notified at shutdown.
     pub(super) checkpoint_progress_notify: Notify,
     /// Held during a checkpoint, and by any operation that must not run concurrently with a checkpoint.
     pub(super) checkpoint_lock: tokio::sync::Mutex<()>,

@@ -55,7 +55,7 @@ impl Engine {
         }
         shared.log.mark_failed("the storage engine has shut down");
         shared.stop_token.cancel();
-        shared.checkpoint_progress_notify.notify_waiters();
+        shared.wake_all_checkpoint_waiters();
     }
 }
 
@@ -134,9 +134,6 @@ async fn run_checkpoint_loop(shared: Arc<EngineShared>) {
         pacing = shared.new_checkpoint_pacing();
         if let Err(error) = shared.run_checkpoint().await {
             sojourn_base::error!(%error, "checkpoint failed");
-            // Wake the writers that are waiting for this checkpoint, so that they see that the engine is not
-            // ready.
-            shared.checkpoint_progress_notify.notify_waiters();
             return;
         }
         // The checkpoint has unpinned the records that it wrote, so they can now be evicted.

@@ -118,6 +118,12 @@ pub trait Store: Send + Sync + 'static {
     /// Applies a batch atomically.
     fn apply(&self, batch: Batch) -> Result<(), StoreError>;
 
+    /// Applies a batch like [`Self::apply`]. A store that needs several steps for it calls `on_progress` after
+    /// each one, with the number of changes written so far. `on_progress` must not use the store.
+    fn apply_with_progress(&self, batch: Batch, _on_progress: &dyn Fn(usize)) -> Result<(), StoreError> {
+        self.apply(batch)
+    }
+
     /// Returns up to `items_max` entries with `from <= key < to`, in ascending key order.
     fn scan(
         &self,

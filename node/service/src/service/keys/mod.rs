@@ -157,9 +157,12 @@ impl RedisKeyService {
         self.coordinator.wall_clock_ms_if_node_ready().is_ok()
     }
 
-    /// Returns the number of requests that are waiting on this node, for example for the disk or another node.
-    pub fn in_flight_request_count(&self) -> usize {
-        self.coordinator.in_flight_request_count()
+    /// Returns whether so many requests are waiting, for example for the disk or another node, that more
+    /// concurrency would not raise the throughput.
+    pub fn is_saturated(&self) -> bool {
+        const IN_FLIGHT_REQUESTS_AT_SATURATION: usize = 1_024;
+        self.coordinator.in_flight_request_count() >= IN_FLIGHT_REQUESTS_AT_SATURATION
+            || self.coordinator.engine.has_disk_backlog()
     }
 
     /// Returns a receiver that is notified when the node becomes ready or stops being ready. It may miss a

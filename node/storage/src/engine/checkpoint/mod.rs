@@ -9,6 +9,7 @@
 mod incarnation;
 mod metadata_rebuild;
 mod open;
+pub(super) mod progress;
 mod records;
 mod replay;
 pub(super) mod rollback;
@@ -19,6 +20,7 @@ use std::sync::atomic::Ordering;
 
 use sojourn_model::session::Partition;
 
+use self::progress::RunningCheckpoint;
 use crate::engine::error::EngineError;
 use crate::engine::partition::{CheckpointSnapshot, PartitionState};
 use crate::engine::shared::{EngineShared, SharedPartitionState};
@@ -89,11 +91,14 @@ impl EngineShared {
     pub(super) async fn run_checkpoint(self: &Arc<Self>) -> Result<(), EngineError> {
         let _checkpoint_guard = self.checkpoint_lock.lock().await;
         sojourn_base::debug!("starting a checkpoint");
+        let running = RunningCheckpoint(self);
         let group_bytes = (self.dirty_bytes.load(Ordering::Relaxed) / PARTITION_GROUPS_PER_CHECKPOINT)
             .max(CHECKPOINT_BATCH_BYTES_MIN);
         let mut partitions = (0..).map(Partition).zip(&self.partition_states);
         let mut written_cells = Vec::new();
         while let Some(group) = self.snapshot_next_partition_group(&mut partitions, group_bytes) {
+            let mut unwritten_bytes = group.iter().map(|(_, _, snapshot)| snapshot.dirty_bytes).sum();
+            running.on_snapshot_taken(unwritten_bytes);
             // Sync the log first. If records survived a crash without their log entries, this node could not
             // send those writes to peers as entries. The log and the database are separate files, so only a
             // sync orders their writes.
@@ -101,9 +106,13 @@ impl EngineShared {
                 self.log.wait_until_synced(block).await?;
             }
             for (partition, cell, snapshot) in group {
-                let written = self
-                    .run_store_operation(move |shared| shared.write_partition_snapshot(partition, snapshot))
-                    .await?;
+                unwritten_bytes -= snapshot.dirty_bytes;
+                let write = move |shared: &Self| {
+                    shared.write_partition_snapshot(partition, snapshot, |remaining_bytes| {
+                        shared.report_checkpoint_progress(unwritten_bytes + remaining_bytes);
+                    })
+                };
+                let written = self.run_store_operation(write).await?;
                 assert!(
                     written.has_passed_self_check,
                     "a record merged with its delta differs from the session"
@@ -112,7 +121,7 @@ impl EngineShared {
                     state.finish_checkpoint(written.changed_fields_by_record_key);
                     state.evict_stored_tombstones(written.tombstones);
                 });
-                self.checkpoint_progress_notify.notify_waiters();
+                self.report_checkpoint_progress(unwritten_bytes);
                 written_cells.push(cell);
             }
         }
@@ -138,11 +147,10 @@ impl EngineShared {
         let mut group = Vec::new();
         let mut bytes = 0;
         for (partition, cell) in partitions {
-            let snapshot = self.with_partition_lock(cell, |state| {
-                bytes += state.cached_and_dirty_bytes().1;
-                state.start_checkpoint(now, self.config.base_bytes_min)
-            });
+            let snapshot = self
+                .with_partition_lock(cell, |state| state.start_checkpoint(now, self.config.base_bytes_min));
             let Some(snapshot) = snapshot else { continue };
+            bytes += snapshot.dirty_bytes;
             group.push((partition, cell, snapshot));
             if bytes >= group_bytes {
                 break;

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::incarnation::{advance_incarnation, record_startup_time};
 use super::metadata_rebuild::rebuild_partition_metadata;
+use super::progress::CheckpointProgress;
 use super::rollback::{DiskHighWaterMark, DiskRollbackDetector, take_rollback_marker};
 use super::stored_log::StoredLogSummary;
 use crate::engine::clock::WallClockValidator;
@@ -29,6 +30,7 @@ use crate::engine::partition::{PartitionKeyRange, PartitionState};
 use crate::engine::remote::deferred::DeferredWriteQueue;
 use crate::engine::shared::{EngineShared, SharedPartitionState, WriteThrottle};
 use crate::engine::stats::EngineMetricCounters;
+use crate::engine::write::stalled::StalledWriteQueue;
 use crate::engine::{Engine, EngineConfig};
 use crate::store::keys::{Incarnation, PartitionKey, StoreKey, StoreMetadataValue};
 use crate::store::{Store, StoreError, Tree};
@@ -106,6 +108,8 @@ impl Engine {
             caught_up_status_expiry: CaughtUpStatusExpiry::default(),
             namespace_usage_tracker: Mutex::default(),
             checkpoint_request_notify: Notify::new(),
+            checkpoint_progress: CheckpointProgress::default(),
+            stalled_writes: StalledWriteQueue::default(),
             checkpoint_progress_notify: Notify::new(),
             checkpoint_lock: tokio::sync::Mutex::new(()),
             stop_token: CancellationToken::new(),

@@ -22,10 +22,12 @@ pub(super) struct WrittenPartition {
 
 impl EngineShared {
     /// Writes a partition's changed records and metadata to the store in one batch. Blocks on disk I/O.
+    /// Meanwhile, `on_progress` receives estimates of how many of the snapshot's dirty bytes remain.
     pub(super) fn write_partition_snapshot(
         &self,
         partition: Partition,
         snapshot: CheckpointSnapshot,
+        on_progress: impl Fn(usize),
     ) -> Result<WrittenPartition, StoreError> {
         let mut batch = Batch::default();
         let mut changed_fields_by_record_key = Vec::new();
@@ -57,7 +59,10 @@ impl EngineShared {
             }
         }
         batch.put(Tree::Partitions, PartitionKey(partition).encode(), snapshot.encoded_metadata);
-        self.store.apply(batch)?;
+        let bytes_per_change = snapshot.dirty_bytes / batch.changes.len();
+        self.store.apply_with_progress(batch, &|change_count| {
+            on_progress(snapshot.dirty_bytes.saturating_sub(change_count * bytes_per_change));
+        })?;
         Ok(WrittenPartition { tombstones, changed_fields_by_record_key, has_passed_self_check })
     }
 

@@ -6,7 +6,7 @@ use crate::engine::Engine;
 
 /// The number of waiting reads and stalled writes at which the disk counts as behind. It is enough to keep the
 /// disk busy, and a longer queue would only add latency.
-const WAITING_OPERATIONS_MAX: usize = 512;
+const WAITING_OPERATIONS_MAX: usize = 256;
 
 /// The number of record reads, and of writes that are stalled until the log or a checkpoint makes room.
 #[derive(Default)]

@@ -14,6 +14,9 @@ pub(in crate::engine) const CACHE_SLOT_OVERHEAD_BYTES: usize = 96;
 /// The maximum number of cache entries that one eviction attempt examines.
 pub(in crate::engine) const CACHE_EVICTION_CANDIDATES_MAX: usize = 16;
 
+/// A partition is mostly dirty if its clean records use less than its cache memory divided by this value.
+const CLEAN_SHARE_DIVISOR: usize = 6;
+
 /// The cache entry for one record.
 #[derive(Debug, Default)]
 pub(super) struct CacheSlot {
@@ -43,8 +46,8 @@ impl PartitionState {
     /// Returns two sizes in bytes: the memory used by all cached records, and the part of it used by dirty
     /// records (those that are waiting for a checkpoint).
     ///
-    /// Records that the running checkpoint is writing do not count as dirty. If they did, large records could
-    /// use up `dirty_bytes_max` while they are written, and checkpoints would run back to back.
+    /// Records that the running checkpoint is writing do not count as dirty. If they did, large records that
+    /// change while they are written would count twice, and checkpoints would run back to back.
     pub(in crate::engine) fn cached_and_dirty_bytes(&self) -> (usize, usize) {
         (self.cache_bytes, self.dirty_bytes)
     }
@@ -100,6 +103,14 @@ impl PartitionState {
     fn subtract_slot_from_totals(&mut self, slot: &CacheSlot) {
         self.cache_bytes -= slot.memory_bytes();
         self.cached_record_count -= u64::from(slot.encoded_record.is_some());
+    }
+
+    /// Tries to evict one record, unless few are clean. Those few are the ones in use, and the partitions that a
+    /// checkpoint has written more recently have better candidates.
+    pub(in crate::engine) fn evict_one_record_unless_mostly_dirty(&mut self) {
+        if self.cache_bytes.saturating_sub(self.dirty_bytes) >= self.cache_bytes / CLEAN_SHARE_DIVISOR {
+            self.free_bytes_by_evicting_one_record();
+        }
     }
 
     /// Tries to evict one record with the CLOCK algorithm, examining at most `CACHE_EVICTION_CANDIDATES_MAX` slots.

@@ -14,6 +14,8 @@ use super::metadata::PartitionMetadata;
 #[derive(Debug)]
 pub(in crate::engine) struct CheckpointSnapshot {
     pub(in crate::engine) dirty_records: Vec<DirtyRecord>,
+    /// The memory that the changed records use, in bytes.
+    pub(in crate::engine) dirty_bytes: usize,
     pub(in crate::engine) encoded_metadata: Vec<u8>,
 }
 
@@ -48,7 +50,7 @@ impl PartitionState {
         if sojourn_model::injected_bug!(CheckpointAheadOfRecords) {
             self.dirty_keys.extend(self.keys_being_checkpointed.pop());
         }
-        self.dirty_bytes = 0;
+        let dirty_bytes = std::mem::take(&mut self.dirty_bytes);
         let digest = self.digest();
         self.oldest_block_being_checkpointed = self.oldest_uncheckpointed_block.take();
         let slots = &mut self.cache_slots;
@@ -77,7 +79,7 @@ impl PartitionState {
             &self.writes_received_ahead_of_log,
             now,
         );
-        Some(CheckpointSnapshot { dirty_records, encoded_metadata })
+        Some(CheckpointSnapshot { dirty_records, dirty_bytes, encoded_metadata })
     }
 
     /// Marks a checkpoint as written to disk. Its records can now be evicted from the cache, unless they have

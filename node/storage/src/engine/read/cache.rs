@@ -62,7 +62,7 @@ impl EngineShared {
             if self.cache_bytes.load(Ordering::Relaxed) <= self.cache_limit_bytes.load(Ordering::Relaxed) {
                 return;
             }
-            self.with_partition_lock(cell, PartitionState::free_bytes_by_evicting_one_record);
+            self.with_partition_lock(cell, PartitionState::evict_one_record_unless_mostly_dirty);
             cell = self.next_partition_to_evict_from().unwrap_or(cell);
         }
         // Leave a small excess to later requests. The database rewrites a whole page even for one record, so

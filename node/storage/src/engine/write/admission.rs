@@ -1,6 +1,7 @@
 //! Decides whether writes are admitted, and applies backpressure while too much data is waiting for the disk.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use sojourn_model::command::{Command, RedisKeyAction};
 use sojourn_model::session::Partition;
@@ -13,6 +14,17 @@ use crate::store::StoreError;
 /// Urgent writes may exceed the limit on dirty records by the limit divided by this value. A logout then does not
 /// wait for a checkpoint while other writes do.
 const URGENT_DIRTY_RESERVE_DIVISOR: usize = 8;
+
+/// Determines how a write waits for a checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WriteClass {
+    /// A local write that may be part of a logout.
+    Urgent,
+    /// Any other local write. There can be thousands, so they wait in a queue.
+    Local,
+    /// A replicated write or a cleanup. Each of their few tasks waits for one write at a time.
+    Background,
+}
 
 impl Engine {
     /// Checks whether the engine accepts writes.
@@ -28,6 +40,12 @@ impl Engine {
     /// Otherwise, buffered writes would be acknowledged and then lost.
     pub fn mark_disk_failed(&self, failure: &StoreError) {
         self.shared.log.mark_failed(&failure.to_string());
+    }
+
+    /// Returns the monotonic time since which the oldest stalled write has been waiting for a checkpoint.
+    #[must_use]
+    pub fn writes_stalled_since(&self) -> Option<Duration> {
+        self.shared.stalled_writes.stalled_since()
     }
 
     /// Waits until the engine stops accepting writes, because of a disk failure or a shutdown.
@@ -58,7 +76,8 @@ impl EngineShared {
         command: &Command,
     ) -> Result<(), EngineError> {
         self.wait_while_throttled(partition, command).await;
-        self.wait_for_capacity(self.is_urgent(partition, command)).await
+        let class = if self.is_urgent(partition, command) { WriteClass::Urgent } else { WriteClass::Local };
+        self.wait_for_capacity(class).await
     }
 
     /// Returns whether `command` may be part of a logout, which backpressure on other writes must not delay.
@@ -78,24 +97,33 @@ impl EngineShared {
 
     fn are_dirty_bytes_within_limit(&self, is_urgent: bool) -> bool {
         let limit = self.dirty_limit_bytes();
-        let reserve = if is_urgent { limit / URGENT_DIRTY_RESERVE_DIVISOR } else { 0 };
-        self.dirty_bytes.load(Ordering::Relaxed) <= limit.saturating_add(reserve)
+        let dirty_bytes = self.dirty_bytes.load(Ordering::Relaxed);
+        if is_urgent {
+            return dirty_bytes <= limit.saturating_add(limit / URGENT_DIRTY_RESERVE_DIVISOR);
+        }
+        dirty_bytes.saturating_add(self.checkpoint_progress.unwritten_bytes()) <= limit
     }
 
     /// Waits until unwritten log entries and dirty records are within their memory limits. Fails if the
     /// engine does not accept writes.
     pub(in crate::engine) async fn wait_for_write_capacity(&self) -> Result<(), EngineError> {
-        self.wait_for_capacity(false).await
+        self.wait_for_capacity(WriteClass::Background).await
     }
 
-    async fn wait_for_capacity(&self, is_urgent: bool) -> Result<(), EngineError> {
+    async fn wait_for_capacity(&self, class: WriteClass) -> Result<(), EngineError> {
+        let is_urgent = class == WriteClass::Urgent;
         if self.has_write_capacity(is_urgent) {
             return Ok(());
         }
         self.check_writable()?;
         let _waiting = self.disk_backlog.add_operation();
         self.log.wait_for_buffer_capacity().await?;
-        self.request_checkpoints_until_done(|| self.are_dirty_bytes_within_limit(is_urgent)).await
+        let has_room = || self.are_dirty_bytes_within_limit(is_urgent);
+        if class != WriteClass::Local {
+            return self.request_checkpoints_until_done(has_room).await;
+        }
+        let stalled = self.stalled_writes.join(self.env.clock.monotonic());
+        self.request_checkpoints(has_room, || stalled.next_turn()).await
     }
 
     /// Asks the checkpoint worker for checkpoints until `is_done` returns `true`. A client request must not
@@ -104,11 +132,19 @@ impl EngineShared {
         &self,
         is_done: impl Fn() -> bool,
     ) -> Result<(), EngineError> {
+        self.request_checkpoints(is_done, || self.checkpoint_progress_notify.notified()).await
+    }
+
+    /// Checks `is_done` again whenever the future from `subscribe` completes. That future must see every wakeup
+    /// from its creation on, as `Notified` does for `notify_waiters`.
+    async fn request_checkpoints<Wakeup: Future>(
+        &self,
+        is_done: impl Fn() -> bool,
+        subscribe: impl Fn() -> Wakeup,
+    ) -> Result<(), EngineError> {
         while !is_done() {
-            let checkpointed = self.checkpoint_progress_notify.notified();
-            tokio::pin!(checkpointed);
-            // Register before checking again, so that a checkpoint in between is not missed.
-            checkpointed.as_mut().enable();
+            // Subscribe before checking again, so that a checkpoint in between is not missed.
+            let checkpointed = subscribe();
             if is_done() {
                 break;
             }

@@ -7,6 +7,7 @@ mod commit;
 mod dry_run;
 mod redis_key;
 mod run_step;
+pub(super) mod stalled;
 mod stamp;
 pub(super) mod throttle;
 

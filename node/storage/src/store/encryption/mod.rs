@@ -158,13 +158,17 @@ impl Store for EncryptedStore {
         self.inner.get(tree, key)?.map(|sealed| self.decrypt_value(tree, key, sealed)).transpose()
     }
 
-    fn apply(&self, mut batch: Batch) -> Result<(), StoreError> {
+    fn apply(&self, batch: Batch) -> Result<(), StoreError> {
+        self.apply_with_progress(batch, &|_| ())
+    }
+
+    fn apply_with_progress(&self, mut batch: Batch, on_progress: &dyn Fn(usize)) -> Result<(), StoreError> {
         for (tree, key, value) in &mut batch.changes {
             if let Some(value) = value.as_mut().filter(|_| *tree != Tree::Meta) {
                 self.encrypt_in_place(*tree, key, value)?;
             }
         }
-        self.inner.apply(batch)
+        self.inner.apply_with_progress(batch, on_progress)
     }
 
     fn scan(

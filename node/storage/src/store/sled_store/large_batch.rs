@@ -21,8 +21,9 @@ use super::super::{Batch, Change, StoreError, Tree};
 /// The size above which a batch is applied in chunks, in bytes.
 ///
 /// Large batches waste memory, because sled's temporary allocations for them leave permanent holes in the
-/// heap between cached records. With 1.5 MB batches, those holes take up a tenth of a node's memory.
-const LARGE_BATCH_THRESHOLD_BYTES: usize = 512 << 10;
+/// heap between cached records. With 1.5 MB batches, those holes take up a tenth of a node's memory. sled also
+/// blocks all reads while it applies a batch.
+const LARGE_BATCH_THRESHOLD_BYTES: usize = 128 << 10;
 const CHECKSUM_BYTES: usize = 16;
 
 /// The file name and chunk size of a journal. A journal is a file that keeps a copy of a large batch while

@@ -69,7 +69,7 @@ impl SledStore {
             }
             let mut batch = Batch::default();
             keys.into_iter().for_each(|key| batch.remove(Tree::Log, key));
-            self.apply_to_database(batch)?;
+            self.apply_to_database(batch, &|_| ())?;
             self.sync()?;
         }
     }

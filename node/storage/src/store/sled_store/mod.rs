@@ -146,7 +146,7 @@ impl SledStore {
         Ok(self.disk_bytes()?.saturating_sub(self.log_files.total_bytes()))
     }
 
-    fn apply_to_database(&self, batch: Batch) -> Result<(), StoreError> {
+    fn apply_to_database(&self, batch: Batch, on_progress: &dyn Fn(usize)) -> Result<(), StoreError> {
         let mut writer = self.writer_state.lock();
         self.check_no_earlier_write_error()?;
         if !large_batch::is_large_batch(&batch) {
@@ -159,7 +159,8 @@ impl SledStore {
             previous_batch_number,
             &batch,
         ))?;
-        self.apply_large_batch_chunks(&mut writer, format, large_batch::split_into_chunks(batch, format))
+        let chunks = large_batch::split_into_chunks(batch, format);
+        self.apply_large_batch_chunks(&mut writer, format, chunks, on_progress)
     }
 
     /// Applies the chunks of a large batch that is already saved in a journal file. Then syncs the database
@@ -169,8 +170,13 @@ impl SledStore {
         writer: &mut WriterState,
         format: large_batch::LargeBatchJournalFormat,
         mut chunks: impl Iterator<Item = Batch>,
+        on_progress: &dyn Fn(usize),
     ) -> Result<(), StoreError> {
-        let applied = chunks.try_for_each(|piece| self.apply_as_one_batch(writer, piece));
+        let mut change_count = 0;
+        let applied = chunks.try_for_each(|chunk| {
+            change_count += chunk.changes.len();
+            self.apply_as_one_batch(writer, chunk).map(|()| on_progress(change_count))
+        });
         // Recovery uses the batch number to determine which chunks are missing. No other batch may therefore
         // follow a failed chunk, even if only a read failed.
         self.mark_failed_on_error(applied.map_err(large_batch::convert_to_disk_failure_error))?;
@@ -192,7 +198,7 @@ impl SledStore {
             )
         });
         match missing {
-            Some(pieces) => self.apply_large_batch_chunks(&mut writer, format, pieces),
+            Some(pieces) => self.apply_large_batch_chunks(&mut writer, format, pieces, &|_| ()),
             None => large_batch::remove_journal(&path),
         }
     }
@@ -238,8 +244,12 @@ impl Store for SledStore {
     }
 
     fn apply(&self, batch: Batch) -> Result<(), StoreError> {
+        self.apply_with_progress(batch, &|_| ())
+    }
+
+    fn apply_with_progress(&self, batch: Batch, on_progress: &dyn Fn(usize)) -> Result<(), StoreError> {
         if !batch.is_log_batch()? {
-            return self.apply_to_database(batch);
+            return self.apply_to_database(batch, on_progress);
         }
         self.check_no_earlier_write_error()?;
         self.mark_failed_on_error(self.log_files.apply(batch))

@@ -361,7 +361,7 @@ fn create_legacy_store(directory: &Path) {
     for number in 1..=150_u64 {
         batch.put(Tree::Log, LogBlockKey(number).encode(), vec![number as u8; 20_000]);
     }
-    store.apply_to_database(batch).unwrap();
+    store.apply_to_database(batch, &|_| ()).unwrap();
     drop(store);
     fs::remove_dir_all(directory.join("log")).unwrap();
     fs::write(directory.join("CURRENT"), "sojourn store format 1\ndb-00000001\n").unwrap();
@@ -415,7 +415,9 @@ fn interrupted_large_batch_is_completed_on_open() {
         let found = store.scan(Tree::Records, b"", &[0xff; 5], usize::MAX).unwrap();
         found.into_iter().map(|(_, value)| value[0]).collect::<std::collections::BTreeSet<_>>()
     };
-    store.apply(version(1)).unwrap();
+    let progress = std::cell::RefCell::new(Vec::new());
+    store.apply_with_progress(version(1), &|count| progress.borrow_mut().push(count)).unwrap();
+    assert_eq!(progress.take(), Vec::from_iter((66..4_000).step_by(66).chain([4_000])));
     assert!(!directory.path().join(large_batch::CURRENT_JOURNAL_FORMAT.file_name).exists());
     let forms = [(large_batch::LEGACY_JOURNAL_FORMAT, 4), (large_batch::CURRENT_JOURNAL_FORMAT, 61)];
     for ((form, pieces), applied) in
