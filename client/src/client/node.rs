@@ -129,7 +129,7 @@ async fn receive_responses(
     // incarnation. If this fails, the stream is already broken, and the next read reports that.
     let _ = opened.send(());
     while let Some(response) = responses.message().await? {
-        pipeline.dispatch_responses(response.replies);
+        pipeline.dispatch_responses(response);
     }
     // A broken connection can look like the end of the stream, but it has no trailers. The difference
     // matters, because only a clean end proves that unanswered requests were not executed.

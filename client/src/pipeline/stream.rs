@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
-use sojourn_proto::session::v1::{PipelineCall, PipelineReply};
+use sojourn_proto::session::v1::{PipelineCall, PipelineReply, PipelineResponse};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 
@@ -65,7 +65,7 @@ impl Pipeline {
         timeout_ms: u32,
         deadline: Instant,
     ) -> PipelineResult {
-        let permit =
+        let _permit =
             self.window.acquire(deadline, matches!(call, Call::Revoke(_))).await.map_err(|error| {
                 PipelineError::NotExecuted(match error {
                     WindowError::Closed => self.close_error(),
@@ -77,16 +77,9 @@ impl Pipeline {
         match timeout_at(deadline, response).await {
             Ok(response) => {
                 guard.cancel_on_drop = false;
-                match &response {
-                    Ok(Ok(Reply::Error(error))) if error.reason == "OVERLOADED" => {
-                        self.window.on_rejected(permit)
-                    }
-                    _ => self.window.on_served(),
-                }
                 response.unwrap_or_else(|_| Err(PipelineError::OutcomeUnknown(self.close_error())))
             }
             Err(_) if guard.cancel_and_check_if_sent() => {
-                self.window.on_timed_out(permit);
                 Err(PipelineError::OutcomeUnknown(Error::DeadlineExceeded))
             }
             Err(_) => Err(PipelineError::NotExecuted(Error::DeadlineExceeded)),
@@ -165,7 +158,14 @@ impl Pipeline {
     }
 
     /// Delivers each response to the caller that waits for it. Responses to canceled requests are dropped.
-    pub(crate) fn dispatch_responses(&self, replies: Vec<PipelineReply>) {
+    pub(crate) fn dispatch_responses(&self, message: PipelineResponse) {
+        let PipelineResponse { replies, congested } = message;
+        // Responses to canceled requests count too. Under a heavy overload, there may be no others.
+        if congested || replies.iter().any(is_overload_rejection) {
+            self.window.shrink(replies.len());
+        } else {
+            self.window.grow(replies.len());
+        }
         self.received_response_count.fetch_add(replies.len() as u64, Ordering::Relaxed);
         let mut matched = Vec::with_capacity(replies.len());
         let mut state = self.state.lock();
@@ -265,6 +265,10 @@ impl Drop for RequestCancelGuard<'_> {
             drop(self.pipeline.state.lock().release_slot(self.request_id));
         }
     }
+}
+
+fn is_overload_rejection(response: &PipelineReply) -> bool {
+    matches!(&response.reply, Some(Reply::Error(error)) if error.reason == "OVERLOADED")
 }
 
 fn wake_writer(waker: Option<Waker>) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
-use sojourn_proto::session::v1::{GetRequest, GetResponse, PipelineCall, PipelineReply};
+use sojourn_proto::session::v1::{GetRequest, GetResponse, PipelineCall, PipelineReply, PipelineResponse};
 
 use super::stream::StreamWriterAction;
 use super::{Pipeline, PipelineError, PipelineLimits};
@@ -36,8 +36,9 @@ fn next_batch(pipeline: &Pipeline) -> Option<Vec<PipelineCall>> {
     }
 }
 
-fn response_for(id: u64) -> PipelineReply {
-    PipelineReply { id, reply: Some(Reply::Get(GetResponse::default())) }
+fn responses_for(ids: &[u64]) -> PipelineResponse {
+    let reply = |&id| PipelineReply { id, reply: Some(Reply::Get(GetResponse::default())) };
+    PipelineResponse { replies: ids.iter().map(reply).collect(), congested: false }
 }
 
 #[tokio::test]
@@ -52,6 +53,23 @@ async fn batches_respect_request_and_byte_limits() {
 }
 
 #[tokio::test]
+async fn late_response_that_reports_congestion_limits_the_requests_in_flight() {
+    let rejection = sojourn_proto::session::v1::Error { reason: "OVERLOADED".into(), ..Default::default() };
+    let replies = vec![PipelineReply { id: 77, reply: Some(Reply::Error(rejection)) }];
+    for (message, sent_count) in [
+        (responses_for(&[77]), 12),
+        (PipelineResponse { congested: true, ..responses_for(&[77]) }, 8),
+        (PipelineResponse { replies, congested: false }, 8),
+    ] {
+        let pipeline = Pipeline::new(PipelineLimits { in_flight_requests_max: 100, ..LIMITS });
+        pipeline.dispatch_responses(message);
+        let mut callers: Vec<_> = (0..12).map(|_| Box::pin(send(&pipeline, get_request(1)))).collect();
+        callers.iter_mut().for_each(|caller| assert!(caller.now_or_never().is_none()));
+        assert_eq!(std::iter::from_fn(|| next_batch(&pipeline)).flatten().count(), sent_count);
+    }
+}
+
+#[tokio::test]
 async fn late_response_does_not_reach_next_user_of_slot() {
     let pipeline = Pipeline::new(LIMITS);
     let mut canceled = Box::pin(send(&pipeline, get_request(1)));
@@ -62,9 +80,9 @@ async fn late_response_does_not_reach_next_user_of_slot() {
     assert!(next.as_mut().now_or_never().is_none());
     let new = next_batch(&pipeline).unwrap()[0].id;
     assert_ne!(old, new, "a reused slot must have a new generation");
-    pipeline.dispatch_responses(vec![response_for(old)]);
+    pipeline.dispatch_responses(responses_for(&[old]));
     assert!(next.as_mut().now_or_never().is_none(), "a late response must not reach the slot's next user");
-    pipeline.dispatch_responses(vec![response_for(new), response_for(new), response_for(77)]);
+    pipeline.dispatch_responses(responses_for(&[new, new, 77]));
     assert!(next.await.is_ok());
 }
 
@@ -115,7 +133,7 @@ async fn requests_beyond_in_flight_limit_wait() {
     callers.iter_mut().for_each(|caller| assert!(caller.now_or_never().is_none()));
     let sent: Vec<PipelineCall> = std::iter::from_fn(|| next_batch(&pipeline)).flatten().collect();
     assert_eq!(sent.len(), LIMITS.in_flight_requests_max);
-    pipeline.dispatch_responses(vec![response_for(sent[0].id)]);
+    pipeline.dispatch_responses(responses_for(&[sent[0].id]));
     assert!(callers.remove(0).await.is_ok());
     assert!(callers[7].as_mut().now_or_never().is_none());
     assert_eq!(next_batch(&pipeline).unwrap().len(), 1, "the ninth request must be sent once a slot is free");

@@ -1,8 +1,7 @@
 //! Limits the requests in flight on one stream, and lowers that limit while the node is overloaded.
 //!
-//! Rejecting a request costs the node a fraction of serving it. If clients kept sending several times what it
-//! can serve, rejections would take much of its time. Each rejection therefore removes a place from the window,
-//! and the excess requests fail in the client.
+//! An overloaded node wastes its time on requests that it must reject, or whose callers have given up. The window
+//! therefore shrinks while the node reports congestion, and the excess requests fail in the client.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,13 +12,16 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::runtime;
 
-/// Rejections never shrink the window below this many requests.
-const WINDOW_SIZE_MIN: usize = 8;
-/// A reduced window grows by one place after this many responses, so about one request in this many is rejected
-/// during a lasting overload.
-const RESPONSES_PER_GROWTH: u32 = 16;
-/// The window returns to its full size after this long without a rejection.
-const OVERLOAD_MEMORY: Duration = Duration::from_secs(2);
+/// Congestion never shrinks the window below this many requests.
+const WINDOW_SIZE_MIN: f64 = 8.0;
+/// Responses that report congestion halve the window within one round trip.
+const SHRINKAGE_PER_RESPONSE: f64 = 0.5;
+/// Other responses grow it by an eighth.
+const GROWTH_PER_RESPONSE: f64 = 0.125;
+/// The window also doubles after each such period without congestion, so that it recovers under a light load.
+const DOUBLING_PERIOD: Duration = Duration::from_secs(2);
+/// Requests fail early only once congestion has lasted this long. A short burst merely waits.
+const LASTING_CONGESTION: Duration = Duration::from_millis(500);
 /// A request waits for a reduced window for its remaining time divided by this value. The rest is for the node.
 const WAIT_TIME_DIVISOR: u32 = 4;
 
@@ -40,9 +42,31 @@ pub(super) struct RequestWindow {
 }
 
 struct Reduction {
-    withheld_permits: usize,
-    responses_since_growth: u32,
-    last_rejection_at: Instant,
+    size: f64,
+    /// The permits that are free or in use. This exceeds `size` until enough requests have finished.
+    permit_count: usize,
+    first_congested_at: Instant,
+    last_congested_at: Instant,
+    next_doubling_at: Instant,
+}
+
+/// A request's place in the window.
+pub(super) struct WindowPermit<'a> {
+    window: &'a RequestWindow,
+    permit: Option<SemaphorePermit<'a>>,
+}
+
+impl Drop for WindowPermit<'_> {
+    fn drop(&mut self) {
+        if self.window.is_reduced.load(Ordering::Relaxed)
+            && let Some(reduction) = self.window.reduction.lock().as_mut()
+            && reduction.permit_count > reduction.size as usize
+            && let Some(permit) = self.permit.take()
+        {
+            reduction.permit_count -= 1;
+            permit.forget();
+        }
+    }
 }
 
 impl RequestWindow {
@@ -68,73 +92,79 @@ impl RequestWindow {
         &self,
         deadline: Instant,
         is_logout: bool,
-    ) -> Result<SemaphorePermit<'_>, WindowError> {
+    ) -> Result<WindowPermit<'_>, WindowError> {
+        let wrap = |permit| WindowPermit { window: self, permit: Some(permit) };
         if let Ok(permit) = self.permits.try_acquire() {
-            return Ok(permit);
+            return Ok(wrap(permit));
         }
         let mut acquire = std::pin::pin!(self.permits.acquire());
         let now = runtime::now();
         let give_up_at = now + deadline.saturating_duration_since(now) / WAIT_TIME_DIVISOR;
-        self.restore_if_overload_has_ended();
+        // The window may be due to double, although no response has arrived.
+        self.grow(0);
         let acquired = match timeout_at(give_up_at, &mut acquire).await {
             Ok(acquired) => acquired,
-            Err(_) => {
-                self.restore_if_overload_has_ended();
-                if self.is_reduced.load(Ordering::Relaxed) && !is_logout {
-                    return Err(WindowError::NodeOverloaded);
-                }
-                timeout_at(deadline, acquire).await.map_err(|_| WindowError::DeadlineExceeded)?
-            }
+            Err(_) if !is_logout && self.has_lasting_congestion() => return Err(WindowError::NodeOverloaded),
+            Err(_) => timeout_at(deadline, acquire).await.map_err(|_| WindowError::DeadlineExceeded)?,
         };
-        acquired.map_err(|_| WindowError::Closed)
+        acquired.map(wrap).map_err(|_| WindowError::Closed)
     }
 
-    /// Shrinks the window to the requests that are still in flight, because the node rejected one as overloaded.
-    pub(super) fn on_rejected(&self, permit: SemaphorePermit<'_>) {
-        let last_rejection_at = runtime::now();
-        let mut reduction = self.reduction.lock();
-        let withheld_before = reduction.as_ref().map_or(0, |reduction| reduction.withheld_permits);
-        let withheld_max = self.full_size.saturating_sub(WINDOW_SIZE_MIN);
-        let mut withheld_permits = withheld_before;
-        if withheld_permits < withheld_max {
-            permit.forget();
-            withheld_permits += 1;
-            withheld_permits += self.permits.forget_permits(withheld_max - withheld_permits);
-        }
-        *reduction = Some(Reduction { withheld_permits, responses_since_growth: 0, last_rejection_at });
-        self.is_reduced.store(true, Ordering::Relaxed);
+    /// Shrinks the window, because a message with `response_count` responses has reported congestion.
+    pub(super) fn shrink(&self, response_count: usize) {
+        let now = runtime::now();
+        let mut state = self.reduction.lock();
+        let reduction = state.get_or_insert(Reduction {
+            size: self.full_size as f64,
+            permit_count: self.full_size,
+            first_congested_at: now,
+            last_congested_at: now,
+            next_doubling_at: now,
+        });
+        reduction.last_congested_at = now;
+        reduction.next_doubling_at = now + DOUBLING_PERIOD;
+        // Removing only unused places would not relieve the node.
+        let in_flight_count = reduction.permit_count.saturating_sub(self.permits.available_permits());
+        let used_size = reduction.size.min(in_flight_count as f64);
+        reduction.size = (used_size - SHRINKAGE_PER_RESPONSE * response_count as f64).max(WINDOW_SIZE_MIN);
+        self.adjust_permits(&mut state);
     }
 
-    /// Treats a timeout like a rejection if the node is known to be overloaded. Otherwise, a timeout says nothing
-    /// about load, because the request may have waited for another region.
-    pub(super) fn on_timed_out(&self, permit: SemaphorePermit<'_>) {
-        if self.is_reduced.load(Ordering::Relaxed) {
-            self.on_rejected(permit);
-        }
-    }
-
-    /// Lets a reduced window grow, because the node has served a request.
-    pub(super) fn on_served(&self) {
+    /// Grows a reduced window for `response_count` responses without congestion, and for the elapsed time.
+    pub(super) fn grow(&self, response_count: usize) {
         if !self.is_reduced.load(Ordering::Relaxed) {
             return;
         }
-        if let Some(reduction) = self.reduction.lock().as_mut() {
-            reduction.responses_since_growth = (reduction.responses_since_growth + 1) % RESPONSES_PER_GROWTH;
-            if reduction.responses_since_growth == 0 && reduction.withheld_permits > 0 {
-                reduction.withheld_permits -= 1;
-                self.permits.add_permits(1);
-            }
+        let now = runtime::now();
+        let mut state = self.reduction.lock();
+        let Some(reduction) = state.as_mut() else { return };
+        reduction.size += GROWTH_PER_RESPONSE * response_count as f64;
+        while now >= reduction.next_doubling_at && reduction.size < self.full_size as f64 {
+            reduction.size *= 2.0;
+            reduction.next_doubling_at += DOUBLING_PERIOD;
         }
-        self.restore_if_overload_has_ended();
+        self.adjust_permits(&mut state);
     }
 
-    fn restore_if_overload_has_ended(&self) {
-        let mut reduction = self.reduction.lock();
-        if let Some(ended) = reduction.take_if(|it| runtime::now() >= it.last_rejection_at + OVERLOAD_MEMORY)
-        {
-            self.is_reduced.store(false, Ordering::Relaxed);
-            self.permits.add_permits(ended.withheld_permits);
+    /// Adds or removes free permits to match the window's size, and ends the reduction at the full size.
+    fn adjust_permits(&self, state: &mut Option<Reduction>) {
+        let Some(reduction) = state else { return };
+        let size = (reduction.size as usize).min(self.full_size);
+        if size >= reduction.permit_count {
+            self.permits.add_permits(size - reduction.permit_count);
+            reduction.permit_count = size;
+        } else {
+            reduction.permit_count -= self.permits.forget_permits(reduction.permit_count - size);
         }
+        if size == self.full_size {
+            *state = None;
+        }
+        self.is_reduced.store(state.is_some(), Ordering::Relaxed);
+    }
+
+    fn has_lasting_congestion(&self) -> bool {
+        let state = self.reduction.lock();
+        state.as_ref().is_some_and(|it| it.last_congested_at >= it.first_congested_at + LASTING_CONGESTION)
     }
 }
 
@@ -142,27 +172,48 @@ impl RequestWindow {
 mod tests {
     use super::*;
 
-    const TIMEOUT: Duration = Duration::from_secs(1);
+    async fn acquire(window: &RequestWindow, is_logout: bool) -> Result<WindowPermit<'_>, WindowError> {
+        window.acquire(runtime::now() + Duration::from_secs(1), is_logout).await
+    }
+
+    async fn fill(window: &RequestWindow, count: usize) -> Vec<WindowPermit<'_>> {
+        futures::future::try_join_all((0..count).map(|_| acquire(window, false))).await.unwrap()
+    }
 
     #[tokio::test(start_paused = true)]
-    async fn window_shrinks_after_a_rejection_and_recovers() {
+    async fn window_shrinks_under_congestion_and_recovers_gradually() {
         let window = RequestWindow::new(100);
-        let acquire = |is_logout| window.acquire(runtime::now() + TIMEOUT, is_logout);
-        let mut in_flight = Vec::new();
-        for _ in 0..20 {
-            in_flight.push(acquire(false).await.unwrap());
+        let in_flight = fill(&window, 40).await;
+        window.shrink(40);
+        assert_eq!(window.permits.available_permits(), 0);
+        drop(in_flight);
+        assert_eq!(window.permits.available_permits(), 20);
+        window.grow(16);
+        assert_eq!(window.permits.available_permits(), 22);
+        window.shrink(1_000);
+        for size in [8, 16, 32, 64, 100, 100] {
+            assert_eq!(window.permits.available_permits(), size);
+            tokio::time::advance(DOUBLING_PERIOD).await;
+            window.grow(0);
         }
-        window.on_rejected(in_flight.pop().unwrap());
-        assert_eq!(acquire(false).await.unwrap_err(), WindowError::NodeOverloaded);
-        assert_eq!(acquire(true).await.unwrap_err(), WindowError::DeadlineExceeded);
+    }
 
-        (0..RESPONSES_PER_GROWTH).for_each(|_| window.on_served());
-        assert_eq!(window.permits.available_permits(), 1);
-        in_flight.into_iter().for_each(|permit| window.on_rejected(permit));
-        assert_eq!(window.permits.available_permits(), WINDOW_SIZE_MIN);
+    #[tokio::test(start_paused = true)]
+    async fn only_lasting_congestion_fails_requests_early_and_never_logouts() {
+        let window = RequestWindow::new(100);
+        let _in_flight = fill(&window, 20).await;
+        window.shrink(1);
+        assert_eq!(acquire(&window, false).await.err(), Some(WindowError::DeadlineExceeded));
+        window.shrink(1);
+        assert_eq!(acquire(&window, false).await.err(), Some(WindowError::NodeOverloaded));
+        assert_eq!(acquire(&window, true).await.err(), Some(WindowError::DeadlineExceeded));
+    }
 
-        tokio::time::advance(OVERLOAD_MEMORY).await;
-        window.on_served();
-        assert_eq!(window.permits.available_permits(), 100);
+    #[tokio::test(start_paused = true)]
+    async fn window_never_exceeds_a_size_below_the_minimum() {
+        let window = RequestWindow::new(2);
+        window.shrink(1);
+        window.grow(100);
+        assert_eq!(window.permits.available_permits(), 2);
     }
 }

@@ -68,9 +68,11 @@ async fn logouts_are_accepted_while_all_in_flight_slots_are_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pipeline_rejects_requests_that_waited_too_long_without_running_them() {
+async fn pipeline_reports_congestion_and_rejects_requests_that_waited_too_long() {
     let cluster = TestCluster::new(&[("eu", "eu-1"), ("us", "us-1")]);
-    let mut nodes = start_nodes(&cluster, 2, "[api]\npipeline_calls_max = 1\n").await;
+    // Each response gets a separate message.
+    let config = "[api]\npipeline_calls_max = 1\npipeline_message_bytes = 1\n";
+    let mut nodes = start_nodes(&cluster, 2, config).await;
     let mut ids = Vec::new();
     for _ in 0..3 {
         ids.push(nodes[0].create_session().await.session_id);
@@ -91,13 +93,16 @@ async fn pipeline_rejects_requests_that_waited_too_long_without_running_them() {
     let mut responses =
         nodes[0].session_client().pipeline(tokio_stream::iter([message])).await.unwrap().into_inner();
     let mut reasons = Vec::new();
+    let mut congestion = Vec::new();
     while let Some(message) = responses.message().await.unwrap() {
+        congestion.push(message.congested);
         reasons.extend(message.replies.into_iter().map(|reply| match reply.reply.unwrap() {
             Reply::Error(error) => error.reason,
             _ => "OK".to_owned(),
         }));
     }
     assert_eq!(reasons, ["OK", "OVERLOADED", "OK", "OK"]);
+    assert_eq!(congestion, [true, true, true, false]);
     let attributes = nodes[0].get_session(&ids[1]).await.unwrap().attributes;
     assert!(attributes.contains_key("without timeout") && !attributes.contains_key("late"));
 }

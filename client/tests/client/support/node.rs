@@ -130,7 +130,7 @@ impl FakeNode {
             *self.state.behavior.lock().unwrap() = next;
             return Err(Status::unavailable("broken by a test"));
         }
-        Ok(PipelineResponse { replies })
+        Ok(PipelineResponse { replies, congested: false })
     }
 }
 

@@ -19,6 +19,8 @@ use crate::convert;
 
 /// The field number of `replies` in `PipelineResponse`.
 const REPLIES_FIELD_NUMBER: u8 = 1;
+/// The field number of `congested` in `PipelineResponse`.
+const CONGESTED_FIELD_NUMBER: u8 = 2;
 
 /// A batch of responses in protobuf wire format.
 #[derive(Default)]
@@ -60,8 +62,9 @@ impl ResponseBatch for EncodedResponseBatch {
         self.buffer.len()
     }
 
-    fn take_message(&mut self) -> Option<Bytes> {
+    fn take_message(&mut self, congested: bool) -> Option<Bytes> {
         (!self.buffer.is_empty()).then(|| {
+            put_nonzero_varint(&mut self.buffer, CONGESTED_FIELD_NUMBER, congested.into());
             self.previous_message_size_bytes = self.buffer.len();
             std::mem::take(&mut self.buffer).into()
         })
@@ -241,7 +244,7 @@ mod tests {
                 asked.retain(|(name, _)| is_asked(name));
                 prop_assert_eq!(&answer.session.attributes, &asked);
                 let message = pb::PipelineReply { id, reply: Some(Reply::Get(convert::encode_get_response(answer, &key, 3))) };
-                prop_assert_eq!(copied, pb::PipelineResponse { replies: vec![message] }.encode_to_vec());
+                prop_assert_eq!(copied, pb::PipelineResponse { replies: vec![message], congested: false }.encode_to_vec());
             }
         }
     }

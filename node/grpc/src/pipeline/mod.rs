@@ -1,8 +1,8 @@
 //! The `Pipeline` RPC, which multiplexes many requests on one stream.
 //!
 //! Each request in a message is attempted synchronously. Requests that must wait run concurrently, up to a
-//! limit. Responses that are ready at the same time are batched into one message. Under overload, requests that
-//! have waited too long in the `queue` are rejected.
+//! limit. Responses that are ready at the same time are batched into one message. Under overload, the messages
+//! report congestion, and requests that have waited too long in the `queue` are rejected.
 
 mod encoded;
 mod queue;
@@ -46,6 +46,9 @@ const RESPONSE_BATCHING_TIME_MAX: Duration = Duration::from_millis(5);
 /// How often a stream that holds requests back checks whether it may continue.
 const HELD_REQUEST_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
+/// Responses report congestion while a request has been waiting to run for this long.
+const CONGESTION_DELAY: Duration = Duration::from_millis(100);
+
 /// A buffer that collects several responses into one message of a `Pipeline` stream.
 pub(super) trait ResponseBatch: Default + Unpin {
     /// The type of the outgoing message that `take_message` returns.
@@ -74,7 +77,7 @@ pub(super) trait ResponseBatch: Default + Unpin {
     fn size_bytes(&self) -> usize;
 
     /// Takes the finished message and resets the batch. Returns `None` if the batch is empty.
-    fn take_message(&mut self) -> Option<Self::Message>;
+    fn take_message(&mut self, congested: bool) -> Option<Self::Message>;
 }
 
 /// A batch of responses that are kept as structs instead of being serialized immediately. It is used for
@@ -97,9 +100,9 @@ impl ResponseBatch for UnencodedResponseBatch {
         self.size_when_encoded_bytes
     }
 
-    fn take_message(&mut self) -> Option<pb::PipelineResponse> {
+    fn take_message(&mut self, congested: bool) -> Option<pb::PipelineResponse> {
         let replies = std::mem::take(self).replies;
-        (!replies.is_empty()).then_some(pb::PipelineResponse { replies })
+        (!replies.is_empty()).then_some(pb::PipelineResponse { replies, congested })
     }
 }
 
@@ -196,7 +199,15 @@ where
 
     fn take_response_message(&mut self) -> Option<R::Message> {
         self.responses_held_since = None;
-        self.response_batch.take_message()
+        self.response_batch.take_message(self.is_congested())
+    }
+
+    fn is_congested(&self) -> bool {
+        let coordinator = &self.handler.coordinator;
+        let is_long_ago = |since| coordinator.env.clock.monotonic() >= since + CONGESTION_DELAY;
+        self.unstarted_requests.oldest_arrival().is_some_and(is_long_ago)
+            || !self.in_flight_requests.is_empty()
+                && coordinator.engine.writes_stalled_since().is_some_and(is_long_ago)
     }
 
     /// Starts the next queued request, and returns its response if it completed immediately. Returns `None`

@@ -45,6 +45,11 @@ impl RequestQueue {
         self.messages.is_empty()
     }
 
+    /// Returns the monotonic time at which the oldest request arrived.
+    pub(super) fn oldest_arrival(&self) -> Option<Duration> {
+        self.messages.front().map(|message| message.arrived_at)
+    }
+
     /// Returns whether another message may be read.
     pub(super) fn has_room(&self, requests_max: usize) -> bool {
         self.request_count < requests_max && self.message_bytes < READ_AHEAD_BYTES_MAX

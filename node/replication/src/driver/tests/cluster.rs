@@ -281,7 +281,7 @@ impl ForwardHandler for IdLengthHandler {
                 let reply = TouchResponse { expires_at_ms, ..TouchResponse::default() };
                 PipelineReply { id: call.id, reply: Some(Reply::Touch(reply)) }
             });
-            Ok(PipelineResponse { replies: replies.collect() })
+            Ok(PipelineResponse { replies: replies.collect(), congested: false })
         });
         responses.boxed()
     }
