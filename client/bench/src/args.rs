@@ -113,7 +113,7 @@ pub struct BenchArgs {
     #[arg(long, default_value = "512MiB", value_name = "SIZE", value_parser = parse_bytes)]
     pub(crate) memory_limit: u64,
     /// CPU limit of each node in the `overload` benchmark, in percent of one core.
-    #[arg(long, default_value_t = 10, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(5..=6_400))]
+    #[arg(long, default_value_t = 25, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(5..=6_400))]
     pub(crate) cpu_limit: u32,
     /// Comma-separated numbers of sessions for the `volume` benchmark.
     #[arg(long, default_value = "1M,10M", value_delimiter = ',', value_name = "COUNTS", value_parser = parse_volume)]

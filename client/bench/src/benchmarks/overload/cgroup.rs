@@ -9,8 +9,9 @@ use std::time::Duration;
 use sojourn_toolkit::error::CliError;
 
 const MOUNT_DIR: &str = "/sys/fs/cgroup";
-/// The period of the CPU quota. A throttled node stalls for the rest of a period, so it is short.
-const CPU_PERIOD_US: u32 = 20_000;
+/// The period of the CPU quota, which is the default of Linux. The kernel hands the quota to cores in slices of
+/// 5 ms, so with a much shorter period, one thread could take all of it.
+const CPU_PERIOD_US: u32 = 100_000;
 /// A cgroup cannot be removed until its killed node has exited.
 const REMOVAL_ATTEMPTS_MAX: usize = 100;
 const REMOVAL_RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -237,7 +238,7 @@ mod tests {
         let read = |file| fs::read_to_string(dir.path().join(file)).unwrap();
         cgroup.limit_memory(4_096).unwrap();
         cgroup.limit_cpu(Some(25)).unwrap();
-        assert_eq!([read("memory.max"), read("cpu.max")], ["4096", "5000 20000"]);
+        assert_eq!([read("memory.max"), read("cpu.max")], ["4096", "25000 100000"]);
         assert!(cgroup.oom_kill_count().is_err());
         write(dir.path(), "memory.events", "oom 3\noom_kill 2\noom_group_kill 0\n").unwrap();
         assert_eq!(cgroup.oom_kill_count().unwrap(), 2);

@@ -60,8 +60,7 @@ impl GrpcTraffic {
         let tls =
             TlsConfig::from_files(&state.ca_file, &state.cert_file, &state.key_file).map_err(Error::from)?;
         let addresses = state.nodes.iter().map(|node| node.address.clone());
-        let mut config = ClientConfig::new(addresses, &state.cluster_id, tls).retries_max(0);
-        config.attempt_timeout_ms = config.request_timeout_ms;
+        let config = ClientConfig::new(addresses, &state.cluster_id, tls).retries_max(0);
         let mut load_clients = Vec::new();
         for _ in 0..CLIENT_COUNT {
             load_clients.push(Client::connect(config.clone()).await?);

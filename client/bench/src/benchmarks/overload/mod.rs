@@ -3,6 +3,11 @@
 //!
 //! The node also gets a CPU quota. Without one, a load generator on the same machine could not offer a
 //! multiple of the node's capacity.
+//!
+//! An idle node is faster at first, because it buffers changed records and defers their checkpoint. That burst
+//! is reported too, but capacity is what the node sustains. The peak and the overload therefore both start with
+//! a full write buffer. Capacity also falls as new sessions enlarge the database, so the peak is measured both
+//! before and after the overload.
 
 mod cgroup;
 mod grpc;
@@ -37,10 +42,12 @@ const OFFERED_SHARE_MIN: f64 = 0.95;
 /// The share of the time that the generator's thread may be running or waiting for a core. Above it, requests
 /// and responses queue up inside the generator, which would be mistaken for a slow node.
 const GENERATOR_BUSY_PERCENT_MAX: f64 = 80.0;
-/// The peak is the best closed-loop goodput with these numbers of requests in flight per connection.
-const PEAK_DEPTHS: [usize; 2] = [1, 16];
+/// The peak is the better closed-loop goodput with one or this many requests in flight per connection.
+const DEPTH_MAX: usize = 16;
 /// Each measurement of the peak takes the overload's duration divided by this.
 const PEAK_DURATION_DIVISOR: u32 = 3;
+/// The write buffer is filled in steps of this length, until it stops growing.
+const FILL_STEP: Duration = Duration::from_millis(500);
 /// A response that takes longer is of no use to a web request.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a killed node may take to exit after its connections have failed.
@@ -102,6 +109,10 @@ async fn overload_new_cluster(
     nodes.stop().await
 }
 
+fn offered_count(load: &Tally) -> u64 {
+    load.success_count + load.failure_count() - load.failure_count_for(NOT_SENT_IN_TIME)
+}
+
 fn generator_runnable_us() -> Result<u64, CliError> {
     procfs::thread_runnable_us()
         .ok_or_else(|| CliError::Other("the kernel does not report scheduler statistics".into()))
@@ -132,29 +143,34 @@ impl OverloadRun<'_> {
 
     async fn measure(&mut self, traffic: &impl Traffic, duration: Duration) -> Result<(), CliError> {
         self.nodes.wait_until_idle().await?;
-        self.begin("measuring the peak");
+        self.begin("measuring a burst");
         self.limit_cpu(Some(self.args.cpu_limit))?;
-        let mut peak_per_s = 0.0_f64;
-        for depth in PEAK_DEPTHS {
-            peak_per_s =
-                peak_per_s.max(traffic.measure_goodput_per_s(depth, duration / PEAK_DURATION_DIVISOR).await?);
-        }
-        if peak_per_s == 0.0 {
-            return Err(CliError::Other("no request succeeded".into()));
-        }
-        self.add_metric("peak goodput", peak_per_s, "requests/s", "");
+        let peak_duration = duration / PEAK_DURATION_DIVISOR;
+        let burst_per_s = traffic.measure_goodput_per_s(DEPTH_MAX, peak_duration / 2).await?;
+        self.add_metric("burst goodput, with an empty write buffer", burst_per_s, "requests/s", "");
+        let peak_before_per_s = self.measure_peak_per_s(traffic, [1, DEPTH_MAX], peak_duration).await?;
+        self.add_metric("peak goodput before", peak_before_per_s, "requests/s", "");
         self.begin("overloaded");
+        self.fill_write_buffer(traffic).await?;
         let started_at = host::now();
         let runnable_us_before = generator_runnable_us()?;
         let (load, logouts) = tokio::try_join!(
-            traffic.offer(OVERLOAD_FACTOR * peak_per_s, duration),
+            traffic.offer(OVERLOAD_FACTOR * peak_before_per_s, duration),
             traffic.log_out(duration)
         )?;
         let runnable_us = generator_runnable_us()? - runnable_us_before;
         let busy_percent = 100.0 * runnable_us as f64 / started_at.elapsed().as_micros() as f64;
         self.add_metric("load generator busy", busy_percent, "%", &format!("≤ {GENERATOR_BUSY_PERCENT_MAX}"));
         self.nodes.cluster()?.local_cluster()?.ensure_no_node_crashed().await?;
-        let offered_factor = self.report_load(&load, peak_per_s * duration.as_secs_f64());
+        // In reverse order, so that both measurements of a depth are equally far from the overload.
+        let peak_after_per_s = self.measure_peak_per_s(traffic, [DEPTH_MAX, 1], peak_duration).await?;
+        self.add_metric("peak goodput after", peak_after_per_s, "requests/s", "");
+        let peak_per_s = f64::midpoint(peak_before_per_s, peak_after_per_s);
+        self.add_metric("peak goodput", peak_per_s, "requests/s", "");
+        let goodput_per_s = load.success_count as f64 / duration.as_secs_f64();
+        self.add_metric("goodput during the overload", goodput_per_s, "requests/s", "");
+        self.report_load(&load, peak_per_s * duration.as_secs_f64());
+        let offered_factor = offered_count(&load) as f64 / duration.as_secs_f64() / peak_before_per_s;
         self.begin("recovering");
         self.limit_cpu(None)?;
         self.nodes.wait_until_idle().await?;
@@ -169,10 +185,42 @@ impl OverloadRun<'_> {
         Ok(())
     }
 
-    /// `capacity` is the number of requests that the peak goodput would have served. Returns the offered load
-    /// as a multiple of it.
-    fn report_load(&mut self, load: &Tally, capacity: f64) -> f64 {
-        let offered = load.success_count + load.failure_count() - load.failure_count_for(NOT_SENT_IN_TIME);
+    async fn measure_peak_per_s(
+        &mut self,
+        traffic: &impl Traffic,
+        depths: [usize; 2],
+        duration: Duration,
+    ) -> Result<f64, CliError> {
+        self.begin("measuring the peak");
+        let mut peak_per_s = 0.0_f64;
+        for depth in depths {
+            self.fill_write_buffer(traffic).await?;
+            peak_per_s = peak_per_s.max(traffic.measure_goodput_per_s(depth, duration).await?);
+        }
+        if peak_per_s == 0.0 {
+            return Err(CliError::Other("no request succeeded".into()));
+        }
+        Ok(peak_per_s)
+    }
+
+    /// Sends requests without a CPU quota until checkpoints write records as fast as the requests change them.
+    async fn fill_write_buffer(&self, traffic: &impl Traffic) -> Result<(), CliError> {
+        let mut previous_bytes = 0.0;
+        loop {
+            self.limit_cpu(None)?;
+            traffic.measure_goodput_per_s(DEPTH_MAX, FILL_STEP).await?;
+            self.limit_cpu(Some(self.args.cpu_limit))?;
+            let series = ["sojourn_queue_bytes{queue=\"checkpoint\"} "];
+            let bytes = scrape::sum_series(self.nodes.cluster()?, &series).await?;
+            if bytes <= std::mem::replace(&mut previous_bytes, bytes) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// `capacity` is the number of requests that the peak goodput would have served.
+    fn report_load(&mut self, load: &Tally, capacity: f64) {
+        let offered = offered_count(load);
         let offered_factor = offered as f64 / capacity;
         self.add_metric("offered load", offered_factor, "× peak", &format!("{OVERLOAD_FACTOR}"));
         self.add_metric("goodput", 100.0 * load.success_count as f64 / capacity, "% of peak", "≥ 80");
@@ -190,7 +238,6 @@ impl OverloadRun<'_> {
             self.add_metric(name, 100.0 * count as f64 / offered.max(1) as f64, "% of offered", "");
         }
         self.report.note_failures(self.title, load);
-        offered_factor
     }
 
     async fn report_memory(&mut self) -> Result<(), CliError> {
