@@ -109,7 +109,7 @@ async fn stalled_writes_are_admitted_as_fast_as_the_checkpoint_writes() {
     let half_count = numbers.by_ref().take_while(is_admitted).count();
     assert!(half_count.abs_diff(full_count / 2) <= 1, "{half_count} of {full_count}");
 
-    let mut stalled = Box::pin(run_command(&engine, u8::MAX, create_command()));
+    let mut stalled = Box::pin(run_command(&engine, 200, create_command()));
     assert!(stalled.as_mut().now_or_never().is_none() && engine.writes_stalled_since().is_some());
     drop(checkpoint);
     stalled.now_or_never().expect("a canceled checkpoint must not block writes").unwrap();
