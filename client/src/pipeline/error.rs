@@ -9,6 +9,8 @@ use crate::error::{Details, Error};
 pub(crate) enum PipelineError {
     /// The request had no effect. It was never sent, or the node did not accept it.
     NotExecuted(Error),
+    /// The request was not sent, because the node has been reporting congestion.
+    Shed(Error),
     /// The request was sent, and the node may have executed it.
     OutcomeUnknown(Error),
 }

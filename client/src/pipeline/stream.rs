@@ -65,14 +65,13 @@ impl Pipeline {
         timeout_ms: u32,
         deadline: Instant,
     ) -> PipelineResult {
-        let _permit =
-            self.window.acquire(deadline, matches!(call, Call::Revoke(_))).await.map_err(|error| {
-                PipelineError::NotExecuted(match error {
-                    WindowError::Closed => self.close_error(),
-                    WindowError::DeadlineExceeded => Error::DeadlineExceeded,
-                    WindowError::NodeOverloaded => node_overloaded_error(),
-                })
-            })?;
+        let _permit = self.window.acquire(deadline, matches!(call, Call::Revoke(_))).await.map_err(
+            |error| match error {
+                WindowError::Closed => PipelineError::NotExecuted(self.close_error()),
+                WindowError::DeadlineExceeded => PipelineError::NotExecuted(Error::DeadlineExceeded),
+                WindowError::NodeOverloaded => PipelineError::Shed(node_overloaded_error()),
+            },
+        )?;
         let (mut guard, response) = self.enqueue_request(required_incarnation, call, timeout_ms)?;
         match timeout_at(deadline, response).await {
             Ok(response) => {

@@ -9,6 +9,8 @@ pub(crate) enum AttemptError {
     NonRetryable(Error),
     /// The node failed, and the request either had no effect or is safe to repeat.
     Retryable(Error),
+    /// The request waited for a congested node, and was not sent.
+    Shed(Error),
     /// The node failed, and a write may have been applied. The second field is that node's incarnation (a
     /// number that increases at each restart), if known.
     OutcomeUnknown(Error, Option<u32>),
@@ -70,7 +72,10 @@ impl AttemptError {
     }
 
     pub(super) fn into_error(self) -> Error {
-        let (Self::NonRetryable(error) | Self::Retryable(error) | Self::OutcomeUnknown(error, _)) = self;
+        let (Self::NonRetryable(error)
+        | Self::Retryable(error)
+        | Self::Shed(error)
+        | Self::OutcomeUnknown(error, _)) = self;
         error
     }
 
@@ -80,7 +85,7 @@ impl AttemptError {
             Self::OutcomeUnknown(..) => ErrorReportingPriority::OutcomeUnknown,
             Self::Retryable(Error::DeadlineExceeded) => ErrorReportingPriority::Timeout,
             Self::Retryable(error) if has_reason_code(error) => ErrorReportingPriority::RejectedWithReason,
-            Self::Retryable(_) => ErrorReportingPriority::ConnectionFailed,
+            Self::Retryable(_) | Self::Shed(_) => ErrorReportingPriority::ConnectionFailed,
         }
     }
 }

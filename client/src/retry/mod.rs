@@ -55,6 +55,7 @@ pub(crate) async fn run_with_retries<A: RetryableRequest>(
     request: &mut A,
 ) -> Result<A::Reply, Error> {
     let mut number = 1;
+    let mut counted_attempts = 0;
     let mut best_error = None::<AttemptError>;
     loop {
         let failure = match request.send_attempt(number).await {
@@ -62,11 +63,15 @@ pub(crate) async fn run_with_retries<A: RetryableRequest>(
             Err(AttemptError::NonRetryable(error)) => return Err(error),
             Err(failure) => failure,
         };
+        // A shed attempt costs the node nothing and ends early. If it used up a retry, a short stall would fail
+        // requests long before their deadline.
+        counted_attempts += u32::from(!matches!(failure, AttemptError::Shed(_)));
         let most_informative = match best_error.take() {
             Some(earlier) if earlier.reporting_priority() > failure.reporting_priority() => earlier,
             _ => failure,
         };
-        if !limits.wait_for_retry(number).await {
+        // Count at least one, so that a request without retries ends here.
+        if !limits.wait_for_retry(counted_attempts.max(1)).await {
             return Err(most_informative.into_error());
         }
         best_error = Some(most_informative);

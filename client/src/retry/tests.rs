@@ -221,3 +221,20 @@ async fn stops_at_attempt_limit_or_before_backoff_passes_deadline() {
         "there must be no retry after the deadline"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn shed_attempts_repeat_until_the_deadline_unless_retries_are_disabled() {
+    for (attempts_max, expected_count) in [(2, 20), (1, 1)] {
+        let limits = limits_without_backoff(attempts_max, Some(runtime::now() + Duration::from_secs(5)));
+        let mut count = 0;
+        let mut shed = |number| {
+            count = number;
+            async {
+                tokio::time::advance(Duration::from_millis(250)).await;
+                Err::<(), _>(AttemptError::Shed(Error::Overloaded(details_with_reason(""))))
+            }
+        };
+        assert!(matches!(run_with_retries(limits, &mut shed).await, Err(Error::Overloaded(_))));
+        assert_eq!(count, expected_count);
+    }
+}

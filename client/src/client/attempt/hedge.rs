@@ -39,11 +39,11 @@ impl ClientInner {
         tokio::pin!(second);
         tokio::select! {
             outcome = &mut first => match outcome {
-                Err(AttemptError::Retryable(_) | AttemptError::OutcomeUnknown(..)) => second.await,
+                Err(AttemptError::Retryable(_) | AttemptError::Shed(_) | AttemptError::OutcomeUnknown(..)) => second.await,
                 result => result,
             },
             outcome = &mut second => match outcome {
-                Err(AttemptError::Retryable(_) | AttemptError::OutcomeUnknown(..)) => first.await,
+                Err(AttemptError::Retryable(_) | AttemptError::Shed(_) | AttemptError::OutcomeUnknown(..)) => first.await,
                 result => {
                     // Mark the first node as failed, so that requests that cannot be hedged avoid it too.
                     node.health.record_failure(self.uptime(), 0);

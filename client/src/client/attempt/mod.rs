@@ -194,6 +194,7 @@ impl ClientInner {
             Err(failure) => failure,
         };
         let attempt_error = match failure {
+            PipelineError::Shed(error) => AttemptError::Shed(error),
             PipelineError::OutcomeUnknown(error) if is_write(call) => {
                 AttemptError::classify_possibly_applied_write(error, pipeline.node_incarnation())
             }

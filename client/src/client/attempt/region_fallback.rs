@@ -24,7 +24,7 @@ impl RoutedRequest<'_> {
                 AttemptError::NonRetryable(remote_error) | AttemptError::OutcomeUnknown(remote_error, _) => {
                     AttemptError::NonRetryable(remote_error)
                 }
-                AttemptError::Retryable(_) => AttemptError::NonRetryable(error),
+                AttemptError::Retryable(_) | AttemptError::Shed(_) => AttemptError::NonRetryable(error),
             },
         )
     }
