@@ -210,3 +210,13 @@ fn tests_cited_in_security_controls_exist() {
     }
     assert!(rows.len() > 20);
 }
+
+#[test]
+fn readme_repeats_results_of_the_benchmarks_page() {
+    let benchmarks = include_str!("../../reference/benchmarks.md");
+    let rows = Page::read("README.md").unwrap().table_rows("Performance");
+    for result in rows.iter().flat_map(|row| &row[1..]).flat_map(|cell| cell.split(", ")) {
+        assert!(benchmarks.contains(&format!(" {result} ")), "the benchmarks page has no result {result}");
+    }
+    assert!(!rows.is_empty());
+}

@@ -50,7 +50,7 @@ pub(crate) use self::session::{
     AuthArgs, CounterAndSetChangeArgs, CreateArgs, GetArgs, RevocationReceiptArgs, RevokeArgs, RotateArgs,
     SessionArgs, SessionCommand, SessionIdArg, SetAttributesArgs, TouchArgs, UnsetAttributesArgs,
 };
-pub(crate) use self::size::SizeArgs;
+pub(crate) use self::size::{ClientProtocol, SizeArgs};
 
 /// The CLI of Sojourn, an active-active, multi-region session store.
 #[derive(Debug, Parser)]

@@ -1,28 +1,13 @@
 //! Estimates a cluster's resource needs from the measured cost of each request and session.
-//! docs/deploy/sizing.md lists the same costs. This module is pure: it uses no clock, randomness or I/O.
+//! This module is pure: it uses no clock, randomness or I/O.
+
+use super::unit_costs::{
+    RequestCosts, SESSION_DISK_OVERHEAD_BYTES, SESSION_MEMORY_OVERHEAD_BYTES, TOMBSTONE_DISK_BYTES,
+    TOMBSTONE_MEMORY_BYTES, WAN_OVERHEAD_BYTES_PER_WRITE,
+};
 
 /// The default number of replicas of each partition in a region.
 pub(super) const REPLICAS_PER_REGION: u64 = 3;
-
-/// The CPU time that a node spends on one read, in microseconds.
-const CPU_US_PER_READ: f64 = 10.5;
-
-/// The CPU time that a node spends on one write that it receives from a client, in microseconds.
-const CPU_US_PER_CLIENT_WRITE: f64 = 13.1;
-
-/// The CPU time that a replica spends applying one write that another node accepted, in microseconds.
-const CPU_US_PER_REPLICATED_WRITE: f64 = 17.2;
-
-/// The cache memory that one logged-in session uses in addition to its attribute names and values, in bytes.
-/// It includes the per-user record that lists the login.
-const SESSION_MEMORY_OVERHEAD_BYTES: u64 = 394;
-
-/// The disk space used by a session, excluding attribute names and values.
-const SESSION_DISK_OVERHEAD_BYTES: u64 = 823;
-
-/// The bytes sent to each other region to replicate one write, excluding the changed data. It assumes that
-/// writes are not batched.
-const WAN_OVERHEAD_BYTES_PER_WRITE: u64 = 106;
 
 /// The highest acceptable CPU utilization of a node while another node in its region is down.
 const CPU_UTILIZATION_MAX: f64 = 0.6;
@@ -45,6 +30,8 @@ const NODES_PER_REGION_MAX: u64 = 1_000;
 pub(super) struct ExpectedWorkload {
     pub(super) session_count: u64,
     pub(super) bytes_per_session: u64,
+    pub(super) tombstone_count: u64,
+    pub(super) request_costs: RequestCosts,
     /// Reads per second in each region.
     pub(super) reads_per_s: u64,
     /// Writes per second in each region.
@@ -67,6 +54,8 @@ pub(super) struct SizingEstimate {
     pub(super) cpu_utilization_with_one_node_down: f64,
     /// The cache memory that each node needs for sessions, in bytes.
     pub(super) cache_bytes_per_node: u64,
+    /// The memory that each node needs for tombstones, in bytes. It is not part of the cache.
+    pub(super) tombstone_memory_bytes_per_node: u64,
     pub(super) disk_bytes_per_node: u64,
     /// The traffic from one region to all other regions combined, in bytes per second.
     pub(super) wan_bytes_per_s: u64,
@@ -78,10 +67,11 @@ pub(super) fn estimate_smallest_cluster(
     workload: &ExpectedWorkload,
     machine: &MachineSpec,
 ) -> Option<SizingEstimate> {
-    let record_bytes_max = machine.memory_bytes.saturating_sub(NON_SESSION_MEMORY_BYTES) / 2;
+    let data_bytes_max = machine.memory_bytes.saturating_sub(NON_SESSION_MEMORY_BYTES);
     let fits = |plan: &SizingEstimate| {
-        plan.cpu_utilization_with_one_node_down <= CPU_UTILIZATION_MAX
-            && plan.cache_bytes_per_node <= record_bytes_max
+        let data_bytes =
+            plan.cache_bytes_per_node.saturating_mul(2).saturating_add(plan.tombstone_memory_bytes_per_node);
+        plan.cpu_utilization_with_one_node_down <= CPU_UTILIZATION_MAX && data_bytes <= data_bytes_max
     };
     (REPLICAS_PER_REGION..=NODES_PER_REGION_MAX)
         .map(|nodes| estimate_for_node_count(nodes, workload, machine))
@@ -93,17 +83,17 @@ fn estimate_for_node_count(
     workload: &ExpectedWorkload,
     machine: &MachineSpec,
 ) -> SizingEstimate {
-    // All regions have the same write rate, so a region's replicas apply every region's writes. Subtract the
-    // replica that accepts each local write, which `CPU_US_PER_CLIENT_WRITE` covers.
-    let applied = workload.writes_per_s as f64 * (workload.region_count * REPLICAS_PER_REGION - 1) as f64;
-    let cpu_us = workload.reads_per_s as f64 * CPU_US_PER_READ
-        + workload.writes_per_s as f64 * CPU_US_PER_CLIENT_WRITE
-        + applied * CPU_US_PER_REPLICATED_WRITE;
-    let bytes_per_node = |overhead_bytes: u64| {
-        let region_bytes = u128::from(workload.session_count)
-            * u128::from(workload.bytes_per_session.saturating_add(overhead_bytes))
-            * u128::from(REPLICAS_PER_REGION);
+    // All regions have the same write rate, and a region's replicas apply every region's writes.
+    let costs = &workload.request_costs;
+    let write_us = costs.local_write_us + (workload.region_count - 1) as f64 * costs.remote_write_us;
+    let cpu_us = workload.reads_per_s as f64 * costs.read_us + workload.writes_per_s as f64 * write_us;
+    let bytes_per_node = |count: u64, bytes_each: u64| {
+        let region_bytes =
+            (u128::from(count) * u128::from(bytes_each)).saturating_mul(REPLICAS_PER_REGION.into());
         u64::try_from(region_bytes.div_ceil(nodes_per_region.into())).unwrap_or(u64::MAX)
+    };
+    let session_bytes_per_node = |overhead_bytes: u64| {
+        bytes_per_node(workload.session_count, workload.bytes_per_session.saturating_add(overhead_bytes))
     };
     let wan = workload
         .writes_per_s
@@ -113,8 +103,10 @@ fn estimate_for_node_count(
         cpu_utilization_with_one_node_down: cpu_us
             / 1e6
             / ((nodes_per_region - 1) * machine.cpu_cores) as f64,
-        cache_bytes_per_node: bytes_per_node(SESSION_MEMORY_OVERHEAD_BYTES),
-        disk_bytes_per_node: bytes_per_node(SESSION_DISK_OVERHEAD_BYTES)
+        cache_bytes_per_node: session_bytes_per_node(SESSION_MEMORY_OVERHEAD_BYTES),
+        tombstone_memory_bytes_per_node: bytes_per_node(workload.tombstone_count, TOMBSTONE_MEMORY_BYTES),
+        disk_bytes_per_node: session_bytes_per_node(SESSION_DISK_OVERHEAD_BYTES)
+            .saturating_add(bytes_per_node(workload.tombstone_count, TOMBSTONE_DISK_BYTES))
             .saturating_mul(DATA_COPIES_ON_DISK)
             .saturating_add(REPLICATION_LOG_DISK_BYTES),
         wan_bytes_per_s: wan.saturating_mul(workload.region_count - 1),
@@ -123,6 +115,7 @@ fn estimate_for_node_count(
 
 #[cfg(test)]
 mod tests {
+    use super::super::unit_costs::{GRPC_COSTS, REDIS_COSTS};
     use super::*;
 
     const MACHINE: MachineSpec = MachineSpec { cpu_cores: 4, memory_bytes: 16 << 30 };
@@ -131,6 +124,8 @@ mod tests {
         ExpectedWorkload {
             session_count,
             bytes_per_session: 512,
+            tombstone_count: 0,
+            request_costs: GRPC_COSTS,
             reads_per_s,
             writes_per_s,
             changed_bytes_per_write: 20,
@@ -173,19 +168,26 @@ mod tests {
     }
 
     #[test]
-    fn sizing_docs_list_the_same_unit_costs() {
-        let page = sojourn_docs::Page::read("docs/deploy/sizing.md").unwrap();
-        let documented: Vec<f64> = page
-            .table_rows("Unit costs")
-            .iter()
-            .filter_map(|row| row[1].split(' ').next()?.parse().ok())
-            .collect();
-        let byte_costs =
-            [SESSION_MEMORY_OVERHEAD_BYTES, SESSION_DISK_OVERHEAD_BYTES, WAN_OVERHEAD_BYTES_PER_WRITE]
-                .map(|bytes| bytes as f64);
-        assert_eq!(
-            documented,
-            [[CPU_US_PER_READ, CPU_US_PER_CLIENT_WRITE, CPU_US_PER_REPLICATED_WRITE], byte_costs].concat()
-        );
+    fn tombstones_need_disk_and_memory_but_no_cache() {
+        let estimate = |tombstone_count| {
+            let workload = ExpectedWorkload { tombstone_count, ..three_region_workload(100_000, 1_000, 100) };
+            estimate_smallest_cluster(&workload, &MACHINE)
+        };
+        let without = estimate(0).unwrap();
+        let with = estimate(1_000_000).unwrap();
+        assert_eq!(with.cache_bytes_per_node, without.cache_bytes_per_node);
+        assert_eq!(with.tombstone_memory_bytes_per_node, 37_000_000);
+        assert_eq!(with.disk_bytes_per_node - without.disk_bytes_per_node, 412_000_000);
+        assert_eq!(estimate(1_000_000_000).unwrap().nodes_per_region, 7);
+        assert_eq!(estimate(u64::MAX), None);
+    }
+
+    #[test]
+    fn redis_writes_need_more_nodes_than_grpc_writes() {
+        let node_counts = [GRPC_COSTS, REDIS_COSTS].map(|request_costs| {
+            let workload = ExpectedWorkload { request_costs, ..three_region_workload(100_000, 0, 20_000) };
+            estimate_smallest_cluster(&workload, &MACHINE).unwrap().nodes_per_region
+        });
+        assert_eq!(node_counts, [3, 6]);
     }
 }

@@ -1,6 +1,7 @@
 //! `sojourn size`: estimates how many nodes a workload needs.
 
 mod estimate;
+mod unit_costs;
 
 use serde_json::json;
 use sojourn_toolkit::error::CliError;
@@ -9,25 +10,36 @@ use sojourn_toolkit::output::{Output, Table, format_byte_size};
 use self::estimate::{
     ExpectedWorkload, MachineSpec, REPLICAS_PER_REGION, SizingEstimate, estimate_smallest_cluster,
 };
-use super::args::SizeArgs;
+use self::unit_costs::{GRPC_COSTS, REDIS_COSTS};
+use super::args::{ClientProtocol, SizeArgs};
 
 /// The assumed time between two reads of a session, in seconds, if `--reads` is not given.
 const SECONDS_BETWEEN_SESSION_READS_DEFAULT: u64 = 10;
 
-/// The assumed ratio of reads to writes, if `--writes` is not given.
+/// The assumed ratio of gRPC reads to writes, if `--writes` is not given.
 const READS_PER_WRITE_DEFAULT: u64 = 10;
+
+/// The assumed size of the data that a gRPC write changes, if `--write-bytes` is not given.
+const WRITE_BYTES_DEFAULT: u64 = 20;
 
 /// Prints how many nodes each region needs for a workload, and their estimated resource usage.
 pub(crate) fn run(args: &SizeArgs, output: &Output) -> Result<(), CliError> {
     let region_count = u64::from(args.regions);
     let reads_per_s =
         args.reads.unwrap_or((args.sessions / region_count).div_ceil(SECONDS_BETWEEN_SESSION_READS_DEFAULT));
+    let (request_costs, reads_per_write, write_bytes) = match args.protocol {
+        ClientProtocol::Grpc => (GRPC_COSTS, READS_PER_WRITE_DEFAULT, WRITE_BYTES_DEFAULT),
+        // Redis session libraries extend the TTL or save the whole session after every read.
+        ClientProtocol::Redis => (REDIS_COSTS, 1, args.session_bytes),
+    };
     let workload = ExpectedWorkload {
         session_count: args.sessions,
         bytes_per_session: args.session_bytes,
+        tombstone_count: args.tombstones,
+        request_costs,
         reads_per_s,
-        writes_per_s: args.writes.unwrap_or(reads_per_s.div_ceil(READS_PER_WRITE_DEFAULT)),
-        changed_bytes_per_write: args.write_bytes,
+        writes_per_s: args.writes.unwrap_or(reads_per_s.div_ceil(reads_per_write)),
+        changed_bytes_per_write: args.write_bytes.unwrap_or(write_bytes),
         region_count,
     };
     let machine = MachineSpec { cpu_cores: args.cores.into(), memory_bytes: args.memory };
@@ -41,6 +53,7 @@ pub(crate) fn run(args: &SizeArgs, output: &Output) -> Result<(), CliError> {
         nodes_per_region,
         cpu_utilization_with_one_node_down,
         cache_bytes_per_node,
+        tombstone_memory_bytes_per_node,
         disk_bytes_per_node,
         wan_bytes_per_s,
     } = estimate;
@@ -48,6 +61,7 @@ pub(crate) fn run(args: &SizeArgs, output: &Output) -> Result<(), CliError> {
         "nodes_per_region": nodes_per_region,
         "cpu_if_one_is_lost": (cpu_utilization_with_one_node_down * 1_000.0).round() / 1_000.0,
         "record_bytes_per_node": cache_bytes_per_node,
+        "tombstone_memory_bytes_per_node": tombstone_memory_bytes_per_node,
         "disk_bytes_per_node": disk_bytes_per_node,
         "wan_bytes_per_second_and_region": wan_bytes_per_s,
     }));
@@ -74,6 +88,10 @@ fn build_estimate_table(
     let cache_note =
         format!("with {REPLICAS_PER_REGION} replicas per region; a node needs about twice this much RAM");
     table.add_row(["cache per node".to_owned(), format_byte_size(estimate.cache_bytes_per_node), cache_note]);
+    if workload.tombstone_count > 0 {
+        let memory = format_byte_size(estimate.tombstone_memory_bytes_per_node);
+        table.add_row(["tombstones".to_owned(), memory, "of additional RAM per node".to_owned()]);
+    }
     let disk = "including the log and headroom for compaction".to_owned();
     table.add_row(["disk per node".to_owned(), format_byte_size(estimate.disk_bytes_per_node), disk]);
     let wan_note = "upper bound, sent to all other regions combined".to_owned();
