@@ -2,21 +2,46 @@
 //!
 //! A snapshot marks many megabytes of records as clean at a time. If that room were available immediately,
 //! writes would fill it in a burst, and then stall until the whole snapshot is written.
+//!
+//! The counters are only heuristics for admission, so they need not be updated together.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::engine::shared::EngineShared;
 
+/// While replicated writes keep the dirty records above their limit, local writes still get the freed room
+/// divided by this value. With three replicas, each local write causes two replicated ones, so a larger share
+/// would overfill the neighbors.
+const LOCAL_SHARE_DIVISOR: usize = 4;
+
 #[derive(Default)]
 pub(in crate::engine) struct CheckpointProgress {
+    /// The size of the records that are in a snapshot, but not in the store yet.
     unwritten_bytes: AtomicUsize,
-    is_turn_of_local_writes: AtomicBool,
+    /// Replaces a dirty limit that was just lowered, until the checkpoint has worked off the difference.
+    transitional_limit_bytes: AtomicUsize,
+    /// The part of their share that local writes have not been offered yet.
+    bytes_owed_to_local_writes: AtomicUsize,
+    /// The limit for local writes while it is their turn, and otherwise 0.
+    local_turn_limit_bytes: AtomicUsize,
 }
 
 impl CheckpointProgress {
-    /// Returns the size of the records that are in a snapshot, but not in the store yet.
-    pub(in crate::engine) fn unwritten_bytes(&self) -> usize {
-        self.unwritten_bytes.load(Ordering::Relaxed)
+    pub(in crate::engine) fn transitional_limit_bytes(&self) -> usize {
+        self.transitional_limit_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::engine) fn local_turn_limit_bytes(&self) -> usize {
+        self.local_turn_limit_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the room that one step has freed is for local writes.
+    fn is_turn_of_local_writes(&self, freed_bytes: usize) -> bool {
+        let owed =
+            self.bytes_owed_to_local_writes.load(Ordering::Relaxed) + freed_bytes / LOCAL_SHARE_DIVISOR;
+        let remainder = owed.checked_sub(freed_bytes);
+        self.bytes_owed_to_local_writes.store(remainder.unwrap_or(owed), Ordering::Relaxed);
+        remainder.is_some()
     }
 }
 
@@ -31,22 +56,49 @@ impl RunningCheckpoint<'_> {
 
 impl Drop for RunningCheckpoint<'_> {
     fn drop(&mut self) {
-        self.0.checkpoint_progress.unwritten_bytes.store(0, Ordering::Relaxed);
+        let progress = &self.0.checkpoint_progress;
+        progress.unwritten_bytes.store(0, Ordering::Relaxed);
+        progress.local_turn_limit_bytes.store(0, Ordering::Relaxed);
+        progress.transitional_limit_bytes.fetch_min(self.0.unstored_bytes(), Ordering::Relaxed);
         self.0.wake_all_checkpoint_waiters();
     }
 }
 
 impl EngineShared {
+    /// Returns the size of the changed records that are not in the store yet.
+    pub(in crate::engine) fn unstored_bytes(&self) -> usize {
+        let unwritten_bytes = self.checkpoint_progress.unwritten_bytes.load(Ordering::Relaxed);
+        self.dirty_bytes.load(Ordering::Relaxed).saturating_add(unwritten_bytes)
+    }
+
+    /// Call this before lowering the dirty limit. The new limit then takes effect at half the rate of the
+    /// checkpoint. If it applied immediately, all writes would stall for seconds.
+    pub(in crate::engine) fn begin_dirty_limit_transition(&self) {
+        let limit_bytes = self.dirty_limit_bytes().min(self.unstored_bytes());
+        self.checkpoint_progress.transitional_limit_bytes.store(limit_bytes, Ordering::Relaxed);
+    }
+
     /// Offers the room that the checkpoint has freed to the waiting writes.
     pub(in crate::engine) fn report_checkpoint_progress(&self, unwritten_bytes: usize) {
         let progress = &self.checkpoint_progress;
+        let unstored_bytes_before = self.unstored_bytes();
         // The disk write of a canceled checkpoint continues, and must not raise the count again.
-        progress.unwritten_bytes.fetch_min(unwritten_bytes, Ordering::Relaxed);
-        // Local and replicated writes take turns, because whichever wakes first can use up the room.
-        if progress.is_turn_of_local_writes.fetch_not(Ordering::Relaxed) {
+        let previous = progress.unwritten_bytes.fetch_min(unwritten_bytes, Ordering::Relaxed);
+        let freed_bytes = previous.saturating_sub(unwritten_bytes);
+        if freed_bytes == 0 {
+            return;
+        }
+        let transitional_limit_bytes = progress.transitional_limit_bytes().saturating_sub(freed_bytes / 2);
+        progress.transitional_limit_bytes.store(transitional_limit_bytes, Ordering::Relaxed);
+        // Whichever writes wake first can use up the room, so the others keep sleeping during a local turn.
+        if progress.is_turn_of_local_writes(freed_bytes) {
+            progress.local_turn_limit_bytes.store(unstored_bytes_before, Ordering::Relaxed);
+            return self.stalled_writes.wake_oldest();
+        }
+        progress.local_turn_limit_bytes.store(0, Ordering::Relaxed);
+        self.checkpoint_progress_notify.notify_waiters();
+        if self.unstored_bytes() <= self.dirty_limit_bytes() {
             self.stalled_writes.wake_oldest();
-        } else {
-            self.checkpoint_progress_notify.notify_waiters();
         }
     }
 

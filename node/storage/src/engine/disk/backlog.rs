@@ -8,7 +8,8 @@ use crate::engine::Engine;
 /// disk busy, and a longer queue would only add latency.
 const WAITING_OPERATIONS_MAX: usize = 256;
 
-/// The number of record reads, and of writes that are stalled until the log or a checkpoint makes room.
+/// The number of record reads, and of writes that are stalled until the log, a checkpoint or a lagging replica
+/// makes room.
 #[derive(Default)]
 pub(in crate::engine) struct DiskBacklog(AtomicUsize);
 

@@ -29,9 +29,11 @@ impl Engine {
     pub fn set_cache_limit_bytes(&self, bytes: usize) {
         let shared = &self.shared;
         let bytes = bytes.min(shared.config.cache_bytes_max());
-        if shared.cache_limit_bytes.swap(bytes, Ordering::Relaxed) <= bytes {
-            return;
+        if bytes >= self.cache_limit_bytes() {
+            return shared.cache_limit_bytes.store(bytes, Ordering::Relaxed);
         }
+        shared.begin_dirty_limit_transition();
+        shared.cache_limit_bytes.store(bytes, Ordering::Relaxed);
         shared.evict_until_within_limit();
         if self.cache_bytes() > bytes {
             shared.checkpoint_request_notify.notify_one();
@@ -48,7 +50,7 @@ impl EngineShared {
         if cache_limit == self.config.cache_bytes_max() {
             return configured;
         }
-        configured.min(cache_limit / 4 * 3)
+        configured.min((cache_limit / 4 * 3).max(self.checkpoint_progress.transitional_limit_bytes()))
     }
 
     /// Evicts a few records if the cache is over its limit, starting with the given partition. Every request

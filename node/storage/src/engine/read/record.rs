@@ -1,5 +1,7 @@
 //! Reads a single record from memory or from the store.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use sojourn_model::session::{Key, VersionVector};
 use sojourn_model::step::SessionCommandError;
@@ -29,34 +31,7 @@ impl Engine {
     /// Returns [`SessionCommandError::Partial`] if the record was lost on disk and must be fetched from a peer. Returns
     /// [`EngineError::Store`] if the record is not cached and the disk fails.
     pub async fn read(&self, key: Key) -> Result<Option<Record>, EngineError> {
-        let shared = &self.shared;
-        let (_, cell) = shared.partition_cell_for_key(&key)?;
-        let mut loaded: Option<LoadedRecord> = None;
-        // The lock is not held during a store read, so look the record up again afterward. If it was evicted
-        // in the meantime, the loaded state may be stale and is read again.
-        loop {
-            let (lookup, vector) = shared.with_partition_lock(cell, |state| {
-                (
-                    state.look_up_record(&key, loaded.as_ref()),
-                    shared.causal_token_vector_for_record(state, &key),
-                )
-            });
-            match lookup {
-                CacheLookup::Found(state) => {
-                    if loaded.is_some() {
-                        shared.evict_a_few_records(cell);
-                    }
-                    return Ok(Some(Record { state, vector }));
-                }
-                CacheLookup::Absent => return Ok(None),
-                CacheLookup::LostAwaitingRepair => {
-                    return Err(EngineError::Refused(SessionCommandError::Partial));
-                }
-                CacheLookup::CacheMiss { evictions_before_disk_read } => {
-                    loaded = Some(shared.load_record(key, evictions_before_disk_read).await?)
-                }
-            }
-        }
+        self.shared.read_record(key).await
     }
 
     /// Returns a record's encoded state without waiting for the disk, and without the version vector that
@@ -105,6 +80,40 @@ impl Engine {
 }
 
 impl EngineShared {
+    /// Implements [`Engine::read`].
+    pub(in crate::engine) async fn read_record(
+        self: &Arc<Self>,
+        key: Key,
+    ) -> Result<Option<Record>, EngineError> {
+        let (_, cell) = self.partition_cell_for_key(&key)?;
+        let mut loaded: Option<LoadedRecord> = None;
+        // The lock is not held during a store read, so look the record up again afterward. If it was evicted
+        // in the meantime, the loaded state may be stale and is read again.
+        loop {
+            let (lookup, vector) = self.with_partition_lock(cell, |state| {
+                (
+                    state.look_up_record(&key, loaded.as_ref()),
+                    self.causal_token_vector_for_record(state, &key),
+                )
+            });
+            match lookup {
+                CacheLookup::Found(state) => {
+                    if loaded.is_some() {
+                        self.evict_a_few_records(cell);
+                    }
+                    return Ok(Some(Record { state, vector }));
+                }
+                CacheLookup::Absent => return Ok(None),
+                CacheLookup::LostAwaitingRepair => {
+                    return Err(EngineError::Refused(SessionCommandError::Partial));
+                }
+                CacheLookup::CacheMiss { evictions_before_disk_read } => {
+                    loaded = Some(self.load_record(key, evictions_before_disk_read).await?)
+                }
+            }
+        }
+    }
+
     /// Returns a version vector that covers every write that a reader of the record at `key` may have seen,
     /// for use in a causal token.
     pub(in crate::engine) fn causal_token_vector_for_record(

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures::future::join_all;
 use sojourn_model::session::{Dot, Partition, Session};
 use sojourn_model::validate::replicated::{LocallyAssignedWriteIds, newest_hlc, validate_fragment};
 
@@ -20,6 +21,10 @@ use crate::engine::partition::vectors::AddDotOutcome;
 use crate::engine::partition::{LoadedRecord, PartitionState};
 use crate::engine::read::PREFETCH_BATCH_SIZE;
 use crate::engine::shared::{EngineShared, SharedPartitionState};
+
+/// After a cache miss, the records of this many further entries are loaded too. Each separate read would have to
+/// wait for a thread, and for the checkpoint's current step.
+const READ_AHEAD_ENTRIES_MAX: usize = 32;
 
 /// A log entry from a peer that failed validation. It changed no record, and must not be forwarded.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,7 +110,7 @@ impl EngineShared {
             self.wait_for_write_capacity().await?;
             let (partition, cell) = self.partition_cell_for_key(&entry.key)?;
             let dot = entry.dot();
-            match self.apply_remote_entry(cell, entry, &mut applied).await? {
+            match self.apply_remote_entry(cell, entry, entries.as_slice(), &mut applied).await? {
                 ApplyEntryOutcome::Applied(entry) => {
                     cell.version_vector_advanced_notify.notify_waiters();
                     applied.new.push(entry);
@@ -132,6 +137,7 @@ impl EngineShared {
         self: &Arc<Self>,
         cell: &SharedPartitionState,
         entry: LogEntry,
+        upcoming: &[LogEntry],
         applied: &mut AppliedEntries,
     ) -> Result<ApplyEntryOutcome, EngineError> {
         let mut loaded = None;
@@ -140,7 +146,11 @@ impl EngineShared {
                 self.try_merge_remote_entry(state, &entry, loaded.as_ref())
             })? {
                 ApplyEntryOutcome::CacheMiss { evictions_before_disk_read } => {
-                    loaded = Some(self.load_record(entry.key, evictions_before_disk_read).await?)
+                    let upcoming = upcoming.iter().take(READ_AHEAD_ENTRIES_MAX);
+                    let read_ahead = join_all(upcoming.map(|entry| self.read_record(entry.key)));
+                    let load = self.load_record(entry.key, evictions_before_disk_read);
+                    // The reads ahead only fill the cache. An error recurs when its own entry is applied.
+                    loaded = Some(futures::join!(load, read_ahead).0?);
                 }
                 ApplyEntryOutcome::DeferredUntilClockCatchesUp { apply_at_ms } => {
                     let is_deferred =

@@ -1,8 +1,4 @@
-//! Tests what stays in memory: tombstones, the cache limit and the limit on dirty records.
-
-use std::sync::atomic::Ordering;
-
-use futures::FutureExt;
+//! Tests what stays in memory: tombstones and the cache limit.
 
 use super::*;
 
@@ -77,55 +73,6 @@ async fn lowering_the_cache_limit_evicts_records() {
     assert!((1..=half).contains(&engine.cache_bytes()), "{:?}", engine.stats());
     engine.set_cache_limit_bytes(usize::MAX);
     assert_eq!(engine.cache_limit_bytes(), engine.config().cache_bytes_max());
-}
-
-#[tokio::test(start_paused = true)]
-async fn logout_does_not_wait_for_a_checkpoint_while_other_writes_do() {
-    let mut node = TestNode::new(1);
-    node.config.dirty_bytes_max = 8_192;
-    let engine = node.open();
-    let _no_checkpoints = engine.shared.checkpoint_lock.lock().await;
-    let is_admitted = |number: &u8| run_command(&engine, *number, create_command()).now_or_never().is_some();
-    let admitted_count = (0..200).take_while(is_admitted).count();
-    assert!((10..200).contains(&admitted_count), "{admitted_count}");
-    run_command(&engine, 0, revoke_command()).now_or_never().expect("the logout must not wait").unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn stalled_writes_are_admitted_as_fast_as_the_checkpoint_writes() {
-    let mut node = TestNode::new(1);
-    node.config.dirty_bytes_max = 8_192;
-    let engine = node.open();
-    let mut numbers = 0..=u8::MAX;
-    let is_admitted = |number: &u8| run_command(&engine, *number, create_command()).now_or_never().is_some();
-    let full_count = numbers.by_ref().take_while(is_admitted).count();
-    let dirty_bytes = engine.shared.dirty_bytes.load(Ordering::Relaxed);
-
-    // This checkpoint takes its snapshot, and then waits for the log writer, which does not get to run.
-    let mut checkpoint = Box::pin(engine.persist());
-    assert!(checkpoint.as_mut().now_or_never().is_none());
-    assert_eq!(numbers.by_ref().take_while(is_admitted).count(), 0);
-    engine.shared.report_checkpoint_progress(dirty_bytes / 2);
-    let half_count = numbers.by_ref().take_while(is_admitted).count();
-    assert!(half_count.abs_diff(full_count / 2) <= 1, "{half_count} of {full_count}");
-
-    let mut stalled = Box::pin(run_command(&engine, 200, create_command()));
-    assert!(stalled.as_mut().now_or_never().is_none() && engine.writes_stalled_since().is_some());
-    drop(checkpoint);
-    stalled.now_or_never().expect("a canceled checkpoint must not block writes").unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn all_stalled_writes_finish_even_if_older_ones_are_no_longer_polled() {
-    let mut node = TestNode::new(1);
-    (node.config.dirty_bytes_max, node.config.checkpoint_interval_ms) = (1_024, 86_400_000);
-    let engine = node.open();
-    let create = |number| Box::pin(run_command(&engine, number, create_command()));
-    let mut abandoned: Vec<_> = (0..128).map(create).collect();
-    abandoned.retain_mut(|write| write.now_or_never().is_none());
-    assert!(abandoned.len() > 100);
-    let writes = futures::future::try_join_all((128..=u8::MAX).map(create));
-    tokio::time::timeout(Duration::from_secs(60), writes).await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! Tests the whole engine on a simulated disk.
 
 mod ahead_of_log;
+mod backpressure;
 mod catch_up;
 mod clock;
 mod convergence;

@@ -337,3 +337,33 @@ async fn rejects_state_with_forged_writes() {
     ));
     assert!(to.read(key(1)).await.unwrap().is_none());
 }
+
+#[tokio::test]
+async fn records_of_a_batch_are_loaded_together() {
+    let from = TestNode::new(1).open();
+    for number in 0..8 {
+        run_command(&from, number, create_command()).await.unwrap();
+    }
+    let creates = all_log_entries(&from).await;
+    let two = TestNode::new(2);
+    let to = two.open();
+    to.apply_remote_entries(creates.clone()).await.unwrap();
+    to.shutdown().await;
+    drop(to);
+    for number in 0..8 {
+        run_command(&from, number, set_attribute("a", "b")).await.unwrap();
+    }
+    let mut updates = all_log_entries(&from).await;
+    updates.retain(|entry| !creates.contains(entry));
+
+    let disk_work = Arc::new(QueuedSpawn::default());
+    let to = two.open_with_store_and_spawner(Arc::new(two.disk.open()), disk_work.clone());
+    let mut apply = Box::pin(to.apply_remote_entries(updates));
+    assert!(futures::poll!(&mut apply).is_pending());
+    disk_work.run_queued();
+    let std::task::Poll::Ready(applied) = futures::poll!(&mut apply) else {
+        panic!("one round of reads must suffice")
+    };
+    assert_eq!(applied.unwrap().new.len(), 8);
+    assert_eq!(to.digest(Partition(0)), from.digest(Partition(0)));
+}

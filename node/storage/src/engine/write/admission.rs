@@ -11,9 +11,11 @@ use crate::engine::error::EngineError;
 use crate::engine::shared::EngineShared;
 use crate::store::StoreError;
 
-/// Urgent writes may exceed the limit on dirty records by the limit divided by this value. A logout then does not
-/// wait for a checkpoint while other writes do.
-const URGENT_DIRTY_RESERVE_DIVISOR: usize = 8;
+/// The limit on dirty records divided by this value is the size of a reserve above that limit.
+///
+/// Replicated writes may use one reserve. A region is then slowed down where it accepts writes, and its
+/// replicas do not lag behind. Urgent writes may use two, so a logout does not wait while other writes do.
+const DIRTY_RESERVE_DIVISOR: usize = 8;
 
 /// Determines how a write waits for a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +67,7 @@ impl EngineShared {
 
     /// Returns whether `command` can be admitted without waiting.
     pub(super) fn may_write_now(&self, partition: Partition, command: &Command) -> bool {
-        self.has_write_capacity(self.is_urgent(partition, command))
+        self.has_write_capacity(self.classify_local_write(partition, command))
             && self.remaining_throttle_time(partition, command).is_none()
     }
 
@@ -76,8 +78,11 @@ impl EngineShared {
         command: &Command,
     ) -> Result<(), EngineError> {
         self.wait_while_throttled(partition, command).await;
-        let class = if self.is_urgent(partition, command) { WriteClass::Urgent } else { WriteClass::Local };
-        self.wait_for_capacity(class).await
+        self.wait_for_capacity(self.classify_local_write(partition, command)).await
+    }
+
+    fn classify_local_write(&self, partition: Partition, command: &Command) -> WriteClass {
+        if self.is_urgent(partition, command) { WriteClass::Urgent } else { WriteClass::Local }
     }
 
     /// Returns whether `command` may be part of a logout, which backpressure on other writes must not delay.
@@ -89,19 +94,25 @@ impl EngineShared {
         }
     }
 
-    fn has_write_capacity(&self, is_urgent: bool) -> bool {
+    fn has_write_capacity(&self, class: WriteClass) -> bool {
         self.replica_id.load(Ordering::Acquire) != 0
             && self.log.has_buffer_capacity()
-            && self.are_dirty_bytes_within_limit(is_urgent)
+            && self.are_dirty_bytes_within_limit(class)
     }
 
-    fn are_dirty_bytes_within_limit(&self, is_urgent: bool) -> bool {
+    fn are_dirty_bytes_within_limit(&self, class: WriteClass) -> bool {
         let limit = self.dirty_limit_bytes();
-        let dirty_bytes = self.dirty_bytes.load(Ordering::Relaxed);
-        if is_urgent {
-            return dirty_bytes <= limit.saturating_add(limit / URGENT_DIRTY_RESERVE_DIVISOR);
+        let reserve = limit / DIRTY_RESERVE_DIVISOR;
+        match class {
+            WriteClass::Urgent => {
+                self.dirty_bytes.load(Ordering::Relaxed) <= limit.saturating_add(2 * reserve)
+            }
+            WriteClass::Background => self.unstored_bytes() <= limit.saturating_add(reserve),
+            WriteClass::Local => {
+                let turn_limit = self.checkpoint_progress.local_turn_limit_bytes();
+                self.unstored_bytes() <= turn_limit.clamp(limit, limit.saturating_add(reserve))
+            }
         }
-        dirty_bytes.saturating_add(self.checkpoint_progress.unwritten_bytes()) <= limit
     }
 
     /// Waits until unwritten log entries and dirty records are within their memory limits. Fails if the
@@ -111,14 +122,13 @@ impl EngineShared {
     }
 
     async fn wait_for_capacity(&self, class: WriteClass) -> Result<(), EngineError> {
-        let is_urgent = class == WriteClass::Urgent;
-        if self.has_write_capacity(is_urgent) {
+        if self.has_write_capacity(class) {
             return Ok(());
         }
         self.check_writable()?;
         let _waiting = self.disk_backlog.add_operation();
         self.log.wait_for_buffer_capacity().await?;
-        let has_room = || self.are_dirty_bytes_within_limit(is_urgent);
+        let has_room = || self.are_dirty_bytes_within_limit(class);
         if class != WriteClass::Local {
             return self.request_checkpoints_until_done(has_room).await;
         }

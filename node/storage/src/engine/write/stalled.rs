@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// The number of writes that one step of a checkpoint wakes. Each one that is admitted wakes another.
-const WRITES_WOKEN_PER_STEP: usize = 64;
+const WRITES_WOKEN_PER_STEP: usize = 16;
 
 /// The monotonic time at which a write began to wait, and a number that breaks ties.
 type QueuePosition = (Duration, u64);
@@ -84,12 +84,12 @@ mod tests {
         let mut writes: Vec<_> = (0..200).map(|ms| queue.join(Duration::from_millis(ms))).collect();
         let mut turns: Vec<_> = writes.iter().map(StalledWrite::next_turn).collect();
         queue.wake_oldest();
-        assert_eq!(woken(&mut turns), Vec::from_iter(0..64));
+        assert_eq!(woken(&mut turns), Vec::from_iter(0..16));
 
         turns[5] = writes[5].next_turn();
         assert_eq!(queue.stalled_since(), Some(Duration::from_millis(5)));
         writes.drain(..2).for_each(drop);
-        assert_eq!(woken(&mut turns), Vec::from_iter(0..65));
+        assert_eq!(woken(&mut turns), Vec::from_iter(0..17));
 
         queue.wake_all();
         assert_eq!((woken(&mut turns).len(), queue.stalled_since()), (200, None));

@@ -46,6 +46,7 @@ impl EngineShared {
             return;
         }
         self.event_counters.throttled_writes.fetch_add(1, Ordering::Relaxed);
+        let _waiting = self.disk_backlog.add_operation();
         loop {
             // Create the future before checking, so that a release in between is not missed.
             let released = self.write_throttle.throttling_ended_notify.notified();
