@@ -173,7 +173,7 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         println!("{} is valid", path.display());
         return Ok(());
     }
-    let memory_budget = MemoryBudget::divide(&mut config.engine, &mut config.api);
+    let memory_budget = MemoryBudget::divide(&mut config.engine, &mut config.replication, &mut config.api);
     let env = Environment::real();
     let runtime = build_runtime()?;
     let logs = {

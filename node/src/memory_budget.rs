@@ -11,6 +11,7 @@ use sojourn_base::telemetry::{
     available_memory_bytes, cache_bytes_for_memory_budget, default_record_cache_bytes, resident_memory_bytes,
 };
 use sojourn_config::ApiConfig;
+use sojourn_replication::ReplicationConfig;
 use sojourn_storage::engine::{Engine, EngineConfig};
 
 /// How often resident memory is checked while it is above half of the budget.
@@ -37,7 +38,11 @@ pub(crate) struct MemoryBudget {
 impl MemoryBudget {
     /// Reads the budget from `engine.cache_bytes_max`, and replaces that setting with the cache's share. Also
     /// lowers the limits that still have their default values, if those are too high for the budget.
-    pub(crate) fn divide(engine: &mut EngineConfig, api: &mut ApiConfig) -> Self {
+    pub(crate) fn divide(
+        engine: &mut EngineConfig,
+        replication: &mut ReplicationConfig,
+        api: &mut ApiConfig,
+    ) -> Self {
         let configured = engine.cache_bytes_max;
         let process_bytes = if configured == 0 {
             engine.cache_bytes_max = default_record_cache_bytes();
@@ -58,6 +63,10 @@ impl MemoryBudget {
         shrink(&mut engine.log_memory_bytes_max, defaults.log_memory_bytes_max, process_bytes / 128);
         shrink(&mut engine.feed_bytes_max, defaults.feed_bytes_max, process_bytes / 32);
         shrink(&mut engine.final_bytes_max, defaults.final_bytes_max, process_bytes / 32);
+        let defaults = ReplicationConfig::default();
+        let send_buffer_share = (process_bytes / 32).max(replication.in_flight_bytes_max);
+        shrink(&mut replication.buffer_bytes_max, defaults.buffer_bytes_max, send_buffer_share);
+        shrink(&mut replication.forward_bytes_max, defaults.forward_bytes_max, process_bytes / 64);
         if api.calls_max == ApiConfig::default().calls_max {
             let calls_max = (process_bytes / BUDGET_BYTES_PER_IN_FLIGHT_REQUEST).max(IN_FLIGHT_REQUESTS_MIN);
             api.calls_max = api.calls_max.min(calls_max);
@@ -133,7 +142,10 @@ mod tests {
         let mut small =
             EngineConfig { cache_bytes_max: 256 * MIB, final_bytes_max: 20 * MIB, ..EngineConfig::default() };
         let mut api = ApiConfig::default();
-        MemoryBudget::divide(&mut small, &mut api);
+        let mut replication = ReplicationConfig::default();
+        MemoryBudget::divide(&mut small, &mut replication, &mut api);
+        assert_eq!((replication.buffer_bytes_max, replication.forward_bytes_max), (8 * MIB, 4 * MIB));
+        replication.validate().unwrap();
         assert_eq!(api.calls_max, 8_192);
         assert_eq!(small.cache_bytes_max, 128 * MIB);
         assert_eq!((small.log_pending_bytes_max, small.final_bytes_max), (8 * MIB, 20 * MIB));
@@ -141,7 +153,9 @@ mod tests {
         small.validate().unwrap();
 
         let mut large = EngineConfig { cache_bytes_max: 8_192 * MIB, ..EngineConfig::default() };
-        MemoryBudget::divide(&mut large, &mut ApiConfig::default());
+        let mut replication = ReplicationConfig::default();
+        MemoryBudget::divide(&mut large, &mut replication, &mut ApiConfig::default());
+        assert_eq!(replication, ReplicationConfig::default());
         assert_eq!(large.log_pending_bytes_max, EngineConfig::default().log_pending_bytes_max);
     }
 

@@ -199,15 +199,25 @@ where
 
     fn take_response_message(&mut self) -> Option<R::Message> {
         self.responses_held_since = None;
+        if self.response_batch.size_bytes() == 0 {
+            return None;
+        }
         self.response_batch.take_message(self.is_congested())
     }
 
     fn is_congested(&self) -> bool {
-        let coordinator = &self.handler.coordinator;
-        let is_long_ago = |since| coordinator.env.clock.monotonic() >= since + CONGESTION_DELAY;
+        if self.unstarted_requests.is_empty() && self.in_flight_requests.is_empty() {
+            return false;
+        }
+        let RequestHandler { coordinator, replication, .. } = &*self.handler;
+        let now = coordinator.env.clock.monotonic();
+        let is_long_ago = |since| now >= since + CONGESTION_DELAY;
+        // Another node's requests are never forwarded again, so two nodes cannot echo each other's reports.
+        let may_wait_for_peer = self.request_source != RequestSource::Peer;
         self.unstarted_requests.oldest_arrival().is_some_and(is_long_ago)
             || !self.in_flight_requests.is_empty()
-                && coordinator.engine.writes_stalled_since().is_some_and(is_long_ago)
+                && (may_wait_for_peer && replication.is_forwarding_congested(now)
+                    || coordinator.engine.writes_stalled_since().is_some_and(is_long_ago))
     }
 
     /// Starts the next queued request, and returns its response if it completed immediately. Returns `None`

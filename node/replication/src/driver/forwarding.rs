@@ -1,44 +1,61 @@
 //! Sends forwarded client requests to a node that stores the session. Requests to one node share a single
 //! stream.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use futures::stream::{Stream, StreamExt};
 use sojourn_base::telemetry::traces;
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::replication::v1::replication_service_client::ReplicationServiceClient;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::{PipelineCall, PipelineReply, PipelineRequest, PipelineResponse};
-use tokio::sync::mpsc;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
 use super::Replication;
-use super::request_stream::{StreamingRpc, batch_into_messages};
+use super::request_stream::StreamingRpc;
 use crate::forward::ForwardError;
+
+/// How long a peer's report of congestion remains valid.
+const CONGESTION_REPORT_LIFETIME: Duration = Duration::from_millis(100);
+
+pub(super) struct ForwardedReply {
+    reply: Reply,
+    is_peer_congested: bool,
+}
 
 /// A marker type for the `Forward` RPC, which forwards gRPC clients' requests to another node.
 pub(super) struct ForwardRpc;
 
 impl StreamingRpc for ForwardRpc {
     type Request = PipelineCall;
-    type Response = Reply;
+    type Response = ForwardedReply;
     type Responses = PipelineResponse;
 
     fn set_request_id(call: &mut PipelineCall, id: u64) {
         call.id = id;
     }
 
-    fn unpack_response_batch(message: PipelineResponse) -> impl Iterator<Item = (u64, Reply)> {
-        message.replies.into_iter().filter_map(|PipelineReply { id, reply }| Some((id, reply?)))
+    // A late logout is better than none.
+    fn is_needed_without_caller(call: &PipelineCall) -> bool {
+        matches!(call.call, Some(Call::Revoke(_)))
+    }
+
+    fn unpack_response_batch(message: PipelineResponse) -> impl Iterator<Item = (u64, ForwardedReply)> {
+        let PipelineResponse { replies, congested } = message;
+        replies.into_iter().filter_map(move |PipelineReply { id, reply }| {
+            Some((id, ForwardedReply { reply: reply?, is_peer_congested: congested }))
+        })
     }
 
     fn open_stream(
         mut client: ReplicationServiceClient<Channel>,
-        queue: mpsc::UnboundedReceiver<PipelineCall>,
+        batches: impl Stream<Item = Vec<PipelineCall>> + Send + 'static,
     ) -> BoxFuture<'static, Result<Response<Streaming<PipelineResponse>>, Status>> {
-        let messages = batch_into_messages(queue, |calls| PipelineRequest { calls });
+        let messages = batches.map(|calls| PipelineRequest { calls });
         Box::pin(async move { client.forward(messages).await })
     }
 }
@@ -61,10 +78,22 @@ impl Replication {
         let traceparent = traces::current_traceparent().map_or_else(String::new, |trace| trace.to_string());
         // The stream assigns the real request ID.
         let call = PipelineCall { id: 0, timeout_ms, call: Some(call), traceparent };
-        let reply =
+        let ForwardedReply { reply, is_peer_congested } =
             self.context.forwarded_request_streams.send_request(&self.context, to, call, timeout).await?;
         self.context.record_peer_responded(to);
+        if is_peer_congested {
+            let until = self.context.env.clock.monotonic() + CONGESTION_REPORT_LIFETIME;
+            let until_us = u64::try_from(until.as_micros()).unwrap_or(u64::MAX);
+            self.context.forwarding_congested_until_us.store(until_us, Ordering::Relaxed);
+        }
         Ok(reply)
+    }
+
+    /// Returns whether a node to which this one forwards requests has just reported congestion. `now` is the
+    /// monotonic time.
+    #[must_use]
+    pub fn is_forwarding_congested(&self, now: Duration) -> bool {
+        now < Duration::from_micros(self.context.forwarding_congested_until_us.load(Ordering::Relaxed))
     }
 }
 

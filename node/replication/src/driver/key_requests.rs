@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use futures::stream::{BoxStream, FuturesUnordered, StreamExt};
+use futures::stream::{BoxStream, FuturesUnordered, Stream, StreamExt};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::replication_service_client::ReplicationServiceClient;
@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
-use super::request_stream::{StreamingRpc, batch_into_messages};
+use super::request_stream::{StreamingRpc, batch_for_messages};
 use super::{Replication, ReplicationContext};
 use crate::forward::ForwardError;
 
@@ -36,15 +36,20 @@ impl StreamingRpc for RedisKeysRpc {
         request.id = id;
     }
 
+    // The request may release locks, or be one part of a commit whose other parts are applied.
+    fn is_needed_without_caller(_: &pb::KeyRequest) -> bool {
+        true
+    }
+
     fn unpack_response_batch(message: pb::KeyResponses) -> impl Iterator<Item = (u64, pb::KeyResponse)> {
         message.responses.into_iter().map(|response| (response.id, response))
     }
 
     fn open_stream(
         mut client: ReplicationServiceClient<Channel>,
-        queue: mpsc::UnboundedReceiver<pb::KeyRequest>,
+        batches: impl Stream<Item = Vec<pb::KeyRequest>> + Send + 'static,
     ) -> BoxFuture<'static, Result<Response<Streaming<pb::KeyResponses>>, Status>> {
-        let messages = batch_into_messages(queue, |requests| pb::KeyRequests { requests });
+        let messages = batches.map(|requests| pb::KeyRequests { requests });
         Box::pin(async move { client.keys(messages).await })
     }
 }
@@ -102,6 +107,6 @@ impl ReplicationContext {
                 }
             }
         });
-        Ok(batch_into_messages(queue, |responses| Ok(pb::KeyResponses { responses })).boxed())
+        Ok(batch_for_messages(queue, Some).map(|responses| Ok(pb::KeyResponses { responses })).boxed())
     }
 }

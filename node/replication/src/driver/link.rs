@@ -1,25 +1,22 @@
-//! Runs one replication link: registers it with the core, and processes its incoming frames.
+//! Runs one replication link: registers it with the core, and removes it when it closes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::Stream;
-use sojourn_base::telemetry::traces;
-use sojourn_model::session::{Dot, Origin, Partition, ReplicaId};
+use sojourn_model::session::{Origin, ReplicaId};
 use sojourn_proto::replication::v1 as pb;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
-use tracing::Span;
 
 use super::hello::{PeerFeatures, build_hello_frame};
 use super::outgoing::{LinkWriter, PeerSendQueueItem, outgoing_frames};
-use super::wire::{self, InboundFrame};
+use super::wire;
 use super::{LinkIdentity, OpenLink, ReplicationContext};
-use crate::batch::{self, BatchCodecParams, BatchLimits};
+use crate::batch::{self, BatchCodecParams};
 use crate::core::Event;
-use crate::incoming_batch::IncomingBatch;
 
 /// The maximum number of messages in a link's send queue. The link is closed if the queue overflows. Flow
 /// control already limits the log entries, so in practice this limits only control messages.
@@ -85,7 +82,7 @@ impl ReplicationContext {
         self: &Arc<Self>,
         peer: Origin,
         pending_link: PendingLink,
-        mut inbound: Streaming<pb::Frame>,
+        inbound: Streaming<pb::Frame>,
     ) -> LinkCloseReason {
         let closed = pending_link.close_token.clone();
         if !pending_link.peer_features.supports_redis_key_generations
@@ -102,7 +99,7 @@ impl ReplicationContext {
         sojourn_base::info!(peer = %peer.replica, "replication link opened");
         let end = tokio::select! {
             () = closed.cancelled() => LinkCloseReason::ClosedLocally,
-            end = self.receive_frames(peer, id, &mut inbound) => end,
+            end = self.receive_frames(peer, id, inbound) => end,
         };
         self.unregister_link(peer.replica, id);
         // If this node closed the link, the code that made that decision logs the reason.
@@ -177,88 +174,5 @@ impl ReplicationContext {
         }
         self.sync_and_link_loss_reporter.link_lost(peer);
         self.handle_event(Event::Disconnected { peer, link: id });
-    }
-
-    async fn receive_frames(
-        self: &Arc<Self>,
-        peer: Origin,
-        id: u64,
-        inbound: &mut Streaming<pb::Frame>,
-    ) -> LinkCloseReason {
-        let partition_count = self.membership.borrow().layout.partition_count;
-        let mut decoder = batch::LogBatchDecoder::new(BatchCodecParams { sender: peer, partition_count });
-        loop {
-            let frame = match inbound.message().await {
-                Ok(Some(frame)) => frame,
-                Ok(None) => return LinkCloseReason::ClosedByPeer,
-                Err(status) => return status.into(),
-            };
-            if let Err(end) = self.handle_frame(peer, id, frame, &mut decoder).await {
-                return end;
-            }
-        }
-    }
-
-    async fn handle_frame(
-        self: &Arc<Self>,
-        peer: Origin,
-        id: u64,
-        mut frame: pb::Frame,
-        decoder: &mut batch::LogBatchDecoder,
-    ) -> Result<(), LinkCloseReason> {
-        let traces = std::mem::take(&mut frame.traces);
-        match wire::decode_frame(frame)? {
-            InboundFrame::LogEntryBatch(bytes) => {
-                let limits = BatchLimits {
-                    // Accept twice this node's own limits, so that a rolling restart can change the settings.
-                    // Accept at least 2 MiB, because one large Redis key can exceed the limit and is sent in
-                    // its own batch.
-                    raw_bytes_max: (self.config.batch_bytes_max * 2).max(2 << 20),
-                    entries_max: self.config.batch_entries_max * 2,
-                };
-                let mut decoded = decoder.decode(bytes, limits)?;
-                wire::attach_traces(&mut decoded.entries, traces);
-                self.apply_batch(peer, id, decoded).await
-            }
-            InboundFrame::ControlMessage(message) => {
-                // Record confirmations before handling the event, which wakes the tasks that wait for
-                // coverage.
-                self.confirmation_tracker.record_peer_message(self.local_origin, peer.replica, &message);
-                self.handle_event(Event::Received { from: peer.replica, link: id, message });
-                Ok(())
-            }
-        }
-    }
-
-    async fn apply_batch(
-        self: &Arc<Self>,
-        peer: Origin,
-        id: u64,
-        decoded: batch::DecodedBatch,
-    ) -> Result<(), LinkCloseReason> {
-        let partition_count = self.membership.borrow().layout.partition_count;
-        let incoming = IncomingBatch::new(&decoded, partition_count);
-        let traced = decoded.entries.iter().filter_map(|entry| entry.trace.as_ref());
-        let spans: Vec<Span> = traced.map(traces::replicated_write_span).collect();
-        let applied = self.local_replica.apply(decoded.entries).await?;
-        drop(spans);
-        let (event, dots_to_confirm) = incoming.into_event_and_confirmations(peer.replica, id, applied);
-        self.handle_event(event);
-        if !dots_to_confirm.is_empty() {
-            self.spawn("replication.confirm", self.clone().confirm_writes_after_disk_sync(dots_to_confirm));
-        }
-        Ok(())
-    }
-
-    /// Waits until the log is synced to disk, and then confirms the writes in `dots` to the nodes that
-    /// accepted them. Runs in its own task, so that the link can receive more entries for the same disk sync.
-    async fn confirm_writes_after_disk_sync(self: Arc<Self>, dots: Vec<(Partition, Dot)>) {
-        match self.local_replica.synced().await {
-            Ok(()) => self.handle_event(Event::EntriesSynced(dots)),
-            Err(error) => sojourn_base::warn!(
-                %error,
-                "cannot acknowledge entries because they were not synced to disk"
-            ),
-        }
     }
 }

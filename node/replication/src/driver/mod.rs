@@ -8,6 +8,7 @@ mod effects;
 mod fetching;
 mod forwarding;
 mod hello;
+mod incoming;
 pub(crate) mod key_requests;
 mod link;
 mod outgoing;
@@ -23,7 +24,7 @@ mod workers;
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -89,6 +90,8 @@ pub(crate) struct ReplicationContext {
     /// the peers are known to have.
     pub(crate) peer_progress_notifier: Notify,
     forwarded_request_streams: RequestStreams<ForwardRpc>,
+    /// The monotonic time at which the peers' last report of congestion expires, in microseconds.
+    forwarding_congested_until_us: AtomicU64,
     redis_key_request_streams: RequestStreams<RedisKeysRpc>,
     pub(crate) redis_key_request_handler: OnceLock<Weak<dyn RedisKeyRequestHandler>>,
     pub(crate) partition_ownership: PartitionOwnershipState,
@@ -179,6 +182,7 @@ impl Replication {
             confirmation_tracker: ConfirmationTracker::default(),
             peer_progress_notifier: Notify::new(),
             forwarded_request_streams: RequestStreams::default(),
+            forwarding_congested_until_us: AtomicU64::new(0),
             redis_key_request_streams: RequestStreams::default(),
             redis_key_request_handler: OnceLock::new(),
             partition_ownership,

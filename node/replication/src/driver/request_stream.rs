@@ -30,12 +30,14 @@ pub(super) trait StreamingRpc: Send + Sync + 'static {
     type Responses: Send + 'static;
 
     fn set_request_id(request: &mut Self::Request, id: u64);
+    /// Returns whether a queued request must still be sent after its caller has stopped waiting.
+    fn is_needed_without_caller(request: &Self::Request) -> bool;
     /// Splits a message into its responses, each paired with its request ID.
     fn unpack_response_batch(responses: Self::Responses) -> impl Iterator<Item = (u64, Self::Response)>;
-    /// Opens the gRPC stream, which then sends the requests from `queue`.
+    /// Opens the gRPC stream, which then sends each of `batches` as one message.
     fn open_stream(
         client: ReplicationServiceClient<Channel>,
-        queue: mpsc::UnboundedReceiver<Self::Request>,
+        batches: impl Stream<Item = Vec<Self::Request>> + Send + 'static,
     ) -> BoxFuture<'static, Result<Response<Streaming<Self::Responses>>, Status>>;
 }
 
@@ -46,10 +48,26 @@ pub(super) struct RequestStreams<M: StreamingRpc>(Arc<Mutex<BTreeMap<ReplicaId, 
 struct RequestStream<M: StreamingRpc> {
     /// The queue of requests to send. The channel is unbounded, but `in_flight_byte_budget` limits the total
     /// size of its requests.
-    request_sender: mpsc::UnboundedSender<M::Request>,
+    request_sender: mpsc::UnboundedSender<QueuedRequest<M>>,
     waiters: Mutex<ResponseWaiters<M::Response>>,
     in_flight_byte_budget: Arc<Semaphore>,
     close_token: CancellationToken,
+}
+
+/// A request that has not been sent yet.
+struct QueuedRequest<M: StreamingRpc> {
+    request: M::Request,
+    /// Shared with the caller. A request stays in the queue after a timeout, so it must keep its share of the
+    /// budget. Otherwise, the queue for a peer that has stopped reading would grow without limit.
+    byte_permit: Arc<OwnedSemaphorePermit>,
+}
+
+impl<M: StreamingRpc> QueuedRequest<M> {
+    /// Returns the request, unless running it would only add to the load of a slow peer.
+    fn into_request_if_needed(self) -> Option<M::Request> {
+        let has_caller = Arc::strong_count(&self.byte_permit) > 1;
+        (has_caller || M::is_needed_without_caller(&self.request)).then_some(self.request)
+    }
 }
 
 /// The requests on one stream that are waiting for a response.
@@ -75,7 +93,7 @@ struct InFlightRequest<'a, M: StreamingRpc> {
     peer: ReplicaId,
     stream: &'a RequestStream<M>,
     request_id: u64,
-    _byte_permit: OwnedSemaphorePermit,
+    _byte_permit: Arc<OwnedSemaphorePermit>,
 }
 
 impl<M: StreamingRpc> Drop for InFlightRequest<'_, M> {
@@ -116,14 +134,22 @@ impl<M: StreamingRpc> RequestStreams<M> {
             .in_flight_byte_budget
             .clone()
             .try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
-        let permit = permit.map_err(|_| ForwardError::Overloaded(peer))?;
+        let byte_permit = Arc::new(permit.map_err(|_| ForwardError::Overloaded(peer))?);
         let (sender, response) = oneshot::channel();
         let request_id =
             stream.waiters.lock().register_waiter(sender).ok_or(ForwardError::Unreachable(peer))?;
-        let _pending =
-            InFlightRequest { replication_context, peer, stream: &stream, request_id, _byte_permit: permit };
+        let _pending = InFlightRequest {
+            replication_context,
+            peer,
+            stream: &stream,
+            request_id,
+            _byte_permit: byte_permit.clone(),
+        };
         M::set_request_id(&mut request, request_id);
-        stream.request_sender.send(request).map_err(|_| ForwardError::Unreachable(peer))?;
+        stream
+            .request_sender
+            .send(QueuedRequest { request, byte_permit })
+            .map_err(|_| ForwardError::Unreachable(peer))?;
         match tokio::time::timeout(timeout, response).await {
             Ok(Ok(response)) => Ok(response),
             // After a graceful end, a request without a response did not run, so the caller may retry it
@@ -208,9 +234,10 @@ impl<M: StreamingRpc> RequestStream<M> {
     async fn dispatch_responses(
         &self,
         client: ReplicationServiceClient<Channel>,
-        queue: mpsc::UnboundedReceiver<M::Request>,
+        queue: mpsc::UnboundedReceiver<QueuedRequest<M>>,
     ) -> Result<StreamEndReason, Status> {
-        let mut messages = M::open_stream(client, queue).await?.into_inner();
+        let batches = batch_for_messages(queue, QueuedRequest::into_request_if_needed);
+        let mut messages = M::open_stream(client, batches).await?.into_inner();
         while let Some(responses) = messages.message().await? {
             let mut waiting = self.waiters.lock();
             for (id, response) in M::unpack_response_batch(responses) {
@@ -226,16 +253,21 @@ impl<M: StreamingRpc> RequestStream<M> {
     }
 }
 
-/// Returns a stream that packs the items of a queue into gRPC messages.
+/// Returns a stream that groups the items of a queue into batches, each for one gRPC message. Omits the items
+/// for which `prepare` returns `None`.
 ///
 /// A message costs both nodes as much as several items do. Before it is built, the tasks that are ready to run
 /// therefore get to add their items. It never waits for a timer, so an idle node sends immediately.
-pub(super) fn batch_into_messages<T: prost::Message + 'static, M: 'static>(
-    queue: mpsc::UnboundedReceiver<T>,
-    build_message: fn(Vec<T>) -> M,
-) -> impl Stream<Item = M> + Send + 'static {
+pub(super) fn batch_for_messages<Queued: Send + 'static, T: prost::Message + 'static>(
+    queue: mpsc::UnboundedReceiver<Queued>,
+    prepare: fn(Queued) -> Option<T>,
+) -> impl Stream<Item = Vec<T>> + Send + 'static {
     futures::stream::unfold(queue, move |mut queue| async move {
-        let first = queue.recv().await?;
+        let first = loop {
+            if let Some(item) = prepare(queue.recv().await?) {
+                break item;
+            }
+        };
         tokio::task::yield_now().await;
         let mut bytes = first.encoded_len();
         let mut batch = Vec::with_capacity(ITEMS_PER_MESSAGE_MAX.min(queue.len() + 1));
@@ -244,9 +276,10 @@ pub(super) fn batch_into_messages<T: prost::Message + 'static, M: 'static>(
             && batch.len() < ITEMS_PER_MESSAGE_MAX
             && let Ok(next) = queue.try_recv()
         {
+            let Some(next) = prepare(next) else { continue };
             bytes += next.encoded_len();
             batch.push(next);
         }
-        Some((build_message(batch), queue))
+        Some((batch, queue))
     })
 }

@@ -264,7 +264,8 @@ impl AsyncWrite for IdentifiedStream {
     }
 }
 
-/// A forward handler that responds to each touch request with the length of its session ID.
+/// A forward handler that responds to each touch request with the length of its session ID. A touch in the
+/// namespace `congested` reports congestion, and one in `stalled` stops the handler from reading.
 struct IdLengthHandler;
 
 impl ForwardHandler for IdLengthHandler {
@@ -274,14 +275,24 @@ impl ForwardHandler for IdLengthHandler {
         opens_sealed_ids: bool,
     ) -> BoxStream<'static, Result<PipelineResponse, Status>> {
         assert!(opens_sealed_ids, "encrypted IDs must be negotiated in the handshake");
-        let responses = calls.map(|request| {
-            let replies = request?.calls.into_iter().map(|call| {
+        let responses = calls.then(async |request| {
+            let calls = request?.calls;
+            let uses_namespace = |name| {
+                calls
+                    .iter()
+                    .any(|call| matches!(&call.call, Some(Call::Touch(touch)) if touch.namespace == name))
+            };
+            if uses_namespace("stalled") {
+                std::future::pending::<()>().await;
+            }
+            let congested = uses_namespace("congested");
+            let replies = calls.into_iter().map(|call| {
                 let Some(Call::Touch(touch)) = call.call else { panic!("unexpected request type") };
                 let expires_at_ms = touch.session_id.len() as u64;
                 let reply = TouchResponse { expires_at_ms, ..TouchResponse::default() };
                 PipelineReply { id: call.id, reply: Some(Reply::Touch(reply)) }
             });
-            Ok(PipelineResponse { replies: replies.collect(), congested: false })
+            Ok(PipelineResponse { replies: replies.collect(), congested })
         });
         responses.boxed()
     }

@@ -35,6 +35,10 @@ struct ReplicaData {
 
 pub(super) struct InMemoryReplica {
     pub(super) local_origin: Origin,
+    /// A test holds this lock to stall the replica's disk.
+    pub(super) disk: tokio::sync::Mutex<()>,
+    /// The number of entries in each call of `apply`, including a stalled one.
+    pub(super) applied_batch_sizes: Mutex<Vec<usize>>,
     inner: Mutex<ReplicaData>,
     commits: broadcast::Sender<Arc<LogEntry>>,
     partial_key_sender: mpsc::UnboundedSender<Key>,
@@ -46,6 +50,8 @@ impl InMemoryReplica {
         let (partial_key_sender, partial_keys) = mpsc::unbounded_channel();
         Arc::new(Self {
             local_origin: Origin { replica: ReplicaId(replica), incarnation: 1 },
+            disk: tokio::sync::Mutex::default(),
+            applied_batch_sizes: Mutex::default(),
             inner: Mutex::default(),
             commits: broadcast::Sender::new(1_000),
             partial_key_sender,
@@ -254,6 +260,8 @@ impl Replica for InMemoryReplica {
     }
 
     async fn apply(&self, entries: Vec<LogEntry>) -> Result<ApplyBatchOutcome, ReplicaError> {
+        self.applied_batch_sizes.lock().push(entries.len());
+        drop(self.disk.lock().await);
         let mut inner = self.inner.lock();
         let mut applied = ApplyBatchOutcome::default();
         for entry in entries {

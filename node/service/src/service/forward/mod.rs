@@ -11,6 +11,7 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::traces;
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
+use sojourn_replication::ForwardError;
 use tracing::Instrument;
 
 pub(crate) use id_cipher::SessionIdCipher;
@@ -81,6 +82,9 @@ impl SessionRequestService {
                 Ok(mut reply) => {
                     self.id_cipher.decrypt_session_id_in_reply(&mut reply);
                     return decode::decode_response(reply);
+                }
+                Err(error @ ForwardError::Overloaded(_)) => {
+                    rejection = Some(Failure::new(Reason::Overloaded, error.to_string()));
                 }
                 Err(error) if error.is_safe_to_retry() || is_idempotent(operation) => {
                     sojourn_base::debug!(%replica, %error, "cannot forward a request");

@@ -1,0 +1,207 @@
+//! Processes a link's incoming frames.
+//!
+//! Applying a batch can wait for the disk. Control messages must not wait with it: the peer would appear silent
+//! and be failed over, and the region would stall without this node's leases. They therefore overtake the
+//! batches that are waiting. That is safe because they already do so in the sender, whenever its flow-control
+//! window is full. A message that depends on entries lists them in a version vector.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message as _;
+use sojourn_base::telemetry::traces;
+use sojourn_model::session::{Dot, Origin, Partition, ReplicaId};
+use sojourn_proto::replication::v1 as pb;
+use sojourn_storage::engine::LogEntry;
+use tonic::Streaming;
+use tracing::Span;
+
+use super::ReplicationContext;
+use super::link::LinkCloseReason;
+use super::wire::{self, InboundFrame};
+use crate::batch::{BatchCodecParams, BatchLimits, DecodedBatch, LogBatchDecoder};
+use crate::core::Event;
+use crate::incoming_batch::IncomingBatch;
+
+/// A batch is applied and acknowledged in parts of about this size. The sender throttles its writers only for a
+/// neighbor whose acknowledgments keep arriving, and a busy disk can take seconds for a whole batch.
+const ACKNOWLEDGED_PART_BYTES: usize = 64 << 10;
+
+/// A batch that has been received but not decoded yet.
+struct EncodedBatch {
+    entries: Bytes,
+    traces: Vec<pb::EntryTrace>,
+    memory_bytes: usize,
+}
+
+/// Reads a link's frames. Handles the control messages, and queues the batches.
+struct FrameReader<'a> {
+    context: &'a Arc<ReplicationContext>,
+    peer: ReplicaId,
+    link_id: u64,
+    frames: Streaming<pb::Frame>,
+    batches: VecDeque<EncodedBatch>,
+    queued_bytes: usize,
+    /// Why no more frames can be read. The link closes once the queued batches are applied.
+    end: Option<LinkCloseReason>,
+}
+
+impl FrameReader<'_> {
+    /// Returns the oldest queued batch, or waits for the next one.
+    async fn next_batch(&mut self) -> Result<EncodedBatch, LinkCloseReason> {
+        loop {
+            if let Some(batch) = self.batches.pop_front() {
+                self.queued_bytes -= batch.memory_bytes;
+                return Ok(batch);
+            }
+            if let Some(end) = self.end.take() {
+                return Err(end);
+            }
+            self.read_frame().await;
+        }
+    }
+
+    /// Awaits `work`, and continues to read frames while it waits.
+    async fn read_during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        loop {
+            // The sender's window normally stays below this limit, but the peer may be configured differently.
+            let has_room = self.queued_bytes <= self.context.config.in_flight_bytes_max;
+            tokio::select! {
+                biased;
+                outcome = &mut work => return outcome,
+                () = self.read_frame(), if has_room && self.end.is_none() => {}
+            }
+        }
+    }
+
+    /// Reads and handles one frame. This method is cancel-safe.
+    async fn read_frame(&mut self) {
+        self.end = match self.frames.message().await {
+            Ok(Some(frame)) => self.handle_frame(frame).err(),
+            Ok(None) => Some(LinkCloseReason::ClosedByPeer),
+            Err(status) => Some(status.into()),
+        };
+    }
+
+    fn handle_frame(&mut self, mut frame: pb::Frame) -> Result<(), LinkCloseReason> {
+        let traces = std::mem::take(&mut frame.traces);
+        match wire::decode_frame(frame)? {
+            InboundFrame::LogEntryBatch(entries) => {
+                let trace_bytes: usize =
+                    traces.iter().map(|trace| size_of_val(trace) + trace.encoded_len()).sum();
+                let memory_bytes = size_of::<EncodedBatch>() + entries.len() + trace_bytes;
+                self.queued_bytes += memory_bytes;
+                self.batches.push_back(EncodedBatch { entries, traces, memory_bytes });
+            }
+            InboundFrame::ControlMessage(message) => {
+                let context = self.context;
+                // Record confirmations before handling the event, which wakes the tasks that wait for
+                // coverage.
+                context.confirmation_tracker.record_peer_message(context.local_origin, self.peer, &message);
+                context.handle_event(Event::Received { from: self.peer, link: self.link_id, message });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ReplicationContext {
+    /// Processes the frames of a registered link until it fails or the peer closes it.
+    pub(super) async fn receive_frames(
+        self: &Arc<Self>,
+        peer: Origin,
+        link_id: u64,
+        frames: Streaming<pb::Frame>,
+    ) -> LinkCloseReason {
+        let partition_count = self.membership.borrow().layout.partition_count;
+        let mut decoder = LogBatchDecoder::new(BatchCodecParams { sender: peer, partition_count });
+        let mut reader = FrameReader {
+            context: self,
+            peer: peer.replica,
+            link_id,
+            frames,
+            batches: VecDeque::new(),
+            queued_bytes: 0,
+            end: None,
+        };
+        loop {
+            let batch = match reader.next_batch().await {
+                Ok(batch) => batch,
+                Err(end) => return end,
+            };
+            let apply = self.decode_and_apply_batch(peer.replica, link_id, batch, &mut decoder);
+            if let Err(end) = reader.read_during(apply).await {
+                return end;
+            }
+        }
+    }
+
+    async fn decode_and_apply_batch(
+        self: &Arc<Self>,
+        peer: ReplicaId,
+        link_id: u64,
+        batch: EncodedBatch,
+        decoder: &mut LogBatchDecoder,
+    ) -> Result<(), LinkCloseReason> {
+        let limits = BatchLimits {
+            // Accept twice this node's own limits, so that a rolling restart can change the settings. Accept at
+            // least 2 MiB, because one large Redis key can exceed the limit and is sent in its own batch.
+            raw_bytes_max: (self.config.batch_bytes_max * 2).max(2 << 20),
+            entries_max: self.config.batch_entries_max * 2,
+        };
+        let DecodedBatch { relay, mut entries } = decoder.decode(batch.entries, limits)?;
+        wire::attach_traces(&mut entries, batch.traces);
+        let mut remaining = entries.into_iter();
+        while !remaining.as_slice().is_empty() {
+            let entry_count = count_entries_in_first_part(remaining.as_slice());
+            let entries = remaining.by_ref().take(entry_count).collect();
+            self.apply_and_acknowledge(peer, link_id, DecodedBatch { relay, entries }).await?;
+        }
+        Ok(())
+    }
+
+    async fn apply_and_acknowledge(
+        self: &Arc<Self>,
+        peer: ReplicaId,
+        link_id: u64,
+        decoded: DecodedBatch,
+    ) -> Result<(), LinkCloseReason> {
+        let partition_count = self.membership.borrow().layout.partition_count;
+        let incoming = IncomingBatch::new(&decoded, partition_count);
+        let traced = decoded.entries.iter().filter_map(|entry| entry.trace.as_ref());
+        let spans: Vec<Span> = traced.map(traces::replicated_write_span).collect();
+        let applied = self.local_replica.apply(decoded.entries).await?;
+        drop(spans);
+        let (event, dots_to_confirm) = incoming.into_event_and_confirmations(peer, link_id, applied);
+        self.handle_event(event);
+        if !dots_to_confirm.is_empty() {
+            self.spawn("replication.confirm", self.clone().confirm_writes_after_disk_sync(dots_to_confirm));
+        }
+        Ok(())
+    }
+
+    /// Waits until the log is synced to disk, and then confirms the writes in `dots` to the nodes that
+    /// accepted them. Runs in its own task, so that the link can receive more entries for the same disk sync.
+    async fn confirm_writes_after_disk_sync(self: Arc<Self>, dots: Vec<(Partition, Dot)>) {
+        match self.local_replica.synced().await {
+            Ok(()) => self.handle_event(Event::EntriesSynced(dots)),
+            Err(error) => sojourn_base::warn!(
+                %error,
+                "cannot acknowledge entries because they were not synced to disk"
+            ),
+        }
+    }
+}
+
+/// Returns how many of `entries` to acknowledge together. That is at least one, unless there are none.
+fn count_entries_in_first_part(entries: &[LogEntry]) -> usize {
+    let mut bytes = 0;
+    let completes_part = |entry: &LogEntry| {
+        bytes += entry.fragment.len();
+        bytes >= ACKNOWLEDGED_PART_BYTES
+    };
+    entries.iter().position(completes_part).map_or(entries.len(), |last| last + 1)
+}
