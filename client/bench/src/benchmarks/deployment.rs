@@ -161,9 +161,14 @@ impl Deployment {
     /// Reads defer no work, so they need no quiet period.
     pub(super) async fn wait_until_idle_after(&self, command: SessionCommand) -> Result<Usage, CliError> {
         match command {
-            SessionCommand::Get => self.wait_until_quiet_for(Duration::ZERO).await,
+            SessionCommand::Get => self.wait_until_backlog_is_cleared().await,
             _ => self.wait_until_idle().await,
         }
+    }
+
+    /// Waits until the servers are quiet and have no writes left to store or replicate. A compaction may still follow.
+    pub(super) async fn wait_until_backlog_is_cleared(&self) -> Result<Usage, CliError> {
+        self.wait_until_quiet_for(Duration::ZERO).await
     }
 
     async fn wait_until_quiet_for(&self, period: Duration) -> Result<Usage, CliError> {

@@ -48,6 +48,10 @@ const DEPTH_MAX: usize = 16;
 const PEAK_DURATION_DIVISOR: u32 = 3;
 /// The write buffer is filled in steps of this length, until it stops growing.
 const FILL_STEP: Duration = Duration::from_millis(500);
+const FILL_STEPS_MAX: usize = 60;
+/// The share of the cache that the write buffer must reach to count as full. Its limit is three quarters, which
+/// includes the records that are being written.
+const FULL_WRITE_BUFFER_CACHE_SHARE: f64 = 0.65;
 /// A response that takes longer is of no use to a web request.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a killed node may take to exit after its connections have failed.
@@ -173,7 +177,7 @@ impl OverloadRun<'_> {
         let offered_factor = offered_count(&load) as f64 / duration.as_secs_f64() / peak_before_per_s;
         self.begin("recovering");
         self.limit_cpu(None)?;
-        self.nodes.wait_until_idle().await?;
+        self.nodes.wait_until_backlog_is_cleared().await?;
         self.report_memory().await?;
         self.report_logouts(&logouts, traffic.count_ended_sessions().await?)?;
         self.begin("checking the results");
@@ -204,18 +208,23 @@ impl OverloadRun<'_> {
     }
 
     /// Sends requests without a CPU quota until checkpoints write records as fast as the requests change them.
+    /// The buffer stays below its limit if this machine cannot outpace the checkpoints.
     async fn fill_write_buffer(&self, traffic: &impl Traffic) -> Result<(), CliError> {
+        let cluster = self.nodes.cluster()?;
         let mut previous_bytes = 0.0;
-        loop {
+        for _ in 0..FILL_STEPS_MAX {
             self.limit_cpu(None)?;
             traffic.measure_goodput_per_s(DEPTH_MAX, FILL_STEP).await?;
             self.limit_cpu(Some(self.args.cpu_limit))?;
-            let series = ["sojourn_queue_bytes{queue=\"checkpoint\"} "];
-            let bytes = scrape::sum_series(self.nodes.cluster()?, &series).await?;
-            if bytes <= std::mem::replace(&mut previous_bytes, bytes) {
-                return Ok(());
+            let bytes = scrape::sum_series(cluster, &["sojourn_queue_bytes{queue=\"checkpoint\"} "]).await?;
+            let cache_limit_bytes = scrape::sum_series(cluster, &["sojourn_cache_limit_bytes "]).await?;
+            // With several nodes, a checkpoint can also outpace the requests for a moment.
+            if bytes <= previous_bytes && bytes >= FULL_WRITE_BUFFER_CACHE_SHARE * cache_limit_bytes {
+                break;
             }
+            previous_bytes = bytes;
         }
+        Ok(())
     }
 
     /// `capacity` is the number of requests that the peak goodput would have served.
