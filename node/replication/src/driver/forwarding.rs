@@ -39,9 +39,13 @@ impl StreamingRpc for ForwardRpc {
         call.id = id;
     }
 
+    fn may_use_logout_reserve(call: &PipelineCall) -> bool {
+        matches!(call.call, Some(Call::Revoke(_)))
+    }
+
     // A late logout is better than none.
     fn is_needed_without_caller(call: &PipelineCall) -> bool {
-        matches!(call.call, Some(Call::Revoke(_)))
+        Self::may_use_logout_reserve(call)
     }
 
     fn unpack_response_batch(message: PipelineResponse) -> impl Iterator<Item = (u64, ForwardedReply)> {

@@ -36,6 +36,11 @@ impl StreamingRpc for RedisKeysRpc {
         request.id = id;
     }
 
+    // A key request that finds no room is retried until its deadline.
+    fn may_use_logout_reserve(_: &pb::KeyRequest) -> bool {
+        false
+    }
+
     // The request may release locks, or be one part of a commit whose other parts are applied.
     fn is_needed_without_caller(_: &pb::KeyRequest) -> bool {
         true

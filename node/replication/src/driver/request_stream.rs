@@ -22,6 +22,8 @@ const ITEMS_PER_MESSAGE_MAX: usize = 256;
 /// The size at which no more requests are added to a gRPC message, in bytes. Even if the last request has the
 /// maximum size, the message still fits the receiver's limit.
 pub const GRPC_MESSAGE_TARGET_BYTES: usize = 256 << 10;
+/// The bytes in flight to one peer, beyond `replication.forward_bytes_max`, that only logouts may use.
+const LOGOUT_RESERVE_BYTES: usize = 256 << 10;
 
 /// A bidirectional streaming RPC between nodes that carries batches of requests and responses.
 pub(super) trait StreamingRpc: Send + Sync + 'static {
@@ -30,6 +32,8 @@ pub(super) trait StreamingRpc: Send + Sync + 'static {
     type Responses: Send + 'static;
 
     fn set_request_id(request: &mut Self::Request, id: u64);
+    /// Returns whether a request may use the reserve for logouts, so that other requests cannot cause it to fail.
+    fn may_use_logout_reserve(request: &Self::Request) -> bool;
     /// Returns whether a queued request must still be sent after its caller has stopped waiting.
     fn is_needed_without_caller(request: &Self::Request) -> bool;
     /// Splits a message into its responses, each paired with its request ID.
@@ -46,11 +50,12 @@ pub(super) struct RequestStreams<M: StreamingRpc>(Arc<Mutex<BTreeMap<ReplicaId, 
 
 /// An open stream of requests to one peer.
 struct RequestStream<M: StreamingRpc> {
-    /// The queue of requests to send. The channel is unbounded, but `in_flight_byte_budget` limits the total
-    /// size of its requests.
+    /// The queue of requests to send. The channel is unbounded, but `in_flight_byte_budget` and
+    /// `logout_reserve` limit the total size of its requests.
     request_sender: mpsc::UnboundedSender<QueuedRequest<M>>,
     waiters: Mutex<ResponseWaiters<M::Response>>,
     in_flight_byte_budget: Arc<Semaphore>,
+    logout_reserve: Arc<Semaphore>,
     close_token: CancellationToken,
 }
 
@@ -130,10 +135,13 @@ impl<M: StreamingRpc> RequestStreams<M> {
         let stream = self.get_or_open_stream(replication_context, peer)?;
         // Cap the cost, so that a request larger than the whole budget can still be sent on an idle stream.
         let bytes = prost::Message::encoded_len(&request).min(replication_context.config.forward_bytes_max);
-        let permit = stream
-            .in_flight_byte_budget
-            .clone()
-            .try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
+        let take_from = |budget: &Arc<Semaphore>| {
+            budget.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX))
+        };
+        let permit = match take_from(&stream.in_flight_byte_budget) {
+            Err(_) if M::may_use_logout_reserve(&request) => take_from(&stream.logout_reserve),
+            permit => permit,
+        };
         let byte_permit = Arc::new(permit.map_err(|_| ForwardError::Overloaded(peer))?);
         let (sender, response) = oneshot::channel();
         let request_id =
@@ -191,6 +199,7 @@ impl<M: StreamingRpc> RequestStreams<M> {
             request_sender,
             waiters,
             in_flight_byte_budget,
+            logout_reserve: Arc::new(Semaphore::new(LOGOUT_RESERVE_BYTES)),
             close_token: shared.shutdown_token.child_token(),
         });
         open_streams.insert(to, stream.clone());

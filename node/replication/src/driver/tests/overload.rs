@@ -77,6 +77,16 @@ async fn requests_that_timed_out_count_against_the_budget_until_they_are_sent() 
 }
 
 #[tokio::test]
+async fn logout_is_forwarded_while_other_requests_use_the_whole_budget() {
+    let cluster = start_linked_pair().await;
+    let forward = |call| Box::pin(cluster.nodes[0].replication.forward(SECOND_NODE, call, TIMEOUT));
+    let mut large = forward(touch(&"x".repeat(ReplicationConfig::default().forward_bytes_max)));
+    assert!(futures::poll!(&mut large).is_pending());
+    assert_eq!(forward(touch("shop")).await, Err(ForwardError::Overloaded(SECOND_NODE)));
+    assert!(futures::poll!(forward(Call::Revoke(RevokeRequest::default()))).is_pending());
+}
+
+#[tokio::test]
 async fn canceled_request_is_not_sent() {
     let cluster = start_linked_pair().await;
     let forward = |namespace| cluster.nodes[0].replication.forward(SECOND_NODE, touch(namespace), TIMEOUT);
