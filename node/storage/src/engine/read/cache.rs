@@ -2,6 +2,7 @@
 //!
 //! Only clean records can be evicted. A dirty record stays in memory until a checkpoint has written it.
 
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
 use crate::engine::Engine;
@@ -76,18 +77,27 @@ impl EngineShared {
     }
 
     /// Evicts records until the cache is within its limit, or until no evictable record is left.
+    ///
+    /// The partitions take turns, and drop out once they have nothing to evict. After many logins, one partition
+    /// has nearly all clean records, and visiting the others for each of them would delay checkpoints for seconds.
     pub(in crate::engine) fn evict_until_within_limit(&self) {
-        // The CLOCK algorithm may need two passes over all records to find those that were not used recently.
-        let records = self.cache_bytes.load(Ordering::Relaxed) / CACHE_SLOT_OVERHEAD_BYTES;
-        let failed_attempts_max =
-            2 * (records / CACHE_EVICTION_CANDIDATES_MAX + 2 * self.partition_states.len());
-        let mut failed_attempts = 0;
-        while self.cache_bytes.load(Ordering::Relaxed) > self.cache_limit_bytes.load(Ordering::Relaxed)
-            && failed_attempts < failed_attempts_max
+        let is_over_limit =
+            || self.cache_bytes.load(Ordering::Relaxed) > self.cache_limit_bytes.load(Ordering::Relaxed);
+        let mut turns: VecDeque<_> = self.partition_states.iter().map(|cell| (cell, 0)).collect();
+        turns.rotate_left(self.next_eviction_partition_index.load(Ordering::Relaxed) % turns.len().max(1));
+        while is_over_limit()
+            && let Some((cell, failed_attempts)) = turns.pop_front()
         {
-            let Some(cell) = self.next_partition_to_evict_from() else { return };
-            let freed = self.with_partition_lock(cell, PartitionState::free_bytes_by_evicting_one_record);
-            failed_attempts = if freed == 0 { failed_attempts + 1 } else { 0 };
+            self.next_eviction_partition_index.fetch_add(1, Ordering::Relaxed);
+            let (freed_bytes, cached_bytes) = self.with_partition_lock(cell, |state| {
+                (state.free_bytes_by_evicting_one_record(), state.cached_and_dirty_bytes().0)
+            });
+            let failed_attempts = if freed_bytes == 0 { failed_attempts + 1 } else { 0 };
+            // The CLOCK algorithm may need two passes over all records to find those that were not used recently.
+            let records_max = cached_bytes / CACHE_SLOT_OVERHEAD_BYTES;
+            if failed_attempts < 2 * (records_max / CACHE_EVICTION_CANDIDATES_MAX + 2) {
+                turns.push_back((cell, failed_attempts));
+            }
         }
     }
 

@@ -88,3 +88,18 @@ async fn mostly_dirty_partition_keeps_its_clean_records() {
     }
     assert!(engine.cache_bytes() > 4_096 && engine.read_if_in_memory(key(0)).is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn eviction_stops_visiting_partitions_that_have_nothing_to_evict() {
+    let mut node = TestNode::new(1);
+    node.config.partition_count = 64;
+    let engine = node.open();
+    for number in 0..200 {
+        let key_in_first_partition = Key([1, number, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+        engine.execute(key_in_first_partition, create_command(), &ExecuteOptions::default()).await.unwrap();
+    }
+    engine.persist().await.unwrap();
+    engine.set_cache_limit_bytes(0);
+    let attempt_count = engine.shared.next_eviction_partition_index.load(Ordering::Relaxed);
+    assert!(engine.cache_bytes() == 0 && (200..1_000).contains(&attempt_count), "{attempt_count}");
+}
