@@ -36,6 +36,8 @@ const UNAUTHENTICATED_COMMAND_LIMITS: CommandLimits = CommandLimits {
     bytes_per_command_max: 16 << 10,
     read_ahead_commands_max: 1,
 };
+/// The size of the unsent replies at which a client that has not authenticated yet must read them.
+const UNAUTHENTICATED_REPLY_BYTES_MAX: usize = 4 << 10;
 /// How long sending replies may block on a client that does not read. The connection is closed after this
 /// time.
 const REPLY_SEND_TIMEOUT: Duration = Duration::from_secs(30);
@@ -161,7 +163,7 @@ impl Connection {
         let mut eviction = pin!(evicted.cancelled());
         loop {
             let has_commands = !self.is_closing && self.try_parse_commands(&mut reader);
-            if has_commands && self.pipeline.has_capacity(&self.client_context.server_state.key_service) {
+            if has_commands && self.may_start_command() {
                 match self.start_command_batch(&mut reader) {
                     ActionAfterCommandBatch::ContinueCommandLoop => {}
                     // Let other connections run their pending commands first, so that all replies are sent
@@ -193,8 +195,7 @@ impl Connection {
                 return;
             }
             self.update_buffer_memory_usage(&reader);
-            let has_room =
-                !self.is_closing && self.pipeline.has_capacity(&self.client_context.server_state.key_service);
+            let has_room = !self.is_closing && self.may_start_command();
             if has_commands && has_room {
                 continue;
             }
@@ -219,6 +220,12 @@ impl Connection {
                 () = async { tokio::time::sleep(TIME_TO_AUTHENTICATE_MAX).await }, if !may_run_commands => return,
             }
         }
+    }
+
+    fn may_start_command(&self) -> bool {
+        self.pipeline.has_capacity(&self.client_context.server_state.key_service)
+            && (self.pipeline.staged_replies.len() < UNAUTHENTICATED_REPLY_BYTES_MAX
+                || self.is_authenticated())
     }
 
     fn update_buffer_memory_usage(&mut self, reader: &CommandReader) {

@@ -155,7 +155,7 @@ impl CommandReader {
     /// Parses the first line of a command, which is either a RESP array header or a whole plain-text (inline)
     /// command. Returns `false` if the line is incomplete.
     fn parse_first_line_of_command(&mut self, limits: CommandLimits) -> Result<bool, String> {
-        let Some((line, line_bytes)) = first_line(&self.receive_buffer[self.parse_offset..])? else {
+        let Some((line, line_bytes)) = first_line(&self.receive_buffer[self.parse_offset..], limits)? else {
             return Ok(false);
         };
         if line.first() == Some(&b'*') {
@@ -166,10 +166,12 @@ impl CommandReader {
                 (usize::try_from(count).unwrap_or(0), 0);
         } else {
             let line = self.parse_offset..self.parse_offset + line.len();
-            self.argument_ranges.extend(
-                split_inline_command(&mut self.receive_buffer, line)
-                    .ok_or("Protocol error: unbalanced quotes in request")?,
-            );
+            let parts = split_inline_command(&mut self.receive_buffer, line)
+                .ok_or("Protocol error: unbalanced quotes in request")?;
+            if parts.len() > limits.arguments_per_command_max {
+                return Err("Protocol error: too many arguments in inline request".to_owned());
+            }
+            self.argument_ranges.extend(parts);
         }
         self.parse_offset += line_bytes;
         Ok(true)
@@ -178,7 +180,8 @@ impl CommandReader {
     /// Parses the remaining bulk strings of the current command. Returns `false` if more input is needed.
     fn parse_bulk_strings(&mut self, limits: CommandLimits) -> Result<bool, String> {
         while self.arguments_left_to_parse > 0 {
-            let Some((length, line_bytes)) = parse_bulk_header(&self.receive_buffer[self.parse_offset..])?
+            let Some((length, line_bytes)) =
+                parse_bulk_header(&self.receive_buffer[self.parse_offset..], limits)?
             else {
                 return Ok(false);
             };
@@ -208,7 +211,7 @@ impl CommandReader {
 /// of the header, or `None` if the header is incomplete. An invalid length is returned as `usize::MAX`, so
 /// that the caller rejects it as too large.
 #[inline(always)]
-fn parse_bulk_header(input: &[u8]) -> Result<Option<(usize, usize)>, String> {
+fn parse_bulk_header(input: &[u8], limits: CommandLimits) -> Result<Option<(usize, usize)>, String> {
     let digit = |byte: u8| usize::from(byte - b'0');
     // Fast path for one- and two-digit lengths, which cover most command names, options and keys.
     Ok(Some(match *input {
@@ -217,7 +220,7 @@ fn parse_bulk_header(input: &[u8]) -> Result<Option<(usize, usize)>, String> {
             (10 * digit(tens) + digit(ones), 5)
         }
         _ => {
-            let Some((line, line_bytes)) = first_line(input)? else { return Ok(None) };
+            let Some((line, line_bytes)) = first_line(input, limits)? else { return Ok(None) };
             if line.first() != Some(&b'$') {
                 let got = line.first().copied().unwrap_or(b' ').escape_ascii();
                 return Err(format!("Protocol error: expected '$', got '{got}'"));
@@ -235,9 +238,10 @@ fn parse_bulk_header(input: &[u8]) -> Result<Option<(usize, usize)>, String> {
 /// Returns the first line without its terminator, and the line's length including the terminator. Returns
 /// `None` if the line is incomplete.
 #[inline(always)]
-fn first_line(input: &[u8]) -> Result<Option<(&[u8], usize)>, String> {
-    let Some(end) = input.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {
-        let is_too_long = input.len() >= LINE_BYTES_MAX;
+fn first_line(input: &[u8], limits: CommandLimits) -> Result<Option<(&[u8], usize)>, String> {
+    let bytes_max = LINE_BYTES_MAX.min(limits.bytes_per_command_max);
+    let Some(end) = input.iter().take(bytes_max).position(|byte| *byte == b'\n') else {
+        let is_too_long = input.len() >= bytes_max;
         return if is_too_long { Err("Protocol error: too big inline request".to_owned()) } else { Ok(None) };
     };
     let line = &input[..end];
