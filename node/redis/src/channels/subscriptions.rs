@@ -15,6 +15,8 @@ use crate::protocol::Reply;
 /// The maximum number of queued messages per subscriber. As in Redis, a subscriber that falls further behind
 /// is disconnected.
 const QUEUED_MESSAGES_PER_SUBSCRIBER_MAX: usize = 1_024;
+/// The memory of a subscription's entries in the indexes, without its name.
+const SUBSCRIPTION_OVERHEAD_BYTES: usize = 256;
 /// The maximum work for matching one subscriber's patterns against one message, in steps of about one byte
 /// comparison each. A subscriber that needs more is disconnected, because matching delays the publisher.
 const GLOB_MATCH_BUDGET_PER_SUBSCRIBER: usize = 1 << 20;
@@ -124,7 +126,7 @@ impl SubscriptionTable {
         }
         subscriber
             .channel_names_memory_usage
-            .resize(subscriber.channel_names_memory_usage.bytes() + name.len());
+            .resize(subscriber.channel_names_memory_usage.bytes() + SUBSCRIPTION_OVERHEAD_BYTES + name.len());
         let mailbox = subscriber.mailbox.clone();
         match kind {
             SubscriptionKind::Channel => {
@@ -156,7 +158,7 @@ impl SubscriptionTable {
         }
         subscriber
             .channel_names_memory_usage
-            .resize(subscriber.channel_names_memory_usage.bytes() - name.len());
+            .resize(subscriber.channel_names_memory_usage.bytes() - SUBSCRIPTION_OVERHEAD_BYTES - name.len());
         let id = subscriber.mailbox.connection_id;
         if kind == SubscriptionKind::Channel
             && let Some(mailboxes) = self.mailboxes_by_channel.get_mut(name)

@@ -22,6 +22,8 @@ use crate::script::ScriptExecutionPermit;
 const COMMANDS_PER_TRANSACTION_MAX: usize = 10_000;
 const TRANSACTION_BYTES_MAX: usize = 16 << 20;
 const WATCHED_KEYS_PER_CONNECTION_MAX: usize = 10_000;
+/// The memory of a watched key's map entry and version, without its name.
+const WATCHED_KEY_OVERHEAD_BYTES: usize = 96;
 /// The maximum number of distinct `KEYS`, `SCAN` and `DBSIZE` calls that the scripts of one transaction may
 /// make. Each such call causes the transaction to run again.
 const KEY_SCANS_PER_TRANSACTION_MAX: usize = 256;
@@ -38,7 +40,7 @@ pub(crate) struct MultiExecState {
     command_queue: Option<CommandQueue>,
     /// The keys that the client has passed to `WATCH`, with their versions at that time, by database number.
     watched_keys_by_database: BTreeMap<u32, WatchedKeyVersions>,
-    watched_key_name_bytes: usize,
+    watched_key_bytes: usize,
 }
 
 #[derive(Default)]
@@ -55,12 +57,12 @@ impl MultiExecState {
 
     pub(crate) fn unwatch_all_keys(&mut self) {
         self.watched_keys_by_database.clear();
-        self.watched_key_name_bytes = 0;
+        self.watched_key_bytes = 0;
     }
 
-    /// Returns the memory that the queued commands and the watched key names use, in bytes.
+    /// Returns the memory that the queued commands and the watched keys use, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.command_queue.as_ref().map_or(0, |queue| queue.total_bytes) + self.watched_key_name_bytes
+        self.command_queue.as_ref().map_or(0, |queue| queue.total_bytes) + self.watched_key_bytes
     }
 
     /// Handles a command that was rejected before it could be queued, and returns its error reply. An open
@@ -166,7 +168,7 @@ impl Connection {
         let permit = self.client_context.acquire_permit("WATCH", Role::Read)?;
         let versions =
             self.client_context.read_key_versions(&permit, names.iter().cloned().collect()).await?;
-        self.multi_exec_state.watched_key_name_bytes = bytes;
+        self.multi_exec_state.watched_key_bytes = bytes + count * WATCHED_KEY_OVERHEAD_BYTES;
         let watched = self
             .multi_exec_state
             .watched_keys_by_database

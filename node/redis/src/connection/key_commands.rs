@@ -15,7 +15,7 @@ use sojourn_service::service::keys::{
 use tokio::sync::oneshot;
 
 use super::Connection;
-use super::pipeline::{InFlightKeyAccess, ReplyPipeline};
+use super::pipeline::{EncodedReplies, InFlightKeyAccess, ReplyPipeline};
 use crate::client::{ClientContext, WatchedKeyVersions};
 use crate::commands::{Args, Command, KeyCommand, args_as_byte_slices};
 use crate::error::CommandResult;
@@ -25,6 +25,10 @@ use crate::protocol::{CommandReader, ProtocolVersion, RawCommand, Reply};
 /// How long a connection starts commands before other connections get their turn. It bounds how long a client
 /// with few commands, such as a logout, waits behind clients with many.
 const TURN_DURATION: Duration = Duration::from_micros(200);
+
+/// The memory that a running command needs for each argument, even an empty one, in its lists of arguments,
+/// names and keys.
+const ARGUMENT_OVERHEAD_BYTES: usize = 128;
 
 /// The connection's next step after it has started a batch of single-key commands.
 pub(super) enum ActionAfterCommandBatch {
@@ -275,7 +279,7 @@ fn spawn_key_command(
 ) {
     let KeyCommandInvocation { command, key_command, .. } = request;
     let parts: Vec<Bytes> = request.args.iter().map(|part| Bytes::copy_from_slice(part)).collect();
-    let bytes = parts.iter().map(Bytes::len).sum();
+    let bytes = parts.iter().map(|part| ARGUMENT_OVERHEAD_BYTES + part.len()).sum();
     let permit = permit.into_owned();
     let (reply_tx, reply) = oneshot::channel();
     let task_client = client.clone();
@@ -305,11 +309,9 @@ fn spawn_key_command(
         }
         let mut out = Vec::new();
         reply.encode(version, &mut out);
-        // The charge travels with the reply, so the reply counts against the memory budget until the pipeline
-        // receives it.
         let charge = task_client.buffer_memory_account.track_memory(out.len());
         // Sending fails only if the connection has closed.
-        drop(reply_tx.send((out, charge)));
+        drop(reply_tx.send(EncodedReplies { bytes: out, charge: Some(charge) }));
     };
     client.server_state.env.spawn.spawn("redis.command", Box::pin(run));
     let key_usage = InFlightKeyAccess { keys, is_write: key_command.access.may_write };
@@ -317,6 +319,6 @@ fn spawn_key_command(
         &client.server_state.key_service,
         key_usage,
         bytes,
-        Box::pin(async { reply.await.ok().map(|(out, _)| out) }),
+        Box::pin(async { reply.await.ok() }),
     );
 }

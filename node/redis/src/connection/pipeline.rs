@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use smallvec::SmallVec;
+use sojourn_base::transport::BufferMemoryGuard;
 use sojourn_model::session::Key;
 use sojourn_service::service::keys::{RedisKeyService, UnacknowledgedWrites};
 
@@ -24,7 +25,14 @@ const REPLY_FLUSH_THRESHOLD_BYTES: usize = 64 << 10;
 
 /// The encoded replies of one or more commands. `None` means that the commands' writes may have been lost, so
 /// the connection must close instead of reporting success.
-type EncodedRepliesOrDisconnect = Option<Vec<u8>>;
+type EncodedRepliesOrDisconnect = Option<EncodedReplies>;
+
+pub(super) struct EncodedReplies {
+    pub(super) bytes: Vec<u8>,
+    /// Counts a reply that another task has produced, for as long as it is queued. The connection cannot do that
+    /// itself while it waits for other commands.
+    pub(super) charge: Option<BufferMemoryGuard>,
+}
 
 /// The keys that an in-flight command uses, and whether it writes them.
 #[derive(Clone, Debug, Default)]
@@ -52,9 +60,14 @@ struct PipelinedReplyBatch {
 }
 
 impl PipelinedReplyBatch {
-    async fn wait_until_complete(&mut self) {
+    /// Waits for the replies, and replaces the size of the arguments with theirs in `queued_bytes`.
+    async fn wait_until_complete(&mut self, queued_bytes: &mut usize) {
         if let Err(pending) = &mut self.replies_or_future {
-            self.replies_or_future = Ok(pending.await);
+            let replies = pending.await;
+            *queued_bytes -= self.size_bytes;
+            self.size_bytes = replies.as_ref().map_or(0, |replies| replies.bytes.len());
+            *queued_bytes += self.size_bytes;
+            self.replies_or_future = Ok(replies);
             self.keys_used_by_running_command = InFlightKeyAccess::default();
         }
     }
@@ -91,14 +104,11 @@ impl ReplyPipeline {
     }
 
     /// Returns the memory that the unsent replies and the arguments of in-flight commands use, in bytes.
+    /// Excludes the replies that have their own charge.
     pub(super) fn memory_bytes(&self) -> usize {
-        let segment_size = |segment: &PipelinedReplyBatch| {
-            segment
-                .replies_or_future
-                .as_ref()
-                .ok()
-                .and_then(Option::as_ref)
-                .map_or(segment.size_bytes, Vec::len)
+        let segment_size = |segment: &PipelinedReplyBatch| match segment.replies_or_future {
+            Ok(Some(EncodedReplies { charge: Some(_), .. })) => 0,
+            _ => segment.size_bytes,
         };
         self.ready_replies.len()
             + self.staged_replies.len()
@@ -123,11 +133,11 @@ impl ReplyPipeline {
         if self.staged_replies.is_empty() {
             return;
         }
-        let replies = std::mem::take(&mut self.staged_replies);
-        let size_bytes = replies.len();
+        let replies = EncodedReplies { bytes: std::mem::take(&mut self.staged_replies), charge: None };
+        let size_bytes = replies.bytes.len();
         if self.unacknowledged_writes.is_empty() {
             match self.queued_segments.is_empty() {
-                true => self.append_ready_replies(replies),
+                true => self.append_ready_replies(replies.bytes),
                 false => self.push_segment(PipelinedReplyBatch {
                     replies_or_future: Ok(Some(replies)),
                     keys_used_by_running_command: InFlightKeyAccess::default(),
@@ -189,7 +199,7 @@ impl ReplyPipeline {
             .iter_mut()
             .filter(|segment| segment.keys_used_by_running_command.conflicts_with(keys, writes))
         {
-            segment.wait_until_complete().await;
+            segment.wait_until_complete(&mut self.queued_reply_bytes).await;
         }
     }
 
@@ -206,7 +216,7 @@ impl ReplyPipeline {
             .iter_mut()
             .filter(|segment| segment.keys_used_by_running_command.is_write || include_reads)
         {
-            segment.wait_until_complete().await;
+            segment.wait_until_complete(&mut self.queued_reply_bytes).await;
         }
     }
 
@@ -215,13 +225,14 @@ impl ReplyPipeline {
     /// connection must close. This method is cancel-safe.
     pub(super) async fn wait_for_next_replies(&mut self) -> bool {
         let Some(oldest) = self.queued_segments.front_mut() else { return std::future::pending().await };
-        oldest.wait_until_complete().await;
+        oldest.wait_until_complete(&mut self.queued_reply_bytes).await;
         while let Some(segment) = self
             .queued_segments
             .front_mut()
             .filter(|_| self.ready_replies.len() < REPLY_FLUSH_THRESHOLD_BYTES)
         {
-            if futures::poll!(std::pin::pin!(segment.wait_until_complete())).is_pending() {
+            let completion = segment.wait_until_complete(&mut self.queued_reply_bytes);
+            if futures::poll!(std::pin::pin!(completion)).is_pending() {
                 break;
             }
             let Some(PipelinedReplyBatch { replies_or_future: Ok(Some(replies)), size_bytes, .. }) =
@@ -232,7 +243,7 @@ impl ReplyPipeline {
                 return false;
             };
             self.queued_reply_bytes -= size_bytes;
-            self.append_ready_replies(replies);
+            self.append_ready_replies(replies.bytes);
         }
         true
     }
