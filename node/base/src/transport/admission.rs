@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::buffers::ConnectionMemoryAccount;
+use super::buffers::{ClientBufferBudget, ConnectionMemoryAccount};
 use crate::security::PeerIdentity;
 use crate::status::Failure;
 
@@ -46,11 +46,14 @@ pub trait AdmissionPolicy: Send + Sync + 'static {
     fn removed(&self, caller: &PeerIdentity) -> BoxFuture<'static, ()>;
 }
 
-/// An admission policy that allows every authenticated caller.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct AdmitAll;
+/// An admission policy that allows every authenticated caller, and limits only the memory of clients.
+pub(super) struct AdmitAll(pub(super) Arc<ClientBufferBudget>);
 
 impl AdmissionPolicy for AdmitAll {
+    fn start_tracking_connection_memory(&self, caller: &PeerIdentity) -> Option<ConnectionMemoryAccount> {
+        matches!(caller, PeerIdentity::Client { .. }).then(|| self.0.register_connection(0))
+    }
+
     fn is_removed(&self, _: &PeerIdentity) -> bool {
         false
     }

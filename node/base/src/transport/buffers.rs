@@ -10,12 +10,38 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+/// The memory that all unauthenticated connections of one port share, in bytes.
+const UNAUTHENTICATED_BYTES_MAX: usize = 32 << 20;
+/// The memory that an unauthenticated connection may always use, in bytes. It covers one typical request.
+const UNAUTHENTICATED_BASE_BYTES: usize = 32 << 10;
+/// A connection reports its usage in steps of its allowance divided by this value, so that a busy connection
+/// does not take the shared lock for every small buffer.
+const REPORTING_STEPS_PER_ALLOWANCE: usize = 16;
+
 /// The memory budget for request and response buffers that all client connections of a node share. One
 /// connection may use at most half of it.
 pub struct ClientBufferBudget {
     total_bytes_max: usize,
     next_account_id: AtomicU64,
     usage_ledger: Mutex<BufferUsageLedger>,
+}
+
+/// A small memory budget for the unauthenticated connections of one port. It is separate, so that they cannot
+/// cause the eviction of an authenticated client.
+#[derive(Clone)]
+pub struct UnauthenticatedBufferBudget(Arc<ClientBufferBudget>);
+
+impl Default for UnauthenticatedBufferBudget {
+    fn default() -> Self {
+        Self(ClientBufferBudget::with_limit_name(UNAUTHENTICATED_BYTES_MAX, "before authentication"))
+    }
+}
+
+impl UnauthenticatedBufferBudget {
+    /// Starts tracking the buffer memory of a new connection.
+    pub fn register_connection(&self) -> ConnectionMemoryAccount {
+        self.0.register_connection(UNAUTHENTICATED_BASE_BYTES)
+    }
 }
 
 #[derive(Default)]
@@ -26,6 +52,8 @@ struct BufferUsageLedger {
     excess_usage_by_connection: BTreeMap<u64, (usize, CancellationToken)>,
     bytes_charged_to_shared_budget: usize,
     eviction_count: u64,
+    /// Identifies the budget in the log.
+    limit_name: &'static str,
 }
 
 /// Tracks the buffer memory that one connection uses.
@@ -49,7 +77,12 @@ pub struct BufferMemoryGuard {
 impl ClientBufferBudget {
     /// Creates a memory budget of `total_bytes_max` bytes for the buffers of all clients.
     pub fn new(total_bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { total_bytes_max, next_account_id: AtomicU64::new(0), usage_ledger: Mutex::default() })
+        Self::with_limit_name(total_bytes_max, "transport.client_buffer_bytes_max")
+    }
+
+    fn with_limit_name(total_bytes_max: usize, limit_name: &'static str) -> Arc<Self> {
+        let usage_ledger = Mutex::new(BufferUsageLedger { limit_name, ..BufferUsageLedger::default() });
+        Arc::new(Self { total_bytes_max, next_account_id: AtomicU64::new(0), usage_ledger })
     }
 
     /// Starts tracking the buffer memory of a new connection.
@@ -110,8 +143,8 @@ impl BufferUsageLedger {
             crate::warn!(
                 bytes,
                 total = self.eviction_count,
-                "closed a client connection that exceeded the buffer limit \
-                 (transport.client_buffer_bytes_max)"
+                "closed a client connection that exceeded the buffer limit ({})",
+                self.limit_name
             );
         }
     }
@@ -123,6 +156,11 @@ impl ConnectionMemoryAccount {
         let mut charge = BufferMemoryGuard { account: self.clone(), bytes: 0 };
         charge.resize(bytes);
         charge
+    }
+
+    /// Returns this connection's current memory usage.
+    pub fn used_bytes(&self) -> usize {
+        self.0.used_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the token that is canceled when this connection must close because it uses too much buffer
@@ -138,6 +176,15 @@ impl BufferMemoryGuard {
         self.bytes
     }
 
+    pub(super) fn account(&self) -> &ConnectionMemoryAccount {
+        &self.account
+    }
+
+    /// Raises the amount that this guard counts to `bytes`, unless it is already higher.
+    pub fn grow_to(&mut self, bytes: usize) {
+        self.resize(self.bytes.max(bytes));
+    }
+
     /// Changes the amount that this guard counts toward its connection's memory usage to `bytes`.
     pub fn resize(&mut self, bytes: usize) {
         // If the buffer shrinks, the difference wraps around, and the wrapping addition below subtracts it.
@@ -147,9 +194,10 @@ impl BufferMemoryGuard {
         }
         let balance = &self.account.0;
         let before = balance.used_bytes.fetch_add(difference, Ordering::Relaxed);
-        // Skip the shared lock if the usage is within the unmetered allowance both before and after the
-        // change.
-        if before.max(before.wrapping_add(difference)) > balance.bytes_exempt_from_budget {
+        let allowance = balance.bytes_exempt_from_budget;
+        let step_bytes = (allowance / REPORTING_STEPS_PER_ALLOWANCE).max(1);
+        let excess_steps = |used: usize| used.saturating_sub(allowance).div_ceil(step_bytes);
+        if excess_steps(before) != excess_steps(before.wrapping_add(difference)) {
             balance.budget.update_usage(balance);
         }
     }

@@ -1,6 +1,6 @@
 //! A tower layer that authorizes every gRPC request by the caller's certificate.
 
-use std::future::{Ready, ready};
+use std::future::ready;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -11,8 +11,11 @@ use tower::{Layer, Service};
 
 use super::admission::AdmissionPolicy;
 use super::incoming::PeerConnection;
+use super::logouts::{LogoutTasks, is_logout_method};
 use super::metering::StreamMemoryTracker;
+use super::open_request::OpenRequest;
 use super::rejection::reject_request;
+use super::request_body::limit_request_body;
 use crate::env::Spawn;
 use crate::security::PeerIdentity;
 use crate::status::{Failure, Reason};
@@ -32,6 +35,7 @@ const NODE_ONLY_PATH_PREFIXES: [&str; 2] = ["/sojourn.replication.", "/sojourn.m
 pub(super) struct AuthorizationLayer {
     pub(super) admission_policy: Arc<dyn AdmissionPolicy>,
     pub(super) spawner: Arc<dyn Spawn>,
+    pub(super) logouts: LogoutTasks,
 }
 
 /// The service that [`AuthorizationLayer`] creates. It authorizes each request, and counts the memory of
@@ -39,6 +43,7 @@ pub(super) struct AuthorizationLayer {
 #[derive(Clone)]
 pub(super) struct AuthorizationService<S> {
     inner: S,
+    logouts: LogoutTasks,
     spawner: Arc<dyn Spawn>,
     admission_policy: Arc<dyn AdmissionPolicy>,
 }
@@ -49,6 +54,7 @@ impl<S> Layer<S> for AuthorizationLayer {
     fn layer(&self, inner: S) -> AuthorizationService<S> {
         AuthorizationService {
             inner,
+            logouts: self.logouts.clone(),
             spawner: self.spawner.clone(),
             admission_policy: self.admission_policy.clone(),
         }
@@ -61,8 +67,7 @@ where
 {
     type Response = Response<Body>;
     type Error = S::Error;
-    type Future =
-        Either<Ready<Result<Response<Body>, S::Error>>, BoxFuture<'static, Result<Response<Body>, S::Error>>>;
+    type Future = BoxFuture<'static, Result<Response<Body>, S::Error>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(cx)
@@ -70,26 +75,44 @@ where
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let connection = request.extensions().get::<PeerConnection>();
-        match authorize_request(connection, request.uri().path(), &*self.admission_policy) {
+        let identity = authorize_request(connection, request.uri().path(), &*self.admission_policy);
+        let is_logout = identity.is_ok() && is_logout_method(request.uri().path());
+        let account = connection.and_then(|connection| connection.connection_memory_account.clone());
+        let open_request =
+            account.as_ref().map(|account| OpenRequest::new(account, OpenRequest::head_bytes(&request)));
+        if let Some(open_request) = &open_request {
+            request = request.map(|body| open_request.track_request_body(body));
+        }
+        let mut meter = None;
+        let response = match identity {
             Ok(identity) => {
-                let account = connection.and_then(|connection| connection.connection_memory_account.clone());
-                let meter =
-                    account.map(|account| StreamMemoryTracker::attach_to_request(account, &mut request));
+                match account.clone() {
+                    Some(account) => {
+                        meter = Some(StreamMemoryTracker::attach_to_request(account, &mut request))
+                    }
+                    None => limit_request_body(&mut request, None),
+                }
                 request.extensions_mut().insert(identity);
-                let response = self.inner.call(request);
-                Either::Right(Box::pin(async move {
-                    let response = response.await?;
-                    Ok(match meter {
-                        Some(meter) => meter.track_response_memory(response).await,
-                        None => response,
-                    })
-                }))
+                Either::Right(self.inner.call(request))
             }
             Err(failure) => {
                 Either::Left(ready(Ok(reject_request(request.into_body(), failure, &*self.spawner))))
             }
-        }
+        };
+        let response = Box::pin(async move {
+            let response = response.await?;
+            drop(meter);
+            Ok(match open_request {
+                Some(open_request) => open_request.track_response(response).await,
+                None => response,
+            })
+        });
+        if is_logout { self.logouts.run(response, account.as_ref()) } else { response }
     }
+}
+
+pub(super) fn is_node_only_path(path: &str) -> bool {
+    NODE_ONLY_PATH_PREFIXES.iter().any(|prefix| path.starts_with(prefix))
 }
 
 /// Returns the caller's identity if the caller may call the method at `path`.
@@ -103,7 +126,7 @@ fn authorize_request(
         Some(Err(reason)) => return Err(Failure::new(Reason::BadCertificate, reason.to_string())),
         None => return Err(Failure::new(Reason::BadCertificate, "no certificate was presented")),
     };
-    let is_internal = NODE_ONLY_PATH_PREFIXES.iter().any(|prefix| path.starts_with(prefix));
+    let is_internal = is_node_only_path(path);
     let is_node = matches!(identity, PeerIdentity::Node { .. });
     if is_internal && !is_node {
         let message = format!("only nodes may call {path}, and {identity} is not a node");

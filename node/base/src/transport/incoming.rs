@@ -12,16 +12,19 @@ use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
 use super::admission::AdmissionPolicy;
-use super::buffers::ConnectionMemoryAccount;
+use super::buffers::{ConnectionMemoryAccount, UnauthenticatedBufferBudget};
 use super::closable::ClosableStream;
 use super::connection_limiter::{ConnectionLimiter, ConnectionPermit};
 use super::limits::TransportLimits;
 use super::slots::LruConnectionSlots;
+use super::write_timeout::WriteTimeoutStream;
 use crate::env::{Connection, ConnectionAddresses, Environment, Listener};
 use crate::security::{IdentityError, NodeTls, PeerIdentity};
 
 /// How long to wait after `accept` fails, for example because the process has run out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How long a connection stays open if its certificate has no valid identity.
+const UNAUTHENTICATED_CONNECTION_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// Information about an accepted connection, which is attached to each of its requests.
 #[derive(Clone)]
@@ -56,6 +59,8 @@ pub(super) fn spawn_accept_loop(
     let (sender, receiver) = mpsc::channel(16);
     let limiter = Arc::new(ConnectionLimiter::new(limits, env.clock.clone()));
     let timeout = Duration::from_millis(limits.handshake_timeout_ms);
+    let write_timeout = limits.write_timeout();
+    let unauthenticated_budget = UnauthenticatedBufferBudget::default();
     let spawn = env.spawn.clone();
     let handshake_slots = LruConnectionSlots::new(limits.concurrent_handshakes_max());
     env.spawn.spawn(
@@ -73,6 +78,8 @@ pub(super) fn spawn_accept_loop(
                         }
                     }
                 };
+                let connection = Box::new(WriteTimeoutStream::new(connection, write_timeout));
+                let budget = unauthenticated_budget.clone();
                 let tls = tls.clone();
                 let sender = sender.clone();
                 let admission = admission.clone();
@@ -81,7 +88,8 @@ pub(super) fn spawn_accept_loop(
                 // lock out new callers.
                 let slot = handshake_slots.acquire().await;
                 let handshake = async move {
-                    let outcome = establish_connection(connection, &tls, &from, &*admission, &limiter);
+                    let outcome =
+                        establish_connection(connection, &tls, &from, &*admission, &limiter, &budget);
                     let outcome =
                         slot.eviction_token.run_until_cancelled(tokio::time::timeout(timeout, outcome)).await;
                     drop(slot);
@@ -105,6 +113,7 @@ async fn establish_connection(
     from: &str,
     admission: &dyn AdmissionPolicy,
     limiter: &ConnectionLimiter,
+    unauthenticated_budget: &UnauthenticatedBufferBudget,
 ) -> Option<AcceptedConnection> {
     let stream = match TlsAcceptor::from(tls.server_config()).accept(connection).await {
         Ok(stream) => stream,
@@ -134,9 +143,13 @@ async fn establish_connection(
     let caller_limit = identity.as_ref().ok().and_then(|peer| admission.connections_max(peer));
     let permit = limiter.try_acquire(&identity, caller_limit)?;
     let mut close_signals = vec![tls.verify_and_watch_for_revocation(chain)?];
-    close_signals.extend(identity.as_ref().ok().map(|peer| admission.removed(peer)));
-    let connection_memory_account =
-        identity.as_ref().ok().and_then(|peer| admission.start_tracking_connection_memory(peer));
+    let connection_memory_account = if let Ok(peer) = &identity {
+        close_signals.push(admission.removed(peer));
+        admission.start_tracking_connection_memory(peer)
+    } else {
+        close_signals.push(tokio::time::sleep(UNAUTHENTICATED_CONNECTION_AGE_MAX).boxed());
+        Some(unauthenticated_budget.register_connection())
+    };
     close_signals.extend(connection_memory_account.as_ref().map(|connection_memory_account| {
         connection_memory_account.close_connection_token().clone().cancelled_owned().boxed()
     }));

@@ -1,8 +1,12 @@
 //! The `[transport]` section of the node's configuration file: connection limits and their defaults.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::config_error::ConfigError;
+
+const WRITE_TIMEOUT_MS_MIN: u64 = 30_000;
 
 /// Limits and timeouts for gRPC connections. Unless stated otherwise, they apply to both clients and nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -72,6 +76,13 @@ impl TransportLimits {
     /// Returns the maximum number of concurrent TLS handshakes.
     pub(super) fn concurrent_handshakes_max(&self) -> usize {
         (self.connections_max / 8).clamp(16, 1_024)
+    }
+
+    /// Returns how long a write may block on a peer that does not read. It is never shorter than the silence
+    /// that the keepalive settings tolerate.
+    pub fn write_timeout(&self) -> Duration {
+        let silence_ms = self.keepalive_interval_ms.saturating_add(self.keepalive_timeout_ms);
+        Duration::from_millis(silence_ms.max(WRITE_TIMEOUT_MS_MIN))
     }
 
     /// Checks that the limits are within their allowed ranges.

@@ -12,9 +12,11 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 
 use super::admission::{AdmissionPolicy, AdmitAll};
+use super::buffers::ClientBufferBudget;
 use super::guard::AuthorizationLayer;
 use super::incoming::spawn_accept_loop;
 use super::limits::TransportLimits;
+use super::logouts::LogoutTasks;
 use crate::env::{Connection, ConnectionAddresses, Environment, Listener};
 use crate::security::NodeTls;
 
@@ -86,7 +88,8 @@ pub async fn serve(
     env: &Environment,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), TransportError> {
-    serve_with_admission_policy(listener, tls, routes, limits, env, Arc::new(AdmitAll), shutdown).await
+    let admit_all = Arc::new(AdmitAll(ClientBufferBudget::new(limits.client_buffer_bytes_max)));
+    serve_with_admission_policy(listener, tls, routes, limits, env, admit_all, shutdown).await
 }
 
 /// Serves `routes` like [`serve`], but applies `admission_policy`, which rejects removed nodes and
@@ -105,8 +108,9 @@ pub async fn serve_with_admission_policy(
 ) -> Result<(), TransportError> {
     let incoming =
         ReceiverStream::new(spawn_accept_loop(listener, tls, limits, env, admission_policy.clone()));
+    let logouts = LogoutTasks::new(env.spawn.clone());
     let mut server = Server::builder()
-        .layer(AuthorizationLayer { admission_policy, spawner: env.spawn.clone() })
+        .layer(AuthorizationLayer { admission_policy, spawner: env.spawn.clone(), logouts })
         .max_concurrent_streams(limits.streams_per_connection_max)
         .http2_max_header_list_size(limits.header_list_bytes_max)
         .http2_max_pending_accept_reset_streams(Some(limits.pending_resets_max))
