@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use sojourn_base::security::PeerIdentity;
 use sojourn_base::telemetry::{RequestMethod, TraceSampler};
+use sojourn_base::transport::LogoutTasks;
 use sojourn_model::session::{DecodeError, Key};
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
@@ -27,6 +28,7 @@ pub(super) struct RequestHandler {
     /// status, for metrics, and for requests that `request_service` has already authorized.
     pub(super) coordinator: Arc<RequestCoordinator>,
     pub(super) replication: Arc<Replication>,
+    pub(super) pipeline_logouts: LogoutTasks,
     pub(super) message_bytes_max: usize,
     pub(super) trace_sampler: TraceSampler,
     /// The number of CPU cores available to the process, or 0 if unknown.

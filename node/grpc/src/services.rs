@@ -6,6 +6,7 @@ use std::sync::Arc;
 use sojourn_base::env::Environment;
 use sojourn_base::security::{NodeTls, PasswordStore, SessionIdKeys};
 use sojourn_base::telemetry::{LoggingHandle, Readiness, RequestCounters, TraceSampler};
+use sojourn_base::transport::LogoutTasks;
 use sojourn_config::{Config, KeyFiles};
 use sojourn_membership::{MembershipHandle, MembershipWatch};
 use sojourn_model::session::ReplicaId;
@@ -143,6 +144,7 @@ impl GrpcApi {
         );
         let handler = Arc::new(RequestHandler {
             request_service: Arc::new(service),
+            pipeline_logouts: LogoutTasks::new(coordinator.env.spawn.clone()),
             coordinator,
             replication: parts.replication,
             message_bytes_max: parts.config.transport.message_bytes_max,

@@ -4,6 +4,7 @@
 //! limit. Responses that are ready at the same time are batched into one message. Under overload, the messages
 //! report congestion, and requests that have waited too long in the `queue` are rejected.
 
+mod abandoned;
 mod encoded;
 mod queue;
 mod service;
@@ -172,9 +173,7 @@ where
         {
             match requests.poll_next_unpin(cx) {
                 Poll::Ready(Some(message)) => {
-                    let memory_guard =
-                        self.memory_meter.as_ref().map(|meter| meter.count_last_message_as_buffered());
-                    self.unstarted_requests.push(message?.calls, now, memory_guard);
+                    self.unstarted_requests.push(message?.calls, now, self.memory_meter.as_deref());
                     self.shutdown_listener.reset_idle_timer();
                 }
                 Poll::Ready(None) => self.request_stream = None,
@@ -224,6 +223,7 @@ where
     /// in two cases: the request is still in flight, or it was a read whose response was written directly to
     /// `response_batch`.
     fn start_next_request(&mut self, cx: &mut Context<'_>, now: Duration) -> Option<pb::PipelineReply> {
+        let is_logout = self.unstarted_requests.is_oldest_a_logout();
         let DequeuedRequest { request, has_waited_too_long, memory_guard } =
             self.unstarted_requests.pop(now)?;
         let pb::PipelineCall { id, timeout_ms, call, traceparent } = request;
@@ -267,6 +267,10 @@ where
         match running.as_mut().poll(cx) {
             Poll::Ready(reply) => Some(reply),
             Poll::Pending => {
+                if is_logout {
+                    let account = self.memory_meter.as_deref().map(StreamMemoryTracker::account);
+                    running = self.handler.pipeline_logouts.run(running, account);
+                }
                 self.in_flight_requests.push(running);
                 None
             }

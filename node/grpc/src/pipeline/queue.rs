@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_base::transport::BufferMemoryGuard;
+use sojourn_base::transport::{BufferMemoryGuard, StreamMemoryTracker};
 use sojourn_proto::session::v1 as pb;
 
 /// No further message is read once the queued messages have this size. Flow control then slows the client down.
@@ -29,6 +29,7 @@ pub(super) struct RequestQueue {
 struct QueuedMessage {
     requests: std::vec::IntoIter<pb::PipelineCall>,
     arrived_at: Duration,
+    encoded_bytes: usize,
     memory_guard: Option<Arc<BufferMemoryGuard>>,
 }
 
@@ -55,19 +56,22 @@ impl RequestQueue {
         self.request_count < requests_max && self.message_bytes < READ_AHEAD_BYTES_MAX
     }
 
+    /// Queues the requests of the last message that `meter` has counted.
     pub(super) fn push(
         &mut self,
         requests: Vec<pb::PipelineCall>,
         arrived_at: Duration,
-        memory_guard: Option<BufferMemoryGuard>,
+        meter: Option<&StreamMemoryTracker>,
     ) {
         if requests.is_empty() {
             return;
         }
         self.request_count += requests.len();
-        self.message_bytes += memory_guard.as_ref().map_or(0, BufferMemoryGuard::bytes);
-        let memory_guard = memory_guard.map(Arc::new);
-        self.messages.push_back(QueuedMessage { requests: requests.into_iter(), arrived_at, memory_guard });
+        let encoded_bytes = meter.map_or(0, StreamMemoryTracker::last_message_bytes);
+        self.message_bytes += encoded_bytes;
+        let memory_guard = meter.map(|meter| Arc::new(meter.count_last_message_as_buffered()));
+        let requests = requests.into_iter();
+        self.messages.push_back(QueuedMessage { requests, arrived_at, encoded_bytes, memory_guard });
     }
 
     /// Returns whether the oldest request should be rejected. That never applies to a logout, or to a request
@@ -93,7 +97,7 @@ impl RequestQueue {
         let memory_guard = message.memory_guard.clone();
         self.request_count -= 1;
         if message.requests.len() == 0 {
-            self.message_bytes -= memory_guard.as_ref().map_or(0, |guard| guard.bytes());
+            self.message_bytes -= message.encoded_bytes;
             self.messages.pop_front();
         }
         Some(DequeuedRequest { request, has_waited_too_long, memory_guard })
