@@ -16,12 +16,16 @@ use hyper_util::server::conn::auto::Builder;
 use parking_lot::Mutex;
 use sojourn_base::env::{Connection, Spawn};
 use sojourn_base::status::{Failure, Reason};
-use sojourn_base::transport::{BufferMemoryGuard, ConnectionMemoryAccount, ConnectionSlot};
+use sojourn_base::transport::{
+    BufferMemoryGuard, ConnectionMemoryAccount, ConnectionSlot, OpenRequest, WriteTimeoutStream,
+};
 use sojourn_service::access::{Caller, ClientConcurrencyPermit};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
+use crate::pacing::{PacedStream, ReadTurn};
+use crate::request::start_request;
 use crate::server::HttpServer;
 
 /// How long a client may take to send a request's headers, and again to send a body that is read whole. It is
@@ -34,12 +38,17 @@ const REQUEST_HEADER_BYTES_MAX: u32 = 64 << 10;
 /// The buffer memory that each connection may always use, in bytes. Any excess counts against the budget that
 /// all clients share.
 const BASE_BUFFER_BYTES_PER_CONNECTION: usize = 128 << 10;
+/// The tables of an HTTP/2 connection never shrink. They keep about its peak memory usage divided by this value.
+const RETAINED_MEMORY_DIVISOR: usize = 12;
 
 /// What a request's handler knows about its connection.
 pub(crate) struct ConnectionState {
     /// The client's address, as `host:port`.
     pub(crate) peer_address: String,
-    pub(crate) memory: ConnectionMemoryAccount,
+    anonymous_memory: ConnectionMemoryAccount,
+    /// The part of `anonymous_memory` that remains in use after a burst of requests has been served.
+    retained_anonymous_memory: Mutex<BufferMemoryGuard>,
+    authenticated_memory: ConnectionMemoryAccount,
     /// Canceled by the first request with a valid API key.
     authenticated: CancellationToken,
     authenticated_slot: OnceLock<ConnectionSlot>,
@@ -78,9 +87,23 @@ impl ConnectionState {
         Ok(())
     }
 
-    /// Counts `bytes` toward the connection's memory usage until the result is dropped.
-    pub(crate) fn track(&self, bytes: Vec<u8>) -> Bytes {
-        Bytes::from_owner(TrackedBytes { memory: self.memory.track_memory(bytes.len()), bytes })
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.authenticated.is_cancelled()
+    }
+
+    /// Returns the account that new buffers count against.
+    pub(crate) fn memory(&self) -> &ConnectionMemoryAccount {
+        if self.is_authenticated() { &self.authenticated_memory } else { &self.anonymous_memory }
+    }
+
+    /// Counts a new request toward the connection's memory usage.
+    pub(crate) fn open_request(&self, head_bytes: usize) -> OpenRequest {
+        let request = OpenRequest::new(self.memory(), head_bytes);
+        if !self.is_authenticated() {
+            let retained_bytes = self.anonymous_memory.used_bytes() / RETAINED_MEMORY_DIVISOR;
+            self.retained_anonymous_memory.lock().grow_to(retained_bytes);
+        }
+        request
     }
 
     /// Reads a whole request body of at most `bytes_max` bytes.
@@ -97,9 +120,14 @@ impl ConnectionState {
                 .with_metadata("actual", bytes))
         };
         check_size(body.size_hint().lower())?;
-        let mut read = TrackedBytes { bytes: Vec::new(), memory: self.memory.track_memory(0) };
+        let mut read = TrackedBytes { bytes: Vec::new(), memory: self.memory().track_memory(0) };
+        let declared_bytes = body.size_hint().exact();
         let read_frames = async {
             while let Some(frame) = body.frame().await {
+                // HTTP/2 reports a closed connection even after a complete body, which may be a logout.
+                if frame.is_err() && declared_bytes == Some(read.bytes.len() as u64) {
+                    break;
+                }
                 let frame = frame.map_err(|_| Failure::invalid_field("body", "sent completely"))?;
                 let Some(data) = frame.data_ref() else { continue };
                 check_size((read.bytes.len() + data.len()) as u64)?;
@@ -136,17 +164,26 @@ pub(crate) async fn serve_connection(
     anonymous_slot: ConnectionSlot,
     stopping: CancellationToken,
 ) {
+    let stream = Box::new(WriteTimeoutStream::new(stream, server.limits.write_timeout()));
+    let anonymous_memory = server.anonymous_buffer_budget.register_connection();
     let state = Arc::new(ConnectionState {
         peer_address,
-        memory: server.client_buffer_budget.register_connection(BASE_BUFFER_BYTES_PER_CONNECTION),
+        retained_anonymous_memory: Mutex::new(anonymous_memory.track_memory(0)),
+        anonymous_memory,
+        authenticated_memory: server
+            .client_buffer_budget
+            .register_connection(BASE_BUFFER_BYTES_PER_CONNECTION),
         authenticated: CancellationToken::new(),
         authenticated_slot: OnceLock::new(),
         permits_by_client: Mutex::default(),
     });
     let close_gracefully = stopping.child_token();
     tokio::select! {
+        // An evicted connection must not read any more.
+        biased;
         () = enforce_connection_limits(&server, &state, anonymous_slot, &close_gracefully) => {}
-        () = state.memory.close_connection_token().cancelled() => {}
+        () = state.anonymous_memory.close_connection_token().cancelled() => {}
+        () = state.authenticated_memory.close_connection_token().cancelled() => {}
         result = serve_requests(&server, &state, stream, &close_gracefully) => if let Err(error) = result {
             sojourn_base::debug!(from = state.peer_address, %error, "a connection to the HTTP port failed");
         }
@@ -165,6 +202,7 @@ async fn enforce_connection_limits(
         () = tokio::time::sleep(READ_TIMEOUT) => {}
         () = state.authenticated.cancelled() => {
             drop(anonymous_slot);
+            state.retained_anonymous_memory.lock().resize(0);
             let slot = server.authenticated_slots.acquire().await;
             state.authenticated_slot.get_or_init(|| slot).eviction_token.cancelled().await;
         }
@@ -214,10 +252,10 @@ fn serve_http(
         .max_pending_accept_reset_streams(limits.pending_resets_max)
         .keep_alive_interval(Duration::from_millis(limits.keepalive_interval_ms))
         .keep_alive_timeout(Duration::from_millis(limits.keepalive_timeout_ms));
+    let turn = ReadTurn::default();
+    let stream = PacedStream::new(stream, turn.clone(), state.authenticated.clone());
     let service = service_fn(move |request: http::Request<Incoming>| {
-        let server = server.clone();
-        let state = state.clone();
-        async move { Ok::<_, Infallible>(server.handle(&state, request.map(Body::new)).await) }.boxed()
+        start_request(&server, &state, request.map(Body::new)).map(Ok::<_, Infallible>)
     });
     let mut connection = Box::pin(builder.serve_connection(TokioIo::new(stream), service).into_owned());
     let mut close_requested = Box::pin(close_gracefully.cancelled_owned().fuse());
@@ -225,6 +263,7 @@ fn serve_http(
         if close_requested.poll_unpin(cx).is_ready() {
             connection.as_mut().graceful_shutdown();
         }
+        turn.restart();
         connection.poll_unpin(cx)
     })
     .boxed()

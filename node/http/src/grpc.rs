@@ -52,22 +52,26 @@ impl HttpServer {
                 "this port serves only the session, directory and token services",
             ));
         }
-        let mut request = std::mem::take(request);
-        let meter = StreamMemoryTracker::attach_to_request(connection.memory.clone(), &mut request);
-        let response = async { Ok(self.call_service(&client, request).await) };
+        let request = std::mem::take(request);
+        let response = async { Ok(self.call_service(connection, &client, request).await) };
         let response = self.run_until_key_revoked(&client, response).await?;
         if response.body().is_end_stream() {
             return Ok(response);
         }
         let access_control = self.access_control.clone();
         let key_revoked = async move { access_control.wait_until_api_key_revoked(&client.key).await }.boxed();
-        let response = response.map(|body| Body::new(RevocableBody(Some((body, key_revoked)))));
-        Ok(meter.track_response_memory(response).await)
+        Ok(response.map(|body| Body::new(RevocableBody(Some((body, key_revoked))))))
     }
 
     /// Calls a gRPC service as `client`. This must be the only way in which this port reaches the services,
     /// because they treat a request without an identity as the node's own.
-    pub(crate) async fn call_service(&self, client: &Client, mut request: Request<Body>) -> Response {
+    pub(crate) async fn call_service(
+        &self,
+        connection: &ConnectionState,
+        client: &Client,
+        mut request: Request<Body>,
+    ) -> Response {
+        let _meter = StreamMemoryTracker::attach_to_request(connection.memory().clone(), &mut request);
         request.extensions_mut().insert(client.identity());
         let Ok(response) = self.routes.clone().oneshot(request).await;
         response
@@ -75,7 +79,8 @@ impl HttpServer {
 }
 
 /// A gRPC response body that ends with an error as soon as the client's API key is revoked. A stream runs its
-/// requests only while its response is polled, so dropping the body stops them too.
+/// requests only while its response is polled, so dropping the body stops them too, except for the logouts that
+/// it has already received.
 struct RevocableBody(Option<(Body, BoxFuture<'static, Failure>)>);
 
 impl HttpBody for RevocableBody {

@@ -6,6 +6,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `server`, `connection` | Accept connections, and limit their number, memory and idle time. |
+//! | `pacing`, `request` | Count each request against a memory budget as soon as it arrives. |
 //! | `router` | Authenticates each request and chooses its handler. |
 //! | `grpc`, `connect` | Serve the session, directory and token services. |
 //! | `gateway` | Checks session cookies for nginx, Envoy and Traefik. |
@@ -19,6 +20,8 @@ mod connection;
 mod gateway;
 mod grpc;
 mod oidc;
+mod pacing;
+mod request;
 mod response;
 mod router;
 mod server;

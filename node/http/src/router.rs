@@ -2,10 +2,8 @@
 
 use http::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
-use hyper::body::Body as _;
 use sojourn_base::security::PeerIdentity;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_base::transport::discard_request_body;
 use sojourn_service::access::{AuthenticatedApiKey, Caller};
 use tonic::body::Body;
 
@@ -30,15 +28,7 @@ impl Client {
 }
 
 impl HttpServer {
-    pub(crate) async fn handle(&self, connection: &ConnectionState, mut request: Request<Body>) -> Response {
-        let response = self.route(connection, &mut request).await;
-        if !request.body().is_end_stream() {
-            discard_request_body(request.into_body(), &*self.env.spawn);
-        }
-        response
-    }
-
-    async fn route(&self, connection: &ConnectionState, request: &mut Request<Body>) -> Response {
+    pub(crate) async fn route(&self, connection: &ConnectionState, request: &mut Request<Body>) -> Response {
         let uri = request.uri().clone();
         let path = uri.path();
         // A gateway forwards the method and headers of a browser's request, so the checks below do not apply.
@@ -49,7 +39,7 @@ impl HttpServer {
         if !request.method().is_safe() && is_from_another_site(request.headers()) {
             return response::unsupported(StatusCode::FORBIDDEN, "cross-site requests are not allowed");
         }
-        let provider = path.strip_prefix("/oidc/").and_then(|rest| rest.strip_suffix("/backchannel-logout"));
+        let provider = oidc_provider_name(path);
         match (request.method(), path, provider) {
             (&Method::GET | &Method::HEAD, "/openapi.json", _) => {
                 response::ok(JSON, self.openapi_json.clone())
@@ -96,6 +86,11 @@ impl HttpServer {
             result = work => result,
         }
     }
+}
+
+/// Returns the provider's name if `path` is that of a back-channel logout.
+pub(crate) fn oidc_provider_name(path: &str) -> Option<&str> {
+    path.strip_prefix("/oidc/")?.strip_suffix("/backchannel-logout")
 }
 
 /// Returns the API key of a gRPC or Connect request.

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use rustls::ServerConfig;
 use sojourn_base::env::{Environment, Listener};
 use sojourn_base::security::{NodeTls, ServerCertificate, TlsError};
-use sojourn_base::transport::{ClientBufferBudget, LruConnectionSlots, TransportLimits};
+use sojourn_base::transport::{
+    ClientBufferBudget, LogoutTasks, LruConnectionSlots, TransportLimits, UnauthenticatedBufferBudget,
+};
 use sojourn_config::{Config, GatewayConfig, HttpConfig};
 use sojourn_grpc::{GrpcApi, HttpOperations};
 use sojourn_service::access::AccessControl;
@@ -98,6 +100,10 @@ pub struct HttpServer {
     pub(crate) access_control: Arc<AccessControl>,
     pub(crate) limits: TransportLimits,
     pub(crate) client_buffer_budget: Arc<ClientBufferBudget>,
+    pub(crate) anonymous_buffer_budget: UnauthenticatedBufferBudget,
+    pub(crate) client_logouts: LogoutTasks,
+    /// Separate from `client_logouts`, because anyone can start one.
+    pub(crate) provider_logouts: LogoutTasks,
     pub(crate) authenticated_slots: Arc<LruConnectionSlots>,
     anonymous_slots: Arc<LruConnectionSlots>,
     pub(crate) env: Environment,
@@ -124,6 +130,9 @@ impl HttpServer {
             access_control: parts.access_control,
             limits: parts.config.transport.clone(),
             client_buffer_budget: parts.client_buffer_budget,
+            anonymous_buffer_budget: UnauthenticatedBufferBudget::default(),
+            client_logouts: LogoutTasks::new(parts.env.spawn.clone()),
+            provider_logouts: LogoutTasks::new(parts.env.spawn.clone()),
             authenticated_slots: LruConnectionSlots::new(config.connections_max),
             // The node reserves file descriptors for one eighth more connections than a port's limit.
             anonymous_slots: LruConnectionSlots::new(

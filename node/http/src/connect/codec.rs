@@ -5,6 +5,7 @@ use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use sojourn_base::status::{Failure, Reason};
 
+use super::json_size::check_json_size;
 use crate::response::JSON;
 
 const PROTO: &str = "application/proto";
@@ -28,24 +29,19 @@ impl Codec {
         }
     }
 
-    /// Validates a request body, and returns it as binary protobuf.
+    /// Returns a request body as binary protobuf. A body that is already binary is left to the service to
+    /// validate, because a `DynamicMessage` would allocate memory even for unknown fields.
     pub(super) fn decode_request(
         self,
         descriptor: MessageDescriptor,
         body: &[u8],
     ) -> Result<Vec<u8>, Failure> {
-        let invalid = |problem: String| {
-            let message = format!("the body is not a valid {}: {problem}", descriptor.name());
-            Failure::new(Reason::InvalidField, message)
-                .with_metadata("field", "body")
-                .with_metadata("allowed", descriptor.full_name())
-        };
-        let message = match self {
-            Self::Json => parse_json(descriptor.clone(), body).map_err(|error| invalid(describe(&error))),
-            Self::Proto => DynamicMessage::decode(descriptor.clone(), body)
-                .map_err(|_| invalid("malformed protobuf".to_owned())),
-        };
-        Ok(message?.encode_to_vec())
+        if matches!(self, Self::Proto) {
+            return Ok(body.to_vec());
+        }
+        check_json_size(body)?;
+        let message = parse_json(descriptor.clone(), body);
+        Ok(message.map_err(|error| invalid_body(&descriptor, &describe(&error)))?.encode_to_vec())
     }
 
     /// Converts a binary protobuf response to this encoding.
@@ -66,6 +62,12 @@ impl Codec {
             .ok_or_else(|| Failure::new(Reason::Internal, "cannot encode the response as JSON"))?;
         Ok(json.into_inner())
     }
+}
+
+pub(super) fn invalid_body(descriptor: &MessageDescriptor, problem: &str) -> Failure {
+    Failure::new(Reason::InvalidField, format!("the body is not a valid {}: {problem}", descriptor.name()))
+        .with_metadata("field", "body")
+        .with_metadata("allowed", descriptor.full_name())
 }
 
 fn parse_json(descriptor: MessageDescriptor, body: &[u8]) -> Result<DynamicMessage, serde_json::Error> {
@@ -144,7 +146,7 @@ mod tests {
     proptest! {
         #[test]
         fn fuzz_accepted_bodies_are_valid_requests(bytes: Vec<u8>, place: prop::sample::Index, byte: u8) {
-            let _ = decode(Codec::Proto, &bytes);
+            let _ = decode(Codec::Json, &bytes);
             let mut json = br#"{"changes":{"addCounters":{"n":"-1"},"setAttributes":{"a":{"data":"AA=="}}}}"#.to_vec();
             *place.get_mut(&mut json) = byte;
             let _ = decode(Codec::Json, &json);

@@ -1,6 +1,7 @@
 //! Serves unary requests of the Connect protocol, by converting them to gRPC and back.
 
 mod codec;
+mod json_size;
 mod openapi;
 mod schema;
 
@@ -10,12 +11,13 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
 use prost_reflect::MethodDescriptor;
 use sojourn_base::status::{Failure, Reason};
+use sojourn_base::transport::is_malformed_message_error;
 use sojourn_proto::session::v1::Error;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
-use self::codec::Codec;
+use self::codec::{Codec, invalid_body};
 pub(crate) use self::schema::Schema;
 use crate::connection::ConnectionState;
 use crate::response::{self, Response};
@@ -44,7 +46,7 @@ impl HttpServer {
         };
         let call = self.call_unary_method(connection, &client, method, codec, request);
         match self.run_until_key_revoked(&client, call).await {
-            Ok(message) => response::ok(codec.media_type(), connection.track(message)),
+            Ok(message) => response::ok(codec.media_type(), message.into()),
             Err(failure) => response::connect_error(failure),
         }
     }
@@ -66,14 +68,20 @@ impl HttpServer {
         let message = codec.decode_request(method.input(), &body)?;
         drop(body);
         let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
-        let frame = connection.track([&[0][..], &length, &message].concat());
+        let frame = Bytes::from([&[0][..], &length, &message].concat());
         drop(message);
         let mut grpc_request = Request::new(Body::new(Full::new(frame)));
         *grpc_request.method_mut() = Method::POST;
         *grpc_request.uri_mut() = request.uri().clone();
         *grpc_request.headers_mut() = headers;
-        let response = self.call_service(client, grpc_request).await;
-        codec.encode_response(method.output(), read_grpc_response(response).await.map_err(to_failure)?)
+        let response = self.call_service(connection, client, grpc_request).await;
+        match read_grpc_response(response).await {
+            Ok(message) => codec.encode_response(method.output(), message),
+            Err(status) if is_malformed_message_error(&status) => {
+                Err(invalid_body(&method.input(), "malformed protobuf"))
+            }
+            Err(status) => Err(to_failure(status)),
+        }
     }
 }
 
