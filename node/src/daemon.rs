@@ -216,7 +216,7 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         let spawn = env.spawn.clone();
         tokio::select! {
             node_result = run_with_memory_budget(&process, Some(memory_budget), config, env, store, shutdown) => node_result,
-            served = http_server::serve_http(&address, connections_max, routes, &*spawn), if !address.is_empty() => {
+            served = http_server::serve_http(&address, connections_max, routes, &spawn), if !address.is_empty() => {
                 let detail = served.err().map_or_else(String::new, |error| error.to_string());
                 Err(RunError::Health(format!("cannot listen on {address} (api.health_listen): {detail}")))
             }

@@ -3,25 +3,31 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, DefaultBodyLimit};
 use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
+use futures::FutureExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use sojourn_base::env::{Connection, Spawn};
-use sojourn_base::transport::{ConnectionSlot, LruConnectionSlots};
+use sojourn_base::transport::{ConnectionSlot, LogoutTasks, LruConnectionSlots, WriteTimeoutStream};
 use tokio::net::TcpListener;
 use tower::ServiceExt;
+
+use crate::token_endpoints::REVOKE_PATH;
 
 /// How long a connection may take to send the headers of its next request.
 const REQUEST_HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum time from receiving a request's headers until its response starts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a write may block on a client that does not read.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const REQUEST_HEADER_BYTES_MAX: usize = 64 << 10;
 /// The maximum size of a request body, in bytes. It is large enough for the largest access token, which is 16
 /// KiB.
@@ -37,19 +43,20 @@ pub(crate) async fn serve_http(
     address: &str,
     connections_max: usize,
     routes: Router,
-    spawn: &dyn Spawn,
+    spawn: &Arc<dyn Spawn>,
 ) -> io::Result<()> {
     let listener = TcpListener::bind(address).await?;
     let routes = routes.layer(DefaultBodyLimit::max(REQUEST_BODY_BYTES_MAX));
     let slots = LruConnectionSlots::new(connections_max);
+    let logouts = LogoutTasks::new(spawn.clone());
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
                 // At the limit, this evicts the connection that has been idle longest, so idle connections
                 // cannot lock out health probes.
                 let slot = slots.acquire().await;
-                spawn
-                    .spawn("http.connection", Box::pin(serve_connection(stream, from, slot, routes.clone())));
+                let connection = serve_connection(stream, from, slot, routes.clone(), logouts.clone());
+                spawn.spawn("http.connection", Box::pin(connection));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept an HTTP connection");
@@ -59,17 +66,25 @@ pub(crate) async fn serve_http(
     }
 }
 
-async fn serve_connection(stream: impl Connection, from: SocketAddr, slot: ConnectionSlot, routes: Router) {
+async fn serve_connection(
+    stream: impl Connection,
+    from: SocketAddr,
+    slot: ConnectionSlot,
+    routes: Router,
+    logouts: LogoutTasks,
+) {
     let service = service_fn(|mut request: Request<Incoming>| {
         slot.mark_active();
         request.extensions_mut().insert(ConnectInfo(from));
-        handle_request(routes.clone(), request)
+        let is_logout = request.uri().path() == REVOKE_PATH;
+        let response = handle_request(routes.clone(), request).boxed();
+        if is_logout { logouts.run(response, None) } else { response }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(REQUEST_HEADER_TIMEOUT)
         .max_buf_size(REQUEST_HEADER_BYTES_MAX)
-        .serve_connection(TokioIo::new(stream), service);
+        .serve_connection(TokioIo::new(WriteTimeoutStream::new(stream, WRITE_TIMEOUT)), service);
     if let Some(Err(error)) = slot.eviction_token.run_until_cancelled(connection).await {
         tracing::debug!(%from, %error, "HTTP connection failed");
     }
@@ -91,6 +106,7 @@ async fn handle_request(
 
 #[cfg(test)]
 mod tests {
+    use sojourn_base::env::TokioSpawn;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
@@ -102,15 +118,19 @@ mod tests {
             ("POST / HTTP/1.1\r\nhost:", ""),
             ("POST / HTTP/1.1\r\n\r\n", "HTTP/1.1 200"),
             ("POST / HTTP/1.1\r\ncontent-length: 9\r\n\r\nslow", "HTTP/1.1 408"),
+            ("GET /large HTTP/1.1\r\n\r\n", "HTTP/1.1 200"),
         ] {
             let (mut client, server) = tokio::io::duplex(1 << 10);
             client.write_all(sent.as_bytes()).await.unwrap();
-            let routes = Router::new().route("/", axum::routing::post(async |body: String| body));
+            let routes = Router::new()
+                .route("/", axum::routing::post(async |body: String| body))
+                .route("/large", axum::routing::get(async || "x".repeat(1 << 20)));
             let served = serve_connection(
                 server,
                 ([127, 0, 0, 1], 1).into(),
                 LruConnectionSlots::new(1).acquire().await,
                 routes,
+                LogoutTasks::new(Arc::new(TokioSpawn)),
             );
             tokio::time::timeout(REQUEST_HEADER_TIMEOUT + REQUEST_TIMEOUT, served).await.expect(sent);
             let mut response = String::new();

@@ -18,6 +18,8 @@ use serde::Deserialize;
 use serde_json::json;
 use sojourn_grpc::{ClientCredentials, TokenEndpointError, TokenEndpoints};
 
+pub(crate) const REVOKE_PATH: &str = "/revoke";
+
 /// The form body of an introspection or revocation request. Other fields, such as `token_type_hint`, are
 /// ignored.
 #[derive(Deserialize)]
@@ -50,7 +52,7 @@ type ParsedTokenForm = Result<Form<TokenRequestForm>, FormRejection>;
 pub(crate) fn token_routes(endpoints: SharedTokenEndpoints) -> Router {
     Router::new()
         .route("/introspect", post(handle_introspect))
-        .route("/revoke", post(handle_revoke))
+        .route(REVOKE_PATH, post(handle_revoke))
         .with_state(endpoints)
 }
 
