@@ -4,11 +4,14 @@
 //! |---|---|
 //! | `table` | Lists which guards apply to which paths, with a reason for each exemption. |
 //! | `access`, `overload` | Contain one test per guard, which runs on all of the guard's paths. |
+//! | `amplification`, `hangups` | Check the memory of streams and decoded messages, and logouts whose sender leaves. |
 //! | `requests` | Checks the guards for each RPC and each Redis command. |
 //! | `fixture`, `probe` | Provide a node with every port open, and a client for each path. |
 
 mod access;
+mod amplification;
 mod fixture;
+mod hangups;
 mod overload;
 mod probe;
 mod requests;
