@@ -2,6 +2,7 @@
 
 import contextlib
 import http.client
+import json
 import subprocess
 
 from checks import DEADLINE_S, expect, require, wait_until
@@ -29,6 +30,12 @@ cluster_key_file = "{node.directory}/cluster.key"
 adopted_ids_allowed = true
 health_listen = "127.0.0.1:{node.health_port}"
 
+[access]
+api_keys_file = "{api_keys}"
+
+[http]
+listen = "127.0.0.1:{node.http_port}"
+
 [redis]
 listen = "127.0.0.1:{node.redis_port}"
 
@@ -47,6 +54,7 @@ class Node:
         self.peer_port = next(ports)
         self.health_port = next(ports)
         self.redis_port = next(ports)
+        self.http_port = next(ports)
         self.process = None
         self.binaries = None
         self.is_serving = False
@@ -67,6 +75,9 @@ class Node:
         wait_until(lambda: self.process.poll() is not None, f"{self.name} has stopped")
         expect(self.process.returncode, 0, f"exit code of {self.name}")
 
+    def has_logged(self, text):
+        return text in (self.directory / "log").read_text()
+
     def _is_ready(self):
         require(self.process.poll() is None, f"{self.name} exited: {(self.directory / 'log').read_text()[-1_000:]}")
         connection = http.client.HTTPConnection("127.0.0.1", self.health_port, timeout=DEADLINE_S)
@@ -79,15 +90,19 @@ class Node:
 class Cluster:
     def __init__(self, directory, names):
         self.directory = directory / "upgrade"
+        self.api_key = None
         ports = free_ports()
         self.nodes = [Node(name, self.directory / "nodes" / name, ports) for name in names]
 
     def start(self, binaries):
         members = [f"{node.region}/{node.name}=127.0.0.1:{node.peer_port}" for node in self.nodes]
         subprocess.run([binaries / "sojourn", "prepare", self.directory, *members], check=True, capture_output=True)
+        api_keys = self.directory / "api-keys.toml"
+        create_key = [binaries / "sojourn", "api-key", "create", "shop", "--file", api_keys, "--json"]
+        self.api_key = json.loads(subprocess.check_output(create_key))["key"]
         seeds = [f"127.0.0.1:{node.peer_port}" for node in self.nodes]
         for node in self.nodes:
-            config = CONFIG.format(node=node, founder=self.nodes[0].name, seeds=seeds)
+            config = CONFIG.format(node=node, founder=self.nodes[0].name, seeds=seeds, api_keys=api_keys)
             (node.directory / "sojournd.toml").write_text(config)
             node.start(binaries)
         for node in self.nodes:

@@ -5,16 +5,18 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 from checks import Failure, wait_until
+from native import native_logins
 from scenarios import SCENARIOS
 from verifying_client import UnknownOutcome
 
 
 class Load:
-    def __init__(self, new_client):
-        self.clients = [new_client() for _ in SCENARIOS]
+    def __init__(self, new_client, native_client):
+        self.scenarios = [*SCENARIOS, native_logins]
+        self.clients = [*(new_client() for _ in SCENARIOS), native_client]
         self.is_stopping = threading.Event()
-        self.threads = ThreadPoolExecutor(len(SCENARIOS))
-        self.runs = [self.threads.submit(self._run, *pair) for pair in zip(self.clients, SCENARIOS, strict=True)]
+        self.threads = ThreadPoolExecutor(len(self.scenarios))
+        self.runs = [self.threads.submit(self._run, *pair) for pair in zip(self.clients, self.scenarios, strict=True)]
 
     def _run(self, client, scenario):
         while True:
@@ -30,7 +32,7 @@ class Load:
         starts = [client.acknowledged for client in self.clients]
         # Each write has its own deadline, so that a slow machine is not mistaken for a stalled cluster.
         for count in range(1, writes + 1):
-            for client, scenario, start in zip(self.clients, SCENARIOS, starts, strict=True):
+            for client, scenario, start in zip(self.clients, self.scenarios, starts, strict=True):
                 self._await(client, start + count, scenario.__name__)
 
     def _await(self, client, acknowledged, name):

@@ -10,7 +10,7 @@ use sojourn_model::feed::{
     ExplainedWrite, WriteKind, WriteResolution, explain_counter_and_set_writes, explain_principal_logout,
     explain_session_writes, explain_writes_from_log, explain_writes_of_ended_session, sort_by_time,
 };
-use sojourn_model::session::{Dot, ReplicaId, Session, SessionValidity};
+use sojourn_model::session::{Dot, ReplicaId, Session, SessionIdStatus, SessionValidity};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::explain_service_server::ExplainService;
 use sojourn_replication::{LookupMiss, ReplicaResponseTracker};
@@ -51,7 +51,9 @@ impl ExplainServiceImpl {
         let not_found = handler.choose_missing_session_error(target, &responses);
         let merged = handler.merge_replica_states(&responses, &not_found)?;
         // A session that has ended no longer stores its IDs, so the presented ID cannot be checked.
-        if let Some(body) = merged.body().filter(|_| !merged.has_ended()) {
+        if let Some(body) = merged.body().filter(|_| !merged.has_ended())
+            && merged.check_id(&target.shown, 0) != SessionIdStatus::Current
+        {
             let checked = handler
                 .coordinator
                 .check_session_id(&body.ids, target, handler.coordinator.engine.trusted_wall_ms()?)

@@ -122,7 +122,13 @@ impl RequestHandler {
                 .await
                 .map(convert::encode_reply),
             PendingRequest::BatchRead(batch) => {
-                let results = Box::pin(self.request_service.read_batch(permit, batch, timeout)).await;
+                let results = Box::pin(self.request_service.read_batch_within(
+                    permit,
+                    batch,
+                    self.message_bytes_max,
+                    timeout,
+                ))
+                .await;
                 results.map(|results| convert::encode_batch_reply(results, self.message_bytes_max))
             }
         };

@@ -112,8 +112,22 @@ impl HttpOperations {
         namespace: &str,
         token: &LogoutToken,
     ) -> Result<(), Failure> {
+        self.apply_provider_logout_issued_at(caller, namespace, token, u64::MAX).await
+    }
+
+    /// Like [`Self::apply_provider_logout`], but spares the logins after the token's `iat` claim.
+    #[doc(hidden)]
+    pub async fn apply_provider_logout_issued_at(
+        &self,
+        caller: &Caller,
+        namespace: &str,
+        token: &LogoutToken,
+        issued_at_s: u64,
+    ) -> Result<(), Failure> {
         let permit = RequestPermit::acquire(caller, "BackchannelLogout", Role::App, namespace)?;
-        let apply = |deadline| self.handler.coordinator.apply_provider_logout(namespace, token, deadline);
+        let apply = |deadline| {
+            self.handler.coordinator.apply_provider_logout_issued_at(namespace, token, issued_at_s, deadline)
+        };
         self.handler.request_service.run_with_admission_and_audit(&permit, None, apply).await
     }
 }

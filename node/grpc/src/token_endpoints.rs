@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde_json::{Value, json};
 use sojourn_base::security::{PasswordStore, PeerIdentity};
 use sojourn_model::tokens::{Claims, TokenIssuer};
@@ -17,7 +16,7 @@ use sojourn_service::service::{RequestPermit, RequestWaitReason, SessionRequest,
 use super::access::RequiresGrant;
 use super::handler::RequestHandler;
 use super::status::{Failure, Reason};
-use super::token_service::TokenServiceImpl;
+use super::token_service::{TokenServiceImpl, token_subject};
 
 /// The reason that is recorded when a session is revoked through `/revoke`.
 const TOKEN_REVOCATION_REASON: &str = "token_revoked";
@@ -173,17 +172,16 @@ impl TokenEndpoints {
     }
 
     async fn revoke_session_by_claims(&self, caller: &Caller, claims: Claims) -> Result<(), Failure> {
-        let key = u128::from_str_radix(&claims.sid, 16).unwrap_or_default().to_be_bytes();
-        let request = EndSessionRequest {
-            namespace: claims.namespace,
-            principal: claims.sub,
-            session_ref: Bytes::copy_from_slice(&key),
-            reason: TOKEN_REVOCATION_REASON.to_owned(),
-            ..Default::default()
+        let permit = EndSessionRequest { namespace: claims.namespace.clone(), ..Default::default() }
+            .authorize(caller)?;
+        let revoke = |deadline| {
+            self.handler.coordinator.revoke_token_session(
+                token_subject(&claims),
+                TOKEN_REVOCATION_REASON,
+                deadline,
+            )
         };
-        let permit = request.authorize(caller)?;
-        let revoke = |deadline| self.handler.revoke_principal_session(request, deadline);
-        self.handler.request_service.run_with_admission_and_audit(&permit, None, revoke).await.map(drop)
+        self.handler.request_service.run_with_admission_and_audit(&permit, None, revoke).await
     }
 
     async fn revoke_session_by_id(&self, permit: &RequestPermit<'_>, id: &str) -> Result<(), Failure> {

@@ -12,8 +12,8 @@ use sojourn_model::tokens::{
 use sojourn_proto::token::v1 as pb;
 use sojourn_proto::token::v1::token_service_server::TokenService;
 use sojourn_service::coordinator::{
-    LiveSession, OperationOutcome, ReadOptions, ReadResult, RotateSessionRequest, SessionChanges,
-    SessionOperation, WriteOptions, WriteResult,
+    LiveSession, OperationOutcome, PrincipalName, ReadOptions, ReadResult, RotateSessionRequest,
+    SessionChanges, SessionOperation, TokenSubject, WriteOptions, WriteResult,
 };
 use sojourn_service::service::{self, RequestPermit, RequestWaitReason};
 use tonic::{Request, Response, Status};
@@ -26,6 +26,7 @@ use super::{convert, timeout};
 const TOKEN_LIFETIME_MS_DEFAULT: u64 = 300_000;
 const TOKEN_LIFETIME_MS_MAX: u64 = 3_600_000;
 const TOKEN_AUDIENCE_BYTES_MAX: usize = 256;
+const REFRESH_PEEK_TIMEOUT: Duration = Duration::from_millis(200);
 /// The length of a key or certificate thumbprint, which is a SHA-256 hash in unpadded base64url.
 const THUMBPRINT_BASE64_LEN: usize = 43;
 
@@ -57,8 +58,7 @@ impl TokenServiceImpl {
     ) -> Result<pb::MintResponse, Failure> {
         validate_mint_request(&request)?;
         let session = self.run_session_operation(permit, &request, read_login(&request), timeout).await?;
-        let attributes = self.attribute_claims(&session.session).await?;
-        self.sign_token(permit, &request, session, attributes).await
+        self.sign_with_claims(permit, &request, session).await
     }
 
     async fn refresh_access_token(
@@ -78,7 +78,7 @@ impl TokenServiceImpl {
             causal_token: request.causal_token,
         };
         validate_mint_request(&mint)?;
-        self.check_claims_before_rotation(permit, &mint, timeout).await?;
+        self.check_before_rotation(permit, &mint, timeout).await?;
         let causal_token = mint.causal_token.clone();
         // The session ID is the refresh token. Rotate it without a grace period, and revoke the session if
         // the old ID is reused.
@@ -93,27 +93,60 @@ impl TokenServiceImpl {
         };
         let session =
             self.run_session_operation(permit, &mint, SessionOperation::Rotate(rotate), timeout).await?;
-        let attributes = self.attribute_claims(&session.session).await?;
-        self.sign_token(permit, &mint, session, attributes).await
+        self.sign_with_claims(permit, &mint, session).await
     }
 
-    /// Fails if the session's attributes cannot become claims. After the rotation, that error would leave the
-    /// client without the session's new ID.
-    async fn check_claims_before_rotation(
+    /// Fails if no token can be issued for the session, so that a failed refresh leaves the ID unchanged.
+    async fn check_before_rotation(
         &self,
         permit: &RequestPermit<'_>,
         request: &pb::MintRequest,
         timeout: Option<Duration>,
     ) -> Result<(), Failure> {
-        if self.handler.coordinator.policy(&request.namespace).await?.token_claim_names().is_empty() {
+        // Check by key first, because reading by ID would record a legitimate retry as a replay.
+        let coordinator = &self.handler.coordinator;
+        let peek = |deadline| async move {
+            let targets = self
+                .handler
+                .request_service
+                .list_possible_storage_keys_for_id(permit, &request.session_id)
+                .await?;
+            let session_key = targets.first().ok_or_else(Failure::not_found)?.key;
+            let session =
+                coordinator.peek_session(session_key, deadline).await?.ok_or_else(Failure::not_found)?;
+            let session = TokenSession {
+                session,
+                session_key,
+                new_session_id: String::new(),
+                causal_token: Bytes::new(),
+            };
+            self.sign_with_claims(permit, request, session).await
+        };
+        if coordinator.run_with_in_flight_slot(Some(REFRESH_PEEK_TIMEOUT), peek).await.is_ok() {
             return Ok(());
         }
-        match self.run_session_operation(permit, request, read_login(request), timeout).await {
-            Ok(read) => self.attribute_claims(&read.session).await.map(drop),
-            // The rotation handles a replaced ID, which is either a retry or a reuse that ends the session.
-            Err(failure) if failure.reason() == Reason::SessionRotated => Ok(()),
+        let read = SessionOperation::Read(ReadOptions {
+            causal_token: request.causal_token.clone(),
+            ..ReadOptions::default()
+        });
+        match self.run_session_operation(permit, request, read, timeout).await {
+            Ok(session) => self.sign_with_claims(permit, request, session).await.map(drop),
+            // The rotation handles an old ID, which is either a retry or a reuse that ends the session.
+            Err(failure) if matches!(failure.reason(), Reason::SessionRotated | Reason::SessionNotFound) => {
+                Ok(())
+            }
             Err(failure) => Err(failure),
         }
+    }
+
+    async fn sign_with_claims(
+        &self,
+        permit: &RequestPermit<'_>,
+        request: &pb::MintRequest,
+        session: TokenSession,
+    ) -> Result<pb::MintResponse, Failure> {
+        let attributes = self.attribute_claims(&session.session).await?;
+        self.sign_token(permit, request, session, attributes).await
     }
 
     /// Reads the session or rotates its ID, as `operation` specifies.
@@ -163,6 +196,7 @@ impl TokenServiceImpl {
         TokenSession { session, session_key, new_session_id, causal_token }: TokenSession,
         attributes: AttributeClaims,
     ) -> Result<pb::MintResponse, Failure> {
+        let user_generation = session.user_generation();
         let auth = session
             .auth
             .map(convert::encode_auth_state)
@@ -197,7 +231,7 @@ impl TokenServiceImpl {
             aud: request.audience.clone(),
             exp,
             iat: now_ms / 1_000,
-            jti: format!("{jti:032x}"),
+            jti: Claims::format_token_id(jti, user_generation),
             client_id: permit.caller().name().unwrap_or_default().to_owned(),
             sid: sid_claim(session_key),
             namespace: request.namespace.clone(),
@@ -231,12 +265,12 @@ impl TokenServiceImpl {
         let Some(claims) = verified.filter(|claims| claims.namespace == request.namespace) else {
             return Ok(pb::IntrospectResponse::default());
         };
-        let key = Key(u128::from_str_radix(&claims.sid, 16).unwrap_or_default().to_be_bytes());
+
         let live = self
             .handler
             .request_service
             .run_with_admission_and_audit(permit, timeout, |deadline| {
-                coordinator.is_live_by_key(key, deadline)
+                coordinator.is_token_active(token_subject(&claims), deadline)
             })
             .await?;
         let claims = TokenIssuer::claims_json(&request.access_token).unwrap_or_default();
@@ -247,6 +281,14 @@ impl TokenServiceImpl {
 /// Formats a session key as the `sid` claim.
 pub(super) fn sid_claim(session_key: Key) -> String {
     format!("{:032x}", u128::from_be_bytes(session_key.0))
+}
+
+pub(super) fn token_subject(claims: &Claims) -> TokenSubject<'_> {
+    TokenSubject {
+        name: PrincipalName { namespace: &claims.namespace, principal: &claims.sub },
+        session_key: Key(u128::from_str_radix(&claims.sid, 16).unwrap_or_default().to_be_bytes()),
+        user_generation: claims.user_generation(),
+    }
 }
 
 /// Builds a read that requires a login, because a token's subject is the session's principal.

@@ -54,6 +54,19 @@ impl Command {
         Self::Update(Update { touch: true, idle_timeout_ms, exact_deadline, ..Update::default() })
     }
 
+    /// Returns the changes to the content, if the command makes any.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn changes(&self) -> Option<&Changes> {
+        match self {
+            Self::Create(create) => Some(&create.changes),
+            Self::Update(update) => Some(&update.changes),
+            Self::Rotate(rotate) => Some(&rotate.update.changes),
+            Self::WriteRedisKey(write) => Some(&write.changes),
+            _ => None,
+        }
+    }
+
     /// Returns the attributes, counters and sets that this command reads or writes, or `None` if it needs the
     /// whole session.
     pub fn accessed_session_fields(&self) -> Option<FieldsToDecode<'_>> {

@@ -15,6 +15,7 @@ pub(crate) fn encode_session_with_feed_key(live: LiveSession, key: &Key) -> pb::
 /// Converts a live session to its protobuf message. The message's `feed_key` field, which identifies the
 /// session in the change feed, is left empty.
 pub(crate) fn encode_session(session: LiveSession) -> pb::Session {
+    let user_generation = session.user_generation();
     let attributes =
         session.attributes.into_iter().map(|(name, attribute_value)| (name, encode_value(attribute_value)));
     let sets = session.sets.into_iter().map(|(name, members)| (name, pb::SetMembers { members }));
@@ -28,9 +29,10 @@ pub(crate) fn encode_session(session: LiveSession) -> pb::Session {
         rotated_at_ms: session.rotated_at_ms,
         auth: session.auth.map(encode_auth_state),
         attributes: attributes.collect(),
-        counters: session.counters.into_iter().collect(),
+        counters: session.counters.into_iter().filter(|(name, _)| !name.is_empty()).collect(),
         sets: sets.collect(),
         feed_key: Bytes::new(),
+        user_generation,
     }
 }
 

@@ -6,7 +6,7 @@ use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::batch_get_result::Outcome as BatchOutcome;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_service::coordinator::{OperationOutcome, RevokeResult, WriteResult};
-use sojourn_service::service::SessionResponse;
+use sojourn_service::service::{BatchRead, SessionResponse};
 
 use super::read::{encode_get_response, encode_revocation_receipt, encode_session_with_feed_key};
 
@@ -91,8 +91,7 @@ pub(crate) fn encode_batch_reply(results: Vec<Result<SessionResponse, Failure>>,
             remaining_bytes = left;
             return result;
         }
-        let message = "the response would be too large; request fewer session IDs at a time";
-        let failure = Failure::new(Reason::LimitExceeded, message).with_metadata("field", "session_ids");
+        let failure = BatchRead::response_too_large();
         pb::BatchGetResult { outcome: Some(BatchOutcome::Error(failure.into_error())) }
     });
     Reply::BatchGet(pb::BatchGetResponse { results: results.collect() })

@@ -136,6 +136,7 @@ fn forwarded_request_equals_original() {
 #[test]
 fn forwarded_response_equals_original() {
     let session = Some(pb::Session {
+        user_generation: 2,
         namespace: "shop".into(),
         created_at_ms: 1,
         absolute_deadline_ms: 2,

@@ -1,7 +1,9 @@
 //! Imports exported records. Each record is merged as an ordinary replicated write.
 
+use sojourn_base::status::{REVOKE_REASON_METADATA_KEY, REVOKE_REASON_NAMESPACE_LOGOUT};
 use sojourn_model::command::Command;
-use sojourn_model::session::{Key, Session, SessionIdSecretHash};
+use sojourn_model::session::{Key, LiveSessionBody, Session, SessionIdSecretHash, SessionLimits};
+use sojourn_model::step::WriteFormat;
 use sojourn_proto::export::v1 as pb;
 use sojourn_service::coordinator::{
     Deadline, DenialReason, RequestedSession, ResolvedWriteOptions, check_namespace,
@@ -90,6 +92,19 @@ impl RequestHandler {
             options.session_limits =
                 Some(self.request_service.redis_key_service().prepare_key_import(deadline).await?);
         }
+        // A user's record may have been full when it was exported, and renaming its origins makes it larger.
+        if u32::from(target.partition.0) == self.coordinator.partition_count {
+            options.session_limits =
+                Some(SessionLimits::for_policies_and_principals().without_size_limits().into());
+        }
+        // Older nodes would merge such a record incorrectly.
+        if session.body().is_some_and(LiveSessionBody::needs_format_8)
+            && self.coordinator.engine.format_switch().select() == WriteFormat::V7
+        {
+            let message =
+                "these records require data format 8; upgrade all nodes and make sure that they are running";
+            return Err(Failure::new(Reason::NotYet, message));
+        }
         let command = Command::Merge(Box::new(session));
         match self.coordinator.write_without_validity_check(target, command, options, deadline).await {
             Ok(_) if record.is_tombstone => response.tombstones += 1,
@@ -98,7 +113,12 @@ impl RequestHandler {
                 Reason::SessionRevoked | Reason::SessionNotFound if record.is_tombstone => {
                     response.tombstones += 1
                 }
-                Reason::SessionRevoked => response.ended += 1,
+                Reason::SessionRevoked => {
+                    response.ended += 1;
+                    let reason = failure.metadata_value(REVOKE_REASON_METADATA_KEY);
+                    response.ended_with_namespace +=
+                        u64::from(reason == Some(REVOKE_REASON_NAMESPACE_LOGOUT));
+                }
                 Reason::SessionNotFound => response.expired += 1,
                 Reason::SessionExists => response.conflicting += 1,
                 Reason::InvalidField | Reason::LimitExceeded => response.refused += 1,

@@ -58,6 +58,11 @@ impl Metrics {
             "Attempts to use a session ID that was replaced by a rotation",
             count_to_f64(counters.session_id_replay_count()),
         );
+        page.add_counter(
+            "sojourn_foreign_writes_discarded",
+            "Replicated writes that were discarded because their session had changed its user",
+            count_to_f64(self.handler.coordinator.engine.foreign_write_count()),
+        );
     }
 
     fn add_redis_metrics(&self, page: &mut MetricsPage) {

@@ -104,6 +104,7 @@ fn put_read_reply(
 fn put_session(out: &mut Vec<u8>, mut record: LiveSessionRecord<'_>, key: &Key) -> Result<(), DecodeError> {
     let view = &record.view;
     let rotated_at_ms = record.rotated_at_ms();
+    let user_generation = record.view.owner()?.generation;
     put_nonempty_bytes(out, 1, view.namespace().as_bytes());
     put_nonzero_varint(out, 2, view.created().wall_ms());
     put_nonzero_varint(out, 3, view.absolute_deadline_ms());
@@ -131,6 +132,7 @@ fn put_session(out: &mut Vec<u8>, mut record: LiveSessionRecord<'_>, key: &Key) 
     }
     put_nonzero_varint(out, 11, rotated_at_ms);
     put_bytes(out, 12, &key.0);
+    put_nonzero_varint(out, 13, user_generation.into());
     Ok(())
 }
 

@@ -75,12 +75,12 @@ impl<'a> UnverifiedToken<'a> {
             })
     }
 
-    /// Checks that the claims make this a current logout token for the configured client.
+    /// Checks that the claims make this a current logout token for the configured client. Also returns its `iat`.
     pub(super) fn validate_claims(
         self,
         provider: &OidcProviderConfig,
         now_ms: u64,
-    ) -> Result<LogoutToken, Failure> {
+    ) -> Result<(LogoutToken, u64), Failure> {
         let claims = &self.claims;
         let require = |is_valid: bool, expected| if is_valid { Ok(()) } else { Err(invalid_token(expected)) };
         require(claims["iss"] == provider.issuer, "from the configured issuer")?;
@@ -110,12 +110,13 @@ impl<'a> UnverifiedToken<'a> {
             Value::String(text) if !text.is_empty() => Ok(Some(text.clone())),
             _ => Err(invalid_token("a token whose jti, sid and sub are non-empty strings")),
         };
-        Ok(LogoutToken {
+        let token = LogoutToken {
             issuer: provider.issuer.clone(),
             token_id: text("jti")?.ok_or_else(|| invalid_token("a token with a jti claim"))?,
             session_id: text("sid")?,
             subject: text("sub")?,
-        })
+        };
+        Ok((token, claims["iat"].as_f64().unwrap_or(now_s) as u64))
     }
 }
 
@@ -146,7 +147,7 @@ mod tests {
             client_id: "shop".into(),
             ..OidcProviderConfig::default()
         };
-        UnverifiedToken::parse(token)?.validate_claims(&provider, NOW_S * 1_000)
+        UnverifiedToken::parse(token)?.validate_claims(&provider, NOW_S * 1_000).map(|(token, _)| token)
     }
 
     #[test]

@@ -116,9 +116,9 @@ impl HttpServer {
         if !provider.keys.has_key(config, &self.env, token.key_id(), is_signing_key).await? {
             return Err(invalid_token("signed by a key of the provider"));
         }
-        let token = token.validate_claims(config, self.env.clock.wall_ms())?;
+        let (token, issued_at_s) = token.validate_claims(config, self.env.clock.wall_ms())?;
         let caller = self.access_control.caller_for_client(&config.client_name());
-        self.operations.apply_provider_logout(&caller, &config.namespace, &token).await
+        self.operations.apply_provider_logout_issued_at(&caller, &config.namespace, &token, issued_at_s).await
     }
 }
 

@@ -40,7 +40,7 @@ pub struct GlobalLogout {
 /// policy.
 #[must_use]
 pub fn sessions_ended_by_write(fragment: &Session, dot: Dot) -> Option<EndedSessions> {
-    let body = fragment.body()?;
+    let body = fragment.body().filter(|_| !fragment.is_pruning_fragment())?;
     if let Some(at_ms) = NamespacePolicy::namespace_logout_time_ms(body, dot) {
         let everywhere = Some(GlobalLogout { kept: None });
         return Some(EndedSessions { principal: "".into(), at_ms, everywhere, by_name: Vec::new() });

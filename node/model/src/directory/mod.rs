@@ -5,11 +5,17 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
+#[doc(hidden)]
+pub mod decision;
+#[doc(hidden)]
+pub mod end_marker;
 pub mod ends;
 pub mod entry;
 pub mod period;
 pub mod policy;
 pub mod principal;
+#[doc(hidden)]
+pub mod provider_index;
 pub mod provider_logout;
 #[cfg(test)]
 mod testing;

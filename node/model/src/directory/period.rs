@@ -51,6 +51,22 @@ pub(super) fn periods_to_read(now_ms: u64) -> std::ops::RangeInclusive<u64> {
     first..=last
 }
 
+/// Returns the key of the record with a principal's global logouts, given that of its session list. Data format 7
+/// stored both in the list's record.
+#[doc(hidden)]
+#[must_use]
+pub fn logout_record_key(list_record_key: Key) -> Key {
+    list_record_key.cluster_wide_companion(1)
+}
+
+/// Returns the time by which a read selects a principal's records. A read stops using a period slightly before
+/// logins do. A login at a node with a faster clock would otherwise seem to have missed that period's logouts.
+#[doc(hidden)]
+#[must_use]
+pub fn logout_check_time_ms(now_ms: u64) -> u64 {
+    now_ms.saturating_add(CLOCK_SKEW_MS_MAX / 2)
+}
+
 /// Derives the storage keys of the records that store a principal's (user's) logins and logouts. A principal
 /// has one record per 100-day period.
 #[derive(Clone, Copy)]

@@ -11,15 +11,19 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use super::period::{period_and_record_expiry_ms, periods_to_read};
+use super::provider_index::{INDEX_ATTRIBUTE, ProviderIndex};
 use crate::command::{Changes, SetMemberChanges};
 use crate::session::epoch::PROVIDER_LOGOUTS_SET_NAME;
 use crate::session::view::SessionFieldView;
-use crate::session::{DecodeError, DecodeLimits, Key, RegisterWrite, Session, SessionView, ValueKind};
+use crate::session::{DecodeError, DecodeLimits, Key, RegisterWrite, Session, SessionView, Value, ValueKind};
 
 /// The `revoke_reason` of a session that a provider's logout has ended.
 pub const PROVIDER_LOGOUT_REASON: &str = "oidc_logout";
 
 const ISSUER_ATTRIBUTE: &str = "oidc_iss";
+
+/// The number of recent logout tokens that a record remembers, to reject their replay.
+const REMEMBERED_TOKENS_MAX: usize = 16;
 
 /// A claim by which a provider identifies the sessions to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,18 +105,50 @@ impl ProviderLogout {
         (self.issuer_hash, self.token_id_hash) == (other.issuer_hash, other.token_id_hash)
     }
 
-    /// Returns the changes that add this logout to its record. The set only grows, so merges lose no logout.
+    /// Returns the changes that add this logout to its record.
     #[must_use]
     pub fn to_changes(&self) -> Changes {
-        let cutoff = self.cutoff_ms.to_be_bytes();
-        let flag = [u8::from(self.has_session_id)];
-        let member = [&cutoff[..], &self.issuer_hash, &self.token_id_hash, &flag].concat();
         let change = SetMemberChanges {
             name: PROVIDER_LOGOUTS_SET_NAME.into(),
-            add: vec![member.into()],
+            add: vec![self.encode()],
             remove: Vec::new(),
         };
         Changes { change_sets: vec![change], ..Changes::default() }
+    }
+
+    /// Like [`Self::to_changes`], but also names the sessions' `index`, and removes old logouts in `known`. One is
+    /// removed only if this logout ends all of its sessions too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_changes_replacing(&self, known: &[Self], index: &ProviderIndex) -> Changes {
+        let is_covered = |old: &&Self| {
+            (old.issuer_hash, old.has_session_id) == (self.issuer_hash, self.has_session_id)
+                && old.cutoff_ms <= self.cutoff_ms
+        };
+        let mut covered: Vec<Bytes> = known.iter().filter(is_covered).map(Self::encode).collect();
+        // The encoding sorts by cutoff.
+        covered.sort_unstable();
+        covered.truncate(covered.len().saturating_sub(REMEMBERED_TOKENS_MAX));
+        let mut changes = self.to_changes();
+        changes.change_sets.iter_mut().for_each(|change| change.remove.append(&mut covered));
+        let label = Value { kind: ValueKind::Text, bytes: index.label().to_owned().into() };
+        changes.set_attributes.push((INDEX_ATTRIBUTE.into(), label));
+        changes
+    }
+
+    /// Returns the latest logout of each kind, which together end the same sessions as all of `logouts`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn keep_latest(mut logouts: Vec<Self>) -> Vec<Self> {
+        logouts.sort_by_key(|it| (it.issuer_hash, it.has_session_id, std::cmp::Reverse(it.cutoff_ms)));
+        logouts.dedup_by_key(|it| (it.issuer_hash, it.has_session_id));
+        logouts.shrink_to_fit();
+        logouts
+    }
+
+    fn encode(&self) -> Bytes {
+        let flag = [u8::from(self.has_session_id)];
+        [&self.cutoff_ms.to_be_bytes()[..], &self.issuer_hash, &self.token_id_hash, &flag].concat().into()
     }
 
     /// Reads the logouts in an encoded record.
@@ -188,6 +224,17 @@ impl<'a> ProviderLogin<'a> {
         let Some(cutoff_ms) = applicable.map(|logout| logout.cutoff_ms).max() else { return Ok(false) };
         Ok(login_time_ms(&Session::decode(self.record, &DecodeLimits::default())?, claim) < cutoff_ms)
     }
+}
+
+/// Returns the claims that `changes` write, with their values.
+#[doc(hidden)]
+pub fn written_claims(changes: &Changes) -> impl Iterator<Item = (ProviderClaim, Cow<'_, str>)> {
+    changes.set_attributes.iter().filter_map(|(name, value)| {
+        let claim = [ProviderClaim::SessionId, ProviderClaim::Subject]
+            .into_iter()
+            .find(|it| it.attribute() == &**name)?;
+        Some((claim, claim_text(value.kind, &value.bytes)?))
+    })
 }
 
 /// Returns when the session logged in through the provider: the earlier of the times at which its login and

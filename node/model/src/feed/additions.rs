@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::event::derive_event;
+use super::event::{derive_event, is_change_of_owner};
 use super::explain::{ExplainedWrite, WriteKind, WriteResolution};
 use crate::session::{Counter, Dot, LiveSessionBody, Origin, Session, SessionFieldName};
 
@@ -24,11 +24,14 @@ pub fn explain_counter_and_set_writes(
     entries.dedup_by_key(|(dot, _)| *dot);
     let verdict = if session.has_ended() { WriteResolution::LostToEnd } else { WriteResolution::Counts };
     // If the log includes the creation, every origin's total is known to start at 0.
-    let includes_creation = entries.iter().any(|(_, fragment)| fragment.complete && !fragment.has_ended());
+    let includes_creation = entries.iter().any(|(dot, fragment)| {
+        fragment.complete && !fragment.has_ended() && !is_change_of_owner(fragment, *dot)
+    });
     let mut sums: BTreeMap<(SessionFieldName, Origin), i128> = BTreeMap::new();
     let mut writes = Vec::new();
     for (dot, fragment) in &entries {
-        let Some(body) = fragment.body() else { continue };
+        let Some(body) = fragment.body().filter(|_| !fragment.is_pruning_fragment()) else { continue };
+        let has_inherited_entries = is_change_of_owner(fragment, *dot);
         let at_ms = derive_event(fragment, *dot).map_or(0, |event| event.at_ms).max(body.last_seen_ms);
         let template = ExplainedWrite {
             kind: WriteKind::Set,
@@ -43,6 +46,9 @@ pub fn explain_counter_and_set_writes(
         for (name, sum) in counter_totals_for_origin(body, dot.origin) {
             let before = sums.insert((name.clone(), dot.origin), sum).or(includes_creation.then_some(0));
             let amount = before.and_then(|before| i64::try_from(sum - before).ok());
+            if has_inherited_entries && amount.unwrap_or(0) == 0 {
+                continue;
+            }
             writes.push(ExplainedWrite {
                 kind: WriteKind::Counter,
                 name: name.clone(),
@@ -50,7 +56,10 @@ pub fn explain_counter_and_set_writes(
                 ..template.clone()
             });
         }
-        writes.extend(body.sets.iter().map(|(name, members)| ExplainedWrite {
+        let sets = body.client_sets().filter(|(_, members)| {
+            !has_inherited_entries || members.values().any(|it| it.was_added_by(*dot))
+        });
+        writes.extend(sets.map(|(name, members)| ExplainedWrite {
             name: name.clone(),
             size: members.len() as u64,
             ..template.clone()

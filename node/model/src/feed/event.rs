@@ -78,16 +78,17 @@ pub fn derive_event(fragment: &Session, dot: Dot) -> Option<WriteEvent> {
             let happened = WriteEventKind::Revoked { reason: revocation.reason.clone() };
             return Some(WriteEvent { at_ms: revocation.stamp.wall_ms(), happened });
         }
-        SessionState::Live(body) if body.lapsed.is_some() => return None,
+        SessionState::Live(body) if body.lapsed.is_some() || fragment.is_pruning_fragment() => return None,
         SessionState::Live(body) => body,
     };
-    let (changed, hlc) = extract_changes(body, dot);
-    // Among live fragments, only the one that creates the session is complete.
-    if fragment.complete {
+    let (mut changed, hlc) = extract_changes(body, dot);
+    if is_change_of_owner(fragment, dot) {
+        omit_inherited_entries(&mut changed, body, dot);
+    } else if fragment.complete {
         let at_ms = fragment.birth.created.wall_ms();
         return Some(WriteEvent { at_ms, happened: WriteEventKind::Created(changed) });
     }
-    if let Some(write) = body.ids.writes().iter().find(|write| write.dot == dot) {
+    if let Some(write) = body.ids.writes().iter().find(|write| write.dot == dot && !write.is_binding()) {
         let happened = WriteEventKind::Rotated { without_grace: write.has_no_grace_period(), changed };
         return Some(WriteEvent { at_ms: write.hlc >> 16, happened });
     }
@@ -96,6 +97,29 @@ pub fn derive_event(fragment: &Session, dot: Dot) -> Option<WriteEvent> {
     }
     let happened = WriteEventKind::Changed(changed.clone());
     (changed != ContentChanges::default()).then_some(WriteEvent { at_ms: hlc >> 16, happened })
+}
+
+/// Returns whether `fragment` is a login that replicates all content. Other complete fragments create the session.
+pub(super) fn is_change_of_owner(fragment: &Session, dot: Dot) -> bool {
+    let mut logins = fragment.body().into_iter().flat_map(|body| body.auth.writes());
+    fragment.complete && logins.any(|login| login.dot == dot && login.timestamp() != fragment.birth.created)
+}
+
+/// Omits what a login cannot have changed. Increments and set removals have no write ID, so earlier ones may be
+/// reported again. That is harmless, because events carry totals and members instead of differences.
+fn omit_inherited_entries(changed: &mut ContentChanges, body: &LiveSessionBody, dot: Dot) {
+    changed.counters.retain(|name| {
+        body.counters
+            .get(name)
+            .is_some_and(|counter| counter.contributions().any(|it| it.origin == dot.origin))
+    });
+    changed.sets.retain_mut(|set| {
+        set.added.retain(|member| {
+            let presence = body.sets.get(&set.name).and_then(|members| members.get(member));
+            presence.is_some_and(|it| it.was_added_by(dot))
+        });
+        !set.added.is_empty() || !set.removed.is_empty()
+    });
 }
 
 /// Returns the changes in `body` that the write with the ID `dot` made, and the write's hybrid logical clock
@@ -114,7 +138,7 @@ fn extract_changes(body: &LiveSessionBody, dot: Dot) -> (ContentChanges, u64) {
         changed.login = Some(login.unwrap_or_default());
     }
     changed.counters = body.counters.keys().cloned().collect();
-    changed.sets = body.sets.iter().map(|(name, members)| to_set_change(name, members)).collect();
+    changed.sets = body.client_sets().map(|(name, members)| to_set_change(name, members)).collect();
     (changed, newest_hlc)
 }
 

@@ -215,7 +215,13 @@ fn explain_writes_in_session_body(body: &LiveSessionBody, writes: &mut Vec<Expla
     for (name, register) in &body.attributes {
         writes.extend(register.writes().iter().map(|write| explain_attribute_write(name, register, write)));
     }
-    writes.extend(body.ids.writes().iter().map(|write| explain_rotation(&body.ids, write)));
+    writes.extend(
+        body.ids
+            .writes()
+            .iter()
+            .filter(|write| !write.is_binding())
+            .map(|write| explain_rotation(&body.ids, write)),
+    );
     writes.extend(body.replays.attempts().iter().map(|mark| ExplainedWrite {
         kind: WriteKind::Replay,
         name: Arc::from(""),
@@ -243,7 +249,7 @@ fn explain_writes_in_session_body(body: &LiveSessionBody, writes: &mut Vec<Expla
             ..cumulative_write(WriteKind::Counter, name, Some(share.origin), 0)
         }));
     }
-    for (name, members) in &body.sets {
+    for (name, members) in body.client_sets() {
         let present = members.values().filter(|presence| presence.is_present()).count();
         writes.push(cumulative_write(WriteKind::Set, name, None, present as u64));
     }

@@ -50,6 +50,7 @@ pub fn explain_writes_from_log(
     for body in fragments.chain(states.into_iter().flatten()).filter_map(Session::body) {
         history.add_writes_from_session_body(body);
     }
+    history.rotations.0.retain(|_, write| !write.is_binding());
     let has_ended = session.has_ended();
     let mut explained = history.logins.explain_writes(has_ended, explain_login);
     explained.extend(history.rotations.explain_writes(has_ended, explain_rotation));

@@ -15,7 +15,8 @@ use super::value::{SessionFieldName, Value};
 /// The content of a live session. In a fragment (the replicated form of one write), it contains only what
 /// changed.
 ///
-/// Each field merges independently. An absent entry means "unknown to this copy", never "removed".
+/// Each field merges independently. An absent entry means "unknown to this copy", never "removed",
+/// unless the copy was pruned.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct LiveSessionBody {
     /// The time of the session's last use, in milliseconds since the Unix epoch. A merge keeps the later
@@ -68,7 +69,7 @@ impl LiveSessionBody {
     }
 
     /// Merges another copy into this one, field by field.
-    pub fn merge(&mut self, other: Self) {
+    pub fn merge(&mut self, mut other: Self) {
         if crate::injected_bug!(LastSeenGoesBack) && other.last_seen_ms > 0 {
             self.last_seen_ms = other.last_seen_ms;
         }
@@ -82,13 +83,16 @@ impl LiveSessionBody {
             *self = Self::emptied_by_idle_timeout(self.last_seen_ms, lapsed);
             return;
         }
+        self.reconcile_owners(&mut other);
+        other.drop_writes_pruned_by(self);
+        self.drop_writes_pruned_by(&other);
         self.idle_timeout_ms.merge(other.idle_timeout_ms);
         self.ids.merge(other.ids);
         self.replays.merge(other.replays);
         self.auth.merge(other.auth);
         merge_maps(&mut self.attributes, other.attributes, Register::merge);
         merge_maps(&mut self.counters, other.counters, Counter::merge);
-        if crate::injected_bug!(MergeForgetsSets) && !self.sets.is_empty() {
+        if crate::injected_bug!(MergeForgetsSets) && self.client_sets().next().is_some() {
             return;
         }
         merge_maps(&mut self.sets, other.sets, |local, remote| {

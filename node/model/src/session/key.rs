@@ -99,6 +99,14 @@ impl Key {
         Self(key)
     }
 
+    /// Returns a key in the global partition that belongs to this key and to a nonzero `variant`. Keys are already
+    /// keyed hashes, so this needs no hashing, which every read would have to repeat.
+    pub(crate) fn cluster_wide_companion(self, variant: u64) -> Self {
+        let mut key = (u128::from_be_bytes(self.0) ^ u128::from(variant)).to_be_bytes();
+        key[..2].copy_from_slice(&GLOBAL_PARTITION_KEY_PREFIX);
+        Self(key)
+    }
+
     /// Returns the key's partition, which is given by its leading bits.
     ///
     /// `count` is the number of session partitions: a power of two, at most 32,768.

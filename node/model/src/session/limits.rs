@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SessionLimits {
-    /// The maximum number of attributes per session, including removed ones. Default: 256.
+    /// The maximum number of attributes per session. Default: 256.
     pub attributes_max: usize,
     /// The maximum length of an attribute, counter or set name, in bytes. Default: 128.
     pub name_bytes_max: usize,
@@ -21,7 +21,7 @@ pub struct SessionLimits {
     pub counters_max: usize,
     /// The maximum number of sets per session. Default: 64.
     pub sets_max: usize,
-    /// The maximum number of members per set, including removed ones. Default: 1,024.
+    /// The maximum number of members per set. Default: 1,024.
     pub set_members_max: usize,
     /// The maximum size of a set member, in bytes. Default: 256.
     pub member_bytes_max: usize,
@@ -79,6 +79,20 @@ impl SessionLimits {
             idle_timeout_ms_max: FOREVER_MS,
             absolute_timeout_ms_max: FOREVER_MS,
             ..Self::default()
+        }
+    }
+
+    /// Returns the limits for a write that adds no content, and that must succeed on a full record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_size_limits(&self) -> Self {
+        Self {
+            attributes_max: usize::MAX,
+            counters_max: usize::MAX,
+            sets_max: usize::MAX,
+            set_members_max: usize::MAX,
+            session_bytes_max: super::DecodeLimits::default().bytes_max,
+            ..self.clone()
         }
     }
 }

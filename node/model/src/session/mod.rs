@@ -15,14 +15,21 @@ pub mod generation;
 #[cfg(any(test, feature = "testing"))]
 pub mod history;
 pub mod hlc;
+#[doc(hidden)]
+pub mod identity;
 pub mod key;
 #[cfg(test)]
 mod laws;
 pub mod limits;
+#[doc(hidden)]
+pub mod owner;
 pub mod presence;
+#[doc(hidden)]
+pub mod pruning;
 pub mod register;
 pub mod rename;
 pub mod replays;
+mod reserved;
 pub mod retention;
 pub mod retired;
 pub mod revocation;
@@ -33,6 +40,7 @@ pub mod state;
 pub mod value;
 pub mod varint;
 pub mod view;
+mod view_metadata;
 
 pub use auth::{AuthState, AuthStateView};
 pub use birth::CreationMetadata;

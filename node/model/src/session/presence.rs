@@ -45,6 +45,10 @@ impl SetMemberPresence {
         self.crdt.contains(&()).val
     }
 
+    pub(crate) fn was_added_by(&self, dot: Dot) -> bool {
+        self.crdt.contains(&()).rm_clock.get(&dot.origin) == dot.seq
+    }
+
     /// Merges another replica's state of this set member. If the member was added and removed concurrently,
     /// it stays in the set.
     pub fn merge(&mut self, other: Self) {

@@ -74,10 +74,7 @@ impl<T: Clone + PartialEq> Register<T> {
     /// write's ID, and its sequence number must be higher than all earlier ones from `dot.origin`.
     #[must_use]
     pub fn write(&self, dot: Dot, hlc: u64, value: Option<T>) -> Self {
-        let mut seen = VersionVector::new();
-        for write in &self.writes {
-            seen.merge(write.clock());
-        }
+        let mut seen = self.clock();
         // The dot already implies all earlier writes of its origin, and the canonical encoding requires
         // `seen` to omit them.
         seen.dots.remove(&dot.origin);
@@ -128,6 +125,26 @@ impl<T> Register<T> {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.writes.is_empty()
+    }
+
+    /// Returns the version vector of all writes that this register stores or has overwritten.
+    pub(crate) fn clock(&self) -> VersionVector {
+        let mut clock = VersionVector::new();
+        self.writes.iter().for_each(|write| clock.merge(write.clock()));
+        clock
+    }
+
+    /// Adds `context` to the causal context of the single write that [`Self::write`] returned.
+    pub(crate) fn after(mut self, context: VersionVector) -> Self {
+        if let [write] = &mut self.writes[..] {
+            write.seen.merge(context);
+            write.seen.dots.remove(&write.dot.origin);
+        }
+        self
+    }
+
+    pub(super) fn retain(&mut self, is_kept: impl FnMut(&RegisterWrite<T>) -> bool) {
+        self.writes.retain(is_kept);
     }
 
     /// Returns the winning write. A value wins over a concurrent removal, and otherwise the highest timestamp

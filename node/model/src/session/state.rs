@@ -77,6 +77,20 @@ impl Session {
         Self { birth, complete: true, root: SessionState::Revoked(revocation) }
     }
 
+    /// Returns the tombstone for an ending that was decided elsewhere, such as in a global logout.
+    ///
+    /// Several replicas may write it, at any time. For a Redis key they all choose the same generation, so a late
+    /// tombstone cannot delete a key that was created after the ending.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_derived_tombstone(&self, revocation: Revocation) -> Self {
+        let mut tombstone = self.to_tombstone(revocation);
+        if self.birth.redis_key_generation != RedisKeyGeneration::NONE {
+            tombstone.birth.redis_key_generation = self.birth.redis_key_generation.next_after_key_delete(0);
+        }
+        tombstone
+    }
+
     /// Returns an emptied copy of this session, marked as expired because it has been idle since
     /// `last_seen_ms`. The caller both stores this copy and sends it to the other replicas.
     ///
@@ -157,8 +171,8 @@ impl Session {
             Ordering::Greater => return *self = other,
             Ordering::Equal => {}
         }
+        self.complete = self.is_complete_after_merge(&other);
         self.birth.merge(other.birth);
-        self.complete |= other.complete;
         // A revocation wins regardless of timestamps, so a delayed write cannot resurrect the session.
         match (&mut self.root, other.root) {
             (SessionState::Live(local), SessionState::Live(remote)) => local.merge(remote),
@@ -172,6 +186,17 @@ impl Session {
             }
             (SessionState::Revoked(_), SessionState::Live(_)) => {}
         }
+    }
+
+    /// A state is complete only for its own owner. If a user's write overtakes that user's login, the record is
+    /// therefore not served until the login arrives.
+    fn is_complete_after_merge(&self, other: &Self) -> bool {
+        let owner = |state: &Self| state.body().map(LiveSessionBody::owner).unwrap_or_default();
+        let merged = owner(self).join(owner(other));
+        merged.is_conflict()
+            || [self, other]
+                .into_iter()
+                .any(|state| state.complete && (state.has_ended() || owner(state) == merged))
     }
 
     /// Returns the session's status (live, incomplete, expired or revoked) at `now_ms`, in milliseconds since

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use super::codec::{
     self, DecodeError, DecodeLimits, Decoder, Reader, RecordHeader, RecordSection, SortedFieldNameReader,
 };
+use super::identity::Identity;
 use super::presence::Members;
+use super::reserved::RESERVED_SET;
 use super::state::{SessionValidityFields, expires_at_ms};
 use super::{
     AuthState, AuthStateView, InvalidatedIdUses, LiveSessionBody, RedisKeyGeneration, Register, Revocation,
@@ -45,6 +47,8 @@ struct OptionalSessionMetadata {
     idle_timeout_ms: Register<u64>,
     idle_expiry_stamp: Option<Stamp>,
     session_id_rotations: Register<Rotation>,
+    /// The losing IDs that are current too.
+    twin_ids: Vec<SessionIdSecretHash>,
     invalidated_id_uses: InvalidatedIdUses,
     revocation: Option<Revocation>,
 }
@@ -91,14 +95,25 @@ impl fmt::Debug for SessionView<'_> {
 }
 
 impl OptionalSessionMetadata {
-    fn read(decoder: &mut Decoder<'_>, sections: u8, is_revoked: bool) -> Result<Box<Self>, DecodeError> {
-        Ok(Box::new(Self {
-            revocation: is_revoked.then(|| decoder.read_revocation()).transpose()?,
+    fn read(
+        decoder: &mut Decoder<'_>,
+        sections: u8,
+        header: &RecordHeader<'_>,
+    ) -> Result<Box<Self>, DecodeError> {
+        let mut metadata = Box::new(Self {
+            revocation: header.is_revoked.then(|| decoder.read_revocation()).transpose()?,
             idle_expiry_stamp: decoder.read_idle_expiry_timestamp(sections)?,
             session_id_rotations: decoder.read_rotations(sections)?,
             invalidated_id_uses: decoder.read_invalidated_id_uses(sections)?,
             idle_timeout_ms: decoder.peek_idle_timeout_ms(sections)?,
-        }))
+            twin_ids: Vec::new(),
+        });
+        let ids = &metadata.session_id_rotations;
+        if ids.writes().len() > 1 {
+            let logins = &decoder.peek_logins(sections)?;
+            metadata.twin_ids = Identity { ids, logins, created: header.creation_timestamp }.twin_ids();
+        }
+        Ok(metadata)
     }
 }
 
@@ -125,7 +140,7 @@ impl<'a> SessionView<'a> {
                 .any(|it| it.is_in_mask(section_mask))
             || decoder.peek_changed_idle_timeout(section_mask, |_| Ok(()))?.is_some();
         let optional_metadata = if has_extras {
-            Some(OptionalSessionMetadata::read(&mut decoder, section_mask, header.is_revoked)?)
+            Some(OptionalSessionMetadata::read(&mut decoder, section_mask, &header)?)
         } else {
             None
         };
@@ -184,6 +199,10 @@ impl<'a> SessionView<'a> {
         self.optional_metadata().idle_timeout_ms.value().copied().unwrap_or(self.header.idle_timeout_ms)
     }
 
+    pub(super) fn has_changed_idle_timeout(&self) -> bool {
+        !self.optional_metadata().idle_timeout_ms.is_empty()
+    }
+
     /// Returns the time of the session's last known use in milliseconds since the Unix epoch, or 0 if it is
     /// unknown or the session was revoked.
     #[must_use]
@@ -197,6 +216,9 @@ impl<'a> SessionView<'a> {
     /// A revoked session no longer stores its rotations, so only its original ID is recognized.
     #[must_use]
     pub fn check_id(&self, presented: &SessionIdSecretHash, now_ms: u64) -> SessionIdStatus {
+        if self.optional_metadata().twin_ids.contains(presented) {
+            return SessionIdStatus::Current;
+        }
         self.optional_metadata().session_id_rotations.check_id(presented, now_ms)
     }
 
@@ -357,6 +379,9 @@ impl<'a> SessionView<'a> {
         }
         if RecordSection::Sets.is_in_mask(self.section_mask) {
             self.for_each_entry_name(|view, name| {
+                if name == RESERVED_SET {
+                    return view.decoder.skip_set_members().map(drop);
+                }
                 visit(SessionFieldView::Set(name, view.read_present_members()?));
                 Ok(())
             })?;
@@ -373,15 +398,7 @@ impl<'a> SessionView<'a> {
         if !RecordSection::Sets.is_in_mask(self.section_mask) {
             return Ok(false);
         }
-        if RecordSection::Auth.is_in_mask(self.section_mask) {
-            self.decoder.skip_auth_state()?;
-        }
-        if RecordSection::Attributes.is_in_mask(self.section_mask) {
-            self.for_each_entry_name(|view, _| view.decoder.skip_attribute())?;
-        }
-        if RecordSection::Counters.is_in_mask(self.section_mask) {
-            self.for_each_entry_name(|view, _| view.decoder.for_each_counter_contribution(|_| {}))?;
-        }
+        self.decoder = self.advance_to_sets(Decoder::skip_attribute)?;
         let mut names = SortedFieldNameReader::default();
         while let Some(name) = names.read_next_name(&mut self.decoder.reader)? {
             if wanted.contains(&name) {
@@ -495,7 +512,7 @@ impl<'a> From<&'a super::LiveSessionBody> for ResolvedContent<'a> {
                 .filter_map(|(name, register)| Some((name.as_ref(), register.value()?.clone())))
                 .collect(),
             counters: body.counters.iter().map(|(name, counter)| (name.as_ref(), counter.value())).collect(),
-            sets: body.sets.iter().map(|(name, members)| (name.as_ref(), present(members))).collect(),
+            sets: body.client_sets().map(|(name, members)| (name.as_ref(), present(members))).collect(),
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use self::identity::{apply_write, bind_login_to_id};
 use crate::session::{
     AuthState, Counter, CreationMetadata, Dot, InvalidatedIdUses, LiveSessionBody, Members,
     RedisKeyGeneration, Register, Revocation, Session, SessionFieldName, SessionIdSecretHash,
@@ -15,8 +16,10 @@ use crate::command::{
     AttributePrecondition, Changes, Command, Create, Reply, RotateSessionId, SetMemberChanges, Update,
 };
 use crate::validate::limits::{
-    check_change_sizes, check_create_timeouts, check_entry_counts, check_grace_period, check_login_size,
+    check_change_sizes, check_create_timeouts, check_grace_period, check_login_size,
 };
+#[doc(hidden)]
+pub use identity::WriteFormat;
 use import::import_session;
 pub use overwrite::{AttributeOverwriteOutcome, overwritten_attributes, try_overwrite_attributes};
 pub use redis_key::REDIS_DELETE_REASON;
@@ -28,7 +31,7 @@ pub use self::error::StepError;
 
 /// Limits how often activity on a session is written, to this many writes per idle timeout period. With 20,
 /// the idle deadline is extended only after 5% of the idle timeout has passed.
-const RENEWALS_PER_IDLE_TIMEOUT_MAX: u64 = 20;
+pub(crate) const RENEWALS_PER_IDLE_TIMEOUT_MAX: u64 = 20;
 
 /// The upper bound on the tolerance for idle timeout changes, in milliseconds. Clients recompute the timeout
 /// for each request, so it varies slightly. A requested timeout counts as unchanged if it is within the
@@ -78,18 +81,29 @@ pub fn step(
     command: &Command,
     ctx: &StepContext<'_>,
 ) -> Result<StepOutput, SessionCommandError> {
+    step_in_format(state, command, ctx, WriteFormat::V8)
+}
+
+/// Like [`step`], but writes only what nodes of data format `format` can merge.
+#[doc(hidden)]
+pub fn step_in_format(
+    state: Option<Session>,
+    command: &Command,
+    ctx: &StepContext<'_>,
+    format: WriteFormat,
+) -> Result<StepOutput, SessionCommandError> {
     match command {
-        Command::Create(create) => create_session(state.as_ref(), create, ctx),
+        Command::Create(create) => create_session(state.as_ref(), create, ctx, format),
         Command::Update(update) => {
-            update_session(require_valid_session_id(require_live(state, ctx)?, ctx)?, update, ctx)
+            update_session(require_valid_session_id(require_live(state, ctx)?, ctx)?, update, ctx, format)
         }
         Command::Touch => touch_session(require_valid_session_id(require_live(state, ctx)?, ctx)?, ctx),
-        Command::Rotate(rotate) => self::rotate_session_id(require_live(state, ctx)?, rotate, ctx),
+        Command::Rotate(rotate) => self::rotate_session_id(require_live(state, ctx)?, rotate, ctx, format),
         Command::MarkReplay => record_session_id_replay(require_live(state, ctx)?, ctx),
         Command::Revoke { reason } => revoke_session(state, reason, ctx),
         Command::Lapse { last_seen_ms } => expire_idle_session(state, *last_seen_ms, ctx),
         Command::Merge(imported) => import_session(state, imported, ctx),
-        Command::WriteRedisKey(write) => redis_key::apply_key_write(state, write, ctx),
+        Command::WriteRedisKey(write) => redis_key::apply_key_write(state, write, ctx, format),
     }
 }
 
@@ -115,23 +129,24 @@ fn require_valid_session_id(state: Session, ctx: &StepContext<'_>) -> Result<Ses
 }
 
 fn check_presented_id(state: &Session, ctx: &StepContext<'_>) -> SessionIdStatus {
-    state.body().map_or(SessionIdStatus::Unknown, |body| body.ids.check_id(&ctx.shown, ctx.now_ms))
+    state.check_id(&ctx.shown, ctx.now_ms)
 }
 
 fn rotate_session_id(
     mut state: Session,
     rotate: &RotateSessionId,
     ctx: &StepContext<'_>,
+    format: WriteFormat,
 ) -> Result<StepOutput, SessionCommandError> {
     let reply = Reply::Rotated { secret: rotate.secret };
     let current_timeout_ms = state.idle_timeout_ms();
-    let SessionState::Live(body) = &mut state.root else { return Err(SessionCommandError::Revoked) };
+    let body = state.body().ok_or(SessionCommandError::Revoked)?;
     // This is a retry of a rotation that already succeeded on some replica, because no other client can know
     // this secret.
-    if body.ids.current_secret() == rotate.secret && !body.ids.is_empty() {
+    if state.check_id(&rotate.secret, ctx.now_ms) == SessionIdStatus::Current && !body.ids.is_empty() {
         return Ok(StepOutput { state, fragment: None, reply });
     }
-    match body.ids.check_id(&ctx.shown, ctx.now_ms) {
+    match check_presented_id(&state, ctx) {
         SessionIdStatus::Current => {}
         SessionIdStatus::Alias => return Err(SessionCommandError::AlreadyRotated),
         SessionIdStatus::Replaced => return Err(SessionCommandError::Rotated),
@@ -140,10 +155,9 @@ fn rotate_session_id(
     check_grace_period(rotate.grace_ms)?;
     let mut fragment = build_fragment(body, &rotate.update.changes, ctx)?;
     add_touch_to_fragment(&mut fragment, body, current_timeout_ms, &rotate.update, ctx);
-    fragment.ids = body.ids.rotate(ctx.dot, ctx.stamp, rotate.secret, rotate.grace_ms, ctx.now_ms);
-    body.merge(fragment.clone());
-    check_entry_counts(body, &ctx.unread, ctx.limits)?;
-    let fragment = Some(state.fragment_with_changes(fragment));
+    let rotation = body.ids.next_rotation(ctx.shown, rotate.secret, ctx.stamp, rotate.grace_ms, ctx.now_ms);
+    fragment.ids = body.ids.write(ctx.dot, ctx.stamp.hlc, Some(rotation));
+    let fragment = Some(apply_write(&mut state, fragment, ctx, format)?);
     Ok(StepOutput { state, fragment, reply })
 }
 
@@ -170,6 +184,7 @@ fn create_session(
     state: Option<&Session>,
     create: &Create,
     ctx: &StepContext<'_>,
+    format: WriteFormat,
 ) -> Result<StepOutput, SessionCommandError> {
     match state.map(|state| state.liveness(ctx.now_ms)) {
         None => {}
@@ -190,11 +205,12 @@ fn create_session(
         redis_key_generation: RedisKeyGeneration::NONE,
         redis_after_delete_rule_code: 0,
     });
-    if let SessionState::Live(body) = &mut session.root {
-        let fragment = build_fragment(body, &create.changes, ctx)?;
-        body.merge(fragment);
-        check_entry_counts(body, &ctx.unread, ctx.limits)?;
-    }
+    apply_write(
+        &mut session,
+        build_fragment(&LiveSessionBody::default(), &create.changes, ctx)?,
+        ctx,
+        format,
+    )?;
     Ok(StepOutput { fragment: Some(session.clone()), state: session, reply: Reply::Created })
 }
 
@@ -202,18 +218,20 @@ fn update_session(
     mut state: Session,
     update: &Update,
     ctx: &StepContext<'_>,
+    format: WriteFormat,
 ) -> Result<StepOutput, SessionCommandError> {
     let current_timeout_ms = state.idle_timeout_ms();
-    let SessionState::Live(body) = &mut state.root else { return Err(SessionCommandError::Revoked) };
+    let body = state.body().ok_or(SessionCommandError::Revoked)?;
     check_preconditions(body, &update.expected)?;
     let mut fragment = build_fragment(body, &update.changes, ctx)?;
     add_touch_to_fragment(&mut fragment, body, current_timeout_ms, update, ctx);
+    if let Some(login) = &update.changes.set_auth {
+        fragment.ids = bind_login_to_id(&state, login, ctx, format)?;
+    }
     if fragment == LiveSessionBody::default() {
         return Ok(StepOutput { state, fragment: None, reply: Reply::Updated });
     }
-    body.merge(fragment.clone());
-    check_entry_counts(body, &ctx.unread, ctx.limits)?;
-    let fragment = Some(state.fragment_with_changes(fragment));
+    let fragment = Some(apply_write(&mut state, fragment, ctx, format)?);
     Ok(StepOutput { state, fragment, reply: Reply::Updated })
 }
 
@@ -234,7 +252,7 @@ fn touch_session(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput
     let idle_timeout_ms = state.idle_timeout_ms();
     let SessionState::Live(body) = &mut state.root else { return Err(SessionCommandError::Revoked) };
     let mut fragment = None;
-    if is_touch_worth_writing(body.last_seen_ms, idle_timeout_ms, ctx.now_ms) {
+    if is_touch_worth_writing(body.last_seen_ms, idle_timeout_ms, ctx) {
         body.last_seen_ms = ctx.now_ms;
         if crate::injected_bug!(TouchExtendsAbsolute) {
             state.birth.absolute_deadline_ms += idle_timeout_ms;
@@ -290,14 +308,18 @@ fn idle_timeout_after_touch_ms(
     let is_same =
         requested_ms.abs_diff(current_timeout_ms) <= tolerance_ms || deadline_shift_ms <= tolerance_ms;
     let is_exact = !update.exact_deadline || deadline_shift_ms <= IDLE_DEADLINE_TOLERANCE_MS;
-    (!is_same
-        || !is_exact
-        || is_touch_worth_writing(last_seen_ms, requested_ms.min(current_timeout_ms), ctx.now_ms))
-    .then_some(requested_ms)
+    (!is_same || !is_exact || is_touch_worth_writing(last_seen_ms, requested_ms.min(current_timeout_ms), ctx))
+        .then_some(requested_ms)
 }
 
-fn is_touch_worth_writing(last_seen_ms: u64, idle_timeout_ms: u64, now_ms: u64) -> bool {
-    now_ms.saturating_sub(last_seen_ms) > idle_timeout_ms / RENEWALS_PER_IDLE_TIMEOUT_MAX
+fn is_touch_worth_writing(last_seen_ms: u64, idle_timeout_ms: u64, ctx: &StepContext<'_>) -> bool {
+    // A tightened policy can expire the session long before its own timeout does.
+    let timeout_ms = if crate::injected_bug!(TouchIgnoresPolicy) {
+        idle_timeout_ms
+    } else {
+        idle_timeout_ms.min(ctx.limits.idle_timeout_ms_max)
+    };
+    ctx.now_ms.saturating_sub(last_seen_ms) > timeout_ms / RENEWALS_PER_IDLE_TIMEOUT_MAX
 }
 
 fn revoke_session(
@@ -447,6 +469,7 @@ fn apply_set_change(
 }
 
 pub(crate) mod error;
+mod identity;
 mod import;
 pub mod overwrite;
 mod redis_key;

@@ -2,6 +2,7 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use super::error::SessionCommandError;
+use super::identity::{WriteFormat, apply_write};
 use super::{StepContext, StepOutput, build_fragment, revocation_reply};
 use crate::command::{
     NewRedisKeyProperties, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite, Reply, TtlChange,
@@ -10,7 +11,6 @@ use crate::session::retention::UNLIMITED_TIMEOUT_MS;
 use crate::session::{
     CreationMetadata, LiveSessionBody, RedisKeyGeneration, Revocation, Session, SessionState,
 };
-use crate::validate::limits::check_entry_counts;
 
 /// The revocation reason that is stored in the tombstone of a deleted Redis key.
 pub const REDIS_DELETE_REASON: &str = "redis.del";
@@ -21,10 +21,13 @@ pub(super) fn apply_key_write(
     state: Option<Session>,
     write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
+    format: WriteFormat,
 ) -> Result<StepOutput, SessionCommandError> {
     match &write.action {
-        RedisKeyAction::Update => update_existing_key(state.ok_or(SessionCommandError::Revoked)?, write, ctx),
-        RedisKeyAction::CreateOrReplace(birth) => create_or_replace_key(state, birth, write, ctx),
+        RedisKeyAction::Update => {
+            update_existing_key(state.ok_or(SessionCommandError::Revoked)?, write, ctx, format)
+        }
+        RedisKeyAction::CreateOrReplace(birth) => create_or_replace_key(state, birth, write, ctx, format),
         RedisKeyAction::Delete { namespace, allows_recreating_key } => {
             // Write a tombstone even if the key is unknown here, because another replica may have it.
             let mut birth = state.map_or_else(
@@ -58,6 +61,7 @@ fn update_existing_key(
     mut state: Session,
     write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
+    format: WriteFormat,
 ) -> Result<StepOutput, SessionCommandError> {
     if state.birth.redis_key_generation != write.observed_generation || state.has_ended() || !state.complete {
         return Err(SessionCommandError::Revoked);
@@ -65,9 +69,7 @@ fn update_existing_key(
     let idle_timeout_ms = state.idle_timeout_ms();
     let SessionState::Live(body) = &mut state.root else { return Err(SessionCommandError::Revoked) };
     let fragment = build_key_write_fragment(body, idle_timeout_ms, write, ctx)?;
-    body.merge(fragment.clone());
-    check_entry_counts(body, &ctx.unread, ctx.limits)?;
-    let fragment = Some(state.fragment_with_changes(fragment));
+    let fragment = Some(apply_write(&mut state, fragment, ctx, format)?);
     Ok(StepOutput { state, fragment, reply: Reply::Updated })
 }
 
@@ -76,6 +78,7 @@ fn create_or_replace_key(
     birth: &NewRedisKeyProperties,
     write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
+    format: WriteFormat,
 ) -> Result<StepOutput, SessionCommandError> {
     let redis_key_generation = match birth.creation_cause {
         RedisKeyCreationCause::UnversionedCreation => RedisKeyGeneration::NONE,
@@ -87,9 +90,8 @@ fn create_or_replace_key(
             write.observed_generation.next_after_key_delete(ctx.stamp.hlc).next_after_key_overwrite()
         }
     };
-    let mut body = LiveSessionBody { last_seen_ms: write.now_ms, ..LiveSessionBody::default() };
-    body.merge(build_key_write_fragment(&body, birth.idle_timeout_ms, write, ctx)?);
-    check_entry_counts(&body, &ctx.unread, ctx.limits)?;
+    let body = LiveSessionBody { last_seen_ms: write.now_ms, ..LiveSessionBody::default() };
+    let content = build_key_write_fragment(&body, birth.idle_timeout_ms, write, ctx)?;
     let birth = CreationMetadata {
         namespace: birth.namespace.clone(),
         created: ctx.stamp,
@@ -102,7 +104,8 @@ fn create_or_replace_key(
             birth.redis_after_delete_rule_code
         },
     };
-    let created = Session { birth, complete: true, root: SessionState::Live(body) };
+    let mut created = Session { birth, complete: true, root: SessionState::Live(body) };
+    apply_write(&mut created, content, ctx, format)?;
     let mut state = created.clone();
     // Let the merge decide between the generations. If the existing record wins, the write is stale and is
     // rejected.

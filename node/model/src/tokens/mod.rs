@@ -70,6 +70,25 @@ pub struct Claims {
     pub cnf: BTreeMap<String, String>,
 }
 
+#[doc(hidden)]
+impl Claims {
+    /// Formats a token's `jti`. It includes the session's user generation, so that a token does not become active
+    /// again when its user leaves the session and later logs in to it again.
+    #[must_use]
+    pub fn format_token_id(random: u128, user_generation: u32) -> String {
+        match user_generation {
+            0 => format!("{random:032x}"),
+            generation => format!("{random:032x}.{generation}"),
+        }
+    }
+
+    /// Returns the session's user generation at the time when the token was issued.
+    #[must_use]
+    pub fn user_generation(&self) -> u32 {
+        self.jti.split_once('.').and_then(|(_, generation)| generation.parse().ok()).unwrap_or(0)
+    }
+}
+
 /// Signs and verifies a cluster's access tokens.
 pub struct TokenIssuer {
     /// The secrets from which signing keys are derived, each with its name. The first secret is used for

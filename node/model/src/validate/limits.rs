@@ -1,9 +1,12 @@
 //! Checks commands, and the sessions that they produce, against the session limits. This module is pure: it
 //! uses no clock, randomness or I/O.
 
+use bytes::Bytes;
+
 use crate::session::rotation::OLD_ID_GRACE_PERIOD_MS_MAX;
 use crate::session::{
-    AttributeRef, AuthState, LiveSessionBody, Members, SessionLimits, UndecodedSessionFieldCounts,
+    AttributeRef, AuthState, DecodeLimits, LiveSessionBody, RedisKeyGeneration, SessionLimits, SessionView,
+    SetMemberPresence, UndecodedSessionFieldCounts,
 };
 
 use crate::command::{Changes, Create};
@@ -81,24 +84,72 @@ pub(crate) fn check_grace_period(grace_ms: u64) -> Result<(), SessionCommandErro
     check_range("grace_ms", grace_ms, 0, OLD_ID_GRACE_PERIOD_MS_MAX)
 }
 
-/// Checks the number of attributes, counters, sets and set members after a change. [`check_encoded_size`]
+/// Checks the number of live attributes, counters, sets and set members after a change. [`check_encoded_size`]
 /// checks the size in bytes.
+///
+/// The counts in `unread` include tombstones, so a rejection is final only for a fully decoded session.
 pub(crate) fn check_entry_counts(
     body: &LiveSessionBody,
     unread: &UndecodedSessionFieldCounts,
     limits: &SessionLimits,
 ) -> Result<(), SessionCommandError> {
-    check_limit("attributes_max", body.attributes.len() + unread.attributes, limits.attributes_max)?;
+    let attributes = body.attributes.values().map(|register| register.value().is_some());
+    check_live_count("attributes_max", attributes, unread.attributes, limits.attributes_max)?;
     check_limit("counters_max", body.counters.len() + unread.counters, limits.counters_max)?;
-    check_limit("sets_max", body.sets.len() + unread.sets, limits.sets_max)?;
-    let members =
-        body.sets.values().map(Members::len).max().unwrap_or_default() + unread.skipped_set_member_count;
-    check_limit("set_members_max", members.max(unread.set_members), limits.set_members_max)
+    let sets = body.client_sets().map(|(_, members)| members.values().any(SetMemberPresence::is_present));
+    check_live_count("sets_max", sets, unread.sets, limits.sets_max)?;
+    for (_, members) in body.client_sets() {
+        let members = members.values().map(SetMemberPresence::is_present);
+        check_live_count(
+            "set_members_max",
+            members,
+            unread.skipped_set_member_count,
+            limits.set_members_max,
+        )?;
+    }
+    check_limit("set_members_max", unread.set_members, limits.set_members_max)
+}
+
+/// `entries` yields whether each decoded entry is live.
+fn check_live_count(
+    field: &'static str,
+    entries: impl Iterator<Item = bool>,
+    unread: usize,
+    limit: usize,
+) -> Result<(), SessionCommandError> {
+    /// Tombstones cannot be pruned during a rolling upgrade. This bound keeps the record decodable meanwhile.
+    const UNPRUNED_ENTRIES_MAX: usize = 4_096;
+    if entries.size_hint().1.is_some_and(|stored| stored + unread <= limit) {
+        return Ok(());
+    }
+    let (live, stored) =
+        entries.fold((unread, unread), |(live, stored), is_live| (live + usize::from(is_live), stored + 1));
+    check_limit(field, live, limit)?;
+    check_limit(field, stored, limit.max(UNPRUNED_ENTRIES_MAX))
 }
 
 /// Checks that an encoded record of `bytes` bytes is within the session size limit.
 pub fn check_encoded_size(bytes: usize, limits: &SessionLimits) -> Result<(), SessionCommandError> {
     check_limit("session_bytes_max", bytes, limits.session_bytes_max)
+}
+
+/// Checks that a record has few enough entries to be decoded again. Many sets of short members can exceed that
+/// number within all other limits.
+#[doc(hidden)]
+pub fn check_total_entries(record: &Bytes, decode_limits: &DecodeLimits) -> Result<(), SessionCommandError> {
+    // An entry takes at least two decoded items and four bytes. The remainder is for the other items.
+    let entries_max = decode_limits.items_max / 32 * 15;
+    if record.len() / 4 <= entries_max {
+        return Ok(());
+    }
+    let count = SessionView::open(record, decode_limits).and_then(|view| {
+        // A Redis key has only one set, whose own limit is lower.
+        if view.redis_key_generation() != RedisKeyGeneration::NONE {
+            return Ok(0);
+        }
+        view.count_entries().map(|counts| counts.live + counts.removed)
+    });
+    check_limit("entries_max", count.unwrap_or(decode_limits.items_max), entries_max)
 }
 
 fn check_limit(field: &'static str, actual: usize, limit: usize) -> Result<(), SessionCommandError> {

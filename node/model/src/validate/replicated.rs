@@ -44,8 +44,8 @@ pub fn validate_fragment(
     if has_matching_dot(fragment, is_later_write) {
         return Err(InvalidStateError::RefersToLaterWrite);
     }
-    // An import's fragment is a complete state, which legitimately has the counter shares of all nodes.
-    if fragment.complete {
+    // Imports, logins and pruning replicate all content, which has the counter shares of all nodes.
+    if fragment.complete || fragment.is_pruning_fragment() {
         return Ok(());
     }
     // Any other fragment may contain only its own origin's counter share.

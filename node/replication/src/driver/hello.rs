@@ -107,6 +107,7 @@ pub fn build_hello_frame(membership: &Membership, me: Origin) -> pb::Frame {
         opens_sealed_ids: true,
         supports_generations: true,
         supports_recovery: true,
+        supports_user_generations: true,
     };
     pb::Frame { kind: Some(pb::frame::Kind::Hello(hello)), traces: Vec::new() }
 }
@@ -150,15 +151,24 @@ pub(super) struct PeerFeatures {
     pub(super) supports_encrypted_session_ids: bool,
     pub(super) supports_redis_key_generations: bool,
     pub(super) supports_data_format_7: bool,
+    pub(super) supports_data_format_8: bool,
 }
 
 impl PeerFeatures {
+    /// Returns the newest data format that the peer supports, or 5 for that format and all earlier ones.
+    pub(super) fn data_format(self) -> u32 {
+        5 + u32::from(self.supports_redis_key_generations)
+            + u32::from(self.supports_data_format_7)
+            + u32::from(self.supports_data_format_8)
+    }
+
     pub(super) fn from_first_frame(first: Option<&pb::Frame>) -> Self {
         match first.and_then(|frame| frame.kind.as_ref()) {
             Some(pb::frame::Kind::Hello(hello)) => Self {
                 supports_encrypted_session_ids: hello.opens_sealed_ids,
                 supports_redis_key_generations: hello.supports_generations,
                 supports_data_format_7: hello.supports_recovery,
+                supports_data_format_8: hello.supports_user_generations,
             },
             _ => Self::default(),
         }

@@ -13,8 +13,7 @@ use tonic::{Status, Streaming};
 
 use super::hello::{PeerFeatures, build_hello_frame};
 use super::outgoing::{LinkWriter, PeerSendQueueItem, outgoing_frames};
-use super::wire;
-use super::{LinkIdentity, OpenLink, ReplicationContext};
+use super::{LinkIdentity, OpenLink, ReplicationContext, wire};
 use crate::batch::{self, BatchCodecParams};
 use crate::core::Event;
 
@@ -85,10 +84,9 @@ impl ReplicationContext {
         inbound: Streaming<pb::Frame>,
     ) -> LinkCloseReason {
         let closed = pending_link.close_token.clone();
-        if !pending_link.peer_features.supports_redis_key_generations
-            && self.requires_redis_key_generations.load(Ordering::Acquire)
-        {
-            sojourn_base::error!(peer = %peer.replica, "rejected a node that cannot read data format 6; upgrade it");
+        let required_format = self.required_data_format.load(Ordering::Acquire);
+        if pending_link.peer_features.data_format() < required_format {
+            sojourn_base::error!(peer = %peer.replica, "rejected a node that cannot read data format {required_format}; upgrade it");
             closed.cancel();
             return LinkCloseReason::ClosedLocally;
         }
@@ -124,7 +122,7 @@ impl ReplicationContext {
             if open.is_some_and(|open| !identity.should_replace_open_link(open.identity)) {
                 return None;
             }
-            state.peer_lacks_redis_key_generations.insert(peer.replica, lacks_lease_support);
+            state.peer_data_formats.insert(peer.replica, peer_features.data_format());
             state.last_assigned_link_id += 1;
             let id = state.last_assigned_link_id;
             let link = OpenLink {

@@ -24,7 +24,7 @@ mod workers;
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -95,9 +95,8 @@ pub(crate) struct ReplicationContext {
     redis_key_request_streams: RequestStreams<RedisKeysRpc>,
     pub(crate) redis_key_request_handler: OnceLock<Weak<dyn RedisKeyRequestHandler>>,
     pub(crate) partition_ownership: PartitionOwnershipState,
-    /// Whether peers must support versioned Redis keys, whose version increases when a key is deleted and
-    /// created again. Set once the cluster stores such keys, because the previous release cannot read them.
-    requires_redis_key_generations: AtomicBool,
+    /// Links with nodes that do not support this data format are rejected.
+    required_data_format: AtomicU32,
     pub(crate) broadcast_queues: super::broadcast::BroadcastQueues,
     pub(crate) shutdown_token: CancellationToken,
     /// Sends flush requests to the task that pushes writes to peers. Each request is a one-shot sender, which
@@ -121,10 +120,8 @@ pub(crate) struct ReplicationDriverState {
     ack_waiters: AckWaiters,
     links: BTreeMap<ReplicaId, OpenLink>,
     last_assigned_link_id: u64,
-    /// Whether each peer runs a release that is too old to version Redis keys across a delete and
-    /// re-creation. The value is from the peer's latest connection. Peers that have not connected since this
-    /// node started are absent.
-    peer_lacks_redis_key_generations: BTreeMap<ReplicaId, bool>,
+    /// The newest data format that each peer supported on its latest link.
+    peer_data_formats: BTreeMap<ReplicaId, u32>,
     /// The wait for the peers after this node's start, or `None` once it has ended.
     peer_wait: Option<PeerWait>,
 }
@@ -168,7 +165,7 @@ impl Replication {
             ack_waiters: AckWaiters::default(),
             links: BTreeMap::new(),
             last_assigned_link_id: 0,
-            peer_lacks_redis_key_generations: BTreeMap::new(),
+            peer_data_formats: BTreeMap::new(),
             peer_wait: Some(PeerWait::new(now.monotonic)),
         };
         let (flush_request_sender, barriers) = mpsc::unbounded_channel();
@@ -186,7 +183,7 @@ impl Replication {
             redis_key_request_streams: RequestStreams::default(),
             redis_key_request_handler: OnceLock::new(),
             partition_ownership,
-            requires_redis_key_generations: AtomicBool::new(false),
+            required_data_format: AtomicU32::new(0),
             broadcast_queues,
             shutdown_token: CancellationToken::new(),
             flush_request_sender,
@@ -234,19 +231,27 @@ impl Replication {
     /// Each peer must have reported its support since this node started. It need not still be online, because
     /// a peer cannot be downgraded: the previous release would not open its data directory.
     pub fn peers_support_redis_key_generations(&self) -> bool {
+        self.peers_support_data_format(6)
+    }
+
+    /// Returns whether every peer has reported that it supports the data format `format`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn peers_support_data_format(&self, format: u32) -> bool {
         let state = self.context.state.lock();
-        state
-            .core
-            .topology()
-            .peers()
-            .iter()
-            .all(|peer| state.peer_lacks_redis_key_generations.get(peer) == Some(&false))
+        state.core.topology().peers().iter().all(|peer| state.peer_data_formats.get(peer) >= Some(&format))
     }
 
     /// Rejects all future links with nodes whose release does not support key generations (version numbers of
     /// recreated Redis keys).
     pub fn require_redis_key_generations(&self) {
-        self.context.requires_redis_key_generations.store(true, Ordering::Release);
+        self.require_data_format(6);
+    }
+
+    /// Rejects all future links with nodes that do not support the data format `format`.
+    #[doc(hidden)]
+    pub fn require_data_format(&self, format: u32) {
+        self.context.required_data_format.fetch_max(format, Ordering::Release);
     }
 
     /// Returns the number of partitions whose records differ from a peer's even though both nodes have

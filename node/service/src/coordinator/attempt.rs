@@ -8,7 +8,8 @@ use sojourn_storage::engine::{ClockError, EngineError};
 
 use super::RequestedSession;
 use super::commit::{PendingCommit, PendingConfirmation};
-use super::principals::{PendingLogin, PendingSessionLimitEviction, SessionListEntryId};
+use super::endings::PendingEnding;
+use super::principals::{PendingLogin, SessionListEntryId};
 use super::receipt::RegionsToConfirmRevocation;
 
 /// The result of one non-blocking attempt at a request: a value, a failure, or what the request must wait
@@ -48,9 +49,8 @@ pub enum WaitReason {
     /// The client used a session ID that a rotation has replaced. Waits until this use is recorded in the
     /// session, and then fails the request with the given error.
     PersistUseOfOldSessionId(RequestedSession, Box<Failure>),
-    /// A principal (user) has more sessions than its limit allows. Waits for the write that permanently
-    /// revokes the excess sessions.
-    SessionEviction(Box<PendingSessionLimitEviction>),
+    /// Waits for the writes that make an ending final: the eviction of excess sessions, or a tombstone.
+    SessionEviction(Box<PendingEnding>),
     /// Waits until a session that is logging in has been added to the list of its principal's (user's)
     /// sessions.
     AddToUserSessionList(Box<PendingLogin>),

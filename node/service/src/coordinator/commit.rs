@@ -6,6 +6,7 @@ use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_base::telemetry::traces;
 use sojourn_model::command::Command;
+use sojourn_model::session::identity::LoginAgreement;
 use sojourn_model::session::{SessionLimits, SessionView};
 use sojourn_model::step::SessionCommandError;
 use sojourn_replication::Consistency;
@@ -197,6 +198,12 @@ impl RequestCoordinator {
         match SessionView::open(&record.state, &self.decode_limits) {
             Ok(view) if view.revocation().is_some() => {
                 DenialReason::for_revoked_session(&view).to_failure(now_ms)
+            }
+            Ok(view) if view.login_agreement() == Ok(LoginAgreement::Conflict) => {
+                match self.find_denial_reason(target.key, &record.state, now_ms).await {
+                    Ok(denial) => denial.unwrap_or(DenialReason::Revoked(None)).to_failure(now_ms),
+                    Err(failure) => failure,
+                }
             }
             Ok(view) => DenialReason::for_replaced_id(view.rotations()).to_failure(now_ms),
             Err(error) => error.into(),

@@ -35,6 +35,14 @@ impl Deadline {
         self.expires_at.saturating_sub(clock.monotonic())
     }
 
+    /// Returns the deadline for a step that may use `1 / divisor` of the remaining time.
+    pub(super) fn fraction(self, divisor: u32, clock: &dyn Clock) -> Self {
+        Self {
+            expires_at: clock.monotonic() + self.remaining_wait_time(clock) / divisor,
+            time_reserved_for_response: Duration::ZERO,
+        }
+    }
+
     /// Returns how long the request may still wait: the time until the deadline, minus a margin for
     /// delivering the response.
     #[must_use]

@@ -1,5 +1,5 @@
 //! The steps that run before a request is denied access to a session: querying other replicas, and recording
-//! an eviction or the use of a replaced session ID.
+//! the use of a replaced session ID.
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
@@ -23,8 +23,8 @@ impl InvalidSessionHandler<'_> {
 
     /// Decides how a request continues after its session was found invalid.
     ///
-    /// Returns `MustWait` if the request must first query other replicas, record the use of an old session
-    /// ID, or evict a session. Otherwise, returns the error for the client.
+    /// Returns `MustWait` if the request must first query other replicas, or record the use of an old session
+    /// ID. Otherwise, returns the error for the client.
     pub(super) fn handle_denial(self, denial: DenialReason, now_ms: u64) -> AttemptError {
         match denial {
             DenialReason::Expired | DenialReason::UnknownSessionId => self.handle_not_found(),
@@ -33,11 +33,10 @@ impl InvalidSessionHandler<'_> {
                 self.requested_session,
                 denial.to_failure(now_ms).into(),
             )),
-            DenialReason::OverSessionLimit(eviction) => {
-                AttemptError::MustWait(WaitReason::SessionEviction(eviction))
-            }
+
             DenialReason::Revoked(_)
             | DenialReason::NamespaceRevoked
+            | DenialReason::OverSessionLimit(_)
             | DenialReason::RevokedViaPrincipalRecord(_) => denial.to_failure(now_ms).into(),
         }
     }

@@ -53,7 +53,7 @@ impl RequestCoordinator {
             Err(AttemptError::Failed(failure)) => return Err(failure),
             Err(AttemptError::MustWait(wait)) => wait,
         };
-        let deadline = Deadline::after(None, &self.config, &*self.env.clock);
+        let deadline = self.default_deadline();
         Box::pin(self.run_request_to_completion(wait, deadline, |progress| attempt(progress))).await
     }
 
@@ -106,8 +106,8 @@ impl RequestCoordinator {
                     self.record_use_of_old_session_id(target).await;
                     progress.saved_rejection_error = Some(*denial);
                 }
-                WaitReason::SessionEviction(eviction) => {
-                    progress.saved_rejection_error = Some(self.evict_excess_sessions(*eviction).await)
+                WaitReason::SessionEviction(ending) => {
+                    self.finalize_ending(*ending, &mut progress.loaded_records, deadline).await
                 }
                 WaitReason::AddToUserSessionList(login) => progress
                     .add_to_user_sessions_result

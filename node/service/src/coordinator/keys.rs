@@ -17,8 +17,8 @@ use super::principals::{EffectivePolicy, SessionListEntryId};
 use super::progress::LoadedRecords;
 use super::validity::AccessKind;
 use super::{
-    AttemptError, AttemptResult, Deadline, DenialReason, ReadOptions, RequestCoordinator,
-    ResolvedWriteOptions, ResumableRequestState, WaitReason, WriteOptions,
+    AttemptResult, Deadline, DenialReason, ReadOptions, RequestCoordinator, ResolvedWriteOptions,
+    ResumableRequestState, WaitReason, WriteOptions,
 };
 
 /// Whether a Redis key exists, and if not, why. It also reflects logouts of the key's user, and the
@@ -113,10 +113,6 @@ impl RequestCoordinator {
         now_ms: u64,
     ) -> Result<RedisKeyStatus, Failure> {
         let attempt = |progress: &ResumableRequestState| {
-            // The only denial that the driver can record here is an eviction, which logs the key out.
-            if progress.saved_rejection_error.is_some() {
-                return Ok(RedisKeyStatus::InvalidatedByLogoutOrRotation);
-            }
             let mut view = SessionView::open(record, &self.decode_limits)?;
             Ok(self.check_key_status(key, &mut view, policy, now_ms, &progress.loaded_records)?.0)
         };
@@ -136,19 +132,20 @@ impl RequestCoordinator {
     ) -> AttemptResult<(RedisKeyStatus, &'r str)> {
         // A key's name maps to its session's original ID.
         let purpose = AccessKind::Read(SessionIdSecretHash::FOR_UNROTATED_ID);
-        let status = match self.check_session_validity(
-            view,
-            key,
-            purpose,
-            policy.namespace_policy(),
-            now_ms,
-            loaded,
-        )? {
+        let status = match self.check_session_validity(view, key, purpose, &policy.0, now_ms, loaded)? {
             Ok(valid) => {
                 let status = RedisKeyStatus::Live { policy_expires_at_ms: valid.policy_expires_at_ms };
                 return Ok((status, valid.principal().unwrap_or_default()));
             }
             Err(DenialReason::LocalRecordIncomplete) => RedisKeyStatus::LocalRecordIncomplete,
+            Err(DenialReason::NamespaceRevoked)
+                if view.created().wall_ms() < policy.0.history.logged_out_before_ms =>
+            {
+                RedisKeyStatus::InvalidatedByLogoutOrRotation
+            }
+            Err(DenialReason::Expired) if loaded.ending.has_tombstone() => {
+                RedisKeyStatus::InvalidatedByLogoutOrRotation
+            }
             Err(DenialReason::Expired | DenialReason::NamespaceRevoked) => RedisKeyStatus::Expired,
             Err(DenialReason::Revoked(_)) => RedisKeyStatus::Deleted,
             // A gRPC client may have rotated the session ID, so that the key's name no longer gives access to
@@ -156,11 +153,9 @@ impl RequestCoordinator {
             Err(
                 DenialReason::ReplacedId { .. }
                 | DenialReason::UnknownSessionId
+                | DenialReason::OverSessionLimit(_)
                 | DenialReason::RevokedViaPrincipalRecord(_),
             ) => RedisKeyStatus::InvalidatedByLogoutOrRotation,
-            Err(DenialReason::OverSessionLimit(eviction)) => {
-                return Err(AttemptError::MustWait(WaitReason::SessionEviction(eviction)));
-            }
         };
         Ok((status, ""))
     }

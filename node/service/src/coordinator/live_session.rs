@@ -36,7 +36,7 @@ pub struct LiveSession {
     pub auth: Option<AuthState>,
     /// The attributes that have a value, sorted by name.
     pub attributes: Vec<(String, Value)>,
-    /// The counters, sorted by name.
+    /// The counters, sorted by name. The one with the empty name, if any, counts the changes of user.
     pub counters: Vec<(String, i64)>,
     /// The sets, sorted by name, each with its members in ascending order.
     pub sets: Vec<(String, Vec<Bytes>)>,
@@ -71,18 +71,35 @@ impl LiveSession {
             idle_timeout_ms: view.idle_timeout_ms(),
             last_seen_ms: view.last_seen_ms(),
             expires_at_ms: view.expires_at_ms(),
-            rotated_at_ms: rotated_at_ms(&view),
+            rotated_at_ms: view.rotations().rotated_at_ms(),
             id: Some(view.rotations().current_secret()),
             auth: auth.map(AuthState::from),
             attributes: Vec::new(),
             counters: Vec::new(),
             sets: Vec::new(),
         };
+        let user_generation = view.owner()?.generation;
         let content = view.selected_content(attributes)?;
         session.attributes = with_owned_names(content.attributes);
         session.counters = with_owned_names(content.counters);
         session.sets = with_owned_names(content.sets);
-        Ok(session)
+        Ok(session.with_user_generation(user_generation))
+    }
+
+    /// Returns how often a user has left the session.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn user_generation(&self) -> u32 {
+        let reserved = self.counters.first().filter(|(name, _)| name.is_empty());
+        reserved.and_then(|(_, generation)| u32::try_from(*generation).ok()).unwrap_or(0)
+    }
+
+    /// Stores the generation in the counter with the empty name, because a new field would break released code.
+    pub(crate) fn with_user_generation(mut self, generation: u32) -> Self {
+        if generation > 0 {
+            self.counters.insert(0, (String::new(), generation.into()));
+        }
+        self
     }
 
     /// Returns the session's principal, or `None` if no one is logged in.
@@ -122,7 +139,7 @@ impl<'r> LiveSessionRecord<'r> {
     /// Returns when the session's ID was last replaced (rotated), in milliseconds since the Unix epoch, or 0
     /// if it never was.
     pub fn rotated_at_ms(&self) -> u64 {
-        rotated_at_ms(&self.view)
+        self.view.rotations().rotated_at_ms()
     }
 
     /// Decodes the record into an owned `LiveSession`.
@@ -133,10 +150,6 @@ impl<'r> LiveSessionRecord<'r> {
             ..LiveSession::from_view_and_login(self.view, self.auth, self.selected_attributes)?
         })
     }
-}
-
-fn rotated_at_ms(view: &SessionView<'_>) -> u64 {
-    view.rotations().winning_rotation().map_or(0, |rotation| rotation.timestamp().wall_ms())
 }
 
 fn with_owned_names<T>(entries: Vec<(&str, T)>) -> Vec<(String, T)> {

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use sojourn_base::status::{Failure, UNREACHABLE_REGIONS_METADATA_KEY};
-use sojourn_model::session::{SessionValidity, SessionView};
+use sojourn_model::session::{Key, SessionValidity, SessionView};
 use sojourn_model::step::SessionCommandError;
 use sojourn_replication::{LookupMiss, UnconfirmedSessionRejection, check_if_rejection_may_be_outdated};
 use sojourn_storage::engine::EngineError;
 
+use super::validity::ANY_ID;
 use super::{CausalToken, Deadline, RequestCoordinator, RequestedSession};
 
 impl RequestCoordinator {
@@ -29,6 +30,7 @@ impl RequestCoordinator {
         // A node that cannot write also cannot merge the other replicas' states, so the client must try
         // another node.
         self.engine.check_writable()?;
+        let asked_at_ms = self.engine.trusted_wall_ms()?;
         let wait = deadline.remaining_wait_time(&*self.env.clock);
         let lookup = self
             .replica_lookup_service
@@ -40,6 +42,9 @@ impl RequestCoordinator {
             // If the disk failed during the lookup, the responses could not be merged. Report that instead of
             // a missing session.
             self.engine.check_writable()?;
+        }
+        if lookup == Err(LookupMiss::Everywhere) {
+            self.end_if_idle_by_policy(target.key, asked_at_ms, deadline).await?;
         }
         // Unreachable regions normally make the result uncertain. But if this replica has every write that
         // the client's token covers, the session is not merely late to replicate.
@@ -65,10 +70,10 @@ impl RequestCoordinator {
             return Some(UnconfirmedSessionRejection::default());
         };
         let view = SessionView::open(&record.state, &self.decode_limits).ok()?;
-        let policy = self.load_policy(view.namespace()).await.ok()?;
-        let policy_expiry_ms =
-            |last_seen_ms| policy.expiry_of_existing_session_ms(view.created().wall_ms(), last_seen_ms);
-        check_if_rejection_may_be_outdated(Some(&view), &target.shown, now_ms, policy_expiry_ms)
+        let policy = self.load_effective_policy(view.namespace()).await.ok()?;
+        let policy_expiry_ms = |last_seen_ms| self.policy_expiry_ms(&policy, &view, last_seen_ms);
+        let shown = if target.shown == ANY_ID { view.rotations().current_secret() } else { target.shown };
+        check_if_rejection_may_be_outdated(Some(&view), &shown, now_ms, policy_expiry_ms)
     }
 
     /// Fetches the rest of a record that this replica has received only in part. If no other replica has the
@@ -80,6 +85,12 @@ impl RequestCoordinator {
                 self.is_local_record_incomplete(target)
             })
             .await;
+    }
+
+    /// Merges the session's state from every replica that responds in time.
+    pub(super) async fn merge_from_reachable_replicas(&self, key: Key, deadline: Deadline) {
+        let wait = deadline.remaining_wait_time(&*self.env.clock);
+        self.replica_lookup_service.repair_incomplete_record((key, ANY_ID), wait, || async { true }).await;
     }
 
     async fn is_local_record_incomplete(&self, target: RequestedSession) -> bool {

@@ -15,7 +15,9 @@ mod create;
 mod deadline;
 mod denial;
 mod driver;
+mod endings;
 mod forwarding;
+mod inspect;
 mod keys;
 mod live_session;
 mod login_requirements;
@@ -76,6 +78,8 @@ pub use update::{SessionChanges, TouchSessionRequest, UpdateSessionRequest};
 pub use validation::{check_namespace, check_principal, check_revocation_reason};
 pub use validity::DenialReason;
 pub use write::WriteResult;
+#[doc(hidden)]
+pub use {inspect::TokenSubject, principals::GlobalLogoutOutcome};
 
 // Former names of the items above.
 #[allow(deprecated, reason = "released paths keep working")]
@@ -184,6 +188,7 @@ impl RequestCoordinator {
                 parts.lookups.clone(),
                 parts.key_secret,
                 parts.limits.clone(),
+                parts.region.clone(),
             ),
             engine: parts.engine,
             replica_client: parts.replicas,
@@ -211,6 +216,24 @@ impl RequestCoordinator {
     /// Returns the global partition, which contains principals and policies and is stored on every node.
     fn policy_and_principal_partition(&self) -> Partition {
         Partition::global(self.partition_count)
+    }
+
+    fn default_deadline(&self) -> Deadline {
+        Deadline::after(None, &self.config, &*self.env.clock)
+    }
+
+    pub(crate) fn spawn_until_shutdown(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let task = self.shutdown_token.clone().run_until_cancelled_owned(task);
+        self.env.spawn.spawn(
+            name,
+            Box::pin(async move {
+                task.await;
+            }),
+        );
     }
 
     /// Builds a `SessionTarget` from a session key, for requests that do not include a session ID.

@@ -4,11 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::command::Create;
+use sojourn_model::command::{Changes, Create};
 use sojourn_model::directory::NamespacePolicy;
+use sojourn_model::directory::policy::history::PolicyHistory;
 use sojourn_model::session::{Key, SessionLimits, SessionView};
 use sojourn_model::tokens::validate_claim_names;
+use sojourn_storage::engine::CommittedWrite;
 
+use super::principals::EffectivePolicy;
 use super::{
     Deadline, RequestCoordinator, ResolvedWriteOptions, RevocationReceipt, RevocationWaitOptions,
     WriteOptions, check_namespace,
@@ -41,14 +44,41 @@ impl RequestCoordinator {
     }
 
     pub(super) async fn load_policy(&self, namespace: &str) -> Result<Arc<NamespacePolicy>, Failure> {
+        Ok(self.load_effective_policy(namespace).await?.policy.clone())
+    }
+
+    pub(super) async fn load_effective_policy(
+        &self,
+        namespace: &str,
+    ) -> Result<Arc<EffectivePolicy>, Failure> {
         self.run_request_with_default_deadline(|progress| {
-            Ok(self
-                .principals_and_policies
-                .try_get_namespace_policy(namespace, &progress.loaded_records)?
-                .policy
-                .clone())
+            self.principals_and_policies.try_get_namespace_policy(namespace, &progress.loaded_records)
         })
         .await
+    }
+
+    pub(super) async fn write_policy_record(
+        &self,
+        namespace: &str,
+        changes: Changes,
+        options: ResolvedWriteOptions,
+        deadline: Deadline,
+    ) -> Result<CommittedWrite, Failure> {
+        let create = NamespacePolicy::default()
+            .to_create_command(namespace.into(), &SessionLimits::for_policies_and_principals());
+        let key = self.principals_and_policies.policy_key(namespace);
+        self.upsert_principal_or_policy(key, Create { changes, ..create }, options, deadline).await
+    }
+
+    /// Records that this region now writes touches by the policy's idle timeout, unless that is already known.
+    pub(super) async fn report_policy_enforcement(&self, namespace: &str) -> Result<(), Failure> {
+        let history = &self.load_effective_policy(namespace).await?.history;
+        let report =
+            history.changes_to_report_enforcement(self.router.local_region(), self.engine.trusted_wall_ms()?);
+        let Some(changes) = report else { return Ok(()) };
+        self.write_policy_record(namespace, changes, ResolvedWriteOptions::default(), self.default_deadline())
+            .await
+            .map(drop)
     }
 
     /// Sets a namespace's policy, and returns the policy that is in effect after the write.
@@ -72,16 +102,10 @@ impl RequestCoordinator {
         })?;
         validate_claim_names(policy.token_claim_names())
             .map_err(|allowed| Failure::invalid_field("token_claims.attributes", &allowed))?;
-        let create =
-            policy.to_create_command(namespace.into(), &SessionLimits::for_policies_and_principals());
+        let old = self.load_effective_policy(namespace).await?;
+        let changes = old.history.changes_to_replace(&old.policy, policy, self.engine.trusted_wall_ms()?);
         let resolved_options = ResolvedWriteOptions { client_options, ..ResolvedWriteOptions::default() };
-        self.upsert_principal_or_policy(
-            self.principals_and_policies.policy_key(namespace),
-            create,
-            resolved_options,
-            deadline,
-        )
-        .await?;
+        self.write_policy_record(namespace, changes, resolved_options, deadline).await?;
         self.load_policy(namespace).await
     }
 
@@ -98,17 +122,48 @@ impl RequestCoordinator {
         wait: RevocationWaitOptions,
         deadline: Deadline,
     ) -> Result<RevocationReceipt, Failure> {
+        self.write_namespace_cutoff(
+            namespace,
+            PolicyHistory::changes_to_log_out,
+            client_options,
+            wait,
+            deadline,
+        )
+        .await
+    }
+
+    /// Drops all Redis keys of a namespace. Unlike after a logout, any key may be written again, as in Redis.
+    pub(crate) async fn flush_namespace(
+        &self,
+        namespace: &str,
+        deadline: Deadline,
+    ) -> Result<RevocationReceipt, Failure> {
+        let flush = NamespacePolicy::changes_to_log_out_all_sessions;
+        self.write_namespace_cutoff(
+            namespace,
+            flush,
+            WriteOptions::default(),
+            RevocationWaitOptions::default(),
+            deadline,
+        )
+        .await
+    }
+
+    async fn write_namespace_cutoff(
+        &self,
+        namespace: &str,
+        changes_for_cutoff: fn(u64) -> Changes,
+        client_options: WriteOptions,
+        wait: RevocationWaitOptions,
+        deadline: Deadline,
+    ) -> Result<RevocationReceipt, Failure> {
         check_namespace(namespace)?;
         let awaited_regions = self.resolve_awaited_regions(wait, self.policy_and_principal_partition())?;
         let cutoff_ms = self.logout_cutoff_ms(self.engine.trusted_wall_ms()?);
         // Never move the cutoff back: an earlier logout may have come from a node whose clock is ahead of
         // this one.
         let cutoff_ms = cutoff_ms.max(self.load_policy(namespace).await?.ended_before_ms);
-        let create = Create {
-            changes: NamespacePolicy::changes_to_log_out_all_sessions(cutoff_ms),
-            ..NamespacePolicy::default()
-                .to_create_command(namespace.into(), &SessionLimits::for_policies_and_principals())
-        };
+
         let client_options = self.resolve_write_options(namespace, client_options).await?;
         let resolved_options = ResolvedWriteOptions {
             client_options,
@@ -116,12 +171,7 @@ impl RequestCoordinator {
             ..ResolvedWriteOptions::default()
         };
         let committed = self
-            .upsert_principal_or_policy(
-                self.principals_and_policies.policy_key(namespace),
-                create,
-                resolved_options,
-                deadline,
-            )
+            .write_policy_record(namespace, changes_for_cutoff(cutoff_ms), resolved_options, deadline)
             .await?;
         let receipt = self
             .wait_for_revocation_receipt(

@@ -8,6 +8,7 @@ use sojourn_base::status::Failure;
 use sojourn_model::session::{Key, VersionVector};
 use sojourn_storage::engine::{CommittedWrite, Engine, Record};
 
+use super::endings::EndingProgress;
 use super::staleness::ReplicationProgressSnapshot;
 use super::{AttemptError, AttemptResult, RevocationReceipt, WaitReason};
 
@@ -85,8 +86,8 @@ impl<T> WaitResult<T> {
     }
 }
 
-/// The records that one request has loaded from disk: at most one session, one policy, and three records of
-/// the session's user.
+/// The records that one request has loaded from disk: one session, and the policy and logouts that apply to
+/// it.
 ///
 /// After each disk read, the request runs again from the start. By then, the cache may have evicted the
 /// record. These copies keep the request from reloading it indefinitely.
@@ -95,12 +96,14 @@ pub(super) struct LoadedRecords {
     records: Vec<(Key, Result<Option<Record>, Failure>)>,
     /// Whether this node's own policy and principal records must be ignored, because they may be stale.
     pub(super) ignores_local_copies: bool,
+    /// What the request has done to make an ending of its session final.
+    pub(super) ending: EndingProgress,
 }
 
 impl LoadedRecords {
     /// Returns an empty set for a request that must load every policy and principal record from another node.
     pub(super) fn without_local_copies() -> Self {
-        Self { records: Vec::new(), ignores_local_copies: true }
+        Self { ignores_local_copies: true, ..Self::default() }
     }
 
     pub(super) fn add(&mut self, key: Key, read: Result<Option<Record>, Failure>) {

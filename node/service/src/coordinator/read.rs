@@ -104,11 +104,9 @@ impl RequestCoordinator {
         progress: &ResumableRequestState,
         encode_read: impl FnOnce(LiveSessionRecord<'_>, &[u8]) -> Result<R, DecodeError>,
     ) -> AttemptResult<R> {
-        let policy = &self
-            .principals_and_policies
-            .try_get_namespace_policy(namespace, &progress.loaded_records)?
-            .policy;
-        let level = options.effective_consistency(policy);
+        let policy =
+            &self.principals_and_policies.try_get_namespace_policy(namespace, &progress.loaded_records)?;
+        let level = options.effective_consistency(&policy.policy);
         if level != Consistency::LocalOne {
             progress
                 .quorum_read_result

@@ -1,15 +1,18 @@
 //! Handles replays: requests that use a session ID after a rotation has replaced it.
 
-use sojourn_base::status::Failure;
+use sojourn_base::status::{Failure, Reason, UNREACHABLE_REGIONS_METADATA_KEY};
 use sojourn_model::command::Command;
-use sojourn_model::session::{Register, Rotation, SessionView};
+use sojourn_model::session::{Register, Rotation, SessionIdStatus, SessionValidity, SessionView};
 use sojourn_storage::engine::ExecuteOptions;
 
+use super::principals::SessionListEntryId;
 use super::validity::{AccessKind, check_presented_id};
 use super::{
     Deadline, DenialReason, RequestContext, RequestCoordinator, RequestedSession, RevokeSessionRequest,
     SessionOperation, WaitReason,
 };
+
+const REUSED_ID_REASON: &str = "replaced_id";
 
 impl RequestCoordinator {
     /// Fails if the presented session ID never belonged to the session, or if a rotation has replaced it and
@@ -20,7 +23,9 @@ impl RequestCoordinator {
         target: RequestedSession,
         now_ms: u64,
     ) -> Result<(), Failure> {
-        let Err(denial) = check_presented_id(ids, AccessKind::Write(target.shown), now_ms) else {
+        let Err(denial) =
+            check_presented_id(ids, AccessKind::Write(target.shown), |id| ids.check_id(id, now_ms))
+        else {
             return Ok(());
         };
         if matches!(denial, DenialReason::ReplacedId { .. }) {
@@ -60,17 +65,59 @@ impl RequestCoordinator {
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let Some(record) = self.engine.read(target_session.key).await? else { return Ok(()) };
-        let view = SessionView::open(&record.state, &self.decode_limits)?;
+        let mut view = SessionView::open(&record.state, &self.decode_limits)?;
         if view.has_ended() {
             return Ok(());
         }
-        // The presented ID would be rejected as replaced, so the revocation uses the session's current ID.
-        let target_session = RequestedSession { shown: view.rotations().current_secret(), ..target_session };
+        // The tombstone needs no ID, so a thief cannot outrun it by rotating the ID again.
+        self.write_tombstone(target_session.key, &record.state, REUSED_ID_REASON, deadline).await?;
+        if let Some(auth) = view.take_auth_state()? {
+            self.remove_from_session_list(
+                &SessionListEntryId::new(namespace, auth.principal, target_session.key),
+                deadline,
+            )
+            .await;
+        }
+        // Repeating the revocation waits for the consistency and durability of the namespace's policy.
         let revoke =
-            RevokeSessionRequest { reason: "replaced_id".to_owned(), ..RevokeSessionRequest::default() };
+            RevokeSessionRequest { reason: REUSED_ID_REASON.to_owned(), ..RevokeSessionRequest::default() };
         let context =
             RequestContext { namespace, target_session, operation: &SessionOperation::Revoke(revoke) };
         self.resume_request(context, WaitReason::AdmissionControl, deadline).await.map(drop)
+    }
+
+    /// Ends a session if a rotation failed because its ID had been used before. Returns the error to report.
+    pub(crate) async fn end_session_if_id_was_reused(
+        &self,
+        namespace: &str,
+        target: RequestedSession,
+        failure: Failure,
+        deadline: Deadline,
+    ) -> Failure {
+        let rejection = match failure.reason() {
+            Reason::SessionRotated => Some(failure.clone()),
+            Reason::SessionNotFound if failure.metadata_value(UNREACHABLE_REGIONS_METADATA_KEY).is_none() => {
+                self.reject_forgotten_id(target).await
+            }
+            _ => None,
+        };
+        let Some(rejection) = rejection else { return failure };
+        self.revoke_after_use_of_old_session_id(namespace, target, deadline).await.err().unwrap_or(rejection)
+    }
+
+    /// Treats an ID that no region knows as a replaced one, if the session has had more IDs than it remembers. That
+    /// gives a forger nothing: every rotated ID contains the first one, which always counts as replaced.
+    async fn reject_forgotten_id(&self, target: RequestedSession) -> Option<Failure> {
+        let now_ms = self.engine.trusted_wall_ms().ok()?;
+        let record = self.engine.read(target.key).await.ok()??;
+        let view = SessionView::open(&record.state, &self.decode_limits).ok()?;
+        let is_forgotten = view.liveness(now_ms) == SessionValidity::Live
+            && view.rotations().may_have_forgotten_ids()
+            && view.check_id(&target.shown, now_ms) == SessionIdStatus::Unknown;
+        is_forgotten.then(|| {
+            self.counters.record_session_id_replay();
+            DenialReason::for_replaced_id(view.rotations()).to_failure(now_ms)
+        })
     }
 
     async fn should_record_use_of_old_session_id(&self, target: RequestedSession) -> bool {

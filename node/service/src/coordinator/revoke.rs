@@ -89,7 +89,7 @@ impl RequestCoordinator {
                 move_failure_to_inner_result(self.check_session_writable(
                     target_session,
                     &client_options.causal_token,
-                    &effective.policy,
+                    &effective,
                     progress,
                 ))?
             }

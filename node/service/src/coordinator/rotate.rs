@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{Command, Reply, RotateSessionId, Update};
 use sojourn_model::session::rotation::OLD_ID_GRACE_PERIOD_MS_MAX;
-use sojourn_model::session::{SessionIdSecretHash, SessionView};
+use sojourn_model::session::{SessionIdSecretHash, SessionIdStatus, SessionView};
 
 use super::attempt::move_failure_to_inner_result;
 use super::write::{WritePlan, get_or_create_write_plan};
@@ -98,7 +98,8 @@ impl RequestCoordinator {
         else {
             return Ok(false);
         };
-        Ok(SessionView::open(&state, &self.decode_limits)?.rotations().current_secret() == target.shown)
+        Ok(SessionView::open(&state, &self.decode_limits)?.check_id(&target.shown, 0)
+            == SessionIdStatus::Current)
     }
 }
 

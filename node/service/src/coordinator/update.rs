@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 
 use sojourn_model::command::{Changes, Command, Update};
+use sojourn_model::session::AuthState;
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
 use super::principals::check_device_name;
-use super::write::{WritePlan, get_or_create_write_plan, login_principal_of_command};
+use super::write::{WritePlan, get_or_create_write_plan, needs_listing};
 use super::{
     AttemptResult, RequestContext, RequestCoordinator, ResolvedWriteOptions, ResumableRequestState,
     WriteOptions, WriteResult,
@@ -74,7 +75,7 @@ impl RequestCoordinator {
     ) -> AttemptResult<WriteResult> {
         // Listing a login and reading the session back may both need a wait, so admission must come before
         // the write.
-        if request.return_session || login_principal_of_command(&request.command).is_some() {
+        if request.return_session || needs_listing(&request.command) {
             progress.require_admission()?;
         }
         let command = Cow::Borrowed(&request.command);
@@ -123,13 +124,26 @@ impl RequestCoordinator {
         let state_before_write = self.check_session_writable(
             context.target_session,
             &client_options.causal_token,
-            &effective.policy,
+            &effective,
             progress,
         )?;
         check_device_name(device_name)?;
+        // An empty login is a logout, which must work even if the session exceeds a limit.
+        let is_logout = command.changes().is_some_and(|changes| {
+            changes.set_auth.as_ref().is_some_and(|auth| {
+                *auth == AuthState { auth_time_ms: auth.auth_time_ms, ..AuthState::default() }
+            }) && changes.set_attributes.is_empty()
+                && changes.add_counters.is_empty()
+                && changes.change_sets.iter().all(|set| set.add.is_empty())
+        });
+        let session_limits = if is_logout {
+            effective.session_limits.without_size_limits().into()
+        } else {
+            effective.session_limits.clone()
+        };
         let resolved_options = ResolvedWriteOptions {
             client_options,
-            session_limits: Some(effective.session_limits.clone()),
+            session_limits: Some(session_limits),
             ..ResolvedWriteOptions::default()
         };
         Ok(WritePlan {

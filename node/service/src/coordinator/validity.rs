@@ -2,14 +2,16 @@
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY, REVOKE_REASON_NAMESPACE_LOGOUT, Reason};
-use sojourn_model::directory::provider_logout::PROVIDER_LOGOUT_REASON;
-use sojourn_model::directory::{NamespacePolicy, SessionEndCause};
+use sojourn_model::directory::SessionEndCause;
+use sojourn_model::directory::policy::history::POLICY_TIMEOUT_REASON;
+use sojourn_model::session::identity::LoginAgreement;
 use sojourn_model::session::{
-    AuthStateView, DecodeError, Key, Register, Revocation, Rotation, SessionIdSecretHash, SessionIdStatus,
+    AuthStateView, Key, Register, Revocation, Rotation, SessionIdSecretHash, SessionIdStatus,
     SessionValidity, SessionView,
 };
 
-use super::principals::{PendingSessionLimitEviction, PrincipalDataToLoad};
+use super::endings::{Ending, PendingEnding, SESSION_LIMIT_REASON, reason_for_cause};
+use super::principals::EffectivePolicy;
 use super::progress::LoadedRecords;
 use super::{
     AttemptError, AttemptResult, LiveSessionRecord, RequestCoordinator, RequestedSession,
@@ -25,7 +27,12 @@ pub(super) enum AccessKind {
     Write(SessionIdSecretHash),
     /// An access by session key, for which there is no session ID to check.
     InspectWithoutSessionId,
+    /// Like `InspectWithoutSessionId`, but for an entry of a session list, whose reader enforces the session limit.
+    Listed,
 }
+
+/// Stands for whichever ID is current, in a read by session key. No client can find an ID with this hash.
+pub(super) const ANY_ID: SessionIdSecretHash = SessionIdSecretHash([0xff; 16]);
 
 /// The result of a validity check: a valid session, or the reason for denying it.
 pub(super) type ValidityCheckResult<'r> = Result<ValidSession<'r>, DenialReason>;
@@ -86,65 +93,88 @@ pub enum DenialReason {
     /// The session was revoked by an operation on its user rather than on the session itself, such as a
     /// logout of all of the user's sessions.
     RevokedViaPrincipalRecord(SessionEndCause),
-    /// The session's user has more sessions than allowed, and this session must be evicted. The payload is
-    /// the write that revokes the excess sessions. Commit it before returning the error, or this session
-    /// would become valid again when a newer one ends.
-    OverSessionLimit(Box<PendingSessionLimitEviction>),
+    /// The session's user has more sessions than allowed. Checks evict such a session first, and then report it as
+    /// revoked instead.
+    OverSessionLimit(Box<PendingEnding>),
 }
 
 impl RequestCoordinator {
-    /// Decides whether a session is valid, without changing it. Returns `MustWait` only if the user's logouts
-    /// or list of sessions must be loaded first.
+    /// Decides whether a session is valid. Returns `MustWait` if logouts must be loaded first, or if the session has
+    /// ended but has no tombstone yet.
     #[inline(always)]
     pub(super) fn check_session_validity<'r>(
         &self,
         view: &mut SessionView<'r>,
         key: Key,
         access: AccessKind,
-        policy: &NamespacePolicy,
+        effective: &EffectivePolicy,
         now_ms: u64,
         loaded: &LoadedRecords,
     ) -> AttemptResult<ValidityCheckResult<'r>> {
-        let valid = match check_record_validity(view, access, policy, now_ms)? {
-            Ok(valid) => valid,
-            denied => return Ok(denied),
+        let is_idle = match view.liveness(now_ms) {
+            SessionValidity::Live => false,
+            SessionValidity::Expired
+                if sojourn_model::injected_bug!(ExpiredIsUpdated)
+                    && matches!(access, AccessKind::Write(_)) =>
+            {
+                false
+            }
+            // The session may be in use in another region, so a logout must still write its tombstone.
+            SessionValidity::Expired
+                if matches!(access, AccessKind::Listed)
+                    && !view.has_ended()
+                    && now_ms < view.absolute_deadline_ms() =>
+            {
+                true
+            }
+            SessionValidity::Expired => return Ok(Err(DenialReason::Expired)),
+            SessionValidity::Revoked => return Ok(Err(DenialReason::for_revoked_session(view))),
+            SessionValidity::Partial => return Ok(Err(DenialReason::LocalRecordIncomplete)),
         };
-        if policy.has_provider_logouts && self.try_check_provider_logouts(view, now_ms, loaded)? {
-            let cause = SessionEndCause::ByName { reason: PROVIDER_LOGOUT_REASON.into() };
-            return Ok(Err(DenialReason::RevokedViaPrincipalRecord(cause)));
+        let agreement = view.login_agreement()?;
+        let mut auth = view.take_auth_state()?;
+        match (agreement, &mut auth) {
+            (LoginAgreement::Conflict, _) => {
+                return Ending::LoginConflict.try_report(key, view, loaded).map(Err);
+            }
+            (LoginAgreement::Equivalent(seen), Some(auth)) => auth.seen_global_logouts = seen,
+            _ => {}
         }
-        let Some(auth) = valid.auth.as_ref().filter(|auth| !auth.principal.is_empty()) else {
-            return Ok(Ok(valid));
-        };
-        let sessions_max = policy.sessions_max();
-        let locator = self.principals_and_policies.principal_record_locator(view.namespace(), auth.principal);
-        // Only a session limit needs the whole session list. Without one, most principals need no disk read
-        // at all.
-        let scope =
-            if sessions_max > 0 { PrincipalDataToLoad::Full } else { PrincipalDataToLoad::LogoutsOnly };
-        let Some(principal) =
-            self.principals_and_policies.try_get_principal(locator, scope, now_ms, loaded)?
-        else {
-            return Ok(Ok(valid));
-        };
-        Ok(
-            match principal.end_cause_from_logouts_seen_at_login(
-                &key,
-                &auth.seen_global_logouts,
-                sessions_max,
-                now_ms,
-            ) {
-                None => Ok(valid),
-                Some(SessionEndCause::BySessionsMax) => {
-                    let eviction = PendingSessionLimitEviction::new(
-                        locator,
-                        principal.evict_excess_sessions(sessions_max, now_ms),
-                    );
-                    Err(DenialReason::OverSessionLimit(Box::new(eviction)))
-                }
-                Some(ended) => Err(DenialReason::RevokedViaPrincipalRecord(ended)),
-            },
-        )
+        let is_presented_id_replaced =
+            match check_presented_id(view.rotations(), access, |id| view.check_id(id, now_ms)) {
+                Ok(is_presented_id_replaced) => is_presented_id_replaced,
+                Err(denial) => return Ok(Err(denial)),
+            };
+        if let Some(ending) = self.try_find_logout(view, key, auth.as_ref(), effective, now_ms, loaded)? {
+            return ending.try_report(key, view, loaded).map(Err);
+        }
+        // This is a `FLUSHDB`, which leaves no tombstones, or a namespace logout in data format 7.
+        if view.created().wall_ms() < effective.policy.ended_before_ms
+            && !sojourn_model::injected_bug!(NamespaceEndIsNotJudged)
+        {
+            return Ok(Err(DenialReason::NamespaceRevoked));
+        }
+        let policy_expires_at_ms = self.policy_expiry_ms(effective, view, view.last_seen_ms());
+        if is_idle || policy_expires_at_ms.is_some_and(|expiry_ms| now_ms >= expiry_ms) {
+            // An idle timeout is final only once the other replicas have been asked for a later touch.
+            let is_final =
+                self.policy_expiry_ms(effective, view, u64::MAX).is_some_and(|expiry_ms| now_ms >= expiry_ms);
+            return if is_final {
+                Ending::PolicyTimeout.try_report(key, view, loaded).map(Err)
+            } else {
+                Ok(Err(DenialReason::Expired))
+            };
+        }
+        let sessions_max = effective.policy.sessions_max();
+        if sessions_max > 0
+            && !matches!(access, AccessKind::Listed)
+            && let Some(auth) = auth.as_ref().filter(|auth| !auth.principal.is_empty())
+            && let Some(eviction) =
+                self.try_find_eviction(view.namespace(), key, auth, sessions_max, now_ms, loaded)?
+        {
+            return eviction.try_report(key, view, loaded).map(Err);
+        }
+        Ok(Ok(ValidSession { auth, is_presented_id_replaced, policy_expires_at_ms }))
     }
 
     /// Returns why the session in `state` is invalid, or `None` if it is valid. Does not check a session ID,
@@ -152,7 +182,7 @@ impl RequestCoordinator {
     ///
     /// # Errors
     /// Returns `MustWait` if the session's policy or principal (user) must be loaded, or if the session
-    /// exceeds the principal's session limit and must first be revoked. Fails if a record cannot be read.
+    /// has ended and needs a tombstone. Fails if a record cannot be read.
     pub fn try_check_session_validity(
         &self,
         key: Key,
@@ -160,10 +190,17 @@ impl RequestCoordinator {
         now_ms: u64,
         progress: &ResumableRequestState,
     ) -> AttemptResult<Option<DenialReason>> {
-        // The only denial that the driver can record here is an eviction.
-        if progress.saved_rejection_error.is_some() {
-            return Ok(Some(DenialReason::RevokedViaPrincipalRecord(SessionEndCause::BySessionsMax)));
-        }
+        self.try_find_denial(key, state, AccessKind::InspectWithoutSessionId, now_ms, progress)
+    }
+
+    pub(super) fn try_find_denial(
+        &self,
+        key: Key,
+        state: &Bytes,
+        access: AccessKind,
+        now_ms: u64,
+        progress: &ResumableRequestState,
+    ) -> AttemptResult<Option<DenialReason>> {
         let mut view = SessionView::open(state, &self.decode_limits)?;
         // Principals and policies are not sessions, so neither a policy nor a namespace logout applies to
         // them.
@@ -173,24 +210,14 @@ impl RequestCoordinator {
         let effective = self
             .principals_and_policies
             .try_get_namespace_policy(view.namespace(), &progress.loaded_records)?;
-        match self.check_session_validity(
-            &mut view,
-            key,
-            AccessKind::InspectWithoutSessionId,
-            &effective.policy,
-            now_ms,
-            &progress.loaded_records,
-        )? {
-            Err(DenialReason::OverSessionLimit(eviction)) => {
-                Err(AttemptError::MustWait(WaitReason::SessionEviction(eviction)))
-            }
-            verdict => Ok(verdict.err()),
-        }
+        Ok(self
+            .check_session_validity(&mut view, key, access, &effective, now_ms, &progress.loaded_records)?
+            .err())
     }
 
     /// Returns why the session in `state` is invalid, or `None` if it is valid. This is the async version of
-    /// [`Self::try_check_session_validity`]. It loads the records that it needs, and permanently revokes the
-    /// session if its user has more sessions than the limit allows.
+    /// [`Self::try_check_session_validity`]. It loads the records that it needs, and writes the tombstone
+    /// of a session that has ended.
     pub async fn find_denial_reason(
         &self,
         key: Key,
@@ -203,7 +230,7 @@ impl RequestCoordinator {
         .await
     }
 
-    /// Returns whether the session in `state` is valid.
+    /// Returns whether the session in `state` is valid, for statistics. It writes nothing.
     ///
     /// # Errors
     /// The session's policy or principal cannot be read.
@@ -213,42 +240,14 @@ impl RequestCoordinator {
         state: &Bytes,
         now_ms: u64,
     ) -> Result<bool, Failure> {
-        Ok(self.find_denial_reason(target.key, state, now_ms).await?.is_none())
+        self.run_request_with_default_deadline(|progress| {
+            match self.try_check_session_validity(target.key, state, now_ms, progress) {
+                Err(AttemptError::MustWait(WaitReason::SessionEviction(_))) => Ok(false),
+                verdict => Ok(verdict?.is_none()),
+            }
+        })
+        .await
     }
-}
-
-/// Checks a session's record against the presented ID and the namespace's policy. Unlike
-/// [`RequestCoordinator::check_session_validity`], ignores the principal's logouts and session limit, which the caller must
-/// check.
-#[inline(always)]
-pub(super) fn check_record_validity<'r>(
-    view: &mut SessionView<'r>,
-    access: AccessKind,
-    policy: &NamespacePolicy,
-    now_ms: u64,
-) -> Result<ValidityCheckResult<'r>, DecodeError> {
-    match view.liveness(now_ms) {
-        SessionValidity::Live => {}
-        SessionValidity::Expired
-            if sojourn_model::injected_bug!(ExpiredIsUpdated) && matches!(access, AccessKind::Write(_)) => {}
-        SessionValidity::Expired => return Ok(Err(DenialReason::Expired)),
-        SessionValidity::Revoked => return Ok(Err(DenialReason::for_revoked_session(view))),
-        SessionValidity::Partial => return Ok(Err(DenialReason::LocalRecordIncomplete)),
-    }
-    let is_presented_id_replaced = match check_presented_id(view.rotations(), access, now_ms) {
-        Ok(is_presented_id_replaced) => is_presented_id_replaced,
-        Err(denial) => return Ok(Err(denial)),
-    };
-
-    let created_ms = view.created().wall_ms();
-    if created_ms < policy.ended_before_ms && !sojourn_model::injected_bug!(NamespaceEndIsNotJudged) {
-        return Ok(Err(DenialReason::NamespaceRevoked));
-    }
-    let policy_expires_at_ms = policy.expiry_of_existing_session_ms(created_ms, view.last_seen_ms());
-    if policy_expires_at_ms.is_some_and(|expiry_ms| now_ms >= expiry_ms) {
-        return Ok(Err(DenialReason::Expired));
-    }
-    Ok(Ok(ValidSession { auth: view.take_auth_state()?, is_presented_id_replaced, policy_expires_at_ms }))
 }
 
 /// Checks that the session ID that the client presented is accepted. Returns `true` if it is an old ID that a
@@ -256,10 +255,10 @@ pub(super) fn check_record_validity<'r>(
 pub(super) fn check_presented_id(
     ids: &Register<Rotation>,
     access: AccessKind,
-    now_ms: u64,
+    check_id: impl FnOnce(&SessionIdSecretHash) -> SessionIdStatus,
 ) -> Result<bool, DenialReason> {
     let (AccessKind::Read(presented) | AccessKind::Write(presented)) = access else { return Ok(false) };
-    match ids.check_id(&presented, now_ms) {
+    match check_id(&presented) {
         SessionIdStatus::Current => Ok(false),
         SessionIdStatus::Alias => Ok(true),
         SessionIdStatus::Replaced
@@ -268,6 +267,7 @@ pub(super) fn check_presented_id(
             Ok(true)
         }
         SessionIdStatus::Replaced => Err(DenialReason::for_replaced_id(ids)),
+        SessionIdStatus::Unknown if presented == ANY_ID => Ok(false),
         SessionIdStatus::Unknown => Err(DenialReason::UnknownSessionId),
     }
 }
@@ -291,6 +291,10 @@ impl DenialReason {
             Self::LocalRecordIncomplete => Failure::session_partially_replicated(),
             Self::Expired | Self::UnknownSessionId => Failure::not_found(),
             Self::Revoked(None) => revoked("the session was revoked"),
+            // Clients see an expiry, as with the session's own timeouts.
+            Self::Revoked(Some(revocation)) if *revocation.reason == *POLICY_TIMEOUT_REASON => {
+                Failure::not_found()
+            }
             Self::Revoked(Some(revocation)) => revoked("the session was revoked")
                 .with_metadata("revoked_at_ms", revocation.stamp.wall_ms())
                 .with_metadata("answered_at_ms", now_ms)
@@ -300,17 +304,10 @@ impl DenialReason {
             }
             Self::NamespaceRevoked => revoked("all sessions in the namespace were revoked")
                 .with_metadata(REVOKE_REASON_METADATA_KEY, REVOKE_REASON_NAMESPACE_LOGOUT),
-            Self::RevokedViaPrincipalRecord(ended) => session_end_cause_to_failure(ended),
-            Self::OverSessionLimit(_) => session_end_cause_to_failure(&SessionEndCause::BySessionsMax),
+            Self::RevokedViaPrincipalRecord(ended) => revoked("the session was revoked")
+                .with_metadata(REVOKE_REASON_METADATA_KEY, reason_for_cause(ended)),
+            Self::OverSessionLimit(_) => revoked("the session was revoked")
+                .with_metadata(REVOKE_REASON_METADATA_KEY, SESSION_LIMIT_REASON),
         }
-    }
-}
-
-pub(super) fn session_end_cause_to_failure(cause: &SessionEndCause) -> Failure {
-    let failure = Failure::new(Reason::SessionRevoked, "the session was revoked through its principal");
-    match cause {
-        SessionEndCause::Everywhere => failure.with_metadata(REVOKE_REASON_METADATA_KEY, "everywhere"),
-        SessionEndCause::ByName { reason } => failure.with_metadata(REVOKE_REASON_METADATA_KEY, reason),
-        SessionEndCause::BySessionsMax => failure.with_metadata(REVOKE_REASON_METADATA_KEY, "sessions_max"),
     }
 }

@@ -6,13 +6,14 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::{Changes, Command};
-use sojourn_model::directory::{NamespacePolicy, period};
+use sojourn_model::directory::period;
+use sojourn_model::directory::provider_logout::written_claims;
 use sojourn_model::session::SessionView;
 use sojourn_storage::engine::CommittedWrite;
 
 use super::attempt::move_failure_to_inner_result;
 use super::denial::InvalidSessionHandler;
-use super::principals::{PendingLogin, SessionListEntryId};
+use super::principals::{EffectivePolicy, PendingLogin, SessionListEntryId};
 use super::validity::AccessKind;
 use super::{
     AttemptError, AttemptResult, CausalToken, DenialReason, LiveSession, RequestContext, RequestCoordinator,
@@ -76,7 +77,7 @@ impl RequestCoordinator {
         &self,
         requested_session: RequestedSession,
         causal_token: &Bytes,
-        policy: &NamespacePolicy,
+        policy: &EffectivePolicy,
         progress: &ResumableRequestState,
     ) -> AttemptResult<StateBeforeWrite> {
         // The presented ID may come from a rotation that has not arrived yet.
@@ -134,7 +135,7 @@ impl RequestCoordinator {
         progress: &'p mut ResumableRequestState,
     ) -> AttemptResult<(&'p CommittedWrite, &'p ResumableRequestState)> {
         let target = plan.target_session;
-        if login_principal_of_command(&plan.command).is_some() {
+        if needs_listing(&plan.command) {
             // Write the list entry first, so that a crash cannot leave a valid session missing from the list.
             let epoch_seen = progress.add_to_user_sessions_result.result_or_must_wait_error(|| {
                 WaitReason::AddToUserSessionList(PendingLogin::new(namespace, plan))
@@ -208,8 +209,7 @@ impl RequestCoordinator {
         denials.fail_if_already_denied()?;
         let policy = &self
             .principals_and_policies
-            .try_get_namespace_policy(context.namespace, &progress.loaded_records)?
-            .policy;
+            .try_get_namespace_policy(context.namespace, &progress.loaded_records)?;
         let now_ms = self.now_ms_if_clock_trusted(progress)?;
         let mut view = SessionView::open(state, &self.decode_limits)?;
         let access = AccessKind::Read(requested_session.shown);
@@ -222,9 +222,7 @@ impl RequestCoordinator {
             &progress.loaded_records,
         )? {
             Ok(valid) => Ok(valid.into_record(view, now_ms).into_session()?),
-            Err(denial @ (DenialReason::ReplacedId { .. } | DenialReason::OverSessionLimit(_))) => {
-                Err(denials.handle_denial(denial, now_ms))
-            }
+            Err(denial @ DenialReason::ReplacedId { .. }) => Err(denials.handle_denial(denial, now_ms)),
             // Skip the lookup: `state` is the result of this write, and no other replica can change it.
             Err(denial) => Err(AttemptError::Failed(denial.to_failure(now_ms))),
         }
@@ -234,13 +232,14 @@ impl RequestCoordinator {
 /// Returns the name of the principal that a command logs in. Returns an empty name for a logout, and `None`
 /// if the command does not change the login.
 pub(super) fn login_principal_of_command(command: &Command) -> Option<&str> {
-    let changes = match command {
-        Command::Create(create) => &create.changes,
-        Command::Update(update) => &update.changes,
-        Command::Rotate(rotate) => &rotate.update.changes,
-        _ => return None,
-    };
-    changes.set_auth.as_ref().map(|auth| &*auth.principal)
+    command.changes()?.set_auth.as_ref().map(|auth| &*auth.principal)
+}
+
+/// Returns whether a command writes a login or an OIDC claim, by which a logout must be able to find the session.
+pub(super) fn needs_listing(command: &Command) -> bool {
+    command
+        .changes()
+        .is_some_and(|changes| changes.set_auth.is_some() || written_claims(changes).next().is_some())
 }
 
 fn session_changes_mut(command: &mut Command) -> Option<&mut Changes> {

@@ -1,5 +1,6 @@
 //! Reads several sessions in one request.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
@@ -13,7 +14,7 @@ use super::{
 };
 use crate::access::Role;
 use crate::coordinator::{
-    AttemptError, Deadline, ReadOptions, ReadResult, SessionOperation, check_namespace,
+    AttemptError, Deadline, OperationOutcome, ReadOptions, ReadResult, SessionOperation, check_namespace,
 };
 
 /// The maximum number of concurrent reads in one batch. It is high enough to run a whole batch concurrently,
@@ -31,6 +32,16 @@ pub struct BatchRead {
     pub read_options: Result<ReadOptions, Failure>,
 }
 
+impl BatchRead {
+    /// Returns the error that replaces a result for which the response has no room.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn response_too_large() -> Failure {
+        let message = "the response would be too large; request fewer session IDs at a time";
+        Failure::new(Reason::LimitExceeded, message).with_metadata("field", "session_ids")
+    }
+}
+
 impl SessionRequestService {
     /// Reads a batch of sessions, and returns the results in the order of the IDs. The batch counts as one
     /// request against all limits.
@@ -38,6 +49,19 @@ impl SessionRequestService {
         &self,
         permit: &RequestPermit<'_>,
         batch: BatchRead,
+        timeout: Option<Duration>,
+    ) -> Result<Vec<Result<SessionResponse, Failure>>, Failure> {
+        self.read_batch_within(permit, batch, usize::MAX, timeout).await
+    }
+
+    /// Like [`Self::read_batch`], but rejects the remaining reads once the results exceed `bytes_max`, so that a batch
+    /// does not decode sessions that its response cannot contain.
+    #[doc(hidden)]
+    pub async fn read_batch_within(
+        &self,
+        permit: &RequestPermit<'_>,
+        batch: BatchRead,
+        bytes_max: usize,
         timeout: Option<Duration>,
     ) -> Result<Vec<Result<SessionResponse, Failure>>, Failure> {
         permit.require_role(Role::Read)?;
@@ -49,7 +73,7 @@ impl SessionRequestService {
         let results = match self.choose_admission_mode(batch.source, || false) {
             Ok(admission) => {
                 self.run_with_admission(permit, admission, timeout, |deadline| {
-                    self.run_batch_reads(permit, batch, deadline)
+                    self.run_batch_reads(permit, batch, bytes_max, deadline)
                 })
                 .await
             }
@@ -83,6 +107,7 @@ impl SessionRequestService {
         &self,
         permit: &RequestPermit<'_>,
         BatchRead { source, session_ids, read_options }: BatchRead,
+        bytes_max: usize,
         deadline: Deadline,
     ) -> Result<Vec<Result<SessionResponse, Failure>>, Failure> {
         check_namespace(permit.namespace())?;
@@ -99,6 +124,9 @@ impl SessionRequestService {
             let failure = Failure::new(Reason::LimitExceeded, message).with_metadata("field", "session_ids");
             return Err(failure.with_metadata("limit", limit).with_metadata("actual", count));
         }
+        let used_bytes = &AtomicUsize::new(0);
+        let check_size =
+            move |bytes| if bytes <= bytes_max { Ok(()) } else { Err(BatchRead::response_too_large()) };
         let reads = session_ids.into_iter().map(|session_id| {
             let malformed = |failure| MalformedOperation {
                 method: RequestMethod::Get,
@@ -106,7 +134,14 @@ impl SessionRequestService {
                 is_logged_in_afterward: None,
             };
             let operation = read_options.clone().map(SessionOperation::Read).map_err(malformed);
-            self.read_batch_item(permit, SessionRequest { source, session_id, operation }, deadline)
+            async move {
+                check_size(used_bytes.load(Ordering::Relaxed))?;
+                let response = self
+                    .read_batch_item(permit, SessionRequest { source, session_id, operation }, deadline)
+                    .await?;
+                check_size(used_bytes.fetch_add(content_bytes(&response), Ordering::Relaxed))?;
+                Ok(response)
+            }
         });
         let results = stream::iter(reads).buffered(CONCURRENT_READS_MAX);
         Ok(results
@@ -134,6 +169,15 @@ impl SessionRequestService {
         };
         self.dispatch_request(permit.namespace(), &mut request, wait, deadline).await
     }
+}
+
+/// Returns a lower bound on the encoded size of a read's attributes and sets.
+fn content_bytes(response: &SessionResponse) -> usize {
+    let OperationOutcome::Read(ReadResult { session, .. }) = &response.outcome else { return 0 };
+    let attributes = session.attributes.iter().map(|(name, value)| name.len() + value.bytes.len());
+    let members = session.sets.iter().flat_map(|(_, members)| members).map(|member| member.len());
+    // Each entry also has a tag and a length.
+    attributes.chain(members).map(|bytes| bytes + 2).sum()
 }
 
 /// Turns a not-found error into a retryable error if some regions were unreachable, because the session may

@@ -165,12 +165,13 @@ impl SessionRequestService {
         let response = self
             .run_operation_with_new_session_id(context, ids::format_rotated_id(first_id, &secret), deadline)
             .await;
-        if revoke_if_replaced
-            && response.as_ref().is_err_and(|failure| failure.reason() == Reason::SessionRotated)
-        {
-            self.coordinator.revoke_after_use_of_old_session_id(namespace, target_session, deadline).await?;
+        match response {
+            Err(failure) if revoke_if_replaced => Err(self
+                .coordinator
+                .end_session_if_id_was_reused(namespace, target_session, failure, deadline)
+                .await),
+            response => response,
         }
-        response
     }
 
     /// Runs a create or rotate operation, and returns `new_session_id` in the response. If the operation

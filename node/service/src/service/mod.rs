@@ -10,6 +10,7 @@ mod audit;
 mod batch;
 mod create;
 mod dispatch;
+mod format;
 pub mod forward;
 mod ids;
 pub mod keys;
@@ -55,6 +56,8 @@ impl SessionRequestService {
         key_secret: &[u8; 32],
         id_keys: &SessionIdKeys,
     ) -> Self {
+        format::spawn_upgrade(&coordinator, replication.clone(), key_secret);
+        coordinator.spawn_tombstone_tasks();
         let session_id_hash_secrets = IdHashSecrets::new(id_keys.session_id_hash_secrets());
         let id_cipher = SessionIdCipher::new(key_secret, coordinator.env.rng.clone());
         let redis_key_service = RedisKeyService::new(RedisKeyServiceDependencies {

@@ -25,6 +25,7 @@ use super::namespace_usage::NamespaceUsageTracker;
 use super::partition::{LogoutAndPolicyChangeFilter, PartitionState};
 use super::remote::deferred::DeferredWriteQueue;
 use super::stats::EngineMetricCounters;
+use super::write::format::FormatSwitch;
 use super::write::stalled::StalledWriteQueue;
 
 use crate::store::Store;
@@ -55,6 +56,11 @@ pub(super) struct EngineShared {
     /// The keys of sessions that have exceeded their idle timeout on this node. Replication takes each key
     /// from this queue, and asks the other replicas whether the session was used more recently.
     pub(super) idle_session_queue: Arc<BoundedRecordKeyQueue>,
+    /// The keys of changed records that may require tombstones.
+    pub(super) ending_queue: Arc<BoundedRecordKeyQueue>,
+    /// The number of replicated states whose content was dropped because it belonged to another user.
+    pub(super) foreign_write_count: AtomicU64,
+    pub(super) format_switch: FormatSwitch,
     pub(super) ended_session_cache: EndedSessionCache,
     /// The number of times that a partition's version vector has changed without a new log entry, for example
     /// through a transfer from a peer.

@@ -8,6 +8,7 @@
 //! | 4 | 8045410, from format 3 data, with a disk key of 32 bytes 0x0d | killed |
 //! | 5 | 17293d7, through its Redis port; see `redis_keys` | killed |
 //! | 6 | 39dc828 | killed |
+//! | 7 | 08c6f67b, after it imported conflicting logins and a full user record from two of its regions | killed |
 //!
 //! Each `data.tar.gz` is the data directory of node eu-1 from `sojourn up --regions eu --nodes 1`, with a
 //! cluster key of 32 bytes 0x5a. `sessions.json` lists the sessions created in it, and the time at which the
@@ -22,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde_json::{Value, json};
 use sojourn_node::env::{Clock, Environment, SystemClock};
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
 use sojourn_proto::directory::v1::{GetPolicyRequest, ListSessionsRequest};
@@ -32,6 +34,7 @@ use crate::support::nodes::{
     TestCluster, assert_converged_and_stop, assert_rejected, set_attribute_request, text_value,
     wait_for_stable_cluster,
 };
+use crate::support::shop::Shop;
 
 /// The contents of a fixture's `sessions.json`: the sessions that the old release created.
 #[derive(Deserialize)]
@@ -86,6 +89,33 @@ async fn opens_format_4_without_data_loss() {
 #[tokio::test(flavor = "multi_thread")]
 async fn opens_format_6_without_data_loss() {
     assert_opens_without_data_loss("format_6").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn opens_format_7_without_data_loss() {
+    assert_opens_without_data_loss("format_7").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn format_7_keeps_its_logouts_ends_its_conflicts_and_frees_a_full_user() {
+    let (cluster, _, env) = restore_fixture_with_sessions("format_7");
+    let ids: Value =
+        serde_json::from_slice(&fs::read(fixture_dir("format_7").join("sessions.json")).unwrap()).unwrap();
+    let mut shop = Shop::start(&cluster, env, 0, "").await;
+    for (group, states) in [
+        ("conflicting", &["login_conflict"; 2][..]),
+        ("logged_out", &["everywhere", "logout", "oidc_logout"]),
+        ("valid", &["live"; 5]),
+    ] {
+        for (index, state) in states.iter().enumerate() {
+            assert_eq!(shop.state(&ids[group][index]).await, *state, "{group} {index}");
+        }
+    }
+    assert_eq!(shop.state(&ids["frequent"]).await, "live");
+    shop.call("EndAllSessions", json!({ "principal": "frequent" })).await;
+    assert_eq!(shop.state(&ids["frequent"]).await, "everywhere");
+    shop.assert_user_can_be_managed("frequent").await;
+    shop.stop().await;
 }
 
 fn fixture_dir(format: &str) -> PathBuf {

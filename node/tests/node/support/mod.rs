@@ -5,5 +5,6 @@ pub(crate) mod daemon;
 pub(crate) mod http_port;
 pub(crate) mod nodes;
 pub(crate) mod oidc_provider;
+pub(crate) mod shop;
 
 pub(crate) use authority::TestCa;

@@ -56,7 +56,9 @@ impl TestProvider {
     pub(crate) fn logout_token(&self, mut claims: Value) -> String {
         claims["iss"] = ISSUER.into();
         claims["aud"] = "shop".into();
-        claims["iat"] = (Environment::real().clock.wall_ms() / 1_000).into();
+        if claims["iat"].is_null() {
+            claims["iat"] = (Environment::real().clock.wall_ms() / 1_000).into();
+        }
         claims["jti"] = self.next_token_id.fetch_add(1, Ordering::Relaxed).to_string().into();
         claims["events"] = json!({ "http://schemas.openid.net/event/backchannel-logout": {} });
         let (key, id) = &*self.key.lock();

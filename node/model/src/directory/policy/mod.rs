@@ -151,8 +151,7 @@ impl NamespacePolicy {
         for (name, register) in &body.attributes {
             policy.set(name, decode_setting(register));
         }
-        policy.ended_before_ms =
-            body.attributes.get(NAMESPACE_LOGOUT_TIME_ATTRIBUTE).and_then(decode_setting).unwrap_or(0);
+        policy.ended_before_ms = highest_setting(body, NAMESPACE_LOGOUT_TIME_ATTRIBUTE).unwrap_or(0);
         policy.has_provider_logouts = body.attributes.contains_key(PROVIDER_LOGOUTS_ATTRIBUTE);
         let token_claims = body.attributes.get(TOKEN_CLAIMS_ATTRIBUTE).and_then(Register::value);
         policy.token_claims = token_claims.and_then(|names| serde_json::from_slice(&names.bytes).ok());
@@ -320,12 +319,21 @@ const POLICY_VERSION_COUNTER_NAME: &str = "version";
 /// The highest allowed value of [`NamespacePolicy::sessions_max`].
 const SESSIONS_PER_PRINCIPAL_LIMIT_MAX: u64 = 1_000;
 
-fn encode_setting(value: u64) -> Value {
+pub(super) fn encode_setting(value: u64) -> Value {
     Value { kind: ValueKind::Text, bytes: value.to_string().into() }
 }
 
 fn decode_setting(register: &Register<Value>) -> Option<u64> {
-    std::str::from_utf8(&register.value()?.bytes).ok()?.parse().ok()
+    parse_setting(register.value()?)
+}
+
+/// Reads a cutoff, for which the highest of concurrent values wins, so that no write undoes another's logout.
+pub(super) fn highest_setting(body: &LiveSessionBody, name: &str) -> Option<u64> {
+    body.attributes.get(name)?.writes().iter().filter_map(|write| parse_setting(write.value.as_ref()?)).max()
+}
+
+fn parse_setting(value: &Value) -> Option<u64> {
+    std::str::from_utf8(&value.bytes).ok()?.parse().ok()
 }
 
 impl NamespacePolicy {
@@ -390,5 +398,7 @@ impl NamespacePolicy {
 #[doc(hidden)]
 pub type Policy = NamespacePolicy;
 
+#[doc(hidden)]
+pub mod history;
 #[cfg(test)]
 mod tests;

@@ -28,12 +28,12 @@ const LOGOUT_EXEMPTIONS_SET_NAME: &str = "kept";
 const SESSION_LIMIT_REASON: &[u8] = b"sessions_max";
 /// The name of the set in which a user's record lists that user's sessions. Each member is an encoded
 /// `SessionListEntry`.
-const USER_SESSIONS_SET_NAME: &str = "sessions";
+pub(super) const USER_SESSIONS_SET_NAME: &str = "sessions";
 /// The name of the attribute that stores the principal's name.
 ///
 /// Every write that ends sessions sets it, because the change feed reports the name and cannot recover it
 /// from the hashed record key.
-const PRINCIPAL_NAME_ATTRIBUTE: &str = "principal";
+pub(super) const PRINCIPAL_NAME_ATTRIBUTE: &str = "principal";
 
 /// The stored state of one principal (a user or machine): the list of its sessions, and its global logouts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,6 +41,8 @@ pub struct Principal {
     /// The user's global logouts, keyed by each logout's random ID. The value is a version vector that
     /// identifies the writes that stored the logout.
     global_logouts_by_id: BTreeMap<Bytes, VersionVector>,
+    /// Covers all global logouts, including those that a later one has replaced.
+    all_global_logouts: VersionVector,
     /// The sessions that are exempt from a global logout, as pairs of session key and logout ID.
     logout_exemptions: BTreeSet<(Key, Bytes)>,
     /// The sessions that were ended individually, each with the reason.
@@ -93,6 +95,7 @@ impl Principal {
     pub fn merge_all<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut combined = Self::default();
         for part in parts {
+            combined.all_global_logouts.merge(part.all_global_logouts.clone());
             for (logout, dots) in &part.global_logouts_by_id {
                 combined.global_logouts_by_id.entry(logout.clone()).or_default().merge(dots.clone());
             }
@@ -118,13 +121,15 @@ impl Principal {
     }
 
     fn merge_logouts_and_session_list(&mut self, body: &LiveSessionBody) {
-        for (logout, presence) in
-            find_set_members_by_name(body, GLOBAL_LOGOUTS_SET_NAME).into_iter().flatten()
-        {
-            self.global_logouts_by_id
-                .entry(logout.clone())
-                .or_default()
-                .merge(presence.all_and_unremoved_add_vectors().0);
+        let logouts = find_set_members_by_name(body, GLOBAL_LOGOUTS_SET_NAME);
+        // Another replica may still have a logout that was pruned here, so a new login must cover it.
+        self.all_global_logouts.merge(logouts.and(body.floor()).unwrap_or_default());
+        for (logout, presence) in logouts.into_iter().flatten() {
+            let (dots, active) = presence.all_and_unremoved_add_vectors();
+            self.all_global_logouts.merge(dots);
+            if !active.is_empty() {
+                self.global_logouts_by_id.entry(logout.clone()).or_default().merge(active);
+            }
         }
         self.logout_exemptions.extend(
             sessions_exempt_from_logouts(body).map(|(key, logout)| (key, Bytes::copy_from_slice(logout))),
@@ -145,11 +150,7 @@ impl Principal {
     /// copy, which shows that the login came after those logouts.
     #[must_use]
     pub fn global_logout_version_vector(&self) -> VersionVector {
-        let mut epoch = VersionVector::new();
-        for logout in self.global_logouts_by_id.values() {
-            epoch.merge(logout.clone());
-        }
-        epoch
+        self.all_global_logouts.clone()
     }
 
     /// Returns why the session `key` was ended: by a global logout, an individual logout or the session
@@ -187,7 +188,9 @@ impl Principal {
             includes_all_writes(seen_logouts, dots)
                 || self.logout_exemptions.contains(&(*key, logout.clone()))
         };
-        if !self.global_logouts_by_id.iter().all(survives_logout) {
+        if !includes_all_writes(seen_logouts, &self.all_global_logouts)
+            && !self.global_logouts_by_id.iter().all(survives_logout)
+        {
             return Some(SessionEndCause::Everywhere);
         }
         let sessions_max =
@@ -370,7 +373,11 @@ impl Principal {
 
 /// Returns the IDs of a user's "log out everywhere" operations. `body` is the content of the user's record.
 pub(super) fn logout_ids(body: &LiveSessionBody) -> impl Iterator<Item = &Bytes> {
-    find_set_members_by_name(body, GLOBAL_LOGOUTS_SET_NAME).into_iter().flatten().map(|(logout, _)| logout)
+    find_set_members_by_name(body, GLOBAL_LOGOUTS_SET_NAME)
+        .into_iter()
+        .flatten()
+        .filter(|(_, it)| it.is_present())
+        .map(|(logout, _)| logout)
 }
 
 /// Returns the sessions that were kept valid when their user was logged out everywhere else. Each item is the
@@ -530,3 +537,4 @@ impl Principal {
 
 #[cfg(test)]
 mod tests;
+mod upkeep;

@@ -27,6 +27,7 @@ use super::origins::{OriginTable, for_each_origin};
 use super::read::Reader;
 use super::write::RecordWriter;
 use super::{DecodeError, DecodeLimits, RecordSection, header};
+use crate::session::reserved::RESERVED_SET;
 use crate::session::{
     CreationMetadata, LiveSessionBody, Members, Origin, Register, Session, SessionFieldName, SessionState,
     SessionView, Value,
@@ -52,13 +53,14 @@ impl<'n> FieldsToDecode<'n> {
     /// if the write also changes something else, such as the login, so that the whole session must be
     /// decoded.
     pub fn from_fragment(fragment: &'n Session) -> Option<Self> {
-        let LiveSessionBody { attributes, counters, sets, .. } = as_change_to_session_fields_only(fragment)?;
-        let only_set = sets.values().next().filter(|_| sets.len() == 1);
+        let body @ LiveSessionBody { attributes, counters, .. } = as_change_to_session_fields_only(fragment)?;
+        let sets: Vec<&str> = body.client_sets().map(|(name, _)| &**name).collect();
+        let only_set = body.client_sets().next().map(|(_, members)| members).filter(|_| sets.len() == 1);
         let set_members = only_set.map(|set_members| set_members.keys().map(|member| &**member).collect());
         Some(Self {
             attributes: map_keys_as_strs(attributes),
             counters: map_keys_as_strs(counters),
-            sets: map_keys_as_strs(sets),
+            sets,
             set_members,
         })
     }
@@ -84,7 +86,8 @@ pub(super) fn as_change_to_session_fields_only(fragment: &Session) -> Option<&Li
         && idle_timeout_ms.is_empty()
         && ids.is_empty()
         && replays.is_empty()
-        && auth.is_empty();
+        && auth.is_empty()
+        && body.floor().is_none();
     has_only_entries.then_some(body)
 }
 
@@ -123,6 +126,7 @@ pub struct PartiallyDecodedRecord<'n> {
     /// up to the attributes are copied unchanged when the record is encoded again.
     rotations_offset: usize,
     idle_timeout_ms: Register<u64>,
+    reserved_set: Option<Members>,
     attributes_section_offsets: SectionOffsets<'n>,
     counters_section_offsets: SectionOffsets<'n>,
     sets_section_offsets: SectionOffsets<'n>,
@@ -164,7 +168,9 @@ pub fn decode_partially_for_write<'n>(
     origin: Origin,
     limits: &DecodeLimits,
 ) -> Result<Option<(Session, PartiallyDecodedRecord<'n>)>, DecodeError> {
-    decode_partially(record, selection, |table| table.contains(origin), limits)
+    let excerpt = decode_partially(record, selection, |table| table.contains(origin), limits)?;
+    // With concurrent rotations, checking the presented ID needs the logins.
+    Ok(excerpt.filter(|(session, _)| session.body().is_some_and(|body| body.ids.writes().len() < 2)))
 }
 
 /// Decodes just enough of `record` to merge `fragment`, a write from another replica. Only the attributes,
@@ -198,8 +204,12 @@ pub fn extract_selected_entries(
 ) -> Result<Option<Session>, DecodeError> {
     let excerpt = decode_partially(record, selection, |_| true, limits)?;
     let Some((Session { birth, root: SessionState::Live(body), .. }, _)) = excerpt else { return Ok(None) };
-    let LiveSessionBody { last_seen_ms, attributes, counters, sets, .. } = body;
-    let body = LiveSessionBody { last_seen_ms, attributes, counters, sets, ..LiveSessionBody::default() };
+    let owner = body.owner();
+    let LiveSessionBody { last_seen_ms, attributes, counters, mut sets, .. } = body;
+    // With the record's floor, the delta would remove every entry that it omits.
+    sets.remove(RESERVED_SET);
+    let mut body = LiveSessionBody { last_seen_ms, attributes, counters, sets, ..LiveSessionBody::default() };
+    body.set_owner(owner);
     Ok(Some(Session { birth, complete: false, root: SessionState::Live(body) }))
 }
 
@@ -214,18 +224,9 @@ pub(crate) fn decode_filtered_sets(
     if view.has_ended() {
         return Ok(sets);
     }
-    let SessionView { mut decoder, section_mask, .. } = view;
-    if RecordSection::Auth.is_in_mask(section_mask) {
-        decoder.skip_auth_state()?;
-    }
-    decoder.for_each_entry(RecordSection::Attributes.is_in_mask(section_mask), |decoder, _| {
-        decoder.skip_attribute()
-    })?;
-    decoder.for_each_entry(RecordSection::Counters.is_in_mask(section_mask), |decoder, _| {
-        decoder.for_each_counter_contribution(|_| {})
-    })?;
+    let mut decoder = view.advance_to_sets(Decoder::skip_attribute)?;
     let mut names = SortedFieldNameReader::default();
-    while RecordSection::Sets.is_in_mask(section_mask)
+    while RecordSection::Sets.is_in_mask(view.section_mask)
         && let Some(name) = names.read_next_name(&mut decoder.reader)?
     {
         let (members, ..) =
@@ -288,6 +289,7 @@ fn decode_partially<'n>(
         },
     )?;
     let mut member_offsets = None;
+    let mut reserved_set = None;
     let read_set = |decoder: &mut Decoder<'_>| {
         let Some(wanted) = &selection.set_members else { return decoder.read_set_members() };
         let (decoded, offsets) = decoder.read_selected_set_members(wanted, record)?;
@@ -298,12 +300,17 @@ fn decode_partially<'n>(
         RecordSection::Sets.is_in_mask(section_mask),
         &selection.sets,
         (&mut body.sets, read_set),
-        |decoder, _| {
+        |decoder, name| {
+            if name == RESERVED_SET {
+                reserved_set = Some(decoder.read_set_members()?);
+                return Ok(());
+            }
             skipped_counts.sets += 1;
             skipped_counts.set_members = skipped_counts.set_members.max(decoder.skip_set_members()?);
             Ok(())
         },
     )?;
+    body.sets.extend(reserved_set.clone().map(|members| (RESERVED_SET.into(), members)));
     skipped_counts.skipped_set_member_count =
         member_offsets.as_ref().map_or(0, |offsets| offsets.undecoded_member_count);
     let birth = record_header.to_creation_metadata();
@@ -315,6 +322,7 @@ fn decode_partially<'n>(
         section_mask,
         rotations_offset,
         idle_timeout_ms: body.idle_timeout_ms.clone(),
+        reserved_set,
         attributes_section_offsets,
         counters_section_offsets,
         sets_section_offsets,
@@ -381,11 +389,14 @@ impl PartiallyDecodedRecord<'_> {
     /// Returns a new encoded record, in which the attributes, counters and sets in `changed` replace the old
     /// ones. `changed` is the partially decoded session after the caller has modified it.
     ///
-    /// Returns `None` if the creation metadata or idle timeout changed, or the session ended. The caller must
+    /// Returns `None` if the creation metadata, owner or idle timeout changed, or the session ended. The caller must
     /// then decode and change the whole session instead.
     pub fn encode_with_changes(self, changed: &Session) -> Option<Bytes> {
-        let is_changed =
-            |body: &LiveSessionBody| body.lapsed.is_some() || body.idle_timeout_ms != self.idle_timeout_ms;
+        let is_changed = |body: &LiveSessionBody| {
+            body.lapsed.is_some()
+                || body.idle_timeout_ms != self.idle_timeout_ms
+                || body.reserved_set() != self.reserved_set.as_ref()
+        };
         let body =
             changed.body().filter(|body| changed.birth == self.creation_metadata && !is_changed(body))?;
         let session_created_ms = self.creation_metadata.created.wall_ms();
@@ -463,7 +474,7 @@ impl SectionOffsets<'_> {
         changed: &BTreeMap<SessionFieldName, T>,
         write: impl Fn(&mut Encoder, &T),
     ) {
-        let mut changed = changed.iter().peekable();
+        let mut changed = changed.iter().filter(|(name, _)| ***name != *RESERVED_SET).peekable();
         let mut copied_until = self.start_offset;
         for span in &self.selected_entries {
             let Some((name, entry)) = changed.next_if(|(name, _)| ***name == *span.name) else { continue };

@@ -17,6 +17,8 @@ use super::header::{self, RecordHeader};
 use super::origins::OriginTable;
 use super::write::RecordWriter;
 use super::{DecodeError, DecodeLimits, RecordSection, UndecodedSessionFieldCounts};
+use crate::session::owner::ContentOwner;
+use crate::session::reserved::RESERVED_SET;
 use crate::session::{AttributeRef, Dot, Session, SessionView};
 
 /// When an update changes the length of an encoded record, records up to this size in bytes are copied to a
@@ -41,6 +43,8 @@ pub(crate) struct PatchableRecord<'r> {
     origin_table: OriginTable,
     last_seen_ms: u64,
     last_seen_byte_range: Range<usize>,
+    owner: ContentOwner,
+    floor: InlineVersionVector,
     attributes_to_overwrite: SmallVec<[AttributeToOverwrite; 1]>,
     /// How many attributes, counters and sets the record contains. The counts are used to enforce the limits
     /// on a session's size.
@@ -99,7 +103,14 @@ impl<'r> PatchableRecord<'r> {
             session_field_counts.counters += 1;
             decoder.for_each_counter_contribution(|_| {})
         })?;
-        decoder.for_each_entry(RecordSection::Sets.is_in_mask(section_mask), |decoder, _| {
+        let mut owner = ContentOwner::default();
+        let mut floor = InlineVersionVector::new();
+        decoder.for_each_entry(RecordSection::Sets.is_in_mask(section_mask), |decoder, name| {
+            if name == RESERVED_SET.as_bytes() {
+                owner = decoder.read_reserved_set(|dot| floor.push(dot))?;
+                return Ok(());
+            }
+
             session_field_counts.sets += 1;
             session_field_counts.set_members =
                 session_field_counts.set_members.max(decoder.skip_set_members()?);
@@ -110,6 +121,8 @@ impl<'r> PatchableRecord<'r> {
             origin_table: decoder.origin_table,
             last_seen_ms,
             last_seen_byte_range: last_use_timestamp_byte_range,
+            owner,
+            floor,
             attributes_to_overwrite,
             session_field_counts,
         };
@@ -166,9 +179,11 @@ impl<'r> PatchableRecord<'r> {
             &RecordHeader { has_full_session_state: false, ..self.header },
             &origin_table,
         );
+        let owner = if attributes.is_empty() { None } else { self.owner.to_member() };
         writer.write_byte(
             RecordSection::LastSeen.mask_bit_if_present(last_seen_ms != 0)
-                | RecordSection::Attributes.mask_bit_if_present(!attributes.is_empty()),
+                | RecordSection::Attributes.mask_bit_if_present(!attributes.is_empty())
+                | RecordSection::Sets.mask_bit_if_present(owner.is_some()),
         );
         if last_seen_ms != 0 {
             writer.write_varint(last_seen_ms.wrapping_sub(session_created_ms));
@@ -179,6 +194,13 @@ impl<'r> PatchableRecord<'r> {
             encoder.writer.write_name(attribute.name, index + 1 < attributes.len());
             encoder.write_causal_metadata(dot, located.version_vector.iter().copied(), hlc, false);
             encoder.write_value_bytes(attribute.kind, attribute.bytes);
+        }
+        if let Some(owner) = owner {
+            // One member, which no write has added.
+            encoder.writer.write_name(RESERVED_SET, false);
+            encoder.writer.write_varint(1);
+            encoder.writer.write_prefixed_bytes(&owner);
+            encoder.writer.write_varint(0);
         }
         encoder.writer
     }
@@ -226,7 +248,7 @@ impl EncodedRecordPatch {
     /// change needs a full merge, or has no effect.
     pub fn from_fragment(record: &Bytes, fragment: &Session, limits: &DecodeLimits) -> Option<Self> {
         let body = super::excerpt::as_change_to_session_fields_only(fragment)
-            .filter(|it| it.counters.is_empty() && it.sets.is_empty())?;
+            .filter(|it| it.counters.is_empty() && it.client_sets().next().is_none())?;
         let names = body.attributes.keys().map(|name| &**name);
         let located =
             PatchableRecord::locate_attributes(SessionView::open(record, limits).ok()?, names).ok()??;
@@ -235,6 +257,10 @@ impl EncodedRecordPatch {
         if located.header
             != (RecordHeader { has_full_session_state: true, ..RecordHeader::from_session(fragment) })
         {
+            return None;
+        }
+        let is_touch = body.attributes.is_empty() && body.sets.is_empty();
+        if !is_touch && body.owner() != located.owner {
             return None;
         }
         for (register, AttributeToOverwrite { version_vector, .. }) in
@@ -248,6 +274,7 @@ impl EncodedRecordPatch {
                 || crate::injected_bug!(PatchDropsConcurrentWrites);
             if !has_seen_all
                 || covers_dot(version_vector, write.dot)
+                || covers_dot(&located.floor, write.dot)
                 || !origins.all(|it| located.origin_table.contains(*it))
             {
                 return None;
@@ -321,7 +348,7 @@ impl Decoder<'_> {
     /// Calls `read` for each entry in a record's list of attributes, counters or sets. `read` receives the
     /// entry's unvalidated name, and must consume the rest of the entry. `has_more` says whether the list has
     /// any entries.
-    pub(super) fn for_each_entry(
+    pub(crate) fn for_each_entry(
         &mut self,
         mut has_more: bool,
         mut read: impl FnMut(&mut Self, &[u8]) -> Result<(), DecodeError>,

@@ -64,7 +64,7 @@ impl RegisterWrite<Rotation> {
         (self.last_login_stamp().filter(|_| !crate::injected_bug!(LaterRoutineBeatsLogin)), self.timestamp())
     }
 
-    fn last_login_stamp(&self) -> Option<Stamp> {
+    pub(super) fn last_login_stamp(&self) -> Option<Stamp> {
         self.value.as_ref().and_then(|rotation| rotation.cut)
     }
 
@@ -73,6 +73,13 @@ impl RegisterWrite<Rotation> {
     pub fn has_no_grace_period(&self) -> bool {
         self.value.as_ref().is_some_and(|rotation| rotation.grace_ends_ms == 0)
     }
+
+    /// Returns whether this write only binds a login to an existing ID, and is therefore not a rotation for clients.
+    pub(crate) fn is_binding(&self) -> bool {
+        self.value
+            .as_ref()
+            .is_some_and(|it| it.replaced.first().is_some_and(|previous| previous.secret == it.secret))
+    }
 }
 
 impl Register<Rotation> {
@@ -80,7 +87,44 @@ impl Register<Rotation> {
     /// rotations were concurrent, this is the one that wins the conflict.
     #[must_use]
     pub fn winning_rotation(&self) -> Option<&RegisterWrite<Rotation>> {
-        self.writes().iter().max_by_key(|write| write.conflict_sort_key())
+        match self.writes() {
+            [only] => Some(only),
+            writes => {
+                writes.iter().max_by_key(|write| (!self.is_rotated_away(write), write.conflict_sort_key()))
+            }
+        }
+    }
+
+    /// Returns whether a concurrent write has replaced the ID of `write`, which must then not become current again.
+    /// A binding or a retried rotation can issue such an ID.
+    pub(super) fn is_rotated_away(&self, write: &RegisterWrite<Rotation>) -> bool {
+        let Some(Rotation { secret, .. }) = &write.value else { return false };
+        let mut rivals =
+            self.writes().iter().filter_map(|it| it.value.as_ref()).filter(|it| it.secret != *secret);
+        rivals.any(|rival| {
+            *secret == SessionIdSecretHash::FOR_UNROTATED_ID
+                || rival.replaced.iter().any(|it| it.secret == *secret)
+        })
+    }
+
+    /// Returns when the ID was last rotated, in milliseconds since the Unix epoch, or 0 if it never was.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rotated_at_ms(&self) -> u64 {
+        let winner = self
+            .winning_rotation()
+            .filter(|_| self.current_secret() != SessionIdSecretHash::FOR_UNROTATED_ID);
+        winner.map_or(0, |rotation| rotation.timestamp().wall_ms())
+    }
+
+    /// Returns whether the session may have had IDs that it no longer remembers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_have_forgotten_ids(&self) -> bool {
+        self.writes()
+            .iter()
+            .filter_map(|it| it.value.as_ref())
+            .any(|it| it.replaced.len() == REPLACED_IDS_MAX)
     }
 
     /// Returns the hash of the secret part of the session's current ID.
@@ -117,11 +161,55 @@ impl Register<Rotation> {
         grace_ms: u64,
         now_ms: u64,
     ) -> Self {
+        self.write(
+            dot,
+            stamp.hlc,
+            Some(self.next_rotation(self.current_secret(), secret, stamp, grace_ms, now_ms)),
+        )
+    }
+
+    /// Returns the write that binds a login to the current ID `id`. Like a rotation at login, it ends the grace
+    /// periods of all other IDs.
+    pub(crate) fn bind(&self, id: SessionIdSecretHash, dot: Dot, stamp: Stamp) -> Self {
+        self.write(dot, self.binding_hlc(stamp), Some(self.next_rotation(id, id, stamp, 0, 0)))
+    }
+
+    /// Like [`Self::bind`], but for a login through `alias`, which keeps its grace period. Returns `None` unless the
+    /// current ID was rotated directly from the alias, because it could otherwise gain another ID's login.
+    pub(crate) fn bind_through_alias(
+        &self,
+        alias: SessionIdSecretHash,
+        dot: Dot,
+        stamp: Stamp,
+    ) -> Option<Self> {
+        let current = self.winning_rotation()?.value.as_ref()?;
+        let parent =
+            current.replaced.iter().find(|it| it.secret != current.secret).filter(|it| it.secret == alias)?;
+        let mut binding = self.next_rotation(current.secret, current.secret, stamp, 0, 0);
+        binding.replaced.retain(|it| it.secret != alias);
+        binding.replaced.insert(1, *parent);
+        binding.replaced.truncate(REPLACED_IDS_MAX);
+        Some(self.write(dot, self.binding_hlc(stamp), Some(binding)))
+    }
+
+    /// A binding keeps the time of the last rotation, which clients use to schedule the next one.
+    fn binding_hlc(&self, stamp: Stamp) -> u64 {
+        self.winning_rotation().map_or(stamp.hlc, |winner| winner.hlc)
+    }
+
+    /// Builds the rotation that replaces the current ID `from` with `secret`.
+    pub(crate) fn next_rotation(
+        &self,
+        from: SessionIdSecretHash,
+        secret: SessionIdSecretHash,
+        stamp: Stamp,
+        grace_ms: u64,
+        now_ms: u64,
+    ) -> Rotation {
         let grace_ends_ms = if grace_ms == 0 { 0 } else { now_ms.saturating_add(grace_ms) };
         let cut = self.winning_rotation().and_then(RegisterWrite::last_login_stamp);
         let cut = if grace_ms == 0 { Some(ensure_timestamp_is_later(cut, stamp)) } else { cut };
-        let mut replaced =
-            vec![ReplacedId { secret: self.current_secret(), accepted_until_ms: grace_ends_ms }];
+        let mut replaced = vec![ReplacedId { secret: from, accepted_until_ms: grace_ends_ms }];
         // The new write supersedes all concurrent rotations, so it must carry over their IDs and grace
         // periods.
         for earlier in self.known_session_id_hashes() {
@@ -135,7 +223,7 @@ impl Register<Rotation> {
                 replaced.push(ReplacedId { secret: earlier, accepted_until_ms });
             }
         }
-        self.write(dot, stamp.hlc, Some(Rotation { secret, cut, grace_ends_ms, replaced }))
+        Rotation { secret, cut, grace_ends_ms, replaced }
     }
 
     /// Returns the end of a replaced session ID's grace period, in milliseconds since the Unix epoch. The old

@@ -1,10 +1,12 @@
 //! Tests the exact state, fragment and reply that each command produces.
 
 mod changes;
+mod histories;
 mod import;
 mod lifecycle;
 mod limits;
 mod patches;
+mod pruning;
 mod rotation;
 
 use bytes::Bytes;

@@ -1,13 +1,17 @@
 //! Manages principals: their session lists, session limits and logouts, including those from identity providers.
 
 mod cache;
+mod list;
 mod login;
+mod logout;
 mod provider_logouts;
 mod records;
 mod session_limit;
 mod sessions;
+mod writes;
 
-pub(super) use login::{PendingLogin, PendingSessionLimitEviction, SessionListEntryId, check_device_name};
+pub(super) use login::{PendingLogin, SessionListEntryId, check_device_name};
+pub use logout::GlobalLogoutOutcome;
 pub use provider_logouts::LogoutToken;
 pub(super) use records::{EffectivePolicy, PrincipalAndPolicyReader, PrincipalDataToLoad};
 pub use sessions::{ListedSession, PrincipalName};

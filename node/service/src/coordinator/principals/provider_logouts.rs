@@ -1,13 +1,16 @@
 //! Stores the logouts that OpenID Connect providers send, and checks sessions against them.
 
-use bytes::Bytes;
 use sojourn_base::status::Failure;
-use sojourn_model::command::Create;
-use sojourn_model::directory::NamespacePolicy;
-use sojourn_model::directory::provider_logout::{ProviderClaim, ProviderLogin, ProviderLogout};
-use sojourn_model::session::{SessionLimits, SessionView};
+use sojourn_model::directory::provider_index::ProviderIndex;
+use sojourn_model::directory::provider_logout::{
+    ProviderClaim, ProviderLogin, ProviderLogout, ProviderLogoutLocator,
+};
+use sojourn_model::directory::{NamespacePolicy, SessionListEntry};
+use sojourn_model::session::{Key, SessionView};
 use sojourn_storage::engine::Durability;
 
+use super::PrincipalDataToLoad;
+use super::writes::logout_limits;
 use crate::coordinator::progress::LoadedRecords;
 use crate::coordinator::{
     AttemptResult, Deadline, RequestCoordinator, ResolvedWriteOptions, WriteOptions, check_namespace,
@@ -37,9 +40,23 @@ impl RequestCoordinator {
         token: &LogoutToken,
         deadline: Deadline,
     ) -> Result<(), Failure> {
+        self.apply_provider_logout_issued_at(namespace, token, u64::MAX, deadline).await
+    }
+
+    /// Like [`Self::apply_provider_logout`], but spares the logins after the second `issued_at_s`, which is the token's
+    /// `iat` claim. A provider's retry can arrive minutes later.
+    #[doc(hidden)]
+    pub async fn apply_provider_logout_issued_at(
+        &self,
+        namespace: &str,
+        token: &LogoutToken,
+        issued_at_s: u64,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
         check_namespace(namespace)?;
         let now_ms = self.engine.trusted_wall_ms()?;
-        let cutoff_ms = self.logout_cutoff_ms(now_ms);
+        let cutoff_ms =
+            self.logout_cutoff_ms(now_ms.min(issued_at_s.saturating_add(1).saturating_mul(1_000)));
         let logout =
             ProviderLogout::new(&token.issuer, &token.token_id, token.session_id.is_some(), cutoff_ms);
         let claims =
@@ -59,36 +76,39 @@ impl RequestCoordinator {
         let Some(&last) = locators.last() else {
             return Err(Failure::invalid_field("logout_token", "a token with a sid or sub claim"));
         };
-        let known = self.run_request_with_default_deadline(|progress| {
-            self.principals_and_policies.try_get_provider_logouts(last, now_ms, &progress.loaded_records)
-        });
-        if known.await?.iter().any(|known| known.is_same_token(&logout)) {
+        if self.load_provider_logouts(last, now_ms).await?.iter().any(|known| known.is_same_token(&logout)) {
             return Err(Failure::invalid_field("logout_token", "a token that has not been used before"));
         }
         // Providers rarely retry, so a logout must not be lost in a crash.
         let synced = || ResolvedWriteOptions {
             client_options: WriteOptions { durability: Some(Durability::Synced), ..WriteOptions::default() },
+            session_limits: Some(logout_limits().into()),
             ..ResolvedWriteOptions::default()
         };
         if !self.load_policy(namespace).await?.has_provider_logouts {
-            let create = Create {
-                changes: NamespacePolicy::changes_to_enable_provider_logouts(),
-                ..NamespacePolicy::default()
-                    .to_create_command(namespace.into(), &SessionLimits::for_policies_and_principals())
-            };
-            let key = self.principals_and_policies.policy_key(namespace);
-            self.upsert_principal_or_policy(key, create, synced(), deadline).await?;
+            self.write_policy_record(
+                namespace,
+                NamespacePolicy::changes_to_enable_provider_logouts(),
+                synced(),
+                deadline,
+            )
+            .await?;
         }
+        for &locator in &locators {
+            let known = self.load_provider_logouts(locator, now_ms).await?;
+            let changes = logout.to_changes_replacing(&known, &ProviderIndex::new(locator));
+            self.upsert_expiring_record(
+                namespace,
+                locator.current_record_key_and_expiry_ms(now_ms),
+                changes,
+                synced(),
+                deadline,
+            )
+            .await?;
+        }
+        let tombstone_deadline = deadline.fraction(2, &*self.env.clock);
         for locator in locators {
-            let (key, expires_at_ms) = locator.current_record_key_and_expiry_ms(now_ms);
-            let timeout_ms = expires_at_ms.saturating_sub(now_ms);
-            let create = Create {
-                namespace: namespace.into(),
-                idle_timeout_ms: timeout_ms,
-                absolute_timeout_ms: timeout_ms,
-                changes: logout.to_changes(),
-            };
-            self.upsert_principal_or_policy(key, create, synced(), deadline).await?;
+            self.end_indexed_sessions(namespace, &ProviderIndex::new(locator), tombstone_deadline).await;
         }
         self.wait_until_cutoff_has_passed(cutoff_ms).await;
         Ok(())
@@ -115,21 +135,90 @@ impl RequestCoordinator {
         Ok(false)
     }
 
-    /// Returns whether a provider's logout has ended the session in `state`, and loads the logouts if
-    /// necessary.
-    pub(super) async fn is_ended_by_provider(
+    /// Returns all logouts that are stored for one claim, including those that only serve to detect a replay.
+    async fn load_provider_logouts(
         &self,
-        state: &Bytes,
-        policy: &NamespacePolicy,
+        locator: ProviderLogoutLocator<'_>,
         now_ms: u64,
-    ) -> Result<bool, Failure> {
-        if !policy.has_provider_logouts {
-            return Ok(false);
+    ) -> Result<Vec<ProviderLogout>, Failure> {
+        let mut logouts = Vec::new();
+        for key in locator.record_keys(now_ms) {
+            if let Some(record) = self.principals_and_policies.load_record(key).await? {
+                logouts.extend(ProviderLogout::read_all(&record.state)?);
+            }
         }
-        let view = SessionView::open(state, &self.decode_limits)?;
-        self.run_request_with_default_deadline(|progress| {
-            self.try_check_provider_logouts(&view, now_ms, &progress.loaded_records)
-        })
-        .await
+        Ok(logouts)
+    }
+
+    /// Writes the tombstones for a logout that is already in effect. The background task covers whatever fails.
+    async fn end_indexed_sessions(&self, namespace: &str, index: &ProviderIndex, deadline: Deadline) {
+        let entries = self.load_indexed_sessions(namespace, index).await.unwrap_or_default();
+        let mut ended = Vec::new();
+        for entry in &entries {
+            let wait = deadline.remaining(&*self.env.clock);
+            if !wait.is_zero()
+                && self.check_entry(None, entry, wait / 2).await.is_ok_and(|state| state.is_gone())
+            {
+                ended.push(entry);
+            }
+        }
+        self.remove_entries(
+            self.principals_and_policies.provider_index_locator(namespace, index),
+            ended,
+            deadline,
+        )
+        .await;
+    }
+
+    pub(in crate::coordinator) async fn load_indexed_sessions(
+        &self,
+        namespace: &str,
+        index: &ProviderIndex,
+    ) -> Result<Vec<SessionListEntry>, Failure> {
+        let list = self.principals_and_policies.provider_index_locator(namespace, index);
+        let list = self.load_principal(list, PrincipalDataToLoad::SessionList).await?;
+        Ok(list.entries().filter(|entry| *entry.device == *index.label()).cloned().collect())
+    }
+
+    /// Lists the session `key` under a claim, unless it already is.
+    pub(super) async fn index_claim(
+        &self,
+        claim: ProviderLogoutLocator<'_>,
+        key: Key,
+        absolute_deadline_ms: u64,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let index = ProviderIndex::new(claim);
+        let list = self.principals_and_policies.provider_index_locator(claim.namespace, &index);
+        let loaded = self.load_principal(list, PrincipalDataToLoad::SingleSession(key)).await?;
+        if loaded.entries().any(|entry| entry.key == key && *entry.device == *index.label()) {
+            return Ok(());
+        }
+        let login_ms = self.engine.trusted_wall_ms()?;
+        let entry = SessionListEntry {
+            login_ms,
+            key,
+            deadline_ms: absolute_deadline_ms,
+            region: "".into(),
+            device: index.label().into(),
+        };
+        self.add_entry(list, &loaded, &entry, deadline).await
+    }
+
+    /// Indexes a session whose claims no request has indexed, because it comes from data format 7 or has outlived its
+    /// entries.
+    pub(in crate::coordinator) async fn index_stored_claims(
+        &self,
+        key: Key,
+        view: SessionView<'_>,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let login = ProviderLogin::read(view.clone())?;
+        let claims: Vec<_> = login.claims().collect();
+        for (claim, value) in claims {
+            let claim = self.principals_and_policies.provider_logout_locator(view.namespace(), claim, value);
+            self.index_claim(claim, key, view.absolute_deadline_ms(), deadline).await?;
+        }
+        Ok(())
     }
 }

@@ -7,11 +7,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use sojourn_base::status::Failure;
-use sojourn_model::directory::period::PrincipalRecordLocator;
+use sojourn_model::directory::end_marker::EndMarker;
+use sojourn_model::directory::period::{PrincipalRecordLocator, logout_check_time_ms, logout_record_key};
+use sojourn_model::directory::policy::history::PolicyHistory;
+use sojourn_model::directory::provider_index::ProviderIndex;
 use sojourn_model::directory::provider_logout::{ProviderClaim, ProviderLogout, ProviderLogoutLocator};
-use sojourn_model::directory::{NamespacePolicy, Principal};
+use sojourn_model::directory::{NamespacePolicy, Principal, SessionEndCause};
 use sojourn_model::session::epoch::contains_any_logout;
-use sojourn_model::session::{DecodeError, DecodeLimits, Key, Session, SessionIdSecretHash, SessionLimits};
+use sojourn_model::session::{
+    DecodeError, DecodeLimits, Key, Session, SessionIdSecretHash, SessionLimits, Stamp, VersionVector,
+};
 use sojourn_model::step::SessionCommandError;
 use sojourn_replication::RemoteSessionLookupService;
 use sojourn_storage::engine::{Engine, EngineError, Record};
@@ -36,7 +41,10 @@ pub(in crate::coordinator) struct PrincipalAndPolicyReader {
     /// A cache of principal (user) records that were decoded without their session lists. Used to check
     /// whether a logout has revoked a session.
     principal_logouts_cache: DecodedRecordCache<Principal>,
-    policy_cache: DecodedRecordCache<NamespacePolicy>,
+    provider_logouts_cache: DecodedRecordCache<Vec<ProviderLogout>>,
+    policy_cache: DecodedRecordCache<(Arc<NamespacePolicy>, PolicyHistory)>,
+    provider_index_secret: [u8; 32],
+    local_region: String,
     /// The session limits that apply unless a namespace's policy overrides them.
     default_session_limits: SessionLimits,
     /// The effective policy of each namespace, cached because every request needs it.
@@ -47,27 +55,40 @@ pub(in crate::coordinator) struct PrincipalAndPolicyReader {
 /// defaults. Valid until the policy's record changes.
 pub(in crate::coordinator) struct EffectivePolicy {
     pub(in crate::coordinator) policy: Arc<NamespacePolicy>,
+    pub(in crate::coordinator) history: PolicyHistory,
     /// The node's session limits, with the policy applied.
     pub(in crate::coordinator) session_limits: Arc<SessionLimits>,
     policy_record_key: Key,
     policy_record_revision: u64,
 }
 
-/// How much of a principal's data to load.
+impl EffectivePolicy {
+    /// Returns whether the policy can end sessions that no list leads to.
+    pub(in crate::coordinator) fn may_end_sessions(&self) -> bool {
+        self.history.logged_out_before_ms > 0
+            || self.history.may_expire_sessions(&self.policy)
+            || self.policy.sessions_max() > 0
+    }
+}
+
+/// Which of a principal's data to load.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::coordinator) enum PrincipalDataToLoad {
-    /// Loads all of the principal's data, including the whole session list.
-    Full,
-    /// Loads only the principal's logouts. Most principals have none, which a Bloom filter can show without a
-    /// disk read.
-    LogoutsOnly,
-    /// Loads only what is needed to log this session in or out, when the user has no session limit. That is
-    /// the user's logouts, and these entries of the user's session list:
+    /// The whole session list.
+    SessionList,
+    /// The logouts. Most principals have none, which a Bloom filter can show without a disk read.
+    Logouts,
+    /// The entries that a login or logout of this session needs if there is no session limit:
     ///
-    /// - the entry for this session
+    /// - its own, and a sample of the others, in which a login looks for ended sessions
     /// - expired entries
     /// - entries with a login time of now or later, because a new login must sort after them
     SingleSession(Key),
+}
+
+/// Returns whether the session `listed` is in the sample for `key`, which is 1/16 of a list and includes `key`.
+pub(super) fn is_sampled(listed: Key, key: Key) -> bool {
+    listed.0[15] % 16 == key.0[15] % 16
 }
 
 impl PrincipalAndPolicyReader {
@@ -76,6 +97,7 @@ impl PrincipalAndPolicyReader {
         replica_lookup_service: Arc<RemoteSessionLookupService>,
         secret_for_deriving_record_keys: [u8; 32],
         default_session_limits: SessionLimits,
+        local_region: String,
     ) -> Self {
         let (principal_cache, principal_logouts_cache, policy_cache, effective_policies) = Default::default();
         Self {
@@ -86,6 +108,9 @@ impl PrincipalAndPolicyReader {
             principal_logouts_cache,
             policy_cache,
             default_session_limits,
+            provider_logouts_cache: DecodedRecordCache::default(),
+            provider_index_secret: ProviderIndex::derive_list_secret(&secret_for_deriving_record_keys),
+            local_region,
             effective_policies,
         }
     }
@@ -107,7 +132,7 @@ impl PrincipalAndPolicyReader {
         ProviderLogoutLocator { secret: &self.secret_for_deriving_record_keys, namespace, claim, value }
     }
 
-    /// Returns the logouts that providers have sent for one `sid` or `sub`. For most there are none, which a
+    /// Returns the latest logouts that providers have sent for one `sid` or `sub`. For most there are none, which a
     /// Bloom filter shows without a disk read.
     pub(super) fn try_get_provider_logouts(
         &self,
@@ -115,12 +140,11 @@ impl PrincipalAndPolicyReader {
         now_ms: u64,
         loaded: &LoadedRecords,
     ) -> AttemptResult<Vec<ProviderLogout>> {
-        let filter = self.engine.global_partition_filter();
-        let may_exist = |key: &Key| loaded.ignores_local_copies || filter.may_contain_logout(key);
         let mut logouts = Vec::new();
-        for key in locator.record_keys(now_ms).filter(may_exist) {
-            if let Some(state) = self.try_read_record(key, loaded)? {
-                logouts.extend(ProviderLogout::read_all(&state)?);
+        for key in locator.record_keys(now_ms) {
+            if let Some(state) = self.try_read_logout_record(key, loaded)? {
+                let decode = || ProviderLogout::read_all(&state).map(ProviderLogout::keep_latest);
+                logouts.extend(self.provider_logouts_cache.get_or_decode(key, &state, decode)?.iter());
             }
         }
         Ok(logouts)
@@ -131,11 +155,20 @@ impl PrincipalAndPolicyReader {
         NamespacePolicy::record_key(&self.secret_for_deriving_record_keys, namespace)
     }
 
-    /// Returns a user's logouts and session list, or `None` if there are none. `scope` selects how much of
-    /// the session list is loaded.
-    ///
-    /// A user gets a new record every 100 days, so this merges all records that can still affect a live
-    /// session.
+    pub(super) fn provider_index_locator<'a>(
+        &'a self,
+        namespace: &'a str,
+        index: &'a ProviderIndex,
+    ) -> PrincipalRecordLocator<'a> {
+        PrincipalRecordLocator {
+            secret: &self.provider_index_secret,
+            namespace,
+            principal: index.list_name(),
+        }
+    }
+
+    /// Returns a user's logouts or session list, or `None` if there are none. A user gets new records every 100
+    /// days, so this merges all that can still affect a live session.
     pub(in crate::coordinator) fn try_get_principal(
         &self,
         locator: PrincipalRecordLocator<'_>,
@@ -143,42 +176,100 @@ impl PrincipalAndPolicyReader {
         now_ms: u64,
         loaded: &LoadedRecords,
     ) -> AttemptResult<Option<Arc<Principal>>> {
-        let filter = self.engine.global_partition_filter();
-        let mut periods = Vec::new();
-        let may_be_needed = |key: &Key| {
-            scope != PrincipalDataToLoad::LogoutsOnly
-                || loaded.ignores_local_copies
-                || filter.may_contain_logout(key)
-        };
-        for key in locator.record_keys(now_ms).filter(may_be_needed) {
-            let Some(state) = self.try_read_record(key, loaded)? else { continue };
-            // The filter has false positives, so check that the record really revokes a session.
-            if scope == PrincipalDataToLoad::LogoutsOnly
-                && matches!(contains_any_logout(&state, &DecodeLimits::default()), Ok(false))
-            {
+        let mut parts = Vec::new();
+        for key in locator.record_keys(now_ms) {
+            if scope == PrincipalDataToLoad::Logouts {
+                parts.extend(self.try_get_logouts(key, loaded)?);
                 continue;
             }
-            periods.push(match scope {
-                PrincipalDataToLoad::Full => self
-                    .principal_cache
-                    .get_or_decode(key, &state, || Principal::decode_filtered(&state, |_| true))?,
-                PrincipalDataToLoad::LogoutsOnly => {
-                    self.principal_logouts_cache
-                        .get_or_decode(key, &state, || Principal::decode_filtered(&state, |_| false))?
-                }
+            let Some(state) = self.try_read_record(key, loaded)? else { continue };
+            parts.push(match scope {
                 PrincipalDataToLoad::SingleSession(session_key) => {
                     Arc::new(Principal::decode_filtered(&state, |listed| {
-                        listed.session_key == session_key
+                        is_sampled(listed.session_key, session_key)
                             || listed.absolute_deadline_ms <= now_ms
                             || listed.login_ms >= now_ms
                     })?)
                 }
+                _ => self
+                    .principal_cache
+                    .get_or_decode(key, &state, || Principal::decode_filtered(&state, |_| true))?,
             });
         }
-        Ok(match periods.len() {
-            0 | 1 => periods.pop(),
-            _ => Some(Arc::new(Principal::merge_all(periods.iter().map(|principal| &**principal)))),
+        Ok(match parts.len() {
+            0 | 1 => parts.pop(),
+            _ => Some(Arc::new(Principal::merge_all(parts.iter().map(|principal| &**principal)))),
         })
+    }
+
+    /// Returns the principal's logout that has ended a session whose login had seen `seen_logouts`.
+    pub(in crate::coordinator) fn try_find_logout(
+        &self,
+        locator: PrincipalRecordLocator<'_>,
+        session_key: Key,
+        seen_logouts: &VersionVector,
+        now_ms: u64,
+        loaded: &LoadedRecords,
+    ) -> AttemptResult<Option<SessionEndCause>> {
+        for key in locator.record_keys(logout_check_time_ms(now_ms)) {
+            // A logout and its exemption are in one record, so the records need no merging.
+            let cause = self.try_get_logouts(key, loaded)?.find_map(|logouts| {
+                logouts.end_cause_from_logouts_seen_at_login(&session_key, seen_logouts, 0, now_ms)
+            });
+            if cause.is_some() {
+                return Ok(cause);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns one period's logouts: those in their own record, and those that data format 7 stored with the list.
+    fn try_get_logouts(
+        &self,
+        list_key: Key,
+        loaded: &LoadedRecords,
+    ) -> AttemptResult<impl Iterator<Item = Arc<Principal>> + use<>> {
+        let read = |key| -> AttemptResult<_> {
+            let Some(state) = self.try_read_logout_record(key, loaded)? else { return Ok(None) };
+            // The filter has false positives, so check that the record really revokes a session.
+            if matches!(contains_any_logout(&state, &DecodeLimits::default()), Ok(false)) {
+                return Ok(None);
+            }
+            Ok(Some(
+                self.principal_logouts_cache
+                    .get_or_decode(key, &state, || Principal::decode_filtered(&state, |_| false))?,
+            ))
+        };
+        Ok(read(list_key)?.into_iter().chain(read(logout_record_key(list_key))?))
+    }
+
+    /// Returns the reason in the end marker for a session that was created at `created`, if it has one.
+    pub(in crate::coordinator) fn try_get_end_marker_reason(
+        &self,
+        session_key: Key,
+        created: Stamp,
+        now_ms: u64,
+        loaded: &LoadedRecords,
+    ) -> AttemptResult<Option<Arc<str>>> {
+        for key in EndMarker::record_keys(session_key, now_ms) {
+            if let Some(state) = self.try_read_logout_record(key, loaded)?
+                && let Some(marker) =
+                    EndMarker::from_record(&Session::decode(&state, &DecodeLimits::default())?)
+                && created.hlc <= marker.created_up_to_hlc
+            {
+                return Ok(Some(marker.reason));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Like [`Self::try_read_record`], but skips a record that the Bloom filter shows to have no logout.
+    #[inline]
+    fn try_read_logout_record(&self, key: Key, loaded: &LoadedRecords) -> AttemptResult<Option<Bytes>> {
+        if !loaded.ignores_local_copies && !self.engine.global_partition_filter().may_contain_logout(&key) {
+            return Ok(None);
+        }
+        self.try_read_record(key, loaded)
     }
 
     /// Returns a namespace's policy and the resulting session limits. Uses the cached value unless the
@@ -233,10 +324,16 @@ impl PrincipalAndPolicyReader {
         policy_record_revision: u64,
         state: Option<Bytes>,
     ) -> Result<Arc<EffectivePolicy>, DecodeError> {
-        let policy = state
-            .map_or_else(|| Ok(Arc::default()), |state| self.decode_policy(policy_record_key, &state))?;
+        let decoded = state.map(|state| self.decode_policy(policy_record_key, &state)).transpose()?;
+        let (policy, history) = decoded.as_deref().cloned().unwrap_or_default();
         let session_limits = policy.effective_limits(&self.default_session_limits).into();
-        Ok(Arc::new(EffectivePolicy { policy, session_limits, policy_record_key, policy_record_revision }))
+        Ok(Arc::new(EffectivePolicy {
+            policy,
+            history,
+            session_limits,
+            policy_record_key,
+            policy_record_revision,
+        }))
     }
 
     /// Reads a record from disk, or from another replica if the disk has lost it.
@@ -260,11 +357,22 @@ impl PrincipalAndPolicyReader {
         Ok(read?)
     }
 
-    fn decode_policy(&self, key: Key, state: &Bytes) -> Result<Arc<NamespacePolicy>, DecodeError> {
-        let read = || {
-            Session::decode(state, &DecodeLimits::default())
-                .map(|record| NamespacePolicy::from_record(&record))
-        };
-        self.policy_cache.get_or_decode(key, state, read)
+    fn decode_policy(
+        &self,
+        key: Key,
+        state: &Bytes,
+    ) -> Result<Arc<(Arc<NamespacePolicy>, PolicyHistory)>, DecodeError> {
+        self.policy_cache.get_or_decode(key, state, || {
+            let record = Session::decode(state, &DecodeLimits::default())?;
+            let policy = NamespacePolicy::from_record(&record);
+            let history = PolicyHistory::from_record(&record);
+            // After a restart, no change of the record makes the background task resume its work on this policy.
+            if policy.tighten_at_once == Some(1)
+                || history.enforced_since_ms([&*self.local_region]) == u64::MAX
+            {
+                self.engine.report_possible_ending(key);
+            }
+            Ok((policy.into(), history))
+        })
     }
 }

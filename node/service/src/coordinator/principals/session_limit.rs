@@ -1,91 +1,111 @@
-//! Finds stale list entries: sessions that have expired or were revoked, but still count toward a principal's
-//! session limit.
+//! Enforces the limit on a principal's sessions. Only sessions that may still be in use count toward it.
 
-use std::time::Duration;
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::directory::{NamespacePolicy, SessionLimitAction, SessionListEntry};
+use sojourn_model::session::Key;
 
-use sojourn_model::directory::{NamespacePolicy, Principal, SessionListEntry};
-use sojourn_model::session::{Key, SessionView};
+use super::PrincipalName;
+use super::list::EntryState;
+use crate::coordinator::endings::SESSION_LIMIT_REASON;
+use crate::coordinator::{Deadline, RequestCoordinator};
 
-use crate::coordinator::validity::{AccessKind, check_record_validity};
-use crate::coordinator::{Deadline, DenialReason, RequestCoordinator};
-
-/// The grace period for an entry in a user's session list whose session record is missing, in milliseconds
-/// since the login. After that, the entry counts as stale. The record can be missing at first because the
-/// entry is written earlier, and may also replicate sooner.
-const MISSING_SESSION_RECORD_GRACE_MS: u64 = 60_000;
-
-/// The maximum number of a user's sessions that one login checks, in search of expired or revoked sessions
-/// that still count toward the session limit.
-const SESSIONS_CHECKED_PER_LOGIN_MAX: usize = 64;
-
-/// Returns how many of a principal's existing sessions must be removed so that one more fits within the
-/// session limit.
-pub(super) fn excess_session_count(policy: &NamespacePolicy, existing_count: usize) -> usize {
-    match policy.sessions_max() {
-        0 => 0,
-        sessions_max => (existing_count + 1).saturating_sub(sessions_max),
-    }
-}
+/// A session that must leave the list for the limit to hold.
+type Excess<'a> = (&'a SessionListEntry, EntryState);
 
 impl RequestCoordinator {
-    /// Returns the keys of the sessions in `listed` that have expired, were revoked or no longer exist.
-    /// Starts with the oldest login, and returns at most [`excess_session_count`] keys.
-    ///
-    /// A session that has expired on this replica may still be in use in an unreachable region. It is
-    /// returned anyway, because the alternative is to evict a session that is known to be valid.
-    pub(super) async fn find_stale_session_list_entries(
+    /// Evicts sessions until the session `key` fits within the limit, or fails if the policy rejects the login.
+    pub(super) async fn make_room_for_login(
         &self,
-        principal: &Principal,
-        name: &str,
+        name: PrincipalName<'_>,
+        key: Key,
         policy: &NamespacePolicy,
-        listed: &[&SessionListEntry],
-        now_ms: u64,
         deadline: Deadline,
-    ) -> Vec<Key> {
-        // Leave most of the request's time for the login itself.
-        let until = self.env.clock.monotonic() + deadline.remaining_wait_time(&*self.env.clock) / 4;
-        let excess_count = excess_session_count(policy, listed.len());
-        let mut stale_keys = Vec::new();
-        for entry in listed.iter().rev().take(SESSIONS_CHECKED_PER_LOGIN_MAX) {
-            if stale_keys.len() >= excess_count {
-                break;
-            }
-            let wait = until.saturating_sub(self.env.clock.monotonic());
-            if self.is_stale_session_list_entry(principal, name, policy, entry, now_ms, wait).await {
-                stale_keys.push(entry.key);
-            }
+    ) -> Result<(), Failure> {
+        let mut others = self.load_listed_sessions(name).await?;
+        others.retain(|entry| entry.key != key);
+        let is_inactive = |state: &EntryState| matches!(state, EntryState::Idle(_) | EntryState::Missing);
+        let excess = self
+            .find_excess(name, &others, policy.sessions_max().saturating_sub(1), is_inactive, deadline)
+            .await?;
+        let active_count = excess.iter().filter(|(_, state)| !state.is_gone() && !is_inactive(state)).count();
+        if active_count > 0 && policy.session_limit_action() == SessionLimitAction::Refuse {
+            let message = "the principal has reached the session limit of the namespace's policy";
+            let failure =
+                Failure::new(Reason::TooManySessions, message).with_metadata("limit", policy.sessions_max());
+            return Err(failure.with_metadata("actual", policy.sessions_max() + active_count));
         }
-        stale_keys
+        self.evict(name, excess, deadline).await.map(drop)
     }
 
-    /// Returns whether a listed session has expired, was revoked or no longer exists. Returns `false` if this
-    /// node cannot tell.
-    async fn is_stale_session_list_entry(
+    /// Evicts the sessions beyond the limit, after concurrent logins or a lowered limit. Returns their keys.
+    pub(in crate::coordinator) async fn enforce_session_limit(
         &self,
-        principal: &Principal,
-        name: &str,
-        policy: &NamespacePolicy,
-        entry: &SessionListEntry,
-        now_ms: u64,
-        wait: Duration,
-    ) -> bool {
-        let Ok(found) = self.fetch_session_state(self.session_target_from_key(entry.key), wait).await else {
-            return false;
-        };
-        let Some(state) = found else {
-            return now_ms > entry.login_ms.saturating_add(MISSING_SESSION_RECORD_GRACE_MS);
-        };
-        let Ok(mut view) = SessionView::open(&state, &self.decode_limits) else { return false };
-        match check_record_validity(&mut view, AccessKind::InspectWithoutSessionId, policy, now_ms) {
-            Err(_) | Ok(Err(DenialReason::LocalRecordIncomplete)) => false,
-            Ok(Err(_)) => true,
-            Ok(Ok(valid)) => {
-                // A session that now belongs to another principal, or has no login yet, must not be revoked.
-                let Some(auth) = valid.auth.filter(|auth| auth.principal == name) else { return false };
-                let seen = &auth.seen_global_logouts;
-                principal.end_cause_from_logouts_seen_at_login(&entry.key, seen, 0, now_ms).is_some()
-                    || self.is_ended_by_provider(&state, policy, now_ms).await.unwrap_or(false)
+        name: PrincipalName<'_>,
+        deadline: Deadline,
+    ) -> Result<Vec<Key>, Failure> {
+        let sessions_max = self.load_policy(name.namespace).await?.sessions_max();
+        if sessions_max == 0 {
+            return Ok(Vec::new());
+        }
+        let listed = self.load_listed_sessions(name).await?;
+        // When a partition heals, a list can arrive before its sessions, so a missing record proves nothing.
+        let is_inactive = |state: &EntryState| matches!(state, EntryState::Idle(_));
+        let excess = self.find_excess(name, &listed, sessions_max, is_inactive, deadline).await?;
+        self.evict(name, excess, deadline).await
+    }
+
+    /// Selects all but `kept_max` of `newest_first`: first the sessions that are gone, then the inactive ones, and
+    /// then the oldest. An inactive one may be in use in an unreachable region, but the alternative is to evict a
+    /// session that is known to be valid.
+    async fn find_excess<'a>(
+        &self,
+        name: PrincipalName<'_>,
+        newest_first: &'a [SessionListEntry],
+        kept_max: usize,
+        is_inactive: impl Fn(&EntryState) -> bool,
+        deadline: Deadline,
+    ) -> Result<Vec<Excess<'a>>, Failure> {
+        let excess_count = newest_first
+            .len()
+            .saturating_sub(kept_max + usize::from(sojourn_model::injected_bug!(SessionsMaxSparesOne)));
+        // Leave most of the time for the request itself.
+        let until = deadline.fraction(4, &*self.env.clock);
+        let mut checked = Vec::new();
+        let mut gone_count = 0;
+        for entry in newest_first.iter().rev() {
+            if gone_count == excess_count {
+                break;
+            }
+            let state =
+                self.check_entry(Some(name.principal), entry, until.remaining(&*self.env.clock)).await?;
+            gone_count += usize::from(state.is_gone());
+            checked.push((entry, state));
+        }
+        checked.sort_by_key(|(_, state)| (!state.is_gone(), !is_inactive(state)));
+        checked.truncate(excess_count);
+        Ok(checked)
+    }
+
+    async fn evict(
+        &self,
+        name: PrincipalName<'_>,
+        excess: Vec<Excess<'_>>,
+        deadline: Deadline,
+    ) -> Result<Vec<Key>, Failure> {
+        let mut evicted = Vec::new();
+        for (entry, state) in &excess {
+            if !state.is_gone() {
+                self.end_session_by_key(name, entry.key, state.record(), SESSION_LIMIT_REASON, deadline)
+                    .await?;
+                evicted.push(entry.key);
             }
         }
+        self.remove_entries(
+            self.list_of(name),
+            excess.into_iter().map(|(entry, _)| entry).collect(),
+            deadline,
+        )
+        .await;
+        Ok(evicted)
     }
 }

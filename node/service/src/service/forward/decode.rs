@@ -119,6 +119,7 @@ fn decode_session(session: pb::Session) -> LiveSession {
         counters: session.counters.into_iter().collect(),
         sets: session.sets.into_iter().map(|(name, set)| (name, set.members)).collect(),
     }
+    .with_user_generation(session.user_generation)
 }
 
 fn decode_value(value: pb::Value) -> Option<Value> {

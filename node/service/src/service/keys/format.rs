@@ -12,8 +12,8 @@ use sojourn_model::session::Key;
 
 use super::RedisKeyService;
 use crate::coordinator::Deadline;
+use crate::service::format::DATA_FORMAT_MARKER_NAMESPACE;
 
-const DATA_FORMAT_MARKER_NAMESPACE: &str = "sojourn";
 const DATA_FORMAT_UPGRADE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) fn key_of_format_upgrade_marker(key_secret: &[u8; 32]) -> Key {

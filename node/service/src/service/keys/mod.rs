@@ -57,7 +57,7 @@ use self::locks::KeyLockTable;
 use super::target::IdHashSecrets;
 use super::{RequestPermit, SessionIdCipher};
 use crate::access::{AccessControl, Caller, Role};
-use crate::coordinator::{Deadline, RequestCoordinator, RevocationWaitOptions, WriteOptions};
+use crate::coordinator::{Deadline, RequestCoordinator};
 
 pub use crate::coordinator::{AttemptError, RedisKeyStatus};
 pub use sojourn_storage::engine::PREFETCH_BATCH_SIZE;
@@ -196,15 +196,7 @@ impl RedisKeyService {
         // A drained node cannot forward a flush, which writes to the local copy of the global partition.
         self.coordinator.wall_clock_ms_if_node_ready()?;
         let entry = permit.caller().begin_audit("EndNamespace", permit.namespace())?;
-        let revoke = |deadline| {
-            let options = WriteOptions::default();
-            self.coordinator.revoke_all_sessions_in_namespace(
-                permit.namespace(),
-                options,
-                RevocationWaitOptions::default(),
-                deadline,
-            )
-        };
+        let revoke = |deadline| self.coordinator.flush_namespace(permit.namespace(), deadline);
         let result = self.coordinator.run_with_in_flight_slot(None, revoke).await;
         permit.caller().finish_audit(entry, result.as_ref().err().map(|failure| failure.reason().as_str()));
         match result {

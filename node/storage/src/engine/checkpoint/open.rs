@@ -82,6 +82,9 @@ impl Engine {
             decode_limits: DecodeLimits::default(),
             incomplete_record_fetch_queue: Arc::default(),
             idle_session_queue: Arc::default(),
+            ending_queue: Arc::default(),
+            foreign_write_count: AtomicU64::new(0),
+            format_switch: Default::default(),
             ended_session_cache: EndedSessionCache::new(
                 config.final_bytes_max,
                 expired_session_deletion_cutoff_ms(&config, env.clock.wall_ms()),

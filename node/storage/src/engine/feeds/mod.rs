@@ -3,6 +3,7 @@
 
 pub(super) mod commits;
 pub(super) mod ended_cache;
+mod endings;
 pub(super) mod key_feed;
 mod log;
 

@@ -1,5 +1,7 @@
 //! Merges a remote state or fragment into a local record.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use sojourn_model::session::codec::excerpt;
 use sojourn_model::session::codec::patch::EncodedRecordPatch;
@@ -20,6 +22,7 @@ pub(in crate::engine) struct PendingRecordChange {
     /// Whether the merge ends a live session, by revoking or expiring it. The session's content is then
     /// dropped.
     pub(in crate::engine) ends_session: bool,
+    has_login_conflict: bool,
 }
 
 /// The result of merging a peer's full state, or a single replicated write, into a record.
@@ -76,9 +79,13 @@ impl EngineShared {
     ) -> Result<MergeOutcome, DecodeError> {
         let existing_view =
             existing.as_ref().map(|existing| SessionView::open(existing, &self.decode_limits)).transpose()?;
-        // Deltas on disk and excerpts are valid only within the generation that they were taken from.
-        let is_same_generation =
-            existing_view.is_some_and(|view| view.redis_key_generation() == other.birth.redis_key_generation);
+        // Deltas on disk and excerpts are valid only within the generation and for the owner that they were taken from.
+        let is_same_generation = match existing_view {
+            Some(view) if view.redis_key_generation() == other.birth.redis_key_generation => {
+                self.compare_owners(&view, &other)?
+            }
+            _ => false,
+        };
         let base = existing.as_ref().filter(|_| is_same_generation);
         let changed_parts = ChangedRecordParts::for_write(&other, base, self.config.base_bytes_min);
         let (session, new_state, was_live) = match &existing {
@@ -100,13 +107,27 @@ impl EngineShared {
         // Time 0 is before every deadline, so this checks only whether the session is partial.
         let is_new_state_incomplete = session.liveness(0) == SessionValidity::Partial;
         let ends_session = was_live && session.has_ended();
+        let has_login_conflict = session.has_login_conflict();
         Ok(MergeOutcome::Changed(PendingRecordChange {
             old_state: existing,
             new_state,
             is_new_state_incomplete,
             changed_parts,
             ends_session,
+            has_login_conflict,
         }))
+    }
+
+    /// Returns whether the record keeps its owner when `other` merges into it. Counts `other` if it is a write that
+    /// the merge discards.
+    fn compare_owners(&self, record: &SessionView<'_>, other: &Session) -> Result<bool, DecodeError> {
+        let Some(body) = other.body() else { return Ok(true) };
+        let owner = record.owner()?;
+        let merged = owner.join(body.owner());
+        if !other.complete && body.has_content() && !body.owner().is_kept_by(merged) {
+            self.foreign_write_count.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(merged == owner)
     }
 
     /// Merges `other` into the encoded `record`, decoding only the affected fields if possible. Both must
@@ -184,6 +205,7 @@ impl EngineShared {
         let expected = self.config.verify_excerpts.then(full_merge);
         let names = fragment.body().into_iter().flat_map(|body| body.attributes.keys());
         partition.patch_cached_attributes(key, &patch, names.map(|name| &**name));
+        self.queue_if_patch_may_end_sessions(key);
         let is_same = expected.is_none_or(|it| it.as_ref() == partition.cached_record(&key));
         assert!(is_same, "patching differs from merging into the whole session");
     }
@@ -204,7 +226,12 @@ impl EngineShared {
             is_new_state_incomplete,
             changed_parts,
             ends_session,
+            has_login_conflict,
         } = change;
+        if has_login_conflict {
+            self.ending_queue.push(key);
+        }
+        self.queue_if_it_may_end_sessions(key, &new_state);
         partition.replace_record(
             key,
             old_state.as_ref(),

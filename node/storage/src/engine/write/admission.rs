@@ -89,6 +89,7 @@ impl EngineShared {
     pub(super) fn is_urgent(&self, partition: Partition, command: &Command) -> bool {
         match command {
             Command::Revoke { .. } => true,
+            Command::Merge(state) if state.body().is_none() => true,
             Command::WriteRedisKey(write) => matches!(write.action, RedisKeyAction::Delete { .. }),
             _ => partition == Partition::global(self.config.partition_count),
         }

@@ -8,7 +8,7 @@ use sojourn_model::session::{AttributeRef, Dot, Key, SessionView, Stamp, Undecod
 use sojourn_model::step::{
     AttributeOverwriteOutcome, StepContext, overwritten_attributes, try_overwrite_attributes,
 };
-use sojourn_model::validate::limits::check_encoded_size;
+use sojourn_model::validate::limits::{check_encoded_size, check_total_entries};
 
 use super::ExecuteOptions;
 use crate::engine::error::EngineError;
@@ -19,14 +19,14 @@ use crate::engine::partition::idempotency::WriteOutcome;
 use crate::engine::shared::EngineShared;
 
 /// A write that has been assigned its unique ID and timestamp, but is not logged yet.
-struct PendingWrite<'w> {
+pub(super) struct PendingWrite<'w> {
     record_key: Key,
     options: &'w ExecuteOptions,
     step_context: StepContext<'w>,
 }
 
 impl PendingWrite<'_> {
-    fn to_log_entry(&self, fragment: Bytes) -> LogEntry {
+    pub(super) fn to_log_entry(&self, fragment: Bytes) -> LogEntry {
         let Dot { origin, seq } = self.step_context.dot;
         let ExecuteOptions { ack, trace, .. } = self.options;
         LogEntry { origin, seq, key: self.record_key, ack: *ack, fragment, trace: trace.clone() }
@@ -56,12 +56,12 @@ impl EngineShared {
         self.apply_command_to_decoded_session(partition, &write, command)
     }
 
-    fn next_dot(&self, partition: &PartitionState) -> Dot {
+    pub(super) fn next_dot(&self, partition: &PartitionState) -> Dot {
         let origin = self.local_origin();
         Dot { origin, seq: partition.last_assigned_seq(&origin) + 1 }
     }
 
-    fn create_pending_write<'w>(
+    pub(super) fn create_pending_write<'w>(
         &'w self,
         dot: Dot,
         record_key: Key,
@@ -107,6 +107,7 @@ impl EngineShared {
             &patch,
             attributes.iter().map(|attribute| attribute.name),
         );
+        self.queue_if_patch_may_end_sessions(*record_key);
         let fragment = || Bytes::copy_from_slice(patch.encoded_fragment());
         let mut actual = || Some((partition.cached_record(record_key)?.clone(), fragment()));
         assert!(expected.is_none_or(|it| it == actual()), "patching differs from changing the whole session");
@@ -127,11 +128,16 @@ impl EngineShared {
             return Ok(WriteOutcome { reply: step.reply, dot: None, log_block_number: None });
         };
         check_encoded_size(state.len(), step_context.limits)?;
+        if command.changes().is_some_and(|changes| changes.change_sets.iter().any(|set| !set.add.is_empty()))
+        {
+            check_total_entries(&state, &self.decode_limits)?;
+        }
         let changed =
             ChangedRecordParts::for_write(&fragment, old_record.as_ref(), self.config.base_bytes_min);
         // A create or a revocation replicates its entire state, so reuse the bytes that are already encoded.
         let fragment = if fragment == step.state { state.clone() } else { fragment.encode() };
         let block = self.append_write_to_log(partition, write, &fragment)?;
+        self.queue_if_it_may_end_sessions(record_key, &state);
         partition.replace_record(record_key, old_record.as_ref(), Some(state), !step.state.complete, changed);
         if let Some(old_record) = old_record.filter(|_| step.state.has_ended()) {
             self.ended_session_cache.insert(record_key, old_record, None);
@@ -144,7 +150,7 @@ impl EngineShared {
     ///
     /// This is the last step of a commit that can fail, and on failure the log is unchanged. The in-memory
     /// record is therefore updated if and only if the write is logged.
-    fn append_write_to_log(
+    pub(super) fn append_write_to_log(
         &self,
         partition: &mut PartitionState,
         write: &PendingWrite<'_>,

@@ -52,7 +52,7 @@ impl EngineShared {
         {
             return Ok(self.build_commit_result(partition, &key, saved_outcome));
         }
-        let outcome = self.apply_command(partition, key, command, options, now_ms)?;
+        let outcome = self.prune_and_apply_command(partition, key, command, options, now_ms)?;
         if let Some(request_hash) = request_hash {
             partition.idempotency_cache.save_outcome(request_hash, outcome.clone(), now_ms);
         }

@@ -5,6 +5,8 @@ mod admission;
 mod apply;
 mod commit;
 mod dry_run;
+pub(super) mod format;
+mod prune;
 mod redis_key;
 mod run_step;
 pub(super) mod stalled;
@@ -16,6 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sojourn_base::telemetry::TraceParent;
 use sojourn_model::command::{Command, Reply};
+use sojourn_model::session::codec::is_revocation;
 use sojourn_model::session::{
     Dot, Key, Partition, SessionIdSecretHash, SessionLimits, SessionView, VersionVector,
 };
@@ -237,7 +240,7 @@ impl EngineShared {
                     let bytes = committed.state.len() as u64;
                     self.namespace_usage_tracker.lock().add_session(partition, &create.namespace, bytes);
                 }
-                Command::Revoke { .. } => {
+                Command::Revoke { .. } | Command::Merge(_) if is_revocation(&committed.state) => {
                     if let Ok(view) = SessionView::open(&committed.state, &self.decode_limits) {
                         self.namespace_usage_tracker.lock().subtract_session(partition, view.namespace());
                     }

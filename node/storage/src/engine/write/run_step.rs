@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use sojourn_model::command::Command;
 use sojourn_model::session::codec::excerpt;
-use sojourn_model::step::{StepContext, StepOutput, step};
+use sojourn_model::step::{SessionCommandError, StepContext, StepOutput, WriteFormat, step, step_in_format};
 
 use crate::engine::disk::corrupt_record_error;
 use crate::engine::error::EngineError;
@@ -67,7 +67,12 @@ impl EngineShared {
         let excerpt =
             excerpt::decode_partially_for_write(old_record, &parts, ctx.dot.origin, &self.decode_limits);
         let Some((session, source)) = excerpt.map_err(corrupt_record_error)? else { return Ok(None) };
-        let step = step(Some(session), command, &StepContext { unread: source.skipped_counts, ..*ctx })?;
+        let step = match step(Some(session), command, &StepContext { unread: source.skipped_counts, ..*ctx })
+        {
+            // The skipped entries include tombstones, which do not count toward the limits.
+            Err(SessionCommandError::LimitExceeded { .. }) => return Ok(None),
+            step => step?,
+        };
         let record = if step.fragment.is_none() {
             Some(old_record.clone())
         } else {
@@ -83,7 +88,10 @@ impl EngineShared {
         ctx: &StepContext<'_>,
     ) -> Result<(StepOutput, Bytes), EngineError> {
         let session = old_record.map(|old_record| self.decode_stored_session(old_record)).transpose()?;
-        let step = step(session, command, ctx)?;
+        // Only logins depend on the format, so other writes must not commit the cluster to the new one.
+        let is_login = command.changes().is_some_and(|changes| changes.set_auth.is_some());
+        let format = if is_login { self.format_switch.select() } else { WriteFormat::V7 };
+        let step = step_in_format(session, command, ctx, format)?;
         let record = match (&step.fragment, old_record) {
             (None, old_record) => old_record.cloned().unwrap_or_default(),
             (Some(_), _) => step.state.encode(),

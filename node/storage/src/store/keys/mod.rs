@@ -27,7 +27,9 @@ use super::{Batch, Store, StoreError, Tree};
 ///   one. An earlier release cannot decode it.
 /// - Format 7 adds availability zones to the membership. In each partition's metadata, it also records which
 ///   past node incarnations have been pruned from the version vector.
-pub const DISK_FORMAT_VERSION: u32 = 7;
+/// - Format 8 stores each session's owner and pruning floor, and keeps logouts apart from session lists. An earlier
+///   release would miss those logouts.
+pub const DISK_FORMAT_VERSION: u32 = 8;
 
 /// The format version that [`prepend_version_byte`] puts at the start of a stored value.
 pub const VALUE_FORMAT_VERSION: u8 = 1;

@@ -15,6 +15,8 @@ use super::read::Reader;
 use super::write::RecordWriter;
 use super::{CREATION_TIME_EPOCH_MS, DecodeError, RecordSection, header};
 use crate::session::hlc::timestamp_from_wall_ms;
+use crate::session::owner::OWNER_HEAD_BYTES;
+use crate::session::reserved::RESERVED_SET;
 
 /// The maximum size of the constant bytes in a compression template. A write that needs more is replicated
 /// without a template.
@@ -200,7 +202,10 @@ impl<'a> TemplateExtractor<'a> {
 
     fn parse_record_body(&mut self) -> Result<(), DecodeError> {
         let sections = RecordSection::read_mask(&mut self.reader)?;
-        if sections & !(RecordSection::LastSeen as u8 | RecordSection::Attributes as u8) != 0 {
+        if sections
+            & !(RecordSection::LastSeen as u8 | RecordSection::Attributes as u8 | RecordSection::Sets as u8)
+            != 0
+        {
             return Err(UNSUITABLE_FOR_TEMPLATE_ERROR);
         }
         if RecordSection::LastSeen.is_in_mask(sections) {
@@ -216,7 +221,24 @@ impl<'a> TemplateExtractor<'a> {
             more = self.reader.read_name_and_has_more_flag()?.1;
             self.parse_attribute_register()?;
         }
+        if RecordSection::Sets.is_in_mask(sections) {
+            self.parse_owner()?;
+        }
         self.reader.finish()
+    }
+
+    /// Parses a sets section that contains only the content's owner.
+    fn parse_owner(&mut self) -> Result<(), DecodeError> {
+        if self.reader.read_name_and_has_more_flag()? != (RESERVED_SET, false)
+            || self.reader.read_varint()? != 1
+        {
+            return Err(UNSUITABLE_FOR_TEMPLATE_ERROR);
+        }
+        // The member's length, the generation and the number of additions stay in the template.
+        self.reader.read_varint()?;
+        self.reader.read_slice(OWNER_HEAD_BYTES)?;
+        self.parse_attribute_value()?;
+        self.reader.read_varint().map(drop)
     }
 
     /// Parses one attribute of an encoded write, and adds it to the compression template. Bytes that vary

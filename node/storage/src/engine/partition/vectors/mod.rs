@@ -94,6 +94,15 @@ impl ReceivedDots {
             && self.recently_rejected_dots(now_ms).all(|dot| dot.seq > required.get(&dot.origin))
     }
 
+    /// Returns whether no write of the dot's origin, up to that dot, is still expected.
+    pub(in crate::engine) fn has_applied_all_up_to(&self, dot: Dot, now_ms: u64) -> bool {
+        // An import brings all of a record's writes from the other cluster together.
+        dot.origin.is_from_another_cluster()
+            || self.retired_origins.contains(dot.origin)
+            || dot.seq <= self.gap_free_version_vector.get(&dot.origin)
+                && self.recently_rejected_dots(now_ms).all(|it| it.origin != dot.origin || it.seq > dot.seq)
+    }
+
     /// Returns how many of the writes in the version vector `required` this partition lacks. If one write is
     /// missing or was recently rejected, all later writes from the same writer count as missing too.
     pub(in crate::engine) fn count_missing_entries(

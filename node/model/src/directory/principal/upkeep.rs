@@ -1,0 +1,57 @@
+//! The changes that keep a principal's records bounded.
+
+use super::{
+    LOGOUT_EXEMPTIONS_SET_NAME, Principal, USER_SESSIONS_SET_NAME, build_set_changes, encode_key_with_suffix,
+};
+use crate::command::Changes;
+use crate::directory::SessionListEntry;
+use crate::session::Key;
+use crate::session::epoch::GLOBAL_LOGOUTS_SET_NAME;
+
+#[doc(hidden)]
+impl Principal {
+    /// Returns the changes for a global logout that leaves the session list unchanged.
+    ///
+    /// The new logout ends every session that an earlier one does, except for `exempt_session`. The caller may
+    /// therefore set `replaces_earlier` if that session has survived this principal's logouts.
+    #[must_use]
+    pub fn add_global_logout(
+        &self,
+        logout_id: [u8; 16],
+        exempt_session: Option<&Key>,
+        replaces_earlier: bool,
+    ) -> Changes {
+        let mut changes = self.log_out_everywhere(logout_id, exempt_session);
+        changes.change_sets.retain(|change| *change.name != *USER_SESSIONS_SET_NAME);
+        if replaces_earlier {
+            let exemptions =
+                self.logout_exemptions.iter().map(|(key, logout)| encode_key_with_suffix(key, logout));
+            let removals = build_set_changes([
+                (GLOBAL_LOGOUTS_SET_NAME, Vec::new(), self.global_logouts_by_id.keys().cloned().collect()),
+                (LOGOUT_EXEMPTIONS_SET_NAME, Vec::new(), exemptions.collect()),
+            ]);
+            changes.change_sets.extend(removals.change_sets);
+        }
+        changes
+    }
+
+    /// Returns the changes that remove `entries` from the session list.
+    pub fn unlist<'a>(entries: impl IntoIterator<Item = &'a SessionListEntry>) -> Changes {
+        build_set_changes([(
+            USER_SESSIONS_SET_NAME,
+            Vec::new(),
+            entries.into_iter().map(SessionListEntry::encode).collect(),
+        )])
+    }
+
+    /// Returns all entries of the session list, including those of sessions that have ended.
+    pub fn entries(&self) -> impl ExactSizeIterator<Item = &SessionListEntry> {
+        self.sessions_by_key.values()
+    }
+
+    /// Returns whether the list's record marks a session as ended, as data format 7 did instead of removing it.
+    #[must_use]
+    pub fn has_ended_by_name(&self, key: &Key) -> bool {
+        self.session_end_reasons.contains_key(key)
+    }
+}

@@ -1,0 +1,89 @@
+//! Applies a write so that the login, the ID and the content replicate as one unit. This module is pure: it uses
+//! no clock, randomness or I/O.
+
+use super::{SessionCommandError, StepContext};
+use crate::session::{
+    AuthState, LiveSessionBody, Register, Rotation, Session, SessionIdStatus, SessionState,
+};
+use crate::validate::limits::check_entry_counts;
+
+/// The newest data format that every node of the cluster merges correctly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteFormat {
+    /// A rolling upgrade is in progress, so logins record neither an owner nor a binding.
+    V7,
+    /// The current format.
+    V8,
+}
+
+/// Returns the write that binds `login` to the presented ID, for a login that does not rotate it. The result is
+/// empty if the login grants nothing new, so that removing a role never conflicts with a rotation.
+pub(super) fn bind_login_to_id(
+    state: &Session,
+    login: &AuthState,
+    ctx: &StepContext<'_>,
+    format: WriteFormat,
+) -> Result<Register<Rotation>, SessionCommandError> {
+    let body = state.body().ok_or(SessionCommandError::Revoked)?;
+    let grants_more = !login.is_within(current_login(body).unwrap_or(&AuthState::default()));
+    // The new login overwrites those that make twin IDs current, so it must choose the ID that is in use.
+    let may_have_twins = body.ids.writes().len() > 1 && body.auth.writes().len() > 1;
+    match state.check_id(&ctx.shown, ctx.now_ms) {
+        SessionIdStatus::Current if may_have_twins || grants_more && uses_format_8(body, format) => {
+            Ok(body.ids.bind(ctx.shown, ctx.dot, ctx.stamp))
+        }
+        SessionIdStatus::Alias if grants_more && uses_format_8(body, format) => body
+            .ids
+            .bind_through_alias(ctx.shown, ctx.dot, ctx.stamp)
+            .ok_or(SessionCommandError::AlreadyRotated),
+        _ => Ok(Register::default()),
+    }
+}
+
+/// Merges a local write into `state`, checks the limits, and returns the fragment to replicate.
+pub(super) fn apply_write(
+    state: &mut Session,
+    mut write: LiveSessionBody,
+    ctx: &StepContext<'_>,
+    format: WriteFormat,
+) -> Result<Session, SessionCommandError> {
+    let changes_identity = !write.ids.is_empty() || !write.auth.is_empty();
+    // Such a write would overwrite the evidence of the conflict.
+    if changes_identity && state.has_login_conflict() {
+        return Err(SessionCommandError::Revoked);
+    }
+    let SessionState::Live(body) = &mut state.root else { return Err(SessionCommandError::Revoked) };
+    let previous_owner = body.owner();
+    let owner =
+        current_login(&write).filter(|_| uses_format_8(body, format)).map_or(previous_owner, |login| {
+            previous_owner
+                .after_login(current_login(body).map_or("", |previous| &previous.principal), &login.principal)
+        });
+    if owner != previous_owner {
+        body.set_owner(owner);
+    }
+    if changes_identity || write.has_content() {
+        write.set_owner(owner);
+    }
+    write.ids = write.ids.after(body.auth.clock());
+    body.merge(write.clone());
+    check_entry_counts(body, &ctx.unread, ctx.limits)?;
+    // The new owner takes over exactly the content that this replica has, so all of it must replicate.
+    if owner != previous_owner {
+        return Ok(state.clone());
+    }
+    if changes_identity {
+        write.ids = body.ids.clone();
+        write.auth = body.auth.clone();
+    }
+    Ok(state.fragment_with_changes(write))
+}
+
+/// A record in format 8 proves that the cluster has switched, even if this node has not learned that yet.
+fn uses_format_8(body: &LiveSessionBody, format: WriteFormat) -> bool {
+    format == WriteFormat::V8 || body.needs_format_8()
+}
+
+fn current_login(body: &LiveSessionBody) -> Option<&AuthState> {
+    body.auth.winning_login()?.value.as_ref()
+}

@@ -1,0 +1,211 @@
+//! Writes the tombstones of ended sessions that nobody reads, so that the change feed reports them and their
+//! content is dropped.
+//!
+//! One task follows the logouts that reach this node, and finds their sessions in the lists. Another scans the
+//! partitions after a policy change, and daily for whatever a restart or a full queue made the first one miss.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use sojourn_base::status::Failure;
+use sojourn_model::directory::decision::Decision;
+use sojourn_model::session::{Key, Partition, Session, SessionValidity, SessionView};
+use sojourn_replication::Consistency;
+use tokio::sync::Notify;
+
+use super::Step;
+use crate::coordinator::{PrincipalName, RequestCoordinator};
+
+/// How long the node that accepted a logout has to write its tombstones, before the other replicas do.
+const FOLLOW_DELAY: Duration = Duration::from_millis(300);
+/// The pause after each tombstone and each page of a scan, which limits their rates.
+const TOMBSTONE_PAUSE: Duration = Duration::from_millis(1);
+const PAGE_PAUSE: Duration = Duration::from_millis(10);
+const RECORDS_PER_PAGE: usize = 256;
+const FIRST_SCAN_DELAY: Duration = Duration::from_secs(600);
+const SCAN_INTERVAL_MS: u64 = 24 * 3_600_000;
+const SCAN_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// The delay before a scan tries again to end a session, for example because a replica was unreachable.
+const SCAN_RETRY_MS: u64 = 10_000;
+
+/// What one scan has learned.
+struct Scan {
+    next_due_ms: u64,
+    /// Ending an idle session needs every replica, so one failure postpones the others in its partition.
+    may_ask_all_replicas: bool,
+}
+
+impl RequestCoordinator {
+    /// Starts the tasks that write the tombstones of ended sessions. They stop when the node shuts down.
+    #[doc(hidden)]
+    pub fn spawn_tombstone_tasks(self: &Arc<Self>) {
+        let scan_request = Arc::new(Notify::new());
+        self.spawn_until_shutdown("endings.follow", self.clone().follow_decisions(scan_request.clone()));
+        self.spawn_until_shutdown("endings.scan", self.clone().scan_repeatedly(scan_request));
+    }
+
+    async fn follow_decisions(self: Arc<Self>, scan_request: Arc<Notify>) {
+        let mut changed = self.engine.subscribe_possible_endings();
+        loop {
+            let keys: BTreeSet<Key> = changed.next_record_keys().await.into_iter().collect();
+            let mut sessions = BTreeSet::new();
+            for key in keys {
+                self.wait_until_serving().await;
+                match self.find_affected_sessions(key, &scan_request).await {
+                    Ok(affected) => {
+                        sessions.extend(affected.into_iter().filter(|key| self.stores_session(*key)))
+                    }
+                    Err(failure) => postpone(&failure, &scan_request),
+                }
+            }
+            if !sessions.is_empty() {
+                // Replicas wait for different times, so that usually only one writes each tombstone.
+                let stagger = FOLLOW_DELAY / 4 * u32::from(self.router.local_replica().0 % 8);
+                tokio::time::sleep(FOLLOW_DELAY + stagger).await;
+            }
+            for key in sessions {
+                let finalize = async {
+                    let Some(record) = self.engine.read(key).await? else { return Ok(()) };
+                    self.finalize_unread_session(key, &record.state).await
+                };
+                if let Err(failure) = finalize.await {
+                    postpone(&failure, &scan_request);
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Returns the sessions that the changed record at `key` may have ended. A policy needs a scan instead.
+    async fn find_affected_sessions(&self, key: Key, scan_request: &Notify) -> Result<Vec<Key>, Failure> {
+        if self.engine.partition_for_key(&key) != self.policy_and_principal_partition() {
+            return Ok(vec![key]);
+        }
+        let Some(record) = self.engine.read(key).await? else { return Ok(Vec::new()) };
+        let record = Session::decode(&record.state, &self.decode_limits)?;
+        let namespace = &*record.birth.namespace;
+        if key == self.principals_and_policies.policy_key(namespace) {
+            if self.load_effective_policy(namespace).await?.may_end_sessions() {
+                scan_request.notify_one();
+            }
+            self.report_policy_enforcement(namespace).await?;
+        }
+        let entries = match Decision::from_record(&record) {
+            None => Vec::new(),
+            Some(Decision::Session(key)) => return Ok(vec![key]),
+            Some(Decision::Principal(principal)) => {
+                self.load_listed_sessions(PrincipalName { namespace, principal: &principal }).await?
+            }
+            Some(Decision::Provider(index)) => self.load_indexed_sessions(namespace, &index).await?,
+        };
+        Ok(entries.into_iter().map(|entry| entry.key).collect())
+    }
+
+    async fn finalize_unread_session(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
+        let Some(step) = self.find_pending_step(key, record, self.engine.trusted_wall_ms()?).await? else {
+            return Ok(());
+        };
+        // Partitions replicate independently, so a user's logout can overtake the write with which that user left
+        // the session. No client is waiting for the verdict, so there is time to rule that out.
+        if matches!(step, Step::Tombstone { ending, .. } if ending.depends_on_login()) {
+            self.merge_from_reachable_replicas(key, self.default_deadline()).await;
+        }
+        if let Some(record) = self.engine.read(key).await? {
+            self.find_denial_reason(key, &record.state, self.engine.trusted_wall_ms()?).await?;
+        }
+        tokio::time::sleep(TOMBSTONE_PAUSE).await;
+        Ok(())
+    }
+
+    async fn scan_repeatedly(self: Arc<Self>, scan_request: Arc<Notify>) {
+        let mut delay = FIRST_SCAN_DELAY;
+        loop {
+            // Either the request or the timeout starts a scan.
+            let _ = tokio::time::timeout(delay, scan_request.notified()).await;
+            // A namespace logout also ends the sessions that are created just after it.
+            tokio::time::sleep(Duration::from_millis(self.engine.config().clock_offset_max_ms)).await;
+            let started_at = self.env.clock.monotonic();
+            let mut scan =
+                Scan { next_due_ms: self.env.clock.wall_ms() + SCAN_INTERVAL_MS, may_ask_all_replicas: true };
+            for partition in (0..self.policy_and_principal_partition().0).map(Partition) {
+                self.wait_until_serving().await;
+                if let Err(failure) = self.scan_partition(partition, &mut scan).await {
+                    sojourn_base::debug!(
+                        reason = failure.reason().as_str(),
+                        "cannot scan for ended sessions"
+                    );
+                    scan.next_due_ms = scan.next_due_ms.min(self.env.clock.wall_ms() + SCAN_RETRY_MS);
+                }
+            }
+            tokio::time::sleep(SCAN_PAUSE_MIN.max(self.env.clock.monotonic().saturating_sub(started_at)))
+                .await;
+            delay = Duration::from_millis(
+                scan.next_due_ms.saturating_sub(self.env.clock.wall_ms()).min(SCAN_INTERVAL_MS),
+            );
+        }
+    }
+
+    async fn scan_partition(&self, partition: Partition, scan: &mut Scan) -> Result<(), Failure> {
+        let mut after = None;
+        scan.may_ask_all_replicas = true;
+        while self.is_first_replica_in_region(partition) {
+            let page = self.engine.scan(partition, after, RECORDS_PER_PAGE).await?;
+            for (key, record) in &page {
+                self.scan_record(*key, record, scan).await?;
+            }
+            let Some((last, _)) = page.get(RECORDS_PER_PAGE - 1) else { break };
+            after = Some(*last);
+            tokio::time::sleep(PAGE_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    async fn scan_record(&self, key: Key, record: &Bytes, scan: &mut Scan) -> Result<(), Failure> {
+        let now_ms = self.engine.trusted_wall_ms()?;
+        let view = SessionView::open(record, &self.decode_limits)?;
+        if view.liveness(now_ms) != SessionValidity::Live {
+            return Ok(());
+        }
+        self.index_stored_claims(key, view, self.default_deadline()).await?;
+        self.finalize_unread_session(key, record).await?;
+        let Some(expiry_ms) = self.early_expiry_ms(record, now_ms).await? else { return Ok(()) };
+        // A replica with a slower clock may still accept a touch.
+        let everywhere_ms = now_ms.saturating_sub(2 * self.engine.config().clock_offset_max_ms);
+        if expiry_ms > everywhere_ms {
+            scan.next_due_ms = scan.next_due_ms.min(expiry_ms.saturating_add(now_ms - everywhere_ms));
+            return Ok(());
+        }
+        scan.next_due_ms = scan.next_due_ms.min(now_ms + SCAN_RETRY_MS);
+        let Some(current) = self.engine.read(key).await? else { return Ok(()) };
+        if scan.may_ask_all_replicas && !SessionView::open(&current.state, &self.decode_limits)?.has_ended() {
+            let target = self.session_target_from_key(key);
+            match self.merge_state_from_replicas(target, Consistency::All, self.default_deadline()).await {
+                Ok(()) => self.end_if_idle_by_policy(key, everywhere_ms, self.default_deadline()).await?,
+                Err(_) => scan.may_ask_all_replicas = false,
+            }
+            tokio::time::sleep(TOMBSTONE_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    fn is_first_replica_in_region(&self, partition: Partition) -> bool {
+        let membership = self.router.membership();
+        let replicas =
+            membership.layout.replicas_for_reads(partition).and_then(|it| it.get(self.router.local_region()));
+        replicas.and_then(|replicas| replicas.first()) == Some(&self.router.local_replica())
+    }
+
+    /// A node that is catching up would judge sessions by stale records.
+    async fn wait_until_serving(&self) {
+        while self.check_ready().is_err() || !self.engine.is_caught_up() {
+            tokio::time::sleep(FOLLOW_DELAY).await;
+        }
+    }
+}
+
+fn postpone(failure: &Failure, scan_request: &Notify) {
+    sojourn_base::debug!(reason = failure.reason().as_str(), "cannot write a tombstone; a scan will retry");
+    scan_request.notify_one();
+}

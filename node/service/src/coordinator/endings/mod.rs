@@ -1,0 +1,163 @@
+//! Makes endings final. A logout or a policy only decides that sessions end, by fields that can still change.
+//! A node therefore writes a session's tombstone before it reports the ending, and `background` covers the
+//! sessions that nobody reads.
+
+mod background;
+mod rules;
+mod tombstone;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sojourn_base::status::{Failure, REVOKE_REASON_NAMESPACE_LOGOUT};
+use sojourn_model::directory::SessionEndCause;
+use sojourn_model::directory::policy::history::POLICY_TIMEOUT_REASON;
+use sojourn_model::directory::provider_logout::PROVIDER_LOGOUT_REASON;
+use sojourn_model::session::identity::LOGIN_CONFLICT_REASON;
+use sojourn_model::session::{Key, SessionView};
+
+use super::principals::PrincipalName;
+use super::progress::{LoadedRecords, WaitResult};
+use super::{AttemptError, AttemptResult, Deadline, DenialReason, RequestCoordinator, WaitReason};
+
+pub(super) const GLOBAL_LOGOUT_REASON: &str = "everywhere";
+pub(super) const SESSION_LIMIT_REASON: &str = "sessions_max";
+
+/// Why a session whose record is still live has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    LoginConflict,
+    NamespaceLogout,
+    PolicyTimeout,
+    ProviderLogout,
+    /// An end marker with this reason names the session.
+    Marker(Arc<str>),
+    Principal(SessionEndCause),
+}
+
+impl Ending {
+    fn reason(&self) -> &str {
+        match self {
+            Self::LoginConflict => LOGIN_CONFLICT_REASON,
+            Self::NamespaceLogout => REVOKE_REASON_NAMESPACE_LOGOUT,
+            Self::PolicyTimeout => POLICY_TIMEOUT_REASON,
+            Self::ProviderLogout => PROVIDER_LOGOUT_REASON,
+            Self::Marker(reason) => reason,
+            Self::Principal(cause) => reason_for_cause(cause),
+        }
+    }
+
+    /// Returns whether a write to the session could hide this ending.
+    fn depends_on_login(&self) -> bool {
+        matches!(self, Self::LoginConflict | Self::ProviderLogout | Self::Principal(_))
+    }
+
+    fn into_denial(self) -> DenialReason {
+        match self {
+            Self::NamespaceLogout => DenialReason::NamespaceRevoked,
+            Self::PolicyTimeout => DenialReason::Expired,
+            Self::Principal(cause) => DenialReason::RevokedViaPrincipalRecord(cause),
+            other => DenialReason::RevokedViaPrincipalRecord(SessionEndCause::ByName {
+                reason: other.reason().into(),
+            }),
+        }
+    }
+
+    /// Returns the denial to report, or `MustWait` until the session has its tombstone.
+    #[cold]
+    pub(super) fn try_report(
+        self,
+        key: Key,
+        view: &SessionView<'_>,
+        loaded: &LoadedRecords,
+    ) -> AttemptResult<DenialReason> {
+        // A node without partitions can write nothing, so it leaves the tombstone to the replicas.
+        if !loaded.ignores_local_copies {
+            let step = || Step::Tombstone { key, record: view.record().clone(), ending: self.clone() };
+            loaded.ending.tombstone.result_or_must_wait_error(|| step().into())?;
+        }
+        Ok(self.into_denial())
+    }
+}
+
+pub(super) fn reason_for_cause(cause: &SessionEndCause) -> &str {
+    match cause {
+        SessionEndCause::Everywhere => GLOBAL_LOGOUT_REASON,
+        SessionEndCause::ByName { reason } => reason,
+        SessionEndCause::BySessionsMax => SESSION_LIMIT_REASON,
+    }
+}
+
+/// The writes that must precede the verdict on a session.
+pub struct PendingEnding(Step);
+
+enum Step {
+    Tombstone {
+        key: Key,
+        record: Bytes,
+        ending: Ending,
+    },
+    /// The session seems to exceed its principal's limit, but newer sessions may have ended.
+    EnforceLimit {
+        namespace: String,
+        principal: String,
+    },
+}
+
+impl From<Step> for WaitReason {
+    fn from(step: Step) -> Self {
+        Self::SessionEviction(Box::new(PendingEnding(step)))
+    }
+}
+
+/// The results of one request's [`PendingEnding`]s.
+#[derive(Default)]
+pub(super) struct EndingProgress {
+    tombstone: WaitResult,
+    evicted_sessions: WaitResult<Vec<Key>>,
+}
+
+impl EndingProgress {
+    pub(super) fn has_tombstone(&self) -> bool {
+        self.tombstone.is_finished()
+    }
+}
+
+impl RequestCoordinator {
+    pub(super) async fn finalize_ending(
+        &self,
+        pending: PendingEnding,
+        loaded: &mut LoadedRecords,
+        deadline: Deadline,
+    ) {
+        match pending.0 {
+            Step::Tombstone { key, record, ending } => {
+                loaded
+                    .ending
+                    .tombstone
+                    .set_result(self.persist_ending(key, &record, &ending, deadline).await);
+            }
+            Step::EnforceLimit { namespace, principal } => {
+                let name = PrincipalName { namespace: &namespace, principal: &principal };
+                loaded.ending.evicted_sessions.set_result(self.enforce_session_limit(name, deadline).await);
+            }
+        }
+        loaded.clear();
+    }
+
+    /// Returns the first write that checking a session would make, without making it.
+    async fn find_pending_step(
+        &self,
+        key: Key,
+        record: &Bytes,
+        now_ms: u64,
+    ) -> Result<Option<Step>, Failure> {
+        self.run_request_with_default_deadline(|progress| {
+            match self.try_check_session_validity(key, record, now_ms, progress) {
+                Err(AttemptError::MustWait(WaitReason::SessionEviction(pending))) => Ok(Some(pending.0)),
+                verdict => verdict.map(|_| None),
+            }
+        })
+        .await
+    }
+}

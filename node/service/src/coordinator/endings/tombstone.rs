@@ -1,0 +1,142 @@
+//! Ends a session by its key: with a tombstone if this node stores it, and otherwise with an end marker.
+
+use bytes::Bytes;
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::command::Command;
+use sojourn_model::directory::Principal;
+use sojourn_model::directory::end_marker::EndMarker;
+use sojourn_model::directory::policy::history::POLICY_TIMEOUT_REASON;
+use sojourn_model::session::hlc::timestamp_from_wall_ms;
+use sojourn_model::session::{Key, Revocation, SessionValidity, SessionView, Stamp};
+use sojourn_storage::engine::CommittedWrite;
+
+use super::Ending;
+use crate::coordinator::{Deadline, PrincipalName, RequestCoordinator, ResolvedWriteOptions};
+
+impl RequestCoordinator {
+    pub(super) async fn persist_ending(
+        &self,
+        key: Key,
+        record: &Bytes,
+        ending: &Ending,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        // A marker adds nothing to an ending that no write to the session can hide.
+        if !self.stores_session(key) && !ending.depends_on_login()
+            || sojourn_model::injected_bug!(EndingLeavesNoTombstone)
+        {
+            return Ok(());
+        }
+        let mut view = SessionView::open(record, &self.decode_limits)?;
+        let principal = view.take_auth_state()?.map_or("", |auth| auth.principal);
+        let name = PrincipalName { namespace: view.namespace(), principal };
+        self.end_session_by_key(name, key, Some(record), ending.reason(), deadline).await
+    }
+
+    /// Ends a session permanently. `record` is its state, if this node could get it.
+    pub(in crate::coordinator) async fn end_session_by_key(
+        &self,
+        name: PrincipalName<'_>,
+        key: Key,
+        record: Option<&Bytes>,
+        reason: &str,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        match record {
+            Some(record) if self.stores_session(key) => {
+                self.write_tombstone(key, record, reason, deadline).await
+            }
+            _ => self
+                .write_end_marker(name, key, record, reason, ResolvedWriteOptions::default(), deadline)
+                .await
+                .map(drop),
+        }
+    }
+
+    pub(in crate::coordinator) fn stores_session(&self, key: Key) -> bool {
+        self.router.serves_partition(self.engine.partition_for_key(&key))
+    }
+
+    /// Replaces the session in `record` with a tombstone. Merging it needs no session ID, and spares a Redis key
+    /// that was deleted and created again in the meantime.
+    pub(in crate::coordinator) async fn write_tombstone(
+        &self,
+        key: Key,
+        record: &Bytes,
+        reason: &str,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let session = SessionView::open(record, &self.decode_limits)?.without_content();
+        let stamp = Stamp {
+            hlc: timestamp_from_wall_ms(self.engine.trusted_wall_ms()?),
+            origin: self.engine.origin(),
+        };
+        // The engine assigns the sequence number.
+        let tombstone = session.to_derived_tombstone(Revocation { stamp, seq: 1, reason: reason.into() });
+        let target = self.session_target_from_key(key);
+        let merge = Command::Merge(Box::new(tombstone));
+        match self
+            .write_without_validity_check(target, merge, ResolvedWriteOptions::default(), deadline)
+            .await
+        {
+            Err(failure) if !matches!(failure.reason(), Reason::SessionRevoked | Reason::SessionNotFound) => {
+                Err(failure)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(in crate::coordinator) async fn write_end_marker(
+        &self,
+        name: PrincipalName<'_>,
+        session_key: Key,
+        record: Option<&Bytes>,
+        reason: &str,
+        options: ResolvedWriteOptions,
+        deadline: Deadline,
+    ) -> Result<CommittedWrite, Failure> {
+        let now_ms = self.engine.trusted_wall_ms()?;
+        let created_up_to_hlc = match record {
+            Some(record) => SessionView::open(record, &self.decode_limits)?.created().hlc,
+            // The session may still be in the making, at a node with a faster clock.
+            None => timestamp_from_wall_ms(self.logout_cutoff_ms(now_ms)),
+        };
+        let marker = EndMarker { session_key, created_up_to_hlc, reason: reason.into() };
+        let record = marker.current_record_key_and_expiry_ms(now_ms);
+        let changes = marker.to_changes(name.principal);
+        let committed =
+            self.upsert_expiring_record(name.namespace, record, changes, options.clone(), deadline).await?;
+        let for_format_7 = || Principal::default().end_session(&session_key, reason, 0, now_ms);
+        Ok(self.copy_logout_for_format_7(name, for_format_7, options, deadline).await?.unwrap_or(committed))
+    }
+
+    /// Ends a session that has exceeded a tightened idle timeout. The caller must have asked the other replicas
+    /// for later touches.
+    pub(in crate::coordinator) async fn end_if_idle_by_policy(
+        &self,
+        key: Key,
+        now_ms: u64,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let Some(record) = self.engine.read(key).await? else { return Ok(()) };
+        let expiry_ms = self.early_expiry_ms(&record.state, now_ms).await?;
+        if expiry_ms.is_some_and(|at_ms| at_ms <= now_ms)
+            && !sojourn_model::injected_bug!(EndingLeavesNoTombstone)
+        {
+            self.write_tombstone(key, &record.state, POLICY_TIMEOUT_REASON, deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns when its namespace's policy expires a live record, if that is before the record's own deadline.
+    pub(super) async fn early_expiry_ms(&self, record: &Bytes, now_ms: u64) -> Result<Option<u64>, Failure> {
+        let view = SessionView::open(record, &self.decode_limits)?;
+        if view.liveness(now_ms) != SessionValidity::Live {
+            return Ok(None);
+        }
+        let effective = self.load_effective_policy(view.namespace()).await?;
+        Ok(self
+            .policy_expiry_ms(&effective, &view, view.last_seen_ms())
+            .filter(|at_ms| *at_ms < view.expires_at_ms()))
+    }
+}

@@ -1,0 +1,214 @@
+//! Reads and writes session lists, and compares their entries with the sessions' own records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::command::{Changes, Command, Update};
+use sojourn_model::directory::period::PrincipalRecordLocator;
+use sojourn_model::directory::{Principal, SessionListEntry};
+use sojourn_model::session::{Key, RedisKeyGeneration, SessionLimits, SessionView};
+
+use super::records::is_sampled;
+use super::{PrincipalDataToLoad, PrincipalName};
+use crate::coordinator::validity::AccessKind;
+use crate::coordinator::{Deadline, DenialReason, RequestCoordinator, ResolvedWriteOptions};
+
+/// How long after its list entry a login may still be on its way to the session's record, in milliseconds.
+const LOGIN_IN_FLIGHT_MS: u64 = 60_000;
+
+/// The number of other entries that a login checks for ended sessions. It removes more than it adds, so a list
+/// stays proportional to its live sessions.
+const SAMPLE_SIZE: usize = 4;
+
+/// What this region knows about a listed session. The bytes are the session's record.
+pub(super) enum EntryState {
+    Valid(Bytes),
+    /// The session looks idle, but may be in use in another region.
+    Idle(Bytes),
+    /// The session has ended permanently.
+    Ended(DenialReason),
+    /// The user has left the session, or the login failed.
+    Left,
+    /// The login has not reached the record yet.
+    InFlight,
+    /// The record has been missing for longer than replication normally takes.
+    Missing,
+    /// The record cannot be read at the moment.
+    Unavailable,
+}
+
+impl EntryState {
+    pub(super) fn record(&self) -> Option<&Bytes> {
+        match self {
+            Self::Valid(record) | Self::Idle(record) => Some(record),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_gone(&self) -> bool {
+        matches!(self, Self::Ended(_) | Self::Left)
+    }
+}
+
+impl RequestCoordinator {
+    pub(super) fn list_of<'a>(&'a self, name: PrincipalName<'a>) -> PrincipalRecordLocator<'a> {
+        self.principals_and_policies.principal_record_locator(name.namespace, name.principal)
+    }
+
+    pub(super) async fn load_principal(
+        &self,
+        list: PrincipalRecordLocator<'_>,
+        scope: PrincipalDataToLoad,
+    ) -> Result<Arc<Principal>, Failure> {
+        let now_ms = self.engine.trusted_wall_ms()?;
+        let principal = self.run_request_with_default_deadline(|progress| {
+            self.principals_and_policies.try_get_principal(list, scope, now_ms, &progress.loaded_records)
+        });
+        Ok(principal.await?.unwrap_or_default())
+    }
+
+    /// Returns a principal's list entries, newest first.
+    pub(in crate::coordinator) async fn load_listed_sessions(
+        &self,
+        name: PrincipalName<'_>,
+    ) -> Result<Vec<SessionListEntry>, Failure> {
+        let list = self.load_principal(self.list_of(name), PrincipalDataToLoad::SessionList).await?;
+        Ok(list.sessions_newest_first(self.engine.trusted_wall_ms()?).cloned().collect())
+    }
+
+    /// Checks a listed session, and writes its tombstone if it has ended. With a `principal`, also checks that the
+    /// session still has that user.
+    pub(super) async fn check_entry(
+        &self,
+        principal: Option<&str>,
+        entry: &SessionListEntry,
+        wait: Duration,
+    ) -> Result<EntryState, Failure> {
+        let Ok(record) = self.fetch_session_state(entry.key, wait).await else {
+            return Ok(EntryState::Unavailable);
+        };
+        let now_ms = self.engine.trusted_wall_ms()?;
+        let is_recent = now_ms <= entry.login_ms.saturating_add(LOGIN_IN_FLIGHT_MS);
+        let absent = if is_recent { EntryState::InFlight } else { EntryState::Missing };
+        let Some(record) = record else { return Ok(absent) };
+        let mut view = SessionView::open(&record, &self.decode_limits)?;
+        if is_recent && precedes_reuse_of_key(&view, entry) {
+            return Ok(absent);
+        }
+        let check =
+            |progress: &_| self.try_find_denial(entry.key, &record, AccessKind::Listed, now_ms, progress);
+        let is_idle = match self.run_request_with_default_deadline(check).await? {
+            None => false,
+            Some(DenialReason::LocalRecordIncomplete) => return Ok(absent),
+            Some(DenialReason::Expired) if !view.has_ended() && now_ms < view.absolute_deadline_ms() => true,
+            // A session that had already expired here was not ended by this check.
+            Some(_) if !view.has_ended() && now_ms >= view.expires_at_ms() => {
+                return Ok(EntryState::Ended(DenialReason::Expired));
+            }
+            Some(denial) => return Ok(EntryState::Ended(denial)),
+        };
+        let has_later_login = view.login_written_at_ms()? > entry.login_ms;
+        if principal.is_some() && view.take_auth_state()?.map(|auth| auth.principal) != principal {
+            return Ok(if has_later_login || !is_recent { EntryState::Left } else { absent });
+        }
+        Ok(if is_idle { EntryState::Idle(record.clone()) } else { EntryState::Valid(record.clone()) })
+    }
+
+    /// Adds an entry to a list, of which `loaded` is the relevant part. First removes some entries of sessions that
+    /// ended without a request, for example by their idle timeout.
+    pub(super) async fn add_entry(
+        &self,
+        list: PrincipalRecordLocator<'_>,
+        loaded: &Principal,
+        entry: &SessionListEntry,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let now_ms = self.engine.trusted_wall_ms()?;
+        let (mut ended, mut sample): (Vec<_>, Vec<_>) = loaded
+            .entries()
+            .filter(|it| it.key != entry.key)
+            .partition(|it| loaded.has_ended_by_name(&it.key));
+        sample.retain(|it| is_sampled(it.key, entry.key) && self.stores_session(it.key));
+        let distance = |key: Key| u128::from_be_bytes(key.0) ^ u128::from_be_bytes(entry.key.0);
+        sample.sort_by_key(|it| distance(it.key));
+        for listed in sample.into_iter().take(SAMPLE_SIZE) {
+            if let Ok(Some(record)) = self.engine.read(listed.key).await
+                && let Ok(view) = SessionView::open(&record.state, &self.decode_limits)
+                && view.has_ended()
+                && (!precedes_reuse_of_key(&view, listed)
+                    || now_ms > listed.login_ms.saturating_add(LOGIN_IN_FLIGHT_MS))
+            {
+                ended.push(listed);
+            }
+        }
+        self.remove_entries(list, ended, deadline).await;
+        self.write_session_list(list, loaded.record_login(entry, 0, &[], now_ms), deadline).await
+    }
+
+    pub(super) async fn write_session_list(
+        &self,
+        list: PrincipalRecordLocator<'_>,
+        changes: Changes,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let record = list.current_record_key_and_expiry_ms(self.engine.trusted_wall_ms()?);
+        match self
+            .upsert_expiring_record(
+                list.namespace,
+                record,
+                changes,
+                ResolvedWriteOptions::default(),
+                deadline,
+            )
+            .await
+        {
+            // The login can proceed, because a global logout also ends sessions that are not listed.
+            Err(failure) if failure.reason() == Reason::LimitExceeded => {
+                sojourn_base::warn!(
+                    "a login was not added to its principal's session list because the list is full"
+                );
+                Ok(())
+            }
+            result => result.map(drop),
+        }
+    }
+
+    /// Removes entries from every period's record. Errors are ignored, because a leftover entry does not make its
+    /// session valid again.
+    pub(super) async fn remove_entries(
+        &self,
+        list: PrincipalRecordLocator<'_>,
+        entries: Vec<&SessionListEntry>,
+        deadline: Deadline,
+    ) {
+        let Some(now_ms) = self.engine.trusted_wall_ms().ok().filter(|_| !entries.is_empty()) else { return };
+        let remove = Command::Update(Update { changes: Principal::unlist(entries), ..Update::default() });
+        let limits = Arc::new(SessionLimits::for_policies_and_principals().without_size_limits());
+        for key in list.record_keys(now_ms) {
+            if !matches!(self.engine.read(key).await, Ok(Some(_))) {
+                continue;
+            }
+            let options = ResolvedWriteOptions {
+                session_limits: Some(limits.clone()),
+                ..ResolvedWriteOptions::default()
+            };
+            let target = self.session_target_from_key(key);
+            if let Err(failure) =
+                self.write_without_validity_check(target, remove.clone(), options, deadline).await
+            {
+                sojourn_base::debug!(
+                    reason = failure.reason().as_str(),
+                    "cannot remove ended sessions from a list"
+                );
+            }
+        }
+    }
+}
+
+/// Returns whether `view` is a deleted or expired Redis key, which the entry's login is about to create again.
+fn precedes_reuse_of_key(view: &SessionView<'_>, entry: &SessionListEntry) -> bool {
+    let ended_at_ms = view.revocation().map_or(view.expires_at_ms(), |revocation| revocation.stamp.wall_ms());
+    view.redis_key_generation() != RedisKeyGeneration::NONE && ended_at_ms < entry.login_ms
+}

@@ -1,0 +1,303 @@
+//! Ends one or all of a principal's sessions.
+//!
+//! One write decides each logout. The tombstones follow before the response, and the wait for other replicas comes
+//! last, so that an unreachable region cannot keep the tombstones from being written.
+
+use bytes::Bytes;
+use sojourn_base::env::Rng;
+use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY};
+use sojourn_model::directory::period::logout_record_key;
+use sojourn_model::directory::{Principal, SessionListEntry};
+use sojourn_model::session::{Key, SessionIdSecretHash, SessionView};
+use sojourn_replication::{Consistency, UnconfirmedSessionRejection};
+use sojourn_storage::engine::CommittedWrite;
+
+use super::list::EntryState;
+use super::{PrincipalDataToLoad, PrincipalName, SessionListEntryId};
+use crate::coordinator::endings::GLOBAL_LOGOUT_REASON;
+use crate::coordinator::receipt::RegionsToConfirmRevocation;
+use crate::coordinator::{
+    Deadline, DenialReason, LiveSession, RequestCoordinator, ResolvedWriteOptions, RevocationReceipt,
+    RevocationWaitOptions, TokenSubject, WriteOptions, check_revocation_reason,
+};
+
+/// What a global logout did.
+pub struct GlobalLogoutOutcome {
+    /// The regions that have applied the logout.
+    pub receipt: RevocationReceipt,
+    /// The number of sessions in this node's list that the logout has ended.
+    pub sessions_ended: usize,
+}
+
+/// A logout's options, split into those for its write and those for the final wait.
+struct LogoutOptions {
+    write: ResolvedWriteOptions,
+    consistency: Consistency,
+    awaited_regions: RegionsToConfirmRevocation,
+}
+
+impl RequestCoordinator {
+    /// Permanently revokes one of a principal's sessions.
+    ///
+    /// # Errors
+    /// The principal has no such session, or the write failed.
+    pub async fn revoke_principal_session(
+        &self,
+        name: PrincipalName<'_>,
+        key: Key,
+        reason: &str,
+        options: WriteOptions,
+        wait: RevocationWaitOptions,
+        deadline: Deadline,
+    ) -> Result<RevocationReceipt, Failure> {
+        name.validate()?;
+        check_revocation_reason(reason)?;
+        let options = self.resolve_logout_options(name, options, wait).await?;
+        let entry = self.find_entry(name, key, deadline).await?;
+        match self
+            .check_entry(Some(name.principal), &entry, deadline.remaining_wait_time(&*self.env.clock) / 4)
+            .await
+        {
+            Ok(EntryState::Left) => Err(Failure::not_found()),
+            state => {
+                self.end_one_session(
+                    name,
+                    key,
+                    state.as_ref().ok().and_then(EntryState::record),
+                    reason,
+                    options,
+                    deadline,
+                )
+                .await
+            }
+        }
+    }
+
+    /// Permanently revokes the session of a verified access token, even if it is in no list. Does nothing if the
+    /// token's user has left the session, which has already made the token inactive.
+    #[doc(hidden)]
+    pub async fn revoke_token_session(
+        &self,
+        subject: TokenSubject<'_>,
+        reason: &str,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let TokenSubject { name, session_key: key, .. } = subject;
+        let options = self
+            .resolve_logout_options(name, WriteOptions::default(), RevocationWaitOptions::default())
+            .await?;
+        let record = self
+            .fetch_session_state(key, deadline.remaining_wait_time(&*self.env.clock) / 4)
+            .await
+            .ok()
+            .flatten();
+        if let Some(record) = &record {
+            let view = SessionView::open(record, &self.decode_limits)?;
+            if view.has_ended() || subject.has_left(&LiveSession::from_view(view)?) {
+                return Ok(());
+            }
+        }
+        self.end_one_session(name, key, record.as_ref(), reason, options, deadline).await.map(drop)
+    }
+
+    async fn end_one_session(
+        &self,
+        name: PrincipalName<'_>,
+        key: Key,
+        record: Option<&Bytes>,
+        reason: &str,
+        options: LogoutOptions,
+        deadline: Deadline,
+    ) -> Result<RevocationReceipt, Failure> {
+        // The marker is needed even if this node stores the session, because any node must be able to issue the receipt.
+        let committed =
+            self.write_end_marker(name, key, record, reason, options.write.clone(), deadline).await?;
+        if let Some(record) = record.filter(|_| self.stores_session(key)) {
+            self.write_tombstone(key, record, reason, deadline).await?;
+        }
+        self.remove_from_session_list(
+            &SessionListEntryId::new(name.namespace, name.principal, key),
+            deadline,
+        )
+        .await;
+        self.confirm_logout(name, &committed, &options, deadline).await
+    }
+
+    /// Returns a session's list entry. The login may not have replicated yet, so a miss asks all other replicas.
+    async fn find_entry(
+        &self,
+        name: PrincipalName<'_>,
+        key: Key,
+        deadline: Deadline,
+    ) -> Result<SessionListEntry, Failure> {
+        let find = || async {
+            Ok::<_, Failure>(self.load_listed_sessions(name).await?.into_iter().find(|it| it.key == key))
+        };
+        if let Some(entry) = find().await? {
+            return Ok(entry);
+        }
+        self.engine.check_writable()?;
+        let (record, _) = self.list_of(name).current_record_key_and_expiry_ms(self.engine.trusted_wall_ms()?);
+        let is_unlisted =
+            || async { find().await.ok()?.is_none().then(UnconfirmedSessionRejection::default) };
+        // All logins share one record. Include the session key in the lookup ID, so that each gets its own lookup.
+        let login = (record, SessionIdSecretHash(key.0));
+        let wait = deadline.remaining_wait_time(&*self.env.clock);
+        self.replica_lookup_service.look_up_unknown_or_expired_session(login, wait, is_unlisted).await?;
+        find().await?.ok_or_else(Failure::not_found)
+    }
+
+    /// Performs a global logout: permanently revokes all of a principal's sessions, except `exempt_session`
+    /// if it is set.
+    ///
+    /// # Errors
+    /// The write failed.
+    pub async fn revoke_all_sessions(
+        &self,
+        name: PrincipalName<'_>,
+        exempt_session: Option<Key>,
+        options: WriteOptions,
+        wait: RevocationWaitOptions,
+        deadline: Deadline,
+    ) -> Result<RevocationReceipt, Failure> {
+        Ok(self.log_out_principal(name, exempt_session, options, wait, deadline).await?.receipt)
+    }
+
+    /// Like [`Self::revoke_all_sessions`], but also reports how many sessions have ended.
+    #[doc(hidden)]
+    pub async fn log_out_principal(
+        &self,
+        name: PrincipalName<'_>,
+        exempt_session: Option<Key>,
+        options: WriteOptions,
+        wait: RevocationWaitOptions,
+        deadline: Deadline,
+    ) -> Result<GlobalLogoutOutcome, Failure> {
+        name.validate()?;
+        let options = self.resolve_logout_options(name, options, wait).await?;
+        let list = self.list_of(name);
+        let started_ms = self.engine.trusted_wall_ms()?;
+        // A global logout depends on no earlier state, so continue even if that cannot be read.
+        let earlier = self.load_principal(list, PrincipalDataToLoad::Logouts).await.unwrap_or_default();
+        let listed = self.load_principal(list, PrincipalDataToLoad::SessionList).await.unwrap_or_default();
+        let known = Principal::merge_all([&*earlier, &*listed]);
+        let replaces_earlier = match exempt_session {
+            Some(key) => {
+                self.is_live_by_key(key, deadline.fraction(4, &*self.env.clock)).await.unwrap_or(false)
+            }
+            None => true,
+        };
+        let logout_id = self.env.rng.with(|rng| rng.random());
+        let changes = known.add_global_logout(logout_id, exempt_session.as_ref(), replaces_earlier);
+        let changes = Principal::with_principal_name(changes, name.principal);
+        let (list_key, expires_at_ms) = list.current_record_key_and_expiry_ms(started_ms);
+        let record = (logout_record_key(list_key), expires_at_ms);
+        let is_retry =
+            self.engine.is_duplicate_request(&record.0, &options.write.client_options.idempotency_key);
+        let committed = self
+            .upsert_expiring_record(name.namespace, record, changes, options.write.clone(), deadline)
+            .await?;
+        let for_format_7 = || known.add_global_logout(logout_id, exempt_session.as_ref(), false);
+        let committed = self
+            .copy_logout_for_format_7(name, for_format_7, options.write.clone(), deadline)
+            .await?
+            .unwrap_or(committed);
+
+        // After the first attempt, the list may have gained logins that the logout does not end.
+        let entries: Vec<_> = listed
+            .sessions_newest_first(started_ms)
+            .filter(|it| Some(it.key) != exempt_session && !is_retry)
+            .collect();
+        let sessions_ended = self.end_logged_out_sessions(name, &entries, started_ms, deadline).await;
+        Ok(GlobalLogoutOutcome {
+            receipt: self.confirm_logout(name, &committed, &options, deadline).await?,
+            sessions_ended,
+        })
+    }
+
+    /// Writes the tombstones for a global logout, and returns how many sessions it has ended. The logout is already
+    /// in effect, so whatever fails or does not fit before the deadline is left to the background task.
+    async fn end_logged_out_sessions(
+        &self,
+        name: PrincipalName<'_>,
+        entries: &[&SessionListEntry],
+        started_ms: u64,
+        deadline: Deadline,
+    ) -> usize {
+        let clock = &*self.env.clock;
+        let fetch_deadline = deadline.fraction(4, clock);
+        let write_deadline = deadline.fraction(2, clock);
+        let mut finalized = Vec::new();
+        let mut unaffected_count = 0;
+        for entry in entries {
+            if write_deadline.remaining(clock).is_zero() {
+                break;
+            }
+            let Ok(state) =
+                self.check_entry(Some(name.principal), entry, fetch_deadline.remaining(clock)).await
+            else {
+                continue;
+            };
+            let was_live = match &state {
+                // A concurrent read may have written the tombstone first.
+                EntryState::Ended(DenialReason::Revoked(Some(it))) if it.stamp.wall_ms() < started_ms => {
+                    false
+                }
+                EntryState::Ended(denial) => {
+                    denial.to_failure(0).metadata_value(REVOKE_REASON_METADATA_KEY)
+                        == Some(GLOBAL_LOGOUT_REASON)
+                }
+                state => matches!(state, EntryState::InFlight | EntryState::Unavailable),
+            };
+            unaffected_count += usize::from(!was_live);
+            // The login precedes the logout, so the session has ended even if its record cannot show that.
+            let needs_marker = !state.is_gone() && state.record().is_none();
+            if state.is_gone()
+                || needs_marker
+                    && self
+                        .end_session_by_key(name, entry.key, None, GLOBAL_LOGOUT_REASON, deadline)
+                        .await
+                        .is_ok()
+            {
+                finalized.push(*entry);
+            }
+        }
+        self.remove_entries(self.list_of(name), finalized, deadline).await;
+        entries.len() - unaffected_count
+    }
+
+    async fn resolve_logout_options(
+        &self,
+        name: PrincipalName<'_>,
+        options: WriteOptions,
+        wait: RevocationWaitOptions,
+    ) -> Result<LogoutOptions, Failure> {
+        let awaited_regions = self.resolve_awaited_regions(wait, self.policy_and_principal_partition())?;
+        let mut client_options = self.resolve_write_options(name.namespace, options).await?;
+        let consistency = client_options.consistency.take().unwrap_or_default();
+        let write = ResolvedWriteOptions {
+            client_options,
+            needs_revocation_receipt: true,
+            ..ResolvedWriteOptions::default()
+        };
+        Ok(LogoutOptions { write, consistency, awaited_regions })
+    }
+
+    async fn confirm_logout(
+        &self,
+        name: PrincipalName<'_>,
+        committed: &CommittedWrite,
+        options: &LogoutOptions,
+        deadline: Deadline,
+    ) -> Result<RevocationReceipt, Failure> {
+        // A logout always has a dot, so only the target's partition matters.
+        let target = self.session_target_from_key(self.principals_and_policies.policy_key(name.namespace));
+        if options.consistency != Consistency::LocalOne {
+            self.wait_for_confirmations(target, committed, options.consistency, deadline).await?;
+        }
+        let vector = committed.version_vector_covering_write();
+        Ok(self
+            .wait_for_revocation_receipt(target.partition, &vector, &options.awaited_regions, deadline)
+            .await)
+    }
+}

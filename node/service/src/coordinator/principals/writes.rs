@@ -1,0 +1,102 @@
+//! Writes the records of the global partition.
+
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::command::{Changes, Command, Create, Update};
+use sojourn_model::directory::Principal;
+use sojourn_model::directory::period::PRINCIPAL_RECORD_TIME_BUCKET_MS;
+use sojourn_model::session::{Key, SessionIdSecretHash, SessionLimits};
+use sojourn_model::step::WriteFormat;
+use sojourn_storage::engine::CommittedWrite;
+
+use super::PrincipalName;
+use crate::coordinator::{Deadline, RequestCoordinator, RequestedSession, ResolvedWriteOptions};
+
+/// Returns the limits for writing a logout. They leave room in a record that data format 7 has filled.
+pub(super) fn logout_limits() -> SessionLimits {
+    let limits = SessionLimits::for_policies_and_principals();
+    SessionLimits {
+        set_members_max: limits.set_members_max / 8 * 9,
+        session_bytes_max: limits.session_bytes_max / 8 * 9,
+        ..limits
+    }
+}
+
+impl RequestCoordinator {
+    /// Writes to one period's record, which is given by its key and its expiry time.
+    pub(in crate::coordinator) async fn upsert_expiring_record(
+        &self,
+        namespace: &str,
+        (key, expires_at_ms): (Key, u64),
+        changes: Changes,
+        options: ResolvedWriteOptions,
+        deadline: Deadline,
+    ) -> Result<CommittedWrite, Failure> {
+        let timeout_ms =
+            expires_at_ms.saturating_sub(self.engine.trusted_wall_ms()?).max(PRINCIPAL_RECORD_TIME_BUCKET_MS);
+        let create = Create {
+            namespace: namespace.into(),
+            idle_timeout_ms: timeout_ms,
+            absolute_timeout_ms: timeout_ms,
+            changes,
+        };
+        self.upsert_principal_or_policy(key, create, options, deadline).await
+    }
+
+    /// During a rolling upgrade, repeats a logout in the session list's record, where older nodes look for it. The
+    /// copy must be the later write, so that a login that has seen only the copy covers both.
+    pub(in crate::coordinator) async fn copy_logout_for_format_7(
+        &self,
+        name: PrincipalName<'_>,
+        changes: impl FnOnce() -> Changes,
+        options: ResolvedWriteOptions,
+        deadline: Deadline,
+    ) -> Result<Option<CommittedWrite>, Failure> {
+        if self.engine.format_switch().select() == WriteFormat::V8 || name.principal.is_empty() {
+            return Ok(None);
+        }
+        let record = self.list_of(name).current_record_key_and_expiry_ms(self.engine.trusted_wall_ms()?);
+        let changes = Principal::with_principal_name(changes(), name.principal);
+        let options = ResolvedWriteOptions { session_limits: Some(logout_limits().into()), ..options };
+        self.upsert_expiring_record(name.namespace, record, changes, options, deadline).await.map(Some)
+    }
+
+    /// Updates a user record or a namespace policy, or creates it if it does not exist.
+    pub(in crate::coordinator) async fn upsert_principal_or_policy(
+        &self,
+        key: Key,
+        create: Create,
+        ResolvedWriteOptions { client_options, session_limits, needs_revocation_receipt, .. }: ResolvedWriteOptions,
+        deadline: Deadline,
+    ) -> Result<CommittedWrite, Failure> {
+        let target = RequestedSession {
+            key,
+            partition: self.policy_and_principal_partition(),
+            shown: SessionIdSecretHash::FOR_UNROTATED_ID,
+        };
+        let resolved_options = || ResolvedWriteOptions {
+            client_options: client_options.clone(),
+            session_limits: session_limits.clone(),
+            needs_revocation_receipt,
+            is_session_id_newly_generated: false,
+        };
+        let update = || Command::Update(Update { changes: create.changes.clone(), ..Update::default() });
+        match self.write_without_validity_check(target, update(), resolved_options(), deadline).await {
+            Err(failure) if failure.reason() == Reason::SessionNotFound => {}
+            result => return result,
+        }
+        match self
+            .write_without_validity_check(
+                target,
+                Command::Create(create.clone()),
+                resolved_options(),
+                deadline,
+            )
+            .await
+        {
+            // A concurrent request has created the record, so retry the update.
+            Err(failure) if failure.reason() == Reason::SessionExists => {}
+            result => return result,
+        }
+        self.write_without_validity_check(target, update(), resolved_options(), deadline).await
+    }
+}
