@@ -11,6 +11,7 @@ use super::methods::audited_method_name;
 use super::usage::{ConcurrencyCounter, PerClientLimiters};
 use super::{AccessControl, ClientConcurrencyPermit, Grants, OUTCOME_OK, Role, sanitize_namespace};
 use crate::audit::AuditEntry;
+use crate::coordinator::RequestPriority;
 
 /// The sender of a request. Its methods enforce the sender's grants and limits.
 #[derive(Clone)]
@@ -40,26 +41,34 @@ impl Caller {
     ) -> Result<(), Failure> {
         let Some((client, grants)) = self.client_and_grants() else { return Ok(()) };
         self.check_grant(client, &grants, method, role, namespace)?;
-        self.check_client_rate_limit(client, &grants)
+        self.check_client_rate_limit(client, &grants, RequestPriority::of_method(method))
     }
 
     /// Counts a request that needs no role against the client's rate limit. Fails if the limit is exceeded.
     pub fn check_rate_limit(&self) -> Result<(), Failure> {
-        self.client_and_grants()
-            .map_or(Ok(()), |(client, grants)| self.check_client_rate_limit(client, &grants))
+        self.client_and_grants().map_or(Ok(()), |(client, grants)| {
+            self.check_client_rate_limit(client, &grants, RequestPriority::Normal)
+        })
     }
 
-    fn check_client_rate_limit(&self, client: &str, grants: &Grants) -> Result<(), Failure> {
+    fn check_client_rate_limit(
+        &self,
+        client: &str,
+        grants: &Grants,
+        priority: RequestPriority,
+    ) -> Result<(), Failure> {
         let (Some(usage), Some(limit)) = (&self.usage, grants.calls_per_second_max(client)) else {
             return Ok(());
         };
-        usage.request_rate_limiter.try_acquire(self.access_control.clock.monotonic(), limit, 1).map_err(
-            |wait| {
-                let message =
-                    format!("{client} exceeded its rate limit of {limit} requests per second on this node");
-                Failure::new(Reason::TooManyCalls, message).with_metadata("limit", limit).retry_after(wait)
-            },
-        )
+        let limiter = match priority {
+            RequestPriority::Logout => &usage.logout_rate_limiter,
+            RequestPriority::Normal => &usage.request_rate_limiter,
+        };
+        limiter.try_acquire(self.access_control.clock.monotonic(), limit, 1).map_err(|wait| {
+            let message =
+                format!("{client} exceeded its rate limit of {limit} requests per second on this node");
+            Failure::new(Reason::TooManyCalls, message).with_metadata("limit", limit).retry_after(wait)
+        })
     }
 
     /// Deducts `requests` from the client's rate limit allowance, for commands that a Redis Lua script has
@@ -147,12 +156,17 @@ impl Caller {
     /// Returns `None` if the client has no such limit, and fails if the limit is reached.
     pub(crate) fn acquire_concurrent_request_permit(
         &self,
+        priority: RequestPriority,
     ) -> Result<Option<ClientConcurrencyPermit>, Failure> {
         let Some((client, grants)) = self.client_and_grants() else { return Ok(None) };
         let Some((usage, limit)) = self.usage.as_ref().zip(grants.in_flight_requests_max(client)) else {
             return Ok(None);
         };
-        usage.in_flight_requests.try_acquire(limit).map(Some).ok_or_else(|| {
+        let in_flight = match priority {
+            RequestPriority::Logout => &usage.in_flight_logouts,
+            RequestPriority::Normal => &usage.in_flight_requests,
+        };
+        in_flight.try_acquire(limit).map(Some).ok_or_else(|| {
             let message =
                 format!("{client} has reached its limit of {limit} in-flight requests on this node");
             Failure::new(Reason::TooManyCalls, message).with_metadata("limit", limit)

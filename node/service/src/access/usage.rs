@@ -11,6 +11,9 @@ pub(super) struct PerClientLimiters {
     /// Limits how many audit lines the client's denied requests produce.
     pub(super) denial_log_limiter: RateLimiter,
     pub(super) in_flight_requests: ConcurrencyCounter,
+    /// Logouts are counted separately, so that other requests cannot get them rejected.
+    pub(super) logout_rate_limiter: RateLimiter,
+    pub(super) in_flight_logouts: ConcurrencyCounter,
     pub(super) redis_connections: ConcurrencyCounter,
     pub(super) http_connections: ConcurrencyCounter,
 }

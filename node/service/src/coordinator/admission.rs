@@ -15,12 +15,28 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 /// The number of in-flight slots, beyond `api.calls_max`, that only logouts may use.
 pub(super) const LOGOUT_SLOT_COUNT: u32 = 1_024;
 
-/// Determines whether a request is still admitted when `api.calls_max` requests are in flight.
+/// Determines whether a request is still admitted when its client or this node has reached a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestPriority {
     Normal,
     /// A rejected logout leaves a session usable, so an overload of other requests must not cause that.
     Logout,
+}
+
+impl RequestPriority {
+    /// Returns the priority of the gRPC method, HTTP operation or Redis command that a permit names.
+    pub(crate) fn of_method(method_name: &str) -> Self {
+        match method_name {
+            "/sojourn.session.v1.SessionService/Revoke"
+            | "/sojourn.directory.v1.DirectoryService/EndSession"
+            | "/sojourn.directory.v1.DirectoryService/EndAllSessions"
+            | "/sojourn.directory.v1.DirectoryService/EndNamespace"
+            | "BackchannelLogout"
+            | "DEL"
+            | "UNLINK" => Self::Logout,
+            _ => Self::Normal,
+        }
+    }
 }
 
 impl RequestCoordinator {

@@ -30,7 +30,7 @@ impl SessionRequestService {
         timeout: Option<Duration>,
         work: impl FnOnce(Deadline) -> Work,
     ) -> Result<T, Failure> {
-        let _in_flight = permit.caller().acquire_concurrent_request_permit()?;
+        let _in_flight = permit.caller().acquire_concurrent_request_permit(permit.priority())?;
         Self::run_audited(permit, self.coordinator.run_with_priority(permit.priority(), timeout, work)).await
     }
 

@@ -67,7 +67,7 @@ impl SessionRequestService {
         permit.require_role(Role::Read)?;
         let _in_flight = permit
             .caller()
-            .acquire_concurrent_request_permit()
+            .acquire_concurrent_request_permit(permit.priority())
             .map_err(|failure| self.record_rejection(RequestMethod::BatchGet, failure))?;
         let started_at = self.coordinator.env.clock.monotonic();
         let results = match self.choose_admission_mode(batch.source, || false) {

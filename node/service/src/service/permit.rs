@@ -96,14 +96,7 @@ impl<'a> RequestPermit<'a> {
     }
 
     pub(super) fn priority(&self) -> RequestPriority {
-        match self.method_name {
-            "/sojourn.session.v1.SessionService/Revoke"
-            | "/sojourn.directory.v1.DirectoryService/EndSession"
-            | "/sojourn.directory.v1.DirectoryService/EndAllSessions"
-            | "DEL"
-            | "UNLINK" => RequestPriority::Logout,
-            _ => RequestPriority::Normal,
-        }
+        RequestPriority::of_method(self.method_name)
     }
 
     /// Returns the only namespace that the request may access.

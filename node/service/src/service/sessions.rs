@@ -86,7 +86,7 @@ impl SessionRequestService {
         permit.require_role(method_path_and_role(method).1)?;
         let _in_flight = permit
             .caller()
-            .acquire_concurrent_request_permit()
+            .acquire_concurrent_request_permit(permit.priority())
             .map_err(|failure| self.record_rejection(method, failure))?;
         if method == RequestMethod::Create {
             self.check_quota(permit).map_err(|failure| self.record_rejection(method, failure))?;

@@ -9,7 +9,7 @@ use sojourn_base::status::Failure;
 use sojourn_model::session::Key;
 
 use super::RedisKeyService;
-use crate::coordinator::{Forwarding, RemoteRecordReader, with_forwarding};
+use crate::coordinator::{Forwarding, RemoteRecordReader, RequestPriority, with_forwarding};
 
 impl RedisKeyService {
     /// Sets whether the front end has admitted clients: it is accepting them on a ready node, or is still
@@ -44,6 +44,6 @@ impl RedisKeyService {
 impl RemoteRecordReader for RedisKeyService {
     async fn read_remote_record(&self, key: Key) -> Result<Bytes, Failure> {
         // The namespace matters only for a cross-region lookup.
-        self.read_record(&Arc::from(""), key, false, self.default_deadline()).await
+        self.read_record(&Arc::from(""), key, false, RequestPriority::Normal, self.default_deadline()).await
     }
 }

@@ -22,7 +22,7 @@ use super::key_state::{OldFormatRecord, OldFormatRecordSearchResult, Transaction
 use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
 use super::record::record_version;
 use super::{RedisKeyService, RedisKeyStatus, name, wire};
-use crate::coordinator::{Deadline, RedisKeyPolicy};
+use crate::coordinator::{Deadline, RedisKeyPolicy, RequestPriority};
 
 /// The maximum number of records for one Redis key in the legacy data format (version 5). That format created
 /// a new, numbered record each time that a deleted or expired key was written again.
@@ -121,7 +121,8 @@ impl RedisKeyService {
         let id = name::session_id_in_data_format_v5(name, record_number);
         for secret in self.session_id_hash_secrets.iter() {
             let record_key = Key::derive(secret, namespace, &id);
-            let encoded_record = self.read_record(namespace, record_key, false, deadline).await?;
+            let encoded_record =
+                self.read_record(namespace, record_key, false, RequestPriority::Normal, deadline).await?;
             if encoded_record.is_empty() {
                 continue;
             }

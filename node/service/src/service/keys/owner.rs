@@ -30,7 +30,7 @@ impl RedisKeyService {
     ) -> Result<PartitionOwnerResponse, Failure> {
         let PartitionOwnerRequest { namespace, record_keys, operation } = request;
         match operation {
-            PartitionOwnerOperation::Read { transaction_id, needs_cross_region_lookup } => {
+            PartitionOwnerOperation::Read { transaction_id, needs_cross_region_lookup, .. } => {
                 let read = self.serve_read(
                     &namespace,
                     &record_keys,

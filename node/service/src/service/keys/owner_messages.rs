@@ -25,6 +25,7 @@ pub(super) enum PartitionOwnerOperation {
     Read {
         transaction_id: u64,
         needs_cross_region_lookup: bool,
+        priority: RequestPriority,
     },
     Commit(CommitRequest),
     /// Releases the locks of a transaction.
@@ -46,6 +47,7 @@ impl PartitionOwnerOperation {
             |(_, write): &(usize, RedisKeyWrite)| matches!(write.action, RedisKeyAction::Delete { .. });
         match self {
             Self::Commit(commit) if commit.writes.iter().any(is_delete) => RequestPriority::Logout,
+            Self::Read { priority, .. } => *priority,
             _ => RequestPriority::Normal,
         }
     }

@@ -11,7 +11,7 @@ use sojourn_replication::core::NEIGHBOR_TIMEOUT;
 
 use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
 use super::{RedisKeyService, wire};
-use crate::coordinator::{Deadline, PartitionLocation};
+use crate::coordinator::{Deadline, PartitionLocation, RequestPriority};
 
 /// The maximum delay before a key operation is retried. The retry happens earlier if the region's partition
 /// owners or leases change.
@@ -44,12 +44,14 @@ impl RedisKeyService {
         namespace: &Arc<str>,
         key: Key,
         needs_cross_region_lookup: bool,
+        priority: RequestPriority,
         deadline: Deadline,
     ) -> Result<Bytes, Failure> {
         if !needs_cross_region_lookup && let Some(record) = self.try_read_record_locally(key) {
             return Ok(record);
         }
-        Box::pin(self.read_record_with_waits(namespace, key, needs_cross_region_lookup, deadline)).await
+        Box::pin(self.read_record_with_waits(namespace, key, needs_cross_region_lookup, priority, deadline))
+            .await
     }
 
     /// Returns a key's record if this node has a read lease for it, and has all of it in memory.
@@ -68,10 +70,12 @@ impl RedisKeyService {
         namespace: &Arc<str>,
         key: Key,
         needs_cross_region_lookup: bool,
+        priority: RequestPriority,
         deadline: Deadline,
     ) -> Result<Bytes, Failure> {
         let partition = self.coordinator.engine.partition_for_key(&key);
-        let operation = PartitionOwnerOperation::Read { transaction_id: 0, needs_cross_region_lookup };
+        let operation =
+            PartitionOwnerOperation::Read { transaction_id: 0, needs_cross_region_lookup, priority };
         let request =
             PartitionOwnerRequest { namespace: namespace.clone(), record_keys: vec![key], operation };
         // Let the owner do the lookup, so that a write that follows this read finds the key there.

@@ -36,7 +36,7 @@ use super::{
     RedisSlowPathReason, name, wire,
 };
 use crate::access::Role;
-use crate::coordinator::{Deadline, RedisKeyPolicy};
+use crate::coordinator::{Deadline, RedisKeyPolicy, RequestPriority};
 use crate::service::RequestPermit;
 
 const KEYS_PER_REQUEST_MAX: usize = 65_536;
@@ -70,6 +70,7 @@ struct Transaction<'a> {
     service: &'a Arc<RedisKeyService>,
     namespace: Arc<str>,
     deadline: Deadline,
+    priority: RequestPriority,
     id: u64,
     key_states: Vec<TransactionKeyState>,
     /// The keys that this transaction has asked to lock, grouped by the node that manages their locks. The
@@ -97,13 +98,14 @@ impl RedisKeyService {
         // The key is contended, so an optimistic commit would probably conflict.
         access.needs_locks |= slow_path_reason == Some(RedisSlowPathReason::KeyLocked);
         let execute = async {
-            let _limit = permit.caller().acquire_concurrent_request_permit()?;
+            let _limit = permit.caller().acquire_concurrent_request_permit(permit.priority())?;
             let transact = |deadline| async move {
                 let namespace = permit.namespace().into();
                 let mut transaction = Transaction {
                     service: self,
                     namespace,
                     deadline,
+                    priority: permit.priority(),
                     id: 0,
                     key_states: Vec::new(),
                     locked_keys: Vec::new(),
@@ -266,7 +268,7 @@ impl Transaction<'_> {
             // Without locks there is at most one key.
             for slot in &mut self.key_states {
                 slot.encoded_record = service
-                    .read_record(&self.namespace, slot.record_key, needs_lookup, self.deadline)
+                    .read_record(&self.namespace, slot.record_key, needs_lookup, self.priority, self.deadline)
                     .await?;
             }
             return Ok(Some(now));
@@ -280,7 +282,9 @@ impl Transaction<'_> {
         if needs_lookup {
             // The records are read again below, where they count against the memory budget.
             let look_up = |slot: &TransactionKeyState| {
-                service.read_record(&self.namespace, slot.record_key, true, self.deadline).map_ok(drop)
+                service
+                    .read_record(&self.namespace, slot.record_key, true, self.priority, self.deadline)
+                    .map_ok(drop)
             };
             for slots in self.key_states.chunks(256) {
                 try_join_all(slots.iter().map(look_up)).await?;
@@ -298,6 +302,7 @@ impl Transaction<'_> {
                 let operation = PartitionOwnerOperation::Read {
                     transaction_id: self.id,
                     needs_cross_region_lookup: false,
+                    priority: self.priority,
                 };
                 let response = service
                     .send_to_partition_owner(

@@ -20,6 +20,7 @@ use super::owner_messages::{
     CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse,
 };
 use super::{RedisKeyService, ScanResult};
+use crate::coordinator::RequestPriority;
 
 impl RedisKeyRequestHandler for RedisKeyService {
     /// Runs a Redis key operation that another node forwarded. That node has already authorized the client.
@@ -71,8 +72,12 @@ impl ExpectedResponseKind {
 
 pub(super) fn encode_request(request: PartitionOwnerRequest, timeout: Duration) -> pb::KeyRequest {
     let operation = match request.operation {
-        PartitionOwnerOperation::Read { transaction_id, needs_cross_region_lookup } => {
-            Kind::Read(pb::ReadKeys { transaction: transaction_id, is_lookup: needs_cross_region_lookup })
+        PartitionOwnerOperation::Read { transaction_id, needs_cross_region_lookup, priority } => {
+            Kind::Read(pb::ReadKeys {
+                transaction: transaction_id,
+                is_lookup: needs_cross_region_lookup,
+                is_logout: priority == RequestPriority::Logout,
+            })
         }
         PartitionOwnerOperation::Abort { transaction_id } => {
             Kind::Commit(pb::CommitKeys { transaction: transaction_id, is_abort: true, ..Default::default() })
@@ -114,8 +119,13 @@ fn decode_request(request: pb::KeyRequest) -> Option<PartitionOwnerRequest> {
     let namespace: Arc<str> = request.namespace.into();
     let record_keys: Vec<Key> = request.keys.iter().map(decode_key).collect::<Option<_>>()?;
     let operation = match request.operation? {
-        Kind::Read(pb::ReadKeys { transaction: transaction_id, is_lookup: needs_cross_region_lookup }) => {
-            PartitionOwnerOperation::Read { transaction_id, needs_cross_region_lookup }
+        Kind::Read(pb::ReadKeys {
+            transaction: transaction_id,
+            is_lookup: needs_cross_region_lookup,
+            is_logout,
+        }) => {
+            let priority = if is_logout { RequestPriority::Logout } else { RequestPriority::Normal };
+            PartitionOwnerOperation::Read { transaction_id, needs_cross_region_lookup, priority }
         }
         Kind::Commit(commit) if commit.is_abort => {
             PartitionOwnerOperation::Abort { transaction_id: commit.transaction }
