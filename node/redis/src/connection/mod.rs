@@ -259,8 +259,11 @@ async fn next_pubsub_message(subscriber: &mut Option<Subscriber>) -> Option<Repl
     }
 }
 
-/// Writes `output` to the client. Returns `false` if the write fails or times out, or if `evicted` is
-/// canceled because the connection uses too much buffer memory.
+/// Writes `output` to the client. Returns `false` if the write times out, or if `evicted` is canceled because
+/// the connection uses too much buffer memory.
+///
+/// A failed write only discards the output. The client has hung up, but its remaining commands may include a
+/// logout. The connection ends when they have been read.
 async fn send_output(
     stream: &mut Box<dyn env::Connection>,
     output: Vec<u8>,
@@ -275,10 +278,10 @@ async fn send_output(
     });
     // Poll once before creating a timer, because most writes complete immediately.
     match futures::poll!(&mut sent) {
-        Poll::Ready(sent) => sent.is_ok(),
+        Poll::Ready(_) => true,
         Poll::Pending => matches!(
             evicted.run_until_cancelled(tokio::time::timeout(REPLY_SEND_TIMEOUT, sent)).await,
-            Some(Ok(Ok(())))
+            Some(Ok(_))
         ),
     }
 }
