@@ -6,12 +6,14 @@
 //! | `access`, `overload` | Contain one test per guard, which runs on all of the guard's paths. |
 //! | `amplification`, `hangups` | Check the memory of streams and decoded messages, and logouts whose sender leaves. |
 //! | `requests` | Checks the guards for each RPC and each Redis command. |
+//! | `logout_allowance` | Checks that limits which other requests have exhausted do not reject a logout. |
 //! | `fixture`, `probe` | Provide a node with every port open, and a client for each path. |
 
 mod access;
 mod amplification;
 mod fixture;
 mod hangups;
+mod logout_allowance;
 mod overload;
 mod probe;
 mod requests;

@@ -5,6 +5,7 @@ pub(crate) mod daemon;
 pub(crate) mod http_port;
 pub(crate) mod nodes;
 pub(crate) mod oidc_provider;
+pub(crate) mod region;
 pub(crate) mod shop;
 
 pub(crate) use authority::TestCa;
