@@ -36,6 +36,8 @@ pub mod vectors;
 
 pub use crate::driver::key_requests::RedisKeyRequestHandler;
 pub use crate::driver::request_stream::GRPC_MESSAGE_TARGET_BYTES;
+#[doc(hidden)]
+pub use crate::driver::write_claims::{HandledClaimRequest, WriteClaimHandler};
 pub use acks::{AckShortfall, ConfirmationTracker};
 pub use broadcast::{PubSubBroadcast, QueuedBroadcast};
 pub use config::{ReplicationConfig, ReplicationConfigError};

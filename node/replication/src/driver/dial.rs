@@ -110,8 +110,12 @@ impl ReplicationContext {
 
     /// Returns a client for the replication service of `node`. The client connects on first use.
     pub(crate) fn replication_client(&self, node: &Node) -> ReplicationServiceClient<Channel> {
-        let channel = self.peer_channels.channel(&node.address, expected_certificate_identity(node));
-        ReplicationServiceClient::new(channel).max_decoding_message_size(self.grpc_message_bytes_max())
+        ReplicationServiceClient::new(self.channel_to(node))
+            .max_decoding_message_size(self.grpc_message_bytes_max())
+    }
+
+    pub(super) fn channel_to(&self, node: &Node) -> Channel {
+        self.peer_channels.channel(&node.address, expected_certificate_identity(node))
     }
 
     /// Dials `node` and runs the link until it ends. If the peer has already dialed a link, waits for that

@@ -56,9 +56,11 @@ impl StreamingRpc for ForwardRpc {
     }
 
     fn open_stream(
-        mut client: ReplicationServiceClient<Channel>,
+        channel: Channel,
+        message_bytes_max: usize,
         batches: impl Stream<Item = Vec<PipelineCall>> + Send + 'static,
     ) -> BoxFuture<'static, Result<Response<Streaming<PipelineResponse>>, Status>> {
+        let mut client = ReplicationServiceClient::new(channel).max_decoding_message_size(message_bytes_max);
         let messages = batches.map(|calls| PipelineRequest { calls });
         Box::pin(async move { client.forward(messages).await })
     }

@@ -108,6 +108,7 @@ pub fn build_hello_frame(membership: &Membership, me: Origin) -> pb::Frame {
         supports_generations: true,
         supports_recovery: true,
         supports_user_generations: true,
+        supports_write_claims: true,
     };
     pb::Frame { kind: Some(pb::frame::Kind::Hello(hello)), traces: Vec::new() }
 }
@@ -152,6 +153,7 @@ pub(super) struct PeerFeatures {
     pub(super) supports_redis_key_generations: bool,
     pub(super) supports_data_format_7: bool,
     pub(super) supports_data_format_8: bool,
+    pub(super) supports_write_claims: bool,
 }
 
 impl PeerFeatures {
@@ -169,6 +171,7 @@ impl PeerFeatures {
                 supports_redis_key_generations: hello.supports_generations,
                 supports_data_format_7: hello.supports_recovery,
                 supports_data_format_8: hello.supports_user_generations,
+                supports_write_claims: hello.supports_write_claims,
             },
             _ => Self::default(),
         }

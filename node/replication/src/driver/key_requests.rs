@@ -51,9 +51,11 @@ impl StreamingRpc for RedisKeysRpc {
     }
 
     fn open_stream(
-        mut client: ReplicationServiceClient<Channel>,
+        channel: Channel,
+        message_bytes_max: usize,
         batches: impl Stream<Item = Vec<pb::KeyRequest>> + Send + 'static,
     ) -> BoxFuture<'static, Result<Response<Streaming<pb::KeyResponses>>, Status>> {
+        let mut client = ReplicationServiceClient::new(channel).max_decoding_message_size(message_bytes_max);
         let messages = batches.map(|requests| pb::KeyRequests { requests });
         Box::pin(async move { client.keys(messages).await })
     }

@@ -21,6 +21,7 @@ mod service;
 mod sync_report;
 mod wire;
 mod workers;
+pub(crate) mod write_claims;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -64,6 +65,7 @@ use self::forwarding::ForwardRpc;
 use self::key_requests::{RedisKeyRequestHandler, RedisKeysRpc};
 use self::outgoing::PeerSendQueueItem;
 use self::request_stream::RequestStreams;
+use self::write_claims::WriteClaimRpc;
 use super::acks::ConfirmationTracker;
 use super::config::ReplicationConfig;
 use super::core::{HandoverProgress, PeerState, PeerWait, RegionConnectivity, ReplicationCore, Topology};
@@ -92,6 +94,7 @@ pub(crate) struct ReplicationContext {
     forwarded_request_streams: RequestStreams<ForwardRpc>,
     /// The monotonic time at which the peers' last report of congestion expires, in microseconds.
     forwarding_congested_until_us: AtomicU64,
+    write_claim_streams: RequestStreams<WriteClaimRpc>,
     redis_key_request_streams: RequestStreams<RedisKeysRpc>,
     pub(crate) redis_key_request_handler: OnceLock<Weak<dyn RedisKeyRequestHandler>>,
     pub(crate) partition_ownership: PartitionOwnershipState,
@@ -180,6 +183,7 @@ impl Replication {
             peer_progress_notifier: Notify::new(),
             forwarded_request_streams: RequestStreams::default(),
             forwarding_congested_until_us: AtomicU64::new(0),
+            write_claim_streams: RequestStreams::default(),
             redis_key_request_streams: RequestStreams::default(),
             redis_key_request_handler: OnceLock::new(),
             partition_ownership,

@@ -110,6 +110,7 @@ impl ReplicationContext {
     pub(super) fn reset_connection(&self, node: &Node) {
         self.peer_channels.forget(&node.address, &expected_certificate_identity(node));
         self.forwarded_request_streams.close_stream(node.replica);
+        self.write_claim_streams.close_stream(node.replica);
         self.redis_key_request_streams.close_stream(node.replica);
     }
 

@@ -8,7 +8,6 @@ use futures::Stream;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sojourn_model::session::ReplicaId;
-use sojourn_proto::replication::v1::replication_service_client::ReplicationServiceClient;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
@@ -40,7 +39,8 @@ pub(super) trait StreamingRpc: Send + Sync + 'static {
     fn unpack_response_batch(responses: Self::Responses) -> impl Iterator<Item = (u64, Self::Response)>;
     /// Opens the gRPC stream, which then sends each of `batches` as one message.
     fn open_stream(
-        client: ReplicationServiceClient<Channel>,
+        channel: Channel,
+        message_bytes_max: usize,
         batches: impl Stream<Item = Vec<Self::Request>> + Send + 'static,
     ) -> BoxFuture<'static, Result<Response<Streaming<Self::Responses>>, Status>>;
 }
@@ -133,16 +133,9 @@ impl<M: StreamingRpc> RequestStreams<M> {
             return Err(ForwardError::Unreachable(peer));
         }
         let stream = self.get_or_open_stream(replication_context, peer)?;
-        // Cap the cost, so that a request larger than the whole budget can still be sent on an idle stream.
-        let bytes = prost::Message::encoded_len(&request).min(replication_context.config.forward_bytes_max);
-        let take_from = |budget: &Arc<Semaphore>| {
-            budget.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX))
-        };
-        let permit = match take_from(&stream.in_flight_byte_budget) {
-            Err(_) if M::may_use_logout_reserve(&request) => take_from(&stream.logout_reserve),
-            permit => permit,
-        };
-        let byte_permit = Arc::new(permit.map_err(|_| ForwardError::Overloaded(peer))?);
+        let byte_permit = stream
+            .reserve_bytes(&request, replication_context.config.forward_bytes_max)
+            .ok_or(ForwardError::Overloaded(peer))?;
         let (sender, response) = oneshot::channel();
         let request_id =
             stream.waiters.lock().register_waiter(sender).ok_or(ForwardError::Unreachable(peer))?;
@@ -173,6 +166,23 @@ impl<M: StreamingRpc> RequestStreams<M> {
         }
     }
 
+    /// Queues a request that gets no response. It never opens a stream, so a destructor may call it.
+    pub(super) fn send_notice(
+        &self,
+        replication_context: &ReplicationContext,
+        peer: ReplicaId,
+        request: M::Request,
+    ) -> Result<(), ForwardError> {
+        let stream = self.0.lock().get(&peer).cloned().ok_or(ForwardError::Unreachable(peer))?;
+        let byte_permit = stream
+            .reserve_bytes(&request, replication_context.config.forward_bytes_max)
+            .ok_or(ForwardError::Overloaded(peer))?;
+        stream
+            .request_sender
+            .send(QueuedRequest { request, byte_permit })
+            .map_err(|_| ForwardError::Unreachable(peer))
+    }
+
     /// Closes the stream to peer `to`, so that the next request opens a new stream.
     pub(super) fn close_stream(&self, to: ReplicaId) {
         self.0.lock().get(&to).inspect(|stream| stream.close_token.cancel());
@@ -187,7 +197,8 @@ impl<M: StreamingRpc> RequestStreams<M> {
         if let Some(stream) = open_streams.get(&to) {
             return Ok(stream.clone());
         }
-        let client = shared.replication_client(&shared.find_member(to).ok_or(ForwardError::Unreachable(to))?);
+        let message_bytes_max = shared.grpc_message_bytes_max();
+        let channel = shared.channel_to(&shared.find_member(to).ok_or(ForwardError::Unreachable(to))?);
         let (request_sender, queue) = mpsc::unbounded_channel();
         let in_flight_byte_budget = Arc::new(Semaphore::new(shared.config.forward_bytes_max));
         let waiters = Mutex::new(ResponseWaiters {
@@ -208,7 +219,7 @@ impl<M: StreamingRpc> RequestStreams<M> {
         shared.spawn("replication.forward", async move {
             let end = tokio::select! {
                 () = task_stream.close_token.cancelled() => Ok(StreamEndReason::Broken),
-                end = task_stream.dispatch_responses(client, queue) => end,
+                end = task_stream.dispatch_responses(channel, message_bytes_max, queue) => end,
             };
             let end = end.unwrap_or_else(|status| {
                 sojourn_base::debug!(peer = %to, error = status.message(), "the request forwarding stream failed");
@@ -239,14 +250,29 @@ impl<R> ResponseWaiters<R> {
 }
 
 impl<M: StreamingRpc> RequestStream<M> {
+    /// Takes the size of `request` from the budget, or returns `None` if too little is left.
+    fn reserve_bytes(&self, request: &M::Request, budget_bytes: usize) -> Option<Arc<OwnedSemaphorePermit>> {
+        // Cap the cost, so that a request larger than the whole budget can still be sent on an idle stream.
+        let bytes = prost::Message::encoded_len(request).min(budget_bytes);
+        let take_from = |budget: &Arc<Semaphore>| {
+            budget.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX))
+        };
+        let permit = match take_from(&self.in_flight_byte_budget) {
+            Err(_) if M::may_use_logout_reserve(request) => take_from(&self.logout_reserve),
+            permit => permit,
+        };
+        permit.ok().map(Arc::new)
+    }
+
     /// Opens the stream, and passes each response to its waiter until the stream ends.
     async fn dispatch_responses(
         &self,
-        client: ReplicationServiceClient<Channel>,
+        channel: Channel,
+        message_bytes_max: usize,
         queue: mpsc::UnboundedReceiver<QueuedRequest<M>>,
     ) -> Result<StreamEndReason, Status> {
         let batches = batch_for_messages(queue, QueuedRequest::into_request_if_needed);
-        let mut messages = M::open_stream(client, batches).await?.into_inner();
+        let mut messages = M::open_stream(channel, message_bytes_max, batches).await?.into_inner();
         while let Some(responses) = messages.message().await? {
             let mut waiting = self.waiters.lock();
             for (id, response) in M::unpack_response_batch(responses) {

@@ -42,7 +42,7 @@ impl Replication {
     }
 }
 
-fn peer_identity<T>(request: &Request<T>) -> Result<PeerIdentity, Status> {
+pub(super) fn peer_identity<T>(request: &Request<T>) -> Result<PeerIdentity, Status> {
     let identity = request.extensions().get::<PeerIdentity>().cloned();
     identity.ok_or_else(|| Status::unauthenticated("a node certificate is required"))
 }
@@ -85,16 +85,18 @@ impl ReplicationRpcHandler {
             self.context.config.transfer_chunk_bytes_max,
         ))
     }
+}
 
+impl ReplicationContext {
     /// Checks that the certificate belongs to a current member, and returns its replica ID. Used for streams
     /// that carry no `Caller` message.
-    fn authorize_certificate(&self, identity: &PeerIdentity) -> Result<ReplicaId, Status> {
+    pub(super) fn authorize_certificate(&self, identity: &PeerIdentity) -> Result<ReplicaId, Status> {
         let PeerIdentity::Node { name, region } = identity else {
             return Err(Status::permission_denied(format!(
                 "only nodes may forward requests, and {identity} is not a node"
             )));
         };
-        let membership = self.context.membership();
+        let membership = self.membership();
         let mut matching_nodes =
             membership.nodes.values().filter(|node| node.name == *name && node.region == *region);
         // A removed node can have the same name and region as the node that replaced it.
@@ -200,7 +202,7 @@ impl ReplicationService for ReplicationRpcHandler {
         request: Request<Streaming<PipelineRequest>>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
         let identity = peer_identity(&request)?;
-        let caller = self.authorize_certificate(&identity)?;
+        let caller = self.context.authorize_certificate(&identity)?;
         let opens_sealed_ids = self.context.peer_supports_encrypted_session_ids(caller);
         Ok(Response::new(self.forward_handler.answer(request.into_inner().boxed(), opens_sealed_ids)))
     }
@@ -210,7 +212,7 @@ impl ReplicationService for ReplicationRpcHandler {
         &self,
         request: Request<Streaming<pb::KeyRequests>>,
     ) -> Result<Response<Self::KeysStream>, Status> {
-        self.authorize_certificate(&peer_identity(&request)?)?;
+        self.context.authorize_certificate(&peer_identity(&request)?)?;
         Ok(Response::new(self.context.serve_redis_key_requests(request.into_inner())?))
     }
 
