@@ -466,6 +466,9 @@ impl RunningNode {
             .routes()
             .add_service(self.membership_handle.service())
             .add_service(self.replication.grpc_service(self.grpc_api.forwarded_request_handler()))
+            .add_service(
+                self.replication.write_claim_service(self.grpc_api.request_service().write_claim_handler()),
+            )
     }
 
     /// Drives `server` until `shutdown` completes or a fatal error occurs, and then shuts down gracefully.

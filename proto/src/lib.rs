@@ -14,6 +14,10 @@ pub mod metadata {
 
 /// The session API: create, read, update, touch, rotate and revoke sessions.
 pub mod session {
+    /// Starts an idempotency key whose sender retries only at the same node, and only until that node restarts.
+    /// The node then saves the round trips that share the key with the region's other replicas.
+    pub const PINNED_IDEMPOTENCY_KEY_PREFIX: &[u8] = b"sojourn-pinned:";
+
     /// Version 1.
     pub mod v1 {
         tonic::include_proto!("sojourn.session.v1");

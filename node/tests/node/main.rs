@@ -35,6 +35,7 @@ mod redis_lifetime;
 mod redis_operations;
 mod redis_pipelining;
 mod redis_records;
+mod retries;
 mod secrets;
 mod service_manager;
 mod session_counts;

@@ -44,7 +44,7 @@ impl SessionRequestService {
         request: &mut SessionRequest,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
-        // Only this node remembers the outcome of a write that it has applied, so a retry must stay here.
+        // Other replicas may not know a write that this node has applied, so its retry must stay here.
         let is_behind =
             !self.coordinator.engine.is_caught_up() && !self.is_retry_of_applied_write(namespace, request);
         let SessionRequest { source, session_id, operation } = request;
@@ -103,7 +103,9 @@ impl SessionRequestService {
                 )
                 .await
             }
-            None => self.run_trying_each_id_hash_secret(namespace, session_id, operation, deadline).await,
+            None => {
+                self.run_trying_each_id_hash_secret(namespace, session_id, operation, *source, deadline).await
+            }
         }
     }
 
@@ -114,11 +116,12 @@ impl SessionRequestService {
         namespace: &str,
         id: &str,
         operation: &mut SessionOperation,
+        source: RequestSource,
         deadline: Deadline,
     ) -> Result<SessionResponse, Failure> {
         let mut first_not_found = None;
         for target in self.list_storage_keys_to_try(namespace, id).await? {
-            match self.run_operation_locally(namespace, id, target, operation, deadline).await {
+            match self.run_operation_at_most_once(namespace, id, target, operation, source, deadline).await {
                 // The lookup covered only this session key. Other nodes may store the session under the key
                 // from another secret.
                 Err(failure) if failure.reason() == Reason::SessionNotFound => {
@@ -131,7 +134,7 @@ impl SessionRequestService {
     }
 
     /// Runs an operation on this node. For a rotation, also generates the new session ID.
-    async fn run_operation_locally(
+    pub(super) async fn run_operation_locally(
         &self,
         namespace: &str,
         id: &str,

@@ -17,6 +17,7 @@ pub mod keys;
 mod metrics;
 mod permit;
 mod request;
+mod retries;
 mod sessions;
 mod target;
 
@@ -33,6 +34,7 @@ use sojourn_base::security::SessionIdKeys;
 use sojourn_replication::Replication;
 
 use self::keys::{RedisKeyService, RedisKeyServiceDependencies};
+use self::retries::RetryDetector;
 use self::target::IdHashSecrets;
 use crate::access::AccessControl;
 use crate::coordinator::RequestCoordinator;
@@ -44,6 +46,7 @@ pub struct SessionRequestService {
     session_id_hash_secrets: IdHashSecrets,
     id_cipher: SessionIdCipher,
     redis_key_service: Arc<RedisKeyService>,
+    retry_detector: Arc<RetryDetector>,
 }
 
 impl SessionRequestService {
@@ -68,7 +71,15 @@ impl SessionRequestService {
             session_id_hash_secrets: session_id_hash_secrets.clone(),
             id_cipher: id_cipher.clone(),
         });
-        Self { coordinator, replication, session_id_hash_secrets, id_cipher, redis_key_service }
+        let retry_detector = Arc::new(RetryDetector::new(coordinator.clone(), replication.clone()));
+        Self {
+            coordinator,
+            replication,
+            session_id_hash_secrets,
+            id_cipher,
+            redis_key_service,
+            retry_detector,
+        }
     }
 
     /// Returns the service for Redis keys.

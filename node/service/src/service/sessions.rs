@@ -19,7 +19,7 @@ use crate::coordinator::{
 /// nothing.
 pub enum RequestWaitReason {
     /// The request must be handled asynchronously (the slow path). Only that path applies concurrency limits
-    /// and quotas, writes the audit log, and forwards requests to other nodes.
+    /// and quotas, writes the audit log, claims idempotency keys, and forwards requests to other nodes.
     NeedsAsyncHandling,
     /// This node stores the session and will serve the request, but must first wait for an event such as a
     /// disk read.
@@ -50,6 +50,9 @@ impl SessionRequestService {
         let target_session = self
             .try_locate_session_without_waiting(namespace, &request.session_id)
             .ok_or(AttemptError::MustWait(RequestWaitReason::NeedsAsyncHandling))?;
+        if self.retry_detector.write_to_claim(target_session, operation, request.source).is_some() {
+            return Err(AttemptError::MustWait(RequestWaitReason::NeedsAsyncHandling));
+        }
         let context = RequestContext { namespace, target_session, operation };
         let outcome = match self
             .coordinator

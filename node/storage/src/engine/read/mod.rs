@@ -5,6 +5,7 @@ mod causal_wait;
 mod entries;
 mod prefetch;
 mod record;
+mod retries;
 mod scan;
 mod session_history;
 mod summary;

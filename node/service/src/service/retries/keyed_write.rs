@@ -1,0 +1,80 @@
+//! Selects the requests that must claim their idempotency key at other replicas.
+
+use sojourn_model::command::Changes;
+use sojourn_model::session::{Key, Partition, ReplicaId};
+use sojourn_proto::session::PINNED_IDEMPOTENCY_KEY_PREFIX;
+use sojourn_storage::engine::Engine;
+
+use super::RetryDetector;
+use super::verdict::Repeatability;
+use crate::coordinator::{RequestedSession, SessionOperation};
+use crate::service::RequestSource;
+
+/// A write that needs a claim.
+pub(in crate::service) struct KeyedWrite {
+    pub(super) key: Key,
+    pub(super) partition: Partition,
+    pub(super) request_hash: u128,
+    pub(super) repeatability: Repeatability,
+    /// The partition's other replicas in this region, including those that rebalancing is adding.
+    pub(super) peers: Vec<ReplicaId>,
+}
+
+impl RetryDetector {
+    /// Returns `None` if the operation has no idempotency key, or if the engine's own retry detection suffices.
+    pub(in crate::service) fn write_to_claim(
+        &self,
+        RequestedSession { key, partition, .. }: RequestedSession,
+        operation: &SessionOperation,
+        source: RequestSource,
+    ) -> Option<KeyedWrite> {
+        let idempotency_key = match operation {
+            SessionOperation::Update(update) => &update.options.idempotency_key,
+            SessionOperation::Rotate(rotate) => &rotate.options.idempotency_key,
+            _ => return None,
+        };
+        let engine = &self.coordinator.engine;
+        if idempotency_key.is_empty() || engine.config().idempotency_items_max == 0 {
+            return None;
+        }
+        let request_hash = Engine::hash_request(&key, idempotency_key);
+        // A client can pin its retries to a node, but not to the replica that the node forwards them to. If
+        // this node forwarded an earlier attempt, for example while catching up, its table has that claim.
+        let is_pinned = source == RequestSource::Client
+            && idempotency_key.starts_with(PINNED_IDEMPOTENCY_KEY_PREFIX)
+            && !self.table(partition).knows(request_hash);
+        if is_pinned {
+            return None;
+        }
+        let peers = self.other_replicas_in_region(partition);
+        if peers.is_empty() || engine.find_executed_request(partition, request_hash).is_some() {
+            return None;
+        }
+        Some(KeyedWrite { key, partition, request_hash, repeatability: repeatability(operation), peers })
+    }
+
+    fn other_replicas_in_region(&self, partition: Partition) -> Vec<ReplicaId> {
+        let router = &self.coordinator.router;
+        let membership = router.membership();
+        let regions = membership.layout.replicas_for_writes(partition);
+        let replicas = regions.and_then(|regions| regions.get(router.local_region())).into_iter().flatten();
+        replicas.copied().filter(|replica| *replica != router.local_replica()).collect()
+    }
+}
+
+fn repeatability(operation: &SessionOperation) -> Repeatability {
+    let only_overwrites =
+        |changes: &Changes| changes.add_counters.is_empty() && changes.change_sets.is_empty();
+    match operation {
+        SessionOperation::Rotate(rotate) if only_overwrites(&rotate.changes.changes) => Repeatability::Always,
+        SessionOperation::Update(update) => {
+            let changes = &update.requested_update().changes;
+            if only_overwrites(changes) && changes.set_auth.is_none() {
+                Repeatability::UnlessReplicated
+            } else {
+                Repeatability::Never
+            }
+        }
+        _ => Repeatability::Never,
+    }
+}

@@ -1,0 +1,67 @@
+//! Applies an `Update` or `Rotate` with an idempotency key only once in a region, whichever nodes receive it.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `keyed_write` | Selects the requests that need a claim. |
+//! | `table` | Pure. One replica's claims and applied requests. |
+//! | `verdict` | Pure. Decides from the replicas' reports whether an attempt may apply its write. |
+//! | `detector` | Takes claims, and reports their outcomes. |
+//! | `peer`, `wire` | Serve and encode the claims between nodes. |
+
+mod detector;
+mod keyed_write;
+mod peer;
+mod table;
+#[cfg(test)]
+mod tests;
+mod verdict;
+mod wire;
+
+use std::sync::Arc;
+
+use sojourn_base::status::Failure;
+use sojourn_model::command::Update;
+use sojourn_replication::WriteClaimHandler;
+
+use self::detector::ClaimOutcome;
+pub(super) use self::detector::RetryDetector;
+use super::{RequestSource, SessionRequestService, SessionResponse};
+use crate::coordinator::{Deadline, RequestedSession, SessionOperation, UpdateSessionRequest};
+
+impl SessionRequestService {
+    /// Returns the handler for the claims of other nodes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn write_claim_handler(&self) -> Arc<dyn WriteClaimHandler> {
+        self.retry_detector.clone()
+    }
+
+    /// Runs an operation on this node, but without its changes if another replica has already applied them.
+    pub(super) async fn run_operation_at_most_once(
+        &self,
+        namespace: &str,
+        id: &str,
+        target: RequestedSession,
+        operation: &mut SessionOperation,
+        source: RequestSource,
+        deadline: Deadline,
+    ) -> Result<SessionResponse, Failure> {
+        let run = |operation| self.run_operation_locally(namespace, id, target, operation, deadline);
+        let Some(write) = self.retry_detector.write_to_claim(target, operation, source) else {
+            return run(operation).await;
+        };
+        match (Box::pin(self.retry_detector.claim(&write, deadline)).await?, operation) {
+            (ClaimOutcome::Granted(claim), operation) => {
+                Box::pin(claim.hold_until_applied(Box::pin(run(operation)), deadline)).await
+            }
+            // An empty update still checks the session ID, and waits for the requested consistency level.
+            (ClaimOutcome::AlreadyApplied, SessionOperation::Update(update)) => {
+                let mut empty = UpdateSessionRequest::new(Update::default(), update.options.clone());
+                empty.return_session = update.return_session;
+                run(&mut SessionOperation::Update(empty)).await
+            }
+            // A replica that has a rotation recognizes its retry by the new ID.
+            (ClaimOutcome::AlreadyApplied, operation) => run(operation).await,
+        }
+    }
+}

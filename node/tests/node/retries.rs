@@ -1,0 +1,178 @@
+//! Tests that a write with an idempotency key is applied once, whichever nodes of a region receive it.
+
+use futures::future::join_all;
+use sojourn_proto::session::v1 as pb;
+use sojourn_proto::session::v1::pipeline_call::Call;
+use tonic::{Code, Streaming};
+
+use crate::support::nodes::{TestNode, assert_rejected, set_attribute_request, text_value, wait_until};
+use crate::support::region::{TestRegion, token_for_future_writes};
+
+fn keyed_update(id: &str, key: &str, changes: pb::Changes) -> pb::UpdateRequest {
+    pb::UpdateRequest {
+        namespace: "shop".into(),
+        session_id: id.into(),
+        changes: Some(changes),
+        options: Some(pb::WriteOptions { idempotency_key: key.to_owned().into(), ..Default::default() }),
+        return_session: true,
+        ..Default::default()
+    }
+}
+
+fn increment(id: &str, key: &str) -> pb::UpdateRequest {
+    keyed_update(id, key, pb::Changes { add_counters: [("visits".into(), 1)].into(), ..Default::default() })
+}
+
+fn at_all_replicas(mut request: pb::UpdateRequest) -> pb::UpdateRequest {
+    request.options.get_or_insert_default().consistency = pb::Consistency::All.into();
+    request
+}
+
+async fn apply(node: &TestNode, request: pb::UpdateRequest) -> pb::Session {
+    node.update_session(request).await.unwrap().session.unwrap()
+}
+
+async fn read_all_replicas(node: &TestNode, id: &str) -> pb::Session {
+    let options = Some(pb::ReadOptions { consistency: pb::Consistency::All.into(), ..Default::default() });
+    let request = pb::GetRequest { namespace: "shop".into(), session_id: id.into(), options };
+    node.session_client().get(request).await.unwrap().into_inner().session.unwrap()
+}
+
+/// Starts `request`, which then waits for a write that never comes. Returns once the peers have its claim.
+async fn start_stalled_attempt(
+    node: &TestNode,
+    mut request: pb::UpdateRequest,
+    token: &[u8],
+) -> Streaming<pb::PipelineResponse> {
+    request.options.get_or_insert_default().causal_token = token_for_future_writes(token, 1_000);
+    // Claims reach a peer in order, so the response to this one proves that the first has arrived.
+    let barrier =
+        keyed_update(&request.session_id, &rand::random::<u64>().to_string(), pb::Changes::default());
+    let to_call = |update| pb::PipelineCall {
+        call: Some(Call::Update(update)),
+        timeout_ms: 30_000,
+        ..Default::default()
+    };
+    let message = pb::PipelineRequest { calls: [request, barrier].map(to_call).into() };
+    let mut responses =
+        node.session_client().pipeline(tokio_stream::iter([message])).await.unwrap().into_inner();
+    responses.message().await.unwrap();
+    responses
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retry_at_any_of_five_nodes_neither_counts_again_nor_restores_a_role() {
+    let region = TestRegion::start(&[""; 5]).await;
+    for first in &region.nodes {
+        let id = region.nodes[0].create_session().await.session_id;
+        let change_role = |key, add: Vec<_>, remove: Vec<_>| {
+            let change_sets = vec![pb::SetChange { name: "roles".into(), add, remove }];
+            at_all_replicas(keyed_update(&id, key, pb::Changes { change_sets, ..Default::default() }))
+        };
+        let grant = change_role("grant", vec!["admin".into()], vec![]);
+        apply(first, grant.clone()).await;
+        let sets = apply(first, change_role("remove", vec![], vec!["admin".into()])).await.sets;
+        apply(first, increment(&id, "visit")).await;
+        for node in &region.nodes {
+            assert_eq!(apply(node, increment(&id, "visit")).await.counters["visits"], 1);
+            assert_eq!(apply(node, grant.clone()).await.sets, sets);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn simultaneous_duplicates_of_updates_and_rotations_apply_once() {
+    let region = TestRegion::start(&[""; 5]).await;
+    let each_node_twice = || region.nodes.iter().chain(&region.nodes);
+    for _ in 0..30 {
+        let id = region.nodes[0].create_session().await.session_id;
+        for session in join_all(each_node_twice().map(|node| apply(node, increment(&id, "visit")))).await {
+            assert_eq!(session.counters["visits"], 1);
+        }
+        let pb::UpdateRequest { namespace, session_id, changes, options, .. } =
+            increment(&id, "a key that is long enough");
+        let request = pb::RotateRequest { namespace, session_id, changes, options, ..Default::default() };
+        let rotate = async |node: &TestNode| {
+            node.session_client().rotate(request.clone()).await.unwrap().into_inner().session_id
+        };
+        let new_ids = join_all(each_node_twice().map(rotate)).await;
+        assert!(new_ids.iter().all(|id| *id == new_ids[0]));
+        assert_eq!(read_all_replicas(&region.nodes[0], &new_ids[0]).await.counters["visits"], 2);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retry_is_detected_after_the_first_node_is_killed_or_restarted() {
+    let mut region = TestRegion::start(&[""; 3]).await;
+    let id = region.nodes[2].create_session().await.session_id;
+    apply(&region.nodes[2], at_all_replicas(increment(&id, "visit"))).await;
+    region.kill(2);
+    assert_eq!(apply(&region.nodes[1], increment(&id, "visit")).await.counters["visits"], 1);
+    let too_few_replicas = region.nodes[0].update_session(at_all_replicas(increment(&id, "visit"))).await;
+    assert_eq!(crate::access::error_reason(&too_few_replicas.unwrap_err()), "CONSISTENCY_NOT_REACHED");
+    apply(&region.nodes[1], increment(&id, "while down")).await;
+    region.restart(2).await;
+    for key in ["while down", "visit"] {
+        assert_eq!(apply(&region.nodes[2], increment(&id, key)).await.counters["visits"], 2);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unfinished_attempt_blocks_a_retry_only_if_both_could_take_effect() {
+    let mut region = TestRegion::start(&[""; 3]).await;
+    let pb::CreateResponse { session_id: id, causal_token, .. } = region.nodes[2].create_session().await;
+    let expected_here = vec![pb::Expectation { name: "cart".into(), value: Some(text_value("full")) }];
+    let rejected = pb::UpdateRequest { expected_here, ..increment(&id, "rejected") };
+    region.nodes[2].update_session(rejected).await.unwrap_err();
+    assert_eq!(apply(&region.nodes[0], increment(&id, "rejected")).await.counters["visits"], 1);
+    drop(start_stalled_attempt(&region.nodes[2], increment(&id, "canceled"), &causal_token).await);
+    assert_eq!(apply(&region.nodes[0], increment(&id, "canceled")).await.counters["visits"], 2);
+
+    let overwrite =
+        keyed_update(&id, "overwrite", set_attribute_request(&id, "cart", text_value("1")).changes.unwrap());
+    let _increment = start_stalled_attempt(&region.nodes[2], increment(&id, "crashed"), &causal_token).await;
+    let _overwrite = start_stalled_attempt(&region.nodes[2], overwrite.clone(), &causal_token).await;
+    region.kill(2);
+    let in_doubt = region.nodes[0].update_session(increment(&id, "crashed")).await;
+    assert_rejected(in_doubt, Code::DeadlineExceeded, "TIMED_OUT");
+    assert_eq!(apply(&region.nodes[0], overwrite).await.attributes["cart"], text_value("1"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn frozen_replica_delays_only_one_write_and_detects_retries_afterward() {
+    const WRITE_COUNT: i64 = 20;
+    let region = TestRegion::start(&[""; 3]).await;
+    let id = region.nodes[0].create_session().await.session_id;
+    region.processes[2].send_signal("STOP");
+    let mut slow_writes = 0;
+    for number in 0..WRITE_COUNT {
+        let started_at = std::time::Instant::now();
+        apply(&region.nodes[0], increment(&id, &number.to_string())).await;
+        slow_writes += usize::from(started_at.elapsed().as_millis() >= 300);
+    }
+    // One more is tolerated, for a busy machine.
+    assert!(slow_writes <= 2, "{slow_writes}");
+    region.processes[2].send_signal("CONT");
+    wait_until("the node has resumed", async || region.nodes[2].get_session(&id).await.is_ok()).await;
+    apply(&region.nodes[2], increment(&id, "9")).await;
+    assert_eq!(read_all_replicas(&region.nodes[2], &id).await.counters["visits"], WRITE_COUNT);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pinned_key_is_detected_after_its_node_forwards_to_another_replica() {
+    let mut region = TestRegion::start(&[""; 4]).await;
+    let own_replica_id = region.nodes[0].create_session().await.replica_id;
+    let (request, replica_id) = loop {
+        let id = region.nodes[3].create_session().await.session_id;
+        let request = increment(&id, "sojourn-pinned:visit");
+        let response = region.nodes[0].update_session(at_all_replicas(request.clone())).await.unwrap();
+        if response.replica_id != own_replica_id {
+            break (request, response.replica_id);
+        }
+    };
+    let created = join_all(region.nodes.iter().map(TestNode::create_session)).await;
+    region.kill(created.iter().position(|response| response.replica_id == replica_id).unwrap());
+    wait_until("the retry succeeds", async || region.nodes[0].update_session(request.clone()).await.is_ok())
+        .await;
+    assert_eq!(apply(&region.nodes[0], request).await.counters["visits"], 1);
+}
