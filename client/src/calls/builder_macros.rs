@@ -43,7 +43,8 @@ macro_rules! write_settings {
 
             /// Sets an idempotency key of at most 64 bytes, so that you can resend the write without applying
             /// it twice. By default, each request gets a random key, which protects only the client's
-            /// automatic retries.
+            /// automatic retries. With your own key, an update costs two more round trips within the region,
+            /// after which every node of the region recognizes it.
             pub fn idempotency_key(mut self, key: impl Into<bytes::Bytes>) -> Self {
                 self.options().idempotency_key = key.into();
                 self

@@ -8,7 +8,7 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 
 use super::builder_macros::{send_by_await, write_settings};
 use super::unexpected_response_error;
-use crate::client::Client;
+use crate::client::{Client, may_rotation_fail_over};
 use crate::error::Error;
 use crate::model::{CausalToken, Changes, Rotated, Session, SessionId};
 use crate::routing::RouteTarget;
@@ -62,6 +62,9 @@ impl<'c> RotateCall<'c> {
     }
 
     async fn send(mut self) -> Result<Rotated, Error> {
+        if !may_rotation_fail_over(&self.request) {
+            self.client.add_pinned_idempotency_key(self.options());
+        }
         let settings = self.prepare();
         let _cache_guard =
             self.client.invalidate_cache_during_write(&self.request.namespace, &self.request.session_id);

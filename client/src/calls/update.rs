@@ -99,6 +99,7 @@ impl<'c> UpdateCall<'c> {
 
     /// Sends the request and returns the node's protobuf response.
     pub(crate) async fn send_and_return_raw_response(mut self) -> Result<UpdateResponse, Error> {
+        self.client.add_pinned_idempotency_key(self.options());
         let settings = self.prepare();
         let _cache_guard =
             self.client.invalidate_cache_during_write(&self.request.namespace, &self.request.session_id);

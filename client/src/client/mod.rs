@@ -16,6 +16,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
+use sojourn_proto::session::PINNED_IDEMPOTENCY_KEY_PREFIX;
 use sojourn_proto::session::v1::{Consistency, ReadOptions, WriteOptions};
 #[cfg(feature = "tokens")]
 use sojourn_proto::token::v1::token_service_client::TokenServiceClient;
@@ -23,6 +24,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
+pub(crate) use self::attempt::may_rotation_fail_over;
 use crate::cache::{CacheKey, InvalidateSessionOnDrop, ReadCache};
 use crate::calls::{
     BatchGetCall, CreateCall, GetCall, PrincipalReceiptCall, ReceiptCall, RevokeCall, RotateCall, TouchCall,
@@ -249,6 +251,15 @@ impl Client {
         let settings =
             self.request_settings(timeout_ms, must_wait_for_replicas(level, &options.causal_token));
         RequestSettings { needs_only_local_region: is_single_region_consistency(level), ..settings }
+    }
+
+    /// Adds a random idempotency key that only the receiving node will know, if the caller set none. Use it only
+    /// for a write that is never retried at another node.
+    pub(crate) fn add_pinned_idempotency_key(&self, options: &mut WriteOptions) {
+        if options.idempotency_key.is_empty() {
+            let random = self.inner.connector_and_rng.random_16_bytes();
+            options.idempotency_key = [PINNED_IDEMPOTENCY_KEY_PREFIX, &random].concat().into();
+        }
     }
 
     pub(crate) fn read_cache_if_enabled(&self) -> Option<&ReadCache> {

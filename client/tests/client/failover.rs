@@ -106,8 +106,9 @@ async fn retries_write_with_lost_response_on_same_node_with_same_idempotency_key
     cluster.set_behavior("eu-1", Behavior::BreakStreamOnce);
     client.update("shop", &id, Changes::new().add("visits", 1)).await.unwrap();
     let keys = update_idempotency_keys(&cluster, "eu-1");
+    let random_part = keys[0].strip_prefix(b"sojourn-pinned:").expect("a generated key must be pinned");
     assert_eq!(keys.len(), 2);
-    assert_eq!((keys[0].len(), &keys[0]), (16, &keys[1]));
+    assert_eq!((random_part.len(), &keys[0]), (16, &keys[1]));
     assert!(
         update_idempotency_keys(&cluster, "eu-2").is_empty()
             && update_idempotency_keys(&cluster, "us-1").is_empty()

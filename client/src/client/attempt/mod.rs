@@ -7,9 +7,9 @@ mod region_fallback;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_proto::session::v1::Changes;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
+use sojourn_proto::session::v1::{Changes, RotateRequest};
 use tokio::time::Instant;
 
 use super::node::NodeConnectionPool;
@@ -41,8 +41,8 @@ struct RoutedRequest<'c> {
     node_pinned_for_retries: Option<NodePinnedForRetries>,
 }
 
-/// The node that must receive all retries of a write that may already have been applied. No other node knows
-/// the write's idempotency key, so another node would apply the write again.
+/// The node that must receive all retries of a write that may already have been applied. Another node may not
+/// know the write's idempotency key, and would then apply the write again.
 struct NodePinnedForRetries {
     node_pool: Arc<NodeConnectionPool>,
     /// The node's incarnation (a number that increases at each restart) when it received the write, if known.
@@ -262,13 +262,18 @@ fn is_safe_to_hedge(call: &Call) -> bool {
 /// Returns true if a request can be retried at another node, even though the first node may already have
 /// applied it.
 ///
-/// The request must be harmless to apply twice, because other nodes do not know its idempotency key. A
+/// The request must be harmless to apply twice, because other nodes may not know its idempotency key. A
 /// `Create` with a node-generated ID qualifies: repeating it only leaves an extra, unused session.
 fn is_safe_to_retry_at_another_node(call: &Call) -> bool {
     match call {
         Call::Get(_) | Call::BatchGet(_) | Call::Touch(_) | Call::Revoke(_) | Call::Receipt(_) => true,
         Call::Create(create) => create.adopted_session_id.is_empty(),
-        Call::Rotate(rotate) => rotate.changes.as_ref().is_none_or(has_no_content_changes),
+        Call::Rotate(rotate) => may_rotation_fail_over(rotate),
         Call::Update(_) => false,
     }
+}
+
+/// Returns true if a rotation with an unknown outcome can be retried at another node.
+pub(crate) fn may_rotation_fail_over(rotate: &RotateRequest) -> bool {
+    rotate.changes.as_ref().is_none_or(has_no_content_changes)
 }
