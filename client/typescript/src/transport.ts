@@ -11,8 +11,8 @@ const BACKOFF_MS_MAX = 1_000;
 /**
  * Whether a request may be sent again after an attempt with an unknown outcome.
  *
- * A `non-idempotent` write is not even resent to the same URL. Its idempotency key would not protect it, because a
- * node forgets keys when it restarts, and a load balancer may choose another node.
+ * A `non-idempotent` write is not even resent to the same URL. Its idempotency key may not protect it, because a
+ * load balancer may choose another region, and only the keys of updates and rotations survive a restart.
  */
 export type Effect = "read" | "idempotent" | "non-idempotent";
 

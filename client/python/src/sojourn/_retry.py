@@ -125,7 +125,7 @@ class RetryingRequest:
         if is_retryable and was_sent and error.reason in _OUTCOME_UNKNOWN_REASONS:
             self._may_be_applied = self._call.effect is not Effect.READ
         if self._may_be_applied and not self._is_idempotent and not isinstance(error, ConsistencyNotReachedError):
-            # No other node knows the idempotency key, so it would apply the write again.
+            # The next node may be in another region, which does not know the idempotency key.
             raise _outcome_unknown(error)
         if not is_retryable:
             raise error
