@@ -52,15 +52,25 @@ impl HttpServer {
                 "this port serves only the session, directory and token services",
             ));
         }
-        let request = std::mem::take(request);
+        let is_pipeline = path.ends_with("/Pipeline");
+        let mut request = std::mem::take(request);
+        // A pipeline that ends still applies its unread logouts, which may have been sent with a revoked key.
+        if is_pipeline {
+            request = request.map(|body| self.end_when_key_revoked(&client, body));
+        }
         let response = async { Ok(self.call_service(connection, &client, request).await) };
         let response = self.run_until_key_revoked(&client, response).await?;
         if response.body().is_end_stream() {
             return Ok(response);
         }
+        Ok(response.map(|body| self.end_when_key_revoked(&client, body)))
+    }
+
+    fn end_when_key_revoked(&self, client: &Client, body: Body) -> Body {
         let access_control = self.access_control.clone();
-        let key_revoked = async move { access_control.wait_until_api_key_revoked(&client.key).await }.boxed();
-        Ok(response.map(|body| Body::new(RevocableBody(Some((body, key_revoked))))))
+        let key = client.key.clone();
+        let key_revoked = async move { access_control.wait_until_api_key_revoked(&key).await }.boxed();
+        Body::new(RevocableBody(Some((body, key_revoked))))
     }
 
     /// Calls a gRPC service as `client`. This must be the only way in which this port reaches the services,
@@ -78,7 +88,7 @@ impl HttpServer {
     }
 }
 
-/// A gRPC response body that ends with an error as soon as the client's API key is revoked. A stream runs its
+/// A gRPC body that ends with an error as soon as the client's API key is revoked. A stream runs its
 /// requests only while its response is polled, so dropping the body stops them too, except for the logouts that
 /// it has already received.
 struct RevocableBody(Option<(Body, BoxFuture<'static, Failure>)>);

@@ -7,9 +7,12 @@ use std::task::{Context, Poll};
 use futures::future::BoxFuture;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 
+use super::deferred_end::DeferredEnd;
+
 /// An I/O stream that fails with `ConnectionAborted` once a given future completes.
 pub(super) struct ClosableStream<S, T = ()> {
     stream: S,
+    input_end: DeferredEnd,
     /// The future whose completion closes the stream. `None` once it has completed, which means that the
     /// stream is closed.
     close_signal: Option<BoxFuture<'static, ()>>,
@@ -20,7 +23,7 @@ pub(super) struct ClosableStream<S, T = ()> {
 
 impl<S, T> ClosableStream<S, T> {
     pub(super) fn new(stream: S, close: BoxFuture<'static, ()>, connection_context: T) -> Self {
-        Self { stream, close_signal: Some(close), connection_context }
+        Self { stream, input_end: DeferredEnd::default(), close_signal: Some(close), connection_context }
     }
 
     fn check_open(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
@@ -53,7 +56,8 @@ impl<S: AsyncRead + Unpin, T: Unpin> AsyncRead for ClosableStream<S, T> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.check_open(cx)?;
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+        let Self { stream, input_end, .. } = &mut *self;
+        input_end.poll_read(Pin::new(stream), cx, buffer)
     }
 }
 

@@ -9,6 +9,7 @@ mod channels;
 mod closable;
 mod connection_limiter;
 mod decoded_size;
+mod deferred_end;
 mod dns_cache;
 mod guard;
 mod incoming;

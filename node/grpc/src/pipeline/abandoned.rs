@@ -1,13 +1,14 @@
-//! Applies the logouts that were still queued when their `Pipeline` stream ended.
+//! Applies the logouts that were still queued or unread when their `Pipeline` stream ended.
 
 use std::time::Duration;
 
-use futures::{FutureExt, StreamExt, stream};
+use futures::{FutureExt, Stream, StreamExt, stream};
 use sojourn_base::transport::StreamMemoryTracker;
-use sojourn_proto::session::v1::RevokeRequest;
 use sojourn_proto::session::v1::pipeline_call::Call;
+use sojourn_proto::session::v1::{PipelineRequest, RevokeRequest};
 use sojourn_service::access::Caller;
 use sojourn_service::service::RequestSource;
+use tonic::Status;
 
 use super::PipelineResponseStream;
 use crate::convert;
@@ -15,16 +16,28 @@ use crate::handler::{FirstAttemptOutcome, RequestHandler};
 
 const CONCURRENT_LOGOUTS_MAX: usize = 16;
 
-impl<S, R> Drop for PipelineResponseStream<S, R> {
+impl<S, R> Drop for PipelineResponseStream<S, R>
+where
+    S: Stream<Item = Result<PipelineRequest, Status>> + Unpin,
+{
     fn drop(&mut self) {
-        let mut logouts = Vec::new();
-        while let Some(queued) = self.unstarted_requests.pop(Duration::ZERO) {
-            if let Some(Call::Revoke(logout)) = queued.request.call {
-                logouts.push((logout, queued.memory_guard));
-            }
-        }
         // Without a runtime, the whole node is being dropped.
-        if logouts.is_empty() || tokio::runtime::Handle::try_current().is_err() {
+        if tokio::runtime::Handle::try_current().is_err() {
+            return;
+        }
+        let mut logouts = Vec::new();
+        loop {
+            while let Some(queued) = self.unstarted_requests.pop(Duration::ZERO) {
+                if let Some(Call::Revoke(logout)) = queued.request.call {
+                    logouts.push((logout, queued.memory_guard));
+                }
+            }
+            // HTTP/2 keeps the messages that arrived before a reset, up to the flow-control window.
+            let unread = self.request_stream.as_mut().and_then(|requests| requests.next().now_or_never()?);
+            let Some(Ok(message)) = unread else { break };
+            self.unstarted_requests.push(message.calls, Duration::ZERO, self.memory_meter.as_deref());
+        }
+        if logouts.is_empty() {
             return;
         }
         let handler = self.handler.clone();

@@ -111,7 +111,10 @@ impl ResponseBatch for UnencodedResponseBatch {
 ///
 /// The stream ends normally only after every accepted request has received a response. The client therefore
 /// knows that a request without a response was not executed.
-pub(super) struct PipelineResponseStream<S, R> {
+pub(super) struct PipelineResponseStream<S, R>
+where
+    S: Stream<Item = Result<pb::PipelineRequest, Status>> + Unpin,
+{
     handler: Arc<RequestHandler>,
     request_source: RequestSource,
     caller: Caller,

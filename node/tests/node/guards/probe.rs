@@ -260,7 +260,7 @@ fn tls_files_for(fixture: &SecuredNode, path: AccessPath, credentials: Credentia
     }
 }
 
-fn load_node_tls(files: &TlsFiles, path: AccessPath) -> NodeTls {
+pub(super) fn load_node_tls(files: &TlsFiles, path: AccessPath) -> NodeTls {
     let identity = match path {
         AccessPath::InboundLink | AccessPath::OutboundLink => {
             PeerIdentity::Node { name: path.user_name(), region: "us".into() }
