@@ -1,7 +1,13 @@
 import asyncio
+import os
+import subprocess
+import sys
 import uuid
+from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
+from browsing import Browser
 from faulty_proxy import FaultyProxy
 from support import EU, PATIENT, US
 
@@ -59,3 +65,26 @@ def proxy():
     proxy = FaultyProxy(EU)
     yield proxy
     proxy.stop()
+
+
+@pytest.fixture(scope="module")
+def sites():
+    command = [sys.executable, Path(__file__).with_name("django_site.py")]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with ExitStack() as stack:
+        processes = {
+            region: stack.enter_context(subprocess.Popen(command, env={**os.environ, "SOJOURN_URL": url}, **pipes))
+            for region, url in (("eu", EU), ("us", US))
+        }
+        yield {region: int(process.stdout.readline()) for region, process in processes.items()}
+
+
+@pytest.fixture
+def browser(sites):
+    return Browser(sites)
+
+
+@pytest.fixture
+def nodes():
+    with sojourn.Client(EU, namespace="shop", **PATIENT) as eu, sojourn.Client(US, namespace="shop", **PATIENT) as us:
+        yield {"eu": eu, "us": us}

@@ -8,6 +8,7 @@ from socketserver import ThreadingMixIn
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 
 import django
+from asgiref.sync import async_to_sync
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.http import JsonResponse
@@ -20,6 +21,7 @@ settings.configure(
     ROOT_URLCONF=__name__,
     INSTALLED_APPS=["django.contrib.contenttypes", "django.contrib.auth"],
     MIDDLEWARE=["sojourn.django.SessionMiddleware"],
+    AUTHENTICATION_BACKENDS=[f"{__name__}.Backend"],
     SESSION_ENGINE="sojourn.django",
     SOJOURN={"NAMESPACE": "shop", **{name.upper(): value for name, value in PATIENT.items()}},
     LOGGING={"version": 1, "root": {"handlers": ["out"]}, "handlers": {"out": {"class": "logging.StreamHandler"}}},
@@ -27,10 +29,24 @@ settings.configure(
 django.setup()
 
 from django.contrib import auth  # noqa: E402
+from django.contrib.auth.backends import BaseBackend  # noqa: E402
 from django.contrib.auth.models import User, update_last_login  # noqa: E402
 
 # The site has no database.
 auth.user_logged_in.disconnect(update_last_login, dispatch_uid="update_last_login")
+passwords = {}
+
+
+class Backend(BaseBackend):
+    def get_user(self, user_id):
+        return User(pk=user_id, password=passwords.get(user_id, ""))
+
+
+def change_password(request, update_hash):
+    user_id = int(request.session[auth.SESSION_KEY])
+    passwords[user_id] = "changed"
+    request.user = Backend().get_user(user_id)
+    update_hash(request, request.user)
 
 
 def pause(port):
@@ -47,6 +63,15 @@ def run_steps(request):
         "login": lambda user: auth.login(request, User(pk=user)),
         "logout": lambda: auth.logout(request),
         "cycle": session.cycle_key,
+        "acycle": async_to_sync(session.acycle_key),
+        "alogout": lambda: async_to_sync(auth.alogout)(request),
+        "flush": session.flush,
+        "clear": session.clear,
+        "delete": session.delete,
+        "change_password": lambda: change_password(request, auth.update_session_auth_hash),
+        "achange_password": lambda: change_password(request, async_to_sync(auth.aupdate_session_auth_hash)),
+        "get_user": lambda: auth.get_user(request),
+        "aget_user": lambda: async_to_sync(auth.aget_user)(request),
         "pause": pause,
     }
     for name, *arguments in json.loads(request.body):

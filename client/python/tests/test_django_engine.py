@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import json
 import pickle
 from datetime import date, timedelta
 
@@ -125,6 +126,16 @@ def test_a_save_renews_the_cookie_only_when_needed():
     assert post(client, ["set", "_session_expiry", 9000]).cookies["sessionid"]["max-age"] == 9000
     get_client().update(key, {"sojourn:cookie_renewed_at": 0})
     assert "sessionid" in post(client, ["set", "a", 3]).cookies
+
+
+@pytest.mark.parametrize(("age_ms", "gets_cookie"), [(4_999, False), (5_000, True)])
+def test_a_browser_that_missed_a_renewed_cookie_can_start_over(proxy, age_ms, gets_cookie):
+    client = Client()
+    post(client, ["login", 1])
+    times = {"rotated_at_ms": "0", "answered_at_ms": str(age_ms)}
+    error = {"code": "failed_precondition", "message": "", "reason": "SESSION_ROTATED", "metadata": times}
+    proxy.faults.append((400, json.dumps(error).encode()))
+    assert ("sessionid" in post(client, ["set", "a", 1]).cookies) == gets_cookie
 
 
 def test_asgi():

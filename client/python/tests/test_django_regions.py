@@ -1,99 +1,17 @@
 """A browser that uses two Django processes, one in each region."""
 
 import base64
-import http.client
 import json
-import os
-import random
 import socket
-import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
-from http.cookies import SimpleCookie
-from pathlib import Path
-from urllib.parse import urlsplit
 
 import pytest
-from support import DEADLINE_S, EU, PATIENT, US, eventually, is_gone, partition
+from browsing import check_at_gateway, converge, new_user
+from support import DEADLINE_S, US, eventually, is_gone, partition
 
 import sojourn
 
 USER = "_auth_user_id"
-
-
-@pytest.fixture(scope="module")
-def sites():
-    command = [sys.executable, Path(__file__).with_name("django_site.py")]
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    with ExitStack() as stack:
-        processes = {
-            region: stack.enter_context(subprocess.Popen(command, env={**os.environ, "SOJOURN_URL": url}, **pipes))
-            for region, url in (("eu", EU), ("us", US))
-        }
-        yield {region: int(process.stdout.readline()) for region, process in processes.items()}
-
-
-class Browser:
-    def __init__(self, sites, cookies=None):
-        self.sites = sites
-        self.cookies = dict(cookies or {})
-
-    def copy(self):
-        return Browser(self.sites, self.cookies)
-
-    def cookie_header(self):
-        return "; ".join(f"{name}={value}" for name, value in self.cookies.copy().items())
-
-    def send(self, region, *steps):
-        with closing(http.client.HTTPConnection("127.0.0.1", self.sites[region], timeout=DEADLINE_S)) as site:
-            site.request("POST", "/", json.dumps(steps), {"Cookie": self.cookie_header(), "User-Agent": "Test/1.0"})
-            response = site.getresponse()
-            body = response.read()
-        for header in response.headers.get_all("Set-Cookie", []):
-            for name, cookie in SimpleCookie(header).items():
-                if cookie["max-age"] == "0":
-                    self.cookies.pop(name, None)
-                else:
-                    self.cookies[name] = cookie.value
-        return response.status, body
-
-    def visit(self, region, *steps):
-        """Returns the session's fields at the end of the request."""
-        status, body = self.send(region, *steps)
-        assert status == 200
-        return json.loads(body)
-
-    @contextmanager
-    def slow_request(self, region, before, after):
-        """Runs the steps `before` on entry, and the steps `after` on exit. Yields the future status and body."""
-        with ThreadPoolExecutor(1) as thread, socket.create_server(("127.0.0.1", 0)) as listener:
-            listener.settimeout(DEADLINE_S)
-            response = thread.submit(self.send, region, *before, ["pause", listener.getsockname()[1]], *after)
-            with listener.accept()[0]:
-                yield response
-
-
-@pytest.fixture
-def browser(sites):
-    return Browser(sites)
-
-
-@pytest.fixture
-def nodes():
-    with sojourn.Client(EU, namespace="shop", **PATIENT) as eu, sojourn.Client(US, namespace="shop", **PATIENT) as us:
-        yield {"eu": eu, "us": us}
-
-
-def new_user():
-    return random.randrange(2**30)
-
-
-def converge(nodes, browser):
-    """Makes each region read, and store, the writes of both."""
-    for node in nodes.values():
-        session = node.get(browser.cookies["sessionid"], consistency="all")
-    return session
 
 
 def test_120_parallel_requests_in_two_regions_lose_no_field(browser, nodes):
@@ -198,13 +116,6 @@ def test_a_malformed_causal_cookie_is_ignored(browser, token):
     browser.visit("eu", ["set", "a", 1])
     browser.cookies["sessionid-causal"] = token
     assert browser.visit("eu", ["set", "b", 2]) == {"a": 1, "b": 2}
-
-
-def check_at_gateway(url, browser):
-    with closing(http.client.HTTPConnection(urlsplit(url).netloc, timeout=DEADLINE_S)) as node:
-        headers = {"Sojourn-Api-Key": os.environ["SOJOURN_API_KEY"], "Cookie": browser.cookie_header()}
-        node.request("GET", "/gateway/django", headers=headers)
-        return node.getresponse()
 
 
 def test_the_gateway_endpoint_reads_the_cookie(browser, nodes):

@@ -157,7 +157,7 @@ def rotate(
     device: str = "",
     **options: Unpack[WriteOptions],
 ) -> Call[Session]:
-    """Gives a session a new ID, and applies changes in the same write. To change the user, create a new session."""
+    """Gives a session a new ID, and applies changes in the same write. The absolute deadline does not move."""
     fields = {
         "graceMs": encode.milliseconds(grace),
         "endIfReplaced": end_if_replaced,

@@ -6,6 +6,7 @@ import re
 from typing import Any
 
 from django.conf import settings
+from django.contrib.auth import SESSION_KEY as USER_FIELD
 from django.contrib.sessions import middleware
 from django.core.exceptions import ImproperlyConfigured
 from django.http import HttpRequest, HttpResponse
@@ -54,7 +55,8 @@ class SessionMiddleware(middleware.SessionMiddleware):
 
         # A concurrent login may have given the browser a new session, which this response must leave in place.
         is_unchanged = cookie.value == request.COOKIES.get(settings.SESSION_COOKIE_NAME)
-        if not cookie.value and session.was_ended_by_other_request:
+        would_log_out = session.overlaps_renewal and USER_FIELD not in session
+        if would_log_out or (not cookie.value and session.was_ended_by_other_request):
             del response.cookies[settings.SESSION_COOKIE_NAME]
             response.cookies.pop(_causal_cookie_name(), None)
         elif (

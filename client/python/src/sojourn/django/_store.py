@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import re
+import sys
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -13,6 +13,7 @@ from typing import Any
 
 from asgiref.sync import sync_to_async
 from django.contrib.auth import SESSION_KEY as USER_FIELD
+from django.contrib.auth import aget_user, get_user
 from django.contrib.sessions.backends.base import CreateError, SessionBase, UpdateError
 from django.contrib.sessions.exceptions import SessionInterrupted
 from django.utils import timezone
@@ -20,12 +21,14 @@ from django.utils import timezone
 from ..errors import (
     InvalidRequestError,
     NotYetError,
+    SessionAlreadyRotatedError,
     SessionGoneError,
     SessionRevokedError,
+    SessionRotatedError,
     UnavailableError,
 )
 from ..models import Login, RawValue, Session
-from . import _fields
+from . import _fields, _renewal
 from ._settings import causal_wait, get_client
 
 _GENERATED_ID = re.compile(r"[\w-]{43}(~[\w-]{21}[AQgw])?", re.ASCII)
@@ -62,6 +65,12 @@ def _has_expired(fields: Mapping[str, Any]) -> bool:
     return isinstance(expiry, str) and datetime.fromisoformat(expiry) <= timezone.now()
 
 
+def _is_flushed_by_hash_check() -> bool:
+    """Returns whether `flush` was called because the session's password hash is outdated, instead of for a logout."""
+    # Django passes no argument and sends no signal that would distinguish this call from a view's own.
+    return sys._getframe(2).f_code in (get_user.__code__, aget_user.__code__)
+
+
 class SessionStore(SessionBase):
     """Stores each field as an attribute, and saves only the fields that this request changed."""
 
@@ -70,6 +79,9 @@ class SessionStore(SessionBase):
     def __init__(self, session_key: str | None = None) -> None:
         super().__init__(session_key)
         self._baseline: _Baseline | None = None
+        self._cycled_keys: set[str] = set()
+        # A session that a hash check has left alive, and that a logout in this request must still end.
+        self._spared: Session | None = None
         # The middleware sets these.
         self.causal_token: str | None = None
         self.device = ""
@@ -77,6 +89,7 @@ class SessionStore(SessionBase):
         # The middleware reads these.
         self.needs_cookie_renewal = False
         self.was_ended_by_other_request = False
+        self.overlaps_renewal = False
 
     def __setitem__(self, key: str, value: Any) -> None:
         super().__setitem__(key, value)
@@ -95,7 +108,9 @@ class SessionStore(SessionBase):
         try:
             session = self._read(self.session_key)
         except SessionGoneError as error:
-            self.was_ended_by_other_request = error.metadata.get("revoke_reason") in (_REPLACED, _LOGOUT)
+            reason = error.metadata.get("revoke_reason")
+            self.was_ended_by_other_request = isinstance(error, SessionRotatedError) or reason in (_REPLACED, _LOGOUT)
+            self.overlaps_renewal = _renewal.was_just_renewed(error)
         else:
             fields = _fields.decode(session.attributes, self.serializer)
             if not _has_expired(fields):
@@ -139,9 +154,13 @@ class SessionStore(SessionBase):
         fields = self._session
         if self._baseline is None and self.session_key is not None:
             self.load()
+        old = self._baseline
         try:
-            self._replace(fields)
-        except SessionGoneError as error:
+            if old is not None and old.user is not None and old.user == _user(fields):
+                self._renew(old, fields)
+            else:
+                self._replace(fields)
+        except (SessionGoneError, SessionAlreadyRotatedError) as error:
             # Otherwise the middleware would save the fields, or send the ended session's cookie.
             self.modified = False
             raise SessionInterrupted(_INTERRUPTED) from error
@@ -152,25 +171,45 @@ class SessionStore(SessionBase):
     def delete(self, session_key: str | None = None) -> None:
         if session_key is None:
             session_key = self.session_key
-        if session_key is not None and _GENERATED_ID.fullmatch(session_key):
-            with contextlib.suppress(SessionGoneError):
-                get_client().revoke(session_key, reason=_LOGOUT)
+        if session_key is not None and not self._revoke(session_key):
+            loaded = self._baseline.session if self._baseline and session_key == self.session_key else None
+            _renewal.end_renewed(session_key, loaded, _LOGOUT)
 
     def flush(self) -> None:
-        # Revoke first: if that fails, the request must not look like a completed logout.
-        self.delete()
-        self.clear()
-        self._session_key = None
-        self._baseline = None
-        self.causal_token = None
-        self.was_ended_by_other_request = False
+        self._flush(_is_flushed_by_hash_check())
 
     async def aflush(self) -> None:
-        await sync_to_async(self.flush)()
+        await sync_to_async(self._flush)(_is_flushed_by_hash_check())
 
     @classmethod
     def clear_expired(cls) -> None:
         """Does nothing, because nodes delete expired sessions."""
+
+    def _revoke(self, session_key: str) -> bool:
+        """Returns false if the session lives on, because another request has renewed its key."""
+        # Deleting the old key after one's own `cycle_key` is a cleanup, not a logout.
+        if _GENERATED_ID.fullmatch(session_key) and session_key not in self._cycled_keys:
+            try:
+                get_client().revoke(session_key, reason=_LOGOUT)
+            except SessionGoneError as error:
+                return not isinstance(error, SessionRotatedError)
+        return True
+
+    def _flush(self, is_hash_check: bool) -> None:
+        # Revoke first: if that fails, the request must not look like a completed logout.
+        if self._spared is not None:
+            _renewal.end_renewed(self._spared.id, self._spared, _LOGOUT)
+            self._spared = None
+        if not is_hash_check or self._baseline is None:
+            self.delete()
+        elif not self._revoke(self._baseline.session.id):
+            # This request overlaps the password change. Django checks the renewed session's hash at its next use.
+            self._spared = self._baseline.session
+        self.clear()
+        self._session_key = None
+        self._baseline = None
+        self.causal_token = None
+        self.was_ended_by_other_request = self.overlaps_renewal = self._spared is not None
 
     def _read(self, session_key: str | None) -> Session:
         if session_key is None or not _GENERATED_ID.fullmatch(session_key):
@@ -249,6 +288,17 @@ class SessionStore(SessionBase):
         # The next save of this request must not mistake a concurrent `set_expiry` for its own change.
         self._remember(replace(session, attributes={**session.attributes, _REQUESTED_TIMEOUT: idle_timeout}), fields)
 
+    def _renew(self, old: _Baseline, fields: Mapping[str, Any]) -> None:
+        # Reject invalid fields while the browser's key still works.
+        _fields.encode(fields, self.serializer)
+        renewed = _renewal.renew(old.session)
+        self._cycled_keys.add(old.session.id)
+        self._session_key = renewed.id
+        self._baseline = replace(old, session=replace(old.session, id=renewed.id, causal_token=renewed.causal_token))
+        self.modified = True
+        # The fields need their own write, because the second rotation of a double click changes nothing.
+        self._update(self._baseline, fields)
+
     def _replace(self, fields: dict[str, Any]) -> None:
         """Moves the fields to a new session. Unlike with a rotation, concurrent writes to the old one stay behind."""
         old = self._baseline
@@ -264,9 +314,12 @@ class SessionStore(SessionBase):
     def _retire(self, old: _Baseline) -> None:
         """Revokes a replaced session. Raises `SessionGoneError` if a logout came first, which must not be undone."""
         client = get_client()
-        if old.user is not None:
-            # This read follows the creation of the new session, so a global logout cannot slip between the two.
-            client.get(old.session.id, causal_token="", attributes=[USER_FIELD])
-        # An anonymous session may be replaced twice, as when a login form is submitted twice.
-        if client.revoke(old.session.id, reason=_REPLACED).reason != _REPLACED:
-            raise SessionRevokedError("the session was revoked", reason="SESSION_REVOKED")
+        try:
+            if old.user is not None:
+                # This read follows the creation of the new session, so a global logout cannot slip between the two.
+                client.get(old.session.id, causal_token="", attributes=[USER_FIELD])
+            # An anonymous session may be replaced twice, as when a login form is submitted twice.
+            if client.revoke(old.session.id, reason=_REPLACED).reason != _REPLACED:
+                raise SessionRevokedError("the session was revoked", reason="SESSION_REVOKED")
+        except SessionRotatedError:
+            _renewal.end_renewed(old.session.id, old.session, _REPLACED)
