@@ -13,7 +13,8 @@ import { type ClientOptions, resolveConfig } from "./config";
 import * as decode from "./decode";
 import * as encode from "./encode";
 import { errorFromWire } from "./error-mapping";
-import { SessionEndedError, type SojournError } from "./errors";
+import type { SojournError } from "./errors";
+import { renewOrEnd } from "./login";
 import type * as options from "./options";
 import type * as results from "./results";
 import { type Call, Rpc } from "./rpc";
@@ -22,10 +23,13 @@ import type * as wire from "./wire";
 /** A client for the session, directory and token services. Create one per process, and share it. */
 export class Sojourn {
   readonly #rpc: Rpc;
+  readonly #apiKey: string;
 
   /** Validates the options. Connections are opened on demand. */
   constructor(given: ClientOptions = {}) {
-    this.#rpc = new Rpc(resolveConfig(given));
+    const config = resolveConfig(given);
+    this.#rpc = new Rpc(config);
+    this.#apiKey = config.apiKey;
   }
 
   /** Creates a session. Keep its `id`, which cannot be retrieved later. */
@@ -33,18 +37,14 @@ export class Sojourn {
     return this.#create(createCall(given));
   }
 
-  /** Logs a user in with a new session, and revokes the one in `replaces`. This prevents session fixation. */
+  /** Logs a user in under a new session ID. The ID in `replaces` stops working. */
   async login(login: string | options.Login, given: options.LoginOptions = {}): Promise<results.Session> {
     const { replaces, ...rest } = given;
-    const call = createCall({ ...rest, login: typeof login === "string" ? { principal: login } : login });
-    if (replaces !== undefined) {
-      const { namespace, timeoutMs, traceparent, consistency, durability } = rest;
-      const revocation = { reason: "replaced", namespace, timeoutMs, traceparent, consistency, durability };
-      await this.revoke(replaces, revocation).catch((error: unknown) => {
-        if (!(error instanceof SessionEndedError)) throw error;
-      });
-    }
-    return this.#create(call);
+    const details = typeof login === "string" ? { principal: login } : login;
+    // This validates the options before the previous session is changed.
+    const call = createCall({ ...rest, login: details });
+    if (replaces === undefined) return this.#create(call);
+    return (await renewOrEnd(this, this.#apiKey, details, { ...rest, replaces })) ?? this.#create(call);
   }
 
   /** Reads a session, or fails with `SessionEndedError`. It extends the idle timeout only with `touch`. */

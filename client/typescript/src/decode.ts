@@ -25,6 +25,7 @@ export function session(id: string, state: wire.Session, causalToken: string): r
     idleTimeoutMs: Number(state.idleTimeoutMs),
     rotatedAtMs: Number(state.rotatedAtMs),
     feedKey: Buffer.from(state.feedKey, "base64").toString("hex"),
+    userGeneration: state.userGeneration,
     causalToken: token(causalToken),
   };
 }

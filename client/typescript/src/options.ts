@@ -55,7 +55,7 @@ export interface Changes {
   increment?: Record<string, number>;
   addToSets?: Record<string, readonly SetMember[]>;
   removeFromSets?: Record<string, readonly SetMember[]>;
-  /** Replaces the login. To change the user, call `Sojourn.login` instead, which prevents session fixation. */
+  /** Replaces the login. Use it with `rotate`, so that the ID from before the login stops working. */
   login?: Login;
 }
 
@@ -69,7 +69,10 @@ export interface CreateOptions extends Omit<Changes, "remove" | "removeFromSets"
 }
 
 export interface LoginOptions extends Omit<CreateOptions, "login"> {
-  /** The ID of the session that the user had before. It is revoked first. */
+  /**
+   * The ID of the previous session. A live session of the same user is renewed: it gets a new ID and the given content,
+   * keeps its absolute deadline, and ends with any concurrent logout. Any other session is revoked first.
+   */
   replaces?: string;
 }
 

@@ -26,6 +26,8 @@ export interface Session extends CausalResult {
   rotatedAtMs: number;
   /** The session's key in the change feed, in hexadecimal. It cannot be used as a session ID. */
   feedKey: string;
+  /** How often a user has left the session. Older nodes do not report it. */
+  userGeneration?: number;
 }
 
 export interface ReadResult extends Session {

@@ -15,6 +15,7 @@ export interface Session {
   expiresAtMs: Int64;
   rotatedAtMs: Int64;
   feedKey: Base64;
+  userGeneration?: number;
   auth?: {
     principal: string;
     level: number;

@@ -1,0 +1,90 @@
+// A renewal gives a logged-in session a new ID by rotation. The session keeps its record, so every logout of the old
+// ID also ends the new one, and the user's session limit counts it once.
+import { type CipherKey, createHmac } from "node:crypto";
+import type { Sojourn } from "./client";
+import { SessionEndedError, SessionRotatedError } from "./errors";
+import type { Changes, RevokeOptions } from "./options";
+import { mapValues } from "./records";
+import type { Session } from "./results";
+
+/** How long after a renewal a request with the old ID is assumed to have been concurrent with it. */
+const OVERLAP_MS = 5_000;
+
+/**
+ * Returns the idempotency key of a renewal. Nodes derive the new ID from it, so both requests of a double click get
+ * the same ID. The secret keeps the old ID from revealing the new one.
+ */
+export function renewalKey(secret: CipherKey, ...identity: unknown[]): Uint8Array {
+  return createHmac("sha256", secret)
+    .update(`sojourn renewal ${JSON.stringify(identity)}`)
+    .digest();
+}
+
+/** Nodes that report no user generation merge conflicting logins, so every login there needs its own session. */
+export function supportsRenewal(session: Session): boolean {
+  return session.userGeneration !== undefined;
+}
+
+export function wasJustRenewed(error: unknown): boolean {
+  if (!(error instanceof SessionRotatedError)) return false;
+  return Number(error.metadata.answered_at_ms) - Number(error.metadata.rotated_at_ms) < OVERLAP_MS;
+}
+
+/** Returns the changes that leave `session` with only `content`. Counters cannot be removed, so they become 0. */
+export function replaceContent(session: Session, content: Changes): Changes {
+  const { set = {}, increment = {}, addToSets = {} } = content;
+  const amounts = new Map(Object.entries(increment));
+  for (const [name, value] of Object.entries(session.counters)) amounts.set(name, (amounts.get(name) ?? 0) - value);
+  const hex = (member: string | Uint8Array): string => Buffer.from(member).toString("hex");
+  const kept = new Map(Object.entries(mapValues(addToSets, (members) => new Set(members.map(hex)))));
+  const dropped = Object.entries(session.sets).map(([name, members]) => [
+    name,
+    members.filter((member) => !kept.get(name)?.has(hex(member))),
+  ]);
+  // An OIDC logout spares claims that were written after it, so an unchanged one must keep its timestamp.
+  const changed = Object.entries(set).filter(
+    ([name, value]) => !name.startsWith("oidc_") || session.attributes[name] !== value,
+  );
+  return {
+    set: Object.fromEntries(changed),
+    remove: Object.keys(session.attributes).filter((name) => !Object.hasOwn(set, name)),
+    increment: Object.fromEntries([...amounts].filter(([, amount]) => amount !== 0)),
+    addToSets,
+    removeFromSets: Object.fromEntries(dropped),
+  };
+}
+
+/** Ends a session even if its ID has been renewed since it was `loaded`. Returns a causal token, if there is one. */
+export async function endUnderAnyId(
+  client: Sojourn,
+  id: string,
+  loaded: Session | undefined,
+  options: RevokeOptions,
+): Promise<string | undefined> {
+  try {
+    return (await client.revoke(id, options)).causalToken;
+  } catch (error) {
+    if (!(error instanceof SessionRotatedError)) return ignoreEnded(error);
+  }
+  try {
+    if (loaded?.login?.principal) {
+      await client.endSession(
+        loaded.login.principal,
+        Buffer.from(loaded.feedKey, "hex").toString("base64url"),
+        options,
+      );
+      return undefined;
+    }
+    const { reason: _, ...write } = options;
+    // The rotation succeeds only at a replica that has not received the renewal.
+    const rotated = await client.rotate(id, { ...write, graceMs: 0, endIfReplaced: true, allowStale: true });
+    return (await client.revoke(rotated.id, options)).causalToken;
+  } catch (error) {
+    return ignoreEnded(error);
+  }
+}
+
+export function ignoreEnded(error: unknown): undefined {
+  if (!(error instanceof SessionEndedError)) throw error;
+  return undefined;
+}
