@@ -46,6 +46,21 @@ test("the gateway reads the cookie, and rejects it after a logout in another reg
   assert.deepEqual(seen, [200, "ada", '{"plan":"gold"}', 401]);
 });
 
+test("the gateway follows a session through regenerate", async (t) => {
+  const site = await startSite(t);
+  const browser = await browserWith(site.eu, { user: "ada" });
+  for (const user of ["ada", "bob", null]) {
+    const stolen = browser.clone();
+    await browser.visit(site.eu, async (request) => {
+      await call(request, "regenerate");
+      request.session.user = user;
+    });
+    const { status, headers } = await checkAtGateway("us", browser);
+    assert.deepEqual([status, headers.get("sojourn-user")], [user ? 200 : 401, user]);
+    assert.equal((await checkAtGateway("us", stolen)).status, 401);
+  }
+});
+
 test("Passport logs users in and out", async (t) => {
   const passport = new Passport();
   passport.serializeUser((user, done) => done(null, user.id));

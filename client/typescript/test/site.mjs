@@ -82,19 +82,26 @@ export class Browser {
     return this.visit(url, (request) => void Object.assign(request.session, fields));
   }
 
-  /** Starts a request, and pauses it once it has loaded the session. The returned function lets it write `fields`. */
-  async begin(url) {
-    const loaded = deferred();
+  /** Starts a request, and pauses it after `before`. The returned function continues it with another handler. */
+  async pause(url, before = () => {}) {
+    const paused = deferred();
     const resumed = deferred();
     const done = this.visit(url, async (request) => {
-      loaded.resolve();
-      Object.assign(request.session, await resumed.promise);
+      await before(request);
+      paused.resolve();
+      return (await resumed.promise)(request);
     });
-    await Promise.race([loaded.promise, done]);
-    return (fields) => {
-      resumed.resolve(fields);
+    await Promise.race([paused.promise, done]);
+    return (handler) => {
+      resumed.resolve(handler);
       return done;
     };
+  }
+
+  /** Starts a request, and pauses it once it has loaded the session. The returned function lets it write `fields`. */
+  async begin(url) {
+    const resume = await this.pause(url);
+    return (fields) => resume((request) => void Object.assign(request.session, fields));
   }
 }
 

@@ -49,6 +49,7 @@ export function sojournSession(options: SojournSessionOptions): RequestHandler {
   const settings: StoreSettings = {
     client,
     user,
+    secret: Array.isArray(secret) ? secret[0] : secret,
     absoluteTimeoutMs: checkInteger("absoluteTimeoutMs", absoluteTimeoutMs, 1, ABSOLUTE_TIMEOUT_MS_MAX),
     rolling,
     saveUninitialized,

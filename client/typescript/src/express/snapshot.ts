@@ -5,7 +5,7 @@ import type { Attributes } from "../options";
 import { toPrincipal, type UserSelector } from "./user";
 
 const RESERVED_PREFIX = "sojourn:";
-const COOKIE_ATTRIBUTE = `${RESERVED_PREFIX}cookie`;
+export const COOKIE_ATTRIBUTE = `${RESERVED_PREFIX}cookie`;
 /** express-session recomputes `originalMaxAge` from the clock on every request, so it drifts by milliseconds. */
 const MAX_AGE_DRIFT_MS = 1_000;
 
