@@ -100,6 +100,13 @@ def test_listing_and_ending_a_users_sessions(eu, us):
     assert list(map(type, results)) == [sojourn.Session, sojourn.SessionRevokedError, sojourn.SessionRevokedError]
 
 
+def test_a_global_logout_counts_the_ended_sessions(eu):
+    kept, *_ = (eu.create(login="ada") for _ in range(3))
+    receipts = [eu.end_all_sessions("ada", keep=kept.id) for _ in range(2)]
+    assert [receipt.sessions_ended for receipt in receipts] == [2, 0]
+    assert eu.logout_receipt(receipts[0].token).sessions_ended is None
+
+
 def test_ending_a_namespace(eu):
     session = eu.create()
     eu.end_namespace()

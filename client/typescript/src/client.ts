@@ -147,10 +147,14 @@ export class Sojourn {
   }
 
   /** Global logout: revokes all of a user's sessions in every region. */
-  async endAllSessions(principal: string, given: options.EndAllSessionsOptions = {}): Promise<results.Receipt> {
+  async endAllSessions(
+    principal: string,
+    given: options.EndAllSessionsOptions = {},
+  ): Promise<results.EndAllSessionsResult> {
     const { keep, ...rest } = given;
     const call = logoutWrite(`${DIRECTORY}/EndAllSessions`, "non-idempotent", { principal, keepSessionId: keep }, rest);
-    return decode.receipt(await this.#rpc.inNamespace(call));
+    const response = await this.#rpc.inNamespace<wire.EndAllSessionsResponse>(call);
+    return { ...decode.receipt(response), sessionsEnded: response.sessionsEnded };
   }
 
   /** Revokes every session in the namespace. */

@@ -62,6 +62,11 @@ export interface Receipt {
   token: string;
 }
 
+export interface EndAllSessionsResult extends Receipt {
+  /** How many of the sessions known to the responding node have ended. Older nodes do not report it. */
+  sessionsEnded?: number;
+}
+
 export interface RevokeResult extends CausalResult {
   revokedAtMs: number;
   reason: string;

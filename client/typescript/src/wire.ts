@@ -68,6 +68,10 @@ export interface ReceiptResponse {
   };
 }
 
+export interface EndAllSessionsResponse extends ReceiptResponse {
+  sessionsEnded?: number;
+}
+
 export interface RevokeResponse extends CausalResponse, ReceiptResponse {
   revokedAtMs: Int64;
   reason: string;

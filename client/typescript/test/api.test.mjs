@@ -85,6 +85,12 @@ test("the directory lists and ends sessions", async () => {
   await fails(client.get(sessions.tablet.id), sojourn.SessionRevokedError);
 });
 
+test("a global logout counts the ended sessions", async () => {
+  const user = uniqueName();
+  const [kept] = await Promise.all([eu.login(user), eu.login(user), eu.login(user)]);
+  for (const count of [2, 0]) assert.equal((await eu.endAllSessions(user, { keep: kept.id })).sessionsEnded, count);
+});
+
 test("a policy can be set, read and listed, and it is enforced", async () => {
   const namespace = uniqueName();
   const client = connect(urls.eu, { namespace });

@@ -149,7 +149,7 @@ def receipt(message: Message) -> Receipt:
         region["region"]: RegionReceipt(region["applied"], region["replicasApplied"], region["replicas"])
         for region in message["receipt"]["regions"]
     }
-    return Receipt(regions, opaque(message["receipt"]["token"]))
+    return Receipt(regions, opaque(message["receipt"]["token"]), message.get("sessionsEnded"))
 
 
 def summary(message: Message) -> SessionSummary:

@@ -83,6 +83,8 @@ class Receipt:
 
     regions: Mapping[str, RegionReceipt]
     token: str = field(repr=False)
+    sessions_ended: int | None = field(default=None, compare=False)
+    """How many known sessions `end_all_sessions` has ended. `None` for other requests, and from older nodes."""
 
     @property
     def pending_regions(self) -> list[str]:
