@@ -57,7 +57,7 @@ pub fn explain_counter_and_set_writes(
             });
         }
         let sets = body.client_sets().filter(|(_, members)| {
-            !has_inherited_entries || members.values().any(|it| it.was_added_by(*dot))
+            !has_inherited_entries || members.values().any(|it| it.was_changed_by(*dot))
         });
         writes.extend(sets.map(|(name, members)| ExplainedWrite {
             name: name.clone(),

@@ -105,8 +105,15 @@ pub(super) fn is_change_of_owner(fragment: &Session, dot: Dot) -> bool {
     fragment.complete && logins.any(|login| login.dot == dot && login.timestamp() != fragment.birth.created)
 }
 
-/// Omits what a login cannot have changed. Increments and set removals have no write ID, so earlier ones may be
-/// reported again. That is harmless, because events carry totals and members instead of differences.
+/// Returns the user generation that `fragment` starts, if it changes the user of a session that has had one.
+#[doc(hidden)]
+#[must_use]
+pub fn new_user_generation(fragment: &Session, dot: Dot) -> Option<u32> {
+    Some(fragment.body()?.owner().generation).filter(|it| *it > 0 && is_change_of_owner(fragment, dot))
+}
+
+/// Omits what a login cannot have changed. Increments have no write ID, so earlier ones may be
+/// reported again. That is harmless, because events carry totals instead of differences.
 fn omit_inherited_entries(changed: &mut ContentChanges, body: &LiveSessionBody, dot: Dot) {
     changed.counters.retain(|name| {
         body.counters
@@ -114,10 +121,12 @@ fn omit_inherited_entries(changed: &mut ContentChanges, body: &LiveSessionBody, 
             .is_some_and(|counter| counter.contributions().any(|it| it.origin == dot.origin))
     });
     changed.sets.retain_mut(|set| {
-        set.added.retain(|member| {
+        let is_changed = |member: &Bytes| {
             let presence = body.sets.get(&set.name).and_then(|members| members.get(member));
-            presence.is_some_and(|it| it.was_added_by(dot))
-        });
+            presence.is_some_and(|it| it.was_changed_by(dot))
+        };
+        set.added.retain(is_changed);
+        set.removed.retain(is_changed);
         !set.added.is_empty() || !set.removed.is_empty()
     });
 }

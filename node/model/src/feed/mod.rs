@@ -14,7 +14,7 @@ mod progress;
 mod write_history;
 
 pub use additions::explain_counter_and_set_writes;
-pub use event::{ContentChanges, SetChange, WriteEvent, WriteEventKind, derive_event};
+pub use event::{ContentChanges, SetChange, WriteEvent, WriteEventKind, derive_event, new_user_generation};
 pub use expiry::{ExpiryStatus, expiry_status};
 pub use explain::{
     ExplainedWrite, WriteKind, WriteResolution, explain_principal_logout, explain_session_writes,

@@ -234,9 +234,15 @@ mod tests {
         let (mut one, mut two, mut log) = two_replicas();
         apply_and_log(&mut one, &mut log, 2, &login(1));
         apply_and_log(&mut two, &mut log, 1, &login(2));
-        one.state = Some(merged_state(&one, &two));
-        apply_and_log(&mut one, &mut log, 3, &login(3));
-        let session = one.state.unwrap();
+        // Only a node of data format 7 accepts a login after conflicting ones, but its log can still be explained.
+        let mut session = merged_state(&one, &two);
+        let dot = dot(1, 3);
+        let logins = &session.body().unwrap().auth;
+        let auth = logins.write(dot, logins.writes()[0].hlc + (1_000 << 16), Some(AuthState::default()));
+        let fragment =
+            session.fragment_with_changes(crate::session::LiveSessionBody { auth, ..Default::default() });
+        session.merge(fragment.clone());
+        log.push((dot, fragment));
         let from_log = explain_writes_from_log(&session, None, &log, &explain_session_writes(&session));
         let expected = [(1, 2, WriteResolution::Replaced), (2, 1, WriteResolution::LostHigherPrivilege)];
         assert_eq!(verdicts(&from_log, WriteKind::Login), expected);

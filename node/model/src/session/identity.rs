@@ -53,9 +53,10 @@ impl Identity<'_> {
         let is_usurped = self.ids.winning_rotation().is_some_and(|winner| {
             self.logins.writes().iter().all(|login| self.was_granted_to_rival(login, winner))
         });
-        if differ && !crate::injected_bug!(ConcurrentLoginsMerge)
-            || is_usurped && !crate::injected_bug!(RotationGainsLogin)
-        {
+        if differ && !crate::injected_bug!(ConcurrentLoginsMerge) {
+            return LoginAgreement::Conflict;
+        }
+        if is_usurped && !crate::injected_bug!(RotationGainsLogin) {
             return LoginAgreement::Conflict;
         }
         if self.logins.writes().len() == 1 {

@@ -45,8 +45,9 @@ impl SetMemberPresence {
         self.crdt.contains(&()).val
     }
 
-    pub(crate) fn was_added_by(&self, dot: Dot) -> bool {
-        self.crdt.contains(&()).rm_clock.get(&dot.origin) == dot.seq
+    /// Returns whether the write `dot`, which changed the session's owner, added or removed this member.
+    pub(crate) fn was_changed_by(&self, dot: Dot) -> bool {
+        self.crdt.clock().get(&dot.origin) == dot.seq
     }
 
     /// Merges another replica's state of this set member. If the member was added and removed concurrently,

@@ -3,7 +3,7 @@
 
 use super::{SessionCommandError, StepContext};
 use crate::session::{
-    AuthState, LiveSessionBody, Register, Rotation, Session, SessionIdStatus, SessionState,
+    AuthState, LiveSessionBody, Members, Register, Rotation, Session, SessionIdStatus, SessionState,
 };
 use crate::validate::limits::check_entry_counts;
 
@@ -26,13 +26,12 @@ pub(super) fn bind_login_to_id(
 ) -> Result<Register<Rotation>, SessionCommandError> {
     let body = state.body().ok_or(SessionCommandError::Revoked)?;
     let grants_more = !login.is_within(current_login(body).unwrap_or(&AuthState::default()));
-    // The new login overwrites those that make twin IDs current, so it must choose the ID that is in use.
-    let may_have_twins = body.ids.writes().len() > 1 && body.auth.writes().len() > 1;
+    // A login that follows rival rotations must supersede them. It would otherwise seem to have been granted to a
+    // loser, and overwrite the logins that make twin IDs current.
+    let must_bind = body.ids.has_rival_cuts() || grants_more && uses_format_8(body, format);
     match state.check_id(&ctx.shown, ctx.now_ms) {
-        SessionIdStatus::Current if may_have_twins || grants_more && uses_format_8(body, format) => {
-            Ok(body.ids.bind(ctx.shown, ctx.dot, ctx.stamp))
-        }
-        SessionIdStatus::Alias if grants_more && uses_format_8(body, format) => body
+        SessionIdStatus::Current if must_bind => Ok(body.ids.bind(ctx.shown, ctx.dot, ctx.stamp)),
+        SessionIdStatus::Alias if must_bind => body
             .ids
             .bind_through_alias(ctx.shown, ctx.dot, ctx.stamp)
             .ok_or(SessionCommandError::AlreadyRotated),
@@ -61,6 +60,9 @@ pub(super) fn apply_write(
         });
     if owner != previous_owner {
         body.set_owner(owner);
+        // The fragment will also contain earlier removals. The dot tells the feed which ones this write made.
+        let members = write.sets.values_mut().flat_map(Members::values_mut);
+        members.filter(|it| !it.is_present()).for_each(|it| it.record_member_addition(ctx.dot, false));
     }
     if changes_identity || write.has_content() {
         write.set_owner(owner);

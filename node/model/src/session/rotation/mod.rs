@@ -107,6 +107,11 @@ impl Register<Rotation> {
         })
     }
 
+    /// Returns whether concurrent writes follow different logins or rotations without a grace period.
+    pub(crate) fn has_rival_cuts(&self) -> bool {
+        self.writes().windows(2).any(|pair| pair[0].last_login_stamp() != pair[1].last_login_stamp())
+    }
+
     /// Returns when the ID was last rotated, in milliseconds since the Unix epoch, or 0 if it never was.
     #[doc(hidden)]
     #[must_use]

@@ -95,12 +95,10 @@ fn login_replaces_the_whole_auth_block() {
         let auth = AuthState { principal: "p".into(), level, ..AuthState::default() };
         update_command(Changes { set_auth: Some(auth), ..Changes::default() })
     };
-    let (state, _) = apply_update(&new_session(), 2, &login(1));
+    let state = step_at(Some(&new_session()), 2, 1, &login(1)).unwrap().state;
     let (state, fragment) = apply_update(&state, 3, &login(2));
-    assert_eq!(
-        fragment,
-        LiveSessionBody { auth: session_body(&state).auth.clone(), ..LiveSessionBody::default() }
-    );
+    assert_eq!(fragment.auth, session_body(&state).auth);
+    assert!(!fragment.has_content());
     assert_eq!(fragment.auth.writes().len(), 1);
     assert_eq!(fragment.auth.value().unwrap().level, 2);
 }

@@ -31,6 +31,7 @@ fn create_returns_complete_session_as_its_fragment() {
     let members =
         [(Bytes::from_static(b"x"), SetMemberPresence::default().add(dot(1)))].into_iter().collect();
     body.sets.insert("set".into(), members);
+    body.set_owner(body.owner().after_login("", &auth.principal));
     body.auth = Register::default().write(dot(1), hlc, Some(auth));
     assert_eq!(output.state, expected);
     assert!(output.state.complete);

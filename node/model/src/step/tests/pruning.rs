@@ -16,6 +16,7 @@ use crate::step::testing::{dot, round_trip_fragment, run_step};
 const NOW_MS: u64 = 1_800_000_000_000;
 
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "a history has few events")]
 enum Event {
     Write(Changes),
     Prune,

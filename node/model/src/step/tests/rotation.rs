@@ -60,7 +60,7 @@ fn login_changes_content_and_id_in_one_fragment() {
     let output = step_at(Some(&before), 2, 1, &rotate_command(1, 0, changes)).unwrap();
     assert_eq!(output.reply, Reply::Rotated { secret: secret_hash(1) });
     let fragment = output.fragment.unwrap();
-    assert!(!fragment.complete);
+    assert!(fragment.complete, "a new user takes over all content");
     let mut copy = before;
     copy.merge(fragment);
     assert_eq!(copy, output.state);
