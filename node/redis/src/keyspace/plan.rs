@@ -305,12 +305,13 @@ impl WritePlanner<'_> {
             return None;
         }
         match content {
-            KeyContent::String(value) => {
-                let path = self.key_rules.path_to_username_field(key.name, Some(value));
-                if path.is_empty() { None } else { extract_principal_from_value(value, path) }
-            }
+            KeyContent::String(value) => extract_principal_from_value(
+                value,
+                self.key_rules.paths_to_username_field(key.name, Some(value)),
+            ),
             KeyContent::Hash(fields) => {
-                let (field, path) = self.key_rules.path_to_username_field(key.name, None).split_first()?;
+                let (field, path) =
+                    self.key_rules.paths_to_username_field(key.name, None).first()?.split_first()?;
                 if !is_new_generation
                     && !key.pending_changes.is_content_fully_replaced
                     && !key.pending_changes.changed_fields_or_members.contains(field.as_bytes())

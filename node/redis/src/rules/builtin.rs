@@ -10,6 +10,8 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
+use std::slice;
+
 use sojourn_config::WriteAfterDeleteRule;
 
 use super::id_format::{
@@ -229,9 +231,10 @@ fn is_session_from_better_auth_library(name: &[u8], value: &[u8]) -> bool {
         .any(|window| window.strip_prefix(TOKEN_MEMBER_PREFIX) == Some(token))
 }
 
-/// The field paths at which Passport, Django and Spring Security store the logged-in user in a session.
+/// The field paths at which Express, Django and Spring Security store the logged-in user in a session.
 pub(super) struct FrameworkUserIdPaths {
-    passport_js_user_path: Vec<String>,
+    /// Passport's path, and then the members that applications without Passport commonly use.
+    express_user_paths: [Vec<String>; 5],
     django_user_path: Vec<String>,
     spring_security_user_path: Vec<String>,
 }
@@ -240,7 +243,13 @@ impl FrameworkUserIdPaths {
     pub(super) fn new() -> Self {
         let path = |parts: &[&str]| parts.iter().map(|part| (*part).to_owned()).collect();
         Self {
-            passport_js_user_path: path(&["passport", "user"]),
+            express_user_paths: [
+                path(&["passport", "user"]),
+                path(&["passport", "user", "id"]),
+                path(&["user", "id"]),
+                path(&["user"]),
+                path(&["userId"]),
+            ],
             django_user_path: path(&["_auth_user_id"]),
             spring_security_user_path: path(&[
                 "sessionAttr:SPRING_SECURITY_CONTEXT",
@@ -250,16 +259,16 @@ impl FrameworkUserIdPaths {
         }
     }
 
-    pub(super) fn user_id_path_for_key(&self, name: &[u8], value: &[u8]) -> &[String] {
+    pub(super) fn user_id_paths_for_key(&self, name: &[u8], value: &[u8]) -> &[Vec<String>] {
         match SessionLibrary::detect(name, value) {
-            Some(SessionLibrary::Express) => &self.passport_js_user_path,
-            Some(SessionLibrary::Django) => &self.django_user_path,
-            Some(SessionLibrary::Spring) => &self.spring_security_user_path,
+            Some(SessionLibrary::Express) => &self.express_user_paths,
+            Some(SessionLibrary::Django) => slice::from_ref(&self.django_user_path),
+            Some(SessionLibrary::Spring) => slice::from_ref(&self.spring_security_user_path),
             // A default prefix is enough here, because extracting a user never discards a write. A global
             // logout must also find sessions with custom IDs.
-            _ if name.starts_with(EXPRESS_KEY_PREFIX) => &self.passport_js_user_path,
-            _ if name.starts_with(b":1:django.contrib.sessions.") => &self.django_user_path,
-            _ if name.starts_with(SPRING_KEY_PREFIX) => &self.spring_security_user_path,
+            _ if name.starts_with(EXPRESS_KEY_PREFIX) => &self.express_user_paths,
+            _ if name.starts_with(b":1:django.contrib.sessions.") => slice::from_ref(&self.django_user_path),
+            _ if name.starts_with(SPRING_KEY_PREFIX) => slice::from_ref(&self.spring_security_user_path),
             _ => &[],
         }
     }

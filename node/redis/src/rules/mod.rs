@@ -75,13 +75,14 @@ impl KeyPrefixRules {
         self.json_merge_enabled_by_prefix.get(name).is_some_and(|merges| *merges)
     }
 
-    /// Returns the nested field names that lead to the logged-in user's name within the key's content, such
-    /// as `["passport", "user"]`. Returns an empty path if the location is unknown. For a hash, the first
-    /// name is a hash field. `value` is the key's string value, or `None` for a hash.
-    pub(crate) fn path_to_username_field(&self, name: &[u8], value: Option<&[u8]>) -> &[String] {
+    /// Returns the paths at which the key's content may name the logged-in user, in order of preference, such as
+    /// `["passport", "user"]`. For a hash, a path starts with a hash field. `value` is the key's string value, or `None`
+    /// for a hash.
+    pub(crate) fn paths_to_username_field(&self, name: &[u8], value: Option<&[u8]>) -> &[Vec<String>] {
         match self.user_field_path_by_prefix.get(name) {
-            Some(configured) => configured,
-            None => self.framework_user_id_paths.user_id_path_for_key(name, value.unwrap_or_default()),
+            Some(configured) if configured.is_empty() => &[],
+            Some(configured) => std::slice::from_ref(configured),
+            None => self.framework_user_id_paths.user_id_paths_for_key(name, value.unwrap_or_default()),
         }
     }
 

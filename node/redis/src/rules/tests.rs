@@ -161,9 +161,9 @@ fn resolves_each_setting_independently() {
     assert_eq!(rules.write_after_delete_rule(name.as_bytes()), Never);
     assert!(rules.should_store_key_name(name.as_bytes()));
     assert!(rules.merges_json_members(name.as_bytes()));
-    assert_eq!(rules.path_to_username_field(name.as_bytes(), None), ["user", "id"]);
+    assert_eq!(rules.paths_to_username_field(name.as_bytes(), None), [["user", "id"]]);
     assert!(!rules.merges_json_members(b"sess:guest:1"));
-    assert!(rules.path_to_username_field(b"sess:guest:1", None).is_empty());
+    assert!(rules.paths_to_username_field(b"sess:guest:1", None).is_empty());
     assert!(!KeyPrefixRules::new(&[]).merges_json_members(name.as_bytes()));
 }
 
@@ -171,7 +171,10 @@ fn resolves_each_setting_independently() {
 fn finds_principal_path_by_key_format_signature_or_default_prefix() {
     let rules = KeyPrefixRules::new(&[]);
     let field = |name: &str, value: Option<&str>| {
-        rules.path_to_username_field(name.as_bytes(), value.map(str::as_bytes)).first().map(String::as_str)
+        rules
+            .paths_to_username_field(name.as_bytes(), value.map(str::as_bytes))
+            .first()
+            .map(|path| path[0].as_str())
     };
     assert_eq!(field("sess:1", Some("{}")), Some("passport"));
     assert_eq!(field(&format!("shop:{BASE64_ID_32}"), Some(EXPRESS_SESSION_JSON)), Some("passport"));

@@ -35,13 +35,15 @@ pub(super) fn extract_principal_from_hash_field(bytes: &[u8], path: &[String]) -
     if path.is_empty() && !bytes.starts_with(java::STREAM_HEADER) {
         String::from_utf8(bytes.into()).ok()
     } else {
-        extract_principal_from_value(bytes, path)
+        extract_principal_from_value(bytes, &[path])
     }
 }
 
-/// Extracts the user name at `path` in a serialized value. Returns an empty string if there is no user, and
-/// `None` if the value cannot be parsed.
-pub(super) fn extract_principal_from_value(bytes: &[u8], path: &[String]) -> Option<String> {
+/// Extracts the user name from a serialized value. In JSON, the first of `paths` that leads to a name counts; other
+/// formats use only the first path. Returns an empty string if there is no user, and `None` if there is no path or
+/// the value cannot be parsed.
+pub(super) fn extract_principal_from_value(bytes: &[u8], paths: &[impl AsRef<[String]>]) -> Option<String> {
+    let path = paths.first()?.as_ref();
     match path {
         // Spring Session removes an attribute by writing an empty value.
         _ if bytes.is_empty() => Some(String::new()),
@@ -51,7 +53,13 @@ pub(super) fn extract_principal_from_value(bytes: &[u8], path: &[String]) -> Opt
         }
         _ if !may_be_json(bytes) => None,
         _ => {
-            Some(extract_principal_from_json(&serde_json::from_slice(bytes).ok()?, path).unwrap_or_default())
+            let document = serde_json::from_slice(bytes).ok()?;
+            Some(
+                paths
+                    .iter()
+                    .find_map(|path| extract_principal_from_json(&document, path.as_ref()))
+                    .unwrap_or_default(),
+            )
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::rules::KeyPrefixRules;
 /// A key name, and the attribute in which the session library stores the user.
 type SessionLocation = (&'static str, &'static str);
 
+const EXPRESS: SessionLocation = ("sess:1", STRING_VALUE_ATTRIBUTE);
 const DJANGO: SessionLocation =
     (":1:django.contrib.sessions.cache0123456789abcdefghijklmnopqrstuv", STRING_VALUE_ATTRIBUTE);
 const SPRING: SessionLocation =
@@ -16,7 +17,12 @@ const SPRING: SessionLocation =
 const SPRING_CUSTOM_NAMESPACE: SessionLocation =
     ("shop:sessions:0b5b0a3e-3a0c-4f0b-9e0a-6d1c1c1c1c1c", SPRING.1);
 
-const SAMPLES: [(SessionLocation, &[u8], &str); 10] = [
+const SAMPLES: [(SessionLocation, &[u8], &str); 15] = [
+    (EXPRESS, br#"{"user":"bob","passport":{"user":"ada"}}"#, "ada"),
+    (EXPRESS, br#"{"userId":7}"#, "7"),
+    (EXPRESS, br#"{"user":{"username":"ada","id":7}}"#, "7"),
+    (EXPRESS, br#"{"user":"ada"}"#, "ada"),
+    (EXPRESS, br#"{"user":{"name":"Ada"}}"#, ""),
     (DJANGO, include_bytes!("samples/django-2.pickle"), "42"),
     (DJANGO, include_bytes!("samples/django-5.pickle"), "42"),
     (DJANGO, b"\x80\x05}\x94.", ""),
@@ -32,11 +38,11 @@ const SAMPLES: [(SessionLocation, &[u8], &str); 10] = [
 fn extract_user((key, attribute): SessionLocation, value: &[u8]) -> Option<String> {
     let rules = KeyPrefixRules::new(&[]);
     let is_string = attribute == STRING_VALUE_ATTRIBUTE;
-    let path = rules.path_to_username_field(key.as_bytes(), is_string.then_some(value));
+    let paths = rules.paths_to_username_field(key.as_bytes(), is_string.then_some(value));
     if is_string {
-        return extract_principal_from_value(value, path);
+        return extract_principal_from_value(value, paths);
     }
-    extract_principal_from_hash_field(value, path.strip_prefix(&[attribute.to_owned()])?)
+    extract_principal_from_hash_field(value, paths.first()?.strip_prefix(&[attribute.to_owned()])?)
 }
 
 #[test]
