@@ -67,8 +67,8 @@ pub use config::{ClientConfig, ConfigError, TlsConfig};
 pub use error::{Details, Error, Partial};
 pub use export::Export;
 pub use model::{
-    Auth, CausalToken, Changes, Consistency, Created, Durability, LoggedOut, Read, Receipt, RegionReceipt,
-    Revoked, Rotated, Session, SessionId, TokenError, Touched, Updated, Value,
+    Auth, CausalToken, Changes, Consistency, Created, Durability, LoggedOut, LogoutReport, Read, Receipt,
+    RegionReceipt, Revoked, Rotated, Session, SessionId, TokenError, Touched, Updated, Value,
 };
 pub use runtime::Environment;
 #[cfg(feature = "tokens")]

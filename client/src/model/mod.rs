@@ -18,7 +18,7 @@ pub use changes::Changes;
 pub use id::SessionId;
 pub use level::{Consistency, Durability};
 pub use receipt::{Receipt, RegionReceipt};
-pub use session::{Created, LoggedOut, Read, Revoked, Rotated, Session, Touched, Updated};
+pub use session::{Created, LoggedOut, LogoutReport, Read, Revoked, Rotated, Session, Touched, Updated};
 pub use token::{CausalToken, TokenError};
 pub use value::Value;
 

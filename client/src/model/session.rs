@@ -210,3 +210,17 @@ pub struct LoggedOut {
     /// A report of the regions that have applied the logout, and those in which it is still pending.
     pub receipt: Receipt,
 }
+
+/// What a global logout did. Returned by [`EndAllSessionsCall::report`](crate::EndAllSessionsCall::report).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct LogoutReport {
+    /// The node and the regions that have applied the logout.
+    pub logout: LoggedOut,
+    /// How many live sessions ended, of those whose login had reached the node. `None` if it runs an older release.
+    pub sessions_ended: Option<u32>,
+    /// True if the namespace was inspected, and the node stores neither a policy nor a session of it.
+    pub namespace_unknown: bool,
+    /// If the namespace was inspected, an estimate of its live sessions on the node that have no readable user.
+    pub sessions_without_user: u64,
+}

@@ -149,6 +149,7 @@ impl Client {
             idempotency_key,
             ..RefreshRequest::default()
         };
+        let _cache_guard = self.invalidate_cache_during_write(namespace, id.reveal());
         let rpc = |mut node: TokenRpcClient, request| async move { node.refresh(request).await };
         let settings = self.settings_for_read(None, None);
         let minted: MintResponse =

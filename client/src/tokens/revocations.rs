@@ -1,7 +1,10 @@
 //! The revocations that a token verifier has learned from the change feed.
+//!
+//! Nodes decide by causality which sessions a global logout ends, and then report each one as revoked. Until that
+//! event arrives, timestamps decide only the clear cases here, and a node decides the rest.
 
+use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, HashSet};
 
 use super::{Claims, TokenRefused};
 use crate::watch::{WatchEvent, WatchKind};
@@ -9,20 +12,39 @@ use crate::watch::{WatchEvent, WatchKind};
 /// How long a revocation is remembered, in milliseconds. It is twice the maximum token lifetime of one hour.
 const REVOCATION_RETENTION_MS: u64 = 2 * 3_600_000;
 
+/// A token that was issued this long before a logout certainly precedes it: one second for the rounding of `iat`,
+/// and one for the difference between the nodes' clocks.
+const ORDER_UNCERTAINTY_MS: u64 = 2_000;
+
+/// The number of logouts and gaps that the feed has delivered. It orders them against confirmations.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FeedPosition(u64);
+
 /// Recent revocations and logouts. All times are in milliseconds since the Unix epoch.
 #[derive(Default)]
 pub(super) struct RevocationList {
-    /// The time at which each session was revoked, keyed by the session's `sid` claim.
+    /// When the revocation of each session arrived, keyed by the session's `sid` claim.
     revoked_at_ms_by_sid: HashMap<String, u64>,
     global_logouts_by_principal: HashMap<String, GlobalLogouts>,
     namespace_logout_at_ms: Option<u64>,
+    /// The current user generation of each session whose user has changed, and when the feed reported it.
+    generation_and_time_by_sid: HashMap<String, (u32, u64)>,
     /// The time from which this list is known to contain every revocation, in milliseconds since the Unix
     /// epoch. It starts as the time of the change feed subscription, and moves forward whenever the feed
     /// misses events.
-    pub(super) gap_free_since_ms: u64,
-    /// The sessions that a node has confirmed as live, identified by their `sid` claim. The set is cleared
-    /// whenever the change feed misses events.
-    confirmed_live_sids: HashSet<String>,
+    gap_free_since_ms: u64,
+    pub(super) position: FeedPosition,
+    /// The position of the last gap or namespace logout, which voids all earlier confirmations.
+    confirmations_valid_from: FeedPosition,
+    confirmations_by_sid: HashMap<String, Confirmation>,
+}
+
+/// A node's response that a token is active. It covers all tokens of that user in that session.
+struct Confirmation {
+    principal: String,
+    user_generation: u32,
+    asked_at: FeedPosition,
+    received_at_ms: u64,
 }
 
 /// A logout of all sessions of a principal.
@@ -39,6 +61,7 @@ struct GlobalLogouts {
     /// The `latest` logout may exempt one session, but an earlier logout may still have ended that session.
     /// This is the time of the most recent such logout, in milliseconds since the Unix epoch.
     earlier_logout_of_exempt_session_ms: Option<u64>,
+    last_position: FeedPosition,
 }
 
 impl GlobalLogouts {
@@ -69,6 +92,12 @@ fn format_sid_claim(key: [u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(key))
 }
 
+/// Returns the session's user generation when the token was issued, which is the suffix of its `jti` claim.
+fn user_generation(claims: &Claims) -> u32 {
+    let parse = || claims.other.get("jti")?.as_str()?.split_once('.')?.1.parse().ok();
+    parse().unwrap_or(0)
+}
+
 impl RevocationList {
     pub(super) fn new(gap_free_since_ms: u64) -> Self {
         Self { gap_free_since_ms, ..Self::default() }
@@ -78,16 +107,26 @@ impl RevocationList {
         let logged_out_at_ms = event.at_ms.unwrap_or(now_ms);
         match (&event.kind, &event.principal) {
             (WatchKind::Revoked { .. }, _) => {
-                self.revoked_at_ms_by_sid.insert(format_sid_claim(event.key), logged_out_at_ms);
+                // Retain it from its arrival, because a partitioned region has issued tokens until then.
+                self.revoked_at_ms_by_sid.insert(format_sid_claim(event.key), now_ms);
+            }
+            (WatchKind::UserChanged { generation }, _) => {
+                let known = self.generation_and_time_by_sid.entry(format_sid_claim(event.key)).or_default();
+                *known = (known.0.max(*generation), now_ms);
             }
             (WatchKind::LoggedOut { kept }, Some(principal)) => {
                 let logout = GlobalLogout { logged_out_at_ms, exempt_sid_claim: kept.map(format_sid_claim) };
+                self.position.0 += 1;
                 match self.global_logouts_by_principal.entry(principal.clone()) {
-                    Entry::Occupied(logouts) => logouts.into_mut().add(logout),
+                    Entry::Occupied(mut logouts) => {
+                        logouts.get_mut().add(logout);
+                        logouts.get_mut().last_position = self.position;
+                    }
                     Entry::Vacant(slot) => {
                         slot.insert(GlobalLogouts {
                             latest_logout: logout,
                             earlier_logout_of_exempt_session_ms: None,
+                            last_position: self.position,
                         });
                     }
                 }
@@ -95,68 +134,71 @@ impl RevocationList {
             (WatchKind::LoggedOut { .. }, None) => {
                 // After a network partition heals, an older logout can arrive after a newer one.
                 self.namespace_logout_at_ms = self.namespace_logout_at_ms.max(Some(logged_out_at_ms));
+                self.void_confirmations();
             }
             (WatchKind::Missed { .. }, _) => {
-                // Always advance the time, so that `mark_session_live` discards any response that was
-                // requested before this gap.
-                self.gap_free_since_ms = now_ms.max(self.gap_free_since_ms + 1);
-                self.confirmed_live_sids.clear();
+                self.gap_free_since_ms = now_ms.max(self.gap_free_since_ms);
+                self.void_confirmations();
             }
             _ => {}
         }
     }
 
-    /// Records a node's confirmation that the session `sid` is live. Ignores the confirmation if the change
-    /// feed has missed events since the node was asked, because one of them may be a revocation.
-    ///
-    /// To detect this, pass the value that `gap_free_since_ms` had before the request as
-    /// `complete_since_ms`.
-    pub(super) fn mark_session_live(&mut self, sid: String, complete_since_ms: u64) {
-        if complete_since_ms == self.gap_free_since_ms {
-            self.confirmed_live_sids.insert(sid);
-        }
+    fn void_confirmations(&mut self) {
+        self.position.0 += 1;
+        self.confirmations_valid_from = self.position;
     }
 
-    /// Returns an error if the token's session was revoked, or if that cannot be ruled out.
-    ///
-    /// This list may lack revocations from before `gap_free_since_ms`. A token issued before
-    /// then passes only if a node has confirmed that its session is live.
+    /// Records a node's response that a token is active. `asked_at` is the position from before the request.
+    pub(super) fn mark_session_live(&mut self, claims: &Claims, asked_at: FeedPosition, received_at_ms: u64) {
+        let confirmation = Confirmation {
+            principal: claims.sub.clone(),
+            user_generation: user_generation(claims),
+            asked_at,
+            received_at_ms,
+        };
+        self.confirmations_by_sid.insert(claims.sid.clone(), confirmation);
+    }
+
+    /// Returns an error if the token's session was revoked, or if only a node can rule that out.
     pub(super) fn check_not_revoked(&self, claims: &Claims) -> Result<(), TokenRefused> {
-        if self.is_revoked(claims) {
+        let issued_at_ms = claims.iat.saturating_mul(1_000);
+        let logouts = self.global_logouts_by_principal.get(&claims.sub);
+        let logout_at_ms =
+            logouts.and_then(|it| it.latest_logout_at_ms(&claims.sid)).max(self.namespace_logout_at_ms);
+        if self.revoked_at_ms_by_sid.contains_key(&claims.sid)
+            || self
+                .generation_and_time_by_sid
+                .get(&claims.sid)
+                .is_some_and(|(current, _)| user_generation(claims) < *current)
+            || logout_at_ms.is_some_and(|at_ms| issued_at_ms.saturating_add(ORDER_UNCERTAINTY_MS) <= at_ms)
+        {
             return Err(TokenRefused::Ended);
         }
-        let is_covered = claims.iat.saturating_mul(1_000) > self.gap_free_since_ms
-            || self.confirmed_live_sids.contains(&claims.sid);
-        if is_covered { Ok(()) } else { Err(TokenRefused::Unconfirmed) }
+        // A region keeps issuing tokens until a logout reaches it, so the time of the login matters too. It is no
+        // proof, because the application supplies it.
+        let login_at_s = if claims.auth_time > 0 { claims.auth_time.min(claims.iat) } else { claims.iat };
+        let is_in_doubt = issued_at_ms <= self.gap_free_since_ms
+            || logout_at_ms.is_some_and(|at_ms| login_at_s.saturating_mul(1_000) <= at_ms);
+        let is_current = |it: &Confirmation| {
+            it.principal == claims.sub
+                && it.user_generation == user_generation(claims)
+                && it.asked_at >= self.confirmations_valid_from
+                && logouts.is_none_or(|logouts| it.asked_at >= logouts.last_position)
+        };
+        if is_in_doubt && !self.confirmations_by_sid.get(&claims.sid).is_some_and(is_current) {
+            return Err(TokenRefused::Unconfirmed);
+        }
+        Ok(())
     }
 
     pub(super) fn prune_expired(&mut self, now_ms: u64) {
         let is_recent = |at_ms: u64| at_ms.saturating_add(REVOCATION_RETENTION_MS) > now_ms;
-        // All tokens from before `complete_since_ms` have expired by now, so the confirmations are no longer
-        // needed.
-        if !is_recent(self.gap_free_since_ms) {
-            self.confirmed_live_sids = HashSet::new();
-        }
+        self.confirmations_by_sid.retain(|_, it| is_recent(it.received_at_ms));
+        self.generation_and_time_by_sid.retain(|_, (_, at_ms)| is_recent(*at_ms));
         self.revoked_at_ms_by_sid.retain(|_, at_ms| is_recent(*at_ms));
         self.global_logouts_by_principal
             .retain(|_, logouts| is_recent(logouts.latest_logout.logged_out_at_ms));
-    }
-
-    /// Returns true if the token's session was revoked, either directly or by a logout of its user or its
-    /// whole namespace.
-    ///
-    /// Such a logout applies if the user logged in before it, or within the same second. The token's issue
-    /// time is not enough to decide, because a region keeps issuing tokens until the logout reaches it.
-    fn is_revoked(&self, claims: &Claims) -> bool {
-        let is_before = |at_ms: u64| {
-            let is_login_known = claims.auth_time > 0;
-            let started_at_s = if is_login_known { claims.auth_time.min(claims.iat) } else { claims.iat };
-            started_at_s.saturating_mul(1_000) <= at_ms
-        };
-        let logged_out = self.global_logouts_by_principal.get(&claims.sub);
-        self.revoked_at_ms_by_sid.contains_key(&claims.sid)
-            || logged_out.and_then(|logouts| logouts.latest_logout_at_ms(&claims.sid)).is_some_and(is_before)
-            || self.namespace_logout_at_ms.is_some_and(is_before)
     }
 }
 
@@ -206,42 +248,66 @@ mod tests {
                 let expected = logouts
                     .iter()
                     .any(|&(is_namespace, at_s, exempt)| login_s <= at_s && (is_namespace || exempt != Some(session)));
-                proptest::prop_assert_eq!(revocations.is_revoked(&sample_claims("ada", session, 9, login_s)), expected);
+                proptest::prop_assert_eq!(revocations.check_not_revoked(&sample_claims("ada", session, 9, login_s)).is_err(), expected);
             }
         }
     }
 
     #[test]
-    fn logout_revokes_earlier_tokens_except_for_exempt_session() {
+    fn logout_ends_clearly_earlier_tokens_and_leaves_close_ones_to_a_node() {
         let mut revocations = RevocationList::default();
-        assert!(!revocations.is_revoked(&sample_claims("ada", 1, 100, 0)));
         revocations.revoked_at_ms_by_sid.insert(format_sid_claim([9; 16]), 50_000);
         revocations.apply_feed_event(&logout_event(Some("ada"), 100, Some(2)), 0);
+        revocations.apply_feed_event(&logout_event(None, 50, None), 0);
         for (claims, expected) in [
-            (sample_claims("ada", 1, 100, 0), true),
-            (sample_claims("ada", 1, 101, 0), false),
-            (sample_claims("ada", 1, 101, 99), true),
-            (sample_claims("ada", 2, 100, 99), false),
-            (sample_claims("bob", 1, 100, 99), false),
-            (sample_claims("bob", 9, 900, 900), true),
+            (sample_claims("ada", 1, 98, 0), Err(TokenRefused::Ended)),
+            (sample_claims("ada", 1, 100, 0), Err(TokenRefused::Unconfirmed)),
+            (sample_claims("ada", 1, 101, 0), Ok(())),
+            (sample_claims("ada", 1, 101, 99), Err(TokenRefused::Unconfirmed)),
+            (sample_claims("ada", 2, 100, 99), Ok(())),
+            (sample_claims("bob", 1, 100, 99), Ok(())),
+            (sample_claims("bob", 1, 48, 0), Err(TokenRefused::Ended)),
+            (sample_claims("bob", 9, 900, 900), Err(TokenRefused::Ended)),
         ] {
-            assert_eq!(revocations.is_revoked(&claims), expected, "{claims:?}");
+            assert_eq!(revocations.check_not_revoked(&claims), expected, "{claims:?}");
         }
-        revocations.namespace_logout_at_ms = Some(200_000);
-        assert!(
-            revocations.is_revoked(&sample_claims("bob", 1, 200, 0))
-                && !revocations.is_revoked(&sample_claims("bob", 1, 201, 201))
-        );
     }
 
     #[test]
-    fn ignores_confirmation_requested_before_feed_gap() {
-        let mut revocations = RevocationList::new(100_000);
-        let older = sample_claims("ada", 1, 100, 0);
-        assert_eq!(revocations.check_not_revoked(&sample_claims("ada", 1, 101, 0)), Ok(()));
-        revocations.mark_session_live(older.sid.clone(), 50_000);
-        assert_eq!(revocations.check_not_revoked(&older), Err(TokenRefused::Unconfirmed));
-        revocations.mark_session_live(older.sid.clone(), 100_000);
-        assert_eq!(revocations.check_not_revoked(&older), Ok(()));
+    fn change_of_user_ends_only_the_tokens_of_earlier_generations() {
+        let mut revocations = RevocationList::default();
+        for generation in [2, 1] {
+            revocations.apply_feed_event(
+                &WatchEvent { kind: WatchKind::UserChanged { generation }, ..logout_event(None, 0, None) },
+                0,
+            );
+        }
+        for (token_id, is_active) in [("ab", false), ("ab.1", false), ("ab.2", true)] {
+            let mut claims = sample_claims("ada", 0, 100, 0);
+            claims.other.insert("jti".into(), token_id.into());
+            assert_eq!(revocations.check_not_revoked(&claims).is_ok(), is_active, "{token_id}");
+        }
+    }
+
+    #[test]
+    fn ignores_confirmation_requested_before_a_gap_or_logout() {
+        let gap = WatchEvent {
+            kind: WatchKind::Missed { changes: true, expiries: false },
+            ..logout_event(None, 0, None)
+        };
+        for event in [gap, logout_event(None, 100, None), logout_event(Some("ada"), 100, None)] {
+            let mut revocations = RevocationList::new(100_000);
+            let claims = sample_claims("ada", 1, 100, 0);
+            let asked_at = revocations.position;
+            revocations.apply_feed_event(&event, 100_000);
+            revocations.mark_session_live(&claims, asked_at, 0);
+            assert_eq!(revocations.check_not_revoked(&claims), Err(TokenRefused::Unconfirmed));
+            revocations.mark_session_live(&claims, revocations.position, 0);
+            assert_eq!(revocations.check_not_revoked(&claims), Ok(()));
+            assert_eq!(
+                revocations.check_not_revoked(&sample_claims("bob", 1, 100, 0)),
+                Err(TokenRefused::Unconfirmed)
+            );
+        }
     }
 }

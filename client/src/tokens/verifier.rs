@@ -66,7 +66,7 @@ pub enum TokenRefused {
     /// The token has expired.
     #[error("the token has expired")]
     Expired,
-    /// The token's session was revoked.
+    /// The token's session was revoked, or its user has left the session.
     #[error("the token's session was revoked")]
     Ended,
     /// The sender did not prove possession of the key or certificate that the token is bound to, or replayed
@@ -74,9 +74,9 @@ pub enum TokenRefused {
     #[error("the token's proof of possession is missing or invalid")]
     Unproven,
     /// The verifier cannot tell whether the token's session was revoked. The token was issued before the
-    /// verifier started, or before a gap in its change feed. Call [`TokenVerifier::confirm`] to check with a
-    /// node.
-    #[error("the token predates the verifier's revocation history and must be confirmed")]
+    /// verifier started or before a gap in its change feed, or its login was too close to a global logout.
+    /// Call [`TokenVerifier::confirm`] to check with a node.
+    #[error("the verifier cannot rule out a revocation, so the token must be confirmed")]
     Unconfirmed,
 }
 
@@ -126,7 +126,7 @@ impl Client {
     /// # Errors
     /// Fails if no node responds in time, or if this client lacks permission to watch the namespace.
     pub async fn token_verifier(&self, namespace: &str, audience: &str) -> Result<TokenVerifier, Error> {
-        let watch = self.watch(namespace).revocations_only().await?;
+        let watch = self.watch(namespace).revocations_only().include_user_changes().await?;
         // Subscribe first, so that the feed covers every revocation after the time in this response.
         let response = self.fetch_verification_keys().await?;
         let feed_started_ms =
@@ -203,15 +203,15 @@ impl TokenVerifier {
     /// Fails if no node responds in time, or if this client lacks permission to read the namespace.
     pub async fn confirm(&self, token: &str) -> Result<(), Error> {
         let VerifierState { client, namespace, revocations, .. } = &*self.state;
-        // Read this before sending the request, so that a feed gap during the request invalidates the
+        // Read this before sending the request, so that a logout or a feed gap during the request invalidates the
         // confirmation.
-        let complete_since_before_request_ms = revocations.read().gap_free_since_ms;
+        let asked_at = revocations.read().position;
         let is_unconfirmed =
             |claims: &Claims| revocations.read().check_not_revoked(claims) == Err(TokenRefused::Unconfirmed);
         if let Some(claims) = self.decode_and_validate(token).ok().filter(is_unconfirmed)
             && client.is_token_active(namespace, token).await?
         {
-            revocations.write().mark_session_live(claims.sid, complete_since_before_request_ms);
+            revocations.write().mark_session_live(&claims, asked_at, client.cluster_clock().now_ms());
         }
         Ok(())
     }
@@ -285,7 +285,13 @@ impl VerifierState {
             // Resume from the cursor, so that revocations during the outage are still delivered.
             let cursor = watch.cursor();
             watch = loop {
-                match self.client.watch(&self.namespace).revocations_only().from_cursor(cursor.clone()).await
+                match self
+                    .client
+                    .watch(&self.namespace)
+                    .revocations_only()
+                    .include_user_changes()
+                    .from_cursor(cursor.clone())
+                    .await
                 {
                     Ok(watch) => break watch,
                     Err(error) => tracing::debug!(%error, "failed to reconnect to the change feed"),

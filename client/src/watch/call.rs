@@ -64,6 +64,12 @@ impl<'c> WatchCall<'c> {
         self
     }
 
+    /// Also reports [`WatchKind::UserChanged`](crate::WatchKind::UserChanged), even with [`Self::revocations_only`].
+    pub fn include_user_changes(mut self) -> Self {
+        self.request.include_user_changes = true;
+        self
+    }
+
     /// Resumes the feed at a position saved from an earlier subscription. By default, the feed starts from
     /// now.
     pub fn from_cursor(mut self, cursor: WatchCursor) -> Self {

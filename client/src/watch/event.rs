@@ -61,15 +61,15 @@ pub enum WatchKind {
         /// `WatchEvent::key`.
         kept: Option<[u8; 16]>,
     },
-    /// The session was permanently revoked, either by its ID or through the session list of its user.
+    /// The session was revoked, or ended by a logout, a limit, a policy or conflicting logins. This can be reported
+    /// more than once.
     Revoked {
         /// The reason that was given for the revocation, such as `logout`.
         reason: String,
         /// The session's state before the revocation, if the subscription requested it and the node still has
         /// it.
         ///
-        /// Always `None` if the revocation addressed the session through its user instead of by session ID.
-        /// In that case, the session's later `Expired` event carries the state.
+        /// If the revocation addressed the session through its user, only one of its `Revoked` events has the state.
         final_state: Option<Session>,
     },
     /// The session expired.
@@ -83,6 +83,12 @@ pub enum WatchKind {
         changes: bool,
         /// True if the feed missed events about sessions that expired.
         expiries: bool,
+    },
+    /// A user has left a session that continues, so that user's access tokens are no longer active. Reported only if
+    /// the subscription used `include_user_changes`.
+    UserChanged {
+        /// How often a user has left the session.
+        generation: u32,
     },
 }
 
@@ -136,7 +142,10 @@ pub struct SetChange {
 impl WatchEvent {
     /// Converts a protobuf event. Returns `None` for a kind of event that this version does not know.
     pub(super) fn from_wire(event: pb::WatchEvent) -> Option<Self> {
-        let kind = decode_event_kind(event.event?);
+        let kind = match event.user_generation {
+            0 => decode_event_kind(event.event?),
+            generation => WatchKind::UserChanged { generation },
+        };
         let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
         Some(Self {
             partition: event.partition,

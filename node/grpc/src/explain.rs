@@ -10,11 +10,11 @@ use sojourn_model::feed::{
     ExplainedWrite, WriteKind, WriteResolution, explain_counter_and_set_writes, explain_principal_logout,
     explain_session_writes, explain_writes_from_log, explain_writes_of_ended_session, sort_by_time,
 };
-use sojourn_model::session::{Dot, ReplicaId, Session, SessionIdStatus, SessionValidity};
+use sojourn_model::session::{Dot, ReplicaId, Session, SessionIdStatus, SessionState, SessionValidity};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::explain_service_server::ExplainService;
 use sojourn_replication::{LookupMiss, ReplicaResponseTracker};
-use sojourn_service::coordinator::RequestedSession;
+use sojourn_service::coordinator::{RequestedSession, is_reason_of_indirect_logout};
 use sojourn_service::service::RequestPermit;
 use tonic::{Request, Response, Status};
 
@@ -95,7 +95,7 @@ impl RequestHandler {
     /// Returns whether a session is live, expired or revoked, taking its user's logouts and its namespace's
     /// policy into account.
     ///
-    /// A logout of a user or a namespace is not stored in the session's own record. If such a logout revoked
+    /// A logout of a user or a namespace is decided outside the session's own record. If such a logout revoked
     /// the session, the second value describes it, so that the caller can add it to the session's write
     /// history.
     async fn determine_session_liveness(
@@ -105,6 +105,11 @@ impl RequestHandler {
     ) -> Result<(SessionValidity, Option<ExplainedWrite>), Failure> {
         let now_ms = self.coordinator.engine.trusted_wall_ms()?;
         let liveness = session.liveness(now_ms);
+        if let SessionState::Revoked(tombstone) = &session.root
+            && is_reason_of_indirect_logout(&tombstone.reason)
+        {
+            return Ok((liveness, Some(explain_principal_logout(&tombstone.reason))));
+        }
         if liveness != SessionValidity::Live {
             return Ok((liveness, None));
         }

@@ -29,6 +29,8 @@ pub(super) struct RecordCounts {
     pub(super) live_count_by_namespace: BTreeMap<String, u64>,
     /// The number of records in each namespace that are not live, such as expired and revoked sessions.
     pub(super) expired_or_revoked_by_namespace: BTreeMap<String, u64>,
+    /// The number of live records in each namespace that have no principal.
+    without_user_by_namespace: BTreeMap<String, u64>,
     /// The key after which the next scan continues, or `None` if the scan reached the end of the partition.
     pub(super) resume_after_key: Option<Key>,
     scanned_record_count: usize,
@@ -65,8 +67,29 @@ impl RequestHandler {
     /// # Errors
     /// Fails if the disk cannot be read or the clock cannot be trusted.
     pub(super) async fn estimate_live_sessions(&self) -> Result<u64, Failure> {
+        self.estimate(|counts| counts.live_count_by_namespace.values().sum()).await
+    }
+
+    /// Like [`Self::estimate_live_sessions`], for the sessions of `namespace` that have no principal. Returns `None` if
+    /// the sample contains no record of that namespace.
+    pub(super) async fn estimate_sessions_without_user(
+        &self,
+        namespace: &str,
+    ) -> Result<Option<u64>, Failure> {
+        let mut is_in_sample = false;
+        let count = self
+            .estimate(|counts| {
+                is_in_sample |= counts.live_count_by_namespace.contains_key(namespace)
+                    || counts.expired_or_revoked_by_namespace.contains_key(namespace);
+                counts.without_user_by_namespace.get(namespace).copied().unwrap_or(0)
+            })
+            .await?;
+        Ok(is_in_sample.then_some(count))
+    }
+
+    async fn estimate(&self, mut select: impl FnMut(&RecordCounts) -> u64) -> Result<u64, Failure> {
         let partitions = (0..=u16::MAX).map(Partition).take(self.coordinator.partition_count as usize);
-        let mut live = 0;
+        let mut selected = 0;
         let mut scanned = 0;
         let mut total_records = 0;
         let deadline = self.coordinator.env.clock.monotonic() + SESSION_COUNT_TIME_BUDGET;
@@ -81,15 +104,15 @@ impl RequestHandler {
                 let counts = self
                     .count_records_with_limit(partition, None, RECORDS_SCANNED_PER_COUNT_MAX - scanned)
                     .await?;
-                live += counts.live_count_by_namespace.values().sum::<u64>();
+                selected += select(&counts);
                 scanned += counts.scanned_record_count;
             }
         }
         let scanned = scanned as u64;
         if total_records <= scanned {
-            return Ok(live);
+            return Ok(selected);
         }
-        let estimate = u128::from(live) * u128::from(total_records) / u128::from(scanned.max(1));
+        let estimate = u128::from(selected) * u128::from(total_records) / u128::from(scanned.max(1));
         Ok(u64::try_from(estimate).unwrap_or(u64::MAX))
     }
 
@@ -104,7 +127,7 @@ impl RequestHandler {
             let items_max = RECORDS_PER_SCAN_BATCH.min(records_max - totals.scanned_record_count);
             let page = self.coordinator.engine.scan(partition, totals.resume_after_key, items_max).await?;
             let now_ms = self.coordinator.engine.trusted_wall_ms()?;
-            for (key, state) in &page {
+            for (key, state) in page.iter().filter(|(key, _)| !self.request_service.is_format_flag(*key)) {
                 let target =
                     RequestedSession { key: *key, partition, shown: SessionIdSecretHash::FOR_UNROTATED_ID };
                 let is_live = self.coordinator.is_live(target, state, now_ms).await?;
@@ -114,7 +137,11 @@ impl RequestHandler {
                     &mut totals.expired_or_revoked_by_namespace
                 };
                 let view = SessionView::open(state, &self.coordinator.decode_limits)?;
-                *counts.entry(view.namespace().to_owned()).or_default() += 1;
+                let namespace = view.namespace();
+                *counts.entry(namespace.to_owned()).or_default() += 1;
+                if is_live && view.into_auth_state()?.is_none_or(|login| login.principal.is_empty()) {
+                    *totals.without_user_by_namespace.entry(namespace.to_owned()).or_default() += 1;
+                }
             }
             totals.scanned_record_count += page.len();
             totals.resume_after_key = page.last().filter(|_| page.len() == items_max).map(|(key, _)| *key);

@@ -16,8 +16,8 @@ use crate::support::nodes::{TestCluster, TestNode, assert_rejected, free_address
 
 const DAY_MS: u64 = 86_400_000;
 const KEY: &str = "sess:8Zq0V1n0Jm2lq7a9dXk3Tb5cWn7eYp2g";
-/// The number of records that always remain: only the marker for the switch to data format 6.
-const MARKER_RECORD_COUNT: u64 = 1;
+/// The number of records that always remain: the markers for the switches to data formats 6 and 8.
+const MARKER_RECORD_COUNT: u64 = 2;
 /// Flask's default session lifetime of 31 days, in seconds.
 const TTL_S: u64 = 2_678_400;
 
@@ -49,11 +49,16 @@ async fn start_node_with_clock() -> (TestCluster, TestNode, RedisClient, Arc<Adv
     let address = free_address();
     let test_clock = Arc::new(AdvanceableClock::default());
     let env = Environment { clock: test_clock.clone(), ..Environment::real() };
+
     // One test advances the runtime's clock by 15 minutes. With the default timeout, an in-flight write would
     // then look like a stalled disk.
     let engine = "[engine]\nsweep_interval_ms = 500\ndisk_timeout_ms = 3600000\n";
     let node = cluster.start_with_env(env, 0, &format!("{engine}{}", redis_listen_config(&address))).await;
-    (cluster, node, RedisClient::connect(&address).await, test_clock)
+    let mut redis = RedisClient::connect(&address).await;
+    // A login makes the node write the marker for data format 8 at once. Its own records then expire.
+    assert_eq!(redis.run_inline(r#"SET sess:first '{"user":"eve"}' EX 60"#).await, "OK");
+    test_clock.advance_days(250);
+    (cluster, node, redis, test_clock)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -131,9 +136,7 @@ async fn policy_sets_absolute_timeout_and_grpc_sessions_always_have_one() {
     assert_rejected(node.session_client().create(create).await, Code::InvalidArgument, "INVALID_FIELD");
 }
 
-/// Uses a single-threaded runtime, because only that kind can advance the Tokio clock that schedules the
-/// daily background pass.
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn key_without_ttl_stays_logged_out_after_the_logout_record_expires() {
     let (_cluster, node, mut redis, clock) = start_node_with_clock().await;
     let save = format!(r#"SET {KEY} '{{"passport":{{"user":"ada"}}}}'"#);
@@ -147,19 +150,31 @@ async fn key_without_ttl_stays_logged_out_after_the_logout_record_expires() {
         let denial = node.session_client().get(get).await.unwrap_err().get_details_error_info().unwrap();
         denial.metadata.contains_key("revoked_at_ms")
     };
-    assert!(!has_tombstone().await);
-    for _ in 0..15 {
-        tokio::time::pause();
-        tokio::time::advance(Duration::from_secs(61)).await;
-        tokio::time::resume();
-        assert_eq!(redis.run_inline(&format!("GET {KEY}")).await, "nil");
-    }
-    // The background pass must give the key a tombstone before the global logout's record expires.
-    wait_until("the key has its own tombstone", has_tombstone).await;
+    assert!(has_tombstone().await);
     clock.advance_days(400);
     wait_until("only the plain key is left", async || {
         node.status().await.unwrap().sessions == MARKER_RECORD_COUNT + 1
     })
     .await;
     redis.assert_replies(&[(&format!("GET {KEY}"), "nil"), ("GET plain", "v"), ("TTL plain", "-1")]).await;
+}
+
+/// Uses a single-threaded runtime, because only that kind can advance the Tokio clock that schedules the
+/// daily background pass.
+#[tokio::test]
+async fn daily_pass_frees_a_flushed_key_without_ttl() {
+    let (_cluster, node, mut redis, clock) = start_node_with_clock().await;
+    redis.assert_replies(&[("SET plain v", "OK"), ("FLUSHDB", "OK")]).await;
+    for _ in 0..15 {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(61)).await;
+        tokio::time::resume();
+        assert_eq!(redis.run_inline("GET plain").await, "nil");
+    }
+    // The record is kept for 90 days after the pass has expired it, whenever that was.
+    wait_until("only the record of the flush is left", async || {
+        clock.advance_days(1);
+        node.status().await.unwrap().sessions == MARKER_RECORD_COUNT + 1
+    })
+    .await;
 }

@@ -1,6 +1,7 @@
 //! The `sojourn principal` command, which manages the sessions of one principal (a user or machine).
 
 use serde_json::json;
+use sojourn_client::LogoutReport;
 use sojourn_client::directory_types::SessionSummary;
 use sojourn_toolkit::cluster::{ClusterLocation, connect_from_args};
 use sojourn_toolkit::error::CliError;
@@ -51,20 +52,51 @@ pub(crate) async fn run(
             let keep = keep.as_deref().map(read_session_id).transpose()?;
             let request = with_write_levels!(client.end_all_sessions(namespace, &principal), write);
             let request = with_region_wait!(request, AwaitedRegions::new(wait.clone()));
-            let response = match &keep {
-                Some(keep) => request.keep(keep).await?,
-                None => request.await?,
+            let request = match &keep {
+                Some(keep) => request.keep(keep),
+                None => request,
             };
-            output.print_line(if keep.is_some() {
-                "logged out everywhere except the kept session"
-            } else {
-                "logged out everywhere"
-            });
-            receipt::print_revocation_receipt(&response.receipt, output);
-            let receipt = receipt::to_json(&response.receipt);
-            output.print_json(&json!({ "principal": principal, "kept": keep.is_some(), "receipt": receipt }));
-            receipt::ensure_revocation_applied(&response.receipt, &wait)
+            let report = request.inspect_namespace().report().await?;
+            let receipt = &report.logout.receipt;
+            output.print_line(summarize_logout(report.sessions_ended, keep.is_some()));
+            receipt::print_revocation_receipt(receipt, output);
+            warn_about_missed_sessions(&report, namespace, output);
+            output.print_json(&json!({
+                "principal": principal,
+                "kept": keep.is_some(),
+                "receipt": receipt::to_json(receipt),
+                "sessions_ended": report.sessions_ended,
+                "namespace_unknown": report.namespace_unknown,
+                "sessions_without_user": report.sessions_without_user,
+            }));
+            receipt::ensure_revocation_applied(receipt, &wait)
         }
+    }
+}
+
+fn summarize_logout(sessions_ended: Option<u32>, keeps_one: bool) -> String {
+    let exception = if keeps_one { " except the kept session" } else { "" };
+    match sessions_ended {
+        None => format!("logged out everywhere{exception}"),
+        Some(0) => format!("0 sessions ended: found no session of this principal{exception}"),
+        Some(1) => format!("1 session ended: logged out everywhere{exception}"),
+        Some(count) => format!("{count} sessions ended: logged out everywhere{exception}"),
+    }
+}
+
+fn warn_about_missed_sessions(report: &LogoutReport, namespace: &str, output: &Output) {
+    if report.namespace_unknown {
+        output.print_note(format!("warning: the node knows no namespace {namespace:?}; check --namespace against `sojourn namespace list`"));
+    }
+    // In a native namespace, sessions without a user are normally just anonymous visitors.
+    let is_redis = namespace.split('.').next() == Some("redis");
+    if report.sessions_without_user > 0 && (is_redis || report.sessions_ended == Some(0)) {
+        let remedy = if is_redis {
+            "set `principal` in a [[redis.prefix]] rule"
+        } else {
+            "record their logins with set_auth"
+        };
+        output.print_note(format!("warning: sessions without a readable user, which no global logout ends: about {}; if users are logged in to them, {remedy}", report.sessions_without_user));
     }
 }
 

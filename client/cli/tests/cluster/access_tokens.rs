@@ -208,3 +208,28 @@ async fn verifier_started_after_logout_rejects_revoked_tokens() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn verifier_agrees_with_the_nodes_after_a_change_of_user_and_a_new_login() {
+    let cluster = Cluster::start("eu", 1);
+    let client = cluster.client("eu").await;
+    let verifier = client.token_verifier("shop", "orders").await.unwrap();
+    let login = |user: &str| Changes::new().auth(Auth::new(user));
+    let mint = async |id| client.access_token("shop", id, "orders").await.unwrap().token;
+    let shared = client.create("shop").changes(login("ada")).await.unwrap().id;
+    let ada = mint(&shared).await;
+    client.update("shop", &shared, login("bob")).await.unwrap();
+    let bob = mint(&shared).await;
+    eventually("the first user's token ends", || async { verifier.verify(&ada) == Err(TokenRefused::Ended) })
+        .await;
+    assert!(verifier.verify(&bob).is_ok());
+
+    client.end_all_sessions("shop", "bob").await.unwrap();
+    let next = client.create("shop").changes(login("bob")).await.unwrap().id;
+    let after_logout = mint(&next).await;
+    eventually("only the login after the logout counts", || async {
+        verifier.confirm(&after_logout).await.unwrap();
+        verifier.verify(&bob) == Err(TokenRefused::Ended) && verifier.verify(&after_logout).is_ok()
+    })
+    .await;
+}

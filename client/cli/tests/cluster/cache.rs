@@ -82,3 +82,19 @@ async fn change_feed_invalidates_cache_after_remote_global_logout() {
     .await;
     assert!(eu.get("shop", &bob).await.is_ok());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refresh_evicts_the_replaced_id_before_it_returns() {
+    let cluster = Cluster::start("eu", 1);
+    let mut config = cluster.client_config("eu");
+    config.read_cache = Some(ReadCacheConfig::new(CACHE_AGE_MAX_MS));
+    let client = Client::connect(config).await.unwrap();
+    let mut id = client.create("shop").changes(Changes::new().auth(Auth::new("ada"))).await.unwrap().id;
+    // The feed evicts the entry too, so one round could pass by chance.
+    for _ in 0..100 {
+        client.get("shop", &id).await.unwrap();
+        let (_, next_id) = client.refresh("shop", &id, "orders").await.unwrap();
+        assert!(matches!(client.get("shop", &id).await, Err(Error::Rotated(_))));
+        id = next_id;
+    }
+}

@@ -182,7 +182,7 @@ async fn human_output_explains_result_and_suggests_next_step() {
     assert!(touched.contains("expires in 29 min"), "{touched}");
 
     let printed = cluster.cli_human_output(&["principal", "logout", "ada", "--namespace", "shop"]);
-    assert!(printed.contains("logged out everywhere") && !printed.contains("none"), "{printed}");
+    assert!(printed.contains("ended: ") && !printed.contains("none"), "{printed}");
     eventually("the logout is applied in all regions", || async {
         let printed =
             cluster.cli_human_output(&["principal", "logout", "ada", "--namespace", "shop", "--wait", "all"]);
@@ -216,4 +216,24 @@ async fn local_cluster_starts_after_directory_is_moved() {
     cluster.data_dir = moved;
     cluster.restart();
     cluster.client("eu").await.get("shop", &id).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn global_logout_says_what_it_ended_and_what_it_may_have_missed() {
+    let cluster = Cluster::start("eu", 1);
+    let client = cluster.client("eu").await;
+    for namespace in ["shop", "shop", "redis"] {
+        client.create(namespace).changes(Changes::new().auth(Auth::new("ada"))).await.unwrap();
+        client.create(namespace).await.unwrap();
+    }
+    for (namespace, summary, warning) in [
+        ("shpo", "0 sessions ended: found no session", Some("knows no namespace \"shpo\"")),
+        ("shop", "2 sessions ended: logged out everywhere", None),
+        ("shop", "0 sessions ended: found no session", Some("without a readable user")),
+        ("redis", "1 session ended: logged out everywhere", Some("[[redis.prefix]]")),
+    ] {
+        let printed = cluster.cli_human_output(&["principal", "logout", "ada", "--namespace", namespace]);
+        assert!(printed.starts_with(summary), "{printed}");
+        assert!(warning.map_or(!printed.contains("warning"), |text| printed.contains(text)), "{printed}");
+    }
 }

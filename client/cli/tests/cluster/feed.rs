@@ -160,25 +160,26 @@ async fn feed_reports_events_in_every_region() {
     assert!(tokio::time::timeout(WAIT_TIMEOUT, stream.next()).await.unwrap().is_some());
 }
 
-/// Waits for `count` revocation or global logout events, and returns a description of each, prefixed with its
-/// principal.
-async fn read_logout_events(watch: &mut Watch, count: usize) -> Vec<String> {
+/// Asserts that the next revocations and global logouts are `expected`, in any order.
+async fn assert_logout_events(watch: &mut Watch, expected: &[&str]) {
     let mut events = Vec::new();
-    let mut logouts = Vec::new();
-    let is_logout =
-        |it: &&WatchEvent| matches!(it.kind, WatchKind::LoggedOut { .. } | WatchKind::Revoked { .. });
-    read_until(watch, &mut events, |events| events.iter().filter(is_logout).count() >= count).await;
-    for event in events.iter().filter(is_logout) {
-        assert_eq!((event.region.as_deref(), event.principal_unknown), (Some("eu"), false));
-        let principal = event.principal.clone().unwrap();
-        logouts.extend(
-            summarize_events(std::slice::from_ref(event))
-                .into_values()
-                .flatten()
-                .map(|it| format!("{principal} {it}")),
-        );
-    }
-    logouts
+    let is_logout = |it: &&WatchEvent| {
+        matches!(it.kind, WatchKind::LoggedOut { .. } | WatchKind::Revoked { .. })
+            && it.region.as_deref() == Some("eu")
+    };
+    read_until(watch, &mut events, |events| events.iter().filter(is_logout).count() >= expected.len()).await;
+    let describe = |event: &WatchEvent| {
+        let summary = summarize_events(std::slice::from_ref(event))[&event.key].concat();
+        // After a restart, a node no longer knows whose session a tombstone was.
+        if matches!(event.kind, WatchKind::Revoked { .. }) {
+            summary
+        } else {
+            format!("{} {summary}", event.principal.as_ref().unwrap())
+        }
+    };
+    let mut logouts: Vec<_> = events.iter().filter(is_logout).map(describe).collect();
+    logouts.sort();
+    assert_eq!(logouts, expected);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -198,7 +199,8 @@ async fn feed_reports_principal_logouts_in_remote_region_and_after_restart() {
 
     let listed = eu.list_sessions("shop", "ada").await.unwrap();
     eu.end_session("shop", "ada", &listed[0].session_ref, "stolen").await.unwrap();
-    assert_eq!(read_logout_events(&mut namespace_watch, 1).await, ["ada revoked stolen"]);
+    // Both the decision and the tombstone are reported.
+    assert_logout_events(&mut namespace_watch, &["revoked stolen"; 2]).await;
     let cursor = namespace_watch.cursor();
     let is_first_live = eu.get("shop", &first).await.is_ok();
     let exempted = if is_first_live { &first } else { &second };
@@ -206,18 +208,14 @@ async fn feed_reports_principal_logouts_in_remote_region_and_after_restart() {
     eu.end_all_sessions("shop", "bob").await.unwrap();
     eu.end_all_sessions("bank", "carl").await.unwrap();
 
-    let rest = ["ada logged out but 1", "bob logged out but 0"];
-    assert_eq!(read_logout_events(&mut namespace_watch, 2).await, rest);
-    assert_eq!(read_logout_events(&mut bob_watch, 1).await, ["bob logged out but 0"]);
-    assert_eq!(read_logout_events(&mut bank_watch, 1).await, ["carl logged out but 0"]);
+    let rest = ["ada logged out but 1", "bob logged out but 0", "revoked everywhere"];
+    assert_logout_events(&mut namespace_watch, &rest).await;
+    assert_logout_events(&mut bob_watch, &rest[1..]).await;
+    assert_logout_events(&mut bank_watch, &["carl logged out but 0"]).await;
     cluster.restart();
     let us = cluster.client("us").await;
     let mut again = us.watch("shop").from_cursor(cursor).await.unwrap();
-    assert_eq!(
-        read_logout_events(&mut again, 2).await,
-        rest,
-        "the feed must resume from the cursor after a restart"
-    );
+    assert_logout_events(&mut again, &rest).await;
 
     // A watch on the exempted session does not report the global logout that exempted it.
     let (revoked_watch, exempted_watch) = if exempted == &first {
@@ -225,10 +223,10 @@ async fn feed_reports_principal_logouts_in_remote_region_and_after_restart() {
     } else {
         (&mut first_watch, &mut second_watch)
     };
-    assert_eq!(read_logout_events(revoked_watch, 2).await, ["ada revoked stolen", "ada logged out but 1"]);
+    assert_logout_events(revoked_watch, &["ada logged out but 1", "revoked stolen", "revoked stolen"]).await;
     let eu = cluster.client("eu").await;
     eu.end_all_sessions("shop", "ada").await.unwrap();
-    assert_eq!(read_logout_events(exempted_watch, 1).await, ["ada logged out but 0"]);
+    assert_logout_events(exempted_watch, &["ada logged out but 0", "revoked everywhere"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -79,7 +79,7 @@ async fn both_sides_of_network_partition_accept_writes_and_converge() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn concurrent_login_with_lower_assurance_level_wins_in_every_region() {
+async fn concurrent_logins_of_different_users_end_the_session_in_every_region() {
     let cluster = Cluster::start("eu,us,ap", 1);
     let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
     let created = clients[0].create("shop").consistency(Consistency::All).await.unwrap();
@@ -88,7 +88,7 @@ async fn concurrent_login_with_lower_assurance_level_wins_in_every_region() {
     }
     let admin = Auth::new("root").level(3).method("key").role("admin");
     let buyer = Auth::new("ada").level(1).method("pwd").role("buyer");
-    // Write the admin logins last. For any other field, the later write would win.
+
     for (client, auth) in clients.iter().zip([&buyer, &admin, &admin]) {
         client.update("shop", &created.id, Changes::new().auth(auth.clone())).await.unwrap();
         assert_eq!(
@@ -99,10 +99,10 @@ async fn concurrent_login_with_lower_assurance_level_wins_in_every_region() {
     cluster.heal();
     eventually("digests match", || async { cluster.digests_agree() }).await;
     for client in &clients {
-        let winner = client.get("shop", &created.id).await.unwrap().session.auth.unwrap();
-        assert_eq!(
-            (winner.principal, winner.level, winner.roles),
-            (buyer.principal.clone(), 1, buyer.roles.clone())
+        let error = client.get("shop", &created.id).await.unwrap_err();
+        assert!(
+            matches!(&error, Error::Revoked(it) if it.metadata["revoke_reason"] == "login_conflict"),
+            "{error}"
         );
     }
 }

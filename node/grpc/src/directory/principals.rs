@@ -56,10 +56,25 @@ impl RequestHandler {
         };
         let options = convert::decode_write_options(request.options)?;
         let wait = convert::decode_revocation_wait_options(request.wait);
-        let receipt =
-            self.coordinator.revoke_all_sessions(principal_name, kept_key, options, wait, deadline).await?;
-        let receipt = Some(convert::encode_revocation_receipt(receipt));
-        Ok(pb::EndAllSessionsResponse { replica_id: self.replica_id(), receipt })
+        let outcome =
+            self.coordinator.log_out_principal(principal_name, kept_key, options, wait, deadline).await?;
+        let mut response = pb::EndAllSessionsResponse {
+            replica_id: self.replica_id(),
+            receipt: Some(convert::encode_revocation_receipt(outcome.receipt)),
+            sessions_ended: Some(u32::try_from(outcome.sessions_ended).unwrap_or(u32::MAX)),
+            ..pb::EndAllSessionsResponse::default()
+        };
+        // The logout has succeeded, so a failed inspection must not turn it into an error.
+        if request.inspect_namespace
+            && let Ok(without_user) = self.estimate_sessions_without_user(&request.namespace).await
+        {
+            response.sessions_without_user = without_user.unwrap_or(0);
+            response.namespace_unknown = without_user.is_none()
+                && outcome.sessions_ended == 0
+                && !self.coordinator.engine.namespaces().contains(&request.namespace)
+                && self.coordinator.policy(&request.namespace).await.is_ok_and(|policy| policy.version == 0);
+        }
+        Ok(response)
     }
 
     pub(super) async fn get_user_logout_status_by_region(

@@ -95,6 +95,23 @@ impl RequestHandler {
         Some(event)
     }
 
+    /// Builds the event for a change of a session's user. It names no principal, because it also concerns the previous one.
+    pub(super) fn build_user_change_event(
+        &self,
+        filter: &EventFilter,
+        partition: Partition,
+        (key, origin): (Key, ReplicaId),
+        user_generation: u32,
+    ) -> Option<pb::WatchEvent> {
+        let base = self.build_event_with_common_fields(filter, partition, Some(&key), None)?;
+        Some(pb::WatchEvent {
+            user_generation,
+            replica_id: origin.0.into(),
+            region: self.replica_region(origin),
+            ..base
+        })
+    }
+
     /// Builds the change feed event for an expired session. Returns `None` if `filter` excludes the event.
     pub(super) fn build_expiry_event(
         &self,

@@ -22,6 +22,7 @@ pub(super) struct EventFilter {
     pub(super) include_changed_values: bool,
     pub(super) include_final_session_state: bool,
     pub(super) revocations_only: bool,
+    pub(super) include_user_changes: bool,
 }
 
 /// A validated `Watch` request.
@@ -71,6 +72,7 @@ pub(super) async fn decode_watch_request(
         include_values: include_changed_values,
         final_state: include_final_session_state,
         revocations_only,
+        include_user_changes,
         ..
     } = request;
     let session_key = target.map(|target| target.key);
@@ -82,6 +84,7 @@ pub(super) async fn decode_watch_request(
             include_changed_values,
             include_final_session_state,
             revocations_only,
+            include_user_changes,
         },
         cursors_by_partition,
     })

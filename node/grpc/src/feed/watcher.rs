@@ -15,7 +15,7 @@ use sojourn_membership::MembershipWatch;
 use sojourn_model::directory::{EndedSessions, sessions_ended_by_write};
 use sojourn_model::feed::{
     ChangeFeedReaderProgress, DeliveryDecision, ExpiryEventPosition, ExpiryStatus, WriteEventKind,
-    derive_event, expiry_status,
+    derive_event, expiry_status, new_user_generation,
 };
 use sojourn_model::session::{Dot, Key, Partition, ReplicaId, Session, SessionView};
 use sojourn_proto::feed::v1 as pb;
@@ -340,6 +340,17 @@ impl FeedWatcher {
             return;
         }
         let is_wanted = is_in_namespace && self.filter.session_key.is_none_or(|key| key == entry.key);
+        if is_wanted
+            && self.filter.include_user_changes
+            && let Some(generation) = new_user_generation(&fragment, entry.dot())
+        {
+            self.push_event(self.handler.build_user_change_event(
+                &self.filter,
+                partition,
+                (entry.key, entry.origin.replica),
+                generation,
+            ));
+        }
         if !is_wanted || self.filter.revocations_only && fragment.body().is_some() {
             return;
         }

@@ -53,6 +53,8 @@ use sojourn_storage::engine::Engine;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+#[doc(hidden)]
+pub use self::endings::is_reason_of_indirect_logout;
 pub(crate) use admission::RequestPriority;
 pub use attempt::{AttemptError, AttemptResult, WaitReason};
 pub use causal_token::CausalToken;

@@ -17,14 +17,25 @@ const FORMAT: u32 = 8;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const UNUSED_SWITCH_DELAY: Duration = Duration::from_secs(30);
 
+impl super::SessionRequestService {
+    /// Returns whether `key` is the flag record, which every cluster writes for itself and which is no user's data.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_format_flag(&self, key: Key) -> bool {
+        key == self.format_flag_key
+    }
+}
+
+/// Starts the switch, and returns the key of the flag record.
 pub(super) fn spawn_upgrade(
     coordinator: &Arc<RequestCoordinator>,
     replication: Arc<Replication>,
     key_secret: &[u8; 32],
-) {
+) -> Key {
     coordinator.engine.format_switch().set_supported(replication.peers_support_data_format(FORMAT));
     let flag_key = Key::derive_for_cluster_wide_record(key_secret, "feature", &["user_generations"]);
     coordinator.spawn_until_shutdown("format.upgrade", upgrade(coordinator.clone(), replication, flag_key));
+    flag_key
 }
 
 async fn upgrade(coordinator: Arc<RequestCoordinator>, replication: Arc<Replication>, flag_key: Key) {

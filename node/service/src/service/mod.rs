@@ -31,6 +31,7 @@ pub use request::{MalformedOperation, RequestSource, SessionRequest, SessionResp
 pub use sessions::RequestWaitReason;
 
 use sojourn_base::security::SessionIdKeys;
+use sojourn_model::session::Key;
 use sojourn_replication::Replication;
 
 use self::keys::{RedisKeyService, RedisKeyServiceDependencies};
@@ -47,6 +48,7 @@ pub struct SessionRequestService {
     id_cipher: SessionIdCipher,
     redis_key_service: Arc<RedisKeyService>,
     retry_detector: Arc<RetryDetector>,
+    format_flag_key: Key,
 }
 
 impl SessionRequestService {
@@ -59,7 +61,7 @@ impl SessionRequestService {
         key_secret: &[u8; 32],
         id_keys: &SessionIdKeys,
     ) -> Self {
-        format::spawn_upgrade(&coordinator, replication.clone(), key_secret);
+        let format_flag_key = format::spawn_upgrade(&coordinator, replication.clone(), key_secret);
         coordinator.spawn_tombstone_tasks();
         let session_id_hash_secrets = IdHashSecrets::new(id_keys.session_id_hash_secrets());
         let id_cipher = SessionIdCipher::new(key_secret, coordinator.env.rng.clone());
@@ -79,6 +81,7 @@ impl SessionRequestService {
             id_cipher,
             redis_key_service,
             retry_detector,
+            format_flag_key,
         }
     }
 

@@ -88,6 +88,13 @@ pub(super) fn reason_for_cause(cause: &SessionEndCause) -> &str {
     }
 }
 
+/// Returns whether nodes give `reason` to the tombstones that they write for a logout of many sessions, or a limit.
+#[must_use]
+pub fn is_reason_of_indirect_logout(reason: &str) -> bool {
+    [GLOBAL_LOGOUT_REASON, SESSION_LIMIT_REASON, REVOKE_REASON_NAMESPACE_LOGOUT, PROVIDER_LOGOUT_REASON]
+        .contains(&reason)
+}
+
 /// The writes that must precede the verdict on a session.
 pub struct PendingEnding(Step);
 
