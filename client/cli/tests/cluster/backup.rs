@@ -9,10 +9,10 @@ use crate::export::data_dir_with_same_key;
 use crate::harness::Cluster;
 
 /// A temporary directory that contains a backup key and the backups that are encrypted with it.
-struct BackupDir(tempfile::TempDir);
+pub(crate) struct BackupDir(tempfile::TempDir);
 
 impl BackupDir {
-    fn new(cluster: &Cluster) -> Self {
+    pub(crate) fn new(cluster: &Cluster) -> Self {
         let backups = Self(tempfile::tempdir().unwrap());
         cluster.cli_ok(&["namespace", "key", "-o", &backups.path("key")]);
         backups
@@ -26,13 +26,13 @@ impl BackupDir {
         cluster.cli_output(&[arguments, &["--key-file", &self.path("key")]].concat())
     }
 
-    fn run_with_key_json(&self, cluster: &Cluster, arguments: &[&str]) -> Value {
+    pub(crate) fn run_with_key_json(&self, cluster: &Cluster, arguments: &[&str]) -> Value {
         let text = self.run_with_key(cluster, arguments);
         let first = serde_json::Deserializer::from_str(&text).into_iter().next();
         first.and_then(Result::ok).unwrap_or_else(|| panic!("{text}"))
     }
 
-    fn create_backup(&self, cluster: &Cluster) -> String {
+    pub(crate) fn create_backup(&self, cluster: &Cluster) -> String {
         self.run_with_key_json(cluster, &["backup", &self.path("all")])["dir"].as_str().unwrap().to_owned()
     }
 }

@@ -44,19 +44,25 @@ impl Cluster {
 
     /// Starts a cluster in the given data directory, which may already contain certificates.
     pub(crate) fn start_in(data: tempfile::TempDir, regions: &str, nodes: u16) -> Self {
-        Self::start_with_options(data, regions, nodes, "0ms")
+        Self::start_with_options(data, regions, nodes, &["--wan", "0ms"])
     }
 
     /// Starts a cluster with an emulated one-way latency between regions, such as `40ms`.
     pub(crate) fn start_with_latency(regions: &str, nodes: u16, latency: &str) -> Self {
-        Self::start_with_options(tempfile::tempdir().unwrap(), regions, nodes, latency)
+        Self::start_with_options(tempfile::tempdir().unwrap(), regions, nodes, &["--wan", latency])
     }
 
-    fn start_with_options(data_dir: tempfile::TempDir, regions: &str, nodes: u16, latency: &str) -> Self {
+    /// Starts a cluster with further `options` for `sojourn up`.
+    pub(crate) fn start_with_options(
+        data_dir: tempfile::TempDir,
+        regions: &str,
+        nodes: u16,
+        options: &[&str],
+    ) -> Self {
         let nodes = nodes.to_string();
         let base_port = NEXT_BASE_PORT.fetch_add(NODES_MAX, Ordering::Relaxed).to_string();
         let arguments =
-            ["--regions", regions, "--nodes", &nodes, "--base-port", &base_port, "--wan", latency];
+            [&["--regions", regions, "--nodes", &nodes, "--base-port", &base_port], options].concat();
         let supervisor = spawn_supervisor(data_dir.path(), &arguments);
         let mut cluster = Self { data_dir, state: serde_json::Value::Null, supervisor };
         cluster.await_ready();

@@ -23,6 +23,7 @@ mod compare_and_set;
 mod contexts;
 mod crash;
 mod doctor;
+mod endings;
 mod every_operation;
 mod export;
 mod extra_node;
@@ -38,6 +39,9 @@ mod lookups;
 mod lost_majority;
 mod moves;
 mod node_changes;
+#[expect(dead_code, reason = "only the node's tests rotate the key")]
+#[path = "../../../../node/tests/node/support/oidc_provider.rs"]
+mod oidc_provider;
 mod policies;
 mod prepare;
 mod principals;
