@@ -105,6 +105,8 @@ class Node:
     def frozen(self) -> Iterator[None]:
         assert self.process
         self.process.send_signal(signal.SIGSTOP)
+        # The threads stop some time after the signal.
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         try:
             yield
         finally:

@@ -6,6 +6,7 @@ import signal
 import subprocess
 import time
 from contextlib import contextmanager
+from pathlib import Path
 
 import sojourn
 
@@ -70,6 +71,8 @@ def frozen(name):
     (pid,) = (node["pid"] for node in json.loads(cli("--output", "json", "node", "list")) if node["name"] == name)
     os.kill(pid, signal.SIGSTOP)
     try:
+        # The other threads run until the main one has handled the signal.
+        eventually(lambda: ") T " in Path(f"/proc/{pid}/stat").read_text())
         yield
     finally:
         os.kill(pid, signal.SIGCONT)

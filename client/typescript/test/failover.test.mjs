@@ -1,6 +1,7 @@
 // Nodes that hang, die and restart.
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
+import { readFile } from "node:fs/promises";
 import { test } from "node:test";
 import { UnavailableError } from "sojourn-client";
 import { data, urls } from "./cluster.mjs";
@@ -20,6 +21,8 @@ test("requests fail over past a hanging node, which applies none of them later",
   const [reader, writer, counter] = await Promise.all([1, 2, 3].map(() => connected(id, { attemptTimeoutMs: 1_000 })));
   const { pid } = JSON.parse(await cli("--json", "node", "list")).find(({ name }) => name === "eu-1");
   process.kill(pid, "SIGSTOP");
+  // The other threads run until the main one has handled the signal.
+  while (!(await readFile(`/proc/${pid}/stat`, "utf8")).includes(") T "));
   try {
     await Promise.all([
       reader.get(id),

@@ -6,6 +6,7 @@ use std::process::Command;
 use sojourn_client::{Auth, Changes, Consistency};
 
 use crate::harness::{Cluster, eventually};
+use crate::signal::send_signal;
 
 fn help_text() -> String {
     String::from_utf8(Command::new(env!("CARGO_BIN_EXE_sojourn")).arg("help").output().unwrap().stdout)
@@ -79,11 +80,9 @@ async fn exit_codes_match_help_text() {
     let nodes: serde_json::Value = serde_json::from_slice(&nodes).unwrap();
     let pid =
         nodes.as_array().unwrap().iter().find(|node| node["name"] == "us-1").unwrap()["pid"].to_string();
-    let signal =
-        |signal: &str| assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
-    signal("-STOP");
+    send_signal(&pid, "STOP");
     expect(3, &["session", "get", id, "--node", "us-1", "--timeout", "1s"]);
-    signal("-CONT");
+    send_signal(&pid, "CONT");
     expect(0, &["node", "kill", "us-1"]);
     expect(3, &["session", "get", id, "--node", "us-1"]);
     assert_eq!(seen, documented_exit_codes(), "the observed exit codes must match the documented ones");

@@ -55,6 +55,8 @@ mod removed_certificate;
 mod rolling_restart;
 mod rotation;
 mod sessions_max;
+#[path = "../../../../node/tests/node/support/signal.rs"]
+mod signal;
 mod staleness;
 mod supervisor;
 mod terminal_escaping;

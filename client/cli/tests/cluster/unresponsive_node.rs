@@ -1,13 +1,14 @@
 //! Tests a node that stops responding without closing its connections, as in a network partition.
 
 use std::future::IntoFuture;
-use std::process::Command;
+
 use std::time::Duration;
 
 use futures::future::join_all;
 use sojourn_client::{Changes, Client};
 
 use crate::harness::{Cluster, WAIT_TIMEOUT};
+use crate::signal::send_signal;
 
 /// A timeout far longer than the test, so that no request fails over because it timed out.
 const VERY_LONG_TIMEOUT_MS: u32 = 10 * 60 * 1_000;
@@ -21,8 +22,7 @@ fn signal_node(cluster: &Cluster, node: &str, signal: &str) {
     let listed: serde_json::Value = serde_json::from_slice(&listed.stdout).unwrap();
     let nodes = listed.as_array().unwrap();
     let pid = nodes.iter().find(|entry| entry["name"] == node).unwrap()["pid"].as_u64().unwrap();
-    let sent = Command::new("kill").args([signal, &pid.to_string()]).status().unwrap();
-    assert!(sent.success());
+    send_signal(pid, signal);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -35,13 +35,13 @@ async fn unresponsive_node_does_not_block_requests_that_others_can_serve() {
     for _ in 0..30 {
         ids.push(client.create("shop").await.unwrap().id);
     }
-    signal_node(&cluster, "eu-2", "-STOP");
+    signal_node(&cluster, "eu-2", "STOP");
     // The reads must finish before `PING_TIMEOUT`, after which the client would drop the connection and fail
     // over anyway.
     let reads = join_all(ids.iter().map(|id| client.get("shop", id).into_future()));
     let read = tokio::time::timeout(PING_TIMEOUT - Duration::from_secs(2), reads).await;
     if read.is_err() {
-        signal_node(&cluster, "eu-2", "-CONT");
+        signal_node(&cluster, "eu-2", "CONT");
     }
     assert!(read.expect("reads wait for the silent node").iter().all(Result::is_ok));
     let requests = async {
@@ -56,7 +56,7 @@ async fn unresponsive_node_does_not_block_requests_that_others_can_serve() {
         }
     };
     let completed = tokio::time::timeout(WAIT_TIMEOUT - Duration::from_secs(10), requests).await;
-    signal_node(&cluster, "eu-2", "-CONT");
+    signal_node(&cluster, "eu-2", "CONT");
     assert!(completed.is_ok(), "requests must not block on the unresponsive node");
 }
 

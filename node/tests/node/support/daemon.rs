@@ -49,13 +49,7 @@ pub(crate) struct ChildGuard(pub(crate) Child);
 impl ChildGuard {
     /// Sends the signal `name`, such as `HUP`, to the process.
     pub(crate) fn send_signal(&self, name: &str) {
-        assert!(
-            Command::new("kill")
-                .args([&format!("-{name}"), &self.0.id().to_string()])
-                .status()
-                .unwrap()
-                .success()
-        );
+        super::signal::send_signal(self.0.id(), name);
     }
 }
 

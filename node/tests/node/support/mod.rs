@@ -7,5 +7,6 @@ pub(crate) mod nodes;
 pub(crate) mod oidc_provider;
 pub(crate) mod region;
 pub(crate) mod shop;
+mod signal;
 
 pub(crate) use authority::TestCa;
