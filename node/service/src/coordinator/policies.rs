@@ -122,14 +122,18 @@ impl RequestCoordinator {
         wait: RevocationWaitOptions,
         deadline: Deadline,
     ) -> Result<RevocationReceipt, Failure> {
-        self.write_namespace_cutoff(
-            namespace,
-            PolicyHistory::changes_to_log_out,
-            client_options,
-            wait,
-            deadline,
-        )
-        .await
+        let receipt = self
+            .write_namespace_cutoff(
+                namespace,
+                PolicyHistory::changes_to_log_out,
+                client_options,
+                wait,
+                deadline,
+            )
+            .await?;
+        // The cutoff has passed on this node's clock, but the next session may be created on a slower one.
+        tokio::time::sleep(Duration::from_millis(self.engine.config().clock_offset_max_ms)).await;
+        Ok(receipt)
     }
 
     /// Drops all Redis keys of a namespace. Unlike after a logout, any key may be written again, as in Redis.

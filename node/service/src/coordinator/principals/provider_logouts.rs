@@ -110,7 +110,9 @@ impl RequestCoordinator {
         for locator in locators {
             self.end_indexed_sessions(namespace, &ProviderIndex::new(locator), tombstone_deadline).await;
         }
-        self.wait_until_cutoff_has_passed(cutoff_ms).await;
+        // The next login may reach a node with a slower clock.
+        self.wait_until_cutoff_has_passed(cutoff_ms.saturating_add(self.engine.config().clock_offset_max_ms))
+            .await;
         Ok(())
     }
 
