@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sojourn_base::status::Failure;
+use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::traces;
 use sojourn_model::command::Command;
 use sojourn_model::session::identity::LoginAgreement;
@@ -180,7 +180,14 @@ impl RequestCoordinator {
         match error {
             // The engine reports only that the session was revoked. The time and the reason are in the
             // record.
-            EngineError::Refused(SessionCommandError::Revoked) => self.revoked_or_rotated_error(target).await,
+            EngineError::Refused(SessionCommandError::Revoked) => match self
+                .revoked_or_rotated_error(target)
+                .await
+            {
+                // A `Create` with the ID of an expired session finds neither a tombstone nor a rotation.
+                failure if failure.reason() == Reason::SessionRotated => SessionCommandError::Revoked.into(),
+                failure => failure,
+            },
             EngineError::Refused(SessionCommandError::Rotated) => {
                 self.record_use_of_old_session_id(target).await;
                 self.revoked_or_rotated_error(target).await
