@@ -84,12 +84,16 @@ impl SessionRequestService {
                 .map_or_else(|| router.other_serving_nodes(), |partition| router.other_replicas(partition));
             match self.forward_request(namespace, session_id, operation, other_nodes, *source, deadline).await
             {
-                // No replica ran the request, for example because the whole region is starting. Wait to catch
+                // No replica responded, for example because the whole region is starting. Wait to catch
                 // up, and run it here.
                 Err(failure) if failure.reason() == Reason::NoReplica && *source == RequestSource::Client => {
                     self.coordinator
                         .wait_until_caught_up(deadline.remaining_wait_time(&*self.coordinator.env.clock))
-                        .await?;
+                        .await
+                        // `NOT_READY` would hide that a replica may have applied the write.
+                        .map_err(|not_ready| {
+                            if failure.metadata_value("applied").is_some() { failure } else { not_ready }
+                        })?;
                 }
                 response => return response,
             }

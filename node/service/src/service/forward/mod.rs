@@ -49,6 +49,7 @@ impl SessionRequestService {
             async move { (replica, pending.instrument(traces::child_span("forward")).await) }
         };
         let mut rejection = None;
+        let mut may_have_applied = false;
         // Try replicas with overdue responses last. The sort is stable, so it otherwise keeps the order of
         // preference.
         replicas.sort_by_cached_key(|replica| self.replication.is_suspected_down(*replica));
@@ -87,6 +88,8 @@ impl SessionRequestService {
                     rejection = Some(Failure::new(Reason::Overloaded, error.to_string()));
                 }
                 Err(error) if error.is_safe_to_retry() || is_idempotent(operation) => {
+                    may_have_applied |= !error.is_safe_to_retry()
+                        && matches!(operation, SessionOperation::Touch(_) | SessionOperation::Revoke(_));
                     sojourn_base::debug!(%replica, %error, "cannot forward a request");
                 }
                 // The replica may have applied the write, so sending it to another replica could apply it
@@ -98,7 +101,8 @@ impl SessionRequestService {
             }
         }
         let no_replica = || Failure::new(Reason::NoReplica, "no replica of the session is reachable");
-        Err(rejection.unwrap_or_else(no_replica))
+        let failure = rejection.unwrap_or_else(no_replica);
+        Err(if may_have_applied { failure.with_metadata("applied", "unknown") } else { failure })
     }
 
     /// Removes and returns the first responsive replica. If none is responsive, returns the first replica
