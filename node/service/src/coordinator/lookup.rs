@@ -5,7 +5,9 @@ use std::time::Duration;
 use sojourn_base::status::{Failure, UNREACHABLE_REGIONS_METADATA_KEY};
 use sojourn_model::session::{Key, SessionValidity, SessionView};
 use sojourn_model::step::SessionCommandError;
-use sojourn_replication::{LookupMiss, UnconfirmedSessionRejection, check_if_rejection_may_be_outdated};
+use sojourn_replication::{
+    Consistency, LookupMiss, UnconfirmedSessionRejection, check_if_rejection_may_be_outdated,
+};
 use sojourn_storage::engine::EngineError;
 
 use super::validity::ANY_ID;
@@ -43,8 +45,18 @@ impl RequestCoordinator {
             // a missing session.
             self.engine.check_writable()?;
         }
-        if lookup == Err(LookupMiss::Everywhere) {
+        // A lookup needs only one response per region. A tombstone is final, so it needs every replica's last touch.
+        if lookup == Err(LookupMiss::Everywhere)
+            && self.find_record_idle_by_policy(target.key, asked_at_ms).await?.is_some()
+            && self
+                .merge_state_from_replicas(target, Consistency::All, deadline.fraction(2, &*self.env.clock))
+                .await
+                .is_ok()
+        {
             self.end_if_idle_by_policy(target.key, asked_at_ms, deadline).await?;
+            if self.check_if_rejection_may_be_outdated(target).await.is_none() {
+                return Ok(());
+            }
         }
         // Unreachable regions normally make the result uncertain. But if this replica has every write that
         // the client's token covers, the session is not merely late to replicate.

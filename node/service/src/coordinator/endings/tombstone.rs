@@ -110,7 +110,7 @@ impl RequestCoordinator {
         Ok(self.copy_logout_for_format_7(name, for_format_7, options, deadline).await?.unwrap_or(committed))
     }
 
-    /// Ends a session that has exceeded a tightened idle timeout. The caller must have asked the other replicas
+    /// Ends a session that has exceeded a tightened idle timeout. The caller must have asked all other replicas
     /// for later touches.
     pub(in crate::coordinator) async fn end_if_idle_by_policy(
         &self,
@@ -118,14 +118,23 @@ impl RequestCoordinator {
         now_ms: u64,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let Some(record) = self.engine.read(key).await? else { return Ok(()) };
-        let expiry_ms = self.early_expiry_ms(&record.state, now_ms).await?;
-        if expiry_ms.is_some_and(|at_ms| at_ms <= now_ms)
+        if let Some(record) = self.find_record_idle_by_policy(key, now_ms).await?
             && !sojourn_model::injected_bug!(EndingLeavesNoTombstone)
         {
-            self.write_tombstone(key, &record.state, POLICY_TIMEOUT_REASON, deadline).await?;
+            self.write_tombstone(key, &record, POLICY_TIMEOUT_REASON, deadline).await?;
         }
         Ok(())
+    }
+
+    /// Returns this node's record of a session, if only its namespace's policy has expired it by `now_ms`.
+    pub(in crate::coordinator) async fn find_record_idle_by_policy(
+        &self,
+        key: Key,
+        now_ms: u64,
+    ) -> Result<Option<Bytes>, Failure> {
+        let Some(record) = self.engine.read(key).await? else { return Ok(None) };
+        let expiry_ms = self.early_expiry_ms(&record.state, now_ms).await?;
+        Ok(expiry_ms.is_some_and(|at_ms| at_ms <= now_ms).then_some(record.state))
     }
 
     /// Returns when its namespace's policy expires a live record, if that is before the record's own deadline.
