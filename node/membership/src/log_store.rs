@@ -32,6 +32,20 @@ impl RaftLogStore {
         Ok(state.last_log_id.map_or((0, 0), |last| (last.leader_id.term, last.index)))
     }
 
+    /// Makes a node that was the leader win a new election before it leads again.
+    ///
+    /// openraft would resume the old term. If the disk was restored from a snapshot, the node would then reuse the
+    /// IDs of log entries that it has lost, and its membership would permanently differ from its peers'.
+    pub(super) async fn give_up_leadership(&mut self, raft_id: u64) -> Result<(), MembershipError> {
+        let to_error = |error: StorageError| MembershipError::Stopped { detail: error.to_string() };
+        match self.read_vote().await.map_err(to_error)? {
+            Some(vote) if vote.is_committed() && vote.leader_id().voted_for() == Some(raft_id) => {
+                self.save_vote(&Vote::new(vote.leader_id().term, raft_id)).await.map_err(to_error)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Deletes the Raft log entries in `range`. If `purged` is given, atomically records it as the ID of the
     /// last entry that was purged from the start of the log.
     async fn remove_log_entries(&self, range: KeyRange, purged: Option<LogId>) -> Result<(), StoreError> {

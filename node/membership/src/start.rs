@@ -199,7 +199,8 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
         fatal_error_sender: fatal_error_sender.clone(),
     };
     let raft_config = Arc::new(build_raft_config(&local_node, &config, &env));
-    let log_store = RaftLogStore::new(disk.clone());
+    let mut log_store = RaftLogStore::new(disk.clone());
+    log_store.give_up_leadership(to_raft_id(local_replica_id)).await?;
     let raft =
         Raft::new(to_raft_id(local_replica_id), raft_config, network, log_store.clone(), state_machine).await;
     let raft = raft.map_err(|fatal| MembershipError::Stopped { detail: fatal.to_string() })?;
