@@ -59,6 +59,7 @@ fn generate_plan_to_expose_bug(bug: InjectedBug, scenario: Option<&Scenario>, se
     let level = detail_level_that_exposes_bug(bug);
     let default_scenario = match bug {
         InjectedBug::QuorumReadIsNotMerged => Some("reads-of-all-replicas"),
+        InjectedBug::FilterIsEmptyAtStart => Some("login-after-a-restart"),
         InjectedBug::NamespaceEndIsNotJudged => Some("end-of-a-namespace"),
         InjectedBug::SessionsMaxSparesOne => Some("more-logins-than-allowed"),
         InjectedBug::IdleIsEndedUnasked => Some("use-behind-a-cut"),

@@ -36,6 +36,7 @@ mod retry_policy;
 mod run;
 mod run_error;
 pub mod scenarios;
+mod session_content;
 pub mod shrink;
 
 pub use crate::run_error::SimulationAborted;

@@ -64,7 +64,8 @@ fn rejects_invalid_plan_files() {
     plan.version += 1;
     let message = error_for(&serde_json::to_string(&plan).unwrap());
     assert!(message.contains(&format!("plan version {}", PLAN_VERSION + 1)), "{message}");
-    plan.version = PLAN_VERSION;
+    // A file lists its operations, so one from an earlier generator still runs.
+    plan.version = 4;
     plan.operations[0].client_index = plan.shape.client_count;
     let message = error_for(&serde_json::to_string(&plan).unwrap());
     assert!(message.contains("operation 0"), "{message}");

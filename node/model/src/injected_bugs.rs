@@ -75,6 +75,7 @@ injected_bugs! {
         EndingLeavesNoTombstone "ending-leaves-no-tombstone" "A logout or a policy ends a session without a tombstone, so a later change revives it (G2).",
         DoubleLoginLogsOut "double-login-logs-out" "Only one ID of two equivalent concurrent logins stays valid (G4).",
         TouchIgnoresPolicy "touch-ignores-policy" "Touches are skipped by the session's own timeout although a policy has tightened it (G4).",
+        PruningDropsUnseenWrites "pruning-drops-unseen-writes" "A pruned record also removes the concurrent writes that it lacks (I1, I3).",
         UseUndoesRotation "use-undoes-rotation" "Merging a later touch reverts a session to its first ID (I12).",
         ReplacedIdIsAccepted "replaced-id-is-accepted" "A replaced ID is accepted indefinitely after its rotation (I12).",
         GraceOutlivesLogin "grace-outlives-login" "A rotation without a grace period does not cancel earlier grace periods (I12).",

@@ -50,13 +50,18 @@ pub(crate) fn plan_from_seed(
         .map_err(|error| CliError::Usage(error.to_string()))
 }
 
+/// The oldest supported version of plan files. A file lists its operations, so it outlives its generator.
+const PLAN_FILE_VERSION_MIN: u32 = 4;
+
 fn load_plan_file(path: &Path) -> Result<Plan, CliError> {
     let text = std::fs::read_to_string(path)
         .map_err(|error| CliError::from_file_error("cannot read", path, error))?;
     let invalid_plan =
         |detail: String| CliError::Usage(format!("{} is not a valid plan: {detail}", path.display()));
     let plan: Plan = serde_json::from_str(&text).map_err(|error| invalid_plan(error.to_string()))?;
-    ensure_plan_version_matches(plan.version, "the plan file has")?;
+    if !(PLAN_FILE_VERSION_MIN..PLAN_VERSION).contains(&plan.version) {
+        ensure_plan_version_matches(plan.version, "the plan file has")?;
+    }
     plan_validation::validate_plan(&plan).map_err(|error| invalid_plan(error.to_string()))?;
     Ok(plan)
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use sojourn_node::coordinator::{RequestedSession, ResumableRequestState};
+use sojourn_node::coordinator::{DenialReason, RequestedSession, ResumableRequestState};
 use sojourn_node::engine::Engine;
 use sojourn_node::membership::Membership;
-use sojourn_node::session::{Key, Partition, SessionIdSecretHash};
+use sojourn_node::session::{DecodeLimits, Key, Partition, SessionIdSecretHash, SessionView};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::faults::FORGED_ENTRY_MARKER_ATTRIBUTE;
@@ -171,11 +171,13 @@ impl SimulatedWorld {
                 now_ms,
                 &ResumableRequestState::default(),
             ) {
+                Ok(Some(DenialReason::Expired)) => observed_session = ObservedSessionState::Absent,
                 Ok(Some(_)) => observed_session = ObservedSessionState::Revoked,
                 Ok(None) => {}
                 Err(_) => return self.record_session_state_from_disk(node, session, key),
             }
         }
+        self.record_tombstone(node, session, record.as_ref().map(|record| &record.state), self.now_us());
         let is_live = matches!(observed_session, ObservedSessionState::Live(_));
         self.record_observed_session_state(node, session, observed_session, hash);
         if is_live {
@@ -199,6 +201,7 @@ impl SimulatedWorld {
             partition: engine.partition_for_key(&key),
             shown: SessionIdSecretHash::FOR_UNROTATED_ID,
         };
+        let asked_at_us = self.now_us();
         let read = async move {
             let state = engine.read(key).await.ok()?.map(|record| record.state);
             let is_ended = match &state {
@@ -215,12 +218,31 @@ impl SimulatedWorld {
             }
             // Read the clock again, because the session may have expired during a slow disk read.
             let now_ms = world.machine_mut(node).map_or(0, |machine| machine.clock.peek_wall_ms());
-            let (mut observed_session, hash) = decode_and_hash_session_state(state.as_ref(), now_ms);
+            let (observed_session, hash) = decode_and_hash_session_state(state.as_ref(), now_ms);
             if is_ended && matches!(observed_session, ObservedSessionState::Live(_)) {
-                observed_session = ObservedSessionState::Revoked;
+                // A client would get a verdict only after further writes. A probe must not make them, because
+                // that would hide a missing tombstone.
+                world.node_state_observer.is_end_of_run_read_done.remove(&(node, session));
+                return;
             }
+            world.record_tombstone(node, session, state.as_ref(), asked_at_us);
             world.record_observed_session_state(node, session, observed_session, hash);
         });
+    }
+
+    /// Records the reason in `state`, if it is a tombstone.
+    pub(super) fn record_tombstone(
+        &mut self,
+        node: NodeId,
+        session: SessionId,
+        state: Option<&bytes::Bytes>,
+        asked_at_us: u64,
+    ) {
+        let view = state.and_then(|state| SessionView::open(state, &DecodeLimits::default()).ok());
+        if let Some(revocation) = view.as_ref().and_then(SessionView::revocation) {
+            let reason = revocation.reason.to_string();
+            self.record_event(RunEvent::EndingReported { node: Some(node), session, reason, asked_at_us });
+        }
     }
 
     /// Returns whether the record of `key` has changed on `node` since an earlier disk read returned

@@ -161,7 +161,7 @@ async fn send_liveness_requests(sim: &SharedWorld) {
                 shown: SessionIdSecretHash::FOR_UNROTATED_ID,
             }
         };
-        let build_request = |kind| ClientRequest { target_session, kind, session_to_revoke: None };
+        let build_request = |kind| ClientRequest { target_session, kind, planned_session: None };
         let level = if region == 0 { Consistency::All } else { Consistency::LocalQuorum };
         let options = WriteOptions {
             consistency: Some(level),

@@ -14,6 +14,7 @@ use super::links::Frame;
 use super::node::OpenLink;
 use crate::plan::NodeId;
 use crate::record::RunEvent;
+use crate::session_content::REVOKE_REASON;
 
 impl SimulatedWorld {
     /// Passes an event to a node's replication state machine, and executes the effects that it returns.
@@ -176,15 +177,17 @@ fn infer_timestamps(entries: &[Arc<LogEntry>], last: u64) -> Vec<u64> {
 fn extract_write_timestamp(entry: &LogEntry) -> Option<u64> {
     let fragment = Session::decode(&entry.fragment, &DecodeLimits::default()).ok()?;
     if let SessionState::Revoked(revocation) = &fragment.root {
-        return Some(revocation.stamp.hlc);
+        // The tombstones that nodes write on their own store the wall clock instead.
+        return (*revocation.reason == *REVOKE_REASON).then_some(revocation.stamp.hlc);
     }
     if let Some(lapsed) = fragment.body().and_then(|body| body.lapsed) {
         return Some(lapsed.hlc);
     }
-    if fragment.complete {
+    let body = fragment.body()?;
+    // A login can also replicate the complete state.
+    if fragment.complete && body.auth.is_empty() {
         return Some(fragment.birth.created.hlc);
     }
-    let body = fragment.body()?;
     let attributes = body.attributes.values().flat_map(|register| register.writes());
     let written = attributes.map(|write| (write.dot, write.hlc));
     let logins = body.auth.writes().iter().map(|write| (write.dot, write.hlc));

@@ -302,6 +302,7 @@ impl SimulatedWorld {
         let is_expiring_idle_sessions = false;
         let peak_peer_buffer_bytes = 0;
         let coordinator = self.build_coordinator(&context);
+        coordinator.spawn_tombstone_tasks();
         let running = RunningNode {
             context: context.clone(),
             coordinator,

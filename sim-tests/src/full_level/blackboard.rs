@@ -71,6 +71,8 @@ pub(super) struct TrackedSession {
     pub(super) newest_causal_token: CausalToken,
     /// The most recent causal token that each client received for this session, by client index.
     pub(super) causal_tokens_by_client: BTreeMap<u16, CausalToken>,
+    /// The newest access token, with the index of the operation that requested it.
+    pub(super) access_token: Option<(usize, String)>,
 }
 
 impl TrackedSession {
@@ -84,6 +86,7 @@ impl TrackedSession {
             partition: partition_of_causal_token(&token),
             newest_causal_token: token,
             causal_tokens_by_client: BTreeMap::new(),
+            access_token: None,
         }
     }
 
@@ -119,6 +122,10 @@ pub(super) struct RunProgress {
     /// The sessions whose create request is in flight. Clients skip another create request for these
     /// sessions, so that no session gets two IDs.
     pub(super) sessions_being_created: BTreeSet<SessionId>,
+    /// The ID and the receipt token of the latest `Revoke`.
+    pub(super) session_receipt: Option<(Secret, CausalToken)>,
+    /// The receipt token of the latest global logout.
+    pub(super) logout_receipt: Option<CausalToken>,
     pub(super) connected_client_count: usize,
     pub(super) finished_client_count: usize,
     /// The number of regions whose change feed client has connected.

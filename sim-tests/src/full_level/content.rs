@@ -1,68 +1,57 @@
 //! Converts session content between the simulator's types, the client library's types and protobuf messages.
 
-use std::collections::BTreeMap;
-
 use sojourn_client::{Auth, Changes, Session, Value};
+use sojourn_node::engine;
 use sojourn_proto::session::v1 as pb;
 use tonic::{Code, Status};
 
-use crate::plan::{Action, INITIAL_ATTRIBUTE, value_written_by_operation};
 use crate::record::{ObservedSessionContent, ObservedSessionState, SessionIdVersion};
+use crate::session_content::{COUNTER_NAME, SET_NAME, is_filler, to_observed_login};
 
 /// The namespace of all sessions in the simulated workload.
 pub(super) const NAMESPACE: &str = "sim";
-const COUNTER_NAME: &str = "n";
-const SET_NAME: &str = "s";
 
-/// Returns the session changes that `action` writes, or `None` if the action does not change session content.
-/// Attribute values are derived from `operation_index`.
-pub(super) fn changes_for_action(action: Action, operation_index: usize) -> Option<Changes> {
-    let changes = Changes::new();
-    Some(match action {
-        Action::SetAttribute { attribute_index } => {
-            changes.set(format!("a{attribute_index}"), value_written_by_operation(operation_index))
-        }
-        Action::RemoveAttribute { attribute_index } => changes.remove(format!("a{attribute_index}")),
-        Action::AddToCounter { amount } => changes.add(COUNTER_NAME, amount.into()),
-        Action::AddSetMember { member } => changes.add_member(SET_NAME, format!("m{member}").into_bytes()),
-        Action::RemoveSetMember { member } => {
-            changes.remove_member(SET_NAME, format!("m{member}").into_bytes())
-        }
-        Action::Login { principal } => changes.auth(Auth::new(format!("p{principal}"))),
-        Action::Create => changes.set(INITIAL_ATTRIBUTE, value_written_by_operation(operation_index)),
-        Action::LogOutEverywhere { .. }
-        | Action::LogOutNamespace
-        | Action::Touch
-        | Action::RotateId { .. }
-        | Action::Revoke
-        | Action::Read => return None,
-    })
+pub(super) fn to_client_changes(planned: engine::Changes) -> Changes {
+    let mut changes = Changes::new();
+    for (name, value) in planned.set_attributes {
+        changes = changes.set(&*name, to_lossy_string(&value.bytes));
+    }
+    for name in planned.remove_attributes {
+        changes = changes.remove(&*name);
+    }
+    for (name, amount) in planned.add_counters {
+        changes = changes.add(&*name, amount);
+    }
+    for set in planned.change_sets {
+        changes = set.add.into_iter().fold(changes, |changes, member| changes.add_member(&*set.name, member));
+        changes =
+            set.remove.into_iter().fold(changes, |changes, member| changes.remove_member(&*set.name, member));
+    }
+    let Some(login) = planned.set_auth else { return changes };
+    let auth = Auth::new(&*login.principal).level(login.level);
+    let auth = login.roles.iter().fold(auth, |auth, role| auth.role(&**role));
+    changes.auth(login.methods.iter().fold(auth, |auth, method| auth.method(&**method)))
 }
 
-/// Returns the protobuf changes for an action on an attribute, a counter or a set. Returns `None` for all
-/// other actions.
-pub(super) fn proto_changes_for_action(action: Action, operation_index: usize) -> Option<pb::Changes> {
-    let mut changes = pb::Changes::default();
-    let change = |add: Vec<bytes::Bytes>, remove| pb::SetChange { name: SET_NAME.to_owned(), add, remove };
-    let name = |member: u8| bytes::Bytes::from(format!("m{member}"));
-    match action {
-        Action::SetAttribute { attribute_index } => {
-            let kind = Some(pb::value::Kind::Text(value_written_by_operation(operation_index)));
-            changes.set_attributes = BTreeMap::from([(format!("a{attribute_index}"), pb::Value { kind })]);
-        }
-        Action::RemoveAttribute { attribute_index } => {
-            changes.remove_attributes = vec![format!("a{attribute_index}")]
-        }
-        Action::AddToCounter { amount } => {
-            changes.add_counters = BTreeMap::from([(COUNTER_NAME.to_owned(), amount.into())]);
-        }
-        Action::AddSetMember { member } => changes.change_sets = vec![change(vec![name(member)], Vec::new())],
-        Action::RemoveSetMember { member } => {
-            changes.change_sets = vec![change(Vec::new(), vec![name(member)])]
-        }
-        _ => return None,
+/// Converts the changes to attributes, counters and sets.
+pub(super) fn to_proto_changes(planned: engine::Changes) -> pb::Changes {
+    let text = |bytes: &[u8]| pb::Value { kind: Some(pb::value::Kind::Text(to_lossy_string(bytes))) };
+    let set_change = |set: engine::SetMemberChanges| pb::SetChange {
+        name: set.name.to_string(),
+        add: set.add,
+        remove: set.remove,
+    };
+    pb::Changes {
+        set_attributes: planned
+            .set_attributes
+            .iter()
+            .map(|(name, value)| (name.to_string(), text(&value.bytes)))
+            .collect(),
+        remove_attributes: planned.remove_attributes.iter().map(ToString::to_string).collect(),
+        add_counters: planned.add_counters.iter().map(|(name, amount)| (name.to_string(), *amount)).collect(),
+        change_sets: planned.change_sets.into_iter().map(set_change).collect(),
+        ..pb::Changes::default()
     }
-    Some(changes)
 }
 
 /// Converts a `Session` from the client library to the form that the invariant checks use. `current_id`
@@ -74,10 +63,14 @@ pub(super) fn to_observed_content(
     let text = |(name, value): (&String, &Value)| (name.clone(), to_lossy_string(value.as_bytes()));
     let members = session.sets.get(SET_NAME).into_iter().flatten();
     ObservedSessionContent {
-        attributes: session.attributes.iter().map(text).collect(),
+        attributes: session.attributes.iter().filter(|(name, _)| !is_filler(name)).map(text).collect(),
         counter: session.counter(COUNTER_NAME),
         set_members: members.map(|member| to_lossy_string(member)).collect(),
-        principal: session.principal().map(str::to_owned),
+        principal: session.principal().filter(|name| !name.is_empty()).map(str::to_owned),
+        login: session
+            .auth
+            .as_ref()
+            .and_then(|auth| to_observed_login(&auth.principal, auth.level, &auth.roles, &auth.methods)),
         current_id,
         absolute_deadline_ms: session.absolute_deadline_ms,
         expires_at_ms: session.expires_at_ms,
@@ -125,15 +118,20 @@ fn observed_content_from_proto(
         (name, value)
     };
     let members = session.sets.get(SET_NAME).map(|set| set.members.clone()).unwrap_or_default();
+    let login = session
+        .auth
+        .as_ref()
+        .and_then(|auth| to_observed_login(&auth.principal, auth.level, &auth.roles, &auth.methods));
     let principal = session.auth.map(|auth| auth.principal).filter(|principal| !principal.is_empty());
     ObservedSessionContent {
         counter: session.counters.get(COUNTER_NAME).copied().unwrap_or_default(),
         set_members: members.iter().map(|member| to_lossy_string(member)).collect(),
         principal,
+        login,
         current_id,
         absolute_deadline_ms: session.absolute_deadline_ms,
         expires_at_ms: session.expires_at_ms,
-        attributes: session.attributes.into_iter().map(text).collect(),
+        attributes: session.attributes.into_iter().filter(|(name, _)| !is_filler(name)).map(text).collect(),
     }
 }
 

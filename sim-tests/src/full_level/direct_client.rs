@@ -16,14 +16,18 @@ use sojourn_proto::membership::v1::ProposeRequest;
 use sojourn_proto::membership::v1::membership_service_client::MembershipServiceClient;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
+use sojourn_proto::token::v1::IntrospectRequest;
+use sojourn_proto::token::v1::token_service_client::TokenServiceClient;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::certificates::CLUSTER_ID;
 use super::config::node_address;
+use super::content::NAMESPACE;
 use super::node::SimNode;
 use crate::env::{DiskLatencyModel, HostFreezer, SimNetwork, SimTaskSpawner};
 use crate::plan::LatencyRange;
+use crate::record::RunEvent;
 
 /// The timeout of each RPC.
 const RPC_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -86,6 +90,25 @@ impl SingleNodeClient {
         request: pb::UpdateRequest,
     ) -> Result<pb::UpdateResponse, Status> {
         with_timeout(SessionServiceClient::new(self.channel()).update(request)).await
+    }
+
+    /// Asks `node`, to which this client connects, whether an access token is active, and records the verdict.
+    pub(super) async fn introspect(
+        &self,
+        node: &SimNode,
+        (issued_by, access_token): (usize, String),
+    ) -> Result<(), Status> {
+        let asked_at_us = node.recorder.now_us();
+        let request = IntrospectRequest { namespace: NAMESPACE.to_owned(), access_token };
+        let is_active =
+            with_timeout(TokenServiceClient::new(self.channel()).introspect(request)).await?.active;
+        node.recorder.record(RunEvent::TokenIntrospected {
+            node: node.id,
+            issued_by,
+            is_active,
+            asked_at_us,
+        });
+        Ok(())
     }
 
     /// Proposes a membership change. Only the Raft leader accepts the proposal.

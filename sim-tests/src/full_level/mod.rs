@@ -17,20 +17,39 @@ mod observer;
 mod phases;
 mod world;
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use crate::interpose;
-use crate::plan::Plan;
+use crate::plan::{Plan, SimulationDetailLevel, generate_simulation_plan};
 use crate::record::RunOutcome;
 use crate::recorder::{Recorder, SharedRecorder};
 use crate::run_error::SimulationAborted;
 
+/// Long enough for the nodes to handle their first RPCs.
+const WARM_UP_DURATION_US: u64 = 2_000_000;
+
 /// Runs the simulation that `plan` describes, using complete nodes and the real client library. Call this on
 /// a thread that has not used any randomness yet. Otherwise, the run is not reproducible.
 pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, SimulationAborted> {
+    static WARM_UP: Once = Once::new();
+    // If the warm-up fails, the run itself reports the same error.
+    WARM_UP.call_once(|| drop(std::thread::spawn(warm_up).join()));
     interpose::intercept_time_and_randomness(plan.seed).map_err(SimulationAborted)?;
     let shared_recorder = SharedRecorder::new(recorder);
     let mut world = world::SimulatedWorld::new(Arc::new(plan.clone()), shared_recorder.clone())?;
     phases::run_all_phases(&mut world)?;
     shared_recorder.finish().ok_or_else(|| SimulationAborted("the event recorder was already closed".into()))
+}
+
+/// Initializes the nodes' lazy statics. Those that create hash maps advance their thread's hash seeds, so the first
+/// run of a process would otherwise differ from later ones.
+fn warm_up() -> Result<(), SimulationAborted> {
+    let plan = generate_simulation_plan(0, SimulationDetailLevel::FullStack);
+    interpose::intercept_time_and_randomness(plan.seed).map_err(SimulationAborted)?;
+    let recorder = SharedRecorder::new(Recorder::new(&plan, false));
+    let mut world = world::SimulatedWorld::new(Arc::new(plan), recorder)?;
+    while world.now_us() < WARM_UP_DURATION_US {
+        world.step()?;
+    }
+    Ok(())
 }

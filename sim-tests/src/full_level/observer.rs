@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_node::membership::ChangeOutcome;
+use sojourn_node::status::REVOKE_REASON_METADATA_KEY;
 use sojourn_proto::cluster::v1::{GetStatusResponse, ListMembersResponse};
 use tokio::sync::mpsc;
+use tonic_types::StatusExt;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::blackboard::{NodeStatusReport, SharedRunState, SimulationPhase, TrackedSession};
@@ -15,7 +17,7 @@ use super::content::{NAMESPACE, to_observed_state};
 use super::direct_client::SingleNodeClient;
 use super::node::SimNode;
 use crate::plan::SessionId;
-use crate::record::{NodeSample, NodeState, ObservedSessionState, RunEvent};
+use crate::record::{NodeSample, NodeState, ObservedSessionState, RunEvent, SessionIdVersion};
 
 /// The name of the simulated host that monitors all nodes.
 pub(super) const OBSERVER_HOST: &str = "observer";
@@ -201,7 +203,7 @@ async fn probe_session(
         return true;
     }
     let start_number = node.process_start_count();
-    let Some(observed_session_state) = read_session_state(blackboard, node, direct_client, known)
+    let Some(observed_session_state) = read_session_state(blackboard, node, direct_client, session, known)
         .await
         .filter(|_| node.process_start_count() == start_number)
     else {
@@ -217,6 +219,10 @@ async fn probe_session(
         observed_session_state,
         state_hash,
     });
+    if let Some(token) = known.access_token.clone() {
+        // A node that does not respond has reported nothing to check.
+        let _ = direct_client.introspect(node, token).await;
+    }
     true
 }
 
@@ -226,11 +232,15 @@ async fn read_session_state(
     blackboard: &SharedRunState,
     node: &SimNode,
     direct_client: &SingleNodeClient,
+    session: SessionId,
     known: &TrackedSession,
 ) -> Option<ObservedSessionState> {
     let started_us = node.recorder.now_us();
     let mut fallback = ObservedSessionState::Absent;
-    for id in known.id_versions.iter_most_likely_valid_first() {
+    // A node always recognizes the original ID, so trying it early saves a lookup for each ID of an expired session.
+    let mut ids: Vec<_> = known.id_versions.iter_most_likely_valid_first().collect();
+    ids[1..].sort_by_key(|id| *id != SessionIdVersion::Original);
+    for id in ids {
         let response =
             direct_client.get_session(NAMESPACE, known.session_ids_by_version.get(&id)?.reveal()).await;
         let is_served_locally = |response: &sojourn_proto::session::v1::GetResponse| {
@@ -239,6 +249,15 @@ async fn read_session_state(
         if response.as_ref().is_ok_and(|response| !is_served_locally(response)) {
             return None;
         }
+        let error = response.as_ref().err().and_then(StatusExt::get_details_error_info);
+        if let Some(reason) = error.and_then(|mut error| error.metadata.remove(REVOKE_REASON_METADATA_KEY)) {
+            node.recorder.record(RunEvent::EndingReported {
+                node: Some(node.id),
+                session,
+                reason,
+                asked_at_us: started_us,
+            });
+        }
         match to_observed_state(response, id)? {
             // This ID was replaced, but is still in its grace period. Keep looking for the current ID.
             ObservedSessionState::Live(content) if content.current_id.is_none() => {
@@ -246,6 +265,9 @@ async fn read_session_state(
             }
             ObservedSessionState::IdRotated if fallback == ObservedSessionState::Absent => {
                 fallback = ObservedSessionState::IdRotated
+            }
+            ObservedSessionState::Absent if id == SessionIdVersion::Original => {
+                return Some(ObservedSessionState::Absent);
             }
             observed if may_be_due_to_outdated_session_id(&observed) => {}
             observed => return Some(observed),

@@ -82,6 +82,10 @@ impl ConvergenceInvariant {
                 dropped.extend(is_absent.then_some((session, node)));
                 continue;
             }
+            // A policy can end the session between two probes. I17 checks that the digests agree afterward.
+            if *observed == ObservedSessionState::Absent && oracle.may_have_policy_tombstone(session) {
+                continue;
+            }
             let (first, first_hash) = *states.entry(session).or_insert((node, hash));
             if first_hash != hash {
                 return Err(format!("{first} and {node} store different states of {session}"));
@@ -165,7 +169,8 @@ fn may_record_be_deleted(oracle: &Oracle, session: SessionId, at_us: u64) -> boo
 /// invariant (I17) then checks that all replicas were equal at some point.
 fn may_expire_during_replica_comparison(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
     oracle.plan().level == SimulationDetailLevel::FullStack
-        && oracle.earliest_idle_deadline_us(session).is_none_or(|deadline_us| at_us >= deadline_us)
+        && (oracle.earliest_idle_deadline_us(session).is_none_or(|deadline_us| at_us >= deadline_us)
+            || oracle.may_have_policy_tombstone(session))
 }
 
 #[cfg(test)]

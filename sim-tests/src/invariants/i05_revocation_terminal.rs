@@ -141,9 +141,6 @@ impl RevocationPermanenceInvariant {
         oracle: &Oracle,
     ) -> Result<(), String> {
         match observed {
-            // Do not treat this as a revocation. A global logout may have caused it, and such a logout
-            // applies only as long as the session keeps the same principal.
-            ObservedSessionState::Revoked if oracle.may_be_bulk_revoked_or_evicted(session) => {}
             ObservedSessionState::Revoked => {
                 // The node may have received the revocation in a transferred record, so assume the weakest
                 // persistence.

@@ -32,7 +32,8 @@ impl Invariant for NoResurrectionInvariant {
                     ));
                 }
                 ObservedSessionState::Absent
-                    if oracle.earliest_absolute_deadline_us(session).is_some_and(|us| at_us < us) =>
+                    if oracle.earliest_absolute_deadline_us(session).is_some_and(|us| at_us < us)
+                        && !oracle.may_have_policy_tombstone(session) =>
                 {
                     return Err(format!(
                         "{node} has lost the revocation of {session} by request {operation}"

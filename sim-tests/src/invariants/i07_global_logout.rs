@@ -1,5 +1,6 @@
 //! I7: a global logout ends all sessions of a principal, except those whose login happened on a node that had
-//! already applied the logout. A namespace logout ends every existing session.
+//! already applied the logout. A namespace logout ends every existing session, and an OIDC logout ends those
+//! with its claim.
 
 use super::Invariant;
 use crate::oracle::{Oracle, TrackedRequest};
@@ -34,14 +35,7 @@ impl Invariant for GlobalLogoutInvariant {
             }
             _ => return Ok(()),
         };
-        let must_know_logout = |logout: &TrackedRequest| {
-            logout.write_node_and_response_time_us().is_some_and(|(applying_node, applied_us)| {
-                let span_us = (logout.sent_at_us, applied_us);
-                applying_node == node
-                    && applied_us < from_us
-                    && oracle.cluster_history().must_retain_write(node, logout.persistence(), span_us, at_us)
-            })
-        };
+        let must_know_logout = |logout: &TrackedRequest| oracle.has_applied(node, logout, (from_us, at_us));
         check_not_live_after_logout(session, node, observed_session_state, oracle, must_know_logout)
     }
 
@@ -65,10 +59,27 @@ fn check_not_live_after_logout(
     must_apply: impl Fn(&TrackedRequest) -> bool,
 ) -> Result<(), String> {
     let ObservedSessionState::Live(content) = observed else { return Ok(()) };
-    for (logout, principal) in oracle.global_logouts() {
-        let is_same_principal = content.principal.as_deref() == Some(&format!("p{principal}"));
+    let logins = oracle.logins(session).filter(|login| login.wrote_login_of(content));
+    for (logout, claim) in oracle.oidc_logouts() {
+        let is_covered = |write| oracle.must_precede_cutoff(write, logout);
+        let mut writers = oracle
+            .possibly_applied_writes(session)
+            .filter(|write| write.action().stored_claim() == Some(claim));
+        if content.attributes.get(claim.attribute()) == Some(&claim.value())
+            && (writers.all(is_covered) || content.login.is_some() && logins.clone().all(is_covered))
+            && must_apply(logout)
+        {
+            let operation = logout.id.0;
+            return Err(format!(
+                "{node} reports {session} as live, but request {operation} logged out {claim}"
+            ));
+        }
+    }
+    for (logout, principal) in oracle.global_logouts(session) {
+        let is_same_principal =
+            content.login.is_some_and(|login| login.privileges.principal == Some(principal));
         if is_same_principal
-            && oracle.all_logins_precede_logout(session, principal, logout)
+            && !logins.clone().any(|login| oracle.may_have_seen(login, logout))
             && must_apply(logout)
         {
             let operation = logout.id.0;
@@ -90,16 +101,16 @@ fn check_not_live_after_logout(
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{NODES, TestRun, default_op, live_with, synced_op};
+    use super::super::testing::{NODES, TestRun, default_op, live_with, logged_in_by, synced_op};
     use super::*;
-    use crate::plan::{Action, PlannedOperation};
+    use crate::plan::{Action, PlannedOperation, Privileges};
     use crate::record::{DiskLoss, RecordedSimulationPhase};
 
     const LOGIN: Action = Action::Login { principal: 1 };
     const GLOBAL_LOGOUT: Action = Action::LogOutEverywhere { principal: 1 };
 
     fn logged_in_state() -> ObservedSessionState {
-        live_with(|content| content.principal = Some("p1".into()))
+        logged_in_by(1, Privileges::basic(1))
     }
 
     fn run_with_login() -> TestRun<GlobalLogoutInvariant> {
@@ -140,7 +151,7 @@ mod tests {
             run_with_login().ack_write(2, NODES[1]).ack_write(4, NODES[1]).read(
                 3,
                 NODES[1],
-                logged_in_state()
+                logged_in_by(4, Privileges::basic(1))
             ),
             Ok(()),
             "a later login may survive a global logout"
@@ -175,7 +186,7 @@ mod tests {
         let mut run = run_with_login();
         run.ack_write(2, NODES[1]).ack_write(4, NODES[1]).retry(2, acknowledged.clone()).unwrap();
         assert_eq!(
-            run.read(3, NODES[1], logged_in_state()),
+            run.read(3, NODES[1], logged_in_by(4, Privileges::basic(1))),
             Ok(()),
             "a login between a logout and its retry may survive"
         );

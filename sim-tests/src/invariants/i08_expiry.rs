@@ -94,8 +94,8 @@ fn check_node_may_serve_request(
 ) -> Result<(), String> {
     check_clock_step_detected(node, request, at_us, oracle)?;
     // Creates and revocations do not need a live session, and global and namespace logouts target no session.
-    if matches!(request.planned_operation.action, Action::Create | Action::Revoke)
-        || !request.planned_operation.action.targets_session()
+    if request.action() == Action::Revoke
+        || !request.action().sends_existing_session_id()
         || oracle.cluster_history().had_clock_fault(node, request.sent_at_us, at_us)
     {
         return Ok(());

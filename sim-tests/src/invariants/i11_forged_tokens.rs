@@ -20,7 +20,8 @@ impl Invariant for ForgedTokenInvariant {
         let was_served = match result {
             RequestResult::Acknowledged { .. }
             | RequestResult::AppliedButUnconfirmed { .. }
-            | RequestResult::Read { .. } => true,
+            | RequestResult::Read { .. }
+            | RequestResult::Succeeded => true,
             RequestResult::Rejected(rejection) => matches!(rejection, RequestRejectionReason::AlreadyExists),
             RequestResult::OutcomeUnknown => false,
         };

@@ -124,10 +124,12 @@ fn writes_required_on_node(
 /// revocation succeeds even with an outdated session ID, because a revoked session no longer stores its IDs.
 fn may_target_already_revoked_session(request: &TrackedRequest, oracle: &Oracle) -> bool {
     let is_revoke = |request: &TrackedRequest| request.planned_operation.action == Action::Revoke;
+    let session = request.planned_operation.session;
     is_revoke(request)
-        && oracle
-            .possibly_applied_writes(request.planned_operation.session)
-            .any(|other| is_revoke(other) && other.id.0 != request.id.0)
+        && (oracle.may_have_ended_without_revoke(session)
+            || oracle
+                .possibly_applied_writes(session)
+                .any(|other| is_revoke(other) && other.id.0 != request.id.0))
 }
 
 /// Checks that the session ID that `node` reported in `content` can be the session's current ID. Does nothing
@@ -307,14 +309,14 @@ mod tests {
     }
 
     #[test]
-    fn rotation_applied_twice_may_win_over_later_rotation() {
+    fn rotation_applied_twice_must_not_win_over_later_rotation() {
         let mut run = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
         run.ack_write(1, NODES[0]).retry(1, RequestResult::Acknowledged { node: NODES[3] }).unwrap();
         run.present_id(SessionIdVersion::FromRotation(1))
             .ack_write(2, NODES[0])
             .enter_phase(RecordedSimulationPhase::ReplicaComparison);
         run.probe(NODES[1], live_with_id(SessionIdVersion::FromRotation(1)), 1).unwrap();
-        assert_eq!(run.finish(), Ok(()));
+        assert!(run.finish().is_err());
     }
 
     #[test]

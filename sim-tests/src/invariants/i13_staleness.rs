@@ -72,7 +72,9 @@ fn is_first_revocation(request: &TrackedRequest, oracle: &Oracle) -> bool {
     let mut others = oracle
         .possibly_applied_writes(request.planned_operation.session)
         .filter(|other| other.id != request.id && is_revoke(other));
-    is_revoke(request) && others.next().is_none()
+    is_revoke(request)
+        && others.next().is_none()
+        && !oracle.may_have_ended_without_revoke(request.planned_operation.session)
 }
 
 #[cfg(test)]

@@ -31,6 +31,10 @@ impl Invariant for RecordRetentionInvariant {
             } => {
                 self.record_stored_since_us.retain(|(storing_node, _), _| storing_node != node);
             }
+            // A policy's tombstone can replace another one, and looks like a deleted record to a full-level probe.
+            RunEvent::SessionProbed { session, .. }
+                if oracle.plan().level == SimulationDetailLevel::FullStack
+                    && oracle.may_have_policy_tombstone(*session) => {}
             RunEvent::SessionProbed { node, session, state_hash: 0, .. } => {
                 if let Some(since_us) = self.record_stored_since_us.remove(&(*node, *session)) {
                     check_deletion_allowed(*node, *session, since_us, at_us, oracle)?;
@@ -41,10 +45,7 @@ impl Invariant for RecordRetentionInvariant {
             RunEvent::SessionProbed { observed_session_state, .. }
                 if oracle.plan().level == SimulationDetailLevel::FullStack
                     && *observed_session_state != ObservedSessionState::Revoked => {}
-            // A session that a global logout ended may expire like a live one, so do not track it either.
-            RunEvent::SessionProbed { session, .. }
-                if oracle.plan().level == SimulationDetailLevel::FullStack
-                    && oracle.may_be_bulk_revoked_or_evicted(*session) => {}
+
             RunEvent::SessionProbed { node, session, .. } => {
                 self.record_stored_since_us.entry((*node, *session)).or_insert(at_us);
             }

@@ -127,16 +127,19 @@ impl FeedHistory {
     fn contains_required_event_for(&self, request: &TrackedRequest, oracle: &Oracle) -> bool {
         let session = request.planned_operation.session;
         match request.planned_operation.action {
-            Action::Create | Action::SetAttribute { .. } => {
+            action
+                if action.is_create()
+                    || matches!(action, Action::SetAttribute { .. } | Action::SetMany(_)) =>
+            {
                 self.operation_indexes_seen_in_feed.contains(&request.id.0)
             }
             // Events identify a session by its key, which the watcher learns only from the create event.
-            // Also, revoking a session that a global logout has already ended produces no event.
+            // Also, revoking a session that a policy has already expired produces no event.
             Action::Revoke => {
                 let mut creates = oracle.requests_that_may_have_created(session).into_iter();
                 self.revoked_sessions.contains(&session)
                     || !creates.any(|create| self.operation_indexes_seen_in_feed.contains(&create.id.0))
-                    || oracle.may_be_bulk_revoked_or_evicted(session)
+                    || oracle.may_have_policy_tombstone(session)
             }
             _ => true,
         }
@@ -146,13 +149,14 @@ impl FeedHistory {
 /// Returns whether the change feed may omit the event for `request`. `gap_us` is when the feed last reported
 /// missed writes, and any request sent before then may be omitted.
 ///
-/// A revocation may also be omitted if another revocation of the session was sent before `gap_us`, because
-/// only the first one produces an event.
+/// A revocation may also be omitted if the session may have ended before `gap_us`, because
+/// only the first ending produces an event.
 fn may_be_missing_from_feed(request: &TrackedRequest, gap_us: Option<u64>, oracle: &Oracle) -> bool {
     let Some(gap_us) = gap_us else { return false };
     let is_before = |request: &TrackedRequest| request.sent_at_us <= gap_us;
     let action = request.planned_operation.action;
     is_before(request)
+        || action == Action::Revoke && oracle.may_have_ended_without_revoke(request.planned_operation.session)
         || action == Action::Revoke
             && oracle
                 .possibly_applied_writes(request.planned_operation.session)

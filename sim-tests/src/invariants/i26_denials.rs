@@ -63,7 +63,6 @@ fn is_not_found_response_checkable(request: &TrackedRequest, oracle: &Oracle) ->
         && (nodes.is_network_healthy() || request.planned_operation.causal_token == CausalTokenChoice::None)
         && !nodes.may_have_rebalanced()
         && !oracle.possibly_applied_writes(request.planned_operation.session).any(is_revoke)
-        && !oracle.may_be_bulk_revoked_or_evicted(request.planned_operation.session)
 }
 
 #[cfg(test)]

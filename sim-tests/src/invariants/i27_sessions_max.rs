@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::oracle::Oracle;
-use crate::plan::{Action, NodeId, SessionId};
+use crate::plan::{NodeId, SessionId};
 use crate::record::{ObservedSessionState, RunEvent};
 
 /// Checks that, at the end of the run, no user (principal) has more live sessions on any node than the policy
@@ -27,12 +27,15 @@ impl Invariant for SessionsPerPrincipalInvariant {
     }
 
     fn check_end_of_run(&mut self, oracle: &Oracle) -> Result<(), String> {
-        let Some(allowed) = oracle.plan().shape.sessions_per_principal_max else { return Ok(()) };
+        let Some(allowed) = oracle.final_session_limit() else { return Ok(()) };
         let mut live: BTreeMap<(NodeId, String), Vec<SessionId>> = BTreeMap::new();
         for (session, node, _, observed, _) in oracle.final_session_states() {
             let ObservedSessionState::Live(content) = observed else { continue };
             let Some(principal) = &content.principal else { continue };
-            if has_durable_login(session, principal, oracle) {
+            if oracle
+                .logins(session)
+                .any(|login| login.wrote_login_of(content) && oracle.is_write_guaranteed_durable(login))
+            {
                 live.entry((node, principal.clone())).or_default().push(session);
             }
         }
@@ -47,27 +50,17 @@ impl Invariant for SessionsPerPrincipalInvariant {
     }
 }
 
-/// Returns whether `principal` has logged in to the session durably: the login was acknowledged, and no
-/// injected fault could have lost it.
-fn has_durable_login(session: SessionId, principal: &str, oracle: &Oracle) -> bool {
-    let is_login =
-        |action| matches!(action, Action::Login { principal: number } if format!("p{number}") == principal);
-    oracle.session_requests(session).any(|request| {
-        is_login(request.planned_operation.action) && oracle.is_write_guaranteed_durable(request)
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{NODES, TestRun, live_with, synced_op};
+    use super::super::testing::{NODES, TestRun, logged_in_by, synced_op};
     use super::*;
-    use crate::plan::PlannedOperation;
+    use crate::plan::{Action, PlannedOperation, Privileges};
     use crate::record::RecordedSimulationPhase;
 
     const LOGIN: Action = Action::Login { principal: 1 };
 
     fn logged_in_state() -> ObservedSessionState {
-        live_with(|content| content.principal = Some("p1".into()))
+        logged_in_by(3, Privileges::basic(1))
     }
 
     /// Finishes a run in which a principal logged in to two sessions. Node 1 reports the first as live, and
@@ -79,7 +72,7 @@ mod tests {
         let mut run = run.modify_plan(|plan| plan.shape.sessions_per_principal_max = allowed);
         run.ack_write(0, NODES[0]).ack_write(1, NODES[0]).ack_write(2, NODES[0]).ack_write(3, NODES[0]);
         run.enter_phase(RecordedSimulationPhase::ReplicaComparison)
-            .probe(NODES[1], logged_in_state(), 1)
+            .probe(NODES[1], logged_in_by(1, Privileges::basic(1)), 1)
             .unwrap();
         let node = NODES[1];
         let session = SessionId(1);

@@ -4,6 +4,11 @@
 //! and I19 (overload) is not checked. I24 (tenant isolation), I25 (the change feed) and I28 to I31 (Redis
 //! clients) are checked only in full-level simulations, which run whole nodes and clients.
 
+mod g1_one_user;
+mod g2_final_logouts;
+mod g4_no_false_logouts;
+#[cfg(test)]
+mod guarantee_tests;
 mod i01_convergence;
 mod i03_durability;
 mod i04_quorum;
@@ -78,6 +83,9 @@ pub(crate) struct InvariantChecker {
 impl InvariantChecker {
     pub(crate) fn new(plan: &Plan) -> Self {
         let invariants: Vec<Box<dyn Invariant>> = vec![
+            Box::new(g1_one_user::OneUserInvariant),
+            Box::new(g2_final_logouts::FinalLogoutInvariant::default()),
+            Box::new(g4_no_false_logouts::NoFalseLogoutInvariant::default()),
             Box::new(i06_no_resurrection::NoResurrectionInvariant),
             Box::new(i07_global_logout::GlobalLogoutInvariant),
             Box::new(i05_revocation_terminal::RevocationPermanenceInvariant::default()),

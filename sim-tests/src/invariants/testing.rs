@@ -4,13 +4,15 @@ use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::{
     Action, CausalTokenChoice, Consistency, Durability, Fault, FaultClass, INITIAL_ATTRIBUTE, NodeId, Plan,
-    PlannedFault, PlannedOperation, SessionId, SessionIdChoice, SimulationDetailLevel,
+    PlannedFault, PlannedOperation, Privileges, SessionId, SessionIdChoice, SimulationDetailLevel,
     generate_simulation_plan, value_written_by_operation,
 };
 use crate::record::{
-    DiskLoss, NodeState, ObservedSessionContent, ObservedSessionState, RecordedSimulationPhase,
-    RequestRejectionReason, RequestResult, RunEvent, START_UNIX_MS, SessionIdVersion,
+    DiskLoss, NodeState, ObservedLogin, ObservedSessionContent, ObservedSessionState,
+    RecordedSimulationPhase, RequestRejectionReason, RequestResult, RunEvent, START_UNIX_MS,
+    SessionIdVersion,
 };
+use crate::session_content::principal_name;
 
 pub(super) const SESSION: SessionId = SessionId(0);
 pub(super) const NODES: [NodeId; 4] = [NodeId(0), NodeId(1), NodeId(2), NodeId(3)];
@@ -66,6 +68,14 @@ pub(super) fn live_with(change: impl FnOnce(&mut ObservedSessionContent)) -> Obs
     ObservedSessionState::Live(content)
 }
 
+/// Returns a live session state with the login that an operation wrote.
+pub(super) fn logged_in_by(operation_index: usize, privileges: Privileges) -> ObservedSessionState {
+    live_with(|content| {
+        content.principal = privileges.principal.map(principal_name);
+        content.login = Some(ObservedLogin { operation_index, privileges });
+    })
+}
+
 impl<I: Invariant> TestRun<I> {
     pub(super) fn new(invariant: I) -> Self {
         let mut plan = generate_simulation_plan(0, SimulationDetailLevel::Core);
@@ -74,6 +84,8 @@ impl<I: Invariant> TestRun<I> {
         plan.shape.regions = vec![region; 3];
         plan.shape.clock_offsets_ms = vec![0; 9];
         plan.shape.replicas_per_region = 3;
+        plan.shape.sessions_per_principal_max = None;
+        plan.shape.wan_latency.latency_us_min = 40_000;
         (plan.shape.idle_timeout_ms, plan.shape.absolute_timeout_ms) = (3_600_000, 3_600_000);
         (plan.shape.sync_interval_ms, plan.shape.expired_session_retention_ms) = (50, 1_000);
         plan.shape.checkpoint_interval_ms = 500;

@@ -10,6 +10,9 @@ use crate::record::{DiskLoss, NodeState, RecordedSimulationPhase, RunEvent};
 /// The extra time, beyond the configured sync interval, that a healthy node may need to sync a write to disk.
 const EXTRA_TIME_FOR_DISK_SYNC_US: u64 = 250_000;
 
+/// How long a healthy cluster may take to replicate a write, beyond the latency between regions.
+const REPLICATION_OVERHEAD_US_MAX: u64 = 200_000;
+
 /// How long links may take to reconnect after a node starts or a network fault ends.
 const RECONNECT_DELAY_US_MAX: u64 = 10_000_000;
 
@@ -40,7 +43,10 @@ pub(crate) struct ClusterHistory {
     /// The start and end time of each fault that can disrupt the network within a region, by the fault's
     /// index in the plan.
     intra_region_network_fault_spans: BTreeMap<usize, TimeSpan>,
+    /// The region and the period of each fault that isolates a region, by the fault's index in the plan.
+    region_isolations: BTreeMap<usize, (usize, TimeSpan)>,
     may_have_rebalanced: bool,
+    first_fault_at_us: Option<u64>,
     /// The time at which each disk backup was taken, by the fault's index in the plan.
     backup_times_us: BTreeMap<usize, u64>,
 }
@@ -60,7 +66,9 @@ impl ClusterHistory {
             network_healthy_since_us: 0,
             last_network_fault_end_us: None,
             intra_region_network_fault_spans: BTreeMap::new(),
+            region_isolations: BTreeMap::new(),
             may_have_rebalanced: false,
+            first_fault_at_us: None,
             backup_times_us: BTreeMap::new(),
         }
     }
@@ -106,6 +114,7 @@ impl ClusterHistory {
         if is_network_fault(class) {
             self.active_network_fault_indexes.insert(fault_index);
         }
+        self.first_fault_at_us.get_or_insert(at_us);
         self.may_have_rebalanced |= may_move_partitions(class);
         let Some(planned) = self.plan.faults.get(fault_index).cloned() else { return };
         let span = TimeSpan { from_us: at_us, until_us: None };
@@ -113,6 +122,9 @@ impl ClusterHistory {
             self.intra_region_network_fault_spans.insert(fault_index, span);
         }
         match planned.fault {
+            Fault::RegionCut { region, .. } => {
+                self.region_isolations.insert(fault_index, (region.into(), span));
+            }
             Fault::FailedSync { node } | Fault::DiskFull { node } | Fault::DiskError { node } => {
                 let node = self.node_mut(node);
                 node.data_losses.push((at_us, DataLoss::UnsyncedWrites));
@@ -134,6 +146,7 @@ impl ClusterHistory {
             Fault::ClonedDisk { node }
             | Fault::WipedNode { node }
             | Fault::ReplaceNode { node }
+            | Fault::RemoveNode { node }
             | Fault::BitFlip { node } => {
                 self.node_mut(node).data_losses.push((at_us, DataLoss::PossiblyAllWrites));
             }
@@ -150,6 +163,7 @@ impl ClusterHistory {
         self.intra_region_network_fault_spans
             .entry(fault_index)
             .and_modify(|span| span.until_us = Some(at_us));
+        self.region_isolations.entry(fault_index).and_modify(|(_, span)| span.until_us = Some(at_us));
         if self.active_network_fault_indexes.remove(&fault_index) {
             self.last_network_fault_end_us = Some(at_us);
             if self.active_network_fault_indexes.is_empty() {
@@ -183,6 +197,41 @@ impl ClusterHistory {
     /// region is not recorded.
     pub(crate) fn region_of_node(&self, node: NodeId) -> Option<usize> {
         self.node_histories.get(&node)?.region_index
+    }
+
+    /// Returns whether a write that `from` accepted at `from_us` can have reached `to` by `until_us`.
+    pub(super) fn may_replicate(&self, from: NodeId, to: NodeId, (from_us, until_us): (u64, u64)) -> bool {
+        let (Some(from), Some(to)) = (self.region_of_node(from), self.region_of_node(to)) else {
+            return true;
+        };
+        let is_isolated = |(region, span): &(usize, TimeSpan)| {
+            // A node that joins during the fault reaches both sides.
+            !self.may_have_rebalanced
+                && [from, to].contains(region)
+                && span.from_us < from_us
+                && span.until_us.is_none_or(|end_us| end_us > until_us)
+        };
+        // Simulated time advances in steps, so a message can seem faster than its link.
+        let latency_us = self.plan.shape.wan_latency.latency_us_min / 2;
+        from == to || from_us + latency_us <= until_us && !self.region_isolations.values().any(is_isolated)
+    }
+
+    /// Returns whether a write that was applied by `applied_us` must be on every replica from `from_us` to
+    /// `until_us`. That is known only before the first fault.
+    pub(super) fn must_have_replicated(&self, applied_us: u64, (from_us, until_us): (u64, u64)) -> bool {
+        let shape = &self.plan.shape;
+        // An overflowing send buffer leaves the write to anti-entropy.
+        shape.peer_buffer_bytes_max >= 64 << 10
+            && self.first_fault_at_us.is_none_or(|fault_us| fault_us > until_us)
+            && applied_us.saturating_add(2 * shape.wan_latency.latency_us_max + REPLICATION_OVERHEAD_US_MAX)
+                < from_us
+    }
+
+    /// Returns whether no node can have lost a write that it received within `span_us`, up to `until_us`.
+    pub(crate) fn must_all_retain_write(&self, span_us: (u64, u64), until_us: u64) -> bool {
+        self.node_histories.keys().all(|node| {
+            self.must_retain_write(*node, WritePersistence::AwaitingCheckpoint, span_us, until_us)
+        })
     }
 
     /// Returns the nodes that may belong to `region`. This includes every node that joined during the run,
@@ -297,6 +346,13 @@ impl ClusterHistory {
                 && !self.had_clock_fault(**id, from_us, until_us)
         };
         self.node_histories.iter().filter(is_responsive).map(|(id, _)| *id)
+    }
+
+    /// Returns whether every node must have been able to reach every other between `from_us` and `until_us`.
+    pub(crate) fn was_fully_connected(&self, from_us: u64, until_us: u64) -> bool {
+        self.is_network_healthy()
+            && self.is_network_healthy_except_region_isolation(from_us)
+            && self.responsive_nodes(from_us, until_us).count() == self.node_histories.len()
     }
 
     /// Returns the time at which a node last started.

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, TrackedRequest};
-use crate::plan::{Action, INITIAL_ATTRIBUTE, NodeId, SessionId, value_written_by_operation};
+use crate::plan::{
+    Action, INITIAL_ATTRIBUTE, NodeId, SessionId, operation_index_from_value, value_written_by_operation,
+};
 use crate::record::{ObservedSessionContent, ObservedSessionState, SessionIdVersion};
 
 /// A session state that a node reported, together with the ID that was used, the node and the time.
@@ -34,15 +36,13 @@ impl Oracle {
         if !self.is_planned_session(session) {
             return Ok(());
         }
-        let find_required = |action: Action| {
-            required.iter().find(|id| {
-                self.request(**id).is_some_and(|request| request.planned_operation.action == action)
-            })
+        let find_required = |is_wanted: fn(Action) -> bool| {
+            required.iter().find(|id| self.request(**id).is_some_and(|request| is_wanted(request.action())))
         };
         let reporter = observation.node.map_or_else(|| "a node".to_owned(), |node| node.to_string());
         match observed_session_state {
             ObservedSessionState::Live(content) => {
-                if let Some((revoke, _)) = find_required(Action::Revoke) {
+                if let Some((revoke, _)) = find_required(|action| action == Action::Revoke) {
                     return Err(format!(
                         "{reporter} reports {session} as live, but request {revoke} revoked it"
                     ));
@@ -50,21 +50,13 @@ impl Oracle {
                 self.check_session_content(session, content, required)
                     .map_err(|detail| format!("{reporter}: {detail}"))
             }
+            ObservedSessionState::Revoked if self.may_have_ended(session, |_| true) => Ok(()),
             ObservedSessionState::Revoked => {
-                let mut revokes = self
-                    .possibly_applied_writes(session)
-                    .filter(|request| request.planned_operation.action == Action::Revoke);
-                match revokes.next() {
-                    Some(_) => Ok(()),
-                    None if self.may_be_bulk_revoked_or_evicted(session) => Ok(()),
-                    None => {
-                        Err(format!("{reporter} reports {session} as revoked, but no request revoked it"))
-                    }
-                }
+                Err(format!("{reporter} reports {session} as revoked, but no request revoked it"))
             }
             // A session that must exist may still be reported as absent if the replica does not know the
             // presented ID, or if the session has expired.
-            ObservedSessionState::Absent => match find_required(Action::Create) {
+            ObservedSessionState::Absent => match find_required(Action::is_create) {
                 Some((create, _))
                     if !self.may_replica_not_know_session_id(session, observation.presented_id, required)
                         && !self.may_be_expired(observation, required) =>
@@ -74,7 +66,7 @@ impl Oracle {
                 _ => Ok(()),
             },
             // A revoked session has no current ID, so it must not be reported as rotated.
-            ObservedSessionState::IdRotated => match find_required(Action::Revoke) {
+            ObservedSessionState::IdRotated => match find_required(|action| action == Action::Revoke) {
                 Some((revoke, _)) => {
                     Err(format!("{reporter} reports {session} as rotated, but request {revoke} revoked it"))
                 }
@@ -91,6 +83,8 @@ impl Oracle {
         required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
         self.check_has_attribute_set_at_creation(session, content)?;
+        self.check_logged_in_user_is_possible(session, content, required)?;
+        let required = &self.without_writes_of_previous_users(session, required);
         for (name, value) in content.attributes.iter().filter(|(name, _)| *name != INITIAL_ATTRIBUTE) {
             self.check_attribute_value(session, name, value, required)?;
         }
@@ -98,7 +92,7 @@ impl Oracle {
         for member in &content.set_members {
             self.check_set_member(session, member, required)?;
         }
-        self.check_logged_in_user_is_possible(session, content.principal.as_deref(), required)?;
+
         let (counter_min, counter_max) = self.possible_counter_range(session, required);
         if !(counter_min..=counter_max).contains(&content.counter) {
             let counter = content.counter;
@@ -107,6 +101,23 @@ impl Oracle {
             ));
         }
         Ok(())
+    }
+
+    /// Omits the writes that may be concurrent with a change of user, which G1 requires to be discarded.
+    fn without_writes_of_previous_users(
+        &self,
+        session: SessionId,
+        required: &BTreeSet<RequestId>,
+    ) -> BTreeSet<RequestId> {
+        let mut kept = required.clone();
+        if !kept.is_empty() {
+            for change in self.changes_of_user(session) {
+                kept.retain(|id| {
+                    self.request(*id).is_some_and(|write| !self.may_be_concurrent(write, change))
+                });
+            }
+        }
+        kept
     }
 
     /// Checks that a session still has `INITIAL_ATTRIBUTE`, with a value that a create request wrote. A
@@ -138,26 +149,28 @@ impl Oracle {
         value: &str,
         required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
-        let operation = value.strip_prefix('v').and_then(|number| number.parse().ok());
-        let changes_attribute = |request: &TrackedRequest| {
-            changed_field(request)
-                .is_some_and(|field| matches!(field, SessionField::Attribute(_)) && field.has_name(name))
+        let operation = operation_index_from_value(value.as_bytes());
+        let changes_attribute =
+            |request: &TrackedRequest| changed_fields(request).any(|field| field.has_name(name));
+        let writes_value = |request: &&TrackedRequest| match request.action().stored_claim() {
+            Some(claim) => claim.value() == value,
+            None => Some(request.id.0) == operation && action_stores_session_value(request.action()),
         };
-        let writers = self.possibly_applied_writes(session).filter(|request| Some(request.id.0) == operation);
-        let mut writers = writers.filter(|request| {
-            changes_attribute(request)
-                && matches!(request.planned_operation.action, Action::SetAttribute { .. })
-        });
-        let Some(writer) = writers.next() else {
+        let mut writers = self
+            .possibly_applied_writes(session)
+            .filter(writes_value)
+            .filter(|request| changes_attribute(request))
+            .peekable();
+        if writers.peek().is_none() {
             return Err(format!("{name} of {session} is {value}, which no request wrote"));
-        };
-        if self.is_write_superseded(writer, required, changes_attribute) {
+        }
+        if writers.all(|writer| self.is_write_superseded(writer, required, changes_attribute)) {
             return Err(format!("{name} of {session} is {value}, which a later write has replaced"));
         }
         Ok(())
     }
 
-    /// Checks that the session's `content` includes every attribute, set member and login that the `required`
+    /// Checks that the session's `content` includes every attribute and set member that the `required`
     /// writes added. An item may be missing only if a later request may have removed it.
     fn check_required_fields(
         &self,
@@ -165,29 +178,24 @@ impl Oracle {
         content: &ObservedSessionContent,
         required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
-        for id in required {
-            let Some(write) =
-                self.request(*id).filter(|request| request.planned_operation.session == session)
-            else {
-                continue;
-            };
-            let Some(field) =
-                changed_field(write).filter(|_| action_stores_session_value(write.planned_operation.action))
-            else {
-                continue;
-            };
+        let writes = required.iter().filter_map(|id| self.request(*id)).filter(|write| {
+            write.planned_operation.session == session && action_stores_session_value(write.action())
+        });
+        for (write, field) in writes.flat_map(|write| changed_fields(write).map(move |field| (write, field)))
+        {
             let is_present = match field {
-                SessionField::Attribute(_) => content.attributes.keys().any(|name| field.has_name(name)),
+                SessionField::Attribute(_) | SessionField::Claim(_) => {
+                    content.attributes.keys().any(|name| field.has_name(name))
+                }
                 SessionField::SetMember(_) => content.set_members.iter().any(|name| field.has_name(name)),
-                SessionField::Login => content.principal.is_some(),
             };
             let is_removal = |request: &TrackedRequest| {
-                changed_field(request) == Some(field)
+                changed_fields(request).any(|changed| changed == field)
                     && !action_stores_session_value(request.planned_operation.action)
                     && self.may_be_applied_after(request, write)
             };
             if !is_present && !self.possibly_applied_writes(session).any(is_removal) {
-                return Err(format!("{session} is missing the write of request {}", id.0));
+                return Err(format!("{session} is missing the write of request {}", write.id.0));
             }
         }
         Ok(())
@@ -201,10 +209,8 @@ impl Oracle {
         member: &str,
         required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
-        let changes_member = |request: &TrackedRequest| {
-            changed_field(request)
-                .is_some_and(|field| matches!(field, SessionField::SetMember(_)) && field.has_name(member))
-        };
+        let changes_member =
+            |request: &TrackedRequest| changed_fields(request).any(|field| field.has_name(member));
         let is_removal = |request: &TrackedRequest| {
             changes_member(request) && !action_stores_session_value(request.planned_operation.action)
         };
@@ -218,21 +224,18 @@ impl Oracle {
         Err(format!("{member} is in the set of {session}, but it was never added or was later removed"))
     }
 
-    /// Checks the logged-in user (`principal`) that a read returned for a session. Some request must have
+    /// Checks the logged-in user  that a read returned for a session. Some request must have
     /// logged that user in. That login must not have been replaced by any write in `required`, the writes
     /// that the read is guaranteed to see.
     fn check_logged_in_user_is_possible(
         &self,
         session: SessionId,
-        principal: Option<&str>,
+        content: &ObservedSessionContent,
         required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
-        let Some(principal) = principal else { return Ok(()) };
-        let is_login = |request: &TrackedRequest| changed_field(request) == Some(SessionField::Login);
-        let is_principal_login = |request: &&TrackedRequest| match request.planned_operation.action {
-            Action::Login { principal: number } => format!("p{number}") == principal,
-            _ => false,
-        };
+        let Some(principal) = &content.principal else { return Ok(()) };
+        let is_login = |request: &TrackedRequest| request.action().login().is_some();
+        let is_principal_login = |request: &&TrackedRequest| request.wrote_login_of(content);
         let mut logins = self.possibly_applied_writes(session).filter(is_principal_login);
         if logins.any(|login| !self.is_write_superseded(login, required, is_login)) {
             return Ok(());
@@ -246,7 +249,8 @@ impl Oracle {
 enum SessionField {
     Attribute(u8),
     SetMember(u8),
-    Login,
+    /// The attribute with this name, which stores an OIDC claim.
+    Claim(&'static str),
 }
 
 impl SessionField {
@@ -254,24 +258,30 @@ impl SessionField {
         match self {
             Self::Attribute(number) => name == format!("a{number}"),
             Self::SetMember(number) => name == format!("m{number}"),
-            Self::Login => false,
+            Self::Claim(attribute) => name == attribute,
         }
     }
 }
 
-fn changed_field(request: &TrackedRequest) -> Option<SessionField> {
-    match request.planned_operation.action {
+fn changed_fields(request: &TrackedRequest) -> impl Iterator<Item = SessionField> + use<> {
+    use SessionField::{Attribute, Claim, SetMember};
+    let fields = match request.action() {
         Action::SetAttribute { attribute_index } | Action::RemoveAttribute { attribute_index } => {
-            Some(SessionField::Attribute(attribute_index))
+            [Some(Attribute(attribute_index)), None]
         }
         Action::AddSetMember { member } | Action::RemoveSetMember { member } => {
-            Some(SessionField::SetMember(member))
+            [Some(SetMember(member)), None]
         }
-        Action::Login { .. } => Some(SessionField::Login),
-        _ => None,
-    }
+        Action::SetMany(number) | Action::RemoveMany(number) => {
+            [Some(Attribute(number)), Some(SetMember(number))]
+        }
+        Action::RemoveClaim(claim) => [Some(Claim(claim.attribute())), None],
+        action => [action.stored_claim().map(|claim| Claim(claim.attribute())), None],
+    };
+    fields.into_iter().flatten()
 }
 
 fn action_stores_session_value(action: Action) -> bool {
-    matches!(action, Action::SetAttribute { .. } | Action::AddSetMember { .. } | Action::Login { .. })
+    matches!(action, Action::SetAttribute { .. } | Action::AddSetMember { .. } | Action::SetMany(_))
+        || action.stored_claim().is_some()
 }

@@ -9,7 +9,7 @@ use crate::plan::{Action, SessionId};
 
 /// Limits how often touches (requests that restart a session's idle timeout) cause a write. A node skips a
 /// touch that would extend the idle deadline by less than the idle timeout divided by this number.
-const RENEWALS_PER_IDLE_TIMEOUT_MAX: u64 = 20;
+pub(super) const RENEWALS_PER_IDLE_TIMEOUT_MAX: u64 = 20;
 
 impl Oracle {
     /// Returns the maximum difference between two healthy clocks, plus a margin for rounding.
@@ -24,6 +24,16 @@ impl Oracle {
         observation: SessionObservation<'_>,
         required: &BTreeSet<RequestId>,
     ) -> bool {
+        self.may_be_past_own_deadline(observation, required)
+            || self.may_be_expired_by_policy(observation.session, |touch| required.contains(&touch.id))
+    }
+
+    /// Like [`Self::may_be_expired`], but only by the timeouts with which the session was created.
+    pub(crate) fn may_be_past_own_deadline(
+        &self,
+        observation: SessionObservation<'_>,
+        required: &BTreeSet<RequestId>,
+    ) -> bool {
         let observed_us = observation.latest_read_time_us;
         let may_have_wrong_clock = match observation.node {
             Some(node) => self.cluster_history().had_clock_fault(
@@ -34,13 +44,13 @@ impl Oracle {
             None => self.cluster_history().had_any_clock_fault(observed_us),
         };
         let Some(absolute_us) = self.earliest_absolute_deadline_us(observation.session) else { return true };
-        let idle_us = 1_000 * self.plan().shape.idle_timeout_ms;
+        let (idle_us, _) = self.shortest_own_timeouts_us(observation.session);
         let uses = required
             .iter()
             .filter_map(|id| self.request(*id))
             .filter(|request| !self.may_have_used_wrong_clock(request));
         let used_us = uses.filter_map(|request| match request.planned_operation.action {
-            Action::Create => Some(self.first_attempt_sent_us(request)),
+            action if action.is_create() => Some(self.first_attempt_sent_us(request)),
             // The node may have skipped this touch, so assume the earliest deadline that would allow the
             // skip.
             Action::Touch => Some(
@@ -62,15 +72,14 @@ impl Oracle {
             return None;
         }
         let first_us = creates.iter().map(|create| create.sent_at_us).min()?;
-        Some(first_us + 1_000 * self.plan().shape.absolute_timeout_ms)
+        Some(first_us + self.shortest_own_timeouts_us(session).1)
     }
 
     /// Returns the earliest possible idle deadline of a session, in microseconds since the start of the run.
     /// Returns `None` if the session was never created, or if a faulty clock may have set the deadline.
     pub(crate) fn earliest_idle_deadline_us(&self, session: SessionId) -> Option<u64> {
-        let shape = &self.plan().shape;
-        let absolute_us = self.earliest_absolute_deadline_us(session)?;
-        Some(absolute_us - 1_000 * (shape.absolute_timeout_ms - shape.idle_timeout_ms))
+        let (idle_us, absolute_us) = self.shortest_own_timeouts_us(session);
+        Some(self.earliest_absolute_deadline_us(session)? - (absolute_us - idle_us))
     }
 
     /// Returns the latest possible absolute deadline of a session, in microseconds since the start of the
@@ -117,7 +126,7 @@ impl Oracle {
     /// Returns the requests that may have created a session.
     pub(crate) fn requests_that_may_have_created(&self, session: SessionId) -> Vec<&TrackedRequest> {
         self.possibly_applied_writes(session)
-            .filter(|request| request.planned_operation.action == Action::Create)
+            .filter(|request| request.planned_operation.action.is_create())
             .collect()
     }
 

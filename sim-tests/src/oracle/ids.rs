@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{Oracle, RequestId, TrackedRequest};
-use crate::plan::{Action, SessionId, SimulationDetailLevel};
+use crate::plan::SessionId;
 use crate::record::SessionIdVersion;
-use crate::retry_policy::may_retry_on_other_node;
 
 /// A session ID that a node accepted or rejected, and the time span in which it did so.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +30,7 @@ impl Oracle {
     /// Returns whether a replica may fail to recognize the session ID `id`, even though it has applied all
     /// `required` writes. The replica may lack the ID rotation that generated `id`, or may have forgotten
     /// `id` after many later rotations.
-    pub(super) fn may_replica_not_know_session_id(
+    pub(crate) fn may_replica_not_know_session_id(
         &self,
         session: SessionId,
         id: SessionIdVersion,
@@ -39,7 +38,7 @@ impl Oracle {
     ) -> bool {
         let SessionIdVersion::FromRotation(operation) = id else { return false };
         let has_rotation = [false, true].iter().any(|is_retry| required.contains(&(operation, *is_retry)));
-        !has_rotation || self.possible_id_rotations(session).count() >= REMEMBERED_OLD_IDS_MAX
+        !has_rotation || self.may_have_forgotten_ids(session)
     }
 
     /// Checks that a replica was right to accept a session ID. `required` lists the writes that the replica
@@ -117,7 +116,12 @@ impl Oracle {
         let mut rivals = self.possible_id_rotations(session).filter(|(request, _)| {
             generated_id(request) || self.could_have_replaced_session_id(request, presented_id)
         });
-        if rivals.any(may_have_ended) || self.cluster_history().had_any_clock_fault(until_us) {
+        // A login ends the grace periods of the IDs that it does not present.
+        let mut logins = self.logins_through_update(session);
+        if rivals.any(may_have_ended)
+            || logins.any(|login| login.presented_session_id != presented_id)
+            || self.cluster_history().had_any_clock_fault(until_us)
+        {
             return Ok(());
         }
         Err(format!("{session} was rejected with {presented_id} before that ID's grace period ended"))
@@ -146,11 +150,18 @@ impl Oracle {
     ///
     /// Such a rotation invalidates every ID except:
     /// - the ID that it generated, and that ID's later replacements;
-    /// - IDs that come from a concurrent rotation with no grace period, because that rotation may win the
+    /// - IDs that come from a concurrent login or rotation with no grace period, because that may win the
     ///   conflict.
     fn is_id_invalidated_by_rotation(&self, id: SessionIdVersion, rotation: &TrackedRequest) -> bool {
         let lineage = self.rotations_leading_to_id(id);
         if lineage.contains(&rotation.id.0) {
+            return false;
+        }
+        if self.id_precedes_rotation(id, rotation) {
+            return true;
+        }
+        let is_rival_login = |login: &TrackedRequest| !self.must_follow(rotation, login);
+        if self.logins_through_update(rotation.planned_operation.session).any(is_rival_login) {
             return false;
         }
         let has_no_grace = |operation: &&usize| self.planned_grace_period_us(**operation) == Some(0);
@@ -158,7 +169,7 @@ impl Oracle {
             None => true,
             Some(ancestor) => {
                 self.rotations_leading_to_id(rotation.presented_session_id).contains(ancestor)
-                    && self.is_rotation_applied_at_most_once(*ancestor)
+                    && self.is_applied_at_most_once(*ancestor)
             }
         }
     }
@@ -170,7 +181,8 @@ impl Oracle {
             SessionIdVersion::Original => true,
             SessionIdVersion::FromRotation(operation) => {
                 self.rotations_leading_to_id(rotation.presented_session_id).contains(&operation)
-                    && self.is_rotation_applied_at_most_once(operation)
+                    && (self.is_applied_at_most_once(operation)
+                        || !self.may_have_forgotten_ids(rotation.planned_operation.session))
             }
         }
     }
@@ -181,7 +193,8 @@ impl Oracle {
         let operation = rotation.id.0;
         SessionIdVersion::FromRotation(operation) != id
             && !(self.rotations_leading_to_id(id).contains(&operation)
-                && self.is_rotation_applied_at_most_once(operation))
+                && (self.is_applied_at_most_once(operation)
+                    || !self.may_have_forgotten_ids(rotation.planned_operation.session)))
     }
 
     /// Returns whether a replaced session ID's grace period had certainly ended when the node checked the ID.
@@ -199,15 +212,14 @@ impl Oracle {
             let end_us = request
                 .write_node_and_response_time_us()
                 .map(|(_, applied_us)| applied_us + grace_us + self.clock_tolerance_us());
-            end_us.is_some_and(|end_us| end_us < from_us)
-                && self.is_rotation_applied_at_most_once(request.id.0)
+            end_us.is_some_and(|end_us| end_us < from_us) && self.is_applied_at_most_once(request.id.0)
         };
         !self.cluster_history().had_any_clock_fault(until_us) && granting_rotations.all(has_ended)
     }
 
     /// Returns the chain of rotations that led from the session's original ID to `id`, newest first. Each
     /// item is an index into the plan's operations.
-    fn rotations_leading_to_id(&self, id: SessionIdVersion) -> Vec<usize> {
+    pub(crate) fn rotations_leading_to_id(&self, id: SessionIdVersion) -> Vec<usize> {
         let mut lineage = Vec::new();
         let mut next = id;
         while let SessionIdVersion::FromRotation(operation) = next {
@@ -226,20 +238,43 @@ impl Oracle {
         self.request((operation, false)).and_then(rotation_grace_period_us)
     }
 
-    /// Returns whether the session ID rotation at index `operation` in the plan was applied at most once. A
-    /// rotation can be applied twice if it is retried on a replica that has not seen the first attempt.
-    fn is_rotation_applied_at_most_once(&self, operation: usize) -> bool {
-        let client = self.plan().operations.get(operation).map(|planned| planned.client_index);
-        let may_fail_over = self.plan().level == SimulationDetailLevel::FullStack
-            && client.is_some_and(may_retry_on_other_node);
-        !may_fail_over && self.upper_bound_on_operation_runs(operation) == 1
+    /// Returns the logins that keep the session's ID.
+    fn logins_through_update(&self, session: SessionId) -> impl Iterator<Item = &TrackedRequest> {
+        self.logins(session)
+            .filter(|login| !login.action().is_create() && login.action().rotation_grace_ms().is_none())
+    }
+
+    fn may_have_forgotten_ids(&self, session: SessionId) -> bool {
+        self.possible_id_rotations(session).count() >= REMEMBERED_OLD_IDS_MAX
+    }
+
+    /// Returns the writes that may make a node reject `id`. A double-clicked login is not among them: both of its
+    /// IDs stay valid until one is used for another rotation or login.
+    pub(crate) fn writes_that_may_invalidate(
+        &self,
+        session: SessionId,
+        id: SessionIdVersion,
+    ) -> impl Iterator<Item = &TrackedRequest> {
+        let issuer =
+            self.rotations_leading_to_id(id).first().and_then(|operation| self.request((*operation, false)));
+        let is_double_click = move |rival: &TrackedRequest| {
+            issuer.is_some_and(|issuer| {
+                issuer.login_principal().is_some()
+                    && issuer.action().login() == rival.action().login()
+                    && issuer.presented_session_id == rival.presented_session_id
+            })
+        };
+        let rotations =
+            self.possible_id_rotations(session).map(|(rotation, _)| rotation).filter(move |rotation| {
+                self.could_have_replaced_session_id(rotation, id) && !is_double_click(rotation)
+            });
+        rotations.chain(self.logins_through_update(session).filter(move |login| {
+            login.presented_session_id != id && issuer.is_some_and(|issuer| !self.must_follow(issuer, login))
+        }))
     }
 }
 
 /// Returns a rotation's grace period in microseconds, or `None` if the request is not a rotation.
 fn rotation_grace_period_us(request: &TrackedRequest) -> Option<u64> {
-    match request.planned_operation.action {
-        Action::RotateId { grace_ms } => Some(1_000 * u64::from(grace_ms)),
-        _ => None,
-    }
+    request.action().rotation_grace_ms().map(|grace_ms| 1_000 * u64::from(grace_ms))
 }

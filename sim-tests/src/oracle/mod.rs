@@ -7,14 +7,18 @@
 mod causality;
 mod cluster_history;
 mod content;
+mod ending_causes;
 mod expiry;
 mod ids;
+mod logins;
 mod logouts;
 mod node_history;
+mod policies;
 pub(crate) mod redis;
 mod request;
 mod required_writes;
 mod retries;
+mod sightings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,14 +26,15 @@ pub(crate) use cluster_history::{ClusterHistory, WritePersistence};
 pub(crate) use content::SessionObservation;
 pub(crate) use ids::SessionIdObservation;
 pub(crate) use request::{RequestId, RequestStatus, TrackedRequest};
+pub(crate) use sightings::LiveObservation;
 
 use crate::plan::{
-    Action, CausalTokenChoice, FaultClass, NodeId, Plan, SessionId, SimulationDetailLevel,
+    Action, CausalTokenChoice, Consistency, FaultClass, NodeId, Plan, SessionId, SimulationDetailLevel,
     operation_index_from_value,
 };
 use crate::record::{
-    NodeState, ObservedSessionState, RecordedSimulationPhase, RequestCounts, RequestRejectionReason,
-    RequestResult, RunEvent, SessionIdVersion,
+    NodeState, ObservedLogin, ObservedSessionState, RecordedSimulationPhase, RequestCounts,
+    RequestRejectionReason, RequestResult, RunEvent, SessionIdVersion,
 };
 
 /// The maximum time that the simulator takes to read a session's state from a node over gRPC, in
@@ -49,6 +54,11 @@ pub(crate) struct Oracle {
     redis_history: redis::RedisHistory,
     requests: BTreeMap<RequestId, TrackedRequest>,
     requests_by_session: BTreeMap<SessionId, BTreeSet<RequestId>>,
+    /// The logouts and policy changes that present no session ID.
+    directory_writes: Vec<RequestId>,
+    sightings: BTreeMap<(SessionId, NodeId), Vec<sightings::Sighting>>,
+    /// The login in each access token, by the index of the operation that requested it.
+    token_logins: BTreeMap<usize, ObservedLogin>,
     /// For each session and client, the writes that a request must see if it sends that client's causal
     /// token.
     writes_covered_by_client_token: BTreeMap<(SessionId, u16), BTreeSet<RequestId>>,
@@ -72,6 +82,9 @@ impl Oracle {
             redis_history: redis::RedisHistory::default(),
             requests: BTreeMap::new(),
             requests_by_session: BTreeMap::new(),
+            directory_writes: Vec::new(),
+            sightings: BTreeMap::new(),
+            token_logins: BTreeMap::new(),
             writes_covered_by_client_token: BTreeMap::new(),
             writes_covered_by_newest_token: BTreeMap::new(),
             final_session_states: BTreeMap::new(),
@@ -82,7 +95,11 @@ impl Oracle {
         self.now_us = at_us;
         self.cluster_history.record_event(at_us, event);
         self.redis_history.record_event(at_us, event);
+        self.record_sighting(event);
         match event {
+            RunEvent::TokenIssued { operation_index, login } => {
+                self.token_logins.insert(*operation_index, *login);
+            }
             RunEvent::PhaseStarted(phase) => self.phase = *phase,
             RunEvent::RequestSent { operation_index, is_retry, presented_id } => {
                 self.on_request_sent((*operation_index, *is_retry), *presented_id)
@@ -115,7 +132,11 @@ impl Oracle {
         // Requests of the liveness phase are not in the plan, and are not tracked.
         let Some(mut planned_operation) = self.plan.operations.get(id.0).copied() else { return };
         let targets_session = planned_operation.action.targets_session();
-        if !targets_session {
+        // These requests cannot choose a consistency level.
+        if matches!(planned_operation.action, Action::OidcLogout(_) | Action::Refresh) {
+            planned_operation.consistency = Consistency::LocalOne;
+        }
+        if !planned_operation.action.uses_causal_tokens() {
             planned_operation.causal_token = CausalTokenChoice::None;
         }
         let writes_covered_by_token = match planned_operation.causal_token {
@@ -144,6 +165,8 @@ impl Oracle {
         );
         if targets_session {
             self.requests_by_session.entry(planned_operation.session).or_default().insert(id);
+        } else if planned_operation.action.is_write() {
+            self.directory_writes.push(id);
         }
     }
 
@@ -161,6 +184,7 @@ impl Oracle {
             RequestResult::Rejected(rejection) => {
                 (&mut self.request_counts.rejected_count, RequestStatus::Rejected(*rejection))
             }
+            RequestResult::Succeeded => (&mut self.request_counts.succeeded_count, RequestStatus::Succeeded),
             RequestResult::OutcomeUnknown => {
                 (&mut self.request_counts.unknown_outcome_count, RequestStatus::OutcomeUnknown)
             }
@@ -168,7 +192,11 @@ impl Oracle {
         *count += 1;
         if let Some(request) = self.requests.get_mut(&id) {
             request.completed_at_us = Some(self.now_us);
-            request.status = status;
+            // A node stores a new session before it checks the logouts, so the session may exist as a tombstone.
+            let may_be_stored = request.action().is_create()
+                && status == RequestStatus::Rejected(RequestRejectionReason::Revoked)
+                && !self.directory_writes.is_empty();
+            request.status = if may_be_stored { RequestStatus::OutcomeUnknown } else { status };
             self.update_causal_token_coverage(id);
         }
     }
@@ -181,7 +209,10 @@ impl Oracle {
     /// lost.
     fn update_causal_token_coverage(&mut self, id: RequestId) {
         let Some(request) = self.requests.get(&id) else { return };
-        if !request.planned_operation.action.targets_session() {
+        // A full-level retry bypasses the client library, and its token is not used.
+        if !request.action().uses_causal_tokens()
+            || id.1 && self.plan.level == SimulationDetailLevel::FullStack
+        {
             return;
         }
         let node = match &request.status {
@@ -292,6 +323,27 @@ impl Oracle {
         self.session_requests(session).filter(|request| request.may_have_effect())
     }
 
+    /// Returns the logouts and policy changes that may have taken effect, other than `Revoke`.
+    pub(crate) fn directory_writes(&self) -> impl Iterator<Item = &TrackedRequest> + Clone {
+        self.directory_writes
+            .iter()
+            .filter_map(|id| self.request(*id))
+            .filter(|request| request.may_have_effect())
+    }
+
+    /// Returns an operation's request and its retry, if they may have taken effect.
+    pub(crate) fn attempts(&self, operation: usize) -> impl Iterator<Item = &TrackedRequest> + Clone {
+        [false, true]
+            .into_iter()
+            .filter_map(move |is_retry| self.request((operation, is_retry)))
+            .filter(|request| request.may_have_effect())
+    }
+
+    /// Returns the session and the login of the access token that an operation received.
+    pub(crate) fn token_subject(&self, operation: usize) -> Option<(SessionId, ObservedLogin)> {
+        Some((self.plan.operations.get(operation)?.session, *self.token_logins.get(&operation)?))
+    }
+
     /// Returns whether `session` is part of the simulation's planned workload. Other sessions are created
     /// only to check recovery after the faults, and their writes are not tracked.
     pub(crate) fn is_planned_session(&self, session: SessionId) -> bool {
@@ -321,14 +373,15 @@ impl Oracle {
         const SESSION_REVOKED: &ObservedSessionState = &ObservedSessionState::Revoked;
         const SESSION_ID_ROTATED: &ObservedSessionState = &ObservedSessionState::IdRotated;
         match &request.status {
+            _ if !request.action().targets_session() => None,
             RequestStatus::Read(node, observed) => Some((Some(*node), observed)),
             RequestStatus::Rejected(RequestRejectionReason::NotFound)
-                if request.planned_operation.action != Action::Create =>
+                if !request.planned_operation.action.is_create() =>
             {
                 Some((None, SESSION_ABSENT))
             }
             RequestStatus::Rejected(RequestRejectionReason::Revoked)
-                if request.planned_operation.action != Action::Create =>
+                if !request.planned_operation.action.is_create() =>
             {
                 Some((None, SESSION_REVOKED))
             }

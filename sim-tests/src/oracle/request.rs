@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::cluster_history::WritePersistence;
-use crate::plan::{Durability, NodeId, PlannedOperation};
-use crate::record::{ObservedSessionState, RequestRejectionReason, SessionIdVersion};
+use crate::plan::{Action, Durability, NodeId, PlannedOperation};
+use crate::record::{ObservedSessionContent, ObservedSessionState, RequestRejectionReason, SessionIdVersion};
 
 /// Identifies a request as `(operation index in the plan, is_retry)`. A planned operation has up to two
 /// requests: the original and one retry.
@@ -25,6 +25,8 @@ pub(crate) enum RequestStatus {
     Rejected(RequestRejectionReason),
     /// The client does not know the outcome, for example after a timeout. The request may still take effect.
     OutcomeUnknown,
+    /// The request succeeded on an unknown node.
+    Succeeded,
 }
 
 /// A request that a client has sent, with its timing and status.
@@ -42,6 +44,27 @@ pub(crate) struct TrackedRequest {
 }
 
 impl TrackedRequest {
+    pub(crate) fn action(&self) -> Action {
+        self.planned_operation.action
+    }
+
+    /// Returns the user whom the request logs in, if any.
+    pub(crate) fn login_principal(&self) -> Option<u8> {
+        self.action().login()?.principal
+    }
+
+    /// Returns whether this request's operation wrote the login that `content` shows.
+    pub(crate) fn wrote_login_of(&self, content: &ObservedSessionContent) -> bool {
+        content.login.is_some_and(|login| {
+            login.operation_index == self.id.0 && Some(login.privileges) == self.action().login()
+        })
+    }
+
+    /// Returns the latest time at which the request may have been handled.
+    pub(crate) fn latest_effect_us(&self) -> u64 {
+        self.completed_at_us.filter(|_| self.status != RequestStatus::OutcomeUnknown).unwrap_or(u64::MAX)
+    }
+
     /// Returns whether the request may have changed anything, which is true of every write that was not
     /// rejected.
     pub(crate) fn may_have_effect(&self) -> bool {

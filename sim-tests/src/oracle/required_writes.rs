@@ -15,18 +15,7 @@ impl Oracle {
         from_us: u64,
         until_us: u64,
     ) -> BTreeSet<RequestId> {
-        let is_retained = |request: &&TrackedRequest| {
-            request.write_node_and_response_time_us().is_some_and(|(applying_node, applied_us)| {
-                applying_node == node
-                    && applied_us < from_us
-                    && self.cluster_history().must_retain_write(
-                        node,
-                        request.persistence(),
-                        (request.sent_at_us, applied_us),
-                        until_us,
-                    )
-            })
-        };
+        let is_retained = |request: &&TrackedRequest| self.has_applied(node, request, (from_us, until_us));
         self.possibly_applied_writes(session).filter(is_retained).map(|request| request.id).collect()
     }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::SessionId;
+use super::{LoginRpc, OidcClaim, PlannedPolicy, Privileges, SessionId};
 
 /// The consistency level of a request: how many replicas take part before the response. It mirrors Sojourn's
 /// consistency levels, but can be serialized in a simulation plan.
@@ -128,6 +128,68 @@ pub enum Action {
     Revoke,
     /// Reads the session.
     Read,
+    /// Writes a login, which may be a step-up, a change of user or an empty login.
+    Authenticate {
+        /// The RPC that carries the login.
+        rpc: LoginRpc,
+        /// The user, level and roles.
+        privileges: Privileges,
+        /// The OIDC claim that the same request stores, if any.
+        claim: Option<OidcClaim>,
+    },
+    /// Stores an OIDC claim without a login.
+    SetClaim(OidcClaim),
+    /// Removes the attribute in which this kind of OIDC claim is stored.
+    RemoveClaim(OidcClaim),
+    /// Writes the attribute and the set member with this number, and dozens of others.
+    SetMany(u8),
+    /// Removes what `SetMany` wrote. A few such removals leave enough tombstones for pruning.
+    RemoveMany(u8),
+    /// Ends all sessions of a user, except the operation's session.
+    LogOutOthers {
+        /// The number of the user.
+        principal: u8,
+    },
+    /// Ends the session through its user's session list, without its ID.
+    EndSession {
+        /// The number of the user.
+        principal: u8,
+    },
+    /// Delivers an OIDC logout token. It is skipped at the full level, whose nodes have no HTTP port.
+    OidcLogout(OidcClaim),
+    /// Replaces the namespace's policy.
+    SetPolicy(PlannedPolicy),
+    /// Lists a user's sessions, which also enforces the session limit.
+    ListSessions {
+        /// The number of the user.
+        principal: u8,
+    },
+    /// Reads the session with `BatchGet`. At the core level, it is the same as `Read`.
+    BatchRead,
+    /// Requests an access token. Full level only.
+    Mint,
+    /// Exchanges the session's ID for an access token and a new ID. Full level only.
+    Refresh,
+    /// Asks one node whether the session's newest access token is active. Full level only.
+    Introspect,
+    /// Sends a request that neither changes nor returns a session. Full level only.
+    Query(Query),
+}
+
+/// An RPC that neither changes nor returns a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Query {
+    /// Asks for the receipt of the latest `Revoke`.
+    SessionReceipt,
+    /// Asks for the receipt of the latest global logout.
+    LogoutReceipt,
+    /// Reads the namespace's policy.
+    GetPolicy,
+    /// Lists all policies.
+    ListPolicies,
+    /// Reads the keys that verify access tokens.
+    GetKeys,
 }
 
 /// A request that the plan schedules for one client.
@@ -168,23 +230,77 @@ pub struct PlannedOperation {
 }
 
 impl Action {
-    /// Returns whether the action is a write, which is true of every action except `Read`.
+    /// Returns whether the action asks for a change.
     #[must_use]
     pub fn is_write(self) -> bool {
-        self != Self::Read
+        !matches!(
+            self,
+            Self::Read
+                | Self::BatchRead
+                | Self::ListSessions { .. }
+                | Self::Mint
+                | Self::Introspect
+                | Self::Query(_)
+        )
     }
 
-    /// Returns whether the action applies to a single session. Only logging out all sessions of a user or of
-    /// a namespace does not.
+    /// Returns whether the action creates a session or uses one through its ID.
     #[must_use]
     pub fn targets_session(self) -> bool {
-        !matches!(self, Self::LogOutEverywhere { .. } | Self::LogOutNamespace)
+        !matches!(
+            self,
+            Self::LogOutEverywhere { .. }
+                | Self::LogOutNamespace
+                | Self::LogOutOthers { .. }
+                | Self::EndSession { .. }
+                | Self::OidcLogout(_)
+                | Self::SetPolicy(_)
+                | Self::ListSessions { .. }
+                | Self::Introspect
+                | Self::Query(_)
+        )
     }
 
     /// Returns whether the action sends the ID of an existing session.
     #[must_use]
     pub fn sends_existing_session_id(self) -> bool {
-        self != Self::Create && self.targets_session()
+        !self.is_create() && self.targets_session()
+    }
+
+    pub(crate) fn is_create(self) -> bool {
+        matches!(self, Self::Create | Self::Authenticate { rpc: LoginRpc::Create, .. })
+    }
+
+    /// Returns whether the action sends and receives the session's causal tokens.
+    pub(crate) fn uses_causal_tokens(self) -> bool {
+        self.targets_session() && !matches!(self, Self::Mint | Self::Refresh)
+    }
+
+    /// Returns the login that the action writes, if any.
+    pub(crate) fn login(self) -> Option<Privileges> {
+        match self {
+            Self::Login { principal } => Some(Privileges::basic(principal)),
+            Self::Authenticate { privileges, .. } => Some(privileges),
+            _ => None,
+        }
+    }
+
+    /// Returns the OIDC claim that the action stores, if any.
+    pub(crate) fn stored_claim(self) -> Option<OidcClaim> {
+        match self {
+            Self::Authenticate { claim, .. } => claim,
+            Self::SetClaim(claim) => Some(claim),
+            _ => None,
+        }
+    }
+
+    /// Returns the old ID's grace period in milliseconds, or `None` if the action does not rotate the ID.
+    pub(crate) fn rotation_grace_ms(self) -> Option<u32> {
+        match self {
+            Self::RotateId { grace_ms } => Some(grace_ms),
+            Self::Authenticate { rpc: LoginRpc::Rotate, .. } | Self::Refresh => Some(0),
+            _ => None,
+        }
     }
 }
 

@@ -71,6 +71,19 @@ pub(crate) fn describe_event(run_event: &RunEvent, plan: &Plan, names: &ClusterN
                 describe_session_state(observed_session_state)
             )
         }
+        RunEvent::EndingReported { node: id, session, reason, .. } => {
+            format!(
+                "{} reports that {session} has ended: {reason}",
+                id.as_ref().map_or("a node".into(), node)
+            )
+        }
+        RunEvent::TokenIssued { operation_index, login } => {
+            format!("request {operation_index} received a token for {}", login.privileges)
+        }
+        RunEvent::TokenIntrospected { node: id, issued_by, is_active, .. } => {
+            let verdict = if *is_active { "active" } else { "inactive" };
+            format!("{} reports the token from request {issued_by} as {verdict}", node(id))
+        }
         RunEvent::RevocationConfirmedInRegion { node: id, session, region, replicas } => {
             let counted = format_count(replicas.len() as u64, "replica");
             format!(

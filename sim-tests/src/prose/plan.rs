@@ -92,18 +92,26 @@ fn describe_workload(plan: &Plan) -> String {
 fn action_name(action: Action) -> &'static str {
     match action {
         Action::Create => "create",
-        Action::SetAttribute { .. } => "set",
-        Action::RemoveAttribute { .. } => "remove",
+        Action::SetAttribute { .. } | Action::SetClaim(_) | Action::SetMany(_) => "set",
+        Action::RemoveAttribute { .. } | Action::RemoveClaim(_) | Action::RemoveMany(_) => "remove",
         Action::AddToCounter { .. } => "add",
         Action::AddSetMember { .. } => "add-member",
         Action::RemoveSetMember { .. } => "remove-member",
-        Action::Login { .. } => "login",
-        Action::LogOutEverywhere { .. } => "global-logout",
+        Action::Login { .. } | Action::Authenticate { .. } => "login",
+        Action::LogOutEverywhere { .. } | Action::LogOutOthers { .. } => "global-logout",
         Action::LogOutNamespace => "namespace-logout",
         Action::Touch => "touch",
         Action::RotateId { .. } => "rotate",
         Action::Revoke => "revoke",
-        Action::Read => "read",
+        Action::Read | Action::BatchRead => "read",
+        Action::EndSession { .. } => "end-session",
+        Action::OidcLogout(_) => "oidc-logout",
+        Action::SetPolicy(_) => "policy",
+        Action::ListSessions { .. } => "list",
+        Action::Mint => "mint",
+        Action::Refresh => "refresh",
+        Action::Introspect => "introspect",
+        Action::Query(_) => "query",
     }
 }
 

@@ -1,7 +1,9 @@
 //! Formats planned requests as text.
 
 use super::format_duration_ms;
-use crate::plan::{Action, CausalTokenChoice, Consistency, Durability, PlannedOperation, SessionIdChoice};
+use crate::plan::{
+    Action, CausalTokenChoice, Consistency, Durability, PlannedOperation, PlannedPolicy, SessionIdChoice,
+};
 
 /// Describes a request with its client and all of its options. `planned` is `None` for the extra requests
 /// that check that the cluster works again after the faults end.
@@ -67,7 +69,36 @@ pub(crate) fn describe_action(action: Action) -> String {
         }
         Action::Revoke => "revoke".into(),
         Action::Read => "read".into(),
+        Action::Authenticate { rpc, privileges, claim } => {
+            let claim = claim.map_or(String::new(), |claim| format!(" with {claim}"));
+            format!("log in {privileges}{claim} through {rpc:?}")
+        }
+        Action::SetClaim(claim) => format!("set {claim}"),
+        Action::RemoveClaim(claim) => format!("remove {}", claim.attribute()),
+        Action::SetMany(number) => format!("set a{number}, m{number} and many others"),
+        Action::RemoveMany(number) => format!("remove a{number}, m{number} and many others"),
+        Action::LogOutOthers { principal } => format!("logout of the other sessions of p{principal}"),
+        Action::EndSession { principal } => format!("end a session of p{principal}"),
+        Action::OidcLogout(claim) => format!("OIDC logout of {claim}"),
+        Action::SetPolicy(policy) => describe_policy(policy),
+        Action::ListSessions { principal } => format!("list the sessions of p{principal}"),
+        Action::BatchRead => "batch read".into(),
+        Action::Mint => "mint a token".into(),
+        Action::Refresh => "refresh".into(),
+        Action::Introspect => "introspect".into(),
+        Action::Query(query) => format!("{query:?}"),
     }
+}
+
+fn describe_policy(policy: PlannedPolicy) -> String {
+    let settings = [
+        policy.idle_timeout_ms.map(|ms| format!("idle {}", format_duration_ms(ms.into()))),
+        policy.absolute_timeout_ms.map(|ms| format!("absolute {}", format_duration_ms(ms.into()))),
+        policy.sessions_max.map(|count| format!("session limit {count}")),
+        policy.rejects_excess_logins.then(|| "reject excess logins".to_owned()),
+        policy.attributes_max.map(|count| format!("attribute limit {count}")),
+    ];
+    format!("set the policy [{}]", settings.into_iter().flatten().collect::<Vec<_>>().join(", "))
 }
 
 /// Returns the display name of a consistency level.

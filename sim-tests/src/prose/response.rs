@@ -17,6 +17,7 @@ pub(crate) fn describe_result(result: &RequestResult, names: &ClusterNames) -> S
         }
         RequestResult::Rejected(reason) => format!("rejected: {}", rejection_text(*reason)),
         RequestResult::OutcomeUnknown => "result unknown".to_owned(),
+        RequestResult::Succeeded => "succeeded".to_owned(),
     }
 }
 
@@ -49,11 +50,12 @@ fn describe_session_content(content: &ObservedSessionContent) -> String {
         content.attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let members: Vec<&str> = content.set_members.iter().map(String::as_str).collect();
     format!(
-        "{{{}}} counter={} set={{{}}} principal={}{}, expires at {} ms, absolute deadline {} ms",
+        "{{{}}} counter={} set={{{}}} principal={}{}{}, expires at {} ms, absolute deadline {} ms",
         attributes.join(" "),
         content.counter,
         members.join(" "),
         content.principal.as_deref().unwrap_or("none"),
+        content.login.map_or(String::new(), |login| format!(" from request {}", login.operation_index)),
         content
             .current_id
             .filter(|id| *id != SessionIdVersion::Original)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::{RedisReply, RedisRequest, RedisRequestCounts};
-use crate::plan::{FaultClass, NodeId, SessionId};
+use crate::plan::{FaultClass, NodeId, Privileges, SessionId};
 
 /// The sentinel that is recorded instead of a session's state hash if the node has lost the session to disk
 /// corruption.
@@ -77,6 +77,15 @@ impl fmt::Display for SessionIdVersion {
     }
 }
 
+/// The login that a session or an access token shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ObservedLogin {
+    /// The index in the plan of the operation that wrote the login.
+    pub operation_index: usize,
+    /// The user, level and roles.
+    pub privileges: Privileges,
+}
+
 /// The content of a live session, as a reader sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ObservedSessionContent {
@@ -88,6 +97,8 @@ pub struct ObservedSessionContent {
     pub set_members: BTreeSet<String>,
     /// The user (principal) who is logged in, if any.
     pub principal: Option<String>,
+    /// The details of that login.
+    pub login: Option<ObservedLogin>,
     /// The session's current ID, if the node revealed it.
     pub current_id: Option<SessionIdVersion>,
     /// The absolute deadline that the node reports, in milliseconds since the Unix epoch.
@@ -159,6 +170,8 @@ pub enum RequestResult {
     Rejected(RequestRejectionReason),
     /// The client does not know whether the request took effect, for example after a timeout.
     OutcomeUnknown,
+    /// The request succeeded, and its response does not name a node.
+    Succeeded,
 }
 
 /// A snapshot of a node's internal state, which the simulator takes periodically for the invariant checks.
@@ -391,6 +404,35 @@ pub enum RunEvent {
         invariant: &'static str,
         /// A description of the violation.
         detail: String,
+    },
+    /// A node reported why a session has ended.
+    EndingReported {
+        /// The reporting node, if it is known.
+        node: Option<NodeId>,
+        /// The ended session.
+        session: SessionId,
+        /// The `revoke_reason`.
+        reason: String,
+        /// When the node was asked, in microseconds.
+        asked_at_us: u64,
+    },
+    /// A client received an access token.
+    TokenIssued {
+        /// The index in the plan of the operation that requested the token.
+        operation_index: usize,
+        /// The login in the token's claims.
+        login: ObservedLogin,
+    },
+    /// A node reported whether an access token is active.
+    TokenIntrospected {
+        /// The reporting node.
+        node: NodeId,
+        /// The index in the plan of the operation that requested the token.
+        issued_by: usize,
+        /// The node's verdict.
+        is_active: bool,
+        /// When the node was asked, in microseconds.
+        asked_at_us: u64,
     },
 }
 

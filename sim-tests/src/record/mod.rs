@@ -7,9 +7,9 @@ mod event;
 mod redis;
 
 pub use event::{
-    DiskLoss, FeedEvent, LOST_RECORD_SENTINEL_HASH, NodeSample, NodeState, ObservedSessionContent,
-    ObservedSessionState, RecordedSimulationPhase, RegionReplicationProgress, RequestCounts,
-    RequestRejectionReason, RequestResult, RunEvent, RunOutcome, SessionIdVersion, Violation,
+    DiskLoss, FeedEvent, LOST_RECORD_SENTINEL_HASH, NodeSample, NodeState, ObservedLogin,
+    ObservedSessionContent, ObservedSessionState, RecordedSimulationPhase, RegionReplicationProgress,
+    RequestCounts, RequestRejectionReason, RequestResult, RunEvent, RunOutcome, SessionIdVersion, Violation,
 };
 pub use redis::{RedisReply, RedisRequest, RedisRequestCounts};
 

@@ -82,6 +82,8 @@ fn event_category(event: &RunEvent) -> &'static str {
             "fault"
         }
         RunEvent::SessionProbed { .. } => "probe",
+        RunEvent::EndingReported { .. } => "ending",
+        RunEvent::TokenIssued { .. } | RunEvent::TokenIntrospected { .. } => "token",
         RunEvent::RevocationConfirmedInRegion { .. } => "receipt",
         RunEvent::ReplicationProgressReported { .. } => "freshness",
         RunEvent::FeedEventReceived { .. } => "feed",

@@ -67,9 +67,10 @@ impl SentRequest<'_> {
     pub(super) fn result_kind(&self) -> RequestResultKind {
         match self.response {
             None => RequestResultKind::NoResponse,
-            Some((_, RequestResult::Acknowledged { .. } | RequestResult::Read { .. })) => {
-                RequestResultKind::Succeeded
-            }
+            Some((
+                _,
+                RequestResult::Acknowledged { .. } | RequestResult::Read { .. } | RequestResult::Succeeded,
+            )) => RequestResultKind::Succeeded,
             Some((_, RequestResult::AppliedButUnconfirmed { .. })) => {
                 RequestResultKind::AppliedButUnconfirmed
             }

@@ -14,8 +14,10 @@ mod found;
 mod founder_loses_its_disk;
 mod hundred_nodes;
 mod late_save;
+mod login_after_restart;
 mod login_after_rotation;
 mod login_against_logout;
+mod login_races;
 mod logout_against_touch;
 mod logout_found_done;
 mod logout_race;
@@ -111,6 +113,8 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     logout_against_touch::SCENARIO,
     login_after_rotation::SCENARIO,
     login_against_logout::SCENARIO,
+    login_races::SCENARIO,
+    login_after_restart::SCENARIO,
     namespace_ended::SCENARIO,
     too_many_logins::SCENARIO,
     logout_found_done::SCENARIO,

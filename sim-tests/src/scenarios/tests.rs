@@ -35,7 +35,7 @@ fn regression_plans_are_valid() {
     for RegressionTest { scenario, seed, simulation_level } in REGRESSIONS {
         let plan = scenario.plan_for_seed(*seed, *simulation_level).unwrap();
         assert_eq!(validate_plan(&plan), Ok(()), "{}", scenario.name);
-        assert!(!plan.faults.is_empty(), "{}", scenario.name);
+        assert!(!plan.faults.is_empty() || !plan.operations.is_empty(), "{}", scenario.name);
     }
 }
 

@@ -85,7 +85,8 @@ impl LiveSessionBody {
     /// Drops the writes that `other` has merged but no longer stores.
     pub(super) fn drop_writes_pruned_by(&mut self, other: &Self) {
         let Some(floor) = other.floor() else { return };
-        let is_above_floor = |dot: Dot| dot.seq > floor.get(&dot.origin);
+        let is_above_floor =
+            |dot: Dot| dot.seq > floor.get(&dot.origin) && !crate::injected_bug!(PruningDropsUnseenWrites);
         self.attributes.retain(|name, register| {
             let stored = other.attributes.get(name).map_or(&[][..], |it| it.writes());
             register.retain(|write| is_above_floor(write.dot) || stored.iter().any(|it| it.dot == write.dot));

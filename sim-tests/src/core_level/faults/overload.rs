@@ -100,7 +100,7 @@ impl SimulatedWorld {
             partition,
             shown: SessionIdSecretHash::FOR_UNROTATED_ID,
         };
-        ClientRequest { target_session, kind, session_to_revoke: None }
+        ClientRequest { target_session, kind, planned_session: None }
     }
 
     /// Schedules a request at a random time within the fault's duration.

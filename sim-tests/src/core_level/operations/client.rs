@@ -100,7 +100,11 @@ impl SimulatedWorld {
         let now_us = self.now_us();
         let first_us =
             *self.client_sessions.first_create_sent_at_us.entry(operation.session).or_insert(now_us);
-        let window_ms = self.plan.shape.absolute_timeout_ms / 2;
+        let policy_timeouts_ms = self.plan.operations.iter().filter_map(|planned| match planned.action {
+            Action::SetPolicy(policy) => policy.absolute_timeout_ms.map(u64::from),
+            _ => None,
+        });
+        let window_ms = policy_timeouts_ms.fold(self.plan.shape.absolute_timeout_ms, u64::min) / 2;
         let window_end_us = first_us + window_ms * 1_000;
         now_us == first_us || now_us + operation.timeout_ms * 1_000 < window_end_us
     }
@@ -114,7 +118,7 @@ impl SimulatedWorld {
     ) -> Option<(SessionIdVersion, ClientRequest)> {
         let session = operation.session;
         let should_send = match operation.action {
-            Action::Create => self.may_send_create_request(operation),
+            action if action.is_create() => self.may_send_create_request(operation),
             _ => self.client_sessions.created_sessions.contains(&session),
         };
         if !should_send {
@@ -160,8 +164,8 @@ impl SimulatedWorld {
                 partition,
                 shown: session_id_to_hash(presented_id),
             },
-            kind: build_request_for_action(operation.action, operation_index, &self.plan.shape, options),
-            session_to_revoke: Some(session).filter(|_| operation.action == Action::Revoke),
+            kind: build_request_for_action(operation.action, operation_index, &self.plan.shape, options)?,
+            planned_session: Some(session),
         };
         Some((presented_id, request))
     }
@@ -195,17 +199,15 @@ impl ClientSessionTracker {
     ) {
         let ids = self.known_ids_by_session.entry(operation.session).or_default();
         match (result, operation.action) {
-            (
-                RequestResult::Acknowledged { .. } | RequestResult::AppliedButUnconfirmed { .. },
-                Action::Create,
-            ) => {
+            (RequestResult::Acknowledged { .. } | RequestResult::AppliedButUnconfirmed { .. }, action)
+                if action.is_create() =>
+            {
                 ids.record_issued_id(SessionIdVersion::Original);
                 self.created_sessions.insert(operation.session);
             }
-            (
-                RequestResult::Acknowledged { .. } | RequestResult::AppliedButUnconfirmed { .. },
-                Action::RotateId { .. },
-            ) => {
+            (RequestResult::Acknowledged { .. } | RequestResult::AppliedButUnconfirmed { .. }, action)
+                if action.rotation_grace_ms().is_some() =>
+            {
                 ids.record_issued_id(SessionIdVersion::FromRotation(operation_index));
             }
             (

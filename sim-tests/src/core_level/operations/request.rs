@@ -6,21 +6,22 @@ use sojourn_node::coordinator::{
     RotateSessionRequest, SessionChanges, SessionOperation, TouchSessionRequest, UpdateSessionRequest,
     WriteOptions,
 };
-use sojourn_node::engine::{Changes, SetMemberChanges, Update};
-use sojourn_node::session::{AuthState, Partition, Value, ValueKind, VersionVector};
+use sojourn_node::directory::NamespacePolicy;
+use sojourn_node::engine::{Changes, Update};
+use sojourn_node::session::{Partition, VersionVector};
 
 use super::id::session_id_to_hash;
-use crate::plan::{Action, INITIAL_ATTRIBUTE, SessionId, SimClusterConfig, value_written_by_operation};
+use crate::plan::{Action, LoginRpc, OidcClaim, PlannedPolicy, SessionId, SimClusterConfig};
 use crate::record::SessionIdVersion;
+use crate::session_content::{REVOKE_REASON, changes_for_action, principal_name};
 
 /// A client request, as a node receives it.
 #[derive(Clone)]
 pub(in crate::core_level) struct ClientRequest {
     pub(in crate::core_level) target_session: RequestedSession,
     pub(in crate::core_level) kind: RequestKind,
-    /// The session that this request revokes, or `None` for other requests. The simulator then tracks which
-    /// regions apply the revocation.
-    pub(in crate::core_level) session_to_revoke: Option<SessionId>,
+    /// The session in the plan, or `None` for background load and liveness checks.
+    pub(in crate::core_level) planned_session: Option<SessionId>,
 }
 
 /// The operation that a client request asks a node to perform.
@@ -28,13 +29,20 @@ pub(in crate::core_level) struct ClientRequest {
 #[allow(clippy::large_enum_variant, reason = "nearly every call is the large variant")]
 pub(in crate::core_level) enum RequestKind {
     SessionOperation(SessionOperation),
-    GlobalLogout { principal: String, options: WriteOptions },
+    GlobalLogout { principal: String, keeps_session: bool, options: WriteOptions },
+    EndSession { principal: String, options: WriteOptions },
+    OidcLogout { claim: OidcClaim, token_id: String },
+    SetPolicy(NamespacePolicy, WriteOptions),
+    ListSessions { principal: String },
     NamespaceLogout(WriteOptions),
 }
 
 impl ClientRequest {
     pub(super) fn is_write(&self) -> bool {
-        !matches!(self.kind, RequestKind::SessionOperation(SessionOperation::Read(_)))
+        !matches!(
+            self.kind,
+            RequestKind::SessionOperation(SessionOperation::Read(_)) | RequestKind::ListSessions { .. }
+        )
     }
 }
 
@@ -52,6 +60,7 @@ pub(in crate::core_level) fn build_create_request(
     RequestKind::SessionOperation(SessionOperation::Create(CreateSessionRequest {
         idle_timeout_ms: ttl_ms,
         absolute_timeout_ms: ttl_ms,
+        clamp_timeouts: true,
         changes: to_session_changes(changes),
         options,
         ..CreateSessionRequest::default()
@@ -59,97 +68,91 @@ pub(in crate::core_level) fn build_create_request(
 }
 
 /// Builds the request that performs `action`. `operation` is the operation's index in the plan, from which
-/// the written values are derived.
+/// the written values are derived. Returns `None` if the action needs a whole node.
 pub(super) fn build_request_for_action(
     action: Action,
     operation: usize,
     shape: &SimClusterConfig,
     options: WriteOptions,
-) -> RequestKind {
-    let update = |changes| {
-        SessionOperation::Update(UpdateSessionRequest::new(
-            Update { changes, ..Update::default() },
-            options.clone(),
-        ))
-    };
-    RequestKind::SessionOperation(match action {
-        Action::Create => SessionOperation::Create(CreateSessionRequest {
+) -> Option<RequestKind> {
+    Some(match action {
+        Action::LogOutEverywhere { principal } | Action::LogOutOthers { principal } => {
+            let keeps_session = matches!(action, Action::LogOutOthers { .. });
+            RequestKind::GlobalLogout { principal: principal_name(principal), keeps_session, options }
+        }
+        Action::EndSession { principal } => {
+            RequestKind::EndSession { principal: principal_name(principal), options }
+        }
+        Action::LogOutNamespace => RequestKind::NamespaceLogout(options),
+        Action::OidcLogout(claim) => RequestKind::OidcLogout { claim, token_id: operation.to_string() },
+        Action::SetPolicy(policy) => RequestKind::SetPolicy(to_namespace_policy(policy), options),
+        Action::ListSessions { principal } => {
+            RequestKind::ListSessions { principal: principal_name(principal) }
+        }
+        Action::Mint | Action::Refresh | Action::Introspect | Action::Query(_) => return None,
+        _ => RequestKind::SessionOperation(build_session_operation(action, operation, shape, options)),
+    })
+}
+
+fn build_session_operation(
+    action: Action,
+    operation: usize,
+    shape: &SimClusterConfig,
+    options: WriteOptions,
+) -> SessionOperation {
+    let changes = changes_for_action(action, operation);
+    match action {
+        _ if action.is_create() => SessionOperation::Create(CreateSessionRequest {
             idle_timeout_ms: shape.idle_timeout_ms,
             absolute_timeout_ms: shape.absolute_timeout_ms,
-            changes: to_session_changes(build_attribute_write(INITIAL_ATTRIBUTE.into(), operation)),
+            clamp_timeouts: true,
+            changes: to_session_changes(changes),
             options,
             ..CreateSessionRequest::default()
         }),
-        Action::SetAttribute { attribute_index } => {
-            update(build_attribute_write(attribute_name(attribute_index), operation))
-        }
-        Action::RemoveAttribute { attribute_index } => {
-            update(Changes { remove_attributes: vec![attribute_name(attribute_index)], ..Changes::default() })
-        }
-        Action::AddToCounter { amount } => {
-            update(Changes { add_counters: vec![("n".into(), amount.into())], ..Changes::default() })
-        }
-        Action::AddSetMember { member } => {
-            update(build_set_member_changes(vec![format_set_member(member)], Vec::new()))
-        }
-        Action::RemoveSetMember { member } => {
-            update(build_set_member_changes(Vec::new(), vec![format_set_member(member)]))
-        }
-        Action::Login { principal } => {
-            let auth =
-                AuthState { principal: principal_name(principal).into(), level: 1, ..AuthState::default() };
-            update(Changes { set_auth: Some(auth), ..Changes::default() })
-        }
         Action::Touch => {
             SessionOperation::Touch(TouchSessionRequest { options, ..TouchSessionRequest::default() })
         }
-        Action::RotateId { grace_ms } => SessionOperation::Rotate(RotateSessionRequest {
-            new_id: session_id_to_hash(SessionIdVersion::FromRotation(operation)),
-            grace_ms: Some(grace_ms.into()),
-            changes: SessionChanges::default(),
-            touch: false,
-            return_session: false,
-            revoke_if_old_id_presented: false,
-            options,
-        }),
+        Action::RotateId { .. } | Action::Authenticate { rpc: LoginRpc::Rotate, .. } => {
+            SessionOperation::Rotate(RotateSessionRequest {
+                new_id: session_id_to_hash(SessionIdVersion::FromRotation(operation)),
+                grace_ms: action.rotation_grace_ms().map(Into::into),
+                changes: to_session_changes(changes),
+                touch: false,
+                return_session: false,
+                revoke_if_old_id_presented: false,
+                options,
+            })
+        }
         Action::Revoke => SessionOperation::Revoke(RevokeSessionRequest {
-            reason: value_written_by_operation(operation),
+            reason: REVOKE_REASON.into(),
             options,
             ..RevokeSessionRequest::default()
         }),
-        Action::LogOutEverywhere { principal } => {
-            return RequestKind::GlobalLogout { principal: principal_name(principal), options };
-        }
-        Action::LogOutNamespace => return RequestKind::NamespaceLogout(options),
-        Action::Read => SessionOperation::Read(ReadOptions {
+        Action::Read | Action::BatchRead => SessionOperation::Read(ReadOptions {
             consistency: options.consistency,
             causal_token: options.causal_token,
             ..ReadOptions::default()
         }),
-    })
+        _ => SessionOperation::Update(UpdateSessionRequest::new(
+            Update { changes, ..Update::default() },
+            options,
+        )),
+    }
 }
 
-fn principal_name(principal: u8) -> String {
-    format!("p{principal}")
+fn to_namespace_policy(policy: PlannedPolicy) -> NamespacePolicy {
+    NamespacePolicy {
+        idle_timeout_ms: policy.idle_timeout_ms.map(Into::into),
+        absolute_timeout_ms: policy.absolute_timeout_ms.map(Into::into),
+        tighten_at_once: policy.has_timeout().then_some(1),
+        sessions_max: policy.sessions_max.map(Into::into),
+        on_sessions_max: policy.rejects_excess_logins.then_some(1),
+        attributes_max: policy.attributes_max.map(Into::into),
+        ..NamespacePolicy::default()
+    }
 }
 
 fn to_session_changes(changes: Changes) -> SessionChanges {
     SessionChanges { changes, device: String::new() }
-}
-
-fn build_attribute_write(name: std::sync::Arc<str>, operation: usize) -> Changes {
-    let value = Value { kind: ValueKind::Text, bytes: value_written_by_operation(operation).into() };
-    Changes { set_attributes: vec![(name, value)], ..Changes::default() }
-}
-
-fn attribute_name(field: u8) -> std::sync::Arc<str> {
-    format!("a{field}").into()
-}
-
-fn format_set_member(member: u8) -> Bytes {
-    format!("m{member}").into()
-}
-
-fn build_set_member_changes(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
-    Changes { change_sets: vec![SetMemberChanges { name: "s".into(), add, remove }], ..Changes::default() }
 }

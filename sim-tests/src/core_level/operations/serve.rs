@@ -9,19 +9,23 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_node::coordinator::{
-    self, AttemptError, CausalToken, LiveSession, OperationOutcome, PartitionLocation, PrincipalName,
-    ReadResult, RequestCoordinator, RevocationWaitOptions,
+    self, AttemptError, CausalToken, LiveSession, LogoutToken, OperationOutcome, PartitionLocation,
+    PrincipalName, ReadResult, RequestCoordinator, RevocationWaitOptions,
 };
+use sojourn_node::directory::policy::history::POLICY_TIMEOUT_REASON;
 use sojourn_node::session::{DecodeLimits, SessionValidity, SessionView, VersionVector};
-use sojourn_node::status::{Failure, Reason};
+use sojourn_node::status::{Failure, REVOKE_REASON_METADATA_KEY, Reason};
 
 use super::NAMESPACE;
 use super::id::hash_to_session_id;
 use super::request::{ClientRequest, RequestKind};
 use crate::core_level::SimulatedWorld;
 use crate::core_level::node::NodeContext;
-use crate::plan::NodeId;
-use crate::record::{ObservedSessionContent, ObservedSessionState, RequestRejectionReason, RequestResult};
+use crate::plan::{NodeId, OidcClaim};
+use crate::record::{
+    ObservedSessionContent, ObservedSessionState, RequestRejectionReason, RequestResult, RunEvent,
+};
+use crate::session_content::{COUNTER_NAME, END_SESSION_REASON, SET_NAME, is_filler, to_observed_login};
 
 type WeakWorld = Weak<Mutex<SimulatedWorld>>;
 
@@ -32,10 +36,11 @@ pub(super) struct NodeResponse {
     pub(super) causal_token: Option<VersionVector>,
 }
 
-/// The outcome of a successful request. Each variant contains the encoded causal token.
+/// The outcome of a successful request. The bytes are the encoded causal token.
 enum SuccessfulResponse {
     Read(ObservedSessionState, Bytes),
     Written(Bytes),
+    Listed,
     /// A successful revocation. The first field is its causal token. The second is a token for polling which
     /// regions have applied the revocation.
     Revoked(Bytes, Bytes),
@@ -57,7 +62,10 @@ pub(super) async fn handle_request(
         return None;
     }
     let is_write = request.is_write();
-    let revokes = request.session_to_revoke;
+    let planned_session = request.planned_session;
+    let key = request.target_session.key;
+    let is_directory_write = is_write && !matches!(request.kind, RequestKind::SessionOperation(_));
+    let asked_at_us = weak_world.upgrade()?.lock().now_us();
     let execution = execute_request(&coordinator, request, Some(timeout));
     let (result, token) = match execution.await {
         Ok(SuccessfulResponse::Read(observed, token)) => {
@@ -65,7 +73,7 @@ pub(super) async fn handle_request(
         }
         Ok(SuccessfulResponse::Written(token)) => (RequestResult::Acknowledged { node: node.node_id }, token),
         Ok(SuccessfulResponse::Revoked(token, receipt)) => {
-            if let (Some(session), Some(revocation)) = (revokes, decode_causal_token(&receipt)) {
+            if let (Some(session), Some(revocation)) = (planned_session, decode_causal_token(&receipt)) {
                 weak_world.upgrade()?.lock().start_polling_revocation_progress(
                     node.process_id(),
                     session,
@@ -74,7 +82,37 @@ pub(super) async fn handle_request(
             }
             (RequestResult::Acknowledged { node: node.node_id }, token)
         }
+        Ok(SuccessfulResponse::Listed) => (RequestResult::Succeeded, Bytes::new()),
+        // A logout consists of several writes, so it can fail after it has taken effect.
+        Err(failure)
+            if is_directory_write
+                && !failure.guarantees_no_effect()
+                && failure.reason() != Reason::ConsistencyNotReached =>
+        {
+            (RequestResult::OutcomeUnknown, Bytes::new())
+        }
         Err(failure) => {
+            if let (Some(session), Some(reason)) =
+                (planned_session, failure.metadata_value(REVOKE_REASON_METADATA_KEY))
+            {
+                let ending = RunEvent::EndingReported {
+                    node: Some(node.node_id),
+                    session,
+                    reason: reason.into(),
+                    asked_at_us,
+                };
+                weak_world.upgrade()?.lock().record_event(ending);
+            }
+            // The response does not reveal a policy's tombstone, whose justification depends on the exact time.
+            if let (Some(session), Reason::SessionNotFound) = (planned_session, failure.reason()) {
+                let state = node.engine.read_if_in_memory(key).flatten().map(|record| record.state);
+                weak_world.upgrade()?.lock().record_tombstone(
+                    node.node_id,
+                    session,
+                    state.as_ref(),
+                    asked_at_us,
+                );
+            }
             // A failure can include a causal token, for example after a partial success.
             let token =
                 failure.metadata_value("causal_token").and_then(|token| URL_SAFE_NO_PAD.decode(token).ok());
@@ -90,6 +128,7 @@ async fn execute_request(
     timeout: Option<Duration>,
 ) -> Result<SuccessfulResponse, Failure> {
     let wait = RevocationWaitOptions::default();
+    let key = request.target_session.key;
     let receipt = match request.kind {
         RequestKind::SessionOperation(operation) => {
             let call = coordinator::RequestContext {
@@ -99,10 +138,47 @@ async fn execute_request(
             };
             return run_session_operation(coordinator, call, timeout).await.map(outcome_to_request_success);
         }
-        RequestKind::GlobalLogout { principal, options } => {
+        RequestKind::EndSession { principal, options } => {
+            let name = PrincipalName { namespace: NAMESPACE, principal: &principal };
+            let end = |deadline| {
+                coordinator.revoke_principal_session(name, key, END_SESSION_REASON, options, wait, deadline)
+            };
+            coordinator.run_with_in_flight_slot(timeout, end).await?
+        }
+        RequestKind::OidcLogout { claim, token_id } => {
+            let token = LogoutToken {
+                issuer: "provider".into(),
+                token_id,
+                session_id: matches!(claim, OidcClaim::Sid(_)).then(|| claim.value()),
+                subject: matches!(claim, OidcClaim::Sub(_)).then(|| claim.value()),
+            };
+            let end = |deadline| coordinator.apply_provider_logout(NAMESPACE, &token, deadline);
+            coordinator.run_with_in_flight_slot(timeout, end).await?;
+            return Ok(SuccessfulResponse::Written(Bytes::new()));
+        }
+        RequestKind::SetPolicy(policy, options) => {
+            let set = |deadline| coordinator.set_policy(NAMESPACE, &policy, options, deadline);
+            coordinator.run_with_in_flight_slot(timeout, set).await?;
+            return Ok(SuccessfulResponse::Written(Bytes::new()));
+        }
+        RequestKind::ListSessions { principal } => {
+            let name = PrincipalName { namespace: NAMESPACE, principal: &principal };
+            coordinator
+                .run_with_in_flight_slot(timeout, |deadline| coordinator.list_sessions(name, deadline))
+                .await?;
+            return Ok(SuccessfulResponse::Listed);
+        }
+        RequestKind::GlobalLogout { principal, keeps_session, options } => {
             let principal_name = PrincipalName { namespace: NAMESPACE, principal: &principal };
-            let end =
-                |deadline| coordinator.revoke_all_sessions(principal_name, None, options, wait, deadline);
+            let end = |deadline| {
+                coordinator.revoke_all_sessions(
+                    principal_name,
+                    keeps_session.then_some(key),
+                    options,
+                    wait,
+                    deadline,
+                )
+            };
             coordinator.run_with_in_flight_slot(timeout, end).await?
         }
         RequestKind::NamespaceLogout(options) => {
@@ -195,6 +271,11 @@ pub(in crate::core_level) fn to_observed_state(state: &Bytes, now_ms: u64) -> Ob
     match view.liveness(now_ms) {
         SessionValidity::Partial => ObservedSessionState::MissingSomeWrites,
         SessionValidity::Expired => ObservedSessionState::Absent,
+        SessionValidity::Revoked
+            if view.revocation().is_some_and(|it| *it.reason == *POLICY_TIMEOUT_REASON) =>
+        {
+            ObservedSessionState::Absent
+        }
         SessionValidity::Revoked => ObservedSessionState::Revoked,
         SessionValidity::Live => LiveSession::from_view(view)
             .map_or(ObservedSessionState::MissingSomeWrites, |session| {
@@ -206,13 +287,18 @@ pub(in crate::core_level) fn to_observed_state(state: &Bytes, now_ms: u64) -> Ob
 fn to_observed_content(session: LiveSession) -> ObservedSessionContent {
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let attributes = session.attributes.iter().map(|(name, value)| (name.clone(), text(&value.bytes)));
-    let counter = session.counters.iter().find(|(name, _)| *name == "n").map_or(0, |(_, value)| *value);
-    let members = session.sets.iter().filter(|(name, _)| *name == "s").flat_map(|(_, members)| members);
+    let counter =
+        session.counters.iter().find(|(name, _)| *name == COUNTER_NAME).map_or(0, |(_, value)| *value);
+    let members = session.sets.iter().filter(|(name, _)| *name == SET_NAME).flat_map(|(_, members)| members);
     ObservedSessionContent {
-        attributes: attributes.collect(),
+        attributes: attributes.filter(|(name, _)| !is_filler(name)).collect(),
         counter,
         set_members: members.map(text).collect(),
-        principal: session.auth.as_ref().map(|auth| auth.principal.to_string()),
+        principal: session.principal().map(str::to_owned),
+        login: session
+            .auth
+            .as_ref()
+            .and_then(|auth| to_observed_login(&auth.principal, auth.level, &auth.roles, &auth.methods)),
         current_id: session.id.map(hash_to_session_id),
         absolute_deadline_ms: session.absolute_deadline_ms,
         expires_at_ms: session.expires_at_ms,

@@ -27,6 +27,7 @@ impl RequestStats {
     fn record_result(&mut self, result: &RequestResult, latency_ms: u64) {
         match result {
             RequestResult::Acknowledged { .. }
+            | RequestResult::Succeeded
             | RequestResult::Read { .. }
             | RequestResult::Rejected(
                 RequestRejectionReason::NotFound

@@ -162,6 +162,9 @@ fn was_session_accepted(result: &RequestResult) -> Option<bool> {
         | RequestResult::Rejected(RequestRejectionReason::Revoked | RequestRejectionReason::NotFound) => {
             Some(false)
         }
-        RequestResult::Read { .. } | RequestResult::Rejected(_) | RequestResult::OutcomeUnknown => None,
+        RequestResult::Read { .. }
+        | RequestResult::Rejected(_)
+        | RequestResult::OutcomeUnknown
+        | RequestResult::Succeeded => None,
     }
 }

@@ -6,7 +6,9 @@
 //! unknown.
 
 use sojourn_client::Error;
+use sojourn_node::status::REVOKE_REASON_METADATA_KEY;
 
+use crate::plan::Action;
 use crate::record::RequestRejectionReason;
 
 /// What a request's error implies about the request: it was rejected, was applied, or may have been applied.
@@ -28,9 +30,10 @@ pub(super) fn classify_read_error(error: &Error) -> FailedRequestOutcome {
         Error::AlreadyRotated(_) => RequestRejectionReason::SessionIdAlreadyRotatedOnce,
         Error::AlreadyExists => RequestRejectionReason::AlreadyExists,
         Error::NotYet(_) => RequestRejectionReason::ReplicaBehindCausalToken,
-        Error::InvalidArgument(_) | Error::LimitExceeded(_) | Error::PermissionDenied(_) => {
-            RequestRejectionReason::InvalidRequest
-        }
+        Error::InvalidArgument(_)
+        | Error::LimitExceeded(_)
+        | Error::LoginNeeded(_)
+        | Error::PermissionDenied(_) => RequestRejectionReason::InvalidRequest,
         _ => RequestRejectionReason::Unavailable,
     })
 }
@@ -54,6 +57,7 @@ pub(super) fn classify_write_error(error: &Error, retries: bool) -> FailedReques
         | Error::NotYet(_)
         | Error::InvalidArgument(_)
         | Error::LimitExceeded(_)
+        | Error::LoginNeeded(_)
         | Error::PermissionDenied(_) => classify_read_error(error),
         // A reason shows that the node itself rejected the write. Without one, the connection broke at an
         // unknown point.
@@ -66,6 +70,15 @@ pub(super) fn classify_write_error(error: &Error, retries: bool) -> FailedReques
             }
         }
         _ => FailedRequestOutcome::PossiblyApplied,
+    }
+}
+
+/// Returns why the session has ended, if the error reports that it has.
+pub(super) fn reported_ending(error: &Error, action: Action) -> Option<String> {
+    match error {
+        Error::Revoked(details) => details.metadata.get(REVOKE_REASON_METADATA_KEY).cloned(),
+        Error::Rotated(_) if action == Action::Refresh => Some("replaced_id".into()),
+        _ => None,
     }
 }
 

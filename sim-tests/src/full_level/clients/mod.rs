@@ -3,9 +3,11 @@
 mod backup;
 mod browsers;
 mod classify;
+mod directory;
 mod load;
 mod redis;
 mod request;
+mod tokens;
 pub(super) mod unauthorized;
 mod watcher;
 
@@ -16,6 +18,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sojourn_client::{CausalToken, Client, ClientConfig, Environment, SessionId as Secret, TlsConfig};
+
 use sojourn_proto::directory::v1::Policy;
 
 use self::classify::FailedRequestOutcome;
@@ -33,7 +36,7 @@ use crate::plan::{
 };
 use crate::record::{RequestResult, RunEvent, SessionIdVersion};
 use crate::recorder::SharedRecorder;
-use crate::retry_policy::may_retry_on_other_node;
+use crate::retry_policy::{may_reach_several_nodes, may_retry_on_other_node};
 
 /// The delay before a client retries a failed step, such as connecting or resolving a replica ID.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -215,27 +218,37 @@ impl SimClient {
         let context = self.context.clone();
         let known = context.shared_state.progress.lock().known_sessions.get(&operation.session).cloned();
         // Skip a creation if the session exists, and any other operation if it does not.
-        if known.is_none() != (operation.action == Action::Create) {
+        if known.is_none() != operation.action.is_create() {
             return;
         }
         // A forged token must name a partition, which is unknown until the session has been created.
         if known.is_none() && operation.causal_token == CausalTokenChoice::Forged {
             return;
         }
-        let is_create = operation.action == Action::Create;
+        match (operation.action, known.as_ref().and_then(|known| known.access_token.clone())) {
+            (Action::Introspect, Some(token)) => {
+                return self.introspect(operation_index, operation, token).await;
+            }
+            (Action::Introspect | Action::OidcLogout(_), _) => return,
+            _ => {}
+        }
+        let is_create = operation.action.is_create();
         if is_create && !context.shared_state.progress.lock().sessions_being_created.insert(operation.session)
         {
             return;
         }
         let causal_token = known.as_ref().and_then(|known| self.select_causal_token(operation, known));
-        let known = known.as_ref().filter(|_| operation.action.sends_existing_session_id());
+        let known = known.as_ref().filter(|_| {
+            operation.action.sends_existing_session_id()
+                || matches!(operation.action, Action::LogOutOthers { .. })
+        });
         let presented_id = known.map_or(SessionIdVersion::Original, |known| {
             known.id_versions.select_id(operation.session_id_choice)
         });
         let session_id = known.and_then(|known| known.session_ids_by_version.get(&presented_id));
         let planned_request = PlannedRequest {
             client: &self.library_client,
-            cluster_shape: &context.plan.shape,
+            context: &context,
             operation,
             operation_index,
             session_id,
@@ -243,7 +256,18 @@ impl SimClient {
             causal_token,
         };
         context.recorder.record(RunEvent::RequestSent { operation_index, is_retry: false, presented_id });
+        let asked_at_us = context.recorder.now_us();
         let outcome = planned_request.send().await;
+        if let Some(reason) =
+            outcome.as_ref().err().and_then(|error| classify::reported_ending(error, operation.action))
+        {
+            context.recorder.record(RunEvent::EndingReported {
+                node: None,
+                session: operation.session,
+                reason,
+                asked_at_us,
+            });
+        }
         let retry_request = planned_request.build_retry_request().filter(|_| operation.is_sent_twice);
         if matches!(outcome, Err(sojourn_client::Error::Rotated(_))) {
             self.mark_id_replaced(operation.session, presented_id);
@@ -268,6 +292,7 @@ impl SimClient {
         known: &TrackedSession,
     ) -> Option<CausalToken> {
         match operation.causal_token {
+            _ if !operation.action.uses_causal_tokens() => None,
             CausalTokenChoice::None => None,
             CausalTokenChoice::NewestFromThisClient => {
                 known.causal_tokens_by_client.get(&self.index_in_plan.unwrap_or(u16::MAX)).cloned()
@@ -288,33 +313,39 @@ impl SimClient {
         let context = &self.context;
         let failure = match outcome {
             Ok(success) => {
-                let node = context.resolve_replica_to_node(success.replica_id).await;
+                let node = match success.replica_id {
+                    Some(replica) => Some(context.resolve_replica_to_node(replica).await),
+                    None => None,
+                };
                 self.save_session_id_and_causal_token(
                     operation_index,
                     operation,
                     success.new_session_id.as_ref(),
-                    &success.causal_token,
+                    success.causal_token.as_ref(),
                 );
+                let Some(node) = node else { return RequestResult::Succeeded };
                 let Some(node) = node else { return RequestResult::OutcomeUnknown };
                 return match success.observed_session {
                     Some(observed) => RequestResult::Read { node, observed },
                     None => RequestResult::Acknowledged { node },
                 };
             }
-            Err(error) if operation.action == Action::Read => classify::classify_read_error(&error),
+            Err(error) if !operation.action.is_write() => classify::classify_read_error(&error),
             Err(error) => {
                 if let sojourn_client::Error::Partial(partial) = &error
-                    && operation.action == Action::Create
+                    && operation.action.is_create()
                 {
                     // The session was created despite the error, and will be replicated.
                     self.save_session_id_and_causal_token(
                         operation_index,
                         operation,
                         partial.new_id.as_ref(),
-                        &partial.token,
+                        Some(&partial.token),
                     );
                 }
-                classify::classify_write_error(&error, self.index_in_plan.is_none_or(may_retry_on_other_node))
+                let may_retry =
+                    self.index_in_plan.is_none_or(|client| may_reach_several_nodes(client, operation.action));
+                classify::classify_write_error(&error, may_retry)
             }
         };
         match failure {
@@ -339,23 +370,33 @@ impl SimClient {
         operation_index: usize,
         operation: &PlannedOperation,
         id: Option<&Secret>,
-        token: &CausalToken,
+        token: Option<&CausalToken>,
     ) {
         let mut state = self.context.shared_state.progress.lock();
         match (id, state.known_sessions.get_mut(&operation.session)) {
-            (Some(id), Some(known)) if operation.action != Action::Create => {
+            (Some(id), Some(known)) if !operation.action.is_create() => {
                 known.add_id_from_rotation(SessionIdVersion::FromRotation(operation_index), id.clone());
             }
             (Some(id), _) => {
-                let known = TrackedSession::new(id.clone(), token.clone());
+                let known = TrackedSession::new(id.clone(), token.cloned().unwrap_or_default());
                 state.known_sessions.insert(operation.session, known);
             }
             (None, _) => {}
         }
-        if let Some(known) = state.known_sessions.get_mut(&operation.session) {
+        if let (Some(known), Some(token)) = (state.known_sessions.get_mut(&operation.session), token) {
             known.newest_causal_token = token.clone();
             known.causal_tokens_by_client.insert(self.index_in_plan.unwrap_or(u16::MAX), token.clone());
         }
+    }
+
+    fn connect_to_node(&mut self, node: NodeId) -> Option<(Arc<SimNode>, &SingleNodeClient)> {
+        let target = self.context.nodes.lock().get(usize::from(node.0)).cloned()?;
+        let client = match self.single_node_clients.entry(node) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(entry) => entry
+                .insert(SingleNodeClient::new(&client_host_name(self.context.region_name()), &target).ok()?),
+        };
+        Some((target, client))
     }
 
     /// Resends an update to the node that applied it, because only that node knows the idempotency key.
@@ -367,18 +408,7 @@ impl SimClient {
         request: sojourn_proto::session::v1::UpdateRequest,
     ) {
         let context = self.context.clone();
-        let Some(target) = context.nodes.lock().get(usize::from(node.0)).cloned() else { return };
-        let direct_client = match self.single_node_clients.entry(node) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(entry) => {
-                let Ok(direct_client) =
-                    SingleNodeClient::new(&client_host_name(context.region_name()), &target)
-                else {
-                    return;
-                };
-                entry.insert(direct_client)
-            }
-        };
+        let Some((_, direct_client)) = self.connect_to_node(node) else { return };
         context.recorder.record(RunEvent::RequestSent { operation_index, is_retry: true, presented_id });
         let result = match direct_client.update_session(request).await {
             Ok(response) => match context.resolve_replica_to_node(response.replica_id).await {

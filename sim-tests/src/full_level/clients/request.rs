@@ -1,18 +1,23 @@
 //! Sends one planned request through the client library.
 
-use sojourn_client::{CausalToken, Client, Consistency, Durability, Error, SessionId as Secret};
+use std::time::Duration;
+
+use sojourn_client::{CausalToken, Changes, Client, Consistency, Durability, Error, SessionId as Secret};
 use sojourn_proto::session::v1 as pb;
 
-use super::super::content::{NAMESPACE, changes_for_action, proto_changes_for_action, to_observed_content};
-use crate::plan::{self, Action, PlannedOperation, SimClusterConfig};
+use super::super::content::{NAMESPACE, to_client_changes, to_observed_content, to_proto_changes};
+use super::ClientContext;
+use crate::plan::{self, Action, LoginRpc, PlannedOperation};
 use crate::record::{ObservedSessionState, SessionIdVersion};
+use crate::session_content::{REVOKE_REASON, changes_for_action};
 
 /// The data that a simulated client extracts from a successful response, such as the causal token and the
 /// replica that handled the request.
+#[derive(Default)]
 pub(super) struct RequestSuccess {
-    /// The ID of the replica that served the read or accepted the write.
-    pub(super) replica_id: u32,
-    pub(super) causal_token: CausalToken,
+    /// The ID of the replica that served the read or accepted the write, if the response names it.
+    pub(super) replica_id: Option<u32>,
+    pub(super) causal_token: Option<CausalToken>,
     /// The session state that a read returned, or `None` for a write.
     pub(super) observed_session: Option<ObservedSessionState>,
     /// The new session ID after a creation or a rotation.
@@ -23,7 +28,7 @@ pub(super) struct RequestSuccess {
 /// send it.
 pub(super) struct PlannedRequest<'a> {
     pub(super) client: &'a Client,
-    pub(super) cluster_shape: &'a SimClusterConfig,
+    pub(super) context: &'a ClientContext,
     pub(super) operation: &'a PlannedOperation,
     pub(super) operation_index: usize,
     /// The session ID to present, or `None` if the action needs none.
@@ -43,10 +48,24 @@ pub(super) fn idempotency_key_for(operation_index: usize) -> String {
 impl PlannedRequest<'_> {
     pub(super) async fn send(&self) -> Result<RequestSuccess, Error> {
         match (self.operation.action, self.session_id) {
-            (Action::Create, _) => self.create_session().await,
-            (Action::LogOutEverywhere { principal }, _) => self.send_global_logout(principal).await,
+            (action, _) if action.is_create() => self.create_session().await,
+            (Action::LogOutEverywhere { principal }, _) => self.send_global_logout(principal, None).await,
+            (Action::LogOutOthers { principal }, kept) => self.send_global_logout(principal, kept).await,
             (Action::LogOutNamespace, _) => self.send_namespace_logout().await,
-            (Action::Read, Some(id)) => self.read_session(id).await,
+            (Action::EndSession { principal }, _) => self.end_listed_session(principal).await,
+            (Action::SetPolicy(policy), _) => self.set_policy(policy).await,
+            (Action::ListSessions { principal }, _) => {
+                self.list_sessions(principal).await.map(|_| RequestSuccess::default())
+            }
+            (Action::Query(query), _) => {
+                self.with_timeout(self.send_query(query)).await.map(|()| RequestSuccess::default())
+            }
+            (Action::Mint, Some(id)) => self.mint_token(id).await,
+            (Action::Refresh, Some(id)) => self.refresh_token(id).await,
+            (Action::Authenticate { rpc: LoginRpc::Rotate, .. }, Some(id)) => {
+                self.rotate_session_id(id, 0).await
+            }
+            (Action::Read | Action::BatchRead, Some(id)) => self.read_session(id).await,
             (Action::Touch, Some(id)) => self.touch_session(id).await,
             (Action::RotateId { grace_ms }, Some(id)) => self.rotate_session_id(id, grace_ms).await,
             (Action::Revoke, Some(id)) => self.revoke_session(id).await,
@@ -56,41 +75,45 @@ impl PlannedRequest<'_> {
     }
 
     async fn create_session(&self) -> Result<RequestSuccess, Error> {
-        let initial_changes =
-            changes_for_action(self.operation.action, self.operation_index).unwrap_or_default();
         let call = self
             .client
             .create(NAMESPACE)
-            .changes(initial_changes)
+            .changes(self.changes())
+            .clamp_timeouts()
             .idempotency_key(idempotency_key_for(self.operation_index));
-        let call = call.idle_timeout_ms(self.cluster_shape.idle_timeout_ms);
-        let call = call.absolute_timeout_ms(self.cluster_shape.absolute_timeout_ms);
+        let call = call.idle_timeout_ms(self.context.plan.shape.idle_timeout_ms);
+        let call = call.absolute_timeout_ms(self.context.plan.shape.absolute_timeout_ms);
         let created = apply_write_options(call, self).await?;
         Ok(RequestSuccess {
-            replica_id: created.replica_id,
-            causal_token: created.token,
+            replica_id: Some(created.replica_id),
+            causal_token: Some(created.token),
             observed_session: None,
             new_session_id: Some(created.id),
         })
     }
 
     async fn read_session(&self, id: &Secret) -> Result<RequestSuccess, Error> {
-        let call = self.client.get(NAMESPACE, id).timeout_ms(self.timeout_ms());
-        let call = call.consistency(match self.operation.consistency {
-            plan::Consistency::LocalOne => Consistency::LocalOne,
-            plan::Consistency::LocalQuorum => Consistency::LocalQuorum,
-            plan::Consistency::EachQuorum | plan::Consistency::All => Consistency::All,
-        });
-        let call = match &self.causal_token {
-            Some(token) => call.after(token),
-            None => call,
+        let level = match self.write_consistency() {
+            Consistency::EachQuorum => Consistency::All,
+            level => level,
         };
-        let read = call.await?;
+        let token = self.causal_token.clone().unwrap_or_default();
+        let read = if self.operation.action == Action::BatchRead {
+            let call = self.client.batch_get(NAMESPACE, std::slice::from_ref(id));
+            call.timeout_ms(self.timeout_ms()).consistency(level).after(&token).await?.remove(0)?
+        } else {
+            self.client
+                .get(NAMESPACE, id)
+                .timeout_ms(self.timeout_ms())
+                .consistency(level)
+                .after(&token)
+                .await?
+        };
         let id = Some(self.session_id_version).filter(|_| !read.id_replaced);
         let observed_session = Some(ObservedSessionState::Live(to_observed_content(&read.session, id)));
         Ok(RequestSuccess {
-            replica_id: read.replica_id,
-            causal_token: read.token,
+            replica_id: Some(read.replica_id),
+            causal_token: Some(read.token),
             observed_session,
             new_session_id: None,
         })
@@ -103,8 +126,8 @@ impl PlannedRequest<'_> {
         )
         .await?;
         Ok(RequestSuccess {
-            replica_id: touched.replica_id,
-            causal_token: touched.token,
+            replica_id: Some(touched.replica_id),
+            causal_token: Some(touched.token),
             observed_session: None,
             new_session_id: None,
         })
@@ -115,11 +138,12 @@ impl PlannedRequest<'_> {
             .client
             .rotate(NAMESPACE, id)
             .grace_ms(grace_ms)
+            .changes(self.changes())
             .idempotency_key(idempotency_key_for(self.operation_index));
         let rotated = apply_write_options(call, self).await?;
         Ok(RequestSuccess {
-            replica_id: rotated.replica_id,
-            causal_token: rotated.token,
+            replica_id: Some(rotated.replica_id),
+            causal_token: Some(rotated.token),
             observed_session: None,
             new_session_id: Some(rotated.id),
         })
@@ -128,66 +152,27 @@ impl PlannedRequest<'_> {
     async fn revoke_session(&self, id: &Secret) -> Result<RequestSuccess, Error> {
         let call = self
             .client
-            .revoke(NAMESPACE, id, "logout")
+            .revoke(NAMESPACE, id, REVOKE_REASON)
             .idempotency_key(idempotency_key_for(self.operation_index));
         let revoked = apply_write_options(call, self).await?;
+        self.context.shared_state.progress.lock().session_receipt = Some((id.clone(), revoked.receipt.token));
         Ok(RequestSuccess {
-            replica_id: revoked.replica_id,
-            causal_token: revoked.token,
+            replica_id: Some(revoked.replica_id),
+            causal_token: Some(revoked.token),
             observed_session: None,
             new_session_id: None,
         })
     }
 
-    async fn send_global_logout(&self, principal: u8) -> Result<RequestSuccess, Error> {
-        let call = self.client.end_all_sessions(NAMESPACE, &format!("p{principal}"));
-        let call = call.idempotency_key(idempotency_key_for(self.operation_index));
-        let replica = call
-            .with_consistency_durability_and_timeout(
-                self.write_consistency(),
-                self.durability(),
-                self.timeout_ms(),
-            )
-            .await?
-            .replica_id;
-        Ok(self.build_logout_result(replica))
-    }
-
-    async fn send_namespace_logout(&self) -> Result<RequestSuccess, Error> {
-        let call =
-            self.client.end_namespace(NAMESPACE).idempotency_key(idempotency_key_for(self.operation_index));
-        let replica = call
-            .with_consistency_durability_and_timeout(
-                self.write_consistency(),
-                self.durability(),
-                self.timeout_ms(),
-            )
-            .await?
-            .replica_id;
-        Ok(self.build_logout_result(replica))
-    }
-
-    /// Builds the result of a successful logout of all sessions of a principal or a namespace. These logouts
-    /// return no causal token for a single session, so the result reuses the request's token.
-    fn build_logout_result(&self, replica_id: u32) -> RequestSuccess {
-        RequestSuccess {
-            replica_id,
-            causal_token: self.causal_token.clone().unwrap_or_default(),
-            observed_session: None,
-            new_session_id: None,
-        }
-    }
-
     async fn update_session(&self, id: &Secret) -> Result<RequestSuccess, Error> {
-        let changes = changes_for_action(self.operation.action, self.operation_index).unwrap_or_default();
         let call = self
             .client
-            .update(NAMESPACE, id, changes)
+            .update(NAMESPACE, id, self.changes())
             .idempotency_key(idempotency_key_for(self.operation_index));
         let updated = apply_write_options(call, self).await?;
         Ok(RequestSuccess {
-            replica_id: updated.replica_id,
-            causal_token: updated.token,
+            replica_id: Some(updated.replica_id),
+            causal_token: Some(updated.token),
             observed_session: None,
             new_session_id: None,
         })
@@ -196,6 +181,11 @@ impl PlannedRequest<'_> {
     /// Builds a gRPC request that repeats this update with the same idempotency key. Returns `None` if the
     /// operation is not an update of an attribute, a counter or a set.
     pub(super) fn build_retry_request(&self) -> Option<pb::UpdateRequest> {
+        let action = self.operation.action;
+        let changes = to_proto_changes(changes_for_action(action, self.operation_index));
+        if action.login().is_some() || changes == pb::Changes::default() {
+            return None;
+        }
         let options = pb::WriteOptions {
             idempotency_key: idempotency_key_for(self.operation_index).into(),
             ..Default::default()
@@ -203,10 +193,30 @@ impl PlannedRequest<'_> {
         Some(pb::UpdateRequest {
             namespace: NAMESPACE.to_owned(),
             session_id: self.session_id?.reveal().to_owned(),
-            changes: Some(proto_changes_for_action(self.operation.action, self.operation_index)?),
+            changes: Some(changes),
             options: Some(options),
             ..Default::default()
         })
+    }
+
+    fn changes(&self) -> Changes {
+        let action = self.operation.action;
+        let changes = to_client_changes(changes_for_action(action, self.operation_index));
+        if action.login().is_some() { changes.device(self.device_name()) } else { changes }
+    }
+
+    /// Returns the name by which the session is found in its user's list.
+    pub(super) fn device_name(&self) -> String {
+        self.operation.session.to_string()
+    }
+
+    /// Applies the planned timeout to a request for which the client library has no such option.
+    pub(super) async fn with_timeout<T>(
+        &self,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let timeout = Duration::from_millis(self.operation.timeout_ms);
+        tokio::time::timeout(timeout, request).await.unwrap_or(Err(Error::DeadlineExceeded))
     }
 
     fn timeout_ms(&self) -> u32 {
@@ -231,7 +241,7 @@ impl PlannedRequest<'_> {
 }
 
 /// Applies the planned consistency level, durability, timeout and causal token to a write.
-fn apply_write_options<C: WriteBuilder>(call: C, request: &PlannedRequest<'_>) -> C {
+pub(super) fn apply_write_options<C: WriteBuilder>(call: C, request: &PlannedRequest<'_>) -> C {
     let call = call.with_consistency_durability_and_timeout(
         request.write_consistency(),
         request.durability(),
@@ -244,7 +254,7 @@ fn apply_write_options<C: WriteBuilder>(call: C, request: &PlannedRequest<'_>) -
 }
 
 /// Sets the options that all of the client library's write request builders have in common.
-trait WriteBuilder: Sized {
+pub(super) trait WriteBuilder: Sized {
     fn with_consistency_durability_and_timeout(
         self,
         level: Consistency,
@@ -268,7 +278,17 @@ macro_rules! writes {
     )*};
 }
 
-writes!(CreateCall, UpdateCall, TouchCall, RotateCall, RevokeCall, EndAllSessionsCall, EndNamespaceCall);
+writes!(
+    CreateCall,
+    UpdateCall,
+    TouchCall,
+    RotateCall,
+    RevokeCall,
+    EndAllSessionsCall,
+    EndNamespaceCall,
+    EndSessionCall,
+    SetPolicyCall
+);
 
 /// Returns a forged causal token, which refers to writes that never happened.
 ///

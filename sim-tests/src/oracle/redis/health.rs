@@ -98,6 +98,13 @@ impl ClusterHealthHistory {
         }
         for (planned, span) in fault_spans(plan, events) {
             health.fault_spans.push((planned.fault.class(), span));
+            if let Fault::AddNode { region } = planned.fault
+                && let Some(split) = period_unknown_to_region(plan, events, region, span.from_us)
+            {
+                health.regions[usize::from(region)]
+                    .impairments
+                    .push((RegionImpairment::InternalNetworkPartition, split));
+            }
             for (index, region) in health.regions.iter_mut().enumerate() {
                 region.record_effect_of_fault(index, planned, span, plan);
             }
@@ -341,6 +348,27 @@ fn fault_spans<'a>(plan: &'a Plan, events: &[(u64, RunEvent)]) -> Vec<(&'a Plann
         Some((plan.faults.get(*fault)?, TimeSpan { from_us: *at_us, until_us: end_us(*fault) }))
     };
     events.iter().filter_map(span).collect()
+}
+
+/// Returns how long a node that joins an isolated region has no link to its neighbors. The fault does not cover the
+/// new node, so it becomes a member, but its neighbors learn that only once they reach the Raft leader again.
+fn period_unknown_to_region(
+    plan: &Plan,
+    events: &[(u64, RunEvent)],
+    region: u16,
+    joined_us: u64,
+) -> Option<TimeSpan> {
+    let mut isolations: Vec<_> = fault_spans(plan, events).into_iter().filter(|(planned, _)| matches!(planned.fault, Fault::RegionCut { region: isolated, .. } if isolated == region)).map(|(_, span)| span).collect();
+    isolations.sort_by_key(|span| span.from_us);
+    isolations.iter().find(|span| span.covers(joined_us, joined_us))?;
+    let until_us = isolations.iter().fold(joined_us, |until_us, span| {
+        if span.from_us <= until_us {
+            until_us.max(span.extended_by(RECONNECT_DELAY_US_MAX).until_us)
+        } else {
+            until_us
+        }
+    });
+    Some(TimeSpan { from_us: joined_us, until_us })
 }
 
 /// Returns the periods in which each node had lost its disk, and was not yet a replica again. Such a node

@@ -62,8 +62,19 @@ pub(super) fn generate_faults(
             faults.push(planned);
         }
     }
+    if level == SimulationDetailLevel::FullStack && rng.gen_bool_with_percent_chance(70) {
+        move_region_loss_first(&mut faults);
+    }
     faults.sort_by_key(|planned| planned.start_at_ms);
     faults
+}
+
+/// The full level skips the loss of a region unless all nodes are healthy, which is rare after the first fault.
+fn move_region_loss_first(faults: &mut [PlannedFault]) {
+    let first_ms = faults.iter().map(|planned| planned.start_at_ms).min().unwrap_or_default();
+    if let Some(loss) = faults.iter_mut().find(|planned| planned.fault.class() == FaultClass::RegionLost) {
+        loss.start_at_ms = first_ms.saturating_sub(1);
+    }
 }
 
 /// Generates a network partition that isolates a node while it restarts with its clock set back (a

@@ -6,6 +6,8 @@
 mod fault_parameters;
 mod faults;
 mod operations;
+mod race_actions;
+mod races;
 mod redis;
 mod request_mix;
 mod reservations;
@@ -39,7 +41,7 @@ pub fn generate_simulation_plan(seed: u64, level: SimulationDetailLevel) -> Plan
     let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::Operations);
     let operations = operations::generate_operations(&mut rng, level, &shape, chaos_duration_ms);
     let scenario = None;
-    Plan {
+    let mut plan = Plan {
         version: PLAN_VERSION,
         seed,
         level,
@@ -49,7 +51,17 @@ pub fn generate_simulation_plan(seed: u64, level: SimulationDetailLevel) -> Plan
         converge_ms_max,
         operations,
         faults,
-    }
+    };
+    add_login_races(&mut plan, 0);
+    plan
+}
+
+/// Adds sessions on which logins and logouts race. Each `batch` adds different ones, with their own clients.
+pub(crate) fn add_login_races(plan: &mut Plan, batch: u64) {
+    races::add_races(
+        plan,
+        PlanRng::new(PLAN_VERSION, plan.seed ^ (batch << 32), plan.level, RngStream::Races),
+    );
 }
 
 #[cfg(test)]

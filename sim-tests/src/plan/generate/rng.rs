@@ -13,6 +13,7 @@ pub(super) enum RngStream {
     Operations,
     SessionPolicy,
     RedisWorkload,
+    Races,
 }
 
 /// A deterministic random number generator, with helpers for the distributions that plans use.
@@ -33,6 +34,7 @@ impl PlanRng {
             RngStream::Operations => 3,
             RngStream::SessionPolicy => 4,
             RngStream::RedisWorkload => 5,
+            RngStream::Races => 6,
         };
         Self(StdRng::from_seed(bytes))
     }

@@ -3,8 +3,8 @@ use std::mem::discriminant;
 
 use super::generate_simulation_plan;
 use crate::plan::{
-    Action, CausalTokenChoice, Fault, FaultClass, NodeId, Plan, SessionIdChoice, SimulationDetailLevel,
-    supported_fault_classes,
+    Action, CausalTokenChoice, Fault, FaultClass, LoginRpc, NodeId, OidcClaim, Plan, PlannedPolicy,
+    Privileges, SessionIdChoice, SimulationDetailLevel, supported_fault_classes,
 };
 
 const SEED_COUNT: u64 = 2_000;
@@ -68,6 +68,38 @@ fn generates_every_fault_class_and_action() {
     assert!(all.iter().all(|token| tokens.contains(&discriminant(token))));
     assert_eq!(graces.len(), 2, "rotations must occur with and without a grace period");
     assert!([SessionIdChoice::Newest, SessionIdChoice::Previous].iter().all(|id| id_choices.contains(id)));
+}
+
+#[test]
+fn generates_every_kind_of_login_and_ending() {
+    let actions: Vec<Action> = generate_plans(SimulationDetailLevel::Core)
+        .take(100)
+        .flat_map(|plan| plan.operations)
+        .map(|operation| operation.action)
+        .collect();
+    macro_rules! assert_generated {
+    ($($pattern:pat),* $(,)?) => {
+        $(assert!(actions.iter().any(|action| matches!(action, $pattern)), "{}", stringify!($pattern));)*
+    };
+}
+    assert_generated!(
+        Action::Authenticate { rpc: LoginRpc::Create, claim: Some(_), .. },
+        Action::Authenticate { rpc: LoginRpc::Rotate, privileges: Privileges { level: 2.., .. }, .. },
+        Action::Authenticate { rpc: LoginRpc::Update, privileges: Privileges { roles: 1.., .. }, .. },
+        Action::Authenticate { privileges: Privileges { principal: None, .. }, .. },
+        Action::SetClaim(_),
+        Action::RemoveClaim(_),
+        Action::RemoveMany(_),
+        Action::LogOutOthers { .. },
+        Action::EndSession { .. },
+        Action::LogOutNamespace,
+        Action::OidcLogout(OidcClaim::Sid(_)),
+        Action::OidcLogout(OidcClaim::Sub(_)),
+        Action::SetPolicy(PlannedPolicy { idle_timeout_ms: Some(_), .. }),
+        Action::SetPolicy(PlannedPolicy { absolute_timeout_ms: Some(_), .. }),
+        Action::SetPolicy(PlannedPolicy { sessions_max: Some(_), .. }),
+    );
+    assert!(actions.contains(&Action::SetPolicy(PlannedPolicy::default())));
 }
 
 #[test]

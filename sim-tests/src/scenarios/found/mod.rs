@@ -181,4 +181,38 @@ pub const REGRESSIONS: &[RegressionTest] = &[
         (46_665, SimulationDetailLevel::Core),
         include_str!("logout-that-came-too-late.json"),
     ),
+    RegressionTest::from_json(
+        "created-after-a-namespace-logout",
+        "Regression test: a namespace logout ended a session that was created after its response, on a node \
+         with a slower clock.",
+        (2, SimulationDetailLevel::Core),
+        include_str!("created-after-a-namespace-logout.json"),
+    ),
+    RegressionTest::from_json(
+        "create-with-an-expired-id",
+        "Regression test: a node reported the ID of an expired session as replaced by a rotation.",
+        (51, SimulationDetailLevel::Core),
+        include_str!("create-with-an-expired-id.json"),
+    ),
+    RegressionTest::from_json(
+        "idle-on-a-half-connected-node",
+        "Regression test: a node that could not reach its region's other replicas permanently ended a session \
+         that was in use there, under a tightened idle timeout.",
+        (1_224, SimulationDetailLevel::Core),
+        include_str!("idle-on-a-half-connected-node.json"),
+    ),
+    RegressionTest::from_json(
+        "forwarded-logout-without-response",
+        "Regression test: a node reported a logout as rejected, although the replica to which it had forwarded \
+         the request applied it.",
+        (1, SimulationDetailLevel::FullStack),
+        include_str!("forwarded-logout-without-response.json"),
+    ),
+    RegressionTest::from_json(
+        "leader-restored-from-a-snapshot",
+        "Regression test: a Raft leader that restarted from an old disk snapshot resumed its term, and \
+         permanently missed the membership changes since the snapshot.",
+        (1, SimulationDetailLevel::FullStack),
+        include_str!("leader-restored-from-a-snapshot.json"),
+    ),
 ];
