@@ -183,8 +183,9 @@ impl<'a> Probe<'a> {
                 outcome_from_http_port_response(response)
             }
             ProbeConnection::OidcLogout(connection, forger) => {
-                let token =
-                    forger.as_ref().unwrap_or(&self.fixture.provider).logout_token(json!({ "sub": "ada" }));
+                // The response to a fresh token takes a second, which would keep a probe below any rate limit.
+                let claims = json!({ "sub": "ada", "iat": Environment::real().clock.wall_ms() / 1_000 - 3 });
+                let token = forger.as_ref().unwrap_or(&self.fixture.provider).logout_token(claims);
                 outcome_from_http_port_response(connection.send_logout_token(namespace, &token).await)
             }
             ProbeConnection::Http(password) => outcome_from_http_response(&post_revoke(
