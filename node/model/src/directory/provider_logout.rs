@@ -175,11 +175,14 @@ impl ProviderLogout {
 }
 
 /// The claims of the provider's ID token that a session stores in its attributes.
+#[derive(Clone)]
 pub struct ProviderLogin<'a> {
     record: &'a Bytes,
     issuer: Option<Cow<'a, str>>,
     session_id: Option<Cow<'a, str>>,
     subject: Option<Cow<'a, str>>,
+    /// Whether concurrent writes may have stored other claims than these.
+    is_contested: bool,
 }
 
 impl<'a> ProviderLogin<'a> {
@@ -190,7 +193,9 @@ impl<'a> ProviderLogin<'a> {
     pub fn read(mut session: SessionView<'a>) -> Result<Self, DecodeError> {
         const SESSION_ID: &str = ProviderClaim::SessionId.attribute();
         const SUBJECT: &str = ProviderClaim::Subject.attribute();
-        let mut login = Self { record: session.record(), issuer: None, session_id: None, subject: None };
+        let is_contested = session.has_concurrent_writes(&[SESSION_ID, SUBJECT])?;
+        let mut login =
+            Self { record: session.record(), issuer: None, session_id: None, subject: None, is_contested };
         session.for_each_entry(&[ISSUER_ATTRIBUTE, SESSION_ID, SUBJECT], |entry| {
             let SessionFieldView::Attribute(name, value) = entry else { return };
             let field = match name {
@@ -201,6 +206,30 @@ impl<'a> ProviderLogin<'a> {
             *field = claim_text(value.kind, value.bytes);
         })?;
         Ok(login)
+    }
+
+    /// Returns this login, and a variant for each claim that has lost to a concurrent write. Concurrent logins of one
+    /// user share a session, so a logout of either must end it.
+    #[doc(hidden)]
+    pub fn with_concurrent_logins(self) -> Result<impl Iterator<Item = Self>, DecodeError> {
+        let mut variants = Vec::new();
+        if self.is_contested {
+            let session = Session::decode(self.record, &DecodeLimits::default())?;
+            let losers = |claim| {
+                let winner = self.value_of(claim);
+                let values = stored_claims(&session, claim).map(|(value, _)| value.into_owned());
+                values.filter(move |value| Some(value.as_str()) != winner).map(|value| Some(value.into()))
+            };
+            variants.extend(
+                losers(ProviderClaim::SessionId).map(|session_id| Self { session_id, ..self.clone() }),
+            );
+            variants.extend(losers(ProviderClaim::Subject).map(|subject| Self { subject, ..self.clone() }));
+        }
+        Ok([self].into_iter().chain(variants))
+    }
+
+    fn value_of(&self, claim: ProviderClaim) -> Option<&str> {
+        self.claims().find(|(it, _)| *it == claim).map(|(_, value)| value)
     }
 
     /// Returns each claim under which a logout of this session could be stored, with its value.
@@ -222,7 +251,8 @@ impl<'a> ProviderLogin<'a> {
                 && !(logout.has_session_id && has_own_session_id)
         });
         let Some(cutoff_ms) = applicable.map(|logout| logout.cutoff_ms).max() else { return Ok(false) };
-        Ok(login_time_ms(&Session::decode(self.record, &DecodeLimits::default())?, claim) < cutoff_ms)
+        let session = Session::decode(self.record, &DecodeLimits::default())?;
+        Ok(login_time_ms(&session, claim, self.value_of(claim)) < cutoff_ms)
     }
 }
 
@@ -240,13 +270,20 @@ pub fn written_claims(changes: &Changes) -> impl Iterator<Item = (ProviderClaim,
 /// Returns when the session logged in through the provider: the earlier of the times at which its login and
 /// its `claim` were written. A region that has not received a logout may write either one again, in a step-up
 /// or by saving the whole session, and that must not revive the session. A new login writes both.
-fn login_time_ms(session: &Session, claim: ProviderClaim) -> u64 {
-    fn written_ms<T>(write: &RegisterWrite<T>) -> u64 {
-        write.timestamp().wall_ms()
-    }
-    let Some(body) = session.body() else { return 0 };
-    let claim_ms = body.attributes.get(claim.attribute()).and_then(|it| it.winner()).map_or(0, written_ms);
-    body.auth.winning_login().map_or(session.birth.created.wall_ms(), written_ms).min(claim_ms)
+fn login_time_ms(session: &Session, claim: ProviderClaim, value: Option<&str>) -> u64 {
+    let writes = stored_claims(session, claim).filter(|(stored, _)| Some(&**stored) == value);
+    let claim_ms = writes.map(|(_, written_ms)| written_ms).min().unwrap_or(0);
+    let login = session.body().and_then(|body| body.auth.winning_login());
+    login.map_or(session.birth.created, RegisterWrite::timestamp).wall_ms().min(claim_ms)
+}
+
+/// Returns all concurrent values of a claim, each with its time in milliseconds since the Unix epoch.
+fn stored_claims(session: &Session, claim: ProviderClaim) -> impl Iterator<Item = (Cow<'_, str>, u64)> {
+    let register = session.body().and_then(|body| body.attributes.get(claim.attribute()));
+    register.into_iter().flat_map(|register| register.writes()).filter_map(|write| {
+        let value = write.value.as_ref()?;
+        Some((claim_text(value.kind, &value.bytes)?, write.timestamp().wall_ms()))
+    })
 }
 
 /// Reads an attribute as a claim. Some applications store a numeric `sub` as a JSON number, and `null` for a

@@ -30,8 +30,8 @@ impl<'a> SessionView<'a> {
         if may_be_emptied && self.owner()?.is_conflict() {
             return Ok(LoginAgreement::Conflict);
         }
-        let has_concurrent_logins = RecordSection::Auth.is_in_mask(self.section_mask)
-            && self.decoder.reader.clone().read_varint()? & 1 == 1;
+        let has_concurrent_logins =
+            RecordSection::Auth.is_in_mask(self.section_mask) && self.decoder.is_at_concurrent_writes()?;
         if !has_concurrent_logins && self.rotations().writes().len() < 2 {
             return Ok(LoginAgreement::Uncontested);
         }
@@ -44,6 +44,17 @@ impl<'a> SessionView<'a> {
     pub fn login_written_at_ms(&self) -> Result<u64, DecodeError> {
         let logins = self.decoder.peek_logins(self.section_mask)?;
         Ok(logins.writes().iter().map(|login| login.timestamp().wall_ms()).max().unwrap_or(0))
+    }
+
+    /// Returns whether any attribute in `names` has concurrent writes.
+    pub(crate) fn has_concurrent_writes(&self, names: &[&str]) -> Result<bool, DecodeError> {
+        let mut is_found = false;
+        let has_attributes = RecordSection::Attributes.is_in_mask(self.section_mask);
+        self.advance_to_attributes()?.for_each_entry(has_attributes, |decoder, name| {
+            is_found |= names.iter().any(|it| it.as_bytes() == name) && decoder.is_at_concurrent_writes()?;
+            decoder.skip_attribute()
+        })?;
+        Ok(is_found)
     }
 
     /// Counts the live and the removed attributes and set members.
@@ -74,15 +85,20 @@ impl<'a> SessionView<'a> {
         Ok(counts)
     }
 
+    fn advance_to_attributes(&self) -> Result<Decoder<'a>, DecodeError> {
+        let mut decoder = self.decoder.clone();
+        if RecordSection::Auth.is_in_mask(self.section_mask) {
+            decoder.skip_auth_state()?;
+        }
+        Ok(decoder)
+    }
+
     /// Returns a decoder at the start of the sets. `read_attribute` must consume one attribute's writes.
     pub(super) fn advance_to_sets(
         &self,
         mut read_attribute: impl FnMut(&mut Decoder<'a>) -> Result<(), DecodeError>,
     ) -> Result<Decoder<'a>, DecodeError> {
-        let mut decoder = self.decoder.clone();
-        if RecordSection::Auth.is_in_mask(self.section_mask) {
-            decoder.skip_auth_state()?;
-        }
+        let mut decoder = self.advance_to_attributes()?;
         decoder.for_each_entry(RecordSection::Attributes.is_in_mask(self.section_mask), |decoder, _| {
             read_attribute(decoder)
         })?;
@@ -94,6 +110,11 @@ impl<'a> SessionView<'a> {
 }
 
 impl Decoder<'_> {
+    /// Returns whether the next register has more than one write.
+    fn is_at_concurrent_writes(&self) -> Result<bool, DecodeError> {
+        Ok(self.reader.clone().read_varint()? & 1 == 1)
+    }
+
     /// Decodes all concurrent logins without advancing. The decoder must be at the login section.
     pub(super) fn peek_logins(&self, sections: u8) -> Result<Register<AuthState>, DecodeError> {
         if !RecordSection::Auth.is_in_mask(sections) {

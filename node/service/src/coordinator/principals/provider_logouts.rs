@@ -125,13 +125,15 @@ impl RequestCoordinator {
         now_ms: u64,
         loaded: &LoadedRecords,
     ) -> AttemptResult<bool> {
-        let login = ProviderLogin::read(view.clone())?;
-        for (claim, value) in login.claims() {
-            let locator =
-                self.principals_and_policies.provider_logout_locator(view.namespace(), claim, value);
-            let logouts = self.principals_and_policies.try_get_provider_logouts(locator, now_ms, loaded)?;
-            if login.is_ended_by(claim, &logouts)? {
-                return Ok(true);
+        for login in ProviderLogin::read(view.clone())?.with_concurrent_logins()? {
+            for (claim, value) in login.claims() {
+                let locator =
+                    self.principals_and_policies.provider_logout_locator(view.namespace(), claim, value);
+                let logouts =
+                    self.principals_and_policies.try_get_provider_logouts(locator, now_ms, loaded)?;
+                if login.is_ended_by(claim, &logouts)? {
+                    return Ok(true);
+                }
             }
         }
         Ok(false)
