@@ -11,6 +11,7 @@ use sojourn_model::tokens::{
 };
 use sojourn_proto::token::v1 as pb;
 use sojourn_proto::token::v1::token_service_server::TokenService;
+use sojourn_replication::Consistency;
 use sojourn_service::coordinator::{
     LiveSession, OperationOutcome, PrincipalName, ReadOptions, ReadResult, RotateSessionRequest,
     SessionChanges, SessionOperation, TokenSubject, WriteOptions, WriteResult,
@@ -78,7 +79,7 @@ impl TokenServiceImpl {
             causal_token: request.causal_token,
         };
         validate_mint_request(&mint)?;
-        self.check_before_rotation(permit, &mint, timeout).await?;
+        let earlier_token = self.sign_before_rotation(permit, &mint, timeout).await?;
         let causal_token = mint.causal_token.clone();
         // The session ID is the refresh token. Rotate it without a grace period, and revoke the session if
         // the old ID is reused.
@@ -93,47 +94,44 @@ impl TokenServiceImpl {
         };
         let session =
             self.run_session_operation(permit, &mint, SessionOperation::Rotate(rotate), timeout).await?;
-        self.sign_with_claims(permit, &mint, session).await
+        let (session_id, causal_token) = (session.new_session_id.clone(), session.causal_token.clone());
+        match (self.sign_with_claims(permit, &mint, session).await, earlier_token) {
+            // A concurrent write has removed the login or spoiled a claim. The client needs the new ID, so the refresh
+            // counts as preceding that write.
+            (Err(_), Some(token)) => Ok(pb::MintResponse { session_id, causal_token, ..token }),
+            (result, _) => result,
+        }
     }
 
-    /// Fails if no token can be issued for the session, so that a failed refresh leaves the ID unchanged.
-    async fn check_before_rotation(
+    /// Fails if no token can be issued for the session, so that a failed refresh leaves the ID unchanged. Returns `None`
+    /// for an old ID, which is either a retry or a reuse that ends the session. The rotation handles both.
+    async fn sign_before_rotation(
         &self,
         permit: &RequestPermit<'_>,
         request: &pb::MintRequest,
         timeout: Option<Duration>,
-    ) -> Result<(), Failure> {
-        // Check by key first, because reading by ID would record a legitimate retry as a replay.
-        let coordinator = &self.handler.coordinator;
-        let peek = |deadline| async move {
-            let targets = self
-                .handler
-                .request_service
-                .list_possible_storage_keys_for_id(permit, &request.session_id)
-                .await?;
-            let session_key = targets.first().ok_or_else(Failure::not_found)?.key;
-            let session =
-                coordinator.peek_session(session_key, deadline).await?.ok_or_else(Failure::not_found)?;
-            let session = TokenSession {
-                session,
-                session_key,
-                new_session_id: String::new(),
-                causal_token: Bytes::new(),
-            };
-            self.sign_with_claims(permit, request, session).await
+    ) -> Result<Option<pb::MintResponse>, Failure> {
+        // Check the ID first, because a read would record a legitimate retry as a replay.
+        let RequestHandler { coordinator, request_service, .. } = &*self.handler;
+        let is_replaced = |deadline| async move {
+            let targets =
+                request_service.list_possible_storage_keys_for_id(permit, &request.session_id).await?;
+            coordinator.is_id_replaced(*targets.first().ok_or_else(Failure::not_found)?, deadline).await
         };
-        if coordinator.run_with_in_flight_slot(Some(REFRESH_PEEK_TIMEOUT), peek).await.is_ok() {
-            return Ok(());
+        if coordinator.run_with_in_flight_slot(Some(REFRESH_PEEK_TIMEOUT), is_replaced).await.unwrap_or(false)
+        {
+            return Ok(None);
         }
+        // A refresh is a write, so the policy's read consistency does not apply.
         let read = SessionOperation::Read(ReadOptions {
+            consistency: Some(Consistency::LocalOne),
             causal_token: request.causal_token.clone(),
             ..ReadOptions::default()
         });
         match self.run_session_operation(permit, request, read, timeout).await {
-            Ok(session) => self.sign_with_claims(permit, request, session).await.map(drop),
-            // The rotation handles an old ID, which is either a retry or a reuse that ends the session.
+            Ok(session) => self.sign_with_claims(permit, request, session).await.map(Some),
             Err(failure) if matches!(failure.reason(), Reason::SessionRotated | Reason::SessionNotFound) => {
-                Ok(())
+                Ok(None)
             }
             Err(failure) => Err(failure),
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::session::{Key, Session, SessionView};
+use sojourn_model::session::{Key, Session, SessionIdStatus, SessionView};
 use sojourn_replication::Consistency;
 
 use super::validity::ANY_ID;
@@ -59,15 +59,23 @@ impl RequestCoordinator {
     /// # Errors
     /// This node is catching up, or the session, its policy or its principal cannot be read.
     pub async fn is_live_by_key(&self, key: Key, deadline: Deadline) -> Result<bool, Failure> {
-        Ok(self.peek_session(key, deadline).await?.is_some())
-    }
-
-    /// Returns a session if this region's copy is valid.
-    #[doc(hidden)]
-    pub async fn peek_session(&self, key: Key, deadline: Deadline) -> Result<Option<LiveSession>, Failure> {
         self.require_caught_up().await?;
         let state = self.fetch_session_state(key, deadline.remaining_wait_time(&*self.env.clock)).await?;
-        Ok(self.judge_state(key, state).await?.ok())
+        Ok(self.judge_state(key, state).await?.is_ok())
+    }
+
+    /// Returns whether this region knows that the presented ID was replaced. Unlike a read, this records no replay.
+    #[doc(hidden)]
+    pub async fn is_id_replaced(
+        &self,
+        target: RequestedSession,
+        deadline: Deadline,
+    ) -> Result<bool, Failure> {
+        let wait = deadline.remaining_wait_time(&*self.env.clock);
+        let Some(state) = self.fetch_session_state(target.key, wait).await? else { return Ok(false) };
+        let status = SessionView::open(&state, &self.decode_limits)?
+            .check_id(&target.shown, self.engine.trusted_wall_ms()?);
+        Ok(status == SessionIdStatus::Replaced)
     }
 
     /// Reads a session as `Get` would. If `is_recent` rejects it, asks the other regions for a newer state.
@@ -80,12 +88,20 @@ impl RequestCoordinator {
     ) -> Result<Option<LiveSession>, Failure> {
         self.require_caught_up().await?;
         if self.stores_session(key) {
-            let session = self.read_local_session(namespace, key, deadline).await?;
-            if session.as_ref().is_none_or(is_recent) {
-                return Ok(session);
+            let read = || self.read_local_session(namespace, key, deadline);
+            let is_stale = |session: &Option<LiveSession>| !session.as_ref().is_none_or(&is_recent);
+            let mut session = read().await?;
+            if is_stale(&session) {
+                self.merge_from_reachable_replicas(key, deadline).await;
+                session = read().await?;
             }
-            self.merge_from_reachable_replicas(key, deadline).await;
-            return self.read_local_session(namespace, key, deadline).await;
+            // An unreachable replica may have the newer state, so fail unless all of them respond.
+            if is_stale(&session) {
+                self.merge_state_from_replicas(self.session_target_from_key(key), Consistency::All, deadline)
+                    .await?;
+                session = read().await?;
+            }
+            return Ok(session);
         }
         let fetch =
             |level| self.fetch_and_merge_states(key, level, deadline.remaining_wait_time(&*self.env.clock));
