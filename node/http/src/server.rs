@@ -101,6 +101,8 @@ pub struct HttpServer {
     pub(crate) limits: TransportLimits,
     pub(crate) client_buffer_budget: Arc<ClientBufferBudget>,
     pub(crate) anonymous_buffer_budget: UnauthenticatedBufferBudget,
+    /// Held while a large response is converted to JSON.
+    pub(crate) json_conversion_turn: tokio::sync::Mutex<()>,
     pub(crate) client_logouts: LogoutTasks,
     /// Separate from `client_logouts`, because anyone can start one.
     pub(crate) provider_logouts: LogoutTasks,
@@ -131,6 +133,7 @@ impl HttpServer {
             limits: parts.config.transport.clone(),
             client_buffer_budget: parts.client_buffer_budget,
             anonymous_buffer_budget: UnauthenticatedBufferBudget::default(),
+            json_conversion_turn: tokio::sync::Mutex::default(),
             client_logouts: LogoutTasks::new(parts.env.spawn.clone()),
             provider_logouts: LogoutTasks::new(parts.env.spawn.clone()),
             authenticated_slots: LruConnectionSlots::new(config.connections_max),

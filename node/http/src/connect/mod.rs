@@ -26,6 +26,8 @@ use crate::server::HttpServer;
 
 /// The size of a gRPC message prefix: one flag byte and a 4-byte length.
 const GRPC_PREFIX_BYTES: usize = 5;
+/// The size above which responses are converted to JSON one at a time.
+const LARGE_RESPONSE_BYTES: usize = 64 << 10;
 /// The largest value of the `grpc-timeout` header, which allows eight digits.
 const GRPC_TIMEOUT_MAX: u64 = 99_999_999;
 
@@ -76,6 +78,14 @@ impl HttpServer {
         *grpc_request.headers_mut() = headers;
         let response = self.call_service(connection, client, grpc_request).await;
         match read_grpc_response(response).await {
+            Ok(message) if matches!(codec, Codec::Json) && message.len() > LARGE_RESPONSE_BYTES => {
+                // JSON can be six times as large. A burst of conversions would starve the other tasks, including the
+                // evicted connections that have yet to free their memory.
+                let _memory = connection.memory().track_memory(message.len());
+                let _turn = self.json_conversion_turn.lock().await;
+                tokio::task::yield_now().await;
+                codec.encode_response(method.output(), message)
+            }
             Ok(message) => codec.encode_response(method.output(), message),
             Err(status) if is_malformed_message_error(&status) => {
                 Err(invalid_body(&method.input(), "malformed protobuf"))
