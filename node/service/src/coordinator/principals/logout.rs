@@ -3,13 +3,15 @@
 //! One write decides each logout. The tombstones follow before the response, and the wait for other replicas comes
 //! last, so that an unreachable region cannot keep the tombstones from being written.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use sojourn_base::env::Rng;
 use sojourn_base::status::{Failure, REVOKE_REASON_METADATA_KEY};
 use sojourn_model::directory::period::logout_record_key;
 use sojourn_model::directory::{Principal, SessionListEntry};
 use sojourn_model::session::{Key, SessionIdSecretHash, SessionView};
-use sojourn_replication::{Consistency, UnconfirmedSessionRejection};
+use sojourn_replication::{Consistency, ReplicationStatusByRegion, UnconfirmedSessionRejection};
 use sojourn_storage::engine::CommittedWrite;
 
 use super::list::EntryState;
@@ -20,6 +22,9 @@ use crate::coordinator::{
     Deadline, DenialReason, LiveSession, RequestCoordinator, ResolvedWriteOptions, RevocationReceipt,
     RevocationWaitOptions, TokenSubject, WriteOptions, check_revocation_reason,
 };
+
+/// How long a global logout waits for a node of its region that does not respond.
+const LOCAL_REGION_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// What a global logout did.
 pub struct GlobalLogoutOutcome {
@@ -209,10 +214,24 @@ impl RequestCoordinator {
             .filter(|it| Some(it.key) != exempt_session && !is_retry)
             .collect();
         let sessions_ended = self.end_logged_out_sessions(name, &entries, started_ms, deadline).await;
+        self.wait_for_local_region(&committed, deadline).await;
         Ok(GlobalLogoutOutcome {
             receipt: self.confirm_logout(name, &committed, &options, deadline).await?,
             sessions_ended,
         })
+    }
+
+    /// Waits for the region's other nodes to receive a global logout. It would otherwise end the login that often
+    /// follows it, as after a password change.
+    async fn wait_for_local_region(&self, committed: &CommittedWrite, deadline: Deadline) {
+        let has_arrived = |regions: &ReplicationStatusByRegion| {
+            regions.get(self.router.local_region()).is_none_or(|it| it.complete || it.replicas == 1)
+        };
+        let wait = LOCAL_REGION_WAIT_MAX.min(deadline.remaining_wait_time(&*self.env.clock) / 2);
+        let vector = committed.version_vector_covering_write();
+        self.replica_client
+            .wait_coverage(self.policy_and_principal_partition(), &vector, &has_arrived, wait)
+            .await;
     }
 
     /// Writes the tombstones for a global logout, and returns how many sessions it has ended. The logout is already
