@@ -238,7 +238,10 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn every_logout_applies_whatever_the_order_of_arrival(
-            logouts in proptest::collection::vec((proptest::bool::weighted(0.2), 1..8_u64, proptest::option::of(0..3_u8)), 1..6),
+            logouts in proptest::collection::vec(
+                (proptest::bool::weighted(0.2), 1..8_u64, proptest::option::of(0..3_u8)),
+                1..6,
+            ),
         ) {
             let mut revocations = RevocationList::default();
             for &(is_namespace, at_s, exempt) in &logouts {
@@ -248,7 +251,8 @@ mod tests {
                 let expected = logouts
                     .iter()
                     .any(|&(is_namespace, at_s, exempt)| login_s <= at_s && (is_namespace || exempt != Some(session)));
-                proptest::prop_assert_eq!(revocations.check_not_revoked(&sample_claims("ada", session, 9, login_s)).is_err(), expected);
+                let claims = sample_claims("ada", session, 9, login_s);
+                proptest::prop_assert_eq!(revocations.check_not_revoked(&claims).is_err(), expected);
             }
         }
     }

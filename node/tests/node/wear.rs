@@ -123,7 +123,8 @@ async fn session_with_too_many_members_to_decode_is_rejected() {
     let cluster = TestCluster::new(&[("eu", "eu-1")]);
     let mut shop = Shop::start(&cluster, Environment::real(), 0, "").await;
     let members: Vec<_> = (0..1_024).map(|number| format!("{number:04}")).collect();
-    let sets = |count| json!({ "changeSets": (0..count).map(|name| json!({ "name": format!("{name}"), "add": members })).collect::<Vec<_>>() });
+    let set = |name: usize| json!({ "name": name.to_string(), "add": members });
+    let sets = |count| json!({ "changeSets": (0..count).map(set).collect::<Vec<_>>() });
     let id = shop.create(sets(30)).await;
     let rejected = shop.attempt("Update", json!({ "sessionId": id, "changes": sets(33) })).await;
     assert_eq!(rejected["metadata"]["field"], "entries_max");

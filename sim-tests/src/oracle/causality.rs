@@ -12,12 +12,14 @@ impl Oracle {
         let session = earlier.planned_operation.session;
         let is_only_create =
             earlier.action().is_create() && self.requests_that_may_have_created(session).len() == 1;
+        // A retry may only repeat the result of the first request, whose token was older.
+        let is_in_token =
+            || self.attempts(later.id.0).all(|attempt| attempt.writes_covered_by_token.contains(&earlier.id));
         later.id.0 != earlier.id.0
             && (is_only_create
-                // A retry may only repeat the result of the first request, whose token was older.
-|| self.attempts(later.id.0).all(|attempt| attempt.writes_covered_by_token.contains(&earlier.id))
+                || is_in_token()
                 || self.has_replicated_before(earlier, later)
-|| self.rotations_leading_to_id(later.presented_session_id).contains(&earlier.id.0)
+                || self.rotations_leading_to_id(later.presented_session_id).contains(&earlier.id.0)
                 || self.only_applying_node(later).is_some_and(|node| {
                     self.must_node_have(node, earlier, (later.sent_at_us, later.latest_effect_us()))
                 }))

@@ -38,8 +38,10 @@ impl Oracle {
 
     fn may_be_ended_from_list(&self, session: SessionId) -> bool {
         self.directory_writes().any(|request| {
-matches!(request.action(), Action::EndSession { principal } if self.possibly_applied_logins(session, principal).next().is_some()) && request.planned_operation.session == session
-})
+            let Action::EndSession { principal } = request.action() else { return false };
+            request.planned_operation.session == session
+                && self.possibly_applied_logins(session, principal).next().is_some()
+        })
     }
 
     /// A global logout ends the logins whose node did not have it yet.
@@ -65,9 +67,18 @@ matches!(request.action(), Action::EndSession { principal } if self.possibly_app
         self.oidc_logouts().any(|(logout, claim)| {
             let writes = self.possibly_applied_writes(session);
             writes.clone().filter(|write| write.action().stored_claim() == Some(claim)).any(|write| {
-                let changes_claim = |later| matches!(later, Action::RemoveClaim(other) | Action::SetClaim(other) | Action::Authenticate { claim: Some(other), .. } if other.attribute() == claim.attribute());
-if self.was_replaced_before(write, logout, changes_claim) { return false; }
-let is_replaced = |old| write.action().login().is_some() && self.must_follow(write, old);
+                let changes_claim = |later| match later {
+                    Action::RemoveClaim(other)
+                    | Action::SetClaim(other)
+                    | Action::Authenticate { claim: Some(other), .. } => {
+                        other.attribute() == claim.attribute()
+                    }
+                    _ => false,
+                };
+                if self.was_replaced_before(write, logout, changes_claim) {
+                    return false;
+                }
+                let is_replaced = |old| write.action().login().is_some() && self.must_follow(write, old);
                 let mut logins =
                     writes.clone().filter(|old| old.action().is_create() || old.action().login().is_some());
                 self.may_precede_cutoff(write, logout)
@@ -83,11 +94,18 @@ let is_replaced = |old| write.action().login().is_some() && self.must_follow(wri
         logout: &TrackedRequest,
         replaces: impl Fn(Action) -> bool,
     ) -> bool {
-        self.possibly_applied_writes(write.planned_operation.session).any(|later| {
-replaces(later.action()) && self.has_replicated_before(later, logout) && self.must_follow(later, write)
-// A change of user discards a concurrent write, and restores what that had replaced.
-&& (later.action().login().is_some() || !self.changes_of_user(write.planned_operation.session).any(|change| self.may_be_concurrent(later, change)))
-})
+        let session = write.planned_operation.session;
+        self.possibly_applied_writes(session).any(|later| {
+            // A change of user discards a concurrent write, and restores what that had replaced.
+            let may_be_discarded = || {
+                later.action().login().is_none()
+                    && self.changes_of_user(session).any(|change| self.may_be_concurrent(later, change))
+            };
+            replaces(later.action())
+                && self.has_replicated_before(later, logout)
+                && self.must_follow(later, write)
+                && !may_be_discarded()
+        })
     }
 
     /// Returns whether a logout that ends sessions by their timestamps may cover `write`.

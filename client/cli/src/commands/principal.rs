@@ -86,7 +86,10 @@ fn summarize_logout(sessions_ended: Option<u32>, keeps_one: bool) -> String {
 
 fn warn_about_missed_sessions(report: &LogoutReport, namespace: &str, output: &Output) {
     if report.namespace_unknown {
-        output.print_note(format!("warning: the node knows no namespace {namespace:?}; check --namespace against `sojourn namespace list`"));
+        output.print_note(format!(
+            "warning: the node knows no namespace {namespace:?}; check --namespace against \
+             `sojourn namespace list`"
+        ));
     }
     // In a native namespace, sessions without a user are normally just anonymous visitors.
     let is_redis = namespace.split('.').next() == Some("redis");
@@ -96,7 +99,11 @@ fn warn_about_missed_sessions(report: &LogoutReport, namespace: &str, output: &O
         } else {
             "record their logins with set_auth"
         };
-        output.print_note(format!("warning: sessions without a readable user, which no global logout ends: about {}; if users are logged in to them, {remedy}", report.sessions_without_user));
+        output.print_note(format!(
+            "warning: sessions without a readable user, which no global logout ends: about {}; \
+             if users are logged in to them, {remedy}",
+            report.sessions_without_user
+        ));
     }
 }
 

@@ -86,7 +86,10 @@ impl ReplicationContext {
         let closed = pending_link.close_token.clone();
         let required_format = self.required_data_format.load(Ordering::Acquire);
         if pending_link.peer_features.data_format() < required_format {
-            sojourn_base::error!(peer = %peer.replica, "rejected a node that cannot read data format {required_format}; upgrade it");
+            sojourn_base::error!(
+                peer = %peer.replica,
+                "rejected a node that cannot read data format {required_format}; upgrade it"
+            );
             closed.cancel();
             return LinkCloseReason::ClosedLocally;
         }

@@ -358,7 +358,12 @@ fn period_unknown_to_region(
     region: u16,
     joined_us: u64,
 ) -> Option<TimeSpan> {
-    let mut isolations: Vec<_> = fault_spans(plan, events).into_iter().filter(|(planned, _)| matches!(planned.fault, Fault::RegionCut { region: isolated, .. } if isolated == region)).map(|(_, span)| span).collect();
+    let isolates = |fault: &Fault| matches!(*fault, Fault::RegionCut { region: cut, .. } if cut == region);
+    let mut isolations: Vec<_> = fault_spans(plan, events)
+        .into_iter()
+        .filter(|(planned, _)| isolates(&planned.fault))
+        .map(|(_, span)| span)
+        .collect();
     isolations.sort_by_key(|span| span.from_us);
     isolations.iter().find(|span| span.covers(joined_us, joined_us))?;
     let until_us = isolations.iter().fold(joined_us, |until_us, span| {
