@@ -13,6 +13,7 @@ mod access;
 mod addresses;
 mod certificates;
 mod cluster;
+mod concurrent_logins;
 mod console;
 mod daemon;
 mod files;

@@ -139,7 +139,8 @@ impl RequestCoordinator {
             }
             Err(DenialReason::LocalRecordIncomplete) => RedisKeyStatus::LocalRecordIncomplete,
             Err(DenialReason::NamespaceRevoked)
-                if view.created().wall_ms() < policy.0.history.logged_out_before_ms =>
+                if view.created().wall_ms() < policy.0.history.logged_out_before_ms
+                    || loaded.ending.has_tombstone() =>
             {
                 RedisKeyStatus::InvalidatedByLogoutOrRotation
             }

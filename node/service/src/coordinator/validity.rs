@@ -165,12 +165,11 @@ impl RequestCoordinator {
                 Ok(Err(DenialReason::Expired))
             };
         }
-        let sessions_max = effective.policy.sessions_max();
-        if sessions_max > 0
+        if effective.policy.sessions_max() > 0
             && !matches!(access, AccessKind::Listed)
             && let Some(auth) = auth.as_ref().filter(|auth| !auth.principal.is_empty())
             && let Some(eviction) =
-                self.try_find_eviction(view.namespace(), key, auth, sessions_max, now_ms, loaded)?
+                self.try_find_eviction(view.namespace(), key, auth, effective, now_ms, loaded)?
         {
             return eviction.try_report(key, view, loaded).map(Err);
         }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use super::{NamespacePolicy, encode_setting, highest_setting};
 use crate::command::Changes;
+use crate::directory::{SessionLimitAction, SessionListEntry};
 use crate::session::{RedisKeyGeneration, Session, SessionView};
 use crate::step::RENEWALS_PER_IDLE_TIMEOUT_MAX;
 
@@ -25,6 +26,8 @@ pub struct PolicyHistory {
     /// The cutoff of the last namespace logout. [`NamespacePolicy::ended_before_ms`] also covers `FLUSHDB`, after
     /// which a Redis key may be written again.
     pub logged_out_before_ms: u64,
+    /// When the session limit was last written.
+    limit_set_at_ms: u64,
     expired_if_created_before_ms: u64,
     expired_if_used_before_ms: u64,
     idle_tightened_at_ms: u64,
@@ -42,8 +45,10 @@ impl PolicyHistory {
             .attributes
             .keys()
             .filter_map(|name| Some((name.strip_prefix(IDLE_ENFORCED_SINCE)?.to_owned(), read(name))));
+        let limit = body.attributes.get("sessions_max").and_then(|it| it.winner());
         Self {
             logged_out_before_ms: read(LOGGED_OUT_BEFORE),
+            limit_set_at_ms: limit.map_or(0, |write| write.timestamp().wall_ms()),
             expired_if_created_before_ms: read(EXPIRED_IF_CREATED_BEFORE),
             expired_if_used_before_ms: read(EXPIRED_IF_USED_BEFORE),
             idle_tightened_at_ms: read(IDLE_TIGHTENED_AT),
@@ -105,6 +110,16 @@ impl PolicyHistory {
             since_ms => since_ms,
         };
         regions.into_iter().map(since_ms).max().unwrap_or(0)
+    }
+
+    /// Reorders a principal's sessions, so that those that the session limit keeps come first. If the policy rejects
+    /// excess logins, those that were accepted concurrently must not displace an existing session.
+    pub fn rank_for_session_limit(&self, policy: &NamespacePolicy, newest_first: &mut [SessionListEntry]) {
+        if policy.session_limit_action() == SessionLimitAction::Refuse {
+            let accepted_count = newest_first.partition_point(|it| it.login_ms > self.limit_set_at_ms);
+            newest_first[..accepted_count].reverse();
+            newest_first.rotate_left(accepted_count);
+        }
     }
 
     /// Returns whether `policy` or an earlier one can expire sessions before their own deadlines.

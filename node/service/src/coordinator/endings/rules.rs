@@ -1,7 +1,6 @@
 //! Finds the logout, limit or policy that has ended a session whose record is still live.
 
-use sojourn_model::directory::SessionEndCause;
-use sojourn_model::session::{AuthStateView, Key, SessionView};
+use sojourn_model::session::{AuthStateView, Key, RedisKeyGeneration, SessionView};
 
 use super::{Ending, SESSION_LIMIT_REASON, Step};
 use crate::coordinator::principals::{EffectivePolicy, PrincipalDataToLoad};
@@ -20,7 +19,7 @@ impl RequestCoordinator {
         now_ms: u64,
         loaded: &LoadedRecords,
     ) -> AttemptResult<Option<Ending>> {
-        if view.created().wall_ms() < effective.history.logged_out_before_ms
+        if self.began_before(view, auth, effective.history.logged_out_before_ms)?
             && !sojourn_model::injected_bug!(NamespaceEndIsNotJudged)
         {
             return Ok(Some(Ending::NamespaceLogout));
@@ -43,13 +42,29 @@ impl RequestCoordinator {
             .map(Ending::Principal))
     }
 
+    /// Returns whether a session is older than `cutoff_ms`. A renamed or compacted Redis key is created with the login of
+    /// its predecessor, and is as old as that.
+    #[inline(always)]
+    fn began_before(
+        &self,
+        view: &SessionView<'_>,
+        auth: Option<&AuthStateView<'_>>,
+        cutoff_ms: u64,
+    ) -> AttemptResult<bool> {
+        let created_ms = view.created().wall_ms();
+        let has_older_login = auth.is_some_and(|auth| (1..cutoff_ms).contains(&auth.auth_time_ms))
+            && view.redis_key_generation() != RedisKeyGeneration::NONE
+            && SessionView::open(view.record(), &self.decode_limits)?.login_written_at_ms()? == created_ms;
+        Ok(created_ms < cutoff_ms || has_older_login)
+    }
+
     /// Returns the eviction of a session that exceeds its principal's limit, if it does.
     pub(in crate::coordinator) fn try_find_eviction(
         &self,
         namespace: &str,
         key: Key,
         auth: &AuthStateView<'_>,
-        sessions_max: usize,
+        effective: &EffectivePolicy,
         now_ms: u64,
         loaded: &LoadedRecords,
     ) -> AttemptResult<Option<Ending>> {
@@ -59,15 +74,14 @@ impl RequestCoordinator {
             let locator = records.principal_record_locator(namespace, auth.principal);
             let list =
                 records.try_get_principal(locator, PrincipalDataToLoad::SessionList, now_ms, loaded)?;
-            let cause = list.and_then(|list| {
-                list.end_cause_from_logouts_seen_at_login(
-                    &key,
-                    &auth.seen_global_logouts,
-                    sessions_max,
-                    now_ms,
-                )
-            });
-            if cause != Some(SessionEndCause::BySessionsMax) {
+            let sessions_max = effective.policy.sessions_max();
+            let is_over_limit =
+                list.filter(|list| list.entries().count() > sessions_max).is_some_and(|list| {
+                    let mut ranked: Vec<_> = list.sessions_newest_first(now_ms).cloned().collect();
+                    effective.history.rank_for_session_limit(&effective.policy, &mut ranked);
+                    ranked.iter().skip(sessions_max).any(|entry| entry.key == key)
+                });
+            if !is_over_limit {
                 return Ok(None);
             }
         }

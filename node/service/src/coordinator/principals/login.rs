@@ -151,8 +151,7 @@ impl RequestCoordinator {
         let list = self.list_of(name);
         let key = listing.session_key;
         // Read the logouts first. One that finds this login's entry is then certain to end the session.
-        let seen_logouts =
-            self.load_principal(list, PrincipalDataToLoad::Logouts).await?.global_logout_version_vector();
+        let seen_logouts = self.load_global_logouts(name).await?;
         let policy = self.load_policy(name.namespace).await?;
         if policy.sessions_max() > 0 {
             self.make_room_for_login(name, key, &policy, deadline).await?;
@@ -168,6 +167,17 @@ impl RequestCoordinator {
         let entry = SessionListEntry { login_ms, key, deadline_ms: absolute_deadline_ms, region, device };
         self.add_entry(list, &loaded, &entry, deadline).await?;
         Ok(seen_logouts)
+    }
+
+    /// Returns the version vector of the principal's global logouts that this node has.
+    pub(crate) async fn load_global_logouts(
+        &self,
+        name: PrincipalName<'_>,
+    ) -> Result<VersionVector, Failure> {
+        Ok(self
+            .load_principal(self.list_of(name), PrincipalDataToLoad::Logouts)
+            .await?
+            .global_logout_version_vector())
     }
 
     /// Copies a session's entry into the current session list of its principal (user). A new list is started

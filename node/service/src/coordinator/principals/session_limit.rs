@@ -43,36 +43,38 @@ impl RequestCoordinator {
         name: PrincipalName<'_>,
         deadline: Deadline,
     ) -> Result<Vec<Key>, Failure> {
-        let sessions_max = self.load_policy(name.namespace).await?.sessions_max();
+        let effective = self.load_effective_policy(name.namespace).await?;
+        let sessions_max = effective.policy.sessions_max();
         if sessions_max == 0 {
             return Ok(Vec::new());
         }
-        let listed = self.load_listed_sessions(name).await?;
+        let mut listed = self.load_listed_sessions(name).await?;
+        effective.history.rank_for_session_limit(&effective.policy, &mut listed);
         // When a partition heals, a list can arrive before its sessions, so a missing record proves nothing.
         let is_inactive = |state: &EntryState| matches!(state, EntryState::Idle(_));
         let excess = self.find_excess(name, &listed, sessions_max, is_inactive, deadline).await?;
         self.evict(name, excess, deadline).await
     }
 
-    /// Selects all but `kept_max` of `newest_first`: first the sessions that are gone, then the inactive ones, and
-    /// then the oldest. An inactive one may be in use in an unreachable region, but the alternative is to evict a
+    /// Selects all but `kept_max` of `ranked`: first the sessions that are gone, then the inactive ones, and
+    /// then the last. An inactive one may be in use in an unreachable region, but the alternative is to evict a
     /// session that is known to be valid.
     async fn find_excess<'a>(
         &self,
         name: PrincipalName<'_>,
-        newest_first: &'a [SessionListEntry],
+        ranked: &'a [SessionListEntry],
         kept_max: usize,
         is_inactive: impl Fn(&EntryState) -> bool,
         deadline: Deadline,
     ) -> Result<Vec<Excess<'a>>, Failure> {
-        let excess_count = newest_first
+        let excess_count = ranked
             .len()
             .saturating_sub(kept_max + usize::from(sojourn_model::injected_bug!(SessionsMaxSparesOne)));
         // Leave most of the time for the request itself.
         let until = deadline.fraction(4, &*self.env.clock);
         let mut checked = Vec::new();
         let mut gone_count = 0;
-        for entry in newest_first.iter().rev() {
+        for entry in ranked.iter().rev() {
             if gone_count == excess_count {
                 break;
             }

@@ -15,6 +15,7 @@ use sojourn_model::session::retention::RETENTION_AFTER_LAST_USE_MS;
 use sojourn_model::session::{Key, Partition, SessionValidity, SessionView};
 use sojourn_replication::PartitionOwner;
 
+use super::moved_logins::MovedLogins;
 use super::owner_messages::{CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest};
 use super::record::record_version;
 use super::{RedisKeyService, RedisKeyStatus};
@@ -96,6 +97,7 @@ impl RedisKeyService {
             transaction_id: MAINTENANCE_TRANSACTION_ID,
             expected_versions: vec![record_version(record)],
             writes: vec![(0, write)],
+            moved_logins: MovedLogins::new(),
             is_part_of_multi_request_commit: false,
         };
         let request = PartitionOwnerRequest {

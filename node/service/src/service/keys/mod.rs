@@ -10,6 +10,7 @@
 //! | `owner`, `locks` | Run those operations on the owner. |
 //! | `write` | Authorizes, applies and acknowledges writes, for both `attempt` and `owner`. |
 //! | `record`, `limits`, `name` | The handler's view of a key, the key limits, and the mapping to session IDs. |
+//! | `moved_logins` | Carries a login over to a renamed key. |
 //! | `forwarding` | Runs commands on a new or drained node, which has no partitions. |
 //! | `format`, `legacy` | Compatibility with the previous release's data and nodes. |
 //! | `scan`, `statistics`, `maintenance` | Operations on whole databases. |
@@ -22,6 +23,7 @@ mod legacy;
 mod limits;
 mod locks;
 mod maintenance;
+mod moved_logins;
 mod name;
 mod owner;
 mod owner_messages;

@@ -14,6 +14,7 @@ use sojourn_model::session::{AuthState, Key, Partition, SessionView};
 use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner, PartitionOwnershipView};
 
 use super::locks::KeyLockGuard;
+use super::moved_logins::MovedLogin;
 use super::owner_messages::{
     CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse,
 };
@@ -158,8 +159,13 @@ impl RedisKeyService {
         commit: CommitRequest,
         deadline: Deadline,
     ) -> Result<PartitionOwnerResponse, Failure> {
-        let CommitRequest { transaction_id, expected_versions, writes, is_part_of_multi_request_commit } =
-            commit;
+        let CommitRequest {
+            transaction_id,
+            expected_versions,
+            writes,
+            moved_logins,
+            is_part_of_multi_request_commit,
+        } = commit;
         let lock_guard = KeyLockGuard { lock_table: &self.key_locks, keys, transaction_id };
         let policy = self.coordinator.load_namespace_policy_for_redis(namespace).await?;
         // Wait for the cutoff time of a recent flush, because a key that is created before it would be
@@ -204,8 +210,16 @@ impl RedisKeyService {
         for (index, mut write) in writes {
             let (key, record) =
                 keys.get(index).zip(records.get(index)).ok_or_else(super::wire::malformed_message_error)?;
-            let ended_login =
-                self.update_session_list_before_write(namespace, *key, record, &mut write, deadline).await?;
+            let ended_login = self
+                .update_session_list_before_write(
+                    namespace,
+                    *key,
+                    record,
+                    &mut write,
+                    moved_logins.get(key),
+                    deadline,
+                )
+                .await?;
             ended_logins.extend(ended_login.map(|auth| (*key, auth)));
             commands.push((*key, Command::WriteRedisKey(write)));
         }
@@ -246,6 +260,7 @@ impl RedisKeyService {
         key: Key,
         record: &Bytes,
         write: &mut RedisKeyWrite,
+        moved: Option<&MovedLogin>,
         deadline: Deadline,
     ) -> Result<Option<AuthState>, Failure> {
         let coordinator = &self.coordinator;
@@ -274,6 +289,16 @@ impl RedisKeyService {
                         auth.clone_from(same_login);
                     }
                     _ => {
+                        if let Some(moved) = moved {
+                            // Free the previous key's place first, so that the session limit evicts no other session.
+                            let remove = coordinator.remove_key_from_session_list(
+                                namespace,
+                                moved.previous_key,
+                                auth,
+                                deadline,
+                            );
+                            Box::pin(remove).await;
+                        }
                         let add = coordinator.add_redis_key_to_user_sessions(
                             namespace,
                             key,
@@ -281,7 +306,10 @@ impl RedisKeyService {
                             auth,
                             deadline,
                         );
-                        Box::pin(add).await?
+                        Box::pin(add).await?;
+                        if let Some(moved) = moved {
+                            auth.epoch_seen.clone_from(&moved.seen_logouts);
+                        }
                     }
                 }
                 Ok(previous_login.filter(|previous_login| previous_login.principal != auth.principal))

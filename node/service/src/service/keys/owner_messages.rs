@@ -7,6 +7,7 @@ use sojourn_model::command::{RedisKeyAction, RedisKeyWrite};
 use sojourn_model::session::{Key, Partition};
 
 use super::ScanResult;
+use super::moved_logins::MovedLogins;
 use crate::coordinator::RequestPriority;
 
 /// A request to a partition's owner, the replica that commits the partition's Redis writes in its region. All
@@ -62,6 +63,7 @@ pub(super) struct CommitRequest {
     pub(super) expected_versions: Vec<u64>,
     /// The writes, each with the index of its key in the request.
     pub(super) writes: Vec<(usize, RedisKeyWrite)>,
+    pub(super) moved_logins: MovedLogins,
     /// Whether this is one of several commit requests for the same transaction. The other requests may
     /// already have been applied, so the transaction cannot be restarted after a conflict.
     pub(super) is_part_of_multi_request_commit: bool,

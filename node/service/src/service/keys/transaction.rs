@@ -25,6 +25,7 @@ use tokio::sync::SemaphorePermit;
 
 use super::key_state::TransactionKeyState;
 use super::locks::LOCK_TTL;
+use super::moved_logins::{self, MovedLogins};
 use super::owner::owner_changed_mid_write_error;
 use super::owner_messages::{
     CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse,
@@ -194,7 +195,7 @@ impl Transaction<'_> {
                 limits: RedisKeyLimits::from_policy(&policy),
                 keys_may_exist_on_other_nodes,
             };
-            let key_views = self.key_states.iter().zip(statuses).map(|(slot, status)| {
+            let key_views = self.key_states.iter().zip(&statuses).map(|(slot, &status)| {
                 Ok((
                     &*slot.key_name,
                     self.build_key_view_for_redis_command(slot, status, generations_enabled)?,
@@ -222,7 +223,7 @@ impl Transaction<'_> {
                     let method = writes
                         .first()
                         .map_or(RequestMethod::Get, |(_, write)| metrics_label_for_write(write));
-                    match self.commit(permit, writes).await? {
+                    match self.commit(permit, &statuses, writes).await? {
                         PartitionOwnerResponse::Done => return Ok(method),
                         PartitionOwnerResponse::NotOwner => service.wait_before_retry(self.deadline).await?,
                         _ if conflicts >= IMMEDIATE_RETRIES_MAX => {
@@ -483,8 +484,16 @@ impl Transaction<'_> {
     async fn commit(
         &mut self,
         permit: &RequestPermit<'_>,
-        writes: Vec<(usize, RedisKeyWrite)>,
+        statuses: &[RedisKeyStatus],
+        mut writes: Vec<(usize, RedisKeyWrite)>,
     ) -> Result<PartitionOwnerResponse, Failure> {
+        let mut moved = MovedLogins::new();
+        if writes.len() > 1 && writes.iter().any(|(_, write)| write.changes.set_auth.is_some()) {
+            let find =
+                self.service.find_moved_logins(&self.namespace, &self.key_states, statuses, &mut writes);
+            let Some(found) = Box::pin(find).await? else { return Ok(PartitionOwnerResponse::Conflict) };
+            moved = found;
+        }
         // Authorize every write before sending any, so that a denied write leaves all keys unchanged.
         let mut audit_entries = Vec::new();
         for (index, write) in &writes {
@@ -494,7 +503,7 @@ impl Transaction<'_> {
                 write,
             )?);
         }
-        let mut parts = self.split_into_commit_requests(writes.into_iter().collect());
+        let mut parts = self.split_into_commit_requests(writes.into_iter().collect(), &moved);
         let outcome = match parts.pop() {
             None => Ok(PartitionOwnerResponse::Done),
             Some((owner, request, ids)) if parts.is_empty() => {
@@ -525,6 +534,7 @@ impl Transaction<'_> {
     fn split_into_commit_requests(
         &self,
         mut writes: BTreeMap<usize, RedisKeyWrite>,
+        moved: &MovedLogins,
     ) -> Vec<(PartitionOwner, PartitionOwnerRequest, Vec<String>)> {
         let mut chunks = Vec::new();
         for (owner, indexes) in self.group_keys_by_owner() {
@@ -552,6 +562,7 @@ impl Transaction<'_> {
                 transaction_id: self.id,
                 expected_versions,
                 writes: chunk_writes.collect(),
+                moved_logins: moved_logins::select(moved, slots().map(|slot| slot.record_key)),
                 is_part_of_multi_request_commit,
             };
             let id = |slot: &TransactionKeyState| {
@@ -602,6 +613,7 @@ impl Transaction<'_> {
                 transaction_id: self.id,
                 expected_versions,
                 writes: vec![(0, write)],
+                moved_logins: moved_logins::select(&commit.moved_logins, [key]),
                 is_part_of_multi_request_commit: true,
             };
             let single = PartitionOwnerRequest {

@@ -16,11 +16,12 @@ use sojourn_proto::replication::v1::key_request::Operation as Kind;
 use sojourn_proto::session::v1 as session;
 use sojourn_replication::RedisKeyRequestHandler;
 
+use super::moved_logins::MovedLogin;
 use super::owner_messages::{
     CommitRequest, PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse,
 };
 use super::{RedisKeyService, ScanResult};
-use crate::coordinator::RequestPriority;
+use crate::coordinator::{CausalToken, RequestPriority};
 
 impl RedisKeyRequestHandler for RedisKeyService {
     /// Runs a Redis key operation that another node forwarded. That node has already authorized the client.
@@ -86,6 +87,7 @@ pub(super) fn encode_request(request: PartitionOwnerRequest, timeout: Duration) 
             transaction_id,
             expected_versions,
             writes,
+            moved_logins,
             is_part_of_multi_request_commit,
         }) => {
             let writes = writes.into_iter().map(encode_write).collect();
@@ -95,6 +97,7 @@ pub(super) fn encode_request(request: PartitionOwnerRequest, timeout: Duration) 
                 writes,
                 is_decided: is_part_of_multi_request_commit,
                 is_abort: false,
+                moved_logins: moved_logins.into_iter().map(encode_moved_login).collect(),
             })
         }
         PartitionOwnerOperation::Scan { partition, records_max, include_key_names } => {
@@ -136,14 +139,17 @@ fn decode_request(request: pb::KeyRequest) -> Option<PartitionOwnerRequest> {
             versions: expected_versions,
             writes,
             is_decided: is_part_of_multi_request_commit,
+            moved_logins,
             ..
         }) => {
+            let moved_logins = moved_logins.iter().map(decode_moved_login).collect::<Option<_>>()?;
             let writes =
                 writes.into_iter().map(|write| decode_write(write, &namespace)).collect::<Option<_>>()?;
             PartitionOwnerOperation::Commit(CommitRequest {
                 transaction_id,
                 expected_versions,
                 writes,
+                moved_logins,
                 is_part_of_multi_request_commit,
             })
         }
@@ -161,6 +167,22 @@ fn decode_request(request: pb::KeyRequest) -> Option<PartitionOwnerRequest> {
 
 fn decode_key(bytes: &Bytes) -> Option<Key> {
     bytes.as_ref().try_into().ok().map(Key)
+}
+
+fn encode_moved_login((key, moved): (Key, MovedLogin)) -> pb::MovedLogin {
+    pb::MovedLogin {
+        key: Bytes::copy_from_slice(&key.0),
+        previous_key: Bytes::copy_from_slice(&moved.previous_key.0),
+        seen_logouts: CausalToken::encode(Partition(0), &moved.seen_logouts),
+    }
+}
+
+fn decode_moved_login(moved: &pb::MovedLogin) -> Option<(Key, MovedLogin)> {
+    let seen_logouts = CausalToken::decode(&moved.seen_logouts).ok()?.vector;
+    Some((
+        decode_key(&moved.key)?,
+        MovedLogin { previous_key: decode_key(&moved.previous_key)?, seen_logouts },
+    ))
 }
 
 fn encode_write((index, write): (usize, RedisKeyWrite)) -> pb::KeyWrite {
