@@ -124,12 +124,13 @@ impl EngineShared {
         let before = state.cached_and_dirty_bytes();
         let result = operation(&mut state);
         let after = state.cached_and_dirty_bytes();
-        drop(state);
         if after == before {
             return result;
         }
+        // Keep the lock, or a decrease could overtake its increase, and wrap a total around.
         apply_size_change_to_total(&self.cache_bytes, before.0, after.0);
         let (dirty_before, dirty_after) = apply_size_change_to_total(&self.dirty_bytes, before.1, after.1);
+        drop(state);
         // Request a checkpoint just before writers would have to wait for one. An earlier checkpoint would
         // repeatedly rewrite large sessions that change often. Only the write that crosses the threshold
         // makes the request.
