@@ -69,6 +69,8 @@ async fn provider_logouts_leave_a_user_bounded() {
     let provider = TestProvider::start().await;
     let env = Environment::real();
     let mut shop = Shop::start(&cluster, env.clone(), 0, &provider.config_toml("sso", "shop")).await;
+    // A node closes a connection after 30 seconds unless it has presented an API key.
+    shop.listed("ada").await;
     for _ in 0..rounds() {
         // The response to a delayed token need not wait for its cutoff.
         let token = provider.logout_token(json!({ "sub": "ada", "iat": env.clock.wall_ms() / 1_000 - 5 }));
