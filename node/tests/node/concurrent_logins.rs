@@ -1,5 +1,6 @@
 //! Tests logins that one node accepts without knowing of a logout, or of another login, at another node.
 
+use futures::future::join_all;
 use serde_json::{Value, json};
 use sojourn_node::env::Environment;
 
@@ -40,6 +41,28 @@ impl Pair {
         RedisClient::connect(&self.redis_addresses[index]).await.run_inline(command).await
     }
 
+    async fn log_out_key(&self, shop: &mut Shop, logout: &str, name: &str) {
+        let request = match logout {
+            "none" => return,
+            "DEL" | "DEL and reuse" => {
+                assert_eq!(self.run_redis(0, &format!("DEL sess:{name}")).await, "1");
+                if logout != "DEL" {
+                    self.log_in_to_key(name).await;
+                }
+                return;
+            }
+            "eviction" => return self.log_in_to_key(&format!("after-{name}")).await,
+            "Revoke" => json!({ "sessionId": format!("sess:{name}"), "reason": "logout" }),
+            "EndSession" => {
+                let session_ref = shop.listed("ada").await[0]["sessionRef"].take();
+                json!({ "principal": "ada", "sessionRef": session_ref, "reason": "logout" })
+            }
+            "EndAllSessions" => json!({ "principal": "ada" }),
+            _ => json!({}),
+        };
+        shop.call(logout, request).await;
+    }
+
     async fn log_in_to_key(&self, name: &str) {
         assert_eq!(
             self.run_redis(0, &format!(r#"SET sess:{name} '{{"cookie":{{}},"userId":"ada"}}' EX 600"#)).await,
@@ -66,22 +89,44 @@ async fn stop_both(first: Shop, second: Shop) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn renamed_key_does_not_escape_a_concurrent_logout() {
-    for (logout, request) in [("EndAllSessions", json!({ "principal": "ada" })), ("EndNamespace", json!({}))]
-    {
-        let pair = Pair::new("us").await;
-        let (mut eu, us) = pair.start_both().await;
-        pair.log_in_to_key("old").await;
-        converge(&eu, &us).await;
-        us.stop().await;
-        eu.call(logout, request).await;
-        eu.stop().await;
-        let us = pair.start(1).await;
-        assert_eq!(pair.run_redis(1, "RENAME sess:old sess:new").await, "OK");
-        let eu = pair.start(0).await;
-        converge(&eu, &us).await;
-        assert_eq!(pair.run_redis(1, "EXISTS sess:old sess:new").await, "0", "{logout}");
-        stop_both(eu, us).await;
+    let logouts =
+        ["DEL", "DEL and reuse", "Revoke", "EndSession", "eviction", "EndAllSessions", "EndNamespace"];
+    join_all(logouts.into_iter().chain(["none"]).map(check_rename_during_logout)).await;
+}
+
+async fn check_rename_during_logout(logout: &str) {
+    let pair = Pair::new("us").await;
+    let (mut eu, us) = pair.start_both().await;
+    // One key has its first name, and the other one has been renamed before.
+    let names = ["the-name-of-the-first-session", "the-name-of-the-second-session"];
+    eu.set_policy(json!({ "sessionsMax": 2 })).await;
+    pair.log_in_to_key(names[0]).await;
+    pair.log_in_to_key("original").await;
+    assert_eq!(pair.run_redis(0, &format!("RENAME sess:original sess:{}", names[1])).await, "OK");
+    converge(&eu, &us).await;
+    us.stop().await;
+    for name in names {
+        pair.log_out_key(&mut eu, logout, name).await;
     }
+    eu.set_policy(json!({ "sessionsMax": 100 })).await;
+    eu.stop().await;
+    let us = pair.start(1).await;
+    for (index, name) in names.into_iter().enumerate() {
+        for command in [
+            format!("RENAME sess:{name} sess:between{index}"),
+            format!("RENAME sess:between{index} sess:new{index}"),
+            format!(r#"SET sess:new{index} '{{"cookie":{{}},"userId":"ada","visits":1}}' EX 600"#),
+        ] {
+            assert_eq!(pair.run_redis(1, &command).await, "OK");
+        }
+    }
+    let eu = pair.start(0).await;
+    converge(&eu, &us).await;
+    let expected = if logout == "none" { "2" } else { "0" };
+    for index in 0..2 {
+        assert_eq!(pair.run_redis(index, "EXISTS sess:new0 sess:new1").await, expected, "{logout}");
+    }
+    stop_both(eu, us).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -89,6 +134,8 @@ async fn renamed_key_survives_earlier_logouts_and_evicts_no_other_session() {
     let pair = Pair::new("eu").await;
     let (mut first, second) = pair.start_both().await;
     first.set_policy(json!({ "sessionsMax": 2 })).await;
+    pair.log_in_to_key("the-name-of-the-session-0").await;
+    assert_eq!(pair.run_redis(0, "DEL sess:the-name-of-the-session-0").await, "1");
     pair.log_in_to_key("the-name-of-the-session-0").await;
     let keep = json!({ "principal": "ada", "keepSessionId": "sess:the-name-of-the-session-0" });
     first.call("EndAllSessions", keep).await;
@@ -98,6 +145,7 @@ async fn renamed_key_survives_earlier_logouts_and_evicts_no_other_session() {
         converge(&first, &second).await;
         let [old, new] = [number - 1, number].map(|it| format!("sess:the-name-of-the-session-{it}"));
         assert_eq!(pair.run_redis(0, &format!("RENAME {old} {new}")).await, "OK");
+        assert_eq!(pair.run_redis(0, &format!("DEL {old}")).await, "0");
         assert_eq!(pair.run_redis(1, &format!("EXISTS sess:other {new}")).await, "2");
     }
     stop_both(first, second).await;

@@ -54,6 +54,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 #[doc(hidden)]
+pub(crate) use self::endings::RedisLoginId;
 pub use self::endings::is_reason_of_indirect_logout;
 pub(crate) use admission::RequestPriority;
 pub use attempt::{AttemptError, AttemptResult, WaitReason};

@@ -69,6 +69,7 @@ impl RequestCoordinator {
         if view.has_ended() {
             return Ok(());
         }
+        self.end_renamed_keys(target_session.key, &record.state).await;
         // The tombstone needs no ID, so a thief cannot outrun it by rotating the ID again.
         self.write_tombstone(target_session.key, &record.state, REUSED_ID_REASON, deadline).await?;
         if let Some(auth) = view.take_auth_state()? {

@@ -103,6 +103,9 @@ impl RequestCoordinator {
             // cannot be determined.
             Err(_) => StateBeforeWrite::default(),
         };
+        if state_before_write.principal.is_some() {
+            self.try_end_renamed_keys(target_session.key, &progress.loaded_records)?;
+        }
         let command = Cow::Owned(Command::Revoke { reason: request.reason.as_str().into() });
         let resolved_options = ResolvedWriteOptions {
             client_options,

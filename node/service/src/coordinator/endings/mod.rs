@@ -3,6 +3,7 @@
 //! sessions that nobody reads.
 
 mod background;
+mod renamed_keys;
 mod rules;
 mod tombstone;
 
@@ -16,6 +17,7 @@ use sojourn_model::directory::provider_logout::PROVIDER_LOGOUT_REASON;
 use sojourn_model::session::identity::LOGIN_CONFLICT_REASON;
 use sojourn_model::session::{Key, SessionView};
 
+pub(crate) use self::renamed_keys::RedisLoginId;
 use super::principals::PrincipalName;
 use super::progress::{LoadedRecords, WaitResult};
 use super::{AttemptError, AttemptResult, Deadline, DenialReason, RequestCoordinator, WaitReason};
@@ -104,6 +106,10 @@ enum Step {
         record: Bytes,
         ending: Ending,
     },
+    EndRenamedKeys {
+        key: Key,
+        record: Bytes,
+    },
     /// The session seems to exceed its principal's limit, but newer sessions may have ended.
     EnforceLimit {
         namespace: String,
@@ -121,6 +127,7 @@ impl From<Step> for WaitReason {
 #[derive(Default)]
 pub(super) struct EndingProgress {
     tombstone: WaitResult,
+    renamed_keys: WaitResult,
     evicted_sessions: WaitResult<Vec<Key>>,
 }
 
@@ -143,6 +150,10 @@ impl RequestCoordinator {
                     .ending
                     .tombstone
                     .set_result(self.persist_ending(key, &record, &ending, deadline).await);
+            }
+            Step::EndRenamedKeys { key, record } => {
+                self.end_renamed_keys(key, &record).await;
+                loaded.ending.renamed_keys.set_result(Ok(()));
             }
             Step::EnforceLimit { namespace, principal } => {
                 let name = PrincipalName { namespace: &namespace, principal: &principal };

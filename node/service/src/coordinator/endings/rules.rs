@@ -37,9 +37,10 @@ impl RequestCoordinator {
         }
         let Some(auth) = auth.filter(|auth| !auth.principal.is_empty()) else { return Ok(None) };
         let locator = records.principal_record_locator(view.namespace(), auth.principal);
-        Ok(records
-            .try_find_logout(locator, key, &auth.seen_global_logouts, now_ms, loaded)?
-            .map(Ending::Principal))
+        match records.try_find_logout(locator, key, &auth.seen_global_logouts, now_ms, loaded)? {
+            Some(cause) => Ok(Some(Ending::Principal(cause))),
+            None => self.try_find_logout_under_other_name(view, auth, loaded),
+        }
     }
 
     /// Returns whether a session is older than `cutoff_ms`. A renamed or compacted Redis key is created with the login of

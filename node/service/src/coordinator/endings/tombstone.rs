@@ -1,7 +1,7 @@
 //! Ends a session by its key: with a tombstone if this node stores it, and otherwise with an end marker.
 
 use bytes::Bytes;
-use sojourn_base::status::{Failure, Reason};
+use sojourn_base::status::{Failure, REVOKE_REASON_NAMESPACE_LOGOUT, Reason};
 use sojourn_model::command::Command;
 use sojourn_model::directory::Principal;
 use sojourn_model::directory::end_marker::EndMarker;
@@ -10,7 +10,7 @@ use sojourn_model::session::hlc::timestamp_from_wall_ms;
 use sojourn_model::session::{Key, Revocation, SessionValidity, SessionView, Stamp};
 use sojourn_storage::engine::CommittedWrite;
 
-use super::Ending;
+use super::{Ending, GLOBAL_LOGOUT_REASON};
 use crate::coordinator::{Deadline, PrincipalName, RequestCoordinator, ResolvedWriteOptions};
 
 impl RequestCoordinator {
@@ -42,6 +42,12 @@ impl RequestCoordinator {
         reason: &str,
         deadline: Deadline,
     ) -> Result<(), Failure> {
+        // These endings judge a renamed key by itself, because it may be exempt or still in use.
+        let covers_renamed_keys =
+            [GLOBAL_LOGOUT_REASON, REVOKE_REASON_NAMESPACE_LOGOUT, POLICY_TIMEOUT_REASON].contains(&reason);
+        if let Some(record) = record.filter(|_| !covers_renamed_keys) {
+            self.end_renamed_keys(key, record).await;
+        }
         match record {
             Some(record) if self.stores_session(key) => {
                 self.write_tombstone(key, record, reason, deadline).await

@@ -114,6 +114,9 @@ impl RequestCoordinator {
         options: LogoutOptions,
         deadline: Deadline,
     ) -> Result<RevocationReceipt, Failure> {
+        if let Some(record) = record {
+            self.end_renamed_keys(key, record).await;
+        }
         // The marker is needed even if this node stores the session, because any node must be able to issue the receipt.
         let committed =
             self.write_end_marker(name, key, record, reason, options.write.clone(), deadline).await?;

@@ -155,6 +155,15 @@ impl PrincipalAndPolicyReader {
         NamespacePolicy::record_key(&self.secret_for_deriving_record_keys, namespace)
     }
 
+    /// Returns the key of the record whose existence shows that a Redis session was logged out.
+    pub(in crate::coordinator) fn ended_login_key(&self, namespace: &str, login_id: &str) -> Key {
+        Key::derive_for_cluster_wide_record(
+            &self.secret_for_deriving_record_keys,
+            "ended_login",
+            &[namespace, login_id],
+        )
+    }
+
     pub(super) fn provider_index_locator<'a>(
         &'a self,
         namespace: &'a str,
@@ -308,7 +317,11 @@ impl PrincipalAndPolicyReader {
     }
 
     /// Returns a record, or `None` if it does not exist. Returns `MustWait` if it must be loaded first.
-    fn try_read_record(&self, key: Key, loaded: &LoadedRecords) -> AttemptResult<Option<Bytes>> {
+    pub(in crate::coordinator) fn try_read_record(
+        &self,
+        key: Key,
+        loaded: &LoadedRecords,
+    ) -> AttemptResult<Option<Bytes>> {
         self.try_read_local_copy(key, loaded)
             .map_or_else(|| loaded.try_get_loaded_state(key, WaitReason::PolicyOrPrincipalLoad), Ok)
     }

@@ -3,7 +3,7 @@
 //! `RENAME` is how Spring renews a session's ID. As a new login, the new key would escape a concurrent logout, and
 //! count twice toward the session limit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crdts::CvRDT;
 use sojourn_base::status::Failure;
@@ -12,7 +12,7 @@ use sojourn_model::session::{Key, SessionView, VersionVector};
 
 use super::key_state::TransactionKeyState;
 use super::{RedisKeyService, RedisKeyStatus};
-use crate::coordinator::PrincipalName;
+use crate::coordinator::{PrincipalName, RedisLoginId};
 
 /// A login that continues the login of a key that the same transaction deletes.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub(super) struct MovedLogin {
 pub(super) type MovedLogins = BTreeMap<Key, MovedLogin>;
 
 impl RedisKeyService {
-    /// Pairs the logins in `writes` with the deleted keys of the same users, and gives them their original times.
+    /// Pairs the logins in `writes` with the deleted keys of the same users, and gives them their original times and IDs.
     /// Returns `None` if such a key has been logged out since its status was read.
     pub(super) async fn find_moved_logins(
         &self,
@@ -69,6 +69,9 @@ impl RedisKeyService {
             }
             seen_logouts.merge(previous.epoch_seen);
             auth.auth_time_ms = previous.auth_time_ms;
+            let view = SessionView::open(&deleted.encoded_record, &coordinator.decode_limits)?;
+            auth.methods
+                .extend(RedisLoginId::from_record(deleted.record_key, view)?.map(|id| id.to_method()));
             moved.insert(
                 keys[*index].record_key,
                 MovedLogin { previous_key: deleted.record_key, seen_logouts },
@@ -78,7 +81,15 @@ impl RedisKeyService {
     }
 }
 
-/// Returns the moved logins whose new keys are among `keys`.
+/// Returns the moved logins whose new or previous keys are among `keys`.
 pub(super) fn select(moved: &MovedLogins, keys: impl IntoIterator<Item = Key>) -> MovedLogins {
-    keys.into_iter().filter_map(|key| Some((key, moved.get(&key)?.clone()))).collect()
+    if moved.is_empty() {
+        return MovedLogins::new();
+    }
+    let keys: BTreeSet<Key> = keys.into_iter().collect();
+    moved
+        .iter()
+        .filter(|(key, login)| keys.contains(key) || keys.contains(&login.previous_key))
+        .map(|(key, login)| (*key, login.clone()))
+        .collect()
 }

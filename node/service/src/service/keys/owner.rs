@@ -2,6 +2,7 @@
 //!
 //! The rare waits are boxed, to keep the future of a plain commit small.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use futures::future::try_join_all;
 use parking_lot::RwLockReadGuard;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::WriteDiscardReason;
-use sojourn_model::command::{Command, RedisKeyAction, RedisKeyWrite};
+use sojourn_model::command::{Command, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite};
 use sojourn_model::session::{AuthState, Key, Partition, SessionView};
 use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner, PartitionOwnershipView};
 
@@ -207,6 +208,7 @@ impl RedisKeyService {
         }
         let mut commands = Vec::with_capacity(writes.len());
         let mut ended_logins = Vec::new();
+        let renamed_keys: BTreeSet<Key> = moved_logins.values().map(|moved| moved.previous_key).collect();
         for (index, mut write) in writes {
             let (key, record) =
                 keys.get(index).zip(records.get(index)).ok_or_else(super::wire::malformed_message_error)?;
@@ -220,7 +222,8 @@ impl RedisKeyService {
                     deadline,
                 )
                 .await?;
-            ended_logins.extend(ended_login.map(|auth| (*key, auth)));
+            let is_logout = deletes_key(&write) && !renamed_keys.contains(key);
+            ended_logins.extend(ended_login.map(|auth| (*key, auth, is_logout.then(|| record.clone()))));
             commands.push((*key, Command::WriteRedisKey(write)));
         }
         drop(records);
@@ -240,7 +243,10 @@ impl RedisKeyService {
         if commands.len() < keys.len() {
             keys.iter().for_each(|key| self.make_reply_wait_for_last_write(*key, &mut unacknowledged));
         }
-        for (key, auth) in ended_logins {
+        for (key, auth, logged_out_record) in ended_logins {
+            if let Some(record) = logged_out_record {
+                self.coordinator.end_renamed_keys(key, &record).await;
+            }
             Box::pin(self.coordinator.remove_key_from_session_list(namespace, key, &auth, deadline)).await;
         }
         // The writes are applied, so other transactions need not wait for the acknowledgments.
@@ -283,8 +289,7 @@ impl RedisKeyService {
                     // Compaction continues the same login. Keep it unchanged, so that global logouts that it
                     // has not seen still revoke it.
                     (Some(same_login), RedisKeyAction::CreateOrReplace(birth))
-                        if birth.creation_cause
-                            == sojourn_model::command::RedisKeyCreationCause::Compaction =>
+                        if birth.creation_cause == RedisKeyCreationCause::Compaction =>
                     {
                         auth.clone_from(same_login);
                     }
@@ -379,6 +384,16 @@ impl RedisKeyService {
             }
         }
         Ok(None)
+    }
+}
+
+fn deletes_key(write: &RedisKeyWrite) -> bool {
+    match &write.action {
+        RedisKeyAction::Delete { .. } => true,
+        RedisKeyAction::CreateOrReplace(birth) => {
+            birth.creation_cause == RedisKeyCreationCause::DeleteAndRecreate
+        }
+        RedisKeyAction::Update => false,
     }
 }
 

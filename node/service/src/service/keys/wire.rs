@@ -265,7 +265,7 @@ fn decode_write(write: pb::KeyWrite, namespace: &Arc<str>) -> Option<(usize, Red
 }
 
 /// Encodes the changes to a Redis key. Omits what Redis keys never have: counters, and any login fields other
-/// than the principal, assurance level and authentication time.
+/// than the principal, assurance level, methods and authentication time.
 pub(super) fn encode_changes(changes: Changes) -> session::Changes {
     use session::value::Kind;
     let value = |Value { kind, bytes }| {
@@ -282,6 +282,7 @@ pub(super) fn encode_changes(changes: Changes) -> session::Changes {
     let auth = |auth: AuthState| session::AuthBlock {
         principal: auth.principal.to_string(),
         level: auth.level,
+        methods: auth.methods.iter().map(ToString::to_string).collect(),
         auth_time_ms: auth.auth_time_ms,
         ..session::AuthBlock::default()
     };
@@ -309,9 +310,10 @@ fn decode_changes(changes: session::Changes) -> Option<Changes> {
         Some((name.into(), Value { kind, bytes }))
     };
     let set = |session::SetChange { name, add, remove }| SetMemberChanges { name: name.into(), add, remove };
-    let auth = |session::AuthBlock { principal, level, auth_time_ms, .. }| AuthState {
+    let auth = |session::AuthBlock { principal, level, methods, auth_time_ms, .. }| AuthState {
         principal: principal.into(),
         level,
+        methods: methods.into_iter().map(Into::into).collect(),
         auth_time_ms,
         ..AuthState::default()
     };
