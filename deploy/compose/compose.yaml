@@ -116,6 +116,18 @@ services:
   # Exposes the cluster to clients on the host. Set SOJOURN_BIND to publish these ports on another address.
   haproxy:
     image: haproxy:3.2
+    # HAProxy assumes that a node is up until its first check. If it started with the nodes, a port could work at first
+    # and then drop connections for two seconds. `required: false` lets it start even if a node never becomes healthy.
+    depends_on:
+      eu-1: &healthy {condition: service_healthy, required: false}
+      eu-2: *healthy
+      eu-3: *healthy
+      us-1: *healthy
+      us-2: *healthy
+      us-3: *healthy
+      ap-1: *healthy
+      ap-2: *healthy
+      ap-3: *healthy
     networks: [eu, us, ap]
     ports:
       - "${SOJOURN_BIND:-127.0.0.1}:7000:7000" # gRPC
