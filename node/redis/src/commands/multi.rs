@@ -303,7 +303,11 @@ impl Connection {
         }
         self.wait_for_commands_on_keys(&names).await;
         let client = &self.client_context;
-        let permit = client.acquire_permit(audit_name, Role::Read)?;
+        // Some clients wrap every pipeline in `MULTI`. A block that only deletes is the same request as one `DEL`
+        // of all its keys, so it gets the allowance of logouts too.
+        let only_deletes =
+            access.may_write && commands.iter().all(|(command, _)| matches!(command.name, "del" | "unlink"));
+        let permit = client.acquire_permit(if only_deletes { "DEL" } else { audit_name }, Role::Read)?;
         let may_take_long = commands.len() > SMALL_TRANSACTION_COMMANDS_MAX
             || commands.iter().any(|(command, _)| matches!(command.kind, CommandKind::Eval));
         let slots = &client.server_state.script_limiter;

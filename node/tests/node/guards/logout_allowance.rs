@@ -66,7 +66,7 @@ async fn assert_logouts_succeed<T>(
     let session_id = log_in(channel).await.session_id;
     let refresh_token = log_in(channel).await.session_id;
     let mut redis = fixture.connect_redis_as(CLIENT).await;
-    redis.assert_replies(&[("MSET a 1 b 1 c 1", "OK")]).await;
+    redis.assert_replies(&[("MSET a 1 b 1 c 1 d 1 e 1", "OK")]).await;
     let _exhausted = exhaust.await;
 
     let revoke = pb::RevokeRequest {
@@ -79,6 +79,8 @@ async fn assert_logouts_succeed<T>(
     let response = post_revoke(fixture, PASSWORD, "", &format!("token={refresh_token}"));
     assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     redis.assert_replies(&[("DEL a", "1"), ("UNLINK b c", "2")]).await;
+    let transaction = [("MULTI", "OK"), ("DEL d", "QUEUED"), ("UNLINK e", "QUEUED"), ("EXEC", "1 1")];
+    redis.assert_replies(&transaction).await;
     let one = directory::EndSessionRequest {
         namespace: namespace(),
         principal: "ada".into(),
@@ -110,6 +112,9 @@ async fn logouts_succeed_at_the_rate_limit_of_their_client() {
     let script = [("EVAL \"for i = 1, 600 do redis.call('GET', 'k') end\" 1 k", "nil")];
     assert_logouts_succeed(&fixture, &channel, redis.assert_replies(&script)).await;
     assert!(redis.run_inline("GET k").await.contains("TOO_MANY_CALLS"));
+    // Adding a deletion to other work does not give that work the allowance of logouts.
+    redis.assert_replies(&[("MULTI", "OK"), ("DEL k", "QUEUED"), ("EVAL \"return 1\" 0", "QUEUED")]).await;
+    assert!(redis.run_inline("EXEC").await.contains("TOO_MANY_CALLS"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
