@@ -53,8 +53,8 @@ use sojourn_storage::engine::Engine;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-#[doc(hidden)]
 pub(crate) use self::endings::RedisLoginId;
+#[doc(hidden)]
 pub use self::endings::is_reason_of_indirect_logout;
 pub(crate) use admission::RequestPriority;
 pub use attempt::{AttemptError, AttemptResult, WaitReason};
