@@ -1,5 +1,6 @@
 //! Generates the CLI reference from the help, and checks that the page is current.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use clap::{Arg, Command};
@@ -10,6 +11,22 @@ use crate::args::help::COMMANDS_BY_HELP_HEADING;
 
 const REFERENCE_PAGE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
 const GENERATED_SECTION_MARKER: &str = "<!-- Generated from the help. To update: UPDATE_DOCS=1 cargo test --workspace --bin sojourn reference -->\n";
+
+/// An option that is identical in at least this many commands is described once, under "Shared options".
+const SHARED_OPTION_USES_MIN: usize = 5;
+
+/// A command, with the arguments that its section of the page covers.
+struct Section {
+    path: String,
+    command: Command,
+    arguments: Vec<Argument>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Argument {
+    name: String,
+    description: String,
+}
 
 #[test]
 fn the_cli_reference_matches_the_help() {
@@ -32,28 +49,25 @@ fn generate_reference() -> String {
         writeln!(text, "| {heading} | {} |", links.join(", ")).unwrap();
     }
     text.push_str("| Server | [sojournd](#sojournd) |\n");
+    let mut sections = Vec::new();
     for name in COMMANDS_BY_HELP_HEADING.iter().flat_map(|(_, names)| *names) {
-        write_command_section(
-            &mut text,
-            root.find_subcommand(name).unwrap(),
-            &root,
-            &format!("sojourn {name}"),
-        );
+        let command = root.find_subcommand(name).unwrap();
+        collect_sections(&mut sections, command, &root, &format!("sojourn {name}"));
     }
     let mut server = sojourn_node::daemon::command();
     server.build();
-    write_command_section(&mut text, &server, &root, "sojournd");
+    collect_sections(&mut sections, &server, &root, "sojournd");
+
+    let shared_options = find_shared_options(&sections);
+    text.push_str("\n## Shared options\n\nEach command lists which of these it accepts.\n");
+    write_argument_table(&mut text, &shared_options);
+    for section in &sections {
+        write_section(&mut text, section, &shared_options);
+    }
     text
 }
 
-fn write_command_section(text: &mut String, command: &Command, parent: &Command, path: &str) {
-    let level = if path.split(' ').count() > 2 { "###" } else { "##" };
-    let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
-    writeln!(text, "\n{level} {path}\n\n{}.", about.trim_end_matches('.')).unwrap();
-    if !command.has_subcommands() {
-        writeln!(text, "\n```text\n{}\n```", command.clone().render_usage()).unwrap();
-    }
-
+fn collect_sections(sections: &mut Vec<Section>, command: &Command, parent: &Command, path: &str) {
     // Inherited options are described where they are defined.
     let is_inherited =
         |arg: &Arg| arg.is_global_set() && parent.get_arguments().any(|it| it.get_id() == arg.get_id());
@@ -63,17 +77,57 @@ fn write_command_section(text: &mut String, command: &Command, parent: &Command,
     };
     let documented_args =
         command.get_arguments().filter(|arg| !arg.is_hide_set() && !is_inherited(arg) && !is_common(arg));
-    let rows: String = documented_args
-        .map(|arg| format!("| `{}` | {} |\n", format_arg_name(arg), format_arg_description(arg)))
+    let arguments = documented_args
+        .map(|arg| Argument { name: format_arg_name(arg), description: format_arg_description(arg) })
         .collect();
-    if !rows.is_empty() {
-        write!(text, "\n| Argument | Description |\n|---|---|\n{rows}").unwrap();
-    }
-    if let Some(examples) = command.get_after_help() {
-        writeln!(text, "\n```text\n{examples}\n```").unwrap();
-    }
+    sections.push(Section { path: path.to_owned(), command: command.clone(), arguments });
     for subcommand in command.get_subcommands().filter(|it| !it.is_hide_set() && it.get_name() != "help") {
-        write_command_section(text, subcommand, command, &format!("{path} {}", subcommand.get_name()));
+        collect_sections(sections, subcommand, command, &format!("{path} {}", subcommand.get_name()));
+    }
+}
+
+fn find_shared_options(sections: &[Section]) -> Vec<&Argument> {
+    let mut uses: BTreeMap<&Argument, usize> = BTreeMap::new();
+    for argument in sections.iter().flat_map(|section| &section.arguments) {
+        *uses.entry(argument).or_default() += 1;
+    }
+    uses.retain(|argument, count| argument.name.starts_with('-') && *count >= SHARED_OPTION_USES_MIN);
+    uses.into_keys().collect()
+}
+
+fn write_section(text: &mut String, section: &Section, shared_options: &[&Argument]) {
+    let Section { path, command, arguments } = section;
+    let level = if path.split(' ').count() > 2 { "###" } else { "##" };
+    let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
+    writeln!(text, "\n{level} {path}\n\n{}.", about.trim_end_matches('.')).unwrap();
+    if !command.has_subcommands() {
+        writeln!(text, "\n```text\n{}\n```", command.clone().render_usage()).unwrap();
+    }
+
+    let (shared, own): (Vec<&Argument>, Vec<&Argument>) =
+        arguments.iter().partition(|argument| shared_options.contains(argument));
+    write_argument_table(text, &own);
+    if !shared.is_empty() {
+        let names: Vec<String> = shared.iter().map(|option| format!("`{}`", option.name)).collect();
+        writeln!(text, "\n[Shared options](#shared-options): {}.", names.join(", ")).unwrap();
+    }
+
+    let Some(after_help) = command.get_after_help().map(ToString::to_string) else { return };
+    if !command.has_subcommands() {
+        writeln!(text, "\n```text\n{after_help}\n```").unwrap();
+    } else if let Some((_examples, notes)) = after_help.split_once("\n\n") {
+        // The subcommands follow with their own examples.
+        writeln!(text, "\n```text\n{notes}\n```").unwrap();
+    }
+}
+
+fn write_argument_table(text: &mut String, arguments: &[&Argument]) {
+    if !arguments.is_empty() {
+        text.push_str("\n| Argument | Description |\n|---|---|\n");
+    }
+    for argument in arguments {
+        // A pipe would end the cell, even inside a code span.
+        writeln!(text, "| `{}` | {} |", argument.name.replace('|', "\\|"), argument.description).unwrap();
     }
 }
 
