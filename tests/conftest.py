@@ -1,0 +1,64 @@
+"""The options and fixtures that all suites share."""
+
+import os
+import signal
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+pytest.register_assert_rewrite("tests")
+
+FAILED_STEP = pytest.StashKey[str]()
+
+
+def pytest_addoption(parser):
+    add = parser.getgroup("sojourn").addoption
+    debug_build = Path(__file__).resolve().parents[1] / "target/debug"
+    add("--binaries", type=Path, default=debug_build, metavar="DIR", help="the directory of sojourn and sojournd")
+    add("--old-binaries", type=Path, metavar="DIR", help="upgrade: the binaries of the previous release")
+    add("--old-package", type=Path, metavar="FILE", help="systemd: the Debian package to upgrade from")
+    add("--screenshots", type=Path, metavar="DIR", help="console: save screenshots in this directory")
+    add("--seed", type=int, default=0, help="redis_contract: the first seed of the differential test")
+    add("--rounds", type=int, default=6, help="redis_contract: seeds on five nodes; one node gets twice as many")
+
+
+def pytest_configure():
+    # Unwind as after Ctrl-C, so that the fixtures stop their servers.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    report = yield
+    if report.failed and item.get_closest_marker("scenario"):
+        item.parent.stash[FAILED_STEP] = item.name
+    return report
+
+
+def pytest_runtest_setup(item):
+    if step := item.parent.stash.get(FAILED_STEP, None):
+        pytest.skip(f"the earlier step {step} failed")
+
+
+@pytest.fixture(scope="session")
+def binaries(pytestconfig):
+    """The directory of the build under test. It is also on PATH, as the manual's commands expect."""
+    directory = pytestconfig.option.binaries.resolve()
+    for name in ("sojourn", "sojournd"):
+        assert (directory / name).exists(), f"{directory} has no {name}: build it, or pass --binaries"
+    os.environ["PATH"] = f"{directory}:{os.environ['PATH']}"
+    return directory
+
+
+@pytest.fixture(scope="module")
+def directory(tmp_path_factory, request):
+    """A temporary directory that the tests of one module share."""
+    return tmp_path_factory.mktemp(request.path.stem)
+
+
+@pytest.fixture
+def stack():
+    """Exits the contexts that a test has entered."""
+    with ExitStack() as contexts:
+        yield contexts
