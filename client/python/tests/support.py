@@ -1,4 +1,4 @@
-"""Controls the cluster of eu-1 and us-1 that `.ci/python/run` has started."""
+"""Controls the cluster of eu-1 and us-1 that `tests/python` has started."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-// Runs the played blocks of the guides and the README, which .ci/typescript/run copies to pages/.
+// Runs the played blocks of the guides and the README, which tests/typescript copies to pages/.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -13,7 +13,7 @@ const EXAMPLE = /^```(js|sh) played\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?/gms;
 Object.assign(process.env, { SOJOURN_URL: urls.eu, SOJOURN_API_KEY: apiKey, SOJOURN_NAMESPACE: uniqueName() });
 
 function examples(page) {
-  // .ci/redis-clients plays the part about connect-redis.
+  // tests/frameworks plays the part about connect-redis.
   const [text] = readFileSync(`pages/${page}`, "utf8").split("\n## connect-redis\n");
   return [...text.matchAll(EXAMPLE)].map(([, language, code, shown = ""]) => ({ language, code, shown }));
 }

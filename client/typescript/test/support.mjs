@@ -1,4 +1,5 @@
-// Clients, fault injection and assertions for the cluster that .ci/typescript/run starts.
+// Clients, fault injection and assertions for the cluster that tests/typescript starts.
+// That suite also copies tests/support/cluster.mjs next to these files.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";

@@ -1,1 +1,0 @@
-../proxies.py

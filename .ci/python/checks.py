@@ -1,1 +1,0 @@
-../redis-upgrade/checks.py

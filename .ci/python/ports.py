@@ -1,1 +1,0 @@
-../redis-upgrade/ports.py

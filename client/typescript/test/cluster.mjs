@@ -1,1 +1,0 @@
-../../../.ci/http/cluster.mjs

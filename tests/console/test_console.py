@@ -1,0 +1,45 @@
+"""Runs the scenarios of operator.mjs in Chromium."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.cluster import Cluster
+from tests.support.nodejs import copy_scripts
+from tests.support.processes import run, running
+
+
+@pytest.fixture(scope="module")
+def cluster(binaries, directory):
+    with Cluster(binaries, directory, eu=2, us=2, ap=2) as cluster:
+        yield cluster.up("--wan", "20ms")
+
+
+@pytest.fixture(scope="module")
+def in_browser(cluster, directory, pytestconfig):
+    script = copy_scripts(Path(__file__).parent, directory, "puppeteer-core@24.43.1") / "operator.mjs"
+    url = f"http://127.0.0.1:{cluster.nodes[0].operations_port}/"
+    screenshots = pytestconfig.option.screenshots or ""
+    return lambda scenario: run("node", script, scenario, url, screenshots, env=cluster.environment())
+
+
+@pytest.fixture
+def traffic(cluster):
+    with running(*cluster.command, "--json", "soak", "--for", "20s", log=cluster.directory / "soak.log") as users:
+        yield
+        users.kill()
+
+
+@pytest.mark.usefixtures("traffic")
+def test_every_size_and_color_scheme(in_browser):
+    in_browser("looks")
+
+
+@pytest.mark.usefixtures("traffic")
+def test_network_partition_is_shown(in_browser, cluster, stack):
+    stack.callback(cluster.cli, "link", "rejoin", "eu")
+    in_browser("showsPartition")
+
+
+def test_login_explain_and_drain_by_keyboard(in_browser):
+    in_browser("operates")

@@ -1,0 +1,63 @@
+"""The sandbox in which the engines run, and the release artifacts."""
+
+import os
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from tests.support import ROOT, tools
+from tests.support.processes import run, run_combined
+from tests.support.sandbox import SANDBOX_SCRIPT, Sandbox
+
+
+@pytest.fixture(scope="module")
+def sandbox(binaries):
+    if reason := run(SANDBOX_SCRIPT, "check", status=None).strip():
+        pytest.skip(reason)
+    tools.apt("iproute2", "procps")
+    # The directory's name also names the cgroup, so it must be unique on this host.
+    with tempfile.TemporaryDirectory() as scratch, pytest.MonkeyPatch.context() as environment:
+        home = Path(scratch, f"engine-{os.getpid()}")
+        # Restoring PATH also removes the programs that the engine adds to it.
+        environment.setenv("PATH", f"{os.environ['PATH']}:/usr/sbin:/sbin")
+        run(SANDBOX_SCRIPT, "up", home)
+        try:
+            yield Sandbox(home)
+        finally:
+            run(SANDBOX_SCRIPT, "down", home)
+
+
+@pytest.fixture(scope="module")
+def has_failed(request):
+    """Returns whether a test of this module has failed, so that a fixture can print its engine's logs."""
+    before = request.session.testsfailed
+    return lambda: request.session.testsfailed > before
+
+
+@pytest.fixture(scope="module")
+def version(binaries):
+    return run(binaries / "sojournd", "--version").split()[1]
+
+
+@pytest.fixture(scope="module")
+def build_release(binaries, directory):
+    """Runs deploy/release on the prebuilt binaries."""
+    tools.apt("binutils", "buildah")
+    tools.conda(tools.HELM)
+    # Keep the images out of the host's container storage. The vfs driver works on any file system.
+    config = directory / "storage.conf"
+    with tempfile.TemporaryDirectory() as storage:
+        config.write_text(f'[storage]\ndriver = "vfs"\ngraphroot = "{storage}/graph"\nrunroot = "{storage}/run"\n')
+
+        def build(*arguments, source=ROOT, status=0):
+            env = {"CONTAINERS_STORAGE_CONF": config}
+            return run_combined(source / "deploy/release", "--binaries", binaries, *arguments, env=env, status=status)
+
+        yield build
+
+
+@pytest.fixture(scope="module")
+def release(build_release, version, directory):
+    build_release("--fast", "--tag", f"v{version}", "--image", "registry.example/sojourn", directory / "release")
+    return directory / "release"

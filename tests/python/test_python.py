@@ -1,0 +1,53 @@
+"""Lints the Python package, and runs its tests and Django's against the installed wheel."""
+
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.python.package import DJANGO, PACKAGE, build_python
+from tests.support import tools
+from tests.support.cluster import Cluster
+from tests.support.processes import run
+
+TESTS = sorted(file.name for file in PACKAGE.glob("tests/test_*.py") if file.name != "test_tls.py")
+
+
+def environment(cluster):
+    return {"SOJOURN_URL": cluster.url("eu"), "SOJOURN_API_KEY": cluster.api_key, **cluster.environment()}
+
+
+def run_package_tests(python, cluster, name, directory):
+    shutil.copytree(PACKAGE / "tests", directory / "tests")
+    output = run(
+        python, "-m", "pytest", "--quiet", "--tb=short", f"tests/{name}", cwd=directory, env=environment(cluster)
+    )
+    summary = output.splitlines()[-1]
+    print(summary)
+    assert "skipped" not in summary
+
+
+@pytest.mark.parametrize("command", ["check", "format --diff"])
+def test_lint_ruff(command):
+    run(sys.executable, "-m", "ruff", *command.split(), "--no-cache", PACKAGE)
+
+
+def test_lint_mypy():
+    options = ["--strict", "--python-executable", build_python(), "--cache-dir", tools.CACHE / "mypy/client"]
+    run(sys.executable, "-m", "mypy", *options, "src", cwd=PACKAGE)
+
+
+def test_tls(python, binaries, tmp_path):
+    with Cluster(binaries, tmp_path, eu=1, us=1) as cluster:
+        run_package_tests(python, cluster.up(config="[http]\ntls = true\n"), "test_tls.py", tmp_path)
+
+
+def test_djangos_session_tests(python, cluster, tmp_path):
+    suite = Path(__file__).with_name("django_suite.py")
+    print(run(python, suite, tools.source_distribution(DJANGO) / "tests", cwd=tmp_path, env=environment(cluster)))
+
+
+@pytest.mark.parametrize("name", TESTS)
+def test_package(python, cluster, name, tmp_path):
+    run_package_tests(python, cluster, name, tmp_path)
