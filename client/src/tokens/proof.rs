@@ -98,10 +98,10 @@ impl KeyProof<'_> {
             AlgorithmParameters::EllipticCurve(_) => matches!(algorithm, Algorithm::ES256 | Algorithm::ES384),
             AlgorithmParameters::OctetKeyPair(_) => algorithm == Algorithm::EdDSA,
             AlgorithmParameters::RSA(_) => matches!(algorithm, Algorithm::RS256 | Algorithm::PS256),
-            AlgorithmParameters::OctetKey(_) => false,
+            _ => false,
         };
         let key = DecodingKey::from_jwk(&jwk).ok().filter(|_| matches_key_type)?;
-        if !jsonwebtoken::crypto::verify(signature, signed.as_bytes(), &key, algorithm).ok()? {
+        if !sojourn_jwt::verify(signature, signed, &key, algorithm) {
             return None;
         }
         let claims: ProofClaims = decode_jwt_part(claims)?;
@@ -178,7 +178,7 @@ fn jwk_thumbprint(jwk: &Jwk) -> Option<String> {
         AlgorithmParameters::RSA(key) => {
             format!(r#"{{"e":{},"kty":"RSA","n":{}}}"#, text(&key.e)?, text(&key.n)?)
         }
-        AlgorithmParameters::OctetKey(_) => return None,
+        _ => return None,
     };
     Some(sha256_base64url(members.as_bytes()))
 }

@@ -236,7 +236,7 @@ impl TokenVerifier {
         // Expiry is checked below, against the estimated cluster time.
         validation.validate_exp = false;
         let decoded =
-            jsonwebtoken::decode::<Claims>(token, &key, &validation).map_err(|_| TokenRefused::Invalid)?;
+            sojourn_jwt::decode::<Claims>(token, &key, &validation).map_err(|_| TokenRefused::Invalid)?;
         let claims = decoded.claims;
         if claims.namespace != state.namespace {
             return Err(TokenRefused::Invalid);

@@ -69,10 +69,8 @@ impl<'a> UnverifiedToken<'a> {
             && key_info.public_key_use.as_ref().is_none_or(|purpose| *purpose == PublicKeyUse::Signature)
             && key_info.key_algorithm.is_none_or(|allowed| allowed.to_string().parse() == Ok(algorithm))
             && (self.header.kid.is_none() || key_info.key_id.is_none() || self.header.kid == key_info.key_id)
-            && DecodingKey::from_jwk(key).is_ok_and(|key| {
-                jsonwebtoken::crypto::verify(self.signature, self.signed_part.as_bytes(), &key, algorithm)
-                    .unwrap_or(false)
-            })
+            && DecodingKey::from_jwk(key)
+                .is_ok_and(|key| sojourn_jwt::verify(self.signature, self.signed_part, &key, algorithm))
     }
 
     /// Checks that the claims make this a current logout token for the configured client. Also returns its `iat`.
@@ -122,8 +120,8 @@ impl<'a> UnverifiedToken<'a> {
 
 #[cfg(test)]
 mod tests {
-    use jsonwebtoken::EncodingKey;
     use proptest::prelude::*;
+    use ring::hmac;
     use serde_json::json;
 
     use super::*;
@@ -138,7 +136,11 @@ mod tests {
         let fields = claims.as_object_mut().unwrap();
         fields.extend(changes.as_object().unwrap().clone());
         fields.retain(|_, value| !value.is_null());
-        jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(b"public")).unwrap()
+        let signed = [json!({"typ": "JWT", "alg": "HS256"}), claims]
+            .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
+            .join(".");
+        let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, b"public"), signed.as_bytes());
+        format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
     }
 
     fn validate(token: &str) -> Result<LogoutToken, Failure> {
