@@ -23,7 +23,7 @@ impl ForwardHandler for ForwardedRequestHandler {
     fn answer(
         &self,
         calls: BoxStream<'static, Result<PipelineRequest, Status>>,
-        opens_sealed_ids: bool,
+        _opens_sealed_ids: bool,
     ) -> BoxStream<'static, Result<PipelineResponse, Status>> {
         // The forwarding node has already authorized the client, so the caller is unrestricted here.
         let caller = self.handler.access_control.caller(None);
@@ -40,10 +40,6 @@ impl ForwardHandler for ForwardedRequestHandler {
             calls,
             &self.stream_shutdown,
         );
-        // Encrypt the session IDs in the responses only if the forwarding node can decrypt them.
-        if !opens_sealed_ids {
-            return responses.boxed();
-        }
         let handler = self.handler.clone();
         let encrypted = responses.map_ok(move |mut message| {
             let replies = message.replies.iter_mut().filter_map(|reply| reply.reply.as_mut());

@@ -83,15 +83,14 @@ impl PeerClients {
     }
 
     /// Sends the node addresses in `announcements` to the node at `address`, which responds with the
-    /// addresses that it knows. Returns `None` if that node runs an earlier release that does not support
-    /// this exchange.
+    /// addresses that it knows.
     pub(super) async fn exchange_addresses(
         &self,
         address: &str,
         expect: ExpectedPeerIdentity,
         local_replica: ReplicaId,
         announcements: Vec<Announcement>,
-    ) -> Result<Option<MeetResponse>, MembershipError> {
+    ) -> Result<MeetResponse, MembershipError> {
         let replica_id = local_replica.0.into();
         let request = MeetRequest {
             cluster_id: self.cluster_id.clone(),
@@ -101,8 +100,7 @@ impl PeerClients {
         };
         let mut client = self.client_for_address(address, expect.clone());
         match await_response_with_timeout(self.request_timeout, client.meet(request)).await {
-            Ok(response) => Ok(Some(response)),
-            Err(status) if status.code() == Code::Unimplemented => Ok(None),
+            Ok(response) => Ok(response),
             Err(status) => {
                 // Drop the cached channel. A dead connection can appear to be open long after the peer has
                 // restarted.
@@ -155,7 +153,7 @@ pub async fn fetch_key_fingerprints(
         let response = peers
             .exchange_addresses(address, ExpectedPeerIdentity::AnyNode, anonymous, Vec::new())
             .await
-            .ok()??;
+            .ok()?;
         Some((address.clone(), KeyFingerprint::from_bytes(&response.key_fingerprint)?))
     });
     join_all(keys).await.into_iter().flatten().collect()

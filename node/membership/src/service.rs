@@ -63,7 +63,7 @@ impl MembershipService for MembershipServiceImpl {
             request.epoch,
         )?;
         self.check_cluster_key(&candidate, KeyFingerprint::from_bytes(&request.key_fingerprint))?;
-        zones::check_zone_support(&self.core.membership_watch.borrow().nodes, request.supports_zones)
+        zones::check_zone_support(request.supports_zones)
             .map_err(|it| change_rejection_to_grpc_status(&it))?;
         // Use half of the request timeout, so that the joining node still receives the response if the
         // cluster has no leader.
@@ -214,16 +214,6 @@ impl MembershipServiceImpl {
         let known = view.nodes.values().find(|node| node.store_id == candidate.store_id);
         let cluster = view.majority_key_fingerprint().or(self.core.local_node.key_fingerprint);
         match (known, candidate_key, cluster) {
-            // A member that sends no fingerprint runs an earlier release, which does not announce its
-            // address. Take the address from its join request, so that an old announcement does not override
-            // it.
-            (Some(known), None, _) => {
-                let book = &self.core.address_exchange.address_book;
-                book.send_if_modified(|book| {
-                    book.set_address_after_release_downgrade(known.replica, &candidate.address)
-                });
-                Ok(())
-            }
             (None, Some(node), Some(cluster)) if node != cluster => {
                 let refusal = ChangeRejection::WrongClusterKey { node, cluster };
                 sojourn_base::warn!(name = candidate.name, region = candidate.region, %refusal, "rejected a node");

@@ -1,7 +1,8 @@
 //! Keeps availability zones out of the Raft log until every member supports them.
 //!
-//! Each node computes the layout from the committed state. An earlier release ignores zones, so it would
-//! compute a different layout.
+//! Each node computes the layout from the committed state. A release before 08c6f67b ignores zones, so it would
+//! compute a different layout. Such a node cannot join or replicate, but a member still receives the Raft log until
+//! it is upgraded, because Raft messages do not identify the release.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
@@ -34,17 +35,12 @@ pub(super) fn clear_zone_unless_all_support_it(
     }
 }
 
-/// Rejects a joining node whose release does not support availability zones, if the cluster already uses
-/// zones.
-pub(super) fn check_zone_support(
-    nodes: &BTreeMap<ReplicaId, Node>,
-    supports_zones: bool,
-) -> Result<(), ChangeRejection> {
-    if supports_zones || !are_zones_in_use(nodes) {
+/// Rejects a joining node whose release does not support availability zones. It could not replicate either.
+pub(super) fn check_zone_support(supports_zones: bool) -> Result<(), ChangeRejection> {
+    if supports_zones {
         return Ok(());
     }
-    let rule =
-        "must be upgraded: it does not support the availability zones that this cluster uses".to_owned();
+    let rule = "must be upgraded: this cluster needs release 08c6f67b or later".to_owned();
     Err(ChangeRejection::Invalid { what: "the node's release".to_owned(), rule })
 }
 
@@ -85,11 +81,10 @@ mod tests {
 
         book.merge_announcement(ReplicaId(1), announced(false));
         assert_eq!(joined(&book)[&ReplicaId(2)].zone, "");
-        assert_eq!(check_zone_support(&joined(&book), false), Ok(()));
 
         book.merge_announcement(ReplicaId(1), announced(true));
         assert_eq!(joined(&book)[&ReplicaId(2)].zone, "z1");
-        assert!(check_zone_support(&joined(&book), false).is_err());
-        assert_eq!(check_zone_support(&joined(&book), true), Ok(()));
+        assert!(check_zone_support(false).is_err());
+        assert_eq!(check_zone_support(true), Ok(()));
     }
 }

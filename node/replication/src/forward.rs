@@ -8,7 +8,7 @@ use tonic::Status;
 /// Handles client requests that another node has forwarded. The handler must not forward them again.
 pub trait ForwardHandler: Send + Sync + 'static {
     /// Handles a stream of requests that another node has forwarded, and returns their responses in any
-    /// order. `opens_sealed_ids` is true if that node supports encrypted session IDs in the responses.
+    /// order. `opens_sealed_ids` is always true, because every peer decrypts the session IDs in responses.
     fn answer(
         &self,
         calls: BoxStream<'static, Result<PipelineRequest, Status>>,

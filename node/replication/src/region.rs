@@ -22,8 +22,8 @@ pub enum PartitionOwner {
     ThisNode,
     /// Another node of the region commits the partition's Redis writes.
     Peer(ReplicaId),
-    /// The partition's owner runs the previous release, which accepts forwarded session requests but not
-    /// Redis key requests.
+    #[deprecated(note = "never returned, because nodes without lease support are rejected")]
+    #[doc(hidden)]
     PeerOnOlderRelease(ReplicaId),
     /// No replica in this region currently accepts Redis writes for the partition.
     Unowned,
@@ -57,13 +57,12 @@ impl PartitionOwnershipView {
     /// requires a guarantee that the copy has every write that the region has acknowledged.
     #[inline]
     pub fn may_read_locally(&self, partition: Partition, now: Duration) -> bool {
-        // An owner that runs the previous release acknowledges writes without waiting for this node.
-        let is_readable = |route: &PartitionRoute| {
-            route.has_local_replica && !matches!(route.owner, PartitionOwner::PeerOnOlderRelease(_))
-        };
         (now < self.read_and_write_leases.may_serve_local_reads_until
             || sojourn_model::injected_bug!(ReadWithoutLease))
-            && self.partition_routes.get(usize::from(partition.0)).is_some_and(is_readable)
+            && self
+                .partition_routes
+                .get(usize::from(partition.0))
+                .is_some_and(|route| route.has_local_replica)
     }
 
     /// Returns whether this node is the only writer of `partition` in its region at `now`.
@@ -92,7 +91,6 @@ impl PartitionOwnershipView {
     /// commits a partition's Redis writes.
     pub fn has_partition_owners(&self) -> bool {
         !self.read_and_write_leases.nodes_claiming_partition_ownership.is_empty()
-            || !self.read_and_write_leases.nodes_without_lease_support.is_empty()
     }
 
     /// Returns whether the cluster has more than one region.
@@ -142,8 +140,7 @@ impl PartitionOwnershipState {
         }
         let mut view = self.owners_and_leases.write();
         let owners_changed = view.read_and_write_leases.nodes_claiming_partition_ownership
-            != leases.nodes_claiming_partition_ownership
-            || view.read_and_write_leases.nodes_without_lease_support != leases.nodes_without_lease_support;
+            != leases.nodes_claiming_partition_ownership;
         if owners_changed || is_new_topology {
             view.partition_routes = compute_partition_routes(&leases, &topology.layout(), topology);
             let peers = topology.peers();
@@ -163,8 +160,7 @@ impl PartitionOwnershipState {
 /// Determines, for every partition, whether this node has a replica and which node is the owner (the node
 /// that commits its Redis writes).
 ///
-/// The owner is the first replica in this region that claims ownership. A replica that runs the previous
-/// release cannot make a claim, and is treated as if it had.
+/// The owner is the first replica in this region that claims ownership.
 fn compute_partition_routes(
     leases: &RedisLeaseState,
     layout: &Layout,
@@ -174,10 +170,7 @@ fn compute_partition_routes(
     let owner = |replica: &ReplicaId| match leases.nodes_claiming_partition_ownership.contains(replica) {
         true if *replica == me => Some(PartitionOwner::ThisNode),
         true => Some(PartitionOwner::Peer(*replica)),
-        false => leases
-            .nodes_without_lease_support
-            .contains(replica)
-            .then_some(PartitionOwner::PeerOnOlderRelease(*replica)),
+        false => None,
     };
     let route = |regions: &sojourn_model::placement::RegionReplicas| {
         let replicas = regions.get(topology.region()).map_or(&[][..], Vec::as_slice);

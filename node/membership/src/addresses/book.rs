@@ -93,9 +93,8 @@ impl AddressBook {
         is_newer
     }
 
-    /// Replaces the stored address of a node that was downgraded to an older release. Such a release sends no
-    /// address announcements, so the node's entry would otherwise stay outdated. Returns whether the address
-    /// book changed.
+    #[deprecated(note = "every supported release announces its address; use `merge_announcement`")]
+    #[doc(hidden)]
     pub fn set_address_after_release_downgrade(&mut self, replica: ReplicaId, address: &str) -> bool {
         let known = self.announcements.get_mut(&replica).filter(|_| self.local_replica_id != Some(replica));
         let Some(known) = known.filter(|known| known.address != address) else { return false };
@@ -157,7 +156,8 @@ impl AddressBook {
         self.merge_announcement(replica, received)
     }
 
-    #[deprecated(note = "renamed to `set_address_after_release_downgrade`")]
+    #[deprecated(note = "every supported release announces its address; use `merge_announcement`")]
+    #[expect(deprecated, reason = "both names were released")]
     #[doc(hidden)]
     pub fn hear_unnumbered(&mut self, replica: ReplicaId, address: &str) -> bool {
         self.set_address_after_release_downgrade(replica, address)
@@ -263,6 +263,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(deprecated, reason = "the released method must keep working")]
     fn unversioned_address_of_downgraded_node_overrides_announcement() {
         let mut book = new_address_book();
         book.set_address_after_release_downgrade(PEER_REPLICA, "old:1");

@@ -54,8 +54,7 @@ impl AddressExchange {
     }
 
     /// Returns whether this node has exchanged address books with the peer `replica`. If so, this node also
-    /// knows the fingerprint of the peer's cluster key, unless the peer runs an older release that does not
-    /// send it.
+    /// knows the fingerprint of the peer's cluster key.
     pub(crate) fn has_exchanged_addresses_with(&self, replica: ReplicaId) -> bool {
         self.contacted_peers.lock().contains(&replica)
     }
@@ -168,14 +167,15 @@ impl MembershipCore {
     async fn exchange_addresses_with_peers(&self, targets: &BTreeMap<ReplicaId, RaftPeer>) {
         let members = targets.iter().map(|(replica, peer)| async {
             if let Ok(response) = self.send_address_book(&peer.address, peer.expected_identity()).await {
-                self.merge_received_address_book(*replica, response);
+                self.address_exchange.receive_address_announcements(*replica, response.announcements);
             }
         });
         let seeds = self.local_node.other_seeds().filter(|_| !targets.is_empty()).map(|seed| async move {
-            if let Ok(Some(response)) = self.send_address_book(seed, ExpectedPeerIdentity::AnyNode).await
+            if let Ok(response) = self.send_address_book(seed, ExpectedPeerIdentity::AnyNode).await
                 && let Some(replica) = u16::try_from(response.replica_id).ok().filter(|id| *id > 0)
             {
-                self.merge_received_address_book(ReplicaId(replica), Some(response));
+                self.address_exchange
+                    .receive_address_announcements(ReplicaId(replica), response.announcements);
             }
         });
         join(join_all(members), join_all(seeds)).await;
@@ -185,18 +185,9 @@ impl MembershipCore {
         &self,
         address: &str,
         expect: ExpectedPeerIdentity,
-    ) -> Result<Option<MeetResponse>, crate::MembershipError> {
+    ) -> Result<MeetResponse, crate::MembershipError> {
         let outgoing = encode_address_announcements(&self.address_exchange.address_book.borrow());
         self.peer_clients.exchange_addresses(address, expect, self.local_replica_id, outgoing).await
-    }
-
-    fn merge_received_address_book(&self, from: ReplicaId, response: Option<MeetResponse>) {
-        // `None` comes from an earlier release without address exchange. The peer still counts as contacted,
-        // so that it can be activated.
-        self.address_exchange.receive_address_announcements(
-            from,
-            response.map(|response| response.announcements).unwrap_or_default(),
-        );
     }
 
     /// Saves the known peer addresses and their cached DNS results to disk, if they have changed since the

@@ -78,18 +78,9 @@ pub enum Event {
     },
     /// The comparison that [`Effect::CompareRecords`] requested has finished, with one result per partition.
     RecordsCompared(Vec<(Partition, RecordComparisonOutcome)>),
-    /// Reports which features a connecting peer's release supports. The caller delivers this event before
-    /// [`Self::Connected`].
-    PeerCapabilitiesReported {
-        /// The peer that is connecting.
-        peer: ReplicaId,
-        /// Whether the peer runs an older release that does not support read leases for Redis keys.
-        lacks_lease_support: bool,
-        /// Whether the peer's release supports the recovery protocol. That protocol prunes old node
-        /// incarnations from version vectors, transfers only the records that differ, and detects disk
-        /// rollbacks.
-        supports_data_format_7: bool,
-    },
+    #[deprecated(note = "ignored, because peers without these capabilities are rejected")]
+    #[doc(hidden)]
+    PeerCapabilitiesReported { peer: ReplicaId, lacks_lease_support: bool, supports_data_format_7: bool },
     /// Reports whether this node can dial a peer. Being connected does not imply this, because the peer may
     /// have dialed this node.
     OutboundConnectivityChanged {

@@ -196,9 +196,6 @@ struct Peer {
     link: Option<Link>,
     /// The replica ID and incarnation (restart number) that the peer reported on its most recent link.
     last_known_origin: Option<Origin>,
-    /// Whether the peer's release supports three features that together form the recovery protocol: pruning
-    /// version vectors, transferring only the records that differ, and detecting disk rollbacks.
-    supports_data_format_7: bool,
     /// The first log block that the peer has not yet synced to disk, according to its latest heartbeat. Reset
     /// when the peer restarts.
     first_log_block_not_fsynced: u64,
@@ -362,12 +359,8 @@ impl ReplicationCore {
                 self.on_transfer_ended(partition, brought, &mut context);
             }
             Event::RecordsCompared(compared) => self.on_records_compared(compared, &mut context),
-            Event::PeerCapabilitiesReported { peer, lacks_lease_support, supports_data_format_7 } => {
-                self.set_lacks_lease_support(peer, lacks_lease_support);
-                self.peers
-                    .entry(peer)
-                    .and_modify(|peer| peer.supports_data_format_7 = supports_data_format_7);
-            }
+            #[expect(deprecated, reason = "released callers may still send it")]
+            Event::PeerCapabilitiesReported { .. } => {}
             Event::OutboundConnectivityChanged { peer, link_id, is_dialable } => {
                 self.current_link(peer, link_id)
                     .into_iter()
@@ -638,7 +631,7 @@ impl Peer {
         Self {
             link: None,
             last_known_origin: None,
-            supports_data_format_7: true,
+
             first_log_block_not_fsynced: 0,
             log_position_before_restart: DiskHighWaterMark::default(),
             last_contact_before_disconnect_at: now,

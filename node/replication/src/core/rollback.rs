@@ -44,7 +44,7 @@ impl ReplicationCore {
             };
         }
         // Send the mark on every link, because the first link may break before the message arrives.
-        if peer.supports_data_format_7 && peer.log_position_before_restart != DiskHighWaterMark::default() {
+        if peer.log_position_before_restart != DiskHighWaterMark::default() {
             context.send_message(
                 new_origin.replica,
                 PeerControlMessage::DiskPositionBeforeRestart(peer.log_position_before_restart),

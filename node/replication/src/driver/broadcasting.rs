@@ -62,7 +62,7 @@ impl ReplicationContext {
         let mut client = self.replication_client(&node);
         let response = tokio::time::timeout(REQUEST_TIMEOUT, client.broadcast(request)).await;
         if !matches!(response, Ok(Ok(_))) {
-            // Nodes of older releases do not implement this RPC, so a failure is only logged at debug level.
+            // Delivery is best effort, and a lost link is logged elsewhere.
             sojourn_base::debug!(%peer, "cannot deliver a broadcast message to a peer");
         }
     }

@@ -67,11 +67,10 @@ impl StreamingRpc for ForwardRpc {
 }
 
 impl Replication {
-    /// Returns whether `replica` can decrypt encrypted session IDs in forwarded requests. Returns `false` if
-    /// this node has no open link to `replica`.
-    #[must_use]
+    #[deprecated(note = "every linked peer supports them; use `has_open_link`")]
+    #[doc(hidden)]
     pub fn peer_supports_encrypted_session_ids(&self, replica: ReplicaId) -> bool {
-        self.context.peer_supports_encrypted_session_ids(replica)
+        self.has_open_link(replica)
     }
 
     /// Forwards a client request to node `to`, which does not forward it again.
@@ -104,9 +103,9 @@ impl Replication {
 }
 
 impl Replication {
-    #[deprecated(note = "renamed to `peer_supports_encrypted_session_ids`")]
+    #[deprecated(note = "every linked peer supports them; use `has_open_link`")]
     #[doc(hidden)]
     pub fn opens_sealed_ids(&self, replica: ReplicaId) -> bool {
-        self.peer_supports_encrypted_session_ids(replica)
+        self.has_open_link(replica)
     }
 }

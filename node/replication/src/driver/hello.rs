@@ -9,6 +9,9 @@ use tonic::Status;
 /// The version of the replication protocol. Both ends of a link must use the same version.
 pub const PROTOCOL_VERSION: u32 = 1;
 
+/// The oldest data format of a release that may replicate with this one. Release 08c6f67b has this format.
+pub(super) const PEER_DATA_FORMAT_MIN: u32 = 7;
+
 /// The reason why a peer may not replicate with this node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerRejection {
@@ -104,6 +107,7 @@ pub fn build_hello_frame(membership: &Membership, me: Origin) -> pb::Frame {
         caller: Some(build_caller_identity(membership, me)),
         protocol_version: PROTOCOL_VERSION,
         key_fingerprint: key.map(|key| key.to_bytes()).unwrap_or_default().into(),
+        // Release 08c6f67b falls back to older protocols unless the next three flags are set.
         opens_sealed_ids: true,
         supports_generations: true,
         supports_recovery: true,
@@ -149,28 +153,19 @@ pub fn authenticate_calling_node(
 /// The optional features that a peer's release supports, as reported in its `Hello` frame.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PeerFeatures {
-    pub(super) supports_encrypted_session_ids: bool,
-    pub(super) supports_redis_key_generations: bool,
-    pub(super) supports_data_format_7: bool,
-    pub(super) supports_data_format_8: bool,
+    /// The newest data format that the peer supports, or 5 for that format and all earlier ones.
+    pub(super) data_format: u32,
     pub(super) supports_write_claims: bool,
 }
 
 impl PeerFeatures {
-    /// Returns the newest data format that the peer supports, or 5 for that format and all earlier ones.
-    pub(super) fn data_format(self) -> u32 {
-        5 + u32::from(self.supports_redis_key_generations)
-            + u32::from(self.supports_data_format_7)
-            + u32::from(self.supports_data_format_8)
-    }
-
     pub(super) fn from_first_frame(first: Option<&pb::Frame>) -> Self {
         match first.and_then(|frame| frame.kind.as_ref()) {
             Some(pb::frame::Kind::Hello(hello)) => Self {
-                supports_encrypted_session_ids: hello.opens_sealed_ids,
-                supports_redis_key_generations: hello.supports_generations,
-                supports_data_format_7: hello.supports_recovery,
-                supports_data_format_8: hello.supports_user_generations,
+                data_format: 5
+                    + u32::from(hello.supports_generations)
+                    + u32::from(hello.supports_recovery)
+                    + u32::from(hello.supports_user_generations),
                 supports_write_claims: hello.supports_write_claims,
             },
             _ => Self::default(),
@@ -193,7 +188,7 @@ pub fn check_hello(
         return Err(PeerRejection::Nameless);
     };
     let origin = authenticate_calling_node(membership, me, hello.caller.as_ref(), identity)?;
-    // Nodes of older releases send no fingerprint, and are accepted without this check.
+    // A node sends no fingerprint until its own membership view has it.
     let theirs = KeyFingerprint::from_bytes(&hello.key_fingerprint);
     if let (Some(ours), Some(theirs)) = (membership.keys.get(&me).copied(), theirs)
         && ours != theirs

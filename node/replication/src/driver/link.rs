@@ -85,10 +85,10 @@ impl ReplicationContext {
     ) -> LinkCloseReason {
         let closed = pending_link.close_token.clone();
         let required_format = self.required_data_format.load(Ordering::Acquire);
-        if pending_link.peer_features.data_format() < required_format {
+        if pending_link.peer_features.data_format < required_format {
             sojourn_base::error!(
                 peer = %peer.replica,
-                "rejected a node that cannot read data format {required_format}; upgrade it"
+                "rejected a node that cannot read data format {required_format}; upgrade it as docs/operate/upgrades.md describes"
             );
             closed.cancel();
             return LinkCloseReason::ClosedLocally;
@@ -115,7 +115,6 @@ impl ReplicationContext {
     fn register_link(self: &Arc<Self>, peer: Origin, pending_link: PendingLink) -> Option<u64> {
         let PendingLink { peer_features, dialer, outgoing_sender, close_token } = pending_link;
         let identity = LinkIdentity { peer, dialer };
-        let lacks_lease_support = !peer_features.supports_redis_key_generations;
         // The core must see concurrent links in the order in which they replace each other. The state lock
         // cannot ensure that, because it is released before the events are handled.
         let _registration_guard = self.link_registration_lock.lock();
@@ -125,7 +124,7 @@ impl ReplicationContext {
             if open.is_some_and(|open| !identity.should_replace_open_link(open.identity)) {
                 return None;
             }
-            state.peer_data_formats.insert(peer.replica, peer_features.data_format());
+            state.peer_data_formats.insert(peer.replica, peer_features.data_format);
             state.last_assigned_link_id += 1;
             let id = state.last_assigned_link_id;
             let link = OpenLink {
@@ -142,11 +141,6 @@ impl ReplicationContext {
             }
             id
         };
-        self.handle_event(Event::PeerCapabilitiesReported {
-            peer: peer.replica,
-            lacks_lease_support,
-            supports_data_format_7: peer_features.supports_data_format_7,
-        });
         self.handle_event(Event::Connected { peer, link: id });
         // The peer dialed this link, which does not prove that this node can dial the peer. A probe checks
         // that.

@@ -187,7 +187,7 @@ impl Replication {
             redis_key_request_streams: RequestStreams::default(),
             redis_key_request_handler: OnceLock::new(),
             partition_ownership,
-            required_data_format: AtomicU32::new(0),
+            required_data_format: AtomicU32::new(hello::PEER_DATA_FORMAT_MIN),
             broadcast_queues,
             shutdown_token: CancellationToken::new(),
             flush_request_sender,
@@ -246,11 +246,9 @@ impl Replication {
         state.core.topology().peers().iter().all(|peer| state.peer_data_formats.get(peer) >= Some(&format))
     }
 
-    /// Rejects all future links with nodes whose release does not support key generations (version numbers of
-    /// recreated Redis keys).
-    pub fn require_redis_key_generations(&self) {
-        self.require_data_format(6);
-    }
+    #[deprecated(note = "nodes without key generations are always rejected")]
+    #[doc(hidden)]
+    pub fn require_redis_key_generations(&self) {}
 
     /// Rejects all future links with nodes that do not support the data format `format`.
     #[doc(hidden)]
@@ -363,22 +361,6 @@ impl ReplicationContext {
 
     pub(crate) fn has_open_link(&self, peer: ReplicaId) -> bool {
         self.state.lock().links.contains_key(&peer)
-    }
-
-    /// Returns whether `peer` has an open link and implements the `Reconcile` RPC, which transfers only the
-    /// records that differ.
-    pub(crate) fn peer_supports_incremental_transfer(&self, peer: ReplicaId) -> bool {
-        self.state.lock().links.get(&peer).is_some_and(|link| link.peer_features.supports_data_format_7)
-    }
-
-    /// Returns whether `peer` has an open link and reported in its handshake that it can decrypt encrypted
-    /// session IDs.
-    pub(crate) fn peer_supports_encrypted_session_ids(&self, peer: ReplicaId) -> bool {
-        self.state
-            .lock()
-            .links
-            .get(&peer)
-            .is_some_and(|link| link.peer_features.supports_encrypted_session_ids)
     }
 }
 

@@ -202,9 +202,8 @@ impl ReplicationService for ReplicationRpcHandler {
         request: Request<Streaming<PipelineRequest>>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
         let identity = peer_identity(&request)?;
-        let caller = self.context.authorize_certificate(&identity)?;
-        let opens_sealed_ids = self.context.peer_supports_encrypted_session_ids(caller);
-        Ok(Response::new(self.forward_handler.answer(request.into_inner().boxed(), opens_sealed_ids)))
+        self.context.authorize_certificate(&identity)?;
+        Ok(Response::new(self.forward_handler.answer(request.into_inner().boxed(), true)))
     }
     type KeysStream = ResponseStream<pb::KeyResponses>;
 

@@ -26,12 +26,8 @@ impl ReplicationContext {
         let stall_timeout = Duration::from_millis(stall_ms);
         let timeout_error = |_| FetchError::Slow(stall_ms);
         let mut incoming = IncomingTransfer::new(&*self.local_replica, partition);
-        // Without a sketch, use the plain `Transfer` RPC, which sends all records. Older releases support
-        // only that RPC.
-        let first = match self.peer_supports_incremental_transfer(from) {
-            true => incoming.build_sketch(self.env.rng.with(|rng| rng.random())).await?,
-            false => None,
-        };
+        // Without a sketch, use the plain `Transfer` RPC, which sends all records.
+        let first = incoming.build_sketch(self.env.rng.with(|rng| rng.random())).await?;
         let (requests, queue) = futures::channel::mpsc::unbounded();
         let send = |request: pb::ReconcileRequest| {
             self.sent_byte_counters.record_sent_repair_message(&request);

@@ -30,8 +30,7 @@ impl SessionRequestService {
         source: RequestSource,
     ) -> Result<CreateRoute, Failure> {
         check_namespace(namespace)?;
-        // Only peers may set this flag: nodes of the previous release use it to forward Redis keys.
-        if create.open_ended && source == RequestSource::Client {
+        if create.open_ended {
             return Err(Failure::invalid_field(
                 "open_ended",
                 "false, because only Redis keys can have no absolute timeout",

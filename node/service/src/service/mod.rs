@@ -71,7 +71,6 @@ impl SessionRequestService {
             access_control,
             record_key_secret: *key_secret,
             session_id_hash_secrets: session_id_hash_secrets.clone(),
-            id_cipher: id_cipher.clone(),
         });
         let retry_detector = Arc::new(RetryDetector::new(coordinator.clone(), replication.clone()));
         Self {

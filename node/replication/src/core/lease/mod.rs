@@ -127,7 +127,8 @@ pub struct RedisLeaseState {
     pub renew_leases_until: Duration,
     /// The nodes of the region that have claimed the right to commit Redis writes, in ascending order.
     pub nodes_claiming_partition_ownership: Vec<ReplicaId>,
-    /// The connected nodes of this region that run an older release without read leases, in ascending order.
+    #[deprecated(note = "always empty, because nodes without lease support are rejected")]
+    #[doc(hidden)]
     pub nodes_without_lease_support: Vec<ReplicaId>,
 }
 
@@ -155,7 +156,6 @@ pub(super) struct LeaseTracker {
 
 #[derive(Debug, Default)]
 struct SameRegionPeerLeaseState {
-    lacks_lease_support: bool,
     is_down: bool,
     /// How many times this node has considered the peer down.
     times_down: u64,
@@ -264,10 +264,6 @@ impl ReplicationCore {
             (leases.partition_ownership_claim_id != 0).then_some(self.topology.local_origin().replica),
         );
         for (id, neighbor) in leases.same_region_peers.iter().filter(|(_, neighbor)| !neighbor.is_down) {
-            if neighbor.lacks_lease_support {
-                state.nodes_without_lease_support.extend(self.is_connected(*id).then_some(*id));
-                continue;
-            }
             if neighbor.partition_ownership_claim_id != Some(0) {
                 state.nodes_claiming_partition_ownership.push(*id);
             } else if !self.is_connected(*id) {
@@ -333,12 +329,6 @@ impl ReplicationCore {
             neighbor.active_read_lease = None;
             neighbor.is_down = false;
             self.leases.next_renewal_at = now;
-        }
-    }
-
-    pub(super) fn set_lacks_lease_support(&mut self, id: ReplicaId, lacks_lease_support: bool) {
-        if let Some(neighbor) = self.leases.same_region_peers.get_mut(&id) {
-            neighbor.lacks_lease_support = lacks_lease_support;
         }
     }
 
@@ -437,7 +427,7 @@ impl ReplicationCore {
     fn request_lease(&mut self, to: ReplicaId, context: &mut EventContext<'_>) {
         let is_linked = self.is_connected(to);
         let Some(neighbor) = self.leases.same_region_peers.get_mut(&to) else { return };
-        if neighbor.lacks_lease_support || !is_linked {
+        if !is_linked {
             return;
         }
         neighbor.request_unanswered_since.get_or_insert(context.now);

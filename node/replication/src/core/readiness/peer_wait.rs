@@ -80,8 +80,7 @@ impl PeerWait {
             let is_down = now >= peer.disconnected_since + startup_connect_timeout(&core.config);
             return (!is_down).then_some(PeerWaitReason::NotConnected);
         };
-        // A peer of the previous release does not dial a node that has already opened a link to it.
-        if peer.supports_data_format_7 && !self.peers_that_dialed.contains(&id) {
+        if !self.peers_that_dialed.contains(&id) {
             return Some(PeerWaitReason::HasNotDialed);
         }
         // Under constant writes, some are always in flight. Only older ones mean that this node is behind.

@@ -59,7 +59,7 @@ impl ReplicationCore {
     /// cluster.
     pub(super) fn propose_origin_retirement(&mut self, context: &mut EventContext<'_>) {
         let interval = Duration::from_millis(self.config.gossip_stall_ms) * PRUNING_VOTE_INTERVAL_MULTIPLIER;
-        let can_vote = |peer: &super::Peer| peer.link.is_some() && peer.supports_data_format_7;
+        let can_vote = |peer: &super::Peer| peer.link.is_some();
         if context.now < self.origin_retirement_round.started_at + interval
             || self.topology.is_rebalancing()
             || !self.peers.values().all(can_vote)
@@ -238,9 +238,6 @@ impl ReplicationCore {
         peer_vectors: &PartitionVectors,
         context: &mut EventContext<'_>,
     ) {
-        if !self.peers.get(&to).is_some_and(|peer| peer.supports_data_format_7) {
-            return;
-        }
         let shared =
             peer_vectors.iter().filter(|(partition, _)| self.topology.is_replica_of(to, **partition));
         let newer_floors = shared.filter_map(|(partition, vector)| {

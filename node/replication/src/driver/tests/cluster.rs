@@ -274,7 +274,7 @@ impl ForwardHandler for IdLengthHandler {
         calls: BoxStream<'static, Result<PipelineRequest, Status>>,
         opens_sealed_ids: bool,
     ) -> BoxStream<'static, Result<PipelineResponse, Status>> {
-        assert!(opens_sealed_ids, "encrypted IDs must be negotiated in the handshake");
+        assert!(opens_sealed_ids, "session IDs must always be encrypted");
         let responses = calls.then(async |request| {
             let calls = request?.calls;
             let uses_namespace = |name| {

@@ -184,10 +184,6 @@ async fn forwards_requests_and_fails_fast_when_peer_is_down() {
         Call::Touch(TouchRequest { session_id: session_id.into(), ..TouchRequest::default() })
     };
     let replication = &cluster.nodes[0].replication;
-    assert!(
-        replication.peer_supports_encrypted_session_ids(ReplicaId(2)),
-        "the peer must be known to support encrypted session IDs"
-    );
     let calls = (0..500).map(|number| async move {
         let id = "x".repeat(number);
         match replication.forward(ReplicaId(2), call(&id), TIMEOUT).await.unwrap() {

@@ -152,7 +152,7 @@ mod tests {
             new_cipher(1).decrypt_request(&mut call);
             assert_eq!(call, plain);
             new_cipher(1).decrypt_request(&mut call);
-            assert_eq!(call, plain, "a plaintext request from an earlier release must be unchanged");
+            assert_eq!(call, plain, "release 08c6f67b forwards in plaintext while its link is down");
         }
     }
 

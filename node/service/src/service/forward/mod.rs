@@ -42,9 +42,7 @@ impl SessionRequestService {
         let send_to = |replica| {
             let mut request = encode::encode_request(namespace, session_id, operation);
             let wait = deadline.remaining_wait_time(&*self.coordinator.env.clock);
-            if self.replication.peer_supports_encrypted_session_ids(replica) {
-                self.id_cipher.encrypt_request(&mut request);
-            }
+            self.id_cipher.encrypt_request(&mut request);
             let pending = self.replication.forward(replica, request, wait);
             async move { (replica, pending.instrument(traces::child_span("forward")).await) }
         };

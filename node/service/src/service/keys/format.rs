@@ -1,8 +1,8 @@
 //! Switches the cluster to data format 6, in which the records of Redis keys have generations.
 //!
-//! The previous release cannot decode such records, so none is written until every member is known to support
-//! them. Nodes with a Redis port then create a flag record in the global partition. That record is replicated
-//! and persisted, so the decision survives restarts and network partitions.
+//! A node of release 08c6f67b writes format 5 until it has the flag record of this switch, and writes in format 6
+//! would override its deletes. Nodes with a Redis port therefore create the flag once they have been linked with every
+//! member. It is replicated and persisted, so the decision survives restarts and network partitions.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -31,7 +31,6 @@ impl RedisKeyService {
         if !self.is_data_format_upgraded()
             && matches!(self.coordinator.engine.read(self.data_format_v6_marker_key).await, Ok(Some(_)))
         {
-            self.replication.require_redis_key_generations();
             self.cluster_uses_data_format_v6.store(true, Ordering::Relaxed);
         }
         self.is_data_format_upgraded()

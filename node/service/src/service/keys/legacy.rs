@@ -1,27 +1,20 @@
-//! Compatibility with the keys and nodes of the previous release, which uses data format 5.
+//! Finds Redis keys that were stored in data format 5.
 //!
 //! Format 5 created a new, numbered session each time that a deleted or expired key was written again. Such a
 //! session is called a *legacy record* here, and number 0 is the key's *base record*. A live key stays in its
 //! legacy record until it is deleted or expires, because copying it could race with a logout. The next write
-//! then starts a new generation in the base record. Until all nodes are upgraded, a reused key still gets a
-//! new legacy record.
+//! then starts a new generation in the base record. Until the cluster has switched to format 6, a reused key
+//! still gets a new legacy record.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::command::{RedisKeyAction, RedisKeyWrite, TtlChange};
-use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
-use sojourn_model::session::{Key, RedisKeyGeneration, ReplicaId, SessionView};
-use sojourn_model::step::REDIS_DELETE_REASON;
-use sojourn_proto::session::v1 as pb;
-use sojourn_proto::session::v1::pipeline_call::Call;
-use sojourn_proto::session::v1::pipeline_reply::Reply;
+use sojourn_model::session::{Key, RedisKeyGeneration, SessionView};
 
 use super::key_state::{OldFormatRecord, OldFormatRecordSearchResult, TransactionKeyState};
-use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
 use super::record::record_version;
-use super::{RedisKeyService, RedisKeyStatus, name, wire};
+use super::{RedisKeyService, RedisKeyStatus, name};
 use crate::coordinator::{Deadline, RedisKeyPolicy, RequestPriority};
 
 /// The maximum number of records for one Redis key in the legacy data format (version 5). That format created
@@ -142,154 +135,5 @@ impl RedisKeyService {
             status: RedisKeyStatus::NoRecord,
             retained_until_ms: None,
         })
-    }
-
-    /// Runs a Redis key operation on a node that runs the previous release. Such a node has no key locks, so
-    /// it detects a conflict only if the key was concurrently created or deleted.
-    pub(super) async fn send_to_node_on_older_release(
-        &self,
-        replica: ReplicaId,
-        request: PartitionOwnerRequest,
-        ids: &[String],
-        deadline: Deadline,
-    ) -> Result<PartitionOwnerResponse, Failure> {
-        match request.operation {
-            PartitionOwnerOperation::Read { needs_cross_region_lookup, .. } => {
-                let Some(key) = request.record_keys.first() else {
-                    return Err(wire::malformed_message_error());
-                };
-                let Some(mut record) = self.replication.fetch_record(replica, *key).await else {
-                    return Ok(PartitionOwnerResponse::NotOwner);
-                };
-                // A legacy node does not query other regions for a fetch. Do the lookup here instead, if this
-                // node is a replica.
-                if record.is_empty()
-                    && needs_cross_region_lookup
-                    && self
-                        .coordinator
-                        .router
-                        .serves_partition(self.coordinator.engine.partition_for_key(key))
-                {
-                    let policy = self.coordinator.load_namespace_policy_for_redis(&request.namespace).await?;
-                    self.coordinator.fetch_key_from_replicas(*key, &policy, true, deadline).await?;
-                    record = self.coordinator.load_key_record(*key, deadline).await?;
-                }
-                Ok(PartitionOwnerResponse::Records(vec![record]))
-            }
-            PartitionOwnerOperation::Abort { .. } => Ok(PartitionOwnerResponse::Done),
-            PartitionOwnerOperation::Scan { .. } => Err(Failure::new(
-                Reason::NotYet,
-                "keys cannot be listed or counted until all nodes in the region are upgraded",
-            )),
-            PartitionOwnerOperation::Commit(commit) => {
-                for (applied_count, (index, write)) in commit.writes.into_iter().enumerate() {
-                    let Some(id) = ids.get(index) else { return Ok(PartitionOwnerResponse::Conflict) };
-                    let is_unknown = commit.expected_versions.get(index) == Some(&record_version(&[]));
-                    for session_request in
-                        build_requests_for_older_release(&request.namespace, id, write, is_unknown)
-                    {
-                        // A rejection is safe to retry only while none of the earlier keys has been written.
-                        match self
-                            .forward_to_node_on_older_release(replica, session_request, deadline)
-                            .await?
-                        {
-                            PartitionOwnerResponse::Done => {}
-                            rejected if applied_count == 0 => return Ok(rejected),
-                            _ => return Err(super::owner::owner_changed_mid_write_error()),
-                        }
-                    }
-                }
-                Ok(PartitionOwnerResponse::Done)
-            }
-        }
-    }
-
-    async fn forward_to_node_on_older_release(
-        &self,
-        replica: ReplicaId,
-        mut request: Call,
-        deadline: Deadline,
-    ) -> Result<PartitionOwnerResponse, Failure> {
-        let is_revocation = matches!(request, Call::Revoke(_));
-        if self.replication.peer_supports_encrypted_session_ids(replica) {
-            self.id_cipher.encrypt_request(&mut request);
-        }
-        let timeout = deadline.remaining_wait_time(&*self.coordinator.env.clock);
-        let failure = match self.replication.forward(replica, request, timeout).await {
-            Ok(Reply::Error(error)) => Failure::from(error),
-            Ok(_) => return Ok(PartitionOwnerResponse::Done),
-            Err(error) if error.is_safe_to_retry() => return Ok(PartitionOwnerResponse::NotOwner),
-            Err(error) => {
-                return Err(Failure::new(
-                    Reason::TimedOut,
-                    format!("{error}; the write may have been applied"),
-                ));
-            }
-        };
-        match failure.reason() {
-            Reason::ConsistencyNotReached => Ok(PartitionOwnerResponse::Done),
-            Reason::SessionNotFound if is_revocation => Ok(PartitionOwnerResponse::Done),
-            Reason::NoReplica => Ok(PartitionOwnerResponse::NotOwner),
-            Reason::SessionExists | Reason::SessionRevoked | Reason::SessionNotFound => {
-                Ok(PartitionOwnerResponse::Conflict)
-            }
-            _ => Err(failure),
-        }
-    }
-}
-
-/// Translates a write to a Redis key into session requests for a node of the previous release. That node
-/// clamps the timeouts to the range that it supports.
-fn build_requests_for_older_release(
-    namespace: &str,
-    id: &str,
-    write: RedisKeyWrite,
-    has_no_record: bool,
-) -> Vec<Call> {
-    let create = |idle_timeout_ms: u64, absolute_timeout_ms, changes| {
-        Call::Create(pb::CreateRequest {
-            namespace: namespace.to_owned(),
-            adopted_session_id: id.to_owned(),
-            idle_timeout_ms: idle_timeout_ms.max(1),
-            absolute_timeout_ms,
-            changes: Some(changes),
-            clamp_timeouts: true,
-            open_ended: absolute_timeout_ms == UNLIMITED_TIMEOUT_MS,
-            ..pb::CreateRequest::default()
-        })
-    };
-    let idle_timeout_ms = match write.ttl_change {
-        TtlChange::Set(ttl_ms) => Some(ttl_ms.max(1)),
-        TtlChange::Persist => Some(UNLIMITED_TIMEOUT_MS),
-        TtlChange::Keep | TtlChange::ResetToCreationTtl => None,
-    };
-    let changes = wire::encode_changes(write.changes);
-    match write.action {
-        RedisKeyAction::CreateOrReplace(birth) => {
-            vec![create(idle_timeout_ms.unwrap_or(birth.idle_timeout_ms), birth.absolute_timeout_ms, changes)]
-        }
-        RedisKeyAction::Update => vec![Call::Update(pb::UpdateRequest {
-            namespace: namespace.to_owned(),
-            session_id: id.to_owned(),
-            changes: Some(changes),
-            idle_timeout_ms,
-            exact_deadline: idle_timeout_ms.is_some(),
-            ..pb::UpdateRequest::default()
-        })],
-        RedisKeyAction::Delete { .. } => {
-            let revoke = Call::Revoke(pb::RevokeRequest {
-                namespace: namespace.to_owned(),
-                session_id: id.to_owned(),
-                reason: REDIS_DELETE_REASON.to_owned(),
-                ..pb::RevokeRequest::default()
-            });
-            // The previous release can revoke only an existing session, so create one first if the key is
-            // unknown.
-            has_no_record
-                .then(|| create(UNLIMITED_TIMEOUT_MS, UNLIMITED_TIMEOUT_MS, changes))
-                .into_iter()
-                .chain([revoke])
-                .collect()
-        }
     }
 }

@@ -12,7 +12,7 @@
 //! | `record`, `limits`, `name` | The handler's view of a key, the key limits, and the mapping to session IDs. |
 //! | `moved_logins` | Carries a login over to a renamed key. |
 //! | `forwarding` | Runs commands on a new or drained node, which has no partitions. |
-//! | `format`, `legacy` | Compatibility with the previous release's data and nodes. |
+//! | `format`, `legacy` | The switch to data format 6, and keys that were stored in format 5. |
 //! | `scan`, `statistics`, `maintenance` | Operations on whole databases. |
 
 mod attempt;
@@ -56,8 +56,8 @@ pub use transaction::CommandHandlerOutcome;
 pub use write::UnacknowledgedWrites;
 
 use self::locks::KeyLockTable;
+use super::RequestPermit;
 use super::target::IdHashSecrets;
-use super::{RequestPermit, SessionIdCipher};
 use crate::access::{AccessControl, Caller, Role};
 use crate::coordinator::{Deadline, RequestCoordinator};
 
@@ -91,7 +91,6 @@ pub(super) struct RedisKeyServiceDependencies {
     /// node stores.
     pub(super) record_key_secret: [u8; 32],
     pub(super) session_id_hash_secrets: IdHashSecrets,
-    pub(super) id_cipher: SessionIdCipher,
 }
 
 /// Serves Redis requests from this node's clients. Also runs the key operations that other nodes send for the
@@ -101,7 +100,6 @@ pub struct RedisKeyService {
     replication: Arc<Replication>,
     access_control: Arc<AccessControl>,
     session_id_hash_secrets: IdHashSecrets,
-    id_cipher: SessionIdCipher,
     key_locks: KeyLockTable,
     /// The key of the flag record whose existence shows that the cluster has upgraded to data format 6, the
     /// current format for Redis keys.
@@ -117,7 +115,6 @@ pub struct RedisKeyService {
 impl RedisKeyService {
     pub(super) fn new(parts: RedisKeyServiceDependencies) -> Arc<Self> {
         let keys = Arc::new(Self {
-            id_cipher: parts.id_cipher,
             key_locks: KeyLockTable::new(parts.coordinator.env.clock.clone()),
             coordinator: parts.coordinator,
             replication: parts.replication,

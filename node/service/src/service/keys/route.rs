@@ -112,7 +112,7 @@ impl RedisKeyService {
                 _ if can_read_locally => PartitionOwner::ThisNode,
                 owner => owner,
             };
-            match self.send_to_partition_owner(node, request.clone(), &[], deadline).await? {
+            match self.send_to_partition_owner(node, request.clone(), deadline).await? {
                 PartitionOwnerResponse::NotOwner => self.wait_before_retry(deadline).await?,
                 response => return Ok(response),
             }
@@ -121,25 +121,19 @@ impl RedisKeyService {
     }
 
     /// Runs a Redis key operation on the node that owns the partition, which may be this node.
-    ///
-    /// `ids` is needed only to commit on an owner that runs an older Sojourn release, which addresses each
-    /// Redis key by a session ID.
     pub(super) async fn send_to_partition_owner(
         &self,
         node: PartitionOwner,
         request: PartitionOwnerRequest,
-        ids: &[String],
+
         deadline: Deadline,
     ) -> Result<PartitionOwnerResponse, Failure> {
         let replica = match node {
             PartitionOwner::ThisNode => {
                 return Box::pin(self.serve_as_partition_owner(request, deadline)).await;
             }
-            PartitionOwner::Unowned => return Ok(PartitionOwnerResponse::NotOwner),
-            PartitionOwner::PeerOnOlderRelease(replica) => {
-                return Box::pin(self.send_to_node_on_older_release(replica, request, ids, deadline)).await;
-            }
             PartitionOwner::Peer(replica) => replica,
+            _ => return Ok(PartitionOwnerResponse::NotOwner),
         };
         let has_writes = matches!(&request.operation, PartitionOwnerOperation::Commit(commit) if !commit.writes.is_empty());
         let expected = wire::ExpectedResponseKind::for_operation(&request.operation);

@@ -34,7 +34,7 @@ use super::record::record_version;
 use super::write::metrics_label_for_write;
 use super::{
     KeyRequestContext, RedisKeyAccessMode, RedisKeyLimits, RedisKeyService, RedisKeyStatus, RedisKeyView,
-    RedisSlowPathReason, name, wire,
+    RedisSlowPathReason, wire,
 };
 use crate::access::Role;
 use crate::coordinator::{Deadline, RedisKeyPolicy, RequestPriority};
@@ -309,7 +309,6 @@ impl Transaction<'_> {
                     .send_to_partition_owner(
                         owner,
                         self.build_partition_owner_request(remaining, operation),
-                        &[],
                         self.deadline,
                     )
                     .await?;
@@ -356,8 +355,8 @@ impl Transaction<'_> {
         for (index, slot) in self.key_states.iter().enumerate() {
             let replica = match slot.owner {
                 PartitionOwner::ThisNode => Some(self.service.coordinator.router.local_replica()),
-                PartitionOwner::Peer(replica) | PartitionOwner::PeerOnOlderRelease(replica) => Some(replica),
-                PartitionOwner::Unowned => None,
+                PartitionOwner::Peer(replica) => Some(replica),
+                _ => None,
             };
             groups.entry(replica).or_insert_with(|| (slot.owner, Vec::new())).1.push(index);
         }
@@ -506,8 +505,8 @@ impl Transaction<'_> {
         let mut parts = self.split_into_commit_requests(writes.into_iter().collect(), &moved);
         let outcome = match parts.pop() {
             None => Ok(PartitionOwnerResponse::Done),
-            Some((owner, request, ids)) if parts.is_empty() => {
-                self.service.send_to_partition_owner(owner, request, &ids, self.deadline).await
+            Some((owner, request)) if parts.is_empty() => {
+                self.service.send_to_partition_owner(owner, request, self.deadline).await
             }
             Some(last) => {
                 let outcomes = join_all(
@@ -535,7 +534,7 @@ impl Transaction<'_> {
         &self,
         mut writes: BTreeMap<usize, RedisKeyWrite>,
         moved: &MovedLogins,
-    ) -> Vec<(PartitionOwner, PartitionOwnerRequest, Vec<String>)> {
+    ) -> Vec<(PartitionOwner, PartitionOwnerRequest)> {
         let mut chunks = Vec::new();
         for (owner, indexes) in self.group_keys_by_owner() {
             let mut bytes = 0;
@@ -565,25 +564,7 @@ impl Transaction<'_> {
                 moved_logins: moved_logins::select(moved, slots().map(|slot| slot.record_key)),
                 is_part_of_multi_request_commit,
             };
-            let id = |slot: &TransactionKeyState| {
-                name::session_id_in_data_format_v5(
-                    &slot.key_name,
-                    slot.old_format_record_search
-                        .as_ref()
-                        .map_or(0, |resolution| resolution.key_recreation_count),
-                )
-                .into_owned()
-            };
-            let ids = if matches!(owner, PartitionOwner::PeerOnOlderRelease(_)) {
-                slots().map(id).collect()
-            } else {
-                Vec::new()
-            };
-            (
-                owner,
-                self.build_partition_owner_request(&indexes, PartitionOwnerOperation::Commit(commit)),
-                ids,
-            )
+            (owner, self.build_partition_owner_request(&indexes, PartitionOwnerOperation::Commit(commit)))
         };
         chunks.into_iter().map(part).collect()
     }
@@ -595,10 +576,10 @@ impl Transaction<'_> {
     /// key's record has not changed.
     async fn send_one_of_several_commits(
         &self,
-        (owner, request, ids): (PartitionOwner, PartitionOwnerRequest, Vec<String>),
+        (owner, request): (PartitionOwner, PartitionOwnerRequest),
     ) -> Result<(), Failure> {
         let service = self.service;
-        let response = service.send_to_partition_owner(owner, request.clone(), &ids, self.deadline).await?;
+        let response = service.send_to_partition_owner(owner, request.clone(), self.deadline).await?;
         let (
             PartitionOwnerResponse::NotOwner | PartitionOwnerResponse::Conflict,
             PartitionOwnerOperation::Commit(commit),
@@ -624,15 +605,7 @@ impl Transaction<'_> {
             for attempt in 0.. {
                 let owner =
                     service.partition_owner(service.coordinator.engine.partition_for_key(&key), attempt);
-                match service
-                    .send_to_partition_owner(
-                        owner,
-                        single.clone(),
-                        ids.get(index..).unwrap_or_default(),
-                        self.deadline,
-                    )
-                    .await?
-                {
+                match service.send_to_partition_owner(owner, single.clone(), self.deadline).await? {
                     PartitionOwnerResponse::Done => break,
                     PartitionOwnerResponse::NotOwner => service
                         .wait_before_retry(self.deadline)
@@ -660,14 +633,12 @@ impl Transaction<'_> {
                     let service = self.service.clone();
                     let release = async move {
                         drop(
-                            service
-                                .send_to_partition_owner(owner, request, &[], service.default_deadline())
-                                .await,
+                            service.send_to_partition_owner(owner, request, service.default_deadline()).await,
                         )
                     };
                     self.service.coordinator.env.spawn.spawn("keys.abort", Box::pin(release));
                 }
-                PartitionOwner::PeerOnOlderRelease(_) | PartitionOwner::Unowned => {}
+                _ => {}
             }
         }
     }
