@@ -1,11 +1,27 @@
 //! Searches for seeds that expose injected bugs, which shows that the simulator can detect real ones.
 
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
 use sojourn_node::injected_bugs::InjectedBug;
 
 use crate::name_lookup::{UnknownNameError, find_by_name};
-use crate::plan::{Plan, SimulationDetailLevel, generate_simulation_plan};
+use crate::plan::{SimulationDetailLevel, generate_simulation_plan};
 use crate::scenarios::{self, Scenario};
 use crate::{RunFailure, run, run_with_injected_bug};
+
+/// The plan that detected an injected bug when it was recorded.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RecordedPlan {
+    /// The scenario that generates the plan. Without one, the plan is random.
+    scenario: Option<String>,
+    seed: u64,
+}
+
+fn recorded_plans() -> Result<BTreeMap<String, RecordedPlan>, toml::de::Error> {
+    toml::from_str(include_str!("../detecting-plans.toml"))
+}
 
 /// The seed and invariant with which the simulator detected a deliberately injected bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,73 +49,35 @@ pub fn find_bug(name: &str) -> Result<InjectedBug, UnknownNameError> {
     find_by_name("injected bug", name, InjectedBug::ALL.iter().map(|bug| (bug.name(), *bug)))
 }
 
-/// Tries seeds from 0 upward until a run fails with the bug and passes without it. Returns `None` if the
-/// first `seeds_max` seeds do not expose the bug.
+/// Looks for a run that fails with the bug and passes without it. Returns `None` if `seeds_max` seeds do not
+/// expose the bug.
 ///
-/// If `scenario` is set, every run follows that scenario.
+/// The bug's plan in `detecting-plans.toml` runs first. Any change to the node can shift the timing of a run, so
+/// seeds from 0 upward follow. If `scenario` is set, it replaces the recorded plan.
 pub fn search_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seeds_max: u64) -> Option<BugDetection> {
-    (0..seeds_max).find_map(|seed_that_exposed_bug| {
-        let plan = generate_plan_to_expose_bug(bug, scenario, seed_that_exposed_bug);
+    let recorded = match scenario {
+        Some(_) => RecordedPlan::default(),
+        None => recorded_plans().ok()?.remove(bug.name()).unwrap_or_default(),
+    };
+    let scenario =
+        scenario.or(recorded.scenario.as_deref().map(scenarios::find_scenario).transpose().ok()?);
+    let level = detail_level_that_exposes_bug(bug);
+    let seeds = std::iter::once(recorded.seed).chain((0..).filter(|seed| *seed != recorded.seed));
+    (1..=seeds_max).zip(seeds).find_map(|(seeds_tried, seed_that_exposed_bug)| {
+        let plan = match scenario {
+            Some(scenario) => scenario.plan_for_seed(seed_that_exposed_bug, level).ok()?,
+            None => generate_simulation_plan(seed_that_exposed_bug, level),
+        };
         let failure = RunFailure::from_result(&plan, &run_with_injected_bug(&plan, bug))?;
         // A plan that also fails without the bug has found a real problem, and says nothing about the
         // injected one.
         let passes_without_bug = RunFailure::from_result(&plan, &run(&plan, false)).is_none();
         passes_without_bug.then_some(BugDetection {
-            seeds_tried: seed_that_exposed_bug + 1,
+            seeds_tried,
             seed_that_exposed_bug,
             invariant_id: failure.invariant_id,
         })
     })
-}
-
-/// Generates a simulation plan from `seed` that may expose the injected `bug`. The plan follows `scenario` if
-/// one is given. Otherwise, the plan is random, unless random plans rarely expose this bug: then it follows a
-/// scenario chosen for the bug.
-fn generate_plan_to_expose_bug(bug: InjectedBug, scenario: Option<&Scenario>, seed: u64) -> Plan {
-    let level = detail_level_that_exposes_bug(bug);
-    let default_scenario = match bug {
-        InjectedBug::QuorumReadIsNotMerged => Some("reads-of-all-replicas"),
-        InjectedBug::FilterIsEmptyAtStart => Some("login-after-a-restart"),
-        InjectedBug::NamespaceEndIsNotJudged => Some("end-of-a-namespace"),
-        InjectedBug::SessionsMaxSparesOne => Some("more-logins-than-allowed"),
-        InjectedBug::IdleIsEndedUnasked => Some("use-behind-a-cut"),
-        InjectedBug::DigestsAreNotTold => Some("record-of-a-removed-node"),
-        InjectedBug::GraceOutlivesLogin => Some("login-after-a-rotation"),
-        InjectedBug::TransferIsNotConfirmed => Some("waits-for-a-transfer"),
-        InjectedBug::TokenForgetsRepairs => Some("reads-behind-a-repair"),
-        InjectedBug::ClockGoesBackAtStart => Some("restarts-with-a-slow-clock"),
-        InjectedBug::StampsStayAhead => Some("alone-with-a-wrong-clock"),
-        InjectedBug::TokenForgetsAtStart => Some("restarts-behind-a-repair"),
-        InjectedBug::TokenForgetsTransfers => Some("reads-during-a-transfer"),
-        InjectedBug::ReceiptOfOwnVector => Some("logout-found-done"),
-        InjectedBug::DenialIsNotAsked | InjectedBug::SilenceIsADenial => Some("ahead-of-replication"),
-        InjectedBug::OverIsNotMerged => Some("logout-that-came-too-late"),
-        InjectedBug::GoneIsWaitedFor | InjectedBug::OverIsWaitedFor => {
-            Some("damaged-when-all-others-dropped-it")
-        }
-        InjectedBug::HandoverIsAssumed => Some("retired-behind-a-cut"),
-        InjectedBug::NextLayoutIsForgotten | InjectedBug::ReleaseForgetsNumbers => Some("drained-and-back"),
-        InjectedBug::FounderFoundsAgain => Some("founder-loses-its-disk"),
-        InjectedBug::KeysLookAlike => Some("wrong-key"),
-        InjectedBug::NewAddressIsNotHeard => Some("most-nodes-move"),
-        InjectedBug::ReturningNodeServesEarly => Some("returning-node"),
-        InjectedBug::ZonesAreIgnored => Some("zone-lost"),
-        InjectedBug::LateSaveBeginsAnew => Some("late-save"),
-        InjectedBug::LeaseSkipsListedWrites => Some("redis-long-freeze"),
-        InjectedBug::StaleSaveIsStored
-        | InjectedBug::AckSkipsReplicas
-        | InjectedBug::ReadWithoutLease
-        | InjectedBug::CommitSkipsVersionCheck
-        | InjectedBug::KeyLockIsIgnored
-        | InjectedBug::MergeIgnoresGenerations
-        | InjectedBug::WatchIsIgnored
-        | InjectedBug::WriteWaitsForAllRegions => Some("redis-failover"),
-        _ => None,
-    };
-    let selected = scenario.or_else(|| scenarios::find_scenario(default_scenario?).ok());
-    selected
-        .and_then(|selected| selected.plan_for_seed(seed, level).ok())
-        .unwrap_or_else(|| generate_simulation_plan(seed, level))
 }
 
 #[cfg(test)]

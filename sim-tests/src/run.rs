@@ -38,7 +38,7 @@ pub fn run(plan: &Plan, keep_timeline: bool) -> Result<RunOutcome, SimulationAbo
 /// this run's thread.
 ///
 /// # Errors
-/// Returns [`RunError`] if the simulator itself failed or the simulated code panicked.
+/// Returns [`SimulationAborted`] if the simulator itself failed or the simulated code panicked.
 #[cfg(feature = "planted-bugs")]
 pub fn run_with_injected_bug(
     plan: &Plan,

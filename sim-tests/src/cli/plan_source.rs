@@ -53,7 +53,7 @@ pub(crate) fn plan_from_seed(
 /// The oldest supported version of plan files. A file lists its operations, so it outlives its generator.
 const PLAN_FILE_VERSION_MIN: u32 = 4;
 
-fn load_plan_file(path: &Path) -> Result<Plan, CliError> {
+pub(crate) fn load_plan_file(path: &Path) -> Result<Plan, CliError> {
     let text = std::fs::read_to_string(path)
         .map_err(|error| CliError::from_file_error("cannot read", path, error))?;
     let invalid_plan =

@@ -7,7 +7,7 @@ use crate::plan::{Action, NodeId, SessionId, SimulationDetailLevel};
 use crate::record::{ObservedSessionState, RequestResult, RunEvent};
 
 /// The time within which a revocation must take effect in its region, in microseconds, as stated in
-/// `docs/operate/recovery.md`.
+/// `docs/operate/high-availability.md`.
 const REVOCATION_DELAY_US_MAX: u64 = 5_000_000;
 
 /// Checks that a node does not serve a session that was revoked in its region more than five seconds earlier,

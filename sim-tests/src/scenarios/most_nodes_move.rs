@@ -24,5 +24,8 @@ fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
         .begin_step_at_random_time_s(15..25)
         .with_random_duration_s(3..15)
         .inject_fault(Fault::NodesMoved { nodes });
+    // Replication recovers even without Raft, because a link works in both directions. A join proves that Raft has.
+    let region = builder.random_region();
+    builder.begin_step_at_random_time_s(45..50).inject_fault(Fault::AddNode { region });
     builder.build()
 }

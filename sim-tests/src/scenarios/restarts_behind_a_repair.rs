@@ -1,14 +1,14 @@
 //! A replica restarts after read repair has put it ahead of the rest of its region.
 //!
 //! In each round, a link between two regions stalls briefly, and a user writes in the first region. A client
-//! in the second region immediately reads from all replicas. Then a random replica in that region loses
-//! power, and may restart with the repaired record but without the log entry for the write. Another client
+//! in the second region immediately reads from all replicas. Then that region is partitioned and loses power, so
+//! one replica may restart with the repaired record, and cannot fetch the log entry for the write. Another client
 //! reads from each replica in turn. Because of its causal token, no replica may return older data than that
 //! client has already seen.
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
-use crate::plan::{Action, Consistency, Fault, Plan, SimulationDetailLevel};
+use crate::plan::{Action, Consistency, Fault, NetworkPartitionMode, Plan, SimulationDetailLevel};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "restarts-behind-a-repair",
@@ -17,11 +17,11 @@ pub(super) const SCENARIO: Scenario = Scenario {
     plan_source: PlanSource::Generated(build_plan),
 };
 
-const NODE_RESTART_COUNT: u64 = 8;
+const NODE_RESTART_COUNT: u64 = 4;
 
 /// How many reads follow each restart. It is enough for the reads to reach every replica in the region
 /// several times.
-const READS_PER_RESTART: u64 = 12;
+const READS_PER_RESTART: u64 = 24;
 
 fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
@@ -30,7 +30,7 @@ fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let remote_region = builder.random_other_region(home_region);
     let session = builder.create_session_in_region(home_region);
     for round in 0..NODE_RESTART_COUNT {
-        let begin_ms = 6_000 + round * 6_000;
+        let begin_ms = 4_000 + round * 14_000;
         builder.stall_random_link(home_region, remote_region, begin_ms, begin_ms + 3_500);
         let writer = builder.random_client_in_region(home_region);
         let repair_client = builder.random_client_in_region(remote_region);
@@ -44,13 +44,15 @@ fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
             Action::Read,
             Consistency::All,
         );
-        let restarted = builder.random_node_in_region(remote_region);
         let down_ms = repair_read_ms + builder.random_in_range(250..500);
-        let power_loss = Fault::PowerLoss { node: restarted, torn: false };
+        // A node that can reach the writer catches up before it serves, which would hide a forgotten repair.
+        let partition = Fault::RegionCut { region: remote_region, cut: NetworkPartitionMode::Drop };
+        builder.begin_step_at_ms(down_ms - 100).ending_at_ms(down_ms + 9_000).inject_fault(partition);
+        let power_loss = Fault::RegionPowerLoss { region: remote_region };
         builder.begin_step_at_ms(down_ms).ending_at_ms(down_ms + 200).inject_fault(power_loss);
         let reader = builder.random_client_in_region(remote_region);
         for read in 0..READS_PER_RESTART {
-            builder.begin_step_at_ms(down_ms + 400 + read * 150).send_with_client_causal_token(
+            builder.begin_step_at_ms(down_ms + 3_500 + read * 200).send_with_client_causal_token(
                 reader,
                 session,
                 Action::Read,

@@ -83,9 +83,9 @@ Examples:
   sojourn-sim plants --scenario logout-race --seeds-max 20
   sojourn-sim plants --markdown
 
-A plant is a deliberately injected bug. For each one, this command tries seeds
-until a run fails with the bug and passes without it. See
-docs/internals/simulator.md.
+A plant is a deliberately injected bug. For each one, this command checks that
+its recorded plan fails with the bug and passes without it, and tries other
+seeds if it does not. See docs/internals/simulator.md.
 
 This command requires a build with the `planted-bugs` feature:
   cargo run --release -p sojourn_sim --features planted-bugs --bin sojourn-sim -- plants")]
@@ -94,9 +94,12 @@ pub(crate) struct InjectedBugsArgs {
     /// Check only this injected bug.
     #[arg(long, value_name = "NAME")]
     pub(crate) only: Option<String>,
-    /// Use this scenario. By default, each bug is tested with random plans or a scenario that triggers it.
+    /// Use this scenario. By default, each bug is tested with its recorded plan.
     #[arg(long, value_name = "NAME")]
     pub(crate) scenario: Option<String>,
+    /// Use the plan in this file, with different seeds.
+    #[arg(long, value_name = "FILE.json", conflicts_with = "scenario")]
+    pub(crate) plan: Option<PathBuf>,
     /// Maximum number of seeds to try per bug [default: 2000 when simulating only the core logic, 60 when
     /// simulating whole nodes].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]

@@ -17,15 +17,17 @@ pub(crate) use self::detection::run;
 
 #[cfg(feature = "planted-bugs")]
 mod detection {
+    use std::path::Path;
+
     use sojourn_node::injected_bugs::InjectedBug;
     use sojourn_sim::injected_bugs::{BugDetection, detail_level_that_exposes_bug, find_bug, search_for_bug};
     use sojourn_sim::plan::SimulationDetailLevel;
-    use sojourn_sim::scenarios::{self, Scenario};
+    use sojourn_sim::scenarios::{self, PlanSource, Scenario};
 
     use super::{CliError, InjectedBugsArgs};
     use crate::cli::batch::{BatchEvent, ProgressDisplay, run_in_parallel};
     use crate::cli::output::{self, Table};
-    use crate::cli::{host, panics};
+    use crate::cli::{host, panics, plan_source};
 
     const CORE_LOGIC_SIM_SEEDS_PER_BUG_MAX: u64 = 2_000;
     const FULL_STACK_SIM_SEEDS_PER_BUG_MAX: u64 = 60;
@@ -37,7 +39,9 @@ mod detection {
             Some(name) => vec![find_bug(name)?],
             None => InjectedBug::ALL.to_vec(),
         };
-        let scenario = args.scenario.as_deref().map(scenarios::find_scenario).transpose()?;
+        let from_file = args.plan.as_deref().map(scenario_from_file).transpose()?;
+        let scenario =
+            args.scenario.as_deref().map(scenarios::find_scenario).transpose()?.or(from_file.as_ref());
         panics::install_quiet_panic_hook();
         let detections = search_for_bugs_in_parallel(&bugs, scenario, args);
         let table = results_table(&bugs, &detections, args);
@@ -52,6 +56,16 @@ mod detection {
             return Ok(());
         }
         Err(CliError::CheckFailed(format!("injected bugs that were not detected: {}", missed.join(", "))))
+    }
+
+    fn scenario_from_file(path: &Path) -> Result<Scenario, CliError> {
+        let json = serde_json::to_string(&plan_source::load_plan_file(path)?)
+            .map_err(|error| CliError::Usage(error.to_string()))?;
+        Ok(Scenario {
+            name: "file",
+            description: "A plan file.",
+            plan_source: PlanSource::StoredJson(json.leak()),
+        })
     }
 
     fn search_for_bugs_in_parallel(
@@ -88,7 +102,15 @@ mod detection {
 
     fn format_search_result(bug: InjectedBug, detection: Option<&BugDetection>) -> String {
         let describe = |detection: &BugDetection| {
-            format!("detected by {} with seed {}", detection.invariant_id, detection.seed_that_exposed_bug)
+            let note = if detection.seeds_tried > 1 {
+                " after a search; record it in detecting-plans.toml"
+            } else {
+                ""
+            };
+            format!(
+                "detected by {} with seed {}{note}",
+                detection.invariant_id, detection.seed_that_exposed_bug
+            )
         };
         format!("{}: {}", bug.name(), detection.map_or_else(|| "not detected".to_owned(), describe))
     }

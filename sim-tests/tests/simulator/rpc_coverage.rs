@@ -1,7 +1,5 @@
 //! Checks that random plans send every session, directory and token RPC, and that each one succeeds.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeSet;
 
 use prost::Message;

@@ -1,6 +1,4 @@
-//! Checks that injected bugs are compiled only into builds that request them.
-
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+//! Checks that injected bugs are compiled only into builds that request them, and that each has a recorded plan.
 
 use std::path::Path;
 
@@ -24,4 +22,19 @@ fn no_manifest_enables_injected_bugs() {
         "sim-tests: planted-bugs = [\"sojourn_node/planted-bugs\"]",
     ];
     assert_eq!(mentions, allowed);
+}
+
+#[test]
+fn every_injected_bug_has_a_recorded_plan() {
+    // This build has no `InjectedBug`, so take the names from the rows of its table: `Variant "name" "description",`.
+    let rows = include_str!("../../../node/model/src/injected_bugs.rs")
+        .lines()
+        .filter(|line| line.ends_with(".\","));
+    let mut bugs: Vec<&str> = rows.map(|row| row.split('"').nth(1).unwrap()).collect();
+    bugs.sort_unstable();
+    let plans: toml::Table = include_str!("../../detecting-plans.toml").parse().unwrap();
+    assert_eq!(plans.keys().collect::<Vec<_>>(), bugs);
+    for scenario in plans.values().filter_map(|plan| plan.get("scenario")) {
+        sojourn_sim::scenarios::find_scenario(scenario.as_str().unwrap()).unwrap();
+    }
 }

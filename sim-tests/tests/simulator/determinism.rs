@@ -1,8 +1,6 @@
 //! Tests that a seed produces the same trace in every process, and that different seeds produce different
 //! traces.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeSet;
 use std::process::Command;
 

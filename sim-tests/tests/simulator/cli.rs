@@ -1,7 +1,5 @@
 //! Tests of the `sojourn-sim` binary. Invalid input must produce a clear error and the usage exit code.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
