@@ -16,7 +16,7 @@ pub struct Command {
     pub words: Vec<String>,
     /// Whether the command is inline code in a sentence, where required arguments may be omitted.
     pub is_inline: bool,
-    /// Whether `.ci/readme-examples` executes the command.
+    /// Whether `tests/examples` executes the command.
     pub is_run_in_ci: bool,
 }
 

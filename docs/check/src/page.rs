@@ -10,7 +10,7 @@ use crate::Error;
 
 /// The directories that contain documentation pages, relative to the repository root. Subdirectories are not
 /// searched.
-const PAGE_DIRECTORIES: [&str; 12] = [
+const PAGE_DIRECTORIES: [&str; 13] = [
     "",
     "deploy",
     "docs",
@@ -23,6 +23,7 @@ const PAGE_DIRECTORIES: [&str; 12] = [
     "docs/start",
     "proto",
     "sim-tests",
+    "tests",
 ];
 
 /// A Markdown page of the documentation.
@@ -38,7 +39,7 @@ pub struct CodeBlock {
     pub location: String,
     /// The block's language, which is the first word after the opening fence.
     pub language: String,
-    /// Whether `.ci/readme-examples` executes the block. Such a block has the word `played` after its
+    /// Whether `tests/examples` executes the block. Such a block has the word `played` after its
     /// language.
     pub is_run_in_ci: bool,
     /// The contents of the block, without the fences.
@@ -129,7 +130,8 @@ impl Page {
     }
 
     /// Returns the page's inline code spans, as `(location, code)` pairs.
-    pub(crate) fn inline_code(&self) -> Vec<(String, String)> {
+    #[must_use]
+    pub fn inline_code(&self) -> Vec<(String, String)> {
         let code = |(event, range)| match event {
             Event::Code(text) => Some((self.format_location(&range), text.into_string())),
             _ => None,

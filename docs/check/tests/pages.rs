@@ -57,6 +57,47 @@ fn every_link_resolves_to_a_file_and_heading() {
     assert!(checked > 100, "only {checked} links were found");
 }
 
+/// Returns whether a word in inline code claims to be a path in this repository.
+fn is_source_path(word: &str) -> bool {
+    const DIRECTORIES: [&str; 11] = [
+        ".ci",
+        ".github",
+        "client",
+        "deploy",
+        "docs",
+        "examples",
+        "node",
+        "proto",
+        "sim-tests",
+        "src",
+        "tests",
+    ];
+    let is_literal = word
+        .chars()
+        .all(|letter| letter.is_ascii_lowercase() || letter.is_ascii_digit() || "./_-".contains(letter));
+    let is_in_repo = word.split_once('/').is_some_and(|(first, _)| DIRECTORIES.contains(&first));
+    // Several crates have these files.
+    let is_conventional = ["compat.rs", "lib.rs", "tests.rs"].contains(&word);
+    is_literal && !is_conventional && (is_in_repo || word.ends_with(".rs"))
+}
+
+#[test]
+fn every_source_path_exists() {
+    let mut checked = 0;
+    let mut missing = Vec::new();
+    for (location, code) in read_all_pages().unwrap().iter().flat_map(Page::inline_code) {
+        for path in code.split_whitespace().filter(|word| is_source_path(word)) {
+            checked += 1;
+            missing.extend((!exists_in_repo(Path::new(path))).then(|| format!("{location}: {path}")));
+        }
+    }
+    assert!(
+        missing.is_empty(),
+        "these paths do not exist; write them from the repository root: {missing:#?}"
+    );
+    assert!(checked > 50, "only {checked} paths were found");
+}
+
 #[test]
 fn the_index_lists_every_page() {
     let links = Page::read("docs/README.md").unwrap().links();
@@ -209,6 +250,26 @@ fn tests_cited_in_security_controls_exist() {
         );
     }
     assert!(rows.len() > 20);
+}
+
+#[test]
+fn pages_named_in_source_exist() {
+    let mut source_text = String::new();
+    for directory in ["node", "client", "sim-tests"] {
+        collect_rust_sources(
+            &Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(directory),
+            &mut source_text,
+        );
+    }
+    let words = source_text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"./-".contains(letter));
+    let pages: Vec<&str> = words
+        .map(|word| word.trim_end_matches('.'))
+        .filter(|word| word.starts_with("docs/") && word.ends_with(".md"))
+        .collect();
+    for page in &pages {
+        assert!(exists_in_repo(Path::new(page)), "a Rust file names {page}, which does not exist");
+    }
+    assert!(pages.len() > 10);
 }
 
 #[test]
