@@ -28,7 +28,7 @@ def run_suite(*command, **options):
 
 @pytest.mark.parametrize(("store", "client"), CONNECT_REDIS)
 def test_connect_redis(port, tmp_path, store, client):
-    (tmp_path / "node_modules").symlink_to(tools.npm(*EXPRESS, store, client, "vitest@3.2.7"))
+    (tmp_path / "node_modules").symlink_to(tools.npm(*EXPRESS, store, client, "ioredis@5.11.1", "vitest@3.2.7"))
     (tmp_path / "testdata").mkdir()
     package = tmp_path / "node_modules/connect-redis"
     (tmp_path / "index.ts").write_text((package / "index.ts").read_text())

@@ -72,11 +72,15 @@ def secure_config(cluster, issuer):
     return config + SECURE_CONFIG.format(issuer=issuer, ca_file=ca_file, grants_file=grants_file)
 
 
-@pytest.fixture(scope="module")
-def scripts(directory):
-    tools.apt("curl")
+@pytest.fixture(scope="session", autouse=True)
+def command_line_clients():
+    tools.apt("curl", "jq")
     tools.conda("buf=1.66.0")
     tools.conda("grpcurl=1.9.3")
+
+
+@pytest.fixture(scope="module")
+def scripts(directory):
     (directory / "proto").symlink_to(ROOT / "proto")
     return copy_scripts(Path(__file__).parent, directory, *NPM)
 

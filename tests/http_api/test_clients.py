@@ -6,7 +6,7 @@ import re
 import pytest
 
 from tests.http_api.guides import PAGES
-from tests.support import ROOT, pages, tools
+from tests.support import ROOT, pages
 from tests.support.nodejs import run_node_tests
 from tests.support.processes import run
 
@@ -17,7 +17,6 @@ SEPARATOR = "-- end of block --"
 
 
 def shell(script, directory):
-    tools.apt("curl", "jq")
     return run("bash", "-euo", "pipefail", "-c", script, cwd=directory, timeout=TIMEOUT_S)
 
 

@@ -111,7 +111,7 @@ def cookie_during_outage(cluster, gateway):
     headers = cookie(create(cluster)["sessionId"])
     cluster.cli("node", "kill", "eu-1")
     yield headers
-    cluster.cli("node", "start", "eu-1")
+    cluster.cli("node", "restart", "eu-1")
     cluster.settle()
     wait_until_health_checked(gateway)
 
