@@ -13,6 +13,7 @@
 
 mod admission;
 mod check;
+mod compat;
 pub mod console;
 pub mod daemon;
 mod disk_watch;
@@ -44,9 +45,6 @@ pub use sojourn_replication as replication;
 pub use sojourn_service::{access, audit, coordinator, service};
 pub use sojourn_storage::{engine, store};
 
-/// The former name of [`injected_bugs`].
 #[cfg(feature = "planted-bugs")]
-#[deprecated(note = "renamed to `injected_bugs`")]
-pub mod planted {
-    pub use sojourn_model::injected_bugs::{InjectedBug as Plant, activate, is_active};
-}
+#[doc(hidden)]
+pub use crate::compat::root::*;

@@ -22,6 +22,9 @@ use sojourn_storage::store::Store;
 
 use crate::run_error::RunError;
 
+#[doc(hidden)]
+pub use crate::compat::recover::*;
+
 /// Recovers a cluster that has permanently lost its Raft majority, by removing the nodes named in `lost` from
 /// the membership in this node's data directory. Returns a report for the operator that says what was lost
 /// and what to do next.
@@ -108,15 +111,4 @@ fn describe_data_lost_in_recovery(losses: &LostNodesAndPartitions) -> String {
         );
     }
     text
-}
-
-#[deprecated(note = "renamed to `recover_from_lost_raft_majority`")]
-#[doc(hidden)]
-pub async fn recover_majority(
-    config: &Config,
-    env: &Environment,
-    store: Arc<dyn Store>,
-    lost: &[String],
-) -> Result<String, RunError> {
-    recover_from_lost_raft_majority(config, env, store, lost).await
 }

@@ -34,6 +34,10 @@ use crate::memory_budget::MemoryBudget;
 use crate::readiness::{spawn_readiness_task, start_sending_health_to_replication};
 use crate::reload::{CredentialReloader, WatchedFileHashes};
 pub use crate::run_error::RunError;
+
+#[doc(hidden)]
+pub use crate::compat::run::*;
+
 use crate::{http_port, old_snapshot};
 
 /// How long to wait during shutdown for idle connections to close.
@@ -545,19 +549,3 @@ fn build_local_node(config: &Config, key: &ClusterKey) -> LocalNode {
         key_file: config.keys.cluster_key_file.display().to_string(),
     }
 }
-
-#[deprecated(note = "renamed to `run_in_process`")]
-#[doc(hidden)]
-pub async fn run_in(
-    process: &ProcessContext,
-    config: Config,
-    env: Environment,
-    store: Arc<dyn Store>,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), RunError> {
-    run_in_process(process, config, env, store, shutdown).await
-}
-
-#[deprecated(note = "renamed to `ProcessContext`")]
-#[doc(hidden)]
-pub type Process = ProcessContext;

@@ -16,6 +16,7 @@
 //!
 //! Start with `env/mod.rs`.
 
+mod compat;
 pub mod config_error;
 pub mod env;
 pub mod rate_limiter;

@@ -44,7 +44,3 @@ impl Default for AuditConfig {
         }
     }
 }
-
-#[deprecated(note = "renamed to `AuditFailureAction`")]
-#[doc(hidden)]
-pub type OnFailure = AuditFailureAction;

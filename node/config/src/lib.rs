@@ -8,6 +8,7 @@
 mod access;
 mod api;
 mod audit;
+mod compat;
 mod http;
 mod node;
 mod paths;
@@ -33,20 +34,8 @@ pub use node::{KeyFiles, NodeConfig};
 pub use redis::{RedisConfig, RedisKeyPrefixConfig, WriteAfterDeleteRule};
 pub use sojourn_base::config_error::ConfigError;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use self::audit::OnFailure;
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::redis::AfterDelete;
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::redis::PrefixConfig;
+pub use crate::compat::*;
 
 /// A node's complete configuration. A file may omit any setting that has a default.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -181,14 +170,6 @@ fn add_section_name_to_error<E: std::fmt::Display>(
     outcome: Result<(), E>,
 ) -> Result<(), ConfigError> {
     outcome.map_err(|error| ConfigError::Section { section, detail: error.to_string() })
-}
-
-impl Config {
-    #[deprecated(note = "renamed to `default_toml`")]
-    #[doc(hidden)]
-    pub fn default_text() -> String {
-        Self::default_toml()
-    }
 }
 
 #[cfg(test)]

@@ -271,25 +271,3 @@ fn require_valid_setting(valid: bool, field: &str, value: &str, allowed: &str) -
     let allowed = allowed.to_owned();
     Err(ConfigError::OutOfRange { field, actual, allowed })
 }
-
-impl NodeConfig {
-    #[deprecated(note = "renamed to `advertises_wildcard_address`")]
-    #[doc(hidden)]
-    pub fn advertises_any_address(&self) -> bool {
-        self.advertises_wildcard_address()
-    }
-
-    #[deprecated(note = "renamed to `is_bootstrap_node`")]
-    #[doc(hidden)]
-    pub fn founds(&self) -> bool {
-        self.is_bootstrap_node()
-    }
-}
-
-impl NodeConfig {
-    #[deprecated(note = "renamed to `advertised_address`")]
-    #[doc(hidden)]
-    pub fn advertised(&self) -> &str {
-        self.advertised_address()
-    }
-}

@@ -152,14 +152,6 @@ pub(super) fn is_loopback_address(address: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-#[deprecated(note = "renamed to `WriteAfterDeleteRule`")]
-#[doc(hidden)]
-pub type AfterDelete = WriteAfterDeleteRule;
-
-#[deprecated(note = "renamed to `RedisKeyPrefixConfig`")]
-#[doc(hidden)]
-pub type PrefixConfig = RedisKeyPrefixConfig;
-
 #[cfg(test)]
 mod tests {
     use super::*;

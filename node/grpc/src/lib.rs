@@ -7,6 +7,7 @@
 
 mod access;
 mod cluster_service;
+mod compat;
 mod convert;
 mod diagnostics;
 mod directory;
@@ -40,12 +41,5 @@ pub use token_endpoints::{ClientCredentials, TokenEndpointError, TokenEndpoints}
 
 pub use sojourn_base::status;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {
-    self::services::{Api, ApiParts},
-    self::stream_shutdown::Endings,
-    self::token_endpoints::Unanswered,
-    sojourn_replication::Broadcast,
-};
+pub use crate::compat::*;

@@ -295,37 +295,3 @@ fn disk_key_kind(keys: &KeyFiles) -> DiskKey {
         (true, true) => DiskKey::OwnAndPrevious,
     }
 }
-
-impl GrpcApi {
-    #[deprecated(note = "renamed to `wait_until_idle`")]
-    #[doc(hidden)]
-    pub async fn idle(&self) {
-        self.wait_until_idle().await
-    }
-
-    #[deprecated(note = "renamed to `wait_for_streams_to_close`")]
-    #[doc(hidden)]
-    pub async fn streams_ended(&self) {
-        self.wait_for_streams_to_close().await
-    }
-
-    #[deprecated(note = "renamed to `forwarded_request_handler`")]
-    #[doc(hidden)]
-    pub fn forwarded(&self) -> Arc<dyn ForwardHandler> {
-        self.forwarded_request_handler()
-    }
-
-    #[deprecated(note = "renamed to `console_routes`")]
-    #[doc(hidden)]
-    pub fn operations(&self) -> Routes {
-        self.console_routes()
-    }
-}
-
-#[deprecated(note = "renamed to `ApiDependencies`")]
-#[doc(hidden)]
-pub type ApiParts<'a> = ApiDependencies<'a>;
-
-#[deprecated(note = "renamed to `GrpcApi`")]
-#[doc(hidden)]
-pub type Api = GrpcApi;

@@ -75,7 +75,3 @@ impl ShutdownListener {
             .poll(cx)
     }
 }
-
-#[deprecated(note = "renamed to `StreamShutdown`")]
-#[doc(hidden)]
-pub type Endings = StreamShutdown;

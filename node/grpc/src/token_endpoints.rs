@@ -244,7 +244,3 @@ impl TokenEndpoints {
 fn acquire_revoke_permit(caller: &Caller, namespace: &str) -> Result<RequestPermit<'static>, Failure> {
     RevokeRequest { namespace: namespace.to_owned(), ..Default::default() }.authorize(caller)
 }
-
-#[deprecated(note = "renamed to `TokenEndpointError`")]
-#[doc(hidden)]
-pub type Unanswered = TokenEndpointError;

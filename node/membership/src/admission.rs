@@ -25,11 +25,3 @@ impl NodeRemovalCheck for Membership {
         }
     }
 }
-
-impl Membership {
-    #[deprecated(note = "renamed to `is_node_removed`")]
-    #[doc(hidden)]
-    pub fn is_name_removed(&self, name: &str, region: &str) -> bool {
-        self.is_node_removed(name, region)
-    }
-}

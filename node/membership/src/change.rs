@@ -222,23 +222,3 @@ pub enum ChangeRejection {
         rule: String,
     },
 }
-
-#[deprecated(note = "renamed to `JoinCandidate`")]
-#[doc(hidden)]
-pub type Candidate = JoinCandidate;
-
-impl MembershipChange {
-    #[deprecated(note = "renamed to `with_joining_node_weight_resolved`")]
-    #[doc(hidden)]
-    pub fn settled(&self, nodes: &BTreeMap<ReplicaId, Node>) -> Self {
-        self.with_joining_node_weight_resolved(nodes)
-    }
-}
-
-#[deprecated(note = "renamed to `ChangeRejection`")]
-#[doc(hidden)]
-pub type Refusal = ChangeRejection;
-
-#[deprecated(note = "renamed to `MembershipChange`")]
-#[doc(hidden)]
-pub type Change = MembershipChange;

@@ -65,28 +65,6 @@ impl Membership {
     }
 }
 
-impl Membership {
-    #[deprecated(note = "renamed to `find_cluster_key_mismatch`")]
-    #[doc(hidden)]
-    pub fn foreign_key(&self, replica: ReplicaId) -> Option<(KeyFingerprint, KeyFingerprint)> {
-        self.find_cluster_key_mismatch(replica)
-    }
-
-    #[deprecated(note = "renamed to `nodes_with_different_cluster_key`")]
-    #[doc(hidden)]
-    pub fn other_keys(&self, local_replica: ReplicaId) -> impl Iterator<Item = (&Node, KeyFingerprint)> {
-        self.nodes_with_different_cluster_key(local_replica)
-    }
-}
-
-impl Membership {
-    #[deprecated(note = "renamed to `majority_key_fingerprint`")]
-    #[doc(hidden)]
-    pub fn cluster_key(&self) -> Option<KeyFingerprint> {
-        self.majority_key_fingerprint()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;

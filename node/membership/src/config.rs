@@ -160,10 +160,6 @@ fn check_setting(is_valid: bool, setting: &'static str, rule: &'static str) -> R
     if is_valid { Ok(()) } else { Err(MembershipError::Configuration { setting, rule }) }
 }
 
-#[deprecated(note = "renamed to `NODE_WEIGHT_MAX`")]
-#[doc(hidden)]
-pub const WEIGHT_MAX: u32 = NODE_WEIGHT_MAX;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -119,7 +119,3 @@ pub(super) fn decode_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoreE
         detail: error.to_string(),
     })
 }
-
-#[deprecated(note = "renamed to `MembershipStore`")]
-#[doc(hidden)]
-pub type Disk = MembershipStore;

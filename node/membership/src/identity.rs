@@ -155,29 +155,3 @@ pub(super) fn decode_hex(text: &str) -> Option<Vec<u8>> {
     let byte = |pair: &[u32]| u8::try_from(pair.first()? * 16 + pair.get(1)?).ok();
     digits.chunks(2).map(byte).collect()
 }
-
-impl DataDirectoryIdentity {
-    #[deprecated(note = "renamed to `save_replica_id`")]
-    #[doc(hidden)]
-    pub async fn allot(&mut self, disk: &MembershipStore, replica: ReplicaId) -> Result<(), StoreError> {
-        self.save_replica_id(disk, replica).await
-    }
-
-    #[deprecated(note = "renamed to `save_reported_node_weight`")]
-    #[doc(hidden)]
-    pub async fn weight_told(disk: &MembershipStore, local: &LocalNode) -> Result<(), StoreError> {
-        Self::save_reported_node_weight(disk, local).await
-    }
-}
-
-impl DataDirectoryIdentity {
-    #[deprecated(note = "renamed to `build_join_candidate`")]
-    #[doc(hidden)]
-    pub fn candidate(&self, local: &LocalNode) -> JoinCandidate {
-        self.build_join_candidate(local)
-    }
-}
-
-#[deprecated(note = "renamed to `DataDirectoryIdentity`")]
-#[doc(hidden)]
-pub type DiskIdentity = DataDirectoryIdentity;

@@ -21,6 +21,7 @@ mod announce;
 mod bootstrap;
 mod change;
 mod cluster_key;
+mod compat;
 mod config;
 mod confirmed_peers;
 mod core;
@@ -64,22 +65,8 @@ pub use state::{ClusterState, PreRebalanceLayout, RecoveryGeneration};
 pub use view::{Membership, MembershipWatch, Node, NodeState};
 pub use voters::desired_voters;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {
-    self::addresses::Announcement,
-    self::bootstrap::Lobby,
-    self::change::{Candidate, Change, Refusal},
-    self::config::WEIGHT_MAX,
-    self::disk::Disk,
-    self::handle::Members,
-    self::identity::DiskIdentity,
-    self::peers::keys_at,
-    self::plan::ChangePlan,
-    self::service::MembershipRpc,
-    self::state::{Lineage, Serving},
-};
+pub use crate::compat::root::*;
 
 #[cfg(test)]
 mod tests;

@@ -196,14 +196,3 @@ fn error_from_status(peer: &str, status: &Status) -> MembershipError {
         _ => MembershipError::NoLeader { detail: format!("{peer}: {detail}") },
     }
 }
-
-#[deprecated(note = "renamed to `fetch_key_fingerprints`")]
-#[doc(hidden)]
-pub async fn keys_at(
-    addresses: impl Iterator<Item = &String>,
-    cluster_id: &str,
-    channels: Arc<dyn PeerChannels>,
-    request_timeout: Duration,
-) -> Vec<(String, KeyFingerprint)> {
-    fetch_key_fingerprints(addresses, cluster_id, channels, request_timeout).await
-}

@@ -91,31 +91,6 @@ impl Membership {
     }
 }
 
-impl Membership {
-    #[deprecated(note = "renamed to `serves_traffic`")]
-    #[doc(hidden)]
-    pub fn takes_calls(&self, replica: ReplicaId) -> bool {
-        self.serves_traffic(replica)
-    }
-}
-
-impl Membership {
-    #[deprecated(note = "renamed to `preview_changes`")]
-    #[doc(hidden)]
-    pub fn plan(
-        &self,
-        changes: &[MembershipChange],
-        voters_max: u32,
-        is_reachable: impl Fn(ReplicaId) -> bool,
-    ) -> Result<MembershipChangeImpact, ChangeRejection> {
-        self.preview_changes(changes, voters_max, is_reachable)
-    }
-}
-
-#[deprecated(note = "renamed to `MembershipChangeImpact`")]
-#[doc(hidden)]
-pub type ChangePlan = MembershipChangeImpact;
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

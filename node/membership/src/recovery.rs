@@ -24,6 +24,9 @@ use super::raft_types::{LogId, RaftPeer, SnapshotMeta, StoredMembership, to_raft
 use super::state_machine::{AppliedState, StoredSnapshot};
 use super::{ChangeRejection, ClusterState, MembershipError, Node, NodeState};
 
+#[doc(hidden)]
+pub use crate::compat::recovery::*;
+
 /// The status that a reachable peer reports while an operator recovers the cluster from the permanent loss of
 /// its Raft majority.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -283,55 +286,5 @@ impl SurvivorRaftState {
         };
         disk.run_on_store(write).await?;
         Ok(losses)
-    }
-}
-
-#[deprecated(note = "renamed to `RecoveryPeerStatus`")]
-#[doc(hidden)]
-pub type Heard = RecoveryPeerStatus;
-
-#[deprecated(note = "renamed to `RecoveryError`")]
-#[doc(hidden)]
-pub type Unfit = RecoveryError;
-
-#[deprecated(note = "renamed to `LostNodesAndPartitions`")]
-#[doc(hidden)]
-pub type GivenUp = LostNodesAndPartitions;
-
-impl SurvivorRaftState {
-    #[deprecated(note = "renamed to `other_nodes`")]
-    #[doc(hidden)]
-    pub fn others(&self) -> Vec<Node> {
-        self.other_nodes()
-    }
-
-    #[deprecated(note = "renamed to `predict_losses_from_removing_nodes`")]
-    #[doc(hidden)]
-    pub fn given_up(&self, names: &[String]) -> LostNodesAndPartitions {
-        self.predict_losses_from_removing_nodes(names)
-    }
-}
-
-impl SurvivorRaftState {
-    #[deprecated(note = "renamed to `check_can_recover`")]
-    #[doc(hidden)]
-    pub fn check(
-        &self,
-        responses: &BTreeMap<ReplicaId, RecoveryPeerStatus>,
-        lost: &[String],
-    ) -> Result<LostNodesAndPartitions, RecoveryError> {
-        self.check_can_recover(responses, lost)
-    }
-}
-
-#[deprecated(note = "renamed to `SurvivorRaftState`")]
-#[doc(hidden)]
-pub type Survivor = SurvivorRaftState;
-
-impl SurvivorRaftState {
-    #[deprecated(note = "renamed to `last_log_term_and_index`")]
-    #[doc(hidden)]
-    pub fn log_end(&self) -> (u64, u64) {
-        self.last_log_term_and_index()
     }
 }

@@ -359,7 +359,3 @@ fn error_to_status(error: MembershipError) -> Status {
         _ => Status::unavailable(error.to_string()),
     }
 }
-
-#[deprecated(note = "renamed to `MembershipServiceImpl`")]
-#[doc(hidden)]
-pub type MembershipRpc = MembershipServiceImpl;

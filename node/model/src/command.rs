@@ -10,6 +10,9 @@ use crate::session::{
     AuthState, Dot, RedisKeyGeneration, Session, SessionFieldName, SessionIdSecretHash, Value,
 };
 
+#[doc(hidden)]
+pub use crate::compat::command::*;
+
 /// A write operation on one session.
 #[derive(Debug, Clone)]
 pub enum Command {
@@ -341,15 +344,3 @@ pub enum Reply {
         dot: Dot,
     },
 }
-
-#[deprecated(note = "renamed to `AttributePrecondition`")]
-#[doc(hidden)]
-pub type Expectation = AttributePrecondition;
-
-#[deprecated(note = "renamed to `RotateSessionId`")]
-#[doc(hidden)]
-pub type Rotate = RotateSessionId;
-
-#[deprecated(note = "renamed to `SetMemberChanges`")]
-#[doc(hidden)]
-pub type SetChange = SetMemberChanges;

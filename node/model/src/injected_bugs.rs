@@ -181,14 +181,6 @@ pub fn is_active(bug: InjectedBug) -> bool {
     ACTIVE_BUG.get() == Some(bug)
 }
 
-impl InjectedBug {
-    #[deprecated(note = "renamed to `description`")]
-    #[doc(hidden)]
-    pub fn what(self) -> &'static str {
-        self.description()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

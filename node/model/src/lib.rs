@@ -18,6 +18,7 @@
 //! Start with `session/state.rs`, and then read `step/mod.rs`.
 
 pub mod command;
+mod compat;
 pub mod directory;
 pub mod feed;
 #[cfg(any(test, feature = "injected-bugs"))]

@@ -69,12 +69,6 @@ fn interleave_address_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     pairs.flatten().copied().collect()
 }
 
-#[deprecated(note = "renamed to `connect_to_first_responding`")]
-#[doc(hidden)]
-pub async fn connect_first(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    connect_to_first_responding(addresses).await
-}
-
 #[cfg(test)]
 mod tests {
     use super::interleave_address_families;

@@ -1,6 +1,7 @@
 //! Parses `host:port` addresses and connects to them. Nodes, the client library and the CLI share this crate.
 
 mod address;
+mod compat;
 mod connect;
 mod credentials;
 mod redial;
@@ -10,7 +11,5 @@ pub use connect::{connect, connect_to_first_responding};
 pub use credentials::hide_credentials;
 pub use redial::connect_with_retry_after_stall;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {self::connect::connect_first, self::redial::redial_if_stale};
+pub use crate::compat::*;

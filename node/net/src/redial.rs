@@ -68,19 +68,6 @@ fn is_open(stream: &mut (impl AsyncBufRead + Unpin)) -> bool {
     stream.fill_buf().now_or_never().is_none_or(|read| read.is_ok_and(|bytes| !bytes.is_empty()))
 }
 
-#[deprecated(note = "renamed to `connect_with_retry_after_stall`")]
-#[doc(hidden)]
-pub async fn redial_if_stale<Stream, Attempt>(
-    timeout: Duration,
-    attempt: impl Fn() -> Attempt,
-) -> io::Result<Stream>
-where
-    Stream: AsyncBufRead + Unpin,
-    Attempt: Future<Output = io::Result<Stream>>,
-{
-    connect_with_retry_after_stall(timeout, attempt).await
-}
-
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;

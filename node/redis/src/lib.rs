@@ -19,6 +19,7 @@ mod address;
 mod channels;
 mod client;
 mod commands;
+mod compat;
 mod connection;
 mod discards;
 mod error;
@@ -36,7 +37,5 @@ mod stats;
 pub use listener::RedisListener;
 pub use server::{RedisServer, RedisServerDependencies};
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use self::server::RedisParts;
+pub use crate::compat::*;

@@ -218,7 +218,3 @@ async fn run_maintenance_loop(shared: Arc<SharedServerState>, stopping: Cancella
         shared.key_event_notifier.emit_expired_events(&internal_client).await;
     }
 }
-
-#[deprecated(note = "renamed to `RedisServerDependencies`")]
-#[doc(hidden)]
-pub type RedisParts<'a> = RedisServerDependencies<'a>;

@@ -250,33 +250,6 @@ impl Drop for ConfirmationWaitGuard<'_> {
     }
 }
 
-impl ConfirmationTracker {
-    #[deprecated(note = "renamed to `record_peer_message`")]
-    #[doc(hidden)]
-    pub fn hear(&self, me: Origin, from: ReplicaId, message: &PeerControlMessage) {
-        self.record_peer_message(me, from, message)
-    }
-}
-
-#[deprecated(note = "renamed to `ConfirmationTracker`")]
-#[doc(hidden)]
-pub type Acks = ConfirmationTracker;
-
-impl ConfirmationTracker {
-    #[deprecated(note = "renamed to `wait_for_consistency_level`")]
-    #[doc(hidden)]
-    pub async fn wait_level(
-        &self,
-        partition: Partition,
-        dot: Dot,
-        level: Consistency,
-        membership: MembershipWatch,
-        timeout: Duration,
-    ) -> Result<(), AckShortfall> {
-        self.wait_for_consistency_level(partition, dot, level, membership, timeout).await
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use sojourn_model::placement::{Layout, RegionReplicas};

@@ -131,10 +131,6 @@ pub(super) fn group_into_requests(
     requests
 }
 
-#[deprecated(note = "renamed to `PubSubBroadcast`")]
-#[doc(hidden)]
-pub type Broadcast = PubSubBroadcast;
-
 #[cfg(test)]
 mod tests {
     use prost::Message as _;

@@ -51,6 +51,17 @@ impl Replication {
         is_wanted: &(dyn Fn(&ReplicationStatusByRegion) -> bool + Sync),
         timeout: Duration,
     ) -> ReplicationStatusByRegion {
+        self.wait_for_replication_status(partition, vector, is_wanted, timeout).await
+    }
+
+    /// Also accepts a condition that is not `Sync`, as a released method does.
+    pub(crate) async fn wait_for_replication_status(
+        &self,
+        partition: Partition,
+        vector: &VersionVector,
+        is_wanted: impl Fn(&ReplicationStatusByRegion) -> bool,
+        timeout: Duration,
+    ) -> ReplicationStatusByRegion {
         let mut membership = self.context.membership.clone();
         let coverage_reached = async {
             loop {
@@ -149,44 +160,3 @@ fn write_id_if_single_local_write(
     let (origin, seq) = dots.next()?;
     (dots.next().is_none() && *origin == me).then_some((partition, *origin, *seq))
 }
-
-#[deprecated(note = "renamed to `compute_replication_status_by_region`")]
-#[doc(hidden)]
-pub fn coverage(
-    me: Origin,
-    membership: &Membership,
-    partition: Partition,
-    vector: &VersionVector,
-    acks: &ConfirmationTracker,
-    is_known_to_hold: impl Fn(ReplicaId) -> bool,
-) -> ReplicationStatusByRegion {
-    compute_replication_status_by_region(me, membership, partition, vector, acks, is_known_to_hold)
-}
-
-impl Replication {
-    #[deprecated(note = "renamed to `replication_status_by_region`")]
-    #[doc(hidden)]
-    pub fn coverage(&self, partition: Partition, vector: &VersionVector) -> ReplicationStatusByRegion {
-        self.replication_status_by_region(partition, vector)
-    }
-
-    #[deprecated(note = "renamed to `wait_until_writes_are_replicated`")]
-    #[doc(hidden)]
-    pub async fn wait_coverage(
-        &self,
-        partition: Partition,
-        vector: &VersionVector,
-        is_wanted: &(dyn Fn(&ReplicationStatusByRegion) -> bool + Sync),
-        timeout: Duration,
-    ) -> ReplicationStatusByRegion {
-        self.wait_until_writes_are_replicated(partition, vector, is_wanted, timeout).await
-    }
-}
-
-#[deprecated(note = "renamed to `ReplicationStatusByRegion`")]
-#[doc(hidden)]
-pub type Coverage = ReplicationStatusByRegion;
-
-#[deprecated(note = "renamed to `RegionWriteReplicationStatus`")]
-#[doc(hidden)]
-pub type RegionCoverage = RegionWriteReplicationStatus;

@@ -47,11 +47,3 @@ impl ForwardError {
         matches!(self, Self::Unreachable(_) | Self::Overloaded(_))
     }
 }
-
-impl ForwardError {
-    #[deprecated(note = "renamed to `is_safe_to_retry`")]
-    #[doc(hidden)]
-    pub fn is_unsent(&self) -> bool {
-        self.is_safe_to_retry()
-    }
-}

@@ -89,16 +89,3 @@ async fn expire_if_idle_on_all_replicas(
     }
     expired_count
 }
-
-#[deprecated(note = "renamed to `expire_idle_sessions`")]
-#[doc(hidden)]
-pub async fn lapse_idle<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
-    engine: &dyn Replica,
-    membership: &MembershipWatch,
-    me: ReplicaId,
-    keys: Vec<Key>,
-    timeout: Duration,
-    fetch_heads: impl Fn(ReplicaId, Vec<Key>) -> FetchFuture,
-) -> usize {
-    expire_idle_sessions(engine, membership, me, keys, timeout, fetch_heads).await
-}

@@ -52,16 +52,3 @@ impl IncomingBatch {
         (Event::EntriesApplied { from, link, taken: self.entry_count, pass_on }, to_confirm)
     }
 }
-
-impl IncomingBatch {
-    #[deprecated(note = "renamed to `into_event_and_confirmations`")]
-    #[doc(hidden)]
-    pub fn done(
-        self,
-        from: ReplicaId,
-        link: u64,
-        applied: ApplyBatchOutcome,
-    ) -> (Event, Vec<(Partition, Dot)>) {
-        self.into_event_and_confirmations(from, link, applied)
-    }
-}

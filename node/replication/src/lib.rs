@@ -14,6 +14,7 @@
 mod acks;
 pub mod batch;
 mod broadcast;
+mod compat;
 mod config;
 mod consistency;
 pub mod core;
@@ -73,24 +74,5 @@ pub use replica::{
 };
 pub use transfer::{IncomingTransfer, OutgoingTransfer, TransferError};
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {
-    self::acks::Acks,
-    self::broadcast::Broadcast,
-    self::core::{Company, Handover},
-    self::coverage::{Coverage, RegionCoverage, coverage},
-    self::driver::{Refusal, caller, check_caller, complete_all, hello},
-    self::fetch::{
-        COMPLETED_KEYS_MAX, Fetched, ReadShortfall, Wanted, answer, by_partition, complete, gather,
-        nearest_first, read_answer,
-    },
-    self::idle_expiry::lapse_idle,
-    self::lookup::{Doubt, Lookups, Peers, Poll, Unknown, doubt},
-    self::quorum::needed,
-    self::reachability::{unless_silent, wait_acks},
-    self::record_comparison::compare_records,
-    self::replica::{AppliedBatch, Commits, FullState, KeysToAsk, NewEntries, SyncReports},
-    self::transfer::{TransferIn, TransferOut},
-};
+pub use crate::compat::root::*;

@@ -142,12 +142,6 @@ impl QuorumRequirements {
     }
 }
 
-#[deprecated(note = "renamed to `required_replica_counts`")]
-#[doc(hidden)]
-pub fn needed(level: Consistency, region: &str, replicas: &RegionReplicas) -> BTreeMap<String, usize> {
-    required_replica_counts(level, region, replicas)
-}
-
 #[cfg(test)]
 pub(super) mod tests {
     use std::sync::Arc;

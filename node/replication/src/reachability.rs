@@ -62,22 +62,3 @@ pub async fn await_replica_response<T>(
     }
     tokio::time::timeout(UNRESPONSIVE_PEER_WAIT_MAX, response).await.ok().flatten()
 }
-
-#[deprecated(note = "renamed to `await_replica_response`")]
-#[doc(hidden)]
-pub async fn unless_silent<T>(is_linked: bool, response: impl Future<Output = Option<T>>) -> Option<T> {
-    await_replica_response(is_linked, response).await
-}
-
-#[deprecated(note = "renamed to `wait_for_replicas_to_confirm_write`")]
-#[doc(hidden)]
-pub async fn wait_acks(
-    acks: &ConfirmationTracker,
-    membership: &MembershipWatch,
-    (partition, dot): (Partition, Dot),
-    level: Consistency,
-    timeout: Duration,
-    linked: impl Fn() -> Vec<ReplicaId>,
-) -> Result<(), AckShortfall> {
-    wait_for_replicas_to_confirm_write(acks, membership, (partition, dot), level, timeout, linked).await
-}

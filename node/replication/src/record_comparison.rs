@@ -106,18 +106,6 @@ fn is_local_record_contained_in_remote(
     merged.encode() == *state
 }
 
-#[deprecated(note = "renamed to `compare_records_with_nearest_replica`")]
-#[doc(hidden)]
-pub async fn compare_records<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
-    replica: &dyn Replica,
-    membership: &MembershipWatch,
-    me: ReplicaId,
-    partitions: Vec<Partition>,
-    fetch_from: impl Fn(ReplicaId, Vec<Key>) -> FetchFuture,
-) -> Vec<(Partition, RecordComparisonOutcome)> {
-    compare_records_with_nearest_replica(replica, membership, me, partitions, fetch_from).await
-}
-
 #[cfg(test)]
 mod tests {
     use sojourn_model::command::{Changes, Command, Create};

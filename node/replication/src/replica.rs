@@ -145,6 +145,20 @@ pub trait Replica: LocalStorageView + Send + Sync + 'static {
     /// is any.
     async fn read_log(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage;
 
+    #[deprecated(note = "use `read_log`")]
+    #[doc(hidden)]
+    async fn entries_after(
+        &self,
+        partition: Partition,
+        origin: Origin,
+        seq: u64,
+        bytes_max: usize,
+    ) -> Option<Vec<LogEntry>> {
+        let range = LogRange { partition, origin, after_seq: seq, last_seq_inclusive: u64::MAX };
+        let page = self.read_log(&[range], bytes_max).await;
+        (!page.entries.is_empty() || page.partitions_with_truncated_log.is_empty()).then_some(page.entries)
+    }
+
     /// Removes old node incarnations from a partition's version vector, so that the vector does not grow with
     /// each restart. The records must already contain all writes of those incarnations.
     fn retire_origins(&self, partition: Partition, origins: RetiredOrigins);
@@ -201,27 +215,3 @@ pub trait MembershipReporter: Send + Sync + 'static {
     /// again. The peer may have restarted with a new address or an empty disk.
     fn link_lost(&self, _peer: ReplicaId) {}
 }
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::KeysToCheckSubscription as KeysToAsk;
-
-#[deprecated(note = "renamed to `CommittedEntries`")]
-#[doc(hidden)]
-pub type NewEntries = CommittedEntries;
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::LocalWriteSubscription as Commits;
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::MembershipReporter as SyncReports;
-
-#[deprecated(note = "renamed to `RecordWithVersionVectors`")]
-#[doc(hidden)]
-pub type FullState = RecordWithVersionVectors;
-
-#[deprecated(note = "renamed to `ApplyBatchOutcome`")]
-#[doc(hidden)]
-pub type AppliedBatch = ApplyBatchOutcome;

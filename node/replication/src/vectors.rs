@@ -15,6 +15,9 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::varint::{self, BufferReader, ReadError};
 
+#[doc(hidden)]
+pub use crate::compat::vectors::*;
+
 /// Version vectors by partition.
 pub type PartitionVectors = BTreeMap<Partition, VersionVector>;
 
@@ -103,19 +106,3 @@ pub fn decode_single_partition(
 pub fn hash(vectors: &PartitionVectors) -> u128 {
     xxh3_128(&encode(vectors))
 }
-
-#[deprecated(note = "renamed to `encode_single_partition`")]
-#[doc(hidden)]
-pub fn encode_one(partition: Partition, vector: &VersionVector) -> Vec<u8> {
-    encode_single_partition(partition, vector)
-}
-
-#[deprecated(note = "renamed to `decode_single_partition`")]
-#[doc(hidden)]
-pub fn decode_one(bytes: Bytes, partition: Partition) -> Result<VersionVector, VersionVectorDecodeError> {
-    decode_single_partition(bytes, partition)
-}
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::VersionVectorDecodeError as VectorsError;

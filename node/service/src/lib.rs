@@ -18,5 +18,6 @@
 
 pub mod access;
 pub mod audit;
+mod compat;
 pub mod coordinator;
 pub mod service;

@@ -27,6 +27,9 @@ use tonic::service::Routes;
 use self::login::LoginRegistry;
 use self::status_poller::StatusPoller;
 
+#[doc(hidden)]
+pub use crate::compat::console::*;
+
 /// The maximum number of concurrent event streams to console pages. Anonymous and logged-in viewers each have
 /// this limit. At the limit, a new stream closes the oldest one.
 const CONCURRENT_EVENT_STREAMS_MAX: usize = 32;
@@ -114,7 +117,3 @@ pub(crate) fn console_routes(console: SharedConsole, hosts: Arc<[String]>) -> Ro
         .route_layer(axum::middleware::from_fn_with_state(hosts, hosts::require_allowed_host))
         .with_state(console)
 }
-
-#[deprecated(note = "renamed to `ConsoleDependencies`")]
-#[doc(hidden)]
-pub type ConsoleParts = ConsoleDependencies;

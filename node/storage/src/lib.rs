@@ -11,5 +11,6 @@
 //!
 //! Start with `engine/write/mod.rs`, and then read the `Store` trait in `store/mod.rs`.
 
+mod compat;
 pub mod engine;
 pub mod store;

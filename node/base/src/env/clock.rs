@@ -78,15 +78,3 @@ impl Clock for SystemClock {
         process_cpu_us()
     }
 }
-
-impl ClockReading {
-    #[deprecated(note = "renamed to `wall_minus_monotonic_ms`")]
-    #[doc(hidden)]
-    pub fn wall_less_monotonic_ms(&self) -> i64 {
-        self.wall_minus_monotonic_ms()
-    }
-}
-
-#[deprecated(note = "renamed to `ClockReading`")]
-#[doc(hidden)]
-pub type Now = ClockReading;

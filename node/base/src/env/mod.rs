@@ -20,10 +20,8 @@ pub use network::{Connection, ConnectionAddresses, Listener, Network, TcpNetwork
 pub use rng::{Rng, SeedableRng, SharedRng, StdRng};
 pub use spawn::{Spawn, TokioSpawn};
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use self::clock::Now;
+pub use crate::compat::env::*;
 
 /// A node's clock, random number generator, network and task spawner, all of which the simulator replaces.
 #[derive(Clone)]

@@ -72,21 +72,3 @@ impl SessionIdKeys {
         self.iter_keys().map(|key| key.fingerprint().to_string()).collect()
     }
 }
-
-#[deprecated(note = "renamed to `SessionIdKeys`")]
-#[doc(hidden)]
-pub type IdKeys = SessionIdKeys;
-
-impl SessionIdKeys {
-    #[deprecated(note = "renamed to `session_id_hash_secrets`")]
-    #[doc(hidden)]
-    pub fn session_secrets(&self) -> ([u8; 32], Vec<[u8; 32]>) {
-        self.session_id_hash_secrets()
-    }
-
-    #[deprecated(note = "renamed to `access_token_signing_secrets`")]
-    #[doc(hidden)]
-    pub fn token_secrets(&self) -> Vec<(String, [u8; 32])> {
-        self.access_token_signing_secrets()
-    }
-}

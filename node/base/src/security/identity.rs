@@ -6,6 +6,9 @@ use std::fmt;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+#[doc(hidden)]
+pub use crate::compat::security_identity::*;
+
 const CERTIFICATE_IDENTITY_URI_PREFIX: &str = "sojourn://";
 
 /// Maximum length of a cluster ID, region name, node name or client name, in bytes.
@@ -153,24 +156,6 @@ pub fn is_valid_name(name: &str) -> bool {
     let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'.' | b'-');
     !name.is_empty() && name.len() <= IDENTITY_NAME_BYTES_MAX && name.bytes().all(allowed)
 }
-
-impl PeerIdentity {
-    #[deprecated(note = "renamed to `cluster_and_identity_from_certificate`")]
-    #[doc(hidden)]
-    pub fn read(der: &[u8]) -> Result<(String, Self), IdentityError> {
-        Self::cluster_and_identity_from_certificate(der)
-    }
-}
-
-#[deprecated(note = "renamed to `is_valid_name`")]
-#[doc(hidden)]
-pub fn valid_name(name: &str) -> bool {
-    is_valid_name(name)
-}
-
-#[deprecated(note = "renamed to `IDENTITY_NAME_BYTES_MAX`")]
-#[doc(hidden)]
-pub const NAME_BYTES_MAX: usize = IDENTITY_NAME_BYTES_MAX;
 
 #[cfg(test)]
 mod tests {

@@ -112,20 +112,6 @@ fn parse_hex_digit(digit: u8) -> Option<u8> {
     char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok())
 }
 
-impl ClusterKey {
-    #[deprecated(note = "renamed to `session_id_hash_secret`")]
-    #[doc(hidden)]
-    pub fn session_secret(&self) -> [u8; 32] {
-        self.session_id_hash_secret()
-    }
-
-    #[deprecated(note = "renamed to `access_token_signing_secret`")]
-    #[doc(hidden)]
-    pub fn token_secret(&self) -> [u8; 32] {
-        self.access_token_signing_secret()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

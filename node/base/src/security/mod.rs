@@ -21,11 +21,5 @@ pub use password::{PasswordFile, PasswordStore, extract_password};
 pub use server_certificate::ServerCertificate;
 pub use tls::{CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, TlsFiles};
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {
-    self::id_keys::IdKeys,
-    self::password::{password_in, read_password},
-    self::tls::WARNING_DAYS,
-};
+pub use crate::compat::security::*;

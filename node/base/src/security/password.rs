@@ -30,7 +30,10 @@ impl PasswordFile {
         self.read_password_with(|password| blake3::hash(password.as_bytes()))
     }
 
-    fn read_password_with<T>(&self, convert: impl FnOnce(&str) -> T) -> Result<(T, Option<String>), String> {
+    pub(crate) fn read_password_with<T>(
+        &self,
+        convert: impl FnOnce(&str) -> T,
+    ) -> Result<(T, Option<String>), String> {
         let file = format!("{} ({})", text::display_path(&self.path), self.setting_name);
         let text = text::read(&self.path).map_err(|error| format!("cannot read {file}: {error}"))?;
         let password = extract_password(&text);
@@ -148,19 +151,6 @@ impl PasswordFileState {
             _ => {}
         }
     }
-}
-
-#[deprecated(note = "use `PasswordFile`")]
-#[doc(hidden)]
-pub fn read_password(file: &std::path::Path, setting: &str) -> Result<String, String> {
-    let file = PasswordFile { path: file.to_owned(), setting_name: setting.to_owned() };
-    file.read_password_with(str::to_owned).map(|(password, _)| password)
-}
-
-#[deprecated(note = "renamed to `extract_password`")]
-#[doc(hidden)]
-pub fn password_in(text: &str) -> &str {
-    extract_password(text)
 }
 
 #[cfg(test)]

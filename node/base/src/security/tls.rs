@@ -16,6 +16,10 @@ use tokio::sync::watch;
 use super::identity::PeerIdentity;
 use super::own_certificate;
 pub use super::tls_error::TlsError;
+
+#[doc(hidden)]
+pub use crate::compat::security_tls::*;
+
 use super::tls_error::{file_error, unusable_files_error};
 use super::tls_material::TlsMaterial;
 use super::trust::{TrustStore, is_crl_signed_by_any_ca};
@@ -240,56 +244,4 @@ fn read_pem_file<T>(
 ) -> Result<T, TlsError> {
     let text = text::read_pem(path).map_err(|error| file_error(what, path, &error))?;
     parse(&text).map_err(|error| file_error(what, path, &error))
-}
-
-#[deprecated(note = "renamed to `CERTIFICATE_EXPIRY_WARNING_DAYS`")]
-#[doc(hidden)]
-pub const WARNING_DAYS: u64 = CERTIFICATE_EXPIRY_WARNING_DAYS;
-
-impl NodeTls {
-    #[deprecated(note = "renamed to `server_config_without_client_auth`")]
-    #[doc(hidden)]
-    pub fn server_for_anyone(&self) -> Arc<ServerConfig> {
-        self.server_config_without_client_auth()
-    }
-
-    #[deprecated(note = "renamed to `certificate_problems`")]
-    #[doc(hidden)]
-    pub fn problems(&self, host: &str) -> Vec<String> {
-        self.certificate_problems(host)
-    }
-}
-
-impl NodeTls {
-    #[deprecated(note = "renamed to `server_config`")]
-    #[doc(hidden)]
-    pub fn server(&self) -> Arc<ServerConfig> {
-        self.server_config()
-    }
-
-    #[deprecated(note = "renamed to `client_config`")]
-    #[doc(hidden)]
-    pub fn client(&self) -> Arc<ClientConfig> {
-        self.client_config()
-    }
-
-    #[deprecated(note = "renamed to `days_until_certificate_expiry`")]
-    #[doc(hidden)]
-    pub fn days_left(&self) -> u64 {
-        self.days_until_certificate_expiry()
-    }
-}
-
-impl NodeTls {
-    #[deprecated(note = "renamed to `replace_certificates`")]
-    #[doc(hidden)]
-    pub fn renew(&self, renewed: &Self) {
-        self.replace_certificates(renewed)
-    }
-
-    #[deprecated(note = "renamed to `certificate_expires_at_ms`")]
-    #[doc(hidden)]
-    pub fn expires_at_ms(&self) -> u64 {
-        self.certificate_expires_at_ms()
-    }
 }

@@ -16,6 +16,9 @@ use tonic_types::{ErrorDetails, StatusExt};
 
 pub use reason::Reason;
 
+#[doc(hidden)]
+pub use crate::compat::status::*;
+
 /// The value of the `domain` field in every `google.rpc.ErrorInfo` that Sojourn returns.
 pub const ERROR_INFO_DOMAIN: &str = "sojourn";
 
@@ -185,62 +188,6 @@ pub fn to_grpc_status(error: pb::Error) -> Status {
         details.set_retry_info(Some(Duration::from_millis(error.retry_after_ms.into())));
     }
     Status::with_error_details_and_metadata(Code::from_i32(error.code), error.message, details, trailers)
-}
-
-#[deprecated(note = "renamed to `to_grpc_status`")]
-#[doc(hidden)]
-pub fn status(error: pb::Error) -> Status {
-    to_grpc_status(error)
-}
-
-impl Failure {
-    #[deprecated(note = "renamed to `invalid_field`")]
-    #[doc(hidden)]
-    pub fn field(field: &str, allowed: &str) -> Self {
-        Self::invalid_field(field, allowed)
-    }
-
-    #[deprecated(note = "renamed to `metadata_value`")]
-    #[doc(hidden)]
-    pub fn fact(&self, name: &str) -> Option<&str> {
-        self.metadata_value(name)
-    }
-}
-
-#[deprecated(note = "renamed to `ERROR_INFO_DOMAIN`")]
-#[doc(hidden)]
-pub const DOMAIN: &str = ERROR_INFO_DOMAIN;
-
-impl Failure {
-    #[deprecated(note = "renamed to `with_metadata`")]
-    #[doc(hidden)]
-    pub fn with(self, key: &str, value: impl ToString) -> Self {
-        self.with_metadata(key, value)
-    }
-
-    #[deprecated(note = "renamed to `with_new_session_id`")]
-    #[doc(hidden)]
-    pub fn with_new_id(self, session_id: &str) -> Self {
-        self.with_new_session_id(session_id)
-    }
-
-    #[deprecated(note = "renamed to `session_rotated`")]
-    #[doc(hidden)]
-    pub fn rotated(at_ms: u64) -> Self {
-        Self::session_rotated(at_ms)
-    }
-
-    #[deprecated(note = "renamed to `session_partially_replicated`")]
-    #[doc(hidden)]
-    pub fn incomplete() -> Self {
-        Self::session_partially_replicated()
-    }
-
-    #[deprecated(note = "renamed to `guarantees_no_effect`")]
-    #[doc(hidden)]
-    pub fn changed_nothing(&self) -> bool {
-        self.guarantees_no_effect()
-    }
 }
 
 #[cfg(test)]

@@ -94,15 +94,3 @@ impl<S: Subscriber> Layer<S> for LogBufferLayer {
         self.0.push_event(event.metadata().level().as_str(), text);
     }
 }
-
-impl LogEventBuffer {
-    #[deprecated(note = "renamed to `events_after_sequence_number`")]
-    #[doc(hidden)]
-    pub fn after(&self, number: u64) -> Vec<LogEvent> {
-        self.events_after_sequence_number(number)
-    }
-}
-
-#[deprecated(note = "renamed to `LogEventBuffer`")]
-#[doc(hidden)]
-pub type LogEvents = LogEventBuffer;

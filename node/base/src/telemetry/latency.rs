@@ -114,30 +114,6 @@ impl LatencyHistograms {
     }
 }
 
-#[deprecated(note = "renamed to `HistogramSnapshot`")]
-#[doc(hidden)]
-pub type Observed = HistogramSnapshot;
-
-#[deprecated(note = "renamed to `LatencyHistograms`")]
-#[doc(hidden)]
-pub type Durations = LatencyHistograms;
-
-impl LatencyHistograms {
-    #[deprecated(note = "renamed to `snapshots`")]
-    #[doc(hidden)]
-    pub fn observed(&self) -> Vec<HistogramSnapshot> {
-        self.snapshots()
-    }
-}
-
-#[deprecated(note = "renamed to `LATENCY_BUCKET_BOUNDS_US`")]
-#[doc(hidden)]
-pub const BOUNDS_US: [u64; 15] = LATENCY_BUCKET_BOUNDS_US;
-
-#[deprecated(note = "renamed to `RequestMethod`")]
-#[doc(hidden)]
-pub type Method = RequestMethod;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -117,37 +117,6 @@ fn parse_filter(filter: &str) -> Result<EnvFilter, Box<dyn std::error::Error + S
         .add_directive(format!("{}=off", traces::EXPORTED_SPAN_TRACING_TARGET).parse()?))
 }
 
-impl LoggingHandle {
-    #[deprecated(note = "renamed to `shut_down_tracing`")]
-    #[doc(hidden)]
-    pub fn finish(&self) {
-        self.shut_down_tracing()
-    }
-}
-
-/// Starts logging to standard error, without exporting traces.
-///
-/// # Errors
-/// Returns a message if the log filter is invalid.
-#[deprecated(note = "use `Logs::start`")]
-#[doc(hidden)]
-pub fn init_logs(config: &TelemetryConfig) -> Result<(), String> {
-    let config = TelemetryConfig { trace_endpoint: String::new(), ..config.clone() };
-    LoggingHandle::start(&config, "", Arc::new(crate::env::SystemClock::new())).map(drop)
-}
-
-#[deprecated(note = "renamed to `LoggingHandle`")]
-#[doc(hidden)]
-pub type Logs = LoggingHandle;
-
-impl LoggingHandle {
-    #[deprecated(note = "renamed to `current_filter`")]
-    #[doc(hidden)]
-    pub fn filter(&self) -> String {
-        self.current_filter()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

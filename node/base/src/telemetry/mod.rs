@@ -16,9 +16,6 @@ pub use counters::RequestCounters;
 pub use events::{LogEvent, LogEventBuffer};
 pub use latency::{HistogramSnapshot, LATENCY_BUCKET_BOUNDS_US, LatencyHistograms, RequestMethod};
 pub use logs::LoggingHandle;
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use logs::init_logs;
 #[doc(hidden)]
 pub use macros::LogTarget;
 pub use readiness::Readiness;
@@ -33,14 +30,5 @@ pub use tracing;
 
 pub use crate::env::process_cpu_us;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {
-    self::counters::Counters,
-    self::events::LogEvents,
-    self::latency::{BOUNDS_US, Durations, Method, Observed},
-    self::logs::Logs,
-    self::resources::{cores, record_bytes},
-    self::traces::Traces,
-};
+pub use crate::compat::telemetry::*;

@@ -80,18 +80,6 @@ pub fn available_cpu_cores() -> u32 {
     std::thread::available_parallelism().map_or(0, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX))
 }
 
-#[deprecated(note = "renamed to `default_record_cache_bytes`")]
-#[doc(hidden)]
-pub fn record_bytes() -> usize {
-    default_record_cache_bytes()
-}
-
-#[deprecated(note = "renamed to `available_cpu_cores`")]
-#[doc(hidden)]
-pub fn cores() -> u32 {
-    available_cpu_cores()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

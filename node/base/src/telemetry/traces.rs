@@ -26,6 +26,9 @@ use tracing_opentelemetry::OpenTelemetrySpanExt;
 use super::TelemetryConfig;
 use crate::env::{Rng, SharedRng};
 
+#[doc(hidden)]
+pub use crate::compat::telemetry_traces::*;
+
 /// The `tracing` target of all exported spans.
 pub(super) const EXPORTED_SPAN_TRACING_TARGET: &str = "sojourn_trace";
 
@@ -178,45 +181,3 @@ fn collector_tls_config(ca_file: &Path) -> Result<ClientTlsConfig, String> {
 pub(super) fn build_tracer(provider: &SdkTracerProvider) -> SdkTracer {
     provider.tracer("sojourn")
 }
-
-#[deprecated(note = "renamed to `child_span`")]
-#[doc(hidden)]
-pub fn part(name: &'static str) -> Span {
-    child_span(name)
-}
-
-#[deprecated(note = "renamed to `replicated_write_span`")]
-#[doc(hidden)]
-pub fn of_apply(writer: &TraceParent) -> Span {
-    replicated_write_span(writer)
-}
-
-#[deprecated(note = "renamed to `mark_current_span_failed`")]
-#[doc(hidden)]
-pub fn failed(reason: &str) {
-    mark_current_span_failed(reason)
-}
-
-#[deprecated(note = "renamed to `current_traceparent`")]
-#[doc(hidden)]
-pub fn current() -> Option<TraceParent> {
-    current_traceparent()
-}
-
-#[deprecated(note = "renamed to `traceparent_from_peer`")]
-#[doc(hidden)]
-pub fn received(traceparent: &str) -> Option<TraceParent> {
-    traceparent_from_peer(traceparent)
-}
-
-impl TraceSampler {
-    #[deprecated(note = "renamed to `create_request_span`")]
-    #[doc(hidden)]
-    pub fn of_call(self, method: &'static str, traceparent: &str, rng: &SharedRng) -> Span {
-        self.create_request_span(method, traceparent, rng)
-    }
-}
-
-#[deprecated(note = "renamed to `TraceSampler`")]
-#[doc(hidden)]
-pub type Traces = TraceSampler;

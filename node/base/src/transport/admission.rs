@@ -86,7 +86,3 @@ impl<T: NodeRemovalCheck> AdmissionPolicy for watch::Receiver<Arc<T>> {
         })
     }
 }
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::AdmissionPolicy as Admission;

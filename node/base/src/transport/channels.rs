@@ -229,11 +229,3 @@ fn tls_server_name(address: &str) -> io::Result<ServerName<'static>> {
     let (host, _) = split_address(address).ok_or_else(invalid)?;
     ServerName::try_from(host.to_owned()).map_err(|_| invalid())
 }
-
-#[deprecated(note = "renamed to `ExpectedPeerIdentity`")]
-#[doc(hidden)]
-pub type PeerExpectation = ExpectedPeerIdentity;
-
-#[deprecated(note = "renamed to `PeerAddressOverrides`")]
-#[doc(hidden)]
-pub type PeerRoutes = PeerAddressOverrides;

@@ -35,6 +35,12 @@ pub struct PeerConnection {
     pub(super) connection_memory_account: Option<ConnectionMemoryAccount>,
 }
 
+impl std::fmt::Debug for PeerConnection {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("PeerConnection").field("identity", &self.identity).finish_non_exhaustive()
+    }
+}
+
 /// An accepted TLS connection. It closes when the peer's certificate is revoked, the peer loses access, or
 /// the connection uses too much buffer memory.
 pub(super) type AcceptedConnection =

@@ -4,17 +4,16 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tonic::body::Body;
-use tonic::codegen::http::{Request, Response};
+use tonic::codegen::http::Request;
 
 use super::buffers::{BufferMemoryGuard, ConnectionMemoryAccount};
 use super::decoded_size::MessageSize;
-use super::open_request::OpenRequest;
 use super::request_body::limit_request_body;
 
 /// Counts the request messages of one gRPC stream toward its connection's limit. Handlers can get the meter
 /// from the extensions of a client's request.
 pub struct StreamMemoryTracker {
-    connection_memory_account: ConnectionMemoryAccount,
+    pub(crate) connection_memory_account: ConnectionMemoryAccount,
     request_usage: Mutex<RequestBufferUsage>,
 }
 
@@ -79,11 +78,5 @@ impl StreamMemoryTracker {
 
     pub(super) fn is_connection_evicted(&self) -> bool {
         self.connection_memory_account.close_connection_token().is_cancelled()
-    }
-
-    #[deprecated(note = "use `OpenRequest::track_response`")]
-    #[doc(hidden)]
-    pub async fn track_response_memory(&self, response: Response<Body>) -> Response<Body> {
-        OpenRequest::new(&self.connection_memory_account, 0).track_response(response).await
     }
 }

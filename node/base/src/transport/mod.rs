@@ -45,16 +45,5 @@ pub use write_timeout::WriteTimeoutStream;
 
 pub use crate::security::PeerIdentity;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {
-    self::channels::{PeerExpectation, PeerRoutes},
-    self::server::{serve_members, serve_while},
-    self::startup::while_starting,
-};
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::admission::Admission;
+pub use crate::compat::transport::*;

@@ -128,30 +128,3 @@ pub async fn serve_with_admission_policy(
     server.add_routes(routes).serve_with_incoming_shutdown(incoming, shutdown).await?;
     Ok(())
 }
-
-#[deprecated(note = "renamed to `serve_with_admission_policy`")]
-#[doc(hidden)]
-pub async fn serve_members(
-    listener: Box<dyn Listener>,
-    tls: NodeTls,
-    routes: Routes,
-    limits: &TransportLimits,
-    env: &Environment,
-    admission: Arc<dyn AdmissionPolicy>,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), TransportError> {
-    serve_with_admission_policy(listener, tls, routes, limits, env, admission, shutdown).await
-}
-
-#[deprecated(note = "renamed to `serve_until_future_completes`")]
-#[doc(hidden)]
-pub async fn serve_while<T>(
-    listener: &SharedListener,
-    tls: NodeTls,
-    routes: Routes,
-    limits: &TransportLimits,
-    env: &Environment,
-    work: impl Future<Output = T>,
-) -> T {
-    serve_until_future_completes(listener, tls, routes, limits, env, work).await
-}

@@ -22,9 +22,3 @@ pub fn startup_routes(node_routes: Routes, spawn: Arc<dyn Spawn>) -> Routes {
     });
     Routes::from(node_routes.into_axum_router().fallback_service(reject_as_not_ready))
 }
-
-#[deprecated(note = "renamed to `startup_routes`")]
-#[doc(hidden)]
-pub fn while_starting(node_routes: Routes, spawn: Arc<dyn Spawn>) -> Routes {
-    startup_routes(node_routes, spawn)
-}

@@ -360,11 +360,3 @@ fn bool_to_f64(condition: bool) -> f64 {
 fn count_to_f64(count: u64) -> f64 {
     count as f64
 }
-
-impl Metrics {
-    #[deprecated(note = "renamed to `render_text`")]
-    #[doc(hidden)]
-    pub async fn text(&self) -> Result<String, std::fmt::Error> {
-        self.render_text().await
-    }
-}

@@ -149,45 +149,6 @@ impl AddressBook {
     }
 }
 
-impl AddressBook {
-    #[deprecated(note = "renamed to `merge_announcement`")]
-    #[doc(hidden)]
-    pub fn hear(&mut self, replica: ReplicaId, received: AddressAnnouncement) -> bool {
-        self.merge_announcement(replica, received)
-    }
-
-    #[deprecated(note = "every supported release announces its address; use `merge_announcement`")]
-    #[expect(deprecated, reason = "both names were released")]
-    #[doc(hidden)]
-    pub fn hear_unnumbered(&mut self, replica: ReplicaId, address: &str) -> bool {
-        self.set_address_after_release_downgrade(replica, address)
-    }
-
-    #[deprecated(note = "renamed to `copy_addresses_into`")]
-    #[doc(hidden)]
-    pub fn place(&self, nodes: &mut BTreeMap<ReplicaId, Node>) {
-        self.copy_addresses_into(nodes)
-    }
-
-    #[deprecated(note = "renamed to `cluster_key_fingerprints`")]
-    #[doc(hidden)]
-    pub fn keys(&self, nodes: &BTreeMap<ReplicaId, Node>) -> BTreeMap<ReplicaId, KeyFingerprint> {
-        self.cluster_key_fingerprints(nodes)
-    }
-}
-
-#[deprecated(note = "renamed to `AddressAnnouncement`")]
-#[doc(hidden)]
-pub type Announcement = AddressAnnouncement;
-
-impl AddressBook {
-    #[deprecated(note = "renamed to `record_local_address`")]
-    #[doc(hidden)]
-    pub fn announce(&mut self, local_replica: ReplicaId, address: &str, key: Option<KeyFingerprint>) {
-        self.record_local_address(local_replica, address, key)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,9 +11,5 @@ mod exchange;
 
 pub use self::book::{AddressAnnouncement, AddressBook};
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::book::Announcement;
 pub(super) use self::contacts::SavedPeerAddresses;
 pub(super) use self::exchange::{AddressExchange, encode_address_announcements};

@@ -11,8 +11,4 @@ mod startup_service;
 pub(super) use self::enrollment::{BootstrapOrJoinContext, obtain_replica_id};
 pub use self::startup_service::StartupService;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::startup_service::Lobby;
 pub(super) use self::startup_service::NODE_STARTING_STATUS_DETAILS;

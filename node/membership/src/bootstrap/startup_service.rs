@@ -205,7 +205,3 @@ impl MembershipService for StartupService {
         self.record_and_reject_raft_request(&request)
     }
 }
-
-#[deprecated(note = "renamed to `StartupService`")]
-#[doc(hidden)]
-pub type Lobby = StartupService;

@@ -19,11 +19,6 @@ mod transition;
 pub use recovery::RecoveryGeneration;
 pub use transition::PreRebalanceLayout;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use {self::recovery::Lineage, self::transition::Serving};
-
 /// The maximum length in bytes of a node name, region, zone, address or cluster ID.
 const NAME_OR_ADDRESS_BYTES_MAX: usize = 255;
 
@@ -323,20 +318,6 @@ fn check_weight(weight: u32) -> Result<(), ChangeRejection> {
     let rule =
         || ChangeRejection::Invalid { what: "weight".to_owned(), rule: "must be 1 to 1000".to_owned() };
     if (1..=NODE_WEIGHT_MAX).contains(&weight) { Ok(()) } else { Err(rule()) }
-}
-
-impl ClusterState {
-    #[deprecated(note = "renamed to `from_view`")]
-    #[doc(hidden)]
-    pub fn of(view: &Membership) -> Self {
-        Self::from_view(view)
-    }
-
-    #[deprecated(note = "renamed to `is_bootstrapped`")]
-    #[doc(hidden)]
-    pub fn is_founded(&self) -> bool {
-        self.is_bootstrapped()
-    }
 }
 
 #[cfg(test)]

@@ -108,23 +108,3 @@ impl ClusterState {
         }
     }
 }
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::RecoveryGeneration as Lineage;
-
-impl ClusterState {
-    #[deprecated(note = "renamed to `recover_from_lost_majority`")]
-    #[doc(hidden)]
-    pub fn recovered(self, survivor: ReplicaId, lost: &BTreeSet<ReplicaId>) -> Result<Self, ChangeRejection> {
-        self.recover_from_lost_majority(survivor, lost)
-    }
-}
-
-impl RecoveryGeneration {
-    #[deprecated(note = "renamed to `from_epoch`")]
-    #[doc(hidden)]
-    pub fn of_epoch(epoch: u64) -> Self {
-        Self::from_epoch(epoch)
-    }
-}

@@ -87,7 +87,3 @@ impl ClusterState {
         Ok(ChangeOutcome::Done)
     }
 }
-
-#[deprecated(note = "renamed to `PreRebalanceLayout`")]
-#[doc(hidden)]
-pub type Serving = PreRebalanceLayout;

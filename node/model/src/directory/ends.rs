@@ -10,6 +10,9 @@ use super::principal::{
 };
 use crate::session::{Dot, Key, Session};
 
+#[doc(hidden)]
+pub use crate::compat::directory_ends::*;
+
 /// The sessions that were ended by one write to a user's record or to a namespace policy, such as a global
 /// logout.
 #[derive(Clone, PartialEq, Eq)]
@@ -54,20 +57,6 @@ pub fn sessions_ended_by_write(fragment: &Session, dot: Dot) -> Option<EndedSess
     }
     let (principal, at_ms) = principal_name_and_write_time_ms(body, dot)?;
     Some(EndedSessions { principal, at_ms, everywhere, by_name })
-}
-
-#[deprecated(note = "renamed to `EndedSessions`")]
-#[doc(hidden)]
-pub type Ends = EndedSessions;
-
-#[deprecated(note = "renamed to `GlobalLogout`")]
-#[doc(hidden)]
-pub type Everywhere = GlobalLogout;
-
-#[deprecated(note = "renamed to `sessions_ended_by_write`")]
-#[doc(hidden)]
-pub fn ends(fragment: &Session, dot: Dot) -> Option<EndedSessions> {
-    sessions_ended_by_write(fragment, dot)
 }
 
 #[cfg(test)]

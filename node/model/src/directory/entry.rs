@@ -9,6 +9,9 @@ use bytes::Bytes;
 
 use crate::session::Key;
 
+#[doc(hidden)]
+pub use crate::compat::directory_entry::*;
+
 /// One session in a principal's session list.
 ///
 /// The encoding starts with the login time, so encoded entries sort by login time.
@@ -91,10 +94,6 @@ impl SessionListEntry {
         })
     }
 }
-
-#[deprecated(note = "renamed to `SessionListEntry`")]
-#[doc(hidden)]
-pub type Entry = SessionListEntry;
 
 #[cfg(test)]
 mod tests {

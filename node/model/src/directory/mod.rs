@@ -25,12 +25,5 @@ pub use entry::SessionListEntry;
 pub use policy::{NamespacePolicy, SessionLimitAction};
 pub use principal::{Principal, SessionEndCause};
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {
-    self::ends::{Ends, ends},
-    self::entry::Entry,
-    self::policy::{OnSessionsMax, Policy},
-    self::principal::Ended,
-};
+pub use crate::compat::directory::*;

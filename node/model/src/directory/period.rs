@@ -15,6 +15,9 @@ use crate::session::limits::SESSION_TIMEOUT_MS_CEILING;
 use crate::session::retention::has_unlimited_lifetime;
 use crate::session::{Key, SessionView};
 
+#[doc(hidden)]
+pub use crate::compat::directory_period::*;
+
 /// The length of each time bucket in a user's history of logins and logouts, in milliseconds. Each bucket is
 /// stored as a separate record, so that old history expires.
 pub const PRINCIPAL_RECORD_TIME_BUCKET_MS: u64 = SESSION_TIMEOUT_MS_CEILING;
@@ -104,22 +107,6 @@ impl PrincipalRecordLocator<'_> {
         )
     }
 }
-
-#[deprecated(note = "renamed to `PrincipalRecordLocator`")]
-#[doc(hidden)]
-pub type Place<'a> = PrincipalRecordLocator<'a>;
-
-impl PrincipalRecordLocator<'_> {
-    #[deprecated(note = "renamed to `current_record_key_and_expiry_ms`")]
-    #[doc(hidden)]
-    pub fn current(&self, now_ms: u64) -> (Key, u64) {
-        self.current_record_key_and_expiry_ms(now_ms)
-    }
-}
-
-#[deprecated(note = "renamed to `PRINCIPAL_RECORD_TIME_BUCKET_MS`")]
-#[doc(hidden)]
-pub const PERIOD_MS: u64 = PRINCIPAL_RECORD_TIME_BUCKET_MS;
 
 #[cfg(test)]
 mod tests {

@@ -78,12 +78,6 @@ fn counter_totals_for_origin(
     body.counters.iter().filter_map(move |(name, counter)| Some((name, share(counter)?.net_amount())))
 }
 
-#[deprecated(note = "renamed to `explain_counter_and_set_writes`")]
-#[doc(hidden)]
-pub fn additions(session: &Session, entries: Vec<(Dot, Session)>) -> Vec<ExplainedWrite> {
-    explain_counter_and_set_writes(session, entries)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -163,24 +163,6 @@ fn to_set_change(name: &SessionFieldName, members: &Members) -> SetChange {
     SetChange { name: name.clone(), added: members(added), removed: members(removed) }
 }
 
-#[deprecated(note = "renamed to `WriteEvent`")]
-#[doc(hidden)]
-pub type Told = WriteEvent;
-
-#[deprecated(note = "renamed to `WriteEventKind`")]
-#[doc(hidden)]
-pub type Happened = WriteEventKind;
-
-#[deprecated(note = "renamed to `ContentChanges`")]
-#[doc(hidden)]
-pub type Changed = ContentChanges;
-
-#[deprecated(note = "renamed to `derive_event`")]
-#[doc(hidden)]
-pub fn judge(fragment: &Session, dot: Dot) -> Option<WriteEvent> {
-    derive_event(fragment, dot)
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

@@ -46,21 +46,6 @@ pub fn expiry_status(
     }
 }
 
-#[deprecated(note = "renamed to `ExpiryStatus`")]
-#[doc(hidden)]
-pub type Due = ExpiryStatus;
-
-#[deprecated(note = "renamed to `expiry_status`")]
-#[doc(hidden)]
-pub fn due(
-    key: Key,
-    view: &SessionView<'_>,
-    reported: ExpiryEventPosition,
-    until: ExpiryEventPosition,
-) -> ExpiryStatus {
-    expiry_status(key, view, reported, until)
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

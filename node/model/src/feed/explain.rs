@@ -340,38 +340,6 @@ fn to_explained_write<T>(
     }
 }
 
-#[deprecated(note = "renamed to `explain_principal_logout`")]
-#[doc(hidden)]
-pub fn end_by_principal(reason: &str) -> ExplainedWrite {
-    explain_principal_logout(reason)
-}
-
-#[deprecated(note = "renamed to `sort_by_time`")]
-#[doc(hidden)]
-pub fn sort(writes: &mut [ExplainedWrite]) {
-    sort_by_time(writes)
-}
-
-#[deprecated(note = "renamed to `WriteResolution`")]
-#[doc(hidden)]
-pub type Verdict = WriteResolution;
-
-#[deprecated(note = "renamed to `ExplainedWrite`")]
-#[doc(hidden)]
-pub type KnownWrite = ExplainedWrite;
-
-#[deprecated(note = "renamed to `explain_writes_of_ended_session`")]
-#[doc(hidden)]
-pub fn explain_ended(ended: &Session, before: &Session) -> Vec<ExplainedWrite> {
-    explain_writes_of_ended_session(ended, before)
-}
-
-#[deprecated(note = "renamed to `explain_session_writes`")]
-#[doc(hidden)]
-pub fn explain(session: &Session) -> Vec<ExplainedWrite> {
-    explain_session_writes(session)
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;

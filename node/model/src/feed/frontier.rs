@@ -22,15 +22,3 @@ impl ExpiryEventPosition {
         Self { ms, key: Key([0xff; 16]) }
     }
 }
-
-#[deprecated(note = "renamed to `ExpiryEventPosition`")]
-#[doc(hidden)]
-pub type Frontier = ExpiryEventPosition;
-
-impl ExpiryEventPosition {
-    #[deprecated(note = "renamed to `end_of_millisecond`")]
-    #[doc(hidden)]
-    pub fn end_of(ms: u64) -> Self {
-        Self::end_of_millisecond(ms)
-    }
-}

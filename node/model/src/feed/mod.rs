@@ -24,20 +24,5 @@ pub use frontier::ExpiryEventPosition;
 pub use progress::{ChangeFeedReaderProgress, DeliveryDecision};
 pub use write_history::explain_writes_from_log;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {
-    self::additions::additions,
-    self::event::{Changed, Happened, Told, judge},
-    self::expiry::{Due, due},
-    self::explain::{KnownWrite, Verdict, explain, explain_ended},
-    self::frontier::Frontier,
-    self::progress::{Offer, Progress},
-    self::write_history::journal,
-};
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::explain::{end_by_principal, sort};
+pub use crate::compat::feed::*;

@@ -164,56 +164,6 @@ impl ChangeFeedReaderProgress {
     }
 }
 
-#[deprecated(note = "renamed to `DeliveryDecision`")]
-#[doc(hidden)]
-pub type Offer = DeliveryDecision;
-
-#[deprecated(note = "renamed to `ChangeFeedReaderProgress`")]
-#[doc(hidden)]
-pub type Progress = ChangeFeedReaderProgress;
-
-impl ChangeFeedReaderProgress {
-    #[deprecated(note = "renamed to `starting_after`")]
-    #[doc(hidden)]
-    pub fn after(vector: VersionVector, retired: RetiredOrigins) -> Self {
-        Self::starting_after(vector, retired)
-    }
-
-    #[deprecated(note = "renamed to `advance_to`")]
-    #[doc(hidden)]
-    pub fn reach(&mut self, dot: Dot) -> bool {
-        self.advance_to(dot)
-    }
-
-    #[deprecated(note = "renamed to `skip_missing_log_entries`")]
-    #[doc(hidden)]
-    pub fn pass_over(&mut self, origin: Origin, last: u64) {
-        self.skip_missing_log_entries(origin, last)
-    }
-
-    #[deprecated(note = "renamed to `skip_seqs_deleted_from_log`")]
-    #[doc(hidden)]
-    pub fn lose(&mut self, origin: Origin, last: u64) {
-        self.skip_seqs_deleted_from_log(origin, last)
-    }
-}
-
-impl ChangeFeedReaderProgress {
-    #[deprecated(note = "renamed to `decide_delivery`")]
-    #[doc(hidden)]
-    pub fn offer(&mut self, dot: Dot) -> DeliveryDecision {
-        self.decide_delivery(dot)
-    }
-}
-
-impl ChangeFeedReaderProgress {
-    #[deprecated(note = "renamed to `delivered_vector`")]
-    #[doc(hidden)]
-    pub fn vector(&self) -> &VersionVector {
-        self.delivered_vector()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -128,17 +128,6 @@ fn merge_into_register<T: Clone + PartialEq>(writes: Vec<RegisterWrite<T>>) -> R
     register
 }
 
-#[deprecated(note = "renamed to `explain_writes_from_log`")]
-#[doc(hidden)]
-pub fn journal(
-    session: &Session,
-    before: Option<&Session>,
-    entries: &[(Dot, Session)],
-    known: &[ExplainedWrite],
-) -> Vec<ExplainedWrite> {
-    explain_writes_from_log(session, before, entries, known)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

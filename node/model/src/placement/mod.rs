@@ -12,12 +12,5 @@ pub use layout::{Layout, LayoutNode, NextLayout, RegionReplicas};
 pub use moves::{PartitionMove, lowest_replica_count_by_region};
 pub use transition::majority;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use self::moves::fewest_replicas;
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::moves::Move;
+pub use crate::compat::placement::*;

@@ -46,16 +46,6 @@ impl Layout {
     }
 }
 
-#[deprecated(note = "renamed to `lowest_replica_count_by_region`")]
-#[doc(hidden)]
-pub fn fewest_replicas(layout: &Layout) -> BTreeMap<String, usize> {
-    lowest_replica_count_by_region(layout)
-}
-
-#[deprecated(note = "renamed to `PartitionMove`")]
-#[doc(hidden)]
-pub type Move = PartitionMove;
-
 #[cfg(test)]
 mod tests {
     use super::*;

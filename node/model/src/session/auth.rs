@@ -8,6 +8,9 @@ use bytes::Bytes;
 use super::register::{Register, RegisterWrite};
 use super::{Stamp, VersionVector};
 
+#[doc(hidden)]
+pub use crate::compat::session_auth::*;
+
 /// A session's login. It is always replaced as a whole, so a merge never mixes two identities.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct AuthState {
@@ -94,15 +97,3 @@ fn assurance_level_sort_key(write: &RegisterWrite<AuthState>) -> (Option<u32>, S
     // `None` sorts first, so a removed login ranks below level 0.
     (write.value.as_ref().map(|auth| auth.level), write.timestamp())
 }
-
-impl Register<AuthState> {
-    #[deprecated(note = "renamed to `winning_login`")]
-    #[doc(hidden)]
-    pub fn lowest_privilege(&self) -> Option<&RegisterWrite<AuthState>> {
-        self.winning_login()
-    }
-}
-
-#[deprecated(note = "renamed to `AuthState`")]
-#[doc(hidden)]
-pub type AuthBlock = AuthState;

@@ -4,6 +4,9 @@ use std::sync::Arc;
 
 use super::{RedisKeyGeneration, Stamp};
 
+#[doc(hidden)]
+pub use crate::compat::session_birth::*;
+
 /// The metadata that is fixed when a session is created.
 ///
 /// Every replicated write includes a copy, so a replica knows the session's deadline even if it has only that
@@ -52,7 +55,3 @@ impl CreationMetadata {
         self.idle_timeout_ms = self.idle_timeout_ms.min(other.idle_timeout_ms);
     }
 }
-
-#[deprecated(note = "renamed to `CreationMetadata`")]
-#[doc(hidden)]
-pub type Birth = CreationMetadata;

@@ -12,6 +12,9 @@ use super::rotation::Rotation;
 use super::stamp::Stamp;
 use super::value::{SessionFieldName, Value};
 
+#[doc(hidden)]
+pub use crate::compat::session_body::*;
+
 /// The content of a live session. In a fragment (the replicated form of one write), it contains only what
 /// changed.
 ///
@@ -112,15 +115,3 @@ fn merge_maps<K: Ord, V>(local: &mut BTreeMap<K, V>, remote: BTreeMap<K, V>, mer
         }
     }
 }
-
-impl LiveSessionBody {
-    #[deprecated(note = "renamed to `emptied_by_idle_timeout`")]
-    #[doc(hidden)]
-    pub fn lapsed(last_seen_ms: u64, lapsed: Stamp) -> Self {
-        Self::emptied_by_idle_timeout(last_seen_ms, lapsed)
-    }
-}
-
-#[deprecated(note = "renamed to `LiveSessionBody`")]
-#[doc(hidden)]
-pub type Body = LiveSessionBody;

@@ -6,6 +6,9 @@ use crdts::{CmRDT, CvRDT, Dot, PNCounter, pncounter};
 
 use super::Origin;
 
+#[doc(hidden)]
+pub use crate::compat::session_counter::*;
+
 /// The maximum total that one node may add to a counter between restarts. The same limit applies to the total
 /// that it subtracts.
 pub const COUNTER_TOTAL_PER_WRITER_MAX: u64 = i64::MAX as u64;
@@ -113,23 +116,3 @@ impl Counter {
 pub(crate) fn clamp_to_i64(sum: i128) -> i64 {
     i64::try_from(sum).unwrap_or(if sum < 0 { i64::MIN } else { i64::MAX })
 }
-
-#[deprecated(note = "renamed to `CounterContribution`")]
-#[doc(hidden)]
-pub type Share = CounterContribution;
-
-impl Counter {
-    #[deprecated(note = "renamed to `contributions`")]
-    #[doc(hidden)]
-    pub fn shares(&self) -> impl ExactSizeIterator<Item = CounterContribution> + '_ {
-        self.contributions()
-    }
-}
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::CounterOverflow as CounterFull;
-
-#[deprecated(note = "renamed to `COUNTER_TOTAL_PER_WRITER_MAX`")]
-#[doc(hidden)]
-pub const AMOUNT_MAX: u64 = COUNTER_TOTAL_PER_WRITER_MAX;

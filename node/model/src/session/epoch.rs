@@ -5,6 +5,9 @@ use crdts::{CmRDT, CvRDT};
 
 use super::{DecodeError, DecodeLimits, Dot, SessionView, VersionVector};
 
+#[doc(hidden)]
+pub use crate::compat::session_epoch::*;
+
 /// The name of the set that records a user's global logouts (logouts of all of the user's sessions). The set
 /// is stored in the user's record, with one member per logout.
 ///
@@ -74,36 +77,4 @@ impl GlobalLogoutVector {
 #[must_use]
 pub fn includes_all_writes(vector: &VersionVector, needed: &VersionVector) -> bool {
     needed.dots.iter().all(|(origin, &seq)| vector.get(origin) >= seq)
-}
-
-impl GlobalLogoutVector {
-    #[deprecated(note = "renamed to `record_global_logout`")]
-    #[doc(hidden)]
-    pub fn advance(&mut self, dot: Dot) {
-        self.record_global_logout(dot)
-    }
-
-    #[deprecated(note = "renamed to `are_all_logouts_included_in`")]
-    #[doc(hidden)]
-    pub fn covers(&self, epoch_seen: &VersionVector) -> bool {
-        self.are_all_logouts_included_in(epoch_seen)
-    }
-}
-
-#[deprecated(note = "renamed to `GlobalLogoutVector`")]
-#[doc(hidden)]
-pub type PrincipalEpoch = GlobalLogoutVector;
-
-#[deprecated(note = "renamed to `includes_all_writes`")]
-#[doc(hidden)]
-pub fn covers(vector: &VersionVector, needed: &VersionVector) -> bool {
-    includes_all_writes(vector, needed)
-}
-
-impl GlobalLogoutVector {
-    #[deprecated(note = "renamed to `as_version_vector`")]
-    #[doc(hidden)]
-    pub fn vector(&self) -> &VersionVector {
-        self.as_version_vector()
-    }
 }

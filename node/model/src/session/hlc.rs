@@ -1,5 +1,8 @@
 //! The hybrid logical clock (HLC) that timestamps writes (Kulkarni et al., "Logical Physical Clocks", 2014).
 
+#[doc(hidden)]
+pub use crate::compat::session_hlc::*;
+
 /// The error for a remote timestamp that is too far ahead of the local wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("timestamp is {ahead_ms} ms ahead of the local clock, but the limit is {offset_max_ms} ms")]
@@ -79,43 +82,6 @@ impl Hlc {
 #[must_use]
 pub fn timestamp_from_wall_ms(wall_ms: u64) -> u64 {
     wall_ms.min((1 << 48) - 1) << 16
-}
-
-impl Hlc {
-    #[deprecated(note = "renamed to `rewind_if_ahead`")]
-    #[doc(hidden)]
-    pub fn leave_future(&mut self, wall_ms: u64, offset_max_ms: u64) {
-        self.rewind_if_ahead(wall_ms, offset_max_ms)
-    }
-}
-
-#[deprecated(note = "renamed to `TimestampTooFarAhead`")]
-#[doc(hidden)]
-pub type TooFarAhead = TimestampTooFarAhead;
-
-#[deprecated(note = "renamed to `timestamp_from_wall_ms`")]
-#[doc(hidden)]
-pub fn from_wall_ms(wall_ms: u64) -> u64 {
-    timestamp_from_wall_ms(wall_ms)
-}
-
-impl Hlc {
-    #[deprecated(note = "renamed to `observe_remote_timestamp`")]
-    #[doc(hidden)]
-    pub fn observe(
-        &mut self,
-        remote: u64,
-        wall_ms: u64,
-        offset_max_ms: u64,
-    ) -> Result<(), TimestampTooFarAhead> {
-        self.observe_remote_timestamp(remote, wall_ms, offset_max_ms)
-    }
-
-    #[deprecated(note = "renamed to `last_timestamp`")]
-    #[doc(hidden)]
-    pub fn last(&self) -> u64 {
-        self.last_timestamp()
-    }
 }
 
 #[cfg(test)]

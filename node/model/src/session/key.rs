@@ -139,14 +139,6 @@ impl fmt::Debug for Key {
     }
 }
 
-impl Key {
-    #[deprecated(note = "renamed to `derive_for_cluster_wide_record`")]
-    #[doc(hidden)]
-    pub fn global(secret: &[u8; 32], kind: &str, parts: &[&str]) -> Self {
-        Self::derive_for_cluster_wide_record(secret, kind, parts)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

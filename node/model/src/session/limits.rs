@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::compat::session_limits::*;
+
 /// Limits on sessions, which are checked on every write. All sizes are in bytes.
 ///
 /// Each replica checks only its own writes, so concurrent writes on several replicas can merge into a larger
@@ -189,32 +192,6 @@ impl SessionLimits {
 
 fn check_range(field: &'static str, actual: u64, min: u64, max: u64) -> Result<(), LimitsError> {
     if (min..=max).contains(&actual) { Ok(()) } else { Err(LimitsError { field, actual, min, max }) }
-}
-
-impl SessionLimits {
-    #[deprecated(note = "renamed to `for_policies_and_principals`")]
-    #[doc(hidden)]
-    pub fn global() -> Self {
-        Self::for_policies_and_principals()
-    }
-}
-
-#[deprecated(note = "renamed to `SESSION_TIMEOUT_MS_CEILING`")]
-#[doc(hidden)]
-pub const TIMEOUT_MS_CEILING: u64 = SESSION_TIMEOUT_MS_CEILING;
-
-impl SessionLimits {
-    #[deprecated(note = "renamed to `clamp_absolute_timeout_ms`")]
-    #[doc(hidden)]
-    pub fn nearest_absolute_timeout_ms(&self, wanted_ms: u64) -> u64 {
-        self.clamp_absolute_timeout_ms(wanted_ms)
-    }
-
-    #[deprecated(note = "renamed to `clamp_idle_timeout_ms`")]
-    #[doc(hidden)]
-    pub fn nearest_idle_timeout_ms(&self, wanted_ms: u64) -> u64 {
-        self.clamp_idle_timeout_ms(wanted_ms)
-    }
 }
 
 #[cfg(test)]

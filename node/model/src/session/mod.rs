@@ -65,20 +65,5 @@ pub use state::{Session, SessionState, SessionValidity};
 pub use value::{AttributeRef, AttributeRefs, SessionFieldName, Value, ValueKind, ValueView};
 pub use view::SessionView;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {
-    self::auth::AuthBlock,
-    self::birth::Birth,
-    self::body::Body,
-    self::codec::Unread,
-    self::epoch::PrincipalEpoch,
-    self::presence::Presence,
-    self::register::Write,
-    self::replays::{Replay, Replays},
-    self::rotation::{IdVerdict, Replaced},
-    self::secret::SecretHash,
-    self::state::{Liveness, Root},
-    self::value::Name,
-};
+pub use crate::compat::session::*;

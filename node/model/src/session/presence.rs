@@ -7,6 +7,9 @@ use crdts::{CmRDT, CvRDT, Orswot, orswot};
 
 use super::{Dot, Origin, VersionVector};
 
+#[doc(hidden)]
+pub use crate::compat::session_presence::*;
+
 /// Every member that was ever added to a set, and whether it is still present.
 pub type Members = BTreeMap<Bytes, SetMemberPresence>;
 
@@ -75,7 +78,3 @@ impl SetMemberPresence {
         self.crdt.apply(orswot::Op::Add { dot: dot.into(), members });
     }
 }
-
-#[deprecated(note = "renamed to `SetMemberPresence`")]
-#[doc(hidden)]
-pub type Presence = SetMemberPresence;

@@ -4,6 +4,9 @@ use crdts::{CmRDT, CvRDT, MVReg, mvreg};
 
 use super::{Dot, Origin, Stamp, VersionVector};
 
+#[doc(hidden)]
+pub use crate::compat::session_register::*;
+
 /// One write to a register, with its causal context.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegisterWrite<T> {
@@ -180,16 +183,4 @@ fn into_multi_value_register<T: Clone>(writes: Vec<RegisterWrite<T>>) -> MVReg<R
         register.apply(mvreg::Op::Put { clock: write.clock(), val: write });
     }
     register
-}
-
-#[deprecated(note = "renamed to `RegisterWrite`")]
-#[doc(hidden)]
-pub type Write<T> = RegisterWrite<T>;
-
-impl<T> RegisterWrite<T> {
-    #[deprecated(note = "renamed to `timestamp`")]
-    #[doc(hidden)]
-    pub fn stamp(&self) -> Stamp {
-        self.timestamp()
-    }
 }

@@ -14,6 +14,9 @@ use super::{
     SessionState, SetMemberPresence, Stamp, VersionVector,
 };
 
+#[doc(hidden)]
+pub use crate::compat::session_rename::*;
+
 /// The lowest replica ID that is reserved for writers from other clusters, which appear in imported sessions.
 /// IDs from this value up are never assigned to nodes.
 pub const IMPORTED_REPLICA_ID_MIN: u16 = 0x8000;
@@ -179,34 +182,6 @@ fn rename_set_member_origins(original: &Members, map_origin: &dyn Fn(Origin) -> 
         }
         Some(renamed)
     })
-}
-
-impl Origin {
-    #[deprecated(note = "renamed to `to_imported_origin`")]
-    #[doc(hidden)]
-    pub fn of_cluster(self, lineage: &[u8; 16]) -> Self {
-        self.to_imported_origin(lineage)
-    }
-}
-
-impl Session {
-    #[deprecated(note = "renamed to `with_renamed_origins`")]
-    #[doc(hidden)]
-    pub fn renamed(self, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Self> {
-        self.with_renamed_origins(map_origin)
-    }
-}
-
-#[deprecated(note = "renamed to `IMPORTED_REPLICA_ID_MIN`")]
-#[doc(hidden)]
-pub const FOREIGN_REPLICA_MIN: u16 = IMPORTED_REPLICA_ID_MIN;
-
-impl Origin {
-    #[deprecated(note = "renamed to `is_from_another_cluster`")]
-    #[doc(hidden)]
-    pub fn is_foreign(self) -> bool {
-        self.is_from_another_cluster()
-    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,9 @@
 
 use super::{Dot, ReplicaId, Stamp};
 
+#[doc(hidden)]
+pub use crate::compat::session_replays::*;
+
 /// The maximum number of replays (attempts to use an invalidated session ID) that a session records. The
 /// newest are kept.
 pub const RECORDED_SESSION_ID_REPLAYS_MAX: usize = 8;
@@ -81,44 +84,6 @@ impl InvalidatedIdUses {
         (ascending && (1..=RECORDED_SESSION_ID_REPLAYS_MAX).contains(&uses.len())).then_some(Self { uses })
     }
 }
-
-impl InvalidatedIdUses {
-    #[deprecated(note = "renamed to `rate_limit_allows_recording`")]
-    #[doc(hidden)]
-    pub fn is_due(&self, replica: ReplicaId, now_ms: u64) -> bool {
-        self.rate_limit_allows_recording(replica, now_ms)
-    }
-}
-
-impl InvalidatedIdUses {
-    #[deprecated(note = "renamed to `from_single_use`")]
-    #[doc(hidden)]
-    pub fn mark(dot: Dot, stamp: Stamp) -> Self {
-        Self::from_single_use(dot, stamp)
-    }
-
-    #[deprecated(note = "renamed to `attempts`")]
-    #[doc(hidden)]
-    pub fn marks(&self) -> &[InvalidatedIdUse] {
-        self.attempts()
-    }
-}
-
-#[deprecated(note = "renamed to `InvalidatedIdUse`")]
-#[doc(hidden)]
-pub type Replay = InvalidatedIdUse;
-
-#[deprecated(note = "renamed to `InvalidatedIdUses`")]
-#[doc(hidden)]
-pub type Replays = InvalidatedIdUses;
-
-#[deprecated(note = "renamed to `RECORDED_SESSION_ID_REPLAYS_MAX`")]
-#[doc(hidden)]
-pub const REPLAYS_MAX: usize = RECORDED_SESSION_ID_REPLAYS_MAX;
-
-#[deprecated(note = "renamed to `OLD_ID_USE_RECORDING_INTERVAL_MS`")]
-#[doc(hidden)]
-pub const REPLAY_INTERVAL_MS: u64 = OLD_ID_USE_RECORDING_INTERVAL_MS;
 
 #[cfg(test)]
 mod tests {

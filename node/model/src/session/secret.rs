@@ -7,6 +7,9 @@ use std::fmt;
 
 use subtle::ConstantTimeEq;
 
+#[doc(hidden)]
+pub use crate::compat::session_secret::*;
+
 /// The length of the secret that a rotation appends to a session's original ID, in bytes.
 pub const SESSION_ID_SECRET_BYTES: usize = 16;
 
@@ -100,44 +103,6 @@ impl fmt::Debug for SessionIdSecretHash {
         f.write_str(if *self == Self::FOR_UNROTATED_ID { "SecretHash(first)" } else { "SecretHash(..)" })
     }
 }
-
-#[deprecated(note = "renamed to `derive_idempotent_rotation_secret`")]
-#[doc(hidden)]
-pub fn secret_of_retry(
-    cluster_secret: &[u8; 32],
-    namespace: &str,
-    presented_id: &str,
-    idempotency_key: &[u8],
-) -> [u8; SESSION_ID_SECRET_BYTES] {
-    derive_idempotent_rotation_secret(cluster_secret, namespace, presented_id, idempotency_key)
-}
-
-impl SessionIdSecretHash {
-    #[deprecated(note = "renamed to `derive`")]
-    #[doc(hidden)]
-    pub fn of(
-        cluster_secret: &[u8; 32],
-        namespace: &str,
-        first_id: &str,
-        secret: &[u8; SESSION_ID_SECRET_BYTES],
-    ) -> Self {
-        Self::derive(cluster_secret, namespace, first_id, secret)
-    }
-}
-
-impl SessionIdSecretHash {
-    #[deprecated(note = "renamed to `FOR_UNROTATED_ID`")]
-    #[doc(hidden)]
-    pub const FIRST: Self = Self::FOR_UNROTATED_ID;
-}
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::SessionIdSecretHash as SecretHash;
-
-#[deprecated(note = "renamed to `SESSION_ID_SECRET_BYTES`")]
-#[doc(hidden)]
-pub const SECRET_BYTES: usize = SESSION_ID_SECRET_BYTES;
 
 #[cfg(test)]
 mod tests {

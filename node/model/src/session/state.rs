@@ -11,6 +11,9 @@ use super::generation::RedisKeyGeneration;
 use super::revocation::Revocation;
 use super::stamp::Stamp;
 
+#[doc(hidden)]
+pub use crate::compat::session_state::*;
+
 /// A session's full state, or a fragment that contains only what one write changed.
 ///
 /// `merge` is commutative, associative and idempotent, so fragments can be reordered, duplicated, or lost and
@@ -262,46 +265,5 @@ impl SessionValidityFields {
         } else {
             SessionValidity::Live
         }
-    }
-}
-
-#[deprecated(note = "renamed to `SessionState`")]
-#[doc(hidden)]
-pub type Root = SessionState;
-
-impl Session {
-    #[deprecated(note = "renamed to `decode_and_merge`")]
-    #[doc(hidden)]
-    pub fn merged<'a>(
-        states: impl IntoIterator<Item = &'a Bytes>,
-        limits: &DecodeLimits,
-    ) -> Result<Option<Self>, DecodeError> {
-        Self::decode_and_merge(states, limits)
-    }
-}
-
-impl Session {
-    #[deprecated(note = "renamed to `to_tombstone`")]
-    #[doc(hidden)]
-    pub fn revoked(&self, revocation: Revocation) -> Self {
-        self.to_tombstone(revocation)
-    }
-
-    #[deprecated(note = "renamed to `to_idle_expired`")]
-    #[doc(hidden)]
-    pub fn lapsed(&self, last_seen_ms: u64, stamp: Stamp) -> Self {
-        self.to_idle_expired(last_seen_ms, stamp)
-    }
-}
-
-#[deprecated(note = "renamed to `SessionValidity`")]
-#[doc(hidden)]
-pub type Liveness = SessionValidity;
-
-impl Session {
-    #[deprecated(note = "renamed to `fragment_with_changes`")]
-    #[doc(hidden)]
-    pub fn fragment(&self, body: LiveSessionBody) -> Self {
-        self.fragment_with_changes(body)
     }
 }

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+#[doc(hidden)]
+pub use crate::compat::session_value::*;
+
 /// The name of an attribute, counter or set.
 pub type SessionFieldName = Arc<str>;
 
@@ -71,7 +74,3 @@ impl<'a> AttributeRef<'a> {
         Self { name, kind: value.kind, bytes: &value.bytes }
     }
 }
-
-#[deprecated(note = "renamed to `SessionFieldName`")]
-#[doc(hidden)]
-pub type Name = SessionFieldName;

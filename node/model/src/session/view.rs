@@ -19,6 +19,9 @@ use super::{
     ValueView, counter,
 };
 
+#[doc(hidden)]
+pub use crate::compat::session_view::*;
+
 /// A zero-copy view of an encoded session.
 ///
 /// Opening it decodes only the metadata that determines whether the session may be served. The content is
@@ -514,57 +517,5 @@ impl<'a> From<&'a super::LiveSessionBody> for ResolvedContent<'a> {
             counters: body.counters.iter().map(|(name, counter)| (name.as_ref(), counter.value())).collect(),
             sets: body.client_sets().map(|(name, members)| (name.as_ref(), present(members))).collect(),
         }
-    }
-}
-
-impl<'a> SessionView<'a> {
-    #[deprecated(note = "renamed to `check_id`")]
-    #[doc(hidden)]
-    pub fn judge_id(&self, presented: &SessionIdSecretHash, now_ms: u64) -> SessionIdStatus {
-        self.check_id(presented, now_ms)
-    }
-
-    #[deprecated(note = "renamed to `rotations`")]
-    #[doc(hidden)]
-    pub fn ids(&self) -> &Register<Rotation> {
-        self.rotations()
-    }
-
-    #[deprecated(note = "renamed to `without_content`")]
-    #[doc(hidden)]
-    pub fn head(&self) -> Session {
-        self.without_content()
-    }
-}
-
-impl<'a> SessionView<'a> {
-    #[deprecated(note = "renamed to `idle_expiry_stamp`")]
-    #[doc(hidden)]
-    pub fn lapsed(&self) -> Option<Stamp> {
-        self.idle_expiry_stamp()
-    }
-}
-
-#[deprecated(note = "renamed to `ResolvedContent`")]
-#[doc(hidden)]
-pub type Content<'a> = ResolvedContent<'a>;
-
-impl<'a> SessionView<'a> {
-    #[deprecated(note = "renamed to `into_auth_state`")]
-    #[doc(hidden)]
-    pub fn login(self) -> Result<Option<AuthState>, DecodeError> {
-        self.into_auth_state()
-    }
-
-    #[deprecated(note = "renamed to `has_full_session_state`")]
-    #[doc(hidden)]
-    pub fn is_complete(&self) -> bool {
-        self.has_full_session_state()
-    }
-
-    #[deprecated(note = "renamed to `invalidated_id_uses`")]
-    #[doc(hidden)]
-    pub fn replays(&self) -> &InvalidatedIdUses {
-        self.invalidated_id_uses()
     }
 }

@@ -50,7 +50,3 @@ pub enum SessionCommandError {
         detail: String,
     },
 }
-
-#[deprecated(note = "renamed to `SessionCommandError`")]
-#[doc(hidden)]
-pub type StepError = SessionCommandError;

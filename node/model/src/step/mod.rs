@@ -24,10 +24,8 @@ use import::import_session;
 pub use overwrite::{AttributeOverwriteOutcome, overwritten_attributes, try_overwrite_attributes};
 pub use redis_key::REDIS_DELETE_REASON;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use self::error::StepError;
+pub use crate::compat::step::*;
 
 /// Limits how often activity on a session is written, to this many writes per idle timeout period. With 20,
 /// the idle deadline is extended only after 5% of the idle timeout has passed.
@@ -475,10 +473,6 @@ pub mod overwrite;
 mod redis_key;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
-
-#[deprecated(note = "renamed to `StepOutput`")]
-#[doc(hidden)]
-pub type Step = StepOutput;
 
 #[cfg(test)]
 mod tests;

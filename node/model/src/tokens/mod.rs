@@ -21,6 +21,10 @@ pub use self::attribute_claims::{
     ATTRIBUTE_CLAIMS_BYTES_MAX, AttributeClaims, AttributeClaimsError, validate_claim_names,
 };
 pub use self::keys::TokenAlgorithm;
+
+#[doc(hidden)]
+pub use crate::compat::tokens::*;
+
 use self::keys::{PublicJwk, SigningKeyId};
 
 /// How long each signing key is used before the next one takes over, in milliseconds (30 days).
@@ -230,26 +234,6 @@ fn accepted_key_rotation_periods(now_ms: u64) -> std::ops::RangeInclusive<u64> {
     now.saturating_sub(1)..=now + 1
 }
 
-#[deprecated(note = "renamed to `TokenIssuer`")]
-#[doc(hidden)]
-pub type Tokens = TokenIssuer;
-
-impl TokenIssuer {
-    #[deprecated(note = "renamed to `verify`")]
-    #[doc(hidden)]
-    pub fn check(&self, token: &str, now_ms: u64) -> Option<Claims> {
-        self.verify(token, now_ms)
-    }
-}
-
-impl TokenIssuer {
-    #[deprecated(note = "renamed to `jwks_json`")]
-    #[doc(hidden)]
-    pub fn key_set(&self, now_ms: u64) -> String {
-        self.jwks_json(now_ms)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -308,7 +292,7 @@ mod tests {
             // During a rolling change, nodes are at most one step apart.
             for checking in &nodes[at.saturating_sub(1)..nodes.len().min(at + 2)] {
                 assert!(checking.verify(&token(signing), NOW_MS).is_some(), "step {at}");
-                let kid = jsonwebtoken::decode_header(&token(signing)).unwrap().kid.unwrap();
+                let kid = jsonwebtoken::decode_header(token(signing)).unwrap().kid.unwrap();
                 assert!(checking.jwks_json(NOW_MS).contains(&format!("\"{kid}\"")));
             }
         }

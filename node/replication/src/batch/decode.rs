@@ -221,7 +221,3 @@ fn read_keys(reader: &mut BufferReader, headers: &[EntryHeader]) -> Result<Vec<K
     }
     Ok(keys)
 }
-
-#[deprecated(note = "renamed to `LogBatchDecoder`")]
-#[doc(hidden)]
-pub type Decoder = LogBatchDecoder;

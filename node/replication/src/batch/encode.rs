@@ -149,7 +149,3 @@ fn write_origin_table(out: &mut Vec<u8>, origins: &BTreeMap<Origin, u64>) {
         varint::write_varint(out, u64::from(origin.incarnation));
     }
 }
-
-#[deprecated(note = "renamed to `LogBatchEncoder`")]
-#[doc(hidden)]
-pub type Encoder = LogBatchEncoder;

@@ -35,10 +35,8 @@ mod history;
 pub use decode::LogBatchDecoder;
 pub use encode::LogBatchEncoder;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {self::decode::Decoder, self::encode::Encoder};
+pub use crate::compat::batch::*;
 
 /// The version of the batch format, stored in the high four bits of the first byte.
 const BATCH_FORMAT_VERSION: u8 = 1;
@@ -106,10 +104,6 @@ pub struct DecodedBatch {
     /// The log entries, in the order in which they were sent.
     pub entries: Vec<LogEntry>,
 }
-
-#[deprecated(note = "renamed to `BatchCodecParams`")]
-#[doc(hidden)]
-pub type BatchContext = BatchCodecParams;
 
 #[cfg(test)]
 mod tests;

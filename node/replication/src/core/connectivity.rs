@@ -44,18 +44,6 @@ impl ReplicationCore {
     }
 }
 
-#[deprecated(note = "renamed to `RegionConnectivity`")]
-#[doc(hidden)]
-pub type Company = RegionConnectivity;
-
-impl ReplicationCore {
-    #[deprecated(note = "renamed to `region_connectivity`")]
-    #[doc(hidden)]
-    pub fn company(&mut self, now: Duration) -> RegionConnectivity {
-        self.region_connectivity(now)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use sojourn_base::env::{SeedableRng, StdRng};

@@ -347,27 +347,3 @@ pub enum Effect {
         reason: LocalLinkCloseReason,
     },
 }
-
-#[deprecated(note = "renamed to `RecordComparisonOutcome`")]
-#[doc(hidden)]
-pub type Contained = RecordComparisonOutcome;
-
-#[deprecated(note = "renamed to `SharedPartitionHashes`")]
-#[doc(hidden)]
-pub type Hashes = SharedPartitionHashes;
-
-#[deprecated(note = "renamed to `WriteConfirmation`")]
-#[doc(hidden)]
-pub type Applied = WriteConfirmation;
-
-#[deprecated(note = "renamed to `Heartbeat`")]
-#[doc(hidden)]
-pub type Beat = Heartbeat;
-
-#[deprecated(note = "renamed to `PeerControlMessage`")]
-#[doc(hidden)]
-pub type Message = PeerControlMessage;
-
-#[deprecated(note = "renamed to `LocalLinkCloseReason`")]
-#[doc(hidden)]
-pub type CloseReason = LocalLinkCloseReason;

@@ -70,19 +70,8 @@ pub(crate) use readiness::peer_wait::{PeerWait, PeerWaitStatus};
 pub use retire::RetiredOriginsByPartition;
 pub use topology::Topology;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {
-    self::clock::ClockBounds,
-    self::connectivity::Company,
-    self::event::{Applied, Beat, CloseReason, Contained, Hashes, Message},
-};
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::handover::Handover;
+pub use crate::compat::core::*;
 
 use sojourn_base::env::{ClockReading, StdRng};
 use sojourn_model::session::{Origin, Partition, ReplicaId, RetiredOrigins, VersionVector};
@@ -652,34 +641,6 @@ impl Peer {
 
 #[cfg(test)]
 mod harness;
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::LocalStorageView as Held;
-
-#[deprecated(note = "renamed to `ReplicationCore`")]
-#[doc(hidden)]
-pub type Core = ReplicationCore;
-
-impl ReplicationCore {
-    #[deprecated(note = "renamed to `next_tick_at`")]
-    #[doc(hidden)]
-    pub fn wake_at(&self) -> Duration {
-        self.next_tick_at()
-    }
-
-    #[deprecated(note = "renamed to `handle_event`")]
-    #[doc(hidden)]
-    pub fn handle(
-        &mut self,
-        event: Event,
-        now: ClockReading,
-        local_state: &dyn LocalStorageView,
-        rng: &mut StdRng,
-    ) -> Vec<Effect> {
-        self.handle_event(event, now, local_state, rng)
-    }
-}
 
 #[cfg(test)]
 mod tests;

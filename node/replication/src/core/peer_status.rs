@@ -150,37 +150,3 @@ impl Peer {
 fn duration_to_millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
-
-impl ReplicationCore {
-    #[deprecated(note = "renamed to `longest_link_silence`")]
-    #[doc(hidden)]
-    pub fn silence(&self, now: Duration) -> Duration {
-        self.longest_link_silence(now)
-    }
-}
-
-impl ReplicationCore {
-    #[deprecated(note = "renamed to `is_peer_known_to_have_entries`")]
-    #[doc(hidden)]
-    pub fn is_known_to_hold(&self, peer: ReplicaId, partition: Partition, wanted: &VersionVector) -> bool {
-        self.is_peer_known_to_have_entries(peer, partition, wanted)
-    }
-
-    #[deprecated(note = "renamed to `round_trip_time`")]
-    #[doc(hidden)]
-    pub fn round_trip(&self, peer: ReplicaId) -> Duration {
-        self.round_trip_time(peer)
-    }
-
-    #[deprecated(note = "renamed to `round_trip_times`")]
-    #[doc(hidden)]
-    pub fn round_trips(&self, now: Duration) -> BTreeMap<ReplicaId, Duration> {
-        self.round_trip_times(now)
-    }
-
-    #[deprecated(note = "renamed to `peer_states`")]
-    #[doc(hidden)]
-    pub fn peers(&self, now: Duration, local_state: &dyn LocalStorageView) -> Vec<PeerState> {
-        self.peer_states(now, local_state)
-    }
-}

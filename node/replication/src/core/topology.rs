@@ -238,37 +238,3 @@ impl Topology {
         }
     }
 }
-
-impl Topology {
-    #[deprecated(note = "renamed to `is_replica_of`")]
-    #[doc(hidden)]
-    pub fn holds(&self, replica: ReplicaId, partition: Partition) -> bool {
-        self.is_replica_of(replica, partition)
-    }
-}
-
-impl Topology {
-    #[deprecated(note = "renamed to `local_origin`")]
-    #[doc(hidden)]
-    pub fn me(&self) -> Origin {
-        self.local_origin()
-    }
-
-    #[deprecated(note = "renamed to `newest_layout_version`")]
-    #[doc(hidden)]
-    pub fn layout_version(&self) -> u64 {
-        self.newest_layout_version()
-    }
-
-    #[deprecated(note = "renamed to `replicas_for_writes`")]
-    #[doc(hidden)]
-    pub fn replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
-        self.replicas_for_writes(partition)
-    }
-
-    #[deprecated(note = "renamed to `serves_reads`")]
-    #[doc(hidden)]
-    pub fn serves(&self, replica: ReplicaId, partition: Partition) -> bool {
-        self.serves_reads(replica, partition)
-    }
-}

@@ -67,11 +67,3 @@ impl ReplicationContext {
         }
     }
 }
-
-impl Replication {
-    #[deprecated(note = "renamed to `subscribe_to_broadcasts`")]
-    #[doc(hidden)]
-    pub fn broadcasts(&self) -> broadcast::Receiver<QueuedBroadcast> {
-        self.subscribe_to_broadcasts()
-    }
-}

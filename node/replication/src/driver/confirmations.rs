@@ -44,25 +44,3 @@ impl Replication {
         self.context.state.lock().core.round_trip_time(replica) + UNRESPONSIVE_PEER_WAIT_MAX
     }
 }
-
-impl Replication {
-    #[deprecated(note = "renamed to `failure_suspicion_timeout`")]
-    #[doc(hidden)]
-    pub fn patience(&self, replica: ReplicaId) -> Duration {
-        self.failure_suspicion_timeout(replica)
-    }
-}
-
-impl Replication {
-    #[deprecated(note = "renamed to `wait_for_confirmations`")]
-    #[doc(hidden)]
-    pub async fn wait_acks(
-        &self,
-        partition: Partition,
-        dot: Dot,
-        level: Consistency,
-        timeout: Duration,
-    ) -> Result<(), AckShortfall> {
-        self.wait_for_confirmations(partition, dot, level, timeout).await
-    }
-}

@@ -79,25 +79,6 @@ impl ReplicationContext {
     }
 }
 
-impl Replication {
-    #[deprecated(note = "renamed to `fetch_from_quorum`")]
-    #[doc(hidden)]
-    pub async fn fetch(
-        &self,
-        key: Key,
-        level: Consistency,
-        timeout: Duration,
-    ) -> Result<Vec<PeerRecord>, ReadQuorumNotReached> {
-        self.fetch_from_quorum(key, level, timeout).await
-    }
-
-    #[deprecated(note = "renamed to `fetch_from_all_replicas`")]
-    #[doc(hidden)]
-    pub async fn fetch_each(&self, key: Key) -> Vec<(ReplicaId, Option<PeerRecord>)> {
-        self.fetch_from_all_replicas(key).await
-    }
-}
-
 impl ReplicationContext {
     /// Fetches one record from `replica`. Returns the version of the newest layout (assignment of partitions
     /// to nodes) that the replica knows, and the record. Returns `None` if the fetch fails.

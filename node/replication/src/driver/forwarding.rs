@@ -67,12 +67,6 @@ impl StreamingRpc for ForwardRpc {
 }
 
 impl Replication {
-    #[deprecated(note = "every linked peer supports them; use `has_open_link`")]
-    #[doc(hidden)]
-    pub fn peer_supports_encrypted_session_ids(&self, replica: ReplicaId) -> bool {
-        self.has_open_link(replica)
-    }
-
     /// Forwards a client request to node `to`, which does not forward it again.
     ///
     /// # Errors
@@ -99,13 +93,5 @@ impl Replication {
     #[must_use]
     pub fn is_forwarding_congested(&self, now: Duration) -> bool {
         now < Duration::from_micros(self.context.forwarding_congested_until_us.load(Ordering::Relaxed))
-    }
-}
-
-impl Replication {
-    #[deprecated(note = "every linked peer supports them; use `has_open_link`")]
-    #[doc(hidden)]
-    pub fn opens_sealed_ids(&self, replica: ReplicaId) -> bool {
-        self.has_open_link(replica)
     }
 }

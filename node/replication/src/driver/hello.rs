@@ -202,33 +202,6 @@ pub fn check_hello(
     }
 }
 
-#[deprecated(note = "renamed to `PeerRejection`")]
-#[doc(hidden)]
-pub type Refusal = PeerRejection;
-
-#[deprecated(note = "renamed to `build_caller_identity`")]
-#[doc(hidden)]
-pub fn caller(membership: &Membership, me: Origin) -> pb::Caller {
-    build_caller_identity(membership, me)
-}
-
-#[deprecated(note = "renamed to `build_hello_frame`")]
-#[doc(hidden)]
-pub fn hello(membership: &Membership, me: Origin) -> pb::Frame {
-    build_hello_frame(membership, me)
-}
-
-#[deprecated(note = "renamed to `authenticate_calling_node`")]
-#[doc(hidden)]
-pub fn check_caller(
-    membership: &Membership,
-    me: ReplicaId,
-    caller: Option<&pb::Caller>,
-    identity: &PeerIdentity,
-) -> Result<Origin, PeerRejection> {
-    authenticate_calling_node(membership, me, caller, identity)
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;

@@ -47,18 +47,8 @@ pub use sent_bytes::SentBytes;
 pub use service::ReplicationServer;
 pub use sync_report::repair_incomplete_records_in_partition;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {
-    self::hello::{Refusal, check_caller},
-    self::sync_report::complete_all,
-};
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::hello::{caller, hello};
+pub use crate::compat::driver::*;
 
 use self::ack_waiters::AckWaiters;
 use self::forwarding::ForwardRpc;
@@ -246,10 +236,6 @@ impl Replication {
         state.core.topology().peers().iter().all(|peer| state.peer_data_formats.get(peer) >= Some(&format))
     }
 
-    #[deprecated(note = "nodes without key generations are always rejected")]
-    #[doc(hidden)]
-    pub fn require_redis_key_generations(&self) {}
-
     /// Rejects all future links with nodes that do not support the data format `format`.
     #[doc(hidden)]
     pub fn require_data_format(&self, format: u32) {
@@ -361,67 +347,6 @@ impl ReplicationContext {
 
     pub(crate) fn has_open_link(&self, peer: ReplicaId) -> bool {
         self.state.lock().links.contains_key(&peer)
-    }
-}
-
-impl Replication {
-    #[deprecated(note = "renamed to `watch_region_connectivity`")]
-    #[doc(hidden)]
-    pub fn company(&self) -> watch::Receiver<RegionConnectivity> {
-        self.watch_region_connectivity()
-    }
-
-    #[deprecated(note = "renamed to `flush_to_peers`")]
-    #[doc(hidden)]
-    pub async fn handed_over(&self) {
-        self.flush_to_peers().await
-    }
-}
-
-impl Replication {
-    #[deprecated(note = "renamed to `start_with_replica`")]
-    #[doc(hidden)]
-    pub fn start_with(
-        local_replica: Arc<dyn Replica>,
-        membership: MembershipWatch,
-        peer_channels: Arc<dyn PeerChannels>,
-        membership_reporter: Arc<dyn MembershipReporter>,
-        config: ReplicationConfig,
-        env: Environment,
-    ) -> Arc<Self> {
-        Self::start_with_replica(local_replica, membership, peer_channels, membership_reporter, config, env)
-    }
-
-    #[deprecated(note = "renamed to `peer_states`")]
-    #[doc(hidden)]
-    pub fn peers(&self) -> Vec<PeerState> {
-        self.peer_states()
-    }
-
-    #[deprecated(note = "renamed to `diverged_partition_count`")]
-    #[doc(hidden)]
-    pub fn differing_partitions(&self) -> usize {
-        self.diverged_partition_count()
-    }
-
-    #[deprecated(note = "renamed to `handover_progress`")]
-    #[doc(hidden)]
-    pub fn handover(&self) -> HandoverProgress {
-        self.handover_progress()
-    }
-}
-
-impl Replication {
-    #[deprecated(note = "renamed to `total_and_synced_partition_counts`")]
-    #[doc(hidden)]
-    pub fn sync_progress(&self) -> Option<(usize, usize)> {
-        self.total_and_synced_partition_counts()
-    }
-
-    #[deprecated(note = "renamed to `sent_byte_counters`")]
-    #[doc(hidden)]
-    pub fn sent_bytes(&self) -> &SentBytes {
-        self.sent_byte_counters()
     }
 }
 

@@ -60,23 +60,3 @@ impl SentBytes {
         self.repair_bytes.fetch_add(message.encoded_len() as u64 + FRAMING_BYTES, Ordering::Relaxed);
     }
 }
-
-impl SentBytes {
-    #[deprecated(note = "renamed to `write_replication_bytes`")]
-    #[doc(hidden)]
-    pub fn writes(&self) -> u64 {
-        self.write_replication_bytes()
-    }
-
-    #[deprecated(note = "renamed to `gossip_bytes`")]
-    #[doc(hidden)]
-    pub fn gossip(&self) -> u64 {
-        self.gossip_bytes()
-    }
-
-    #[deprecated(note = "renamed to `repair_bytes`")]
-    #[doc(hidden)]
-    pub fn repair(&self) -> u64 {
-        self.repair_bytes()
-    }
-}

@@ -226,11 +226,3 @@ impl ReplicationService for ReplicationRpcHandler {
         Ok(Response::new(pb::BroadcastResponse {}))
     }
 }
-
-impl Replication {
-    #[deprecated(note = "renamed to `grpc_service`")]
-    #[doc(hidden)]
-    pub fn service(&self, forward_handler: Arc<dyn ForwardHandler>) -> ReplicationServer {
-        self.grpc_service(forward_handler)
-    }
-}

@@ -127,15 +127,3 @@ fn has_replica_majority_responded(
     };
     local_replicas.map_or_else(|| regions.values().any(has_majority), has_majority)
 }
-
-#[deprecated(note = "renamed to `repair_incomplete_records_in_partition`")]
-#[doc(hidden)]
-pub async fn complete_all<Completed: Future<Output = (Vec<Key>, Vec<ReplicaId>)>>(
-    replica: &dyn Replica,
-    membership: &Membership,
-    me: ReplicaId,
-    partition: Partition,
-    complete: impl Fn(Vec<Key>) -> Completed,
-) -> Result<(), String> {
-    repair_incomplete_records_in_partition(replica, membership, me, partition, complete).await
-}

@@ -15,19 +15,6 @@ pub use order::{group_keys_by_partition, replicas_nearest_first};
 pub use partial_records::{RECORDS_REPAIRED_PER_FETCH_MAX, repair_lost_or_incomplete_records};
 pub use quorum_read::{ReadQuorumNotReached, read_from_quorum};
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use {
-    self::partial_records::{COMPLETED_KEYS_MAX, complete},
-    self::quorum_read::{ReadShortfall, gather},
-};
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::order::{by_partition, nearest_first};
-
 use super::replica::{RecordWithVersionVectors, Replica, ReplicaError};
 use super::vectors;
 
@@ -175,43 +162,4 @@ pub async fn serve_fetch_request(
     }
     let layout_version = membership.borrow().layout.newest_version();
     Ok(pb::FetchResponse { records, layout_version })
-}
-
-#[deprecated(note = "renamed to `FetchScope`")]
-#[doc(hidden)]
-pub type Wanted = FetchScope;
-
-#[deprecated(note = "renamed to `PeerRecord`")]
-#[doc(hidden)]
-pub type Fetched = PeerRecord;
-
-#[deprecated(note = "renamed to `decode_fetch_response`")]
-#[doc(hidden)]
-pub fn read_answer(
-    from: ReplicaId,
-    keys: &[Key],
-    response: pb::FetchResponse,
-    partition_of: impl Fn(Key) -> Partition,
-) -> Result<(u64, Vec<PeerRecord>), FetchError> {
-    decode_fetch_response(from, keys, response, partition_of)
-}
-
-#[deprecated(note = "renamed to `serve_fetch_request`")]
-#[doc(hidden)]
-pub async fn answer(
-    replica: &dyn Replica,
-    membership: &MembershipWatch,
-    keys: Vec<Key>,
-    scope: FetchScope,
-    bytes_max: usize,
-) -> Result<pb::FetchResponse, ReplicaError> {
-    serve_fetch_request(replica, membership, keys, scope, bytes_max).await
-}
-
-impl PeerRecord {
-    #[deprecated(note = "renamed to `into_record_and_included_writes`")]
-    #[doc(hidden)]
-    pub fn into_state(self) -> Option<(Bytes, WritesInPeerRecords)> {
-        self.into_record_and_included_writes()
-    }
 }

@@ -32,15 +32,3 @@ pub fn replicas_nearest_first(
     let far = regions.iter().filter(|(region, _)| Some(*region) != local_region);
     near.chain(far).flat_map(|(_, replicas)| replicas).copied().collect()
 }
-
-#[deprecated(note = "renamed to `group_keys_by_partition`")]
-#[doc(hidden)]
-pub fn by_partition(membership: &MembershipWatch, keys: Vec<Key>) -> BTreeMap<Partition, Vec<Key>> {
-    group_keys_by_partition(membership, keys)
-}
-
-#[deprecated(note = "renamed to `replicas_nearest_first`")]
-#[doc(hidden)]
-pub fn nearest_first(membership: &Membership, me: ReplicaId, partition: Partition) -> Vec<ReplicaId> {
-    replicas_nearest_first(membership, me, partition)
-}

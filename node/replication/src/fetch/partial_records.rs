@@ -68,19 +68,3 @@ async fn cancel_record_repair_if_peer_deleted(
         )
         .unwrap_or(false)
 }
-
-#[deprecated(note = "renamed to `RECORDS_REPAIRED_PER_FETCH_MAX`")]
-#[doc(hidden)]
-pub const COMPLETED_KEYS_MAX: usize = RECORDS_REPAIRED_PER_FETCH_MAX;
-
-#[deprecated(note = "renamed to `repair_lost_or_incomplete_records`")]
-#[doc(hidden)]
-pub async fn complete<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
-    engine: &dyn Replica,
-    partition: Partition,
-    missing: Vec<Key>,
-    replicas: Vec<ReplicaId>,
-    fetch_from: impl Fn(ReplicaId, Vec<Key>) -> FetchFuture,
-) -> (Vec<Key>, Vec<ReplicaId>) {
-    repair_lost_or_incomplete_records(engine, partition, missing, replicas, fetch_from).await
-}

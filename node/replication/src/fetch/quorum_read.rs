@@ -88,20 +88,3 @@ pub async fn read_from_quorum<FetchFuture: Future<Output = Option<(u64, Vec<Peer
         })
     }
 }
-
-#[deprecated(note = "renamed to `read_from_quorum`")]
-#[doc(hidden)]
-pub async fn gather<FetchFuture: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
-    membership: MembershipWatch,
-    me: ReplicaId,
-    partition: Partition,
-    level: Consistency,
-    timeout: Duration,
-    fetch_from: impl Fn(ReplicaId) -> FetchFuture,
-) -> Result<Vec<PeerRecord>, ReadQuorumNotReached> {
-    read_from_quorum(membership, me, partition, level, timeout, fetch_from).await
-}
-
-#[deprecated(note = "renamed to `ReadQuorumNotReached`")]
-#[doc(hidden)]
-pub type ReadShortfall = ReadQuorumNotReached;

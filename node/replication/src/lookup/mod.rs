@@ -30,19 +30,6 @@ pub use peers::RemoteSessionLookupClient;
 pub use response_tracker::{LookupMiss, ReplicaResponseTracker};
 pub use stale_denial::{UnconfirmedSessionRejection, check_if_rejection_may_be_outdated};
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use {
-    self::response_tracker::{Poll, Unknown},
-    self::stale_denial::{Doubt, doubt},
-};
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::peers::Peers;
-
 use self::negative_cache::NegativeCache;
 use super::fetch::{KEYS_PER_FETCH_MAX, PeerRecord};
 use super::reachability::UNRESPONSIVE_PEER_WAIT_MAX;
@@ -445,37 +432,3 @@ impl LookupServiceState {
         if may_start { Ok(None) } else { Err(LookupMiss::TooMany) }
     }
 }
-
-impl RemoteSessionLookupService {
-    #[deprecated(note = "renamed to `look_up_unknown_or_expired_session`")]
-    #[doc(hidden)]
-    pub async fn ask<CheckFuture: Future<Output = Option<UnconfirmedSessionRejection>>>(
-        self: &Arc<Self>,
-        id: LookupKey,
-        timeout: Duration,
-        check_denial: impl Fn() -> CheckFuture,
-    ) -> Result<(), LookupMiss> {
-        self.look_up_unknown_or_expired_session(id, timeout, check_denial).await
-    }
-
-    #[deprecated(note = "renamed to `repair_incomplete_record`")]
-    #[doc(hidden)]
-    pub async fn complete<CheckFuture: Future<Output = bool>>(
-        self: &Arc<Self>,
-        id: LookupKey,
-        timeout: Duration,
-        is_partial: impl Fn() -> CheckFuture,
-    ) {
-        self.repair_incomplete_record(id, timeout, is_partial).await
-    }
-
-    #[deprecated(note = "renamed to `reason_to_skip_lookup`")]
-    #[doc(hidden)]
-    pub fn known(&self, id: &LookupKey) -> Option<LookupMiss> {
-        self.reason_to_skip_lookup(id)
-    }
-}
-
-#[deprecated(note = "renamed to `RemoteSessionLookupService`")]
-#[doc(hidden)]
-pub type Lookups = RemoteSessionLookupService;

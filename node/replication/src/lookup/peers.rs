@@ -44,7 +44,3 @@ impl RemoteSessionLookupClient for Replication {
         fetched.ok().map(|(_, fetched)| fetched)
     }
 }
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::RemoteSessionLookupClient as Peers;

@@ -118,56 +118,6 @@ impl ReplicaResponseTracker {
     }
 }
 
-#[deprecated(note = "renamed to `LookupMiss`")]
-#[doc(hidden)]
-pub type Unknown = LookupMiss;
-
-#[deprecated(note = "renamed to `ReplicaResponseTracker`")]
-#[doc(hidden)]
-pub type Poll = ReplicaResponseTracker;
-
-impl LookupMiss {
-    #[deprecated(note = "renamed to `exclude_regions_without_session`")]
-    #[doc(hidden)]
-    pub fn but_for(self, has_nothing: impl Fn(&str) -> bool) -> Self {
-        self.exclude_regions_without_session(has_nothing)
-    }
-}
-
-impl ReplicaResponseTracker {
-    #[deprecated(note = "renamed to `outcome_if_no_replica_queried`")]
-    #[doc(hidden)]
-    pub fn unasked(&self) -> LookupMiss {
-        self.outcome_if_no_replica_queried()
-    }
-
-    #[deprecated(note = "renamed to `pending_replicas`")]
-    #[doc(hidden)]
-    pub fn waiting(&self) -> impl Iterator<Item = ReplicaId> {
-        self.pending_replicas()
-    }
-
-    #[deprecated(note = "renamed to `record_response`")]
-    #[doc(hidden)]
-    pub fn hear(&mut self, replica: ReplicaId, has_responded: bool) {
-        self.record_response(replica, has_responded)
-    }
-
-    #[deprecated(note = "renamed to `outcome_so_far`")]
-    #[doc(hidden)]
-    pub fn so_far(&self) -> LookupMiss {
-        self.outcome_so_far()
-    }
-}
-
-impl ReplicaResponseTracker {
-    #[deprecated(note = "renamed to `miss_reason_if_finished`")]
-    #[doc(hidden)]
-    pub fn outcome(&self) -> Option<LookupMiss> {
-        self.miss_reason_if_finished()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use sojourn_model::placement::RegionReplicas;

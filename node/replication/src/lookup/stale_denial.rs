@@ -50,21 +50,6 @@ pub fn check_if_rejection_may_be_outdated(
     }
 }
 
-#[deprecated(note = "renamed to `UnconfirmedSessionRejection`")]
-#[doc(hidden)]
-pub type Doubt = UnconfirmedSessionRejection;
-
-#[deprecated(note = "renamed to `check_if_rejection_may_be_outdated`")]
-#[doc(hidden)]
-pub fn doubt(
-    record: Option<&SessionView<'_>>,
-    presented: &SessionIdSecretHash,
-    now_ms: u64,
-    policy_deadline_ms: impl Fn(u64) -> Option<u64>,
-) -> Option<UnconfirmedSessionRejection> {
-    check_if_rejection_may_be_outdated(record, presented, now_ms, policy_deadline_ms)
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

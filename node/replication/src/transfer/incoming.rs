@@ -154,15 +154,3 @@ fn decode_key_state_pairs(keys_and_states: Vec<Bytes>) -> Result<Vec<(Key, Bytes
     }
     Ok(pairs)
 }
-
-impl<'a> IncomingTransfer<'a> {
-    #[deprecated(note = "renamed to `merge_chunk`")]
-    #[doc(hidden)]
-    pub async fn take(&self, chunk: pb::TransferChunk) -> Result<Option<Vec<(Partition, Dot)>>, FetchError> {
-        self.merge_chunk(chunk).await
-    }
-}
-
-#[deprecated(note = "renamed to `IncomingTransfer`")]
-#[doc(hidden)]
-pub type TransferIn<'a> = IncomingTransfer<'a>;

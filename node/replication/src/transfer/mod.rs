@@ -14,11 +14,6 @@ mod tests;
 pub use incoming::IncomingTransfer;
 pub use outgoing::OutgoingTransfer;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use {self::incoming::TransferIn, self::outgoing::TransferOut};
-
 /// The number of records read from the engine per scan while building a sketch, the compact summary that
 /// replicas compare to find differing records.
 const RECORDS_PER_RECONCILIATION_PAGE: usize = 256;

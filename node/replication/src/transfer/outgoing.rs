@@ -257,15 +257,3 @@ fn diff_records_and_pick_next_phase(
         None => TransferPhase::SendingAllRecords,
     }
 }
-
-#[deprecated(note = "renamed to `OutgoingTransfer`")]
-#[doc(hidden)]
-pub type TransferOut = OutgoingTransfer;
-
-impl OutgoingTransfer {
-    #[deprecated(note = "renamed to `next_chunk`")]
-    #[doc(hidden)]
-    pub async fn next(&mut self) -> Result<Option<pb::TransferChunk>, ReplicaError> {
-        self.next_chunk().await
-    }
-}

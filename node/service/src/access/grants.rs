@@ -303,17 +303,3 @@ fn invalid_entry_error(
     let actual = format!("{actual:?}");
     ConfigError::OutOfRange { field, actual, allowed: allowed.to_owned() }.into()
 }
-
-impl Grants {
-    #[deprecated(note = "renamed to `has_any_grant`")]
-    #[doc(hidden)]
-    pub fn knows(&self, client: &str) -> bool {
-        self.has_any_grant(client)
-    }
-
-    #[deprecated(note = "renamed to `can_see_namespace`")]
-    #[doc(hidden)]
-    pub fn sees(&self, client: &str, namespace: &str) -> bool {
-        self.can_see_namespace(client, namespace)
-    }
-}

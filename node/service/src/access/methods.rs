@@ -173,22 +173,6 @@ pub fn resolve_method_path(name: &str) -> Option<&'static str> {
     candidates.next().filter(|_| candidates.next().is_none())
 }
 
-#[deprecated(note = "renamed to `resolve_method_path`")]
-#[doc(hidden)]
-pub fn method(name: &str) -> Option<&'static str> {
-    resolve_method_path(name)
-}
-
-#[deprecated(note = "renamed to `METHOD_ROLES`")]
-#[doc(hidden)]
-pub const METHODS: &[(&str, Option<Role>)] = METHOD_ROLES;
-
-#[deprecated(note = "renamed to `role_for_method`")]
-#[doc(hidden)]
-pub const fn role_of(path: &str) -> Option<Role> {
-    role_for_method(path)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

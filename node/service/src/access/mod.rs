@@ -25,15 +25,8 @@ pub use logins::LoginThrottleKey;
 pub use methods::{METHOD_ROLES, Role, resolve_method_path, role_for_method};
 pub use usage::ClientConcurrencyPermit;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use self::methods::method;
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::methods::{METHODS, role_of};
+pub use crate::compat::access::*;
 
 use self::api_keys::ClientsByKeyHash;
 use self::logins::FailedLogins;
@@ -232,32 +225,6 @@ fn not_granted_error(client: &str, role: Role, namespace: Option<&str>) -> Failu
     match namespace {
         Some(namespace) => failure.with_metadata("namespace", namespace),
         None => failure,
-    }
-}
-
-impl AccessControl {
-    #[deprecated(note = "renamed to `replace_grants`")]
-    #[doc(hidden)]
-    pub fn renew(&self, grants: Grants) {
-        self.replace_grants(grants)
-    }
-}
-
-#[deprecated(note = "renamed to `AccessControl`")]
-#[doc(hidden)]
-pub type Access = AccessControl;
-
-impl AccessControl {
-    #[deprecated(note = "renamed to `caller_for_client`")]
-    #[doc(hidden)]
-    pub fn client(self: &Arc<Self>, name: &str) -> Caller {
-        self.caller_for_client(name)
-    }
-
-    #[deprecated(note = "renamed to `check_method_access`")]
-    #[doc(hidden)]
-    pub fn may_call(&self, identity: &PeerIdentity, path: &str) -> Result<(), Failure> {
-        self.check_method_access(identity, path)
     }
 }
 

@@ -203,7 +203,3 @@ impl HashChain {
         self.last_line_has_format_v1 = line.has_format_v1();
     }
 }
-
-#[deprecated(note = "renamed to `AuditEntry`")]
-#[doc(hidden)]
-pub type Entry = AuditEntry;

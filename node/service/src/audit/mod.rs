@@ -16,20 +16,8 @@ pub use chain::AuditEntry;
 pub use sojourn_config::{AuditConfig, AuditFailureAction};
 pub use verify::{VerifiedLog, VerifyError, verify};
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use self::verify::Verified;
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use sojourn_config::OnFailure;
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::chain::Entry;
+pub use crate::compat::audit::*;
 
 use self::chain::HashChain;
 use self::file::AuditFileWriter;
@@ -160,18 +148,6 @@ fn run_audit_log_writer(
         if state.is_failing.swap(false, Ordering::Relaxed) {
             sojourn_base::info!("the audit log is writable again");
         }
-    }
-}
-
-#[deprecated(note = "renamed to `AuditLog`")]
-#[doc(hidden)]
-pub type Audit = AuditLog;
-
-impl AuditLog {
-    #[deprecated(note = "renamed to `enforce_write_failure_policy`")]
-    #[doc(hidden)]
-    pub fn admit(&self) -> Result<(), Failure> {
-        self.enforce_write_failure_policy()
     }
 }
 

@@ -140,7 +140,3 @@ impl AuditLogVerifier {
         }
     }
 }
-
-#[deprecated(note = "renamed to `VerifiedLog`")]
-#[doc(hidden)]
-pub type Verified = VerifiedLog;

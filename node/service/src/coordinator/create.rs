@@ -96,7 +96,3 @@ impl RequestCoordinator {
 fn timeout_or_default(requested_ms: u64, default_ms: u64) -> u64 {
     if requested_ms == 0 { default_ms } else { requested_ms }
 }
-
-#[deprecated(note = "renamed to `CreateSessionRequest`")]
-#[doc(hidden)]
-pub type CreateSession = CreateSessionRequest;

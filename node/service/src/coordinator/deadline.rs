@@ -51,20 +51,6 @@ impl Deadline {
     }
 }
 
-impl Deadline {
-    #[deprecated(note = "renamed to `remaining`")]
-    #[doc(hidden)]
-    pub fn left(self, clock: &dyn Clock) -> Duration {
-        self.remaining(clock)
-    }
-
-    #[deprecated(note = "renamed to `remaining_wait_time`")]
-    #[doc(hidden)]
-    pub fn left_to_wait(self, clock: &dyn Clock) -> Duration {
-        self.remaining_wait_time(clock)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use sojourn_base::env::SystemClock;

@@ -155,11 +155,3 @@ impl<'r> LiveSessionRecord<'r> {
 fn with_owned_names<T>(entries: Vec<(&str, T)>) -> Vec<(String, T)> {
     entries.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
-
-impl LiveSession {
-    #[deprecated(note = "renamed to `from_view`")]
-    #[doc(hidden)]
-    pub fn read(view: SessionView<'_>) -> Result<Self, DecodeError> {
-        Self::from_view(view)
-    }
-}

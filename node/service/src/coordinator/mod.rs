@@ -84,23 +84,8 @@ pub use write::WriteResult;
 #[doc(hidden)]
 pub use {inspect::TokenSubject, principals::GlobalLogoutOutcome};
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {
-    self::create::CreateSession,
-    self::options::{consistency, durability},
-    self::progress::Progress,
-    self::read::ReadAnswer,
-    self::receipt::{Receipt, ReceiptWait},
-    self::replicas::Replicas,
-    self::revoke::{RevokeSession, Revoked},
-    self::rotate::RotateSession,
-    self::router::Place,
-    self::update::{TouchSession, UpdateSession},
-    self::validation::check_reason,
-    self::write::Written,
-};
+pub use crate::compat::coordinator::*;
 
 use self::principals::PrincipalAndPolicyReader;
 
@@ -248,23 +233,3 @@ impl RequestCoordinator {
         }
     }
 }
-
-impl RequestCoordinator {
-    #[deprecated(note = "renamed to `locate_partition`")]
-    #[doc(hidden)]
-    pub fn place(&self, partition: Partition) -> PartitionLocation {
-        self.locate_partition(partition)
-    }
-}
-
-#[deprecated(note = "renamed to `RequestedSession`")]
-#[doc(hidden)]
-pub type Target = RequestedSession;
-
-#[deprecated(note = "renamed to `CoordinatorDependencies`")]
-#[doc(hidden)]
-pub type CoordinatorParts = CoordinatorDependencies;
-
-#[deprecated(note = "renamed to `RequestCoordinator`")]
-#[doc(hidden)]
-pub type Coordinator = RequestCoordinator;

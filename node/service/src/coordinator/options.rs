@@ -105,15 +105,3 @@ pub fn durability_from_number(number: u64) -> Option<Durability> {
         _ => None,
     }
 }
-
-#[deprecated(note = "renamed to `consistency_from_number`")]
-#[doc(hidden)]
-pub fn consistency(number: u64) -> Option<Consistency> {
-    consistency_from_number(number)
-}
-
-#[deprecated(note = "renamed to `durability_from_number`")]
-#[doc(hidden)]
-pub fn durability(number: u64) -> Option<Durability> {
-    durability_from_number(number)
-}

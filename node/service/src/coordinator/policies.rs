@@ -244,17 +244,3 @@ impl RequestCoordinator {
         Ok(page)
     }
 }
-
-impl RequestCoordinator {
-    #[deprecated(note = "renamed to `revoke_all_sessions_in_namespace`")]
-    #[doc(hidden)]
-    pub async fn end_namespace(
-        &self,
-        namespace: &str,
-        options: WriteOptions,
-        wait: RevocationWaitOptions,
-        deadline: Deadline,
-    ) -> Result<RevocationReceipt, Failure> {
-        self.revoke_all_sessions_in_namespace(namespace, options, wait, deadline).await
-    }
-}

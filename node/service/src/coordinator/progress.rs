@@ -153,7 +153,3 @@ impl LoadedRecords {
         }
     }
 }
-
-#[deprecated(note = "renamed to `ResumableRequestState`")]
-#[doc(hidden)]
-pub type Progress = ResumableRequestState;

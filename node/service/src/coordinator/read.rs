@@ -220,7 +220,3 @@ fn read_consistency_not_reached_error(shortfall: &ReadQuorumNotReached) -> Failu
         .with_metadata("reached", super::confirm::format_region_counts(&shortfall.reached))
         .with_metadata("missing", super::confirm::format_region_counts(&shortfall.missing))
 }
-
-#[deprecated(note = "renamed to `ReadResult`")]
-#[doc(hidden)]
-pub type ReadAnswer = ReadResult;

@@ -192,27 +192,6 @@ fn decode_receipt_token(token: &[u8], partition: Partition) -> Result<VersionVec
     }
 }
 
-#[deprecated(note = "renamed to `RevocationWaitOptions`")]
-#[doc(hidden)]
-pub type ReceiptWait = RevocationWaitOptions;
-
-#[deprecated(note = "renamed to `RevocationReceipt`")]
-#[doc(hidden)]
-pub type Receipt = RevocationReceipt;
-
-impl RequestCoordinator {
-    #[deprecated(note = "renamed to `query_principal_logout_progress`")]
-    #[doc(hidden)]
-    pub async fn principal_receipt(
-        &self,
-        token: &[u8],
-        wait: RevocationWaitOptions,
-        deadline: Deadline,
-    ) -> Result<RevocationReceipt, Failure> {
-        self.query_principal_logout_progress(token, wait, deadline).await
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use sojourn_base::status::Reason;

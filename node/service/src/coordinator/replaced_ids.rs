@@ -129,16 +129,3 @@ impl RequestCoordinator {
         })
     }
 }
-
-impl RequestCoordinator {
-    #[deprecated(note = "renamed to `revoke_after_use_of_old_session_id`")]
-    #[doc(hidden)]
-    pub async fn end_by_replaced_id(
-        &self,
-        namespace: &str,
-        target: RequestedSession,
-        deadline: Deadline,
-    ) -> Result<(), Failure> {
-        self.revoke_after_use_of_old_session_id(namespace, target, deadline).await
-    }
-}

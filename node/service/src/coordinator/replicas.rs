@@ -87,7 +87,3 @@ impl ReplicaClient for Replication {
         Self::fresh_as_of(self, partition)
     }
 }
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::ReplicaClient as Replicas;

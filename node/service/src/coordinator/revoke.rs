@@ -115,11 +115,3 @@ impl RequestCoordinator {
         Ok(WritePlan { target_session, command, resolved_options, device_name: "", state_before_write })
     }
 }
-
-#[deprecated(note = "renamed to `RevokeResult`")]
-#[doc(hidden)]
-pub type Revoked = RevokeResult;
-
-#[deprecated(note = "renamed to `RevokeSessionRequest`")]
-#[doc(hidden)]
-pub type RevokeSession = RevokeSessionRequest;

@@ -121,7 +121,3 @@ fn resolve_old_id_grace_period_ms(requested_ms: Option<u64>, is_login: bool) -> 
         }
     }
 }
-
-#[deprecated(note = "renamed to `RotateSessionRequest`")]
-#[doc(hidden)]
-pub type RotateSession = RotateSessionRequest;

@@ -155,11 +155,3 @@ impl RequestCoordinator {
         })
     }
 }
-
-#[deprecated(note = "renamed to `UpdateSessionRequest`")]
-#[doc(hidden)]
-pub type UpdateSession = UpdateSessionRequest;
-
-#[deprecated(note = "renamed to `TouchSessionRequest`")]
-#[doc(hidden)]
-pub type TouchSession = TouchSessionRequest;

@@ -56,12 +56,6 @@ pub(super) fn check_idempotency_key(key: &[u8]) -> Result<(), Failure> {
         .with_metadata("actual", key.len()))
 }
 
-#[deprecated(note = "renamed to `check_revocation_reason`")]
-#[doc(hidden)]
-pub fn check_reason(reason: &str) -> Result<(), Failure> {
-    check_revocation_reason(reason)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

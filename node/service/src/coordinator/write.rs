@@ -261,7 +261,3 @@ fn convert_retryable_error_to_timeout(failure: Failure) -> Failure {
     let message = "the write may have been applied, but the session cannot be read back right now";
     Failure::new(Reason::TimedOut, message)
 }
-
-#[deprecated(note = "renamed to `WriteResult`")]
-#[doc(hidden)]
-pub type Written = WriteResult;

@@ -30,6 +30,9 @@ pub use permit::{RequestPermit, required_role};
 pub use request::{MalformedOperation, RequestSource, SessionRequest, SessionResponse};
 pub use sessions::RequestWaitReason;
 
+#[doc(hidden)]
+pub use crate::compat::service::*;
+
 use sojourn_base::security::SessionIdKeys;
 use sojourn_model::session::Key;
 use sojourn_replication::Replication;
@@ -100,7 +103,3 @@ impl SessionRequestService {
         self.coordinator.router.local_replica().0.into()
     }
 }
-
-#[deprecated(note = "renamed to `SessionRequestService`")]
-#[doc(hidden)]
-pub type Service = SessionRequestService;

@@ -171,7 +171,3 @@ fn log_clock_comparison_result(verdict: ClockSkewCheckResult) {
         ClockState::Alone => sojourn_base::info!("skipping the clock check because this is the only node"),
     }
 }
-
-#[deprecated(note = "renamed to `ClockSkewCheckResult`")]
-#[doc(hidden)]
-pub type ClockVerdict = ClockSkewCheckResult;

@@ -202,11 +202,3 @@ impl EngineConfig {
         Ok(())
     }
 }
-
-impl EngineConfig {
-    #[deprecated(note = "renamed to `limits_for_partition`")]
-    #[doc(hidden)]
-    pub fn limits_of(&self, partition: Partition) -> &SessionLimits {
-        self.limits_for_partition(partition)
-    }
-}

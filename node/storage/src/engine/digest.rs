@@ -51,11 +51,3 @@ impl PartitionDigest {
 pub(super) fn hash_record(key: &Key, state: &[u8]) -> u128 {
     xxh3_128_with_seed(state, xxh3_64(&key.0))
 }
-
-impl PartitionDigest {
-    #[deprecated(note = "renamed to `from_records`")]
-    #[doc(hidden)]
-    pub fn of<'a>(records: impl IntoIterator<Item = (&'a Key, &'a [u8])>) -> Self {
-        Self::from_records(records)
-    }
-}

@@ -44,7 +44,3 @@ impl EngineError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this replica has not yet received the writes in the causal token")]
 pub struct ReplicaBehindCausalToken;
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::ReplicaBehindCausalToken as NotYet;

@@ -63,20 +63,8 @@ pub use sojourn_model::step::{SessionCommandError, StepContext, StepOutput, step
 pub use stats::EngineStats;
 pub use write::{CommittedWrite, Durability, ExecuteOptions, LoggedWrite};
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {
-    self::clock::ClockVerdict,
-    self::error::NotYet,
-    self::feeds::{Beyond, KeyFeed},
-    self::log::LogPlace,
-    self::namespace_usage::Tally,
-    self::remote::{Applied, Covered, Gap, Refused},
-    self::write::Committed,
-    sojourn_model::command::{Expectation, Rotate, SetChange},
-    sojourn_model::step::{Step, StepError},
-};
+pub use crate::compat::engine::*;
 
 use sojourn_model::session::{Key, Partition};
 
@@ -125,21 +113,5 @@ impl Engine {
     /// Requests use it to check for a logout or a policy change without reading a record.
     pub fn global_partition_filter(&self) -> &partition::LogoutAndPolicyChangeFilter {
         &self.shared.logout_and_policy_change_filter
-    }
-}
-
-impl Engine {
-    #[deprecated(note = "renamed to `namespace_usage`")]
-    #[doc(hidden)]
-    pub fn tally_of(&self, namespace: &str) -> NamespaceUsage {
-        self.namespace_usage(namespace)
-    }
-}
-
-impl Engine {
-    #[deprecated(note = "renamed to `partition_for_key`")]
-    #[doc(hidden)]
-    pub fn partition(&self, key: &Key) -> Partition {
-        self.partition_for_key(key)
     }
 }

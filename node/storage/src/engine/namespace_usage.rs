@@ -88,10 +88,6 @@ fn subtract_usage(counts: &mut UsageByNamespace, namespace: &str, removed: Names
     }
 }
 
-#[deprecated(note = "renamed to `NamespaceUsage`")]
-#[doc(hidden)]
-pub type Tally = NamespaceUsage;
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -54,25 +54,3 @@ impl EngineShared {
         self.wall_clock_validator.wall_ms_if_safe_for_deletion(self.env.clock.now())
     }
 }
-
-impl Engine {
-    #[deprecated(note = "renamed to `set_clock_verdict`")]
-    #[doc(hidden)]
-    pub fn set_clock(&self, verdict: ClockSkewCheckResult) {
-        self.set_clock_verdict(verdict)
-    }
-
-    #[deprecated(note = "renamed to `latest_wall_ms_before_startup`")]
-    #[doc(hidden)]
-    pub fn earlier_wall_ms(&self) -> u64 {
-        self.latest_wall_ms_before_startup()
-    }
-}
-
-impl Engine {
-    #[deprecated(note = "renamed to `subscribe_to_clock_skew_checks`")]
-    #[doc(hidden)]
-    pub fn clock_verdicts(&self) -> watch::Receiver<ClockSkewCheckResult> {
-        self.subscribe_to_clock_skew_checks()
-    }
-}

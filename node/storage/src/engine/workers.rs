@@ -177,14 +177,6 @@ async fn run_sweep_loop(shared: Arc<EngineShared>) {
     }
 }
 
-impl Engine {
-    #[deprecated(note = "renamed to `start_workers`")]
-    #[doc(hidden)]
-    pub fn start(&self) {
-        self.start_workers()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -36,11 +36,3 @@ impl StoreError {
         !matches!(self, Self::Corrupt { .. })
     }
 }
-
-impl StoreError {
-    #[deprecated(note = "renamed to `is_disk_failure`")]
-    #[doc(hidden)]
-    pub fn is_of_disk(&self) -> bool {
-        self.is_disk_failure()
-    }
-}

@@ -31,12 +31,6 @@ pub fn check_and_upgrade_format_version(store: &dyn Store) -> Result<(), StoreEr
     Ok(())
 }
 
-#[deprecated(note = "renamed to `check_and_upgrade_format_version`")]
-#[doc(hidden)]
-pub fn claim_format(store: &dyn Store) -> Result<(), StoreError> {
-    check_and_upgrade_format_version(store)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -21,15 +21,8 @@ pub use format::check_and_upgrade_format_version;
 pub use sim_store::{Crash, SimDisk, SimStore};
 pub use sled_store::{MaintenanceProgress, SledStore, StoreUsage, should_compact};
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use {self::encryption::SealedStore, self::sled_store::Progress};
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::format::claim_format;
+pub use crate::compat::store::*;
 
 /// Identifies one of the store's trees. Each tree is an ordered map from byte keys to byte values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -157,7 +150,3 @@ pub trait Store: Send + Sync + 'static {
         0
     }
 }
-
-#[deprecated(note = "renamed to `KeyValuePair`")]
-#[doc(hidden)]
-pub type Entry = KeyValuePair;

@@ -326,31 +326,3 @@ fn total_bytes(contents: &DiskContents) -> u64 {
 fn simulated_io_error(operation: &'static str, detail: &str) -> StoreError {
     StoreError::Io { doing: operation, detail: detail.to_owned() }
 }
-
-impl SimDisk {
-    #[deprecated(note = "renamed to `set_capacity_bytes`")]
-    #[doc(hidden)]
-    pub fn set_bytes_max(&self, bytes_max: Option<u64>) {
-        self.set_capacity_bytes(bytes_max)
-    }
-
-    #[deprecated(note = "renamed to `copy_replacing_tree`")]
-    #[doc(hidden)]
-    pub fn copy_with(&self, tree: Tree, other: &Self) -> Self {
-        self.copy_replacing_tree(tree, other)
-    }
-
-    #[deprecated(note = "renamed to `unsynced_write_count`")]
-    #[doc(hidden)]
-    pub fn unsynced_batches(&self) -> usize {
-        self.unsynced_write_count()
-    }
-}
-
-impl SimDisk {
-    #[deprecated(note = "renamed to `used_bytes`")]
-    #[doc(hidden)]
-    pub fn bytes(&self) -> u64 {
-        self.used_bytes()
-    }
-}

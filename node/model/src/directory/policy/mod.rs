@@ -13,6 +13,9 @@ use crate::session::{
     Dot, Key, LiveSessionBody, Register, Session, SessionFieldName, SessionLimits, Value, ValueKind,
 };
 
+#[doc(hidden)]
+pub use crate::compat::directory_policy::*;
+
 /// The record type name for namespace policies. It is hashed into each policy's storage key, so that the key
 /// cannot collide with those of other record types.
 const POLICY_RECORD_KIND: &str = "policy";
@@ -335,68 +338,6 @@ pub(super) fn highest_setting(body: &LiveSessionBody, name: &str) -> Option<u64>
 fn parse_setting(value: &Value) -> Option<u64> {
     std::str::from_utf8(&value.bytes).ok()?.parse().ok()
 }
-
-impl NamespacePolicy {
-    #[deprecated(note = "renamed to `from_record`")]
-    #[doc(hidden)]
-    pub fn of(record: &Session) -> Self {
-        Self::from_record(record)
-    }
-
-    #[deprecated(note = "renamed to `to_stored_record_changes`")]
-    #[doc(hidden)]
-    pub fn changes(&self) -> Changes {
-        self.to_stored_record_changes()
-    }
-
-    #[deprecated(note = "renamed to `effective_limits`")]
-    #[doc(hidden)]
-    pub fn limits(&self, node: &SessionLimits) -> SessionLimits {
-        self.effective_limits(node)
-    }
-
-    #[deprecated(note = "renamed to `expiry_of_existing_session_ms`")]
-    #[doc(hidden)]
-    pub fn tightened_ms(&self, created_ms: u64, last_seen_ms: u64) -> Option<u64> {
-        self.expiry_of_existing_session_ms(created_ms, last_seen_ms)
-    }
-
-    #[deprecated(note = "renamed to `to_create_command`")]
-    #[doc(hidden)]
-    pub fn create(&self, namespace: Arc<str>, limits: &SessionLimits) -> Create {
-        self.to_create_command(namespace, limits)
-    }
-}
-
-impl NamespacePolicy {
-    #[deprecated(note = "renamed to `record_key`")]
-    #[doc(hidden)]
-    pub fn key(secret: &[u8; 32], namespace: &str) -> Key {
-        Self::record_key(secret, namespace)
-    }
-
-    #[deprecated(note = "renamed to `changes_to_log_out_all_sessions`")]
-    #[doc(hidden)]
-    pub fn end_sessions(before_ms: u64) -> Changes {
-        Self::changes_to_log_out_all_sessions(before_ms)
-    }
-}
-
-#[deprecated(note = "renamed to `SessionLimitAction`")]
-#[doc(hidden)]
-pub type OnSessionsMax = SessionLimitAction;
-
-impl NamespacePolicy {
-    #[deprecated(note = "renamed to `session_limit_action`")]
-    #[doc(hidden)]
-    pub fn on_sessions_max(&self) -> SessionLimitAction {
-        self.session_limit_action()
-    }
-}
-
-#[deprecated(note = "renamed to `NamespacePolicy`")]
-#[doc(hidden)]
-pub type Policy = NamespacePolicy;
 
 #[doc(hidden)]
 pub mod history;

@@ -21,6 +21,9 @@ use crate::session::{
     VersionVector,
 };
 
+#[doc(hidden)]
+pub use crate::compat::directory_principal::*;
+
 /// The name of the set that lists the sessions that stay valid when their user logs out everywhere else. Each
 /// member is a session key followed by the logout's ID.
 const LOGOUT_EXEMPTIONS_SET_NAME: &str = "kept";
@@ -447,92 +450,6 @@ fn build_set_changes<const N: usize>(changes: [(&str, Vec<Bytes>, Vec<Bytes>); N
     let change_sets =
         non_empty.map(|(name, add, remove)| SetMemberChanges { name: name.into(), add, remove });
     Changes { change_sets: change_sets.collect(), ..Changes::default() }
-}
-
-#[deprecated(note = "renamed to `SessionEndCause`")]
-#[doc(hidden)]
-pub type Ended = SessionEndCause;
-
-impl Principal {
-    #[deprecated(note = "renamed to `from_records`")]
-    #[doc(hidden)]
-    pub fn of<'a>(records: impl IntoIterator<Item = &'a Session>) -> Self {
-        Self::from_records(records)
-    }
-
-    #[deprecated(note = "renamed to `merge_all`")]
-    #[doc(hidden)]
-    pub fn joined<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
-        Self::merge_all(parts)
-    }
-
-    #[deprecated(note = "renamed to `session_end_cause`")]
-    #[doc(hidden)]
-    pub fn ended(
-        &self,
-        key: &Key,
-        auth: &AuthState,
-        sessions_max: usize,
-        now_ms: u64,
-    ) -> Option<SessionEndCause> {
-        self.session_end_cause(key, auth, sessions_max, now_ms)
-    }
-
-    #[deprecated(note = "renamed to `sessions_newest_first`")]
-    #[doc(hidden)]
-    pub fn newest_first(&self, now_ms: u64) -> impl Iterator<Item = &SessionListEntry> {
-        self.sessions_newest_first(now_ms)
-    }
-
-    #[deprecated(note = "renamed to `has_session_in_list`")]
-    #[doc(hidden)]
-    pub fn lists(&self, key: &Key, now_ms: u64) -> bool {
-        self.has_session_in_list(key, now_ms)
-    }
-
-    #[deprecated(note = "renamed to `record_login`")]
-    #[doc(hidden)]
-    pub fn login(
-        &self,
-        entry: &SessionListEntry,
-        sessions_max: usize,
-        inactive: &[Key],
-        now_ms: u64,
-    ) -> Changes {
-        self.record_login(entry, sessions_max, inactive, now_ms)
-    }
-
-    #[deprecated(note = "renamed to `remove_session_list_entry`")]
-    #[doc(hidden)]
-    pub fn forget(&self, key: &Key, sessions_max: usize, now_ms: u64) -> Option<Changes> {
-        self.remove_session_list_entry(key, sessions_max, now_ms)
-    }
-
-    #[deprecated(note = "renamed to `end_session`")]
-    #[doc(hidden)]
-    pub fn end(&self, key: &Key, reason: &str, sessions_max: usize, now_ms: u64) -> Changes {
-        self.end_session(key, reason, sessions_max, now_ms)
-    }
-
-    #[deprecated(note = "renamed to `evict_excess_sessions`")]
-    #[doc(hidden)]
-    pub fn settle(&self, sessions_max: usize, now_ms: u64) -> Changes {
-        self.evict_excess_sessions(sessions_max, now_ms)
-    }
-
-    #[deprecated(note = "renamed to `with_principal_name`")]
-    #[doc(hidden)]
-    pub fn named(changes: Changes, principal: &str) -> Changes {
-        Self::with_principal_name(changes, principal)
-    }
-}
-
-impl Principal {
-    #[deprecated(note = "renamed to `global_logout_version_vector`")]
-    #[doc(hidden)]
-    pub fn epoch(&self) -> VersionVector {
-        self.global_logout_version_vector()
-    }
 }
 
 #[cfg(test)]

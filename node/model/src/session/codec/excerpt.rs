@@ -33,6 +33,9 @@ use crate::session::{
     SessionView, Value,
 };
 
+#[doc(hidden)]
+pub use crate::compat::session_codec_excerpt::*;
+
 /// The attributes, counters and sets to decode from a record, for a change that does not need the whole
 /// session. Each list of names is sorted, and has no duplicates or empty names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -496,7 +499,3 @@ impl SectionOffsets<'_> {
         encoder.writer.write_raw(&record[copied_until..self.end_offset]);
     }
 }
-
-#[deprecated(note = "renamed to `UndecodedSessionFieldCounts`")]
-#[doc(hidden)]
-pub type Unread = UndecodedSessionFieldCounts;

@@ -46,10 +46,8 @@ pub use header::{RecordHeader, is_revocation, read_header};
 pub(crate) use read::Reader;
 pub use shape::{FragmentTemplate, WriteTemplateValues, extract_compression_template};
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use self::excerpt::Unread;
+pub use crate::compat::session_codec::*;
 
 use super::Session;
 

@@ -9,6 +9,9 @@ use super::register::{Register, RegisterWrite};
 use super::secret::SessionIdSecretHash;
 use super::{Dot, Stamp};
 
+#[doc(hidden)]
+pub use crate::compat::session_rotation::*;
+
 /// The maximum number of replaced IDs that a session remembers. Older IDs are treated as unknown.
 pub const REPLACED_IDS_MAX: usize = 8;
 
@@ -279,46 +282,6 @@ impl fmt::Debug for Rotation {
         f.debug_struct("Rotation").field("cut", &self.cut).finish_non_exhaustive()
     }
 }
-
-#[deprecated(note = "renamed to `REPLACED_IDS_MAX`")]
-#[doc(hidden)]
-pub const REPLACED_MAX: usize = REPLACED_IDS_MAX;
-
-#[deprecated(note = "renamed to `ReplacedId`")]
-#[doc(hidden)]
-pub type Replaced = ReplacedId;
-
-impl RegisterWrite<Rotation> {
-    #[deprecated(note = "renamed to `has_no_grace_period`")]
-    #[doc(hidden)]
-    pub fn is_cut(&self) -> bool {
-        self.has_no_grace_period()
-    }
-}
-
-impl Register<Rotation> {
-    #[deprecated(note = "renamed to `check_id`")]
-    #[doc(hidden)]
-    pub fn judge(&self, presented: &SessionIdSecretHash, now_ms: u64) -> SessionIdStatus {
-        self.check_id(presented, now_ms)
-    }
-}
-
-impl Register<Rotation> {
-    #[deprecated(note = "renamed to `winning_rotation`")]
-    #[doc(hidden)]
-    pub fn current(&self) -> Option<&RegisterWrite<Rotation>> {
-        self.winning_rotation()
-    }
-}
-
-#[deprecated(note = "renamed to `SessionIdStatus`")]
-#[doc(hidden)]
-pub type IdVerdict = SessionIdStatus;
-
-#[deprecated(note = "renamed to `OLD_ID_GRACE_PERIOD_MS_MAX`")]
-#[doc(hidden)]
-pub const GRACE_MS_MAX: u64 = OLD_ID_GRACE_PERIOD_MS_MAX;
 
 #[cfg(test)]
 mod tests;

@@ -274,9 +274,5 @@ impl PeerClockEstimate {
     }
 }
 
-#[deprecated(note = "renamed to `WallClockSanityLimits`")]
-#[doc(hidden)]
-pub type ClockBounds = WallClockSanityLimits;
-
 #[cfg(test)]
 mod tests;

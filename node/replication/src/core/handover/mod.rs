@@ -188,17 +188,5 @@ impl ReplicationCore {
     }
 }
 
-#[deprecated(note = "renamed to `HandoverProgress`")]
-#[doc(hidden)]
-pub type Handover = HandoverProgress;
-
-impl ReplicationCore {
-    #[deprecated(note = "renamed to `handover_progress`")]
-    #[doc(hidden)]
-    pub fn handover(&self, local_state: &dyn LocalStorageView) -> HandoverProgress {
-        self.handover_progress(local_state)
-    }
-}
-
 #[cfg(test)]
 mod tests;

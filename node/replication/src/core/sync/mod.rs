@@ -326,13 +326,5 @@ impl ReplicationCore {
     }
 }
 
-impl ReplicationCore {
-    #[deprecated(note = "renamed to `total_and_synced_partition_counts`")]
-    #[doc(hidden)]
-    pub fn sync_progress(&self) -> Option<(usize, usize)> {
-        self.total_and_synced_partition_counts()
-    }
-}
-
 #[cfg(test)]
 mod tests;

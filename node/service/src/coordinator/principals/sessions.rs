@@ -5,9 +5,7 @@ use sojourn_model::session::{Key, SessionView};
 
 use super::list::EntryState;
 use crate::coordinator::validation::{check_namespace, check_principal};
-use crate::coordinator::{
-    Deadline, RequestCoordinator, RevocationReceipt, RevocationWaitOptions, WriteOptions,
-};
+use crate::coordinator::{Deadline, RequestCoordinator};
 
 /// Identifies a principal by its namespace and name.
 #[derive(Clone, Copy)]
@@ -95,42 +93,5 @@ impl PrincipalName<'_> {
     pub fn validate(self) -> Result<(), Failure> {
         check_namespace(self.namespace)?;
         check_principal(self.principal)
-    }
-}
-
-impl RequestCoordinator {
-    #[deprecated(note = "renamed to `revoke_principal_session`")]
-    #[doc(hidden)]
-    pub async fn end_session(
-        &self,
-        name: PrincipalName<'_>,
-        key: Key,
-        reason: &str,
-        options: WriteOptions,
-        wait: RevocationWaitOptions,
-        deadline: Deadline,
-    ) -> Result<RevocationReceipt, Failure> {
-        self.revoke_principal_session(name, key, reason, options, wait, deadline).await
-    }
-
-    #[deprecated(note = "renamed to `revoke_all_sessions`")]
-    #[doc(hidden)]
-    pub async fn end_all_sessions(
-        &self,
-        name: PrincipalName<'_>,
-        exempt_session: Option<Key>,
-        options: WriteOptions,
-        wait: RevocationWaitOptions,
-        deadline: Deadline,
-    ) -> Result<RevocationReceipt, Failure> {
-        self.revoke_all_sessions(name, exempt_session, options, wait, deadline).await
-    }
-}
-
-impl PrincipalName<'_> {
-    #[deprecated(note = "renamed to `validate`")]
-    #[doc(hidden)]
-    pub fn check(self) -> Result<(), Failure> {
-        self.validate()
     }
 }

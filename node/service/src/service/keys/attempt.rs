@@ -316,7 +316,3 @@ impl Drop for RedisFastPathContext<'_> {
         counters.add_served_writes((total - self.request_counts_by_method[0]).into());
     }
 }
-
-#[deprecated(note = "renamed to `RedisFastPathContext`")]
-#[doc(hidden)]
-pub type Batch<'k> = RedisFastPathContext<'k>;

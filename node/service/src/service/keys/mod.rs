@@ -64,10 +64,8 @@ use crate::coordinator::{Deadline, RequestCoordinator};
 pub use crate::coordinator::{AttemptError, RedisKeyStatus};
 pub use sojourn_storage::engine::PREFETCH_BATCH_SIZE;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
 #[doc(hidden)]
-pub use self::attempt::Batch;
+pub use crate::compat::service_keys::*;
 
 /// What a Redis request needs from its keys: write access, a lookup in other regions, or locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -102,23 +102,3 @@ impl EngineShared {
         self.has_deadline_passed_on_all_nodes(session.expires_at_ms(), now_ms).then_some(body.last_seen_ms)
     }
 }
-
-impl Engine {
-    #[deprecated(note = "renamed to `subscribe_idle_session_keys`")]
-    #[doc(hidden)]
-    pub fn idle_keys(&self) -> RecordKeyReceiver {
-        self.subscribe_idle_session_keys()
-    }
-
-    #[deprecated(note = "renamed to `read_session_metadata`")]
-    #[doc(hidden)]
-    pub async fn head(&self, key: Key) -> Result<Option<Bytes>, EngineError> {
-        self.read_session_metadata(key).await
-    }
-
-    #[deprecated(note = "renamed to `expire_session_if_idle`")]
-    #[doc(hidden)]
-    pub async fn lapse(&self, key: Key, heads: &[Bytes]) -> Result<bool, EngineError> {
-        self.expire_session_if_idle(key, heads).await
-    }
-}

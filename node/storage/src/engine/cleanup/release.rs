@@ -250,25 +250,3 @@ impl EngineShared {
         Ok(())
     }
 }
-
-impl Engine {
-    #[deprecated(note = "renamed to `has_partition_data`")]
-    #[doc(hidden)]
-    pub fn is_kept(&self, partition: Partition) -> bool {
-        self.has_partition_data(partition)
-    }
-
-    #[deprecated(note = "renamed to `estimated_partition_bytes`")]
-    #[doc(hidden)]
-    pub fn record_bytes(&self, partition: Partition) -> Option<u64> {
-        self.estimated_partition_bytes(partition)
-    }
-}
-
-impl Engine {
-    #[deprecated(note = "renamed to `delete_reassigned_partitions`")]
-    #[doc(hidden)]
-    pub fn release(&self, partitions: Vec<Partition>) {
-        self.delete_reassigned_partitions(partitions)
-    }
-}

@@ -168,25 +168,3 @@ impl Drop for CommitFeed {
         self.commit_buffer.has_readers.store(!ring.reader_positions.is_empty(), Ordering::Release);
     }
 }
-
-impl Engine {
-    #[deprecated(note = "renamed to `subscribe_commits`")]
-    #[doc(hidden)]
-    pub fn commits(&self) -> CommitFeed {
-        self.subscribe_commits()
-    }
-}
-
-impl CommitFeed {
-    #[deprecated(note = "renamed to `wait_for_write_needing_confirmation`")]
-    #[doc(hidden)]
-    pub async fn urgent(&self) {
-        self.wait_for_write_needing_confirmation().await
-    }
-
-    #[deprecated(note = "renamed to `entries_missed_by_lagging`")]
-    #[doc(hidden)]
-    pub fn skipped(&self) -> u64 {
-        self.entries_missed_by_lagging()
-    }
-}

@@ -154,28 +154,6 @@ impl EndedSessionCacheState {
     }
 }
 
-impl Engine {
-    #[deprecated(note = "renamed to `recently_expired_sessions`")]
-    #[doc(hidden)]
-    pub fn removed(&self, partition: Partition) -> Vec<(Key, u64)> {
-        self.recently_expired_sessions(partition)
-    }
-
-    #[deprecated(note = "renamed to `expirations_known_since_ms`")]
-    #[doc(hidden)]
-    pub fn removed_unknown_ms(&self) -> u64 {
-        self.expirations_known_since_ms()
-    }
-}
-
-impl Engine {
-    #[deprecated(note = "renamed to `last_live_state`")]
-    #[doc(hidden)]
-    pub fn final_state(&self, key: &Key) -> Option<Bytes> {
-        self.last_live_state(key)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

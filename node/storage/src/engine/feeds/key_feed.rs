@@ -79,29 +79,3 @@ impl RecordKeyReceiver {
         }
     }
 }
-
-impl Engine {
-    #[deprecated(note = "renamed to `subscribe_incomplete_record_keys`")]
-    #[doc(hidden)]
-    pub fn partial_keys(&self) -> RecordKeyReceiver {
-        self.subscribe_incomplete_record_keys()
-    }
-
-    #[deprecated(note = "renamed to `list_incomplete_record_keys`")]
-    #[doc(hidden)]
-    pub fn partials(&self, partition: Partition, items_max: usize) -> Vec<Key> {
-        self.list_incomplete_record_keys(partition, items_max)
-    }
-}
-
-#[deprecated(note = "renamed to `RecordKeyReceiver`")]
-#[doc(hidden)]
-pub type KeyFeed = RecordKeyReceiver;
-
-impl RecordKeyReceiver {
-    #[deprecated(note = "renamed to `next_record_keys`")]
-    #[doc(hidden)]
-    pub async fn next(&mut self) -> Vec<Key> {
-        self.next_record_keys().await
-    }
-}

@@ -10,13 +10,3 @@ mod log;
 pub use commits::CommitFeed;
 pub use key_feed::RecordKeyReceiver;
 pub use log::UnreadEntries;
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::log::Beyond;
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::key_feed::KeyFeed;

@@ -227,14 +227,6 @@ impl LogBlock {
     }
 }
 
-impl LogEntry {
-    #[deprecated(note = "renamed to `memory_bytes`")]
-    #[doc(hidden)]
-    pub fn bytes(&self) -> usize {
-        self.memory_bytes()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

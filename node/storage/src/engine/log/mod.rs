@@ -20,11 +20,6 @@ pub(super) use block::{LogBlock, LogEntryView};
 pub(super) use index::{ConsecutiveLogEntries, LogIndex};
 pub use position::LogPosition;
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::position::LogPlace;
-
 use super::EngineConfig;
 use crate::engine::error::EngineError;
 use crate::store::keys::{LogBlockKey, StoreKey};

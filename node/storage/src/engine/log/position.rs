@@ -63,7 +63,3 @@ impl ReplicationLog {
         }
     }
 }
-
-#[deprecated(note = "renamed to `LogPosition`")]
-#[doc(hidden)]
-pub type LogPlace = LogPosition;

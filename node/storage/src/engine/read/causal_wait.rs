@@ -43,16 +43,3 @@ impl Engine {
         tokio::time::timeout(timeout, wait).await.map_err(|_| ReplicaBehindCausalToken)
     }
 }
-
-impl Engine {
-    #[deprecated(note = "renamed to `wait_for_writes`")]
-    #[doc(hidden)]
-    pub async fn wait_for(
-        &self,
-        key: &Key,
-        wanted: &VersionVector,
-        timeout: Duration,
-    ) -> Result<(), ReplicaBehindCausalToken> {
-        self.wait_for_writes(key, wanted, timeout).await
-    }
-}

@@ -33,11 +33,3 @@ impl EngineShared {
         cell.state.lock().log_entry_locations.block_numbers_newest_first().take(blocks_max.max(1)).collect()
     }
 }
-
-impl Engine {
-    #[deprecated(note = "renamed to `recent_log_entries_for_key`")]
-    #[doc(hidden)]
-    pub async fn journal(&self, key: Key) -> Vec<LogEntry> {
-        self.recent_log_entries_for_key(key).await
-    }
-}

@@ -74,37 +74,3 @@ impl Engine {
             .map_or_else(PartitionDigest::default, |cell| cell.state.lock().digest())
     }
 }
-
-impl Engine {
-    #[deprecated(note = "renamed to `gap_free_version_vector`")]
-    #[doc(hidden)]
-    pub fn held(&self, partition: Partition) -> (VersionVector, RetiredOrigins) {
-        self.gap_free_version_vector(partition)
-    }
-
-    #[deprecated(note = "renamed to `highest_received_seqs`")]
-    #[doc(hidden)]
-    pub fn seen(&self, partition: Partition) -> VersionVector {
-        self.highest_received_seqs(partition)
-    }
-
-    #[deprecated(note = "renamed to `writes_visible_in_partition`")]
-    #[doc(hidden)]
-    pub fn seen_in_records(&self, partition: Partition) -> VersionVector {
-        self.writes_visible_in_partition(partition)
-    }
-
-    #[deprecated(note = "renamed to `record_count`")]
-    #[doc(hidden)]
-    pub fn records(&self, partition: Partition) -> u64 {
-        self.record_count(partition)
-    }
-}
-
-impl Engine {
-    #[deprecated(note = "renamed to `version_vector_for_peers`")]
-    #[doc(hidden)]
-    pub fn vector(&self, partition: Partition) -> VersionVector {
-        self.version_vector_for_peers(partition)
-    }
-}

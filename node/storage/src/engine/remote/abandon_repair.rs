@@ -45,11 +45,3 @@ impl Engine {
         }
     }
 }
-
-impl Engine {
-    #[deprecated(note = "renamed to `abandon_repair_if_deleted_by_peer`")]
-    #[doc(hidden)]
-    pub async fn forgo(&self, key: Key, vector: &VersionVector) -> Result<bool, EngineError> {
-        self.abandon_repair_if_deleted_by_peer(key, vector).await
-    }
-}

@@ -294,27 +294,3 @@ impl EngineShared {
         LocallyAssignedWriteIds { origin, last_seq: partition.last_assigned_seq(&origin) }
     }
 }
-
-#[deprecated(note = "renamed to `RejectedEntry`")]
-#[doc(hidden)]
-pub type Refused = RejectedEntry;
-
-#[deprecated(note = "renamed to `AppliedEntries`")]
-#[doc(hidden)]
-pub type Applied = AppliedEntries;
-
-impl Engine {
-    #[deprecated(note = "renamed to `wait_until_log_synced`")]
-    #[doc(hidden)]
-    pub async fn synced(&self) -> Result<(), EngineError> {
-        self.wait_until_log_synced().await
-    }
-}
-
-impl Engine {
-    #[deprecated(note = "renamed to `apply_remote_entries`")]
-    #[doc(hidden)]
-    pub async fn apply(&self, entries: Vec<LogEntry>) -> Result<AppliedEntries, EngineError> {
-        self.apply_remote_entries(entries).await
-    }
-}

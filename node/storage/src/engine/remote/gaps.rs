@@ -80,35 +80,3 @@ impl Engine {
         }
     }
 }
-
-impl Engine {
-    #[deprecated(note = "renamed to `has_any_log_entry_in_range`")]
-    #[doc(hidden)]
-    pub fn holds_any(&self, gap: LogGap) -> bool {
-        self.has_any_log_entry_in_range(gap)
-    }
-
-    #[deprecated(note = "renamed to `has_rejected_or_skipped_entries`")]
-    #[doc(hidden)]
-    pub fn lacks_some(&self, partition: Partition) -> bool {
-        self.has_rejected_or_skipped_entries(partition)
-    }
-
-    #[deprecated(note = "renamed to `skip_lost_log_entries`")]
-    #[doc(hidden)]
-    pub fn pass_over(&self, gap: LogGap) {
-        self.skip_lost_log_entries(gap)
-    }
-}
-
-#[deprecated(note = "renamed to `LogGap`")]
-#[doc(hidden)]
-pub type Gap = LogGap;
-
-impl Engine {
-    #[deprecated(note = "renamed to `log_gaps`")]
-    #[doc(hidden)]
-    pub fn gaps(&self) -> Vec<LogGap> {
-        self.log_gaps()
-    }
-}

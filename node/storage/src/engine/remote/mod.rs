@@ -13,12 +13,3 @@ mod states;
 pub use apply::{AppliedEntries, RejectedEntry};
 pub use gaps::LogGap;
 pub use states::WritesInPeerRecords;
-
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use {
-    self::apply::{Applied, Refused},
-    self::gaps::Gap,
-    self::states::Covered,
-};

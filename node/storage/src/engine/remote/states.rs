@@ -238,20 +238,3 @@ impl EngineShared {
         Ok(PeerRecordMergeOutcome::Merged)
     }
 }
-
-#[deprecated(note = "renamed to `WritesInPeerRecords`")]
-#[doc(hidden)]
-pub type Covered = WritesInPeerRecords;
-
-impl Engine {
-    #[deprecated(note = "renamed to `merge_peer_records`")]
-    #[doc(hidden)]
-    pub async fn merge_states(
-        &self,
-        partition: Partition,
-        states: Vec<(Key, Bytes)>,
-        covered: WritesInPeerRecords,
-    ) -> Result<(), EngineError> {
-        self.merge_peer_records(partition, states, covered).await
-    }
-}

@@ -166,25 +166,3 @@ impl EngineShared {
         Ok(())
     }
 }
-
-impl Engine {
-    #[deprecated(note = "renamed to `mark_disk_failed`")]
-    #[doc(hidden)]
-    pub fn fail(&self, failure: &StoreError) {
-        self.mark_disk_failed(failure)
-    }
-
-    #[deprecated(note = "renamed to `wait_for_failure`")]
-    #[doc(hidden)]
-    pub async fn failed(&self) {
-        self.wait_for_failure().await
-    }
-}
-
-impl Engine {
-    #[deprecated(note = "renamed to `check_writable`")]
-    #[doc(hidden)]
-    pub fn health(&self) -> Result<(), EngineError> {
-        self.check_writable()
-    }
-}

@@ -55,16 +55,3 @@ impl Engine {
         Ok(check_encoded_size(state.len(), limits)?)
     }
 }
-
-impl Engine {
-    #[deprecated(note = "renamed to `dry_run_command`")]
-    #[doc(hidden)]
-    pub async fn check(
-        &self,
-        key: Key,
-        command: &Command,
-        options: &ExecuteOptions,
-    ) -> Result<(), EngineError> {
-        self.dry_run_command(key, command, options).await
-    }
-}

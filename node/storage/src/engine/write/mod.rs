@@ -272,29 +272,3 @@ fn is_record_known_durable(partition: &PartitionState, key: &Key, durability: Du
 fn into_write_not_durable_error(error: EngineError) -> EngineError {
     EngineError::Unsynced { detail: error.to_string() }
 }
-
-impl CommittedWrite {
-    #[deprecated(note = "renamed to `version_vector_covering_write`")]
-    #[doc(hidden)]
-    pub fn applied(&self) -> VersionVector {
-        self.version_vector_covering_write()
-    }
-}
-
-impl Engine {
-    #[deprecated(note = "renamed to `wait_until_log_block_synced`")]
-    #[doc(hidden)]
-    pub async fn synced_block(&self, block: u64) -> Result<(), EngineError> {
-        self.wait_until_log_block_synced(block).await
-    }
-
-    #[deprecated(note = "renamed to `is_duplicate_request`")]
-    #[doc(hidden)]
-    pub fn has_done(&self, key: &Key, idempotency_key: &[u8]) -> bool {
-        self.is_duplicate_request(key, idempotency_key)
-    }
-}
-
-#[deprecated(note = "renamed to `CommittedWrite`")]
-#[doc(hidden)]
-pub type Committed = CommittedWrite;

@@ -53,19 +53,3 @@ impl EngineShared {
             .then_some(ahead_max_ms)
     }
 }
-
-impl Engine {
-    #[deprecated(note = "renamed to `highest_timestamp`")]
-    #[doc(hidden)]
-    pub fn last_stamp(&self) -> u64 {
-        self.highest_timestamp()
-    }
-}
-
-impl Engine {
-    #[deprecated(note = "renamed to `set_replica_id`")]
-    #[doc(hidden)]
-    pub fn set_replica(&self, replica: ReplicaId) {
-        self.set_replica_id(replica)
-    }
-}

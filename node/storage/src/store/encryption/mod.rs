@@ -237,28 +237,5 @@ fn decryption_error(tree: Tree, detail: &str) -> StoreError {
     }
 }
 
-#[deprecated(note = "renamed to `EncryptedStore`")]
-#[doc(hidden)]
-pub type SealedStore = EncryptedStore;
-
-impl EncryptedStore {
-    #[deprecated(note = "renamed to `open_with_disk_keys`")]
-    #[doc(hidden)]
-    pub fn open_with(
-        inner: Arc<dyn Store>,
-        key: &[u8; 32],
-        disk_keys: Option<&DiskKeys>,
-        rng: &SharedRng,
-    ) -> Result<Self, StoreError> {
-        Self::open_with_disk_keys(inner, key, disk_keys, rng)
-    }
-
-    #[deprecated(note = "renamed to `derive_store_key`")]
-    #[doc(hidden)]
-    pub fn derive_key(cluster_key: &[u8; 32], store_id: &[u8; 16]) -> [u8; 32] {
-        Self::derive_store_key(cluster_key, store_id)
-    }
-}
-
 #[cfg(test)]
 mod tests;

@@ -17,6 +17,9 @@ use sojourn_model::session::{Key, Partition, ReplicaId};
 
 use super::{Batch, Store, StoreError, Tree};
 
+#[doc(hidden)]
+pub use crate::compat::store_keys::*;
+
 /// The version of the on-disk data format that this release writes, which is stored in [`FormatVersion`]. A
 /// release can open its own format and all earlier ones.
 ///
@@ -462,88 +465,6 @@ fn invalid_key_error(tree: Tree) -> StoreError {
 
 fn corruption_error(place: &str, detail: String) -> StoreError {
     StoreError::Corrupt { place: place.to_owned(), detail }
-}
-
-#[deprecated(note = "renamed to `prepend_version_byte`")]
-#[doc(hidden)]
-pub fn frame(payload: &[u8]) -> Vec<u8> {
-    prepend_version_byte(payload)
-}
-
-#[deprecated(note = "renamed to `strip_version_byte`")]
-#[doc(hidden)]
-pub fn unframe<'a>(place: &str, value: &'a [u8]) -> Result<&'a [u8], StoreError> {
-    strip_version_byte(place, value)
-}
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::LatestStartupTime as LatestStart;
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::DataKeySalts as SealSalts;
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::ClusterKeyFingerprint as SealFingerprint;
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::SavedPeerAddresses as Contacts;
-
-impl LogBlockKey {
-    #[deprecated(note = "renamed to `upper_bound`")]
-    #[doc(hidden)]
-    pub fn end() -> Vec<u8> {
-        Self::upper_bound()
-    }
-
-    #[deprecated(note = "renamed to `ENCODED_BYTES`")]
-    #[doc(hidden)]
-    pub const BYTES: usize = Self::ENCODED_BYTES;
-}
-
-impl RaftKey {
-    #[deprecated(note = "renamed to `log_upper_bound`")]
-    #[doc(hidden)]
-    pub fn log_end() -> Vec<u8> {
-        Self::log_upper_bound()
-    }
-}
-
-impl RecordKey {
-    #[deprecated(note = "renamed to `ENCODED_BYTES`")]
-    #[doc(hidden)]
-    pub const BYTES: usize = Self::ENCODED_BYTES;
-}
-
-#[deprecated(note = "renamed to `DISK_FORMAT_VERSION`")]
-#[doc(hidden)]
-pub const FORMAT_VERSION: u32 = DISK_FORMAT_VERSION;
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::LogBlockKey as BlockKey;
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::StoreMetadataValue as MetaValue;
-
-// Deprecated. A type alias cannot stand in for a trait or a constructor.
-#[doc(hidden)]
-pub use self::ConfiguredNodeWeight as ConfiguredWeight;
-
-#[deprecated(note = "renamed to `VALUE_FORMAT_VERSION`")]
-#[doc(hidden)]
-pub const VALUE_VERSION: u8 = VALUE_FORMAT_VERSION;
-
-impl PartitionKey {
-    #[deprecated(note = "renamed to `range_of_all_partitions`")]
-    #[doc(hidden)]
-    pub fn range() -> KeyRange {
-        Self::range_of_all_partitions()
-    }
 }
 
 #[cfg(test)]

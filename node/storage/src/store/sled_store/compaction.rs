@@ -282,21 +282,3 @@ impl ScanPage {
         Ok(step)
     }
 }
-
-#[deprecated(note = "renamed to `MaintenanceProgress`")]
-#[doc(hidden)]
-pub type Progress = MaintenanceProgress;
-
-impl SledStore {
-    #[deprecated(note = "renamed to `run_maintenance_step`")]
-    #[doc(hidden)]
-    pub fn upkeep(&self) -> Result<MaintenanceProgress, StoreError> {
-        self.run_maintenance_step()
-    }
-
-    #[deprecated(note = "renamed to `start_maintenance`")]
-    #[doc(hidden)]
-    pub fn start_upkeep(self: &Arc<Self>, environment: &Environment) {
-        self.start_maintenance(environment)
-    }
-}

@@ -27,10 +27,6 @@ use parking_lot::{Mutex, RwLock};
 use compaction::{ActiveCompaction, CompactionSizes};
 pub use compaction::{MaintenanceProgress, should_compact};
 
-// Former names of the items above.
-#[allow(deprecated, reason = "released paths keep working")]
-#[doc(hidden)]
-pub use self::compaction::Progress;
 use database::SledDatabase;
 use directory::DataDirectory;
 use layout::SledWritePlan;
