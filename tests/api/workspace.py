@@ -1,4 +1,4 @@
-"""Runs Cargo to find the workspace's published libraries and their current API."""
+"""Runs Cargo to find the workspace's libraries and their current API."""
 
 import json
 import os
@@ -48,7 +48,7 @@ def read_workspace() -> Workspace:
     documents = {}
     server_crates = set()
     for package in metadata["packages"]:
-        if package["publish"] == [] or not any("lib" in target["kind"] for target in package["targets"]):
+        if not any("lib" in target["kind"] for target in package["targets"]):
             continue
         crate = package["name"].removeprefix("sojourn_")
         documents[crate] = json.loads((directory / f"{package['name']}.json").read_bytes())
