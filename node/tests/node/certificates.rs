@@ -3,6 +3,7 @@
 use std::process::Stdio;
 
 use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
+use rustix::process::Signal;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 
@@ -55,9 +56,9 @@ async fn reload_accepts_valid_certificates_and_ignores_invalid_ones() {
     let expires = || async { node.status().await.unwrap().certificate_expires_at_ms / 1_000 };
     let first = expires().await;
     daemon.issue_node_certificate(WRONG_REGION_URI, |params| params.not_after = soon);
-    running.send_signal("HUP");
+    running.send_signal(Signal::HUP);
     daemon.issue_node_certificate(NODE_URI, |params| params.not_after = soon);
-    running.send_signal("HUP");
+    running.send_signal(Signal::HUP);
     let soon = u64::try_from(soon.unix_timestamp()).unwrap();
     assert_ne!(first, soon);
     wait_until("the certificate is reloaded", || async { expires().await == soon }).await;
@@ -91,7 +92,7 @@ async fn revoked_node_stops_replicating_regardless_of_which_side_dialed() {
         }
         wait_for_stable_cluster(&nodes).await;
         cluster.ca().write_crl(&[revoked as u64 + 1]);
-        running[honest].send_signal("HUP");
+        running[honest].send_signal(Signal::HUP);
         for (writer, reader) in [(honest, revoked), (revoked, honest)] {
             wait_until("the link is down", async || {
                 !nodes[writer].status().await.unwrap().peers[0].connected
@@ -133,7 +134,7 @@ async fn rotates_to_a_ca_with_the_same_subject_while_crls_are_in_use() {
     };
     assert_eq!(served().await, [false, true, true, false]);
     std::fs::write(dir.join("bundle.pem"), read("new/ca.pem")).unwrap();
-    running.send_signal("HUP");
+    running.send_signal(Signal::HUP);
     wait_until("the old CA's connection is closed", async || served().await == [false, false, true, false])
         .await;
 }

@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
+use rustix::process::Signal;
 use sojourn_proto::cluster::v1::DiskKey;
 
 use crate::redis::RedisClient;
 use crate::support::TestCa;
-use crate::support::daemon::{ChildGuard, DaemonFixture};
+use crate::support::daemon::{ChildGuard, DaemonFixture, sojournd_command};
 use crate::support::nodes::{TestCluster, free_address};
 
 fn run_sojournd(arguments: &[&str]) -> Output {
@@ -115,17 +116,12 @@ fn sigterm_stops_the_node_gracefully() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("node.toml");
     std::fs::write(&path, create_node_config(dir.path(), "sojourn://dev/node/eu/eu-1", "")).unwrap();
-    let mut node = Command::new(env!("CARGO_BIN_EXE_sojournd"))
-        .args(["--config", path.to_str().unwrap()])
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut logs = BufReader::new(node.stderr.take().unwrap()).lines();
+    let mut node = ChildGuard(sojournd_command(&path).stderr(Stdio::piped()).spawn().unwrap());
+    let mut logs = BufReader::new(node.0.stderr.take().unwrap()).lines();
     assert!(logs.any(|line| line.unwrap().contains("node is up")));
-    let kill = Command::new("kill").arg(node.id().to_string()).status().unwrap();
-    assert!(kill.success());
+    node.send_signal(Signal::TERM);
     assert!(logs.any(|line| line.unwrap().contains("node has stopped")));
-    assert!(node.wait().unwrap().success());
+    assert!(node.0.wait().unwrap().success());
 }
 
 #[cfg(unix)]
@@ -158,7 +154,7 @@ async fn disk_key_rotation_by_restart_preserves_sessions() {
             reported_key,
             [DiskKey::Cluster, DiskKey::Own, DiskKey::OwnAndPrevious, DiskKey::Own][number]
         );
-        assert!(Command::new("kill").arg(running.0.id().to_string()).status().unwrap().success());
+        running.send_signal(Signal::TERM);
         assert!(running.0.wait().unwrap().success());
     }
     for keys in ["", &one] {

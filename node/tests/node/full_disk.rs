@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use sojourn_proto::session::v1 as pb;
 use tonic::Status;
 use tonic_health::pb::HealthCheckRequest;
@@ -34,21 +35,20 @@ async fn node_accepts_writes_again_after_disk_space_is_freed() {
     // Log to a file, so that logging fails along with the other writes.
     command.stderr(std::fs::File::create(daemon.cluster.dir().join("log")).unwrap());
     let process = ChildGuard(command.spawn().unwrap());
-    let limit = |bytes: &str| {
-        let pid = process.0.id().to_string();
-        let set = Command::new("prlimit").args(["--pid", &pid, &format!("--fsize={bytes}:")]).status();
-        assert!(set.unwrap().success());
+    let original = getrlimit(Resource::Fsize);
+    let limit = |current| {
+        prlimit(Some(Pid::from_child(&process.0)), Resource::Fsize, Rlimit { current, ..original }).unwrap()
     };
     let node = daemon.cluster.connect_to_process(0).await;
     let earlier_id = create_synced_session(&node).await.unwrap();
 
-    limit("1");
+    limit(Some(1));
     wait_until("unwell", || async {
         drop(create_synced_session(&node).await);
         is_serving(&node).await == Some(false)
     })
     .await;
-    limit("unlimited");
+    limit(original.current);
     wait_until("the node serves again", || async { is_serving(&node).await == Some(true) }).await;
     wait_until("written", || async { create_synced_session(&node).await.is_ok() }).await;
     node.get_session(&earlier_id).await.unwrap();

@@ -1,6 +1,7 @@
 //! Tests that a write with an idempotency key is applied once, whichever nodes of a region receive it.
 
 use futures::future::join_all;
+use rustix::process::Signal;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use tonic::{Code, Streaming};
@@ -143,7 +144,7 @@ async fn frozen_replica_delays_only_one_write_and_detects_retries_afterward() {
     const WRITE_COUNT: i64 = 20;
     let region = TestRegion::start(&[""; 3]).await;
     let id = region.nodes[0].create_session().await.session_id;
-    region.processes[2].send_signal("STOP");
+    region.processes[2].send_signal(Signal::STOP);
     let mut slow_writes = 0;
     for number in 0..WRITE_COUNT {
         let started_at = std::time::Instant::now();
@@ -152,7 +153,7 @@ async fn frozen_replica_delays_only_one_write_and_detects_retries_afterward() {
     }
     // One more is tolerated, for a busy machine.
     assert!(slow_writes <= 2, "{slow_writes}");
-    region.processes[2].send_signal("CONT");
+    region.processes[2].send_signal(Signal::CONT);
     wait_until("the node has resumed", async || region.nodes[2].get_session(&id).await.is_ok()).await;
     apply(&region.nodes[2], increment(&id, "9")).await;
     assert_eq!(read_all_replicas(&region.nodes[2], &id).await.counters["visits"], WRITE_COUNT);

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::path::Path;
 
+use rustix::process::Signal;
 use serde_json::json;
 use sojourn_proto::session::v1 as pb;
 
@@ -107,7 +108,7 @@ async fn no_secret_appears_in_logs_on_disk_or_in_metrics() {
     .await;
     let metrics = http_get(&health, "/metrics").unwrap();
     // Stop the node gracefully, so that it flushes everything to disk.
-    std::process::Command::new("kill").arg(running.0.id().to_string()).status().unwrap();
+    running.send_signal(Signal::TERM);
     wait_until("stopped", async || std::net::TcpStream::connect(daemon.cluster.listen_address(0)).is_err())
         .await;
     drop(running);

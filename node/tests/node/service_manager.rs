@@ -1,4 +1,4 @@
-//! Tests what `sojournd` does for a service manager. `.ci/engines/systemd` tests it under a real systemd.
+//! Tests what `sojournd` does for a service manager. `tests/engines/systemd` tests it under a real systemd.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
+use rustix::process::Signal;
 use sojourn_client::{Auth, Changes, Consistency};
 
 use crate::harness::{Cluster, eventually};
@@ -76,13 +77,10 @@ async fn exit_codes_match_help_text() {
     expect(5, &["session", "revoke", id, "--region", "eu", "--wait", "all", "--timeout", "1s"]);
     cluster.heal();
 
-    let nodes = cluster.cli(&["node", "list"]).stdout;
-    let nodes: serde_json::Value = serde_json::from_slice(&nodes).unwrap();
-    let pid =
-        nodes.as_array().unwrap().iter().find(|node| node["name"] == "us-1").unwrap()["pid"].to_string();
-    send_signal(&pid, "STOP");
+    let pid = cluster.node_pid("us-1");
+    send_signal(pid, Signal::STOP);
     expect(3, &["session", "get", id, "--node", "us-1", "--timeout", "1s"]);
-    send_signal(&pid, "CONT");
+    send_signal(pid, Signal::CONT);
     expect(0, &["node", "kill", "us-1"]);
     expect(3, &["session", "get", id, "--node", "us-1"]);
     assert_eq!(seen, documented_exit_codes(), "the observed exit codes must match the documented ones");

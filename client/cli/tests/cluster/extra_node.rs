@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use futures::stream::{self, StreamExt};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use rustix::process::Signal;
 use sojourn_client::Client;
 use sojourn_proto::session::v1::GetRequest;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
@@ -15,6 +16,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::harness::{Cluster, WAIT_TIMEOUT};
+use crate::signal::send_signal;
 use crate::{identities, raw_grpc};
 
 const SESSION_COUNT: usize = 3_000;
@@ -87,8 +89,7 @@ impl ExtraNode {
 
     /// Sends `SIGTERM` to the node.
     pub(crate) fn terminate(&self) {
-        let pid = self.process.id().to_string();
-        assert!(std::process::Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
+        send_signal(self.process.id(), Signal::TERM);
     }
 
     /// Waits for the node to exit by itself, and returns its log.

@@ -7,10 +7,13 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use sojourn_client::{Client, ClientConfig, TlsConfig};
+use sojourn_toolkit::cluster::NodeProcessReport;
 use tonic::transport::Channel;
 
 use crate::raw_grpc;
+use crate::signal::send_signal;
 
 /// How long a test waits for a condition before it fails.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -88,8 +91,7 @@ impl Cluster {
         if matches!(self.supervisor.try_wait(), Ok(Some(_))) {
             return;
         }
-        let pid = self.supervisor.id().to_string();
-        let _ = Command::new("kill").args(["-TERM", &pid]).status();
+        send_signal(self.supervisor.id(), Signal::TERM);
         let _ = self.supervisor.wait();
     }
 
@@ -170,6 +172,12 @@ impl Cluster {
     pub(crate) fn cli_ok(&self, arguments: &[&str]) {
         let output = self.cli(arguments);
         assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+
+    pub(crate) fn node_pid(&self, name: &str) -> u32 {
+        let nodes: Vec<NodeProcessReport> =
+            serde_json::from_slice(&self.cli(&["node", "list"]).stdout).unwrap();
+        nodes.iter().find(|node| node.name == name).unwrap().pid.unwrap()
     }
 
     /// Creates a network partition between `region` and all other regions.

@@ -1,4 +1,4 @@
-//! Tests the files that `sojourn prepare` generates. `.ci/engines/systemd` runs nodes with them.
+//! Tests the files that `sojourn prepare` generates. `tests/engines/systemd` runs nodes with them.
 
 use std::fs;
 use std::path::PathBuf;

@@ -5,6 +5,7 @@ use std::future::IntoFuture;
 use std::time::Duration;
 
 use futures::future::join_all;
+use rustix::process::Signal;
 use sojourn_client::{Changes, Client};
 
 use crate::harness::{Cluster, WAIT_TIMEOUT};
@@ -17,14 +18,6 @@ const VERY_LONG_TIMEOUT_MS: u32 = 10 * 60 * 1_000;
 /// the response.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
-fn signal_node(cluster: &Cluster, node: &str, signal: &str) {
-    let listed = cluster.cli(&["node", "list"]);
-    let listed: serde_json::Value = serde_json::from_slice(&listed.stdout).unwrap();
-    let nodes = listed.as_array().unwrap();
-    let pid = nodes.iter().find(|entry| entry["name"] == node).unwrap()["pid"].as_u64().unwrap();
-    send_signal(pid, signal);
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unresponsive_node_does_not_block_requests_that_others_can_serve() {
     let cluster = Cluster::start("eu", 3);
@@ -35,13 +28,14 @@ async fn unresponsive_node_does_not_block_requests_that_others_can_serve() {
     for _ in 0..30 {
         ids.push(client.create("shop").await.unwrap().id);
     }
-    signal_node(&cluster, "eu-2", "STOP");
+    let pid = cluster.node_pid("eu-2");
+    send_signal(pid, Signal::STOP);
     // The reads must finish before `PING_TIMEOUT`, after which the client would drop the connection and fail
     // over anyway.
     let reads = join_all(ids.iter().map(|id| client.get("shop", id).into_future()));
     let read = tokio::time::timeout(PING_TIMEOUT - Duration::from_secs(2), reads).await;
     if read.is_err() {
-        signal_node(&cluster, "eu-2", "CONT");
+        send_signal(pid, Signal::CONT);
     }
     assert!(read.expect("reads wait for the silent node").iter().all(Result::is_ok));
     let requests = async {
@@ -56,7 +50,7 @@ async fn unresponsive_node_does_not_block_requests_that_others_can_serve() {
         }
     };
     let completed = tokio::time::timeout(WAIT_TIMEOUT - Duration::from_secs(10), requests).await;
-    signal_node(&cluster, "eu-2", "CONT");
+    send_signal(pid, Signal::CONT);
     assert!(completed.is_ok(), "requests must not block on the unresponsive node");
 }
 

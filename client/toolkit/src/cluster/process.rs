@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 use tokio::process::{Child, Command};
 
@@ -109,17 +110,17 @@ impl NodeProcess {
     }
 
     /// Sends SIGTERM to the node without waiting for it to exit.
-    pub(crate) async fn request_shutdown(&mut self) {
+    pub(crate) fn request_shutdown(&mut self) {
         self.is_exit_expected = true;
-        let Some(pid) = self.child.as_ref().and_then(Child::id) else { return };
-        // The standard library cannot send SIGTERM, but every POSIX shell can. If this fails, `wait_for_exit`
-        // kills the process after its timeout.
-        let _ = Command::new("sh").arg("-c").arg(format!("kill -TERM {pid}")).status().await;
+        let pid = self.child.as_ref().and_then(|child| Pid::from_raw(child.id()?.try_into().ok()?));
+        let Some(pid) = pid else { return };
+        // If this fails, `wait_for_exit` kills the process after its timeout.
+        let _ = kill_process(pid, Signal::TERM);
     }
 
     /// Stops the node gracefully, and kills it if it has not exited within `SHUTDOWN_TIMEOUT`.
     pub(crate) async fn stop(&mut self) -> Result<(), CliError> {
-        self.request_shutdown().await;
+        self.request_shutdown();
         self.wait_for_exit().await
     }
 

@@ -185,7 +185,7 @@ impl LocalCluster {
     pub async fn stop(&self) -> Result<(), CliError> {
         let mut nodes = self.processes_by_node_name.lock().await;
         for node in nodes.values_mut() {
-            node.request_shutdown().await;
+            node.request_shutdown();
         }
         for node in nodes.values_mut() {
             node.wait_for_exit().await?;

@@ -18,7 +18,6 @@ mod redis_keys;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -126,10 +125,8 @@ fn fixture_dir(format: &str) -> PathBuf {
 /// resumes at `stopped_at_ms`.
 fn restore_fixture(format: &str, stopped_at_ms: u64) -> (TestCluster, Environment) {
     let cluster = TestCluster::new(&[("eu", "eu-1"), ("eu", "eu-2")]);
-    let archive = fixture_dir(format).join("data.tar.gz");
-    let unpacked =
-        Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(cluster.dir()).status().unwrap();
-    assert!(unpacked.success());
+    let archive = fs::File::open(fixture_dir(format).join("data.tar.gz")).unwrap();
+    tar::Archive::new(flate2::read::GzDecoder::new(archive)).unpack(cluster.dir()).unwrap();
     let clock = Arc::new(ResumedClock { stopped_at_ms, clock: SystemClock::new() });
     (cluster, Environment { clock, ..Environment::real() })
 }

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
 
+use rustix::process::Signal;
 use serde_json::Value;
 use sojourn_node::security::TlsFiles;
 
@@ -151,7 +152,7 @@ impl SecuredNode {
             std::fs::write(self.file_path("new"), content).unwrap();
             std::fs::rename(self.file_path("new"), self.file_path(name)).unwrap();
         }
-        self.process.send_signal("HUP");
+        self.process.send_signal(Signal::HUP);
     }
 
     pub(super) fn reload_grants(&self, grants: &str) {

@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::stream;
 use prost::Message;
+use rustix::process::Signal;
 use serde_json::json;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
@@ -181,10 +182,10 @@ async fn grpc_port_applies_logouts_that_arrive_with_the_end_of_their_connection(
     let socket = TcpStream::connect(fixture.daemon.cluster.listen_address(0)).await.unwrap();
     let handshake = TlsConnector::from(tls.client_config()).connect("127.0.0.1".try_into().unwrap(), socket);
     let mut socket = handshake.await.unwrap();
-    fixture.process.send_signal("STOP");
+    fixture.process.send_signal(Signal::STOP);
     socket.write_all(&requests.concat()).await.unwrap();
     socket.shutdown().await.unwrap();
-    fixture.process.send_signal("CONT");
+    fixture.process.send_signal(Signal::CONT);
     for (index, logout) in logouts.into_iter().enumerate() {
         wait_until_revoked(&fixture, &format!("logout {index}"), logout).await;
     }

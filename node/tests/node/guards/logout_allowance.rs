@@ -1,5 +1,6 @@
 //! Tests that other requests cannot use up what a logout needs.
 
+use rustix::process::Signal;
 use serde_json::json;
 use sojourn_proto::directory::v1 as directory;
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
@@ -148,12 +149,12 @@ async fn redis_logout_runs_although_earlier_replies_cannot_be_sent() {
     let mut observer = fixture.connect_redis_as(CLIENT).await;
     assert_eq!(observer.run_command(&["SET", "key", &"x".repeat(100_000)]).await.unwrap(), "OK");
     let mut sender = fixture.connect_redis_as(CLIENT).await;
-    fixture.process.send_signal("STOP");
+    fixture.process.send_signal(Signal::STOP);
     for _ in 0..20 {
         sender.send_command(&["GET", "key"]).await;
     }
     sender.send_command(&["DEL", "key"]).await;
     drop(sender);
-    fixture.process.send_signal("CONT");
+    fixture.process.send_signal(Signal::CONT);
     wait_until("the key is deleted", async || observer.run_inline("EXISTS key").await == "0").await;
 }

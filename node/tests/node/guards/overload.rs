@@ -6,6 +6,7 @@ use std::cell::Cell;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use prost::Message;
+use rustix::process::Signal;
 use serde_json::json;
 use sojourn_proto::session::v1 as pb;
 use tokio::io::AsyncWriteExt;
@@ -271,7 +272,7 @@ async fn a_node_stops_while_scripts_are_running() {
         redis.send_command(&["EVAL", BACKTRACKING_SCRIPT, "0"]).await;
     }
     fixture.node.create_session().await;
-    fixture.process.send_signal("TERM");
+    fixture.process.send_signal(Signal::TERM);
     wait_until("stopped", async || {
         fixture.process.0.try_wait().unwrap().is_some_and(|status| status.success())
     })

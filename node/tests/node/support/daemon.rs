@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output};
 
 use rcgen::CertificateParams;
+use rustix::process::Signal;
 
 use super::nodes::TestCluster;
 
@@ -47,9 +48,8 @@ pub(crate) fn sojournd_command(config: &Path) -> Command {
 pub(crate) struct ChildGuard(pub(crate) Child);
 
 impl ChildGuard {
-    /// Sends the signal `name`, such as `HUP`, to the process.
-    pub(crate) fn send_signal(&self, name: &str) {
-        super::signal::send_signal(self.0.id(), name);
+    pub(crate) fn send_signal(&self, signal: Signal) {
+        super::signal::send_signal(self.0.id(), signal);
     }
 }
 
