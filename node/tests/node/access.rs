@@ -224,7 +224,7 @@ async fn redis_users_get_the_grants_for_their_user_name() {
         log.display()
     );
     let node = cluster.start(0, &extra_config).await;
-    let mut redis = crate::redis::RedisClient::connect(&address).await;
+    let mut redis = crate::support::RedisClient::connect(&address).await;
     redis
         .assert_replies(&[
             ("AUTH two 'common password'", "WRONGPASS invalid username-password pair or user is disabled."),
@@ -294,7 +294,7 @@ async fn namespace_at_quota_rejects_creates_until_a_session_is_revoked() {
     };
     one.revoke(revoke).await.unwrap();
     one.create(create()).await.unwrap();
-    let mut redis = crate::redis::RedisClient::connect(&address).await;
+    let mut redis = crate::support::RedisClient::connect(&address).await;
     let full = "OOM namespace redis has reached its quota on this node: it has 1 sessions, and the limit \
                 is 1 (NAMESPACE_FULL)";
     redis.assert_replies(&[("SET a 1", "OK"), ("SET b 1", full), ("SET a 2", "OK"), ("GET a", "2")]).await;

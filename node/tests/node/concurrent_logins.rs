@@ -4,7 +4,8 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 use sojourn_node::env::Environment;
 
-use crate::redis::{RedisClient, redis_listen_config};
+use crate::redis::redis_listen_config;
+use crate::support::RedisClient;
 use crate::support::nodes::{TestCluster, free_address, wait_until};
 use crate::support::oidc_provider::TestProvider;
 use crate::support::shop::{Shop, login};

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use rustix::process::Signal;
 use sojourn_proto::cluster::v1::DiskKey;
 
-use crate::redis::RedisClient;
+use crate::support::RedisClient;
 use crate::support::TestCa;
 use crate::support::daemon::{ChildGuard, DaemonFixture, sojournd_command};
 use crate::support::nodes::{TestCluster, free_address};

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use crate::redis::RedisClient;
+use crate::support::RedisClient;
 use crate::support::TestCa;
 use crate::support::daemon::{ChildGuard, DaemonFixture};
 use crate::support::nodes::{free_address, wait_until};

@@ -9,7 +9,8 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use tonic::Code;
 
-use crate::redis::{RedisClient, redis_listen_config};
+use crate::redis::redis_listen_config;
+use crate::support::RedisClient;
 use crate::support::nodes::{
     TestCluster, assert_rejected, free_address, set_attribute_request, start_nodes, text_value,
     wait_for_stable_cluster, wait_until,

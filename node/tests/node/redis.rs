@@ -3,105 +3,15 @@
 use std::collections::BTreeSet;
 
 use sojourn_proto::session::v1 as pb;
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tonic::Code;
 
+use crate::support::RedisClient;
 use crate::support::nodes::{
     TestCluster, TestNode, assert_converged_and_stop, free_address, wait_for_stable_cluster, wait_until,
 };
 
 const JSON_PREFIX_CONFIG: &str = "[[redis.prefix]]\nstarts_with = 'doc'\njson = true\n";
-
-/// A minimal Redis client for tests, with a single connection.
-pub(crate) struct RedisClient<S = TcpStream>(BufReader<S>);
-
-impl RedisClient {
-    pub(crate) async fn connect(address: &str) -> Self {
-        Self(BufReader::new(TcpStream::connect(address).await.unwrap()))
-    }
-
-    /// Waits until a starting node answers `PING`, and then connects. Before that, the node replies `LOADING`
-    /// or closes the connection.
-    pub(crate) async fn connect_when_ready(address: &str) -> Self {
-        let ping = async || {
-            let mut stream = TcpStream::connect(address).await?;
-            stream.write_all(b"PING\r\n").await?;
-            stream.read_u8().await
-        };
-        wait_until("ready", async || matches!(ping().await, Ok(b'+'))).await;
-        Self::connect(address).await
-    }
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> RedisClient<S> {
-    /// Sends `line` as an inline command and returns the reply.
-    pub(crate) async fn run_inline(&mut self, line: &str) -> String {
-        self.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).await.unwrap();
-        self.read_reply().await
-    }
-
-    /// Sends all lines as pipelined inline commands in one write, and returns their replies.
-    pub(crate) async fn run_pipelined(&mut self, lines: &[String]) -> Vec<String> {
-        let mut replies = vec![self.run_inline(&lines.join("\r\n")).await];
-        while replies.len() < lines.len() {
-            replies.push(self.read_reply().await);
-        }
-        replies
-    }
-
-    /// Sends a command of any size as a RESP array, without reading the reply. Ignores write errors, because
-    /// the node may have closed the connection.
-    pub(crate) async fn send_command(&mut self, parts: &[&str]) {
-        let encoded: String = parts.iter().map(|part| format!("${}\r\n{part}\r\n", part.len())).collect();
-        let _ = self.0.get_mut().write_all(format!("*{}\r\n{encoded}", parts.len()).as_bytes()).await;
-    }
-
-    /// Sends a command and returns its reply, or `None` if the connection is closed.
-    pub(crate) async fn run_command(&mut self, parts: &[&str]) -> Option<String> {
-        self.send_command(parts).await;
-        self.try_read_reply().await
-    }
-
-    /// Waits until a reply starts to arrive or the connection closes.
-    pub(crate) async fn wait_until_readable(&mut self) {
-        let _ = self.0.fill_buf().await;
-    }
-
-    async fn read_reply(&mut self) -> String {
-        self.try_read_reply().await.expect("the connection must stay open")
-    }
-
-    /// Reads the next reply and joins its elements with spaces. Returns `None` if the connection is closed.
-    pub(crate) async fn try_read_reply(&mut self) -> Option<String> {
-        let mut parts = Vec::new();
-        let mut left = 1;
-        while left > 0 {
-            left -= 1;
-            let mut head = String::new();
-            self.0.read_line(&mut head).await.ok()?;
-            let (kind, head) = head.strip_suffix("\r\n")?.trim_end().split_at(1);
-            match kind {
-                "$" if head != "-1" => {
-                    let mut bytes = vec![0; head.parse::<usize>().unwrap() + 2];
-                    self.0.read_exact(&mut bytes).await.ok()?;
-                    bytes.truncate(bytes.len() - 2);
-                    parts.push(String::from_utf8(bytes).unwrap());
-                }
-                "$" => parts.push("nil".to_owned()),
-                "*" => left += head.parse::<usize>().unwrap(),
-                _ => parts.push(head.to_owned()),
-            }
-        }
-        Some(parts.join(" "))
-    }
-
-    pub(crate) async fn assert_replies(&mut self, commands: &[(&str, &str)]) {
-        for (command, reply) in commands {
-            assert_eq!(self.run_inline(command).await, *reply, "{command}");
-        }
-    }
-}
 
 pub(crate) fn redis_listen_config(address: &str) -> String {
     format!("[redis]\nlisten = '{address}'\n")
@@ -550,7 +460,7 @@ async fn tls_clients_must_authenticate_with_the_password() {
     let extra_config =
         format!("{}tls = true\npassword_file = '{}'\n", redis_listen_config(&address), password.display());
     let node = cluster.start(0, &extra_config).await;
-    let mut redis = RedisClient(BufReader::new(cluster.ca().connect(&address).await.unwrap()));
+    let mut redis = RedisClient::new(cluster.ca().connect(&address).await.unwrap());
     redis
         .assert_replies(&[
             ("GET k", "NOAUTH Authentication required."),

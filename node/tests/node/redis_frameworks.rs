@@ -1,6 +1,7 @@
 //! Tests real nodes with the Redis commands that web frameworks' session libraries send.
 
-use crate::redis::{RedisClient, redis_listen_config};
+use crate::redis::redis_listen_config;
+use crate::support::RedisClient;
 use crate::support::nodes::{TestCluster, free_address};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,7 +11,8 @@ use sojourn_proto::session::v1 as pb;
 use tonic::Code;
 use tonic_types::StatusExt;
 
-use crate::redis::{RedisClient, redis_listen_config};
+use crate::redis::redis_listen_config;
+use crate::support::RedisClient;
 use crate::support::nodes::{TestCluster, TestNode, assert_rejected, free_address, wait_until};
 
 const DAY_MS: u64 = 86_400_000;

@@ -7,33 +7,15 @@ use std::time::Duration;
 use sojourn_node::env::{Network, TcpNetwork};
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::cluster::v1::{NodeAction, NodeChange};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::redis::{RedisClient, redis_listen_config, start_two_regions};
+use crate::redis::{redis_listen_config, start_two_regions};
+use crate::support::RedisClient;
 use crate::support::daemon::{ChildGuard, DaemonFixture, http_get, sojournd_command};
 use crate::support::nodes::{TestCluster, free_address, wait_for_stable_cluster, wait_until};
 
 const LOADING_ERROR: &str = "LOADING Redis is loading the dataset in memory";
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
-
-async fn send_resp_command(stream: &mut TcpStream, parts: &[&str]) {
-    let bulks: String = parts.iter().map(|part| format!("${}\r\n{part}\r\n", part.len())).collect();
-    stream.write_all(format!("*{}\r\n{bulks}", parts.len()).as_bytes()).await.unwrap();
-}
-
-async fn assert_received(stream: &mut TcpStream, expected: &str) {
-    let mut received = vec![0; expected.len()];
-    timeout(READ_TIMEOUT, stream.read_exact(&mut received)).await.unwrap().unwrap();
-    assert_eq!(String::from_utf8_lossy(&received), expected);
-}
-
-async fn read_until_closed(stream: &mut TcpStream) -> String {
-    let mut received = String::new();
-    timeout(READ_TIMEOUT, stream.read_to_string(&mut received)).await.unwrap().unwrap();
-    received
-}
 
 #[track_caller]
 fn assert_contains_lines(text: &str, expected: &[&str]) {
@@ -64,13 +46,13 @@ async fn ready_node_reports_itself_as_master_and_drained_node_disconnects_client
     let masters = RedisClient::connect(&addresses[1]).await.run_inline("SENTINEL masters").await;
     assert!(masters.starts_with("name sessions ip eu-2.example port 6379"), "{masters}");
 
-    let mut established = TcpStream::connect(&addresses[1]).await.unwrap();
-    send_resp_command(&mut established, &["SENTINEL", "get-master-addr-by-name", "mymaster"]).await;
-    assert_received(&mut established, "*-1\r\n").await;
+    let mut established = RedisClient::connect(&addresses[1]).await;
+    established.send_command(&["SENTINEL", "get-master-addr-by-name", "mymaster"]).await;
+    established.assert_received("*-1\r\n").await;
     let cluster = ClusterServiceClient::new(test_cluster.channel_as_client(0, "operator"));
     let drain = NodeChange { node: "eu-2".into(), action: NodeAction::Drain.into(), ..Default::default() };
     wait_until("draining", || async { cluster.clone().change_nodes(drain.clone()).await.is_ok() }).await;
-    assert_eq!(read_until_closed(&mut established).await, "");
+    assert_eq!(established.read_until_closed().await, "");
     assert!(TcpStream::connect(&addresses[1]).await.is_err(), "the port must close before the connections");
     wait_until("the port reopens", async || TcpStream::connect(&addresses[1]).await.is_ok()).await;
     let mut drained = RedisClient::connect(&addresses[1]).await;
@@ -95,14 +77,14 @@ async fn a_node_that_waits_for_its_cluster_reports_loading() {
     std::fs::write(&config, cluster.config_text(1, &redis_listen_config(&address))).unwrap();
     let _running = ChildGuard(sojournd_command(&config).stderr(Stdio::null()).spawn().unwrap());
     wait_until("listening", async || TcpStream::connect(&address).await.is_ok()).await;
-    let mut early = TcpStream::connect(&address).await.unwrap();
-    send_resp_command(&mut early, &["SELECT", "1"]).await;
-    assert_received(&mut early, &format!("-{LOADING_ERROR}\r\n")).await;
+    let mut early = RedisClient::connect(&address).await;
+    early.send_command(&["SELECT", "1"]).await;
+    early.assert_received(&format!("-{LOADING_ERROR}\r\n")).await;
     assert_contains_lines(&RedisClient::connect(&address).await.run_inline("INFO").await, &["loading:1"]);
 
     let seed = cluster.start(0, "").await;
     cluster.connect_to_process(1).await;
-    assert_eq!(read_until_closed(&mut early).await, "", "a connection whose SELECT failed must be closed");
+    assert_eq!(early.read_until_closed().await, "", "a connection whose SELECT failed must be closed");
     assert_eq!(RedisClient::connect(&address).await.run_inline("PING").await, "PONG");
     seed.stop().await;
 }
@@ -129,9 +111,9 @@ async fn info_and_metrics_count_keys_commands_and_connections() {
         ("COMMAND INFO mset absent rename", "mset -3 write 1 -1 2 nil rename 3 write 1 2 1"),
     ];
     client.assert_replies(&commands).await;
-    let mut rejected = TcpStream::connect(&address).await.unwrap();
-    send_resp_command(&mut rejected, &["PING"]).await;
-    assert_eq!(read_until_closed(&mut rejected).await, "-ERR max number of clients reached\r\n");
+    let mut rejected = RedisClient::connect(&address).await;
+    rejected.send_command(&["PING"]).await;
+    assert_eq!(rejected.read_until_closed().await, "-ERR max number of clients reached\r\n");
 
     wait_until("counted", async || client.run_inline("INFO stats").await.contains("rejected_connections:1"))
         .await;
@@ -182,29 +164,29 @@ async fn info_estimates_the_keys_of_a_large_database() {
 #[tokio::test(flavor = "multi_thread")]
 async fn large_messages_reach_other_nodes_or_are_rejected() {
     let (_cluster, addresses, nodes) = start_two_regions().await;
-    let mut subscriber = TcpStream::connect(&addresses[1]).await.unwrap();
-    send_resp_command(&mut subscriber, &["SUBSCRIBE", "c"]).await;
-    assert_received(&mut subscriber, "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n").await;
-    let mut publisher = TcpStream::connect(&addresses[0]).await.unwrap();
+    let mut subscriber = RedisClient::connect(&addresses[1]).await;
+    subscriber.send_command(&["SUBSCRIBE", "c"]).await;
+    subscriber.assert_received("*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n").await;
+    let mut publisher = RedisClient::connect(&addresses[0]).await;
     // The subscription reaches the other node asynchronously.
     wait_until("subscribed", async || {
-        send_resp_command(&mut publisher, &["PUBLISH", "c", "probe"]).await;
-        assert_received(&mut publisher, ":0\r\n").await;
-        timeout(Duration::from_millis(100), subscriber.peek(&mut [0])).await.is_ok()
+        publisher.send_command(&["PUBLISH", "c", "probe"]).await;
+        publisher.assert_received(":0\r\n").await;
+        timeout(Duration::from_millis(100), subscriber.wait_until_readable()).await.is_ok()
     })
     .await;
-    send_resp_command(&mut publisher, &["PUBLISH", "c", &"x".repeat(5 << 20)]).await;
+    publisher.send_command(&["PUBLISH", "c", &"x".repeat(5 << 20)]).await;
     let error = "-ERR a message and its channel name may have at most 4000000 bytes together, \
                  and the name at most 65536\r\n";
-    assert_received(&mut publisher, error).await;
+    publisher.assert_received(error).await;
 
     let largest = "#".repeat(3_999_999);
-    send_resp_command(&mut publisher, &["PUBLISH", "c", &largest]).await;
-    let mut received = Vec::new();
-    while !received.ends_with(b"#\r\n") {
-        assert_ne!(timeout(READ_TIMEOUT, subscriber.read_buf(&mut received)).await.unwrap().unwrap(), 0);
+    publisher.send_command(&["PUBLISH", "c", &largest]).await;
+    let mut message = subscriber.read_reply().await;
+    while message == "message c probe" {
+        message = subscriber.read_reply().await;
     }
-    assert!(received.ends_with(format!("{largest}\r\n").as_bytes()));
+    assert!(message == format!("message c {largest}"), "{message:.200}");
     for node in nodes {
         node.stop().await;
     }

@@ -12,7 +12,8 @@ use sojourn_proto::directory::v1 as directory;
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
 use sojourn_proto::session::v1 as pb;
 
-use crate::redis::{RedisClient, redis_listen_config, start_two_regions};
+use crate::redis::{redis_listen_config, start_two_regions};
+use crate::support::RedisClient;
 use crate::support::nodes::{TestCluster, free_address};
 
 const WEIGHTED_COMMANDS: [(&str, u32); 11] = [
@@ -63,8 +64,7 @@ async fn pipeline_replies_stay_ordered_across_batches_waits_and_full_buffers() {
                 expected.push(stored_values.get(&key).map_or("nil", String::as_str).to_owned());
             }
         }
-        let replies = tokio::time::timeout(Duration::from_secs(60), redis.run_pipelined(&lines)).await;
-        assert!(replies.expect("a reply is missing") == expected, "{commands} commands");
+        assert!(redis.run_pipelined(&lines).await == expected, "{commands} commands");
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests large and frequently changed Redis keys in a region whose nodes forward requests.
 
-use crate::redis::{RedisClient, redis_listen_config};
+use crate::redis::redis_listen_config;
+use crate::support::RedisClient;
 use crate::support::nodes::{TestCluster, TestNode, free_address, wait_for_stable_cluster};
 
 /// Starts five nodes with three replicas per partition, and connects a Redis client to each node.
@@ -22,8 +23,7 @@ async fn a_large_value_is_written_and_read_through_every_node() {
     let (_cluster, nodes, mut clients) = start_five_node_region("").await;
     for writer in 0..clients.len() {
         let value = writer.to_string().repeat(600 << 10);
-        let set = format!("*3\r\n$3\r\nSET\r\n$5\r\nlarge\r\n${}\r\n{value}", value.len());
-        assert_eq!(clients[writer].run_inline(&set).await, "OK");
+        assert_eq!(clients[writer].run_command(&["SET", "large", &value]).await.unwrap(), "OK");
         for reader in &mut clients {
             assert!(reader.run_inline("GET large").await == value, "written through node {writer}");
         }

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use sojourn_proto::session::v1 as pb;
 
-use crate::redis::RedisClient;
+use crate::support::RedisClient;
 use crate::support::daemon::{ChildGuard, DaemonFixture, http_get};
 use crate::support::http_port::{HttpConnection, api_key, http_port_config};
 use crate::support::nodes::{free_address, wait_until};

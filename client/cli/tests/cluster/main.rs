@@ -49,6 +49,9 @@ mod raw_grpc;
 mod read_and_touch;
 mod receipts;
 mod recovery;
+#[expect(dead_code, reason = "only the node's tests check the wire format")]
+#[path = "../../../../node/tests/node/support/redis_client.rs"]
+mod redis_client;
 mod redis_node_changes;
 mod regions;
 mod removed_certificate;

@@ -4,62 +4,21 @@ use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use sojourn_client::cluster_types::{NodeAction, NodeChange};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::block_in_place;
 
 use crate::extra_node::{ExtraNode, is_extra_node_serving, write_cluster_certificates};
 use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
+use crate::redis_client::RedisClient;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const BUSY_CLIENT_COUNT: usize = 4;
-
-struct RedisConnection(BufReader<TcpStream>);
-
-impl RedisConnection {
-    /// Waits until the node responds to `PING`, and returns that connection.
-    async fn open_when_ready(address: &str) -> Self {
-        let started = Instant::now();
-        loop {
-            if let Ok(stream) = TcpStream::connect(address).await {
-                let mut connection = Self(BufReader::new(stream));
-                if connection.run(&["PING"]).await == ["+PONG"] {
-                    return connection;
-                }
-            }
-            assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for {address}");
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    /// Sends inline commands as one pipeline. Returns the replies that arrive before the connection closes,
-    /// with arrays flattened.
-    async fn run(&mut self, commands: &[&str]) -> Vec<String> {
-        let mut replies = Vec::new();
-        if self.0.write_all(format!("{}\r\n", commands.join("\r\n")).as_bytes()).await.is_err() {
-            return replies;
-        }
-        let mut expected = commands.len();
-        while replies.len() < expected {
-            let mut line = String::new();
-            let read = tokio::time::timeout(WAIT_TIMEOUT, self.0.read_line(&mut line)).await.unwrap();
-            match line.trim_end() {
-                _ if !matches!(read, Ok(1..)) => break,
-                array if array.starts_with('*') => expected += array[1..].parse::<usize>().unwrap() - 1,
-                // The value follows on the next line.
-                bulk if bulk.starts_with('$') && bulk != "$-1" => {}
-                reply => replies.push(reply.to_owned()),
-            }
-        }
-        replies
-    }
-}
 
 /// Restarts a node of the cluster with a Redis port.
 async fn enable_redis(cluster: &Cluster, name: &str, address: &str) -> ExtraNode {
     block_in_place(|| cluster.cli_ok(&["node", "stop", name]));
     let node = ExtraNode::take_over(cluster, name, &[("redis", "listen", address)]);
-    RedisConnection::open_when_ready(address).await;
+    RedisClient::connect_when_ready(address).await;
     node
 }
 
@@ -73,17 +32,17 @@ async fn await_closed_port(address: &str) {
 
 /// Sends pipelines that increment `key` without a pause, until the node closes the connection. Returns the
 /// last acknowledged value.
-async fn increment_until_closed(mut connection: RedisConnection, key: String) -> u64 {
+async fn increment_until_closed(mut connection: RedisClient, key: String) -> u64 {
     let increment = format!("INCR {key}");
     let get = format!("GET {key}");
     let mut value = 0;
     loop {
-        let replies = connection.run(&[&increment, "PING", "MULTI", &increment, "EXEC", &get]).await;
+        let replies = connection.run_typed(&[&increment, "PING", "MULTI", &increment, "EXEC", &get]).await;
         if replies.is_empty() {
             return value;
         }
         value += 2;
-        let expected = format!(":{} +PONG +OK +QUEUED :{value} {value}", value - 1);
+        let expected = format!(":{} +PONG +OK +QUEUED :{value} ${value}", value - 1);
         assert_eq!(replies.join(" "), expected, "a pipeline must get all of its replies, or none");
     }
 }
@@ -95,27 +54,27 @@ async fn assert_clients_leave_cleanly(addresses: [&str; 2], leave: impl FnOnce(&
     let cluster = Cluster::start("eu", 5);
     let _staying = enable_redis(&cluster, "eu-4", staying_address).await;
     let mut leaving = enable_redis(&cluster, "eu-5", leaving_address).await;
-    let mut idle = RedisConnection::open_when_ready(leaving_address).await;
+    let mut idle = RedisClient::connect_when_ready(leaving_address).await;
     let mut clients = Vec::new();
     for number in 0..BUSY_CLIENT_COUNT {
-        let connection = RedisConnection::open_when_ready(leaving_address).await;
+        let connection = RedisClient::connect_when_ready(leaving_address).await;
         clients.push(tokio::spawn(increment_until_closed(connection, format!("counter:{number}"))));
     }
     let read_counter = |number: usize| async move {
-        let mut connection = RedisConnection::open_when_ready(staying_address).await;
-        connection.run(&[&format!("GET counter:{number}")]).await.concat()
+        let mut connection = RedisClient::connect_when_ready(staying_address).await;
+        connection.run_typed(&[&format!("GET counter:{number}")]).await.concat()
     };
     for number in 0..BUSY_CLIENT_COUNT {
-        eventually("the client has started", || async { read_counter(number).await != "$-1" }).await;
+        eventually("the client has started", || async { read_counter(number).await != "$nil" }).await;
     }
 
     block_in_place(|| leave(&cluster, &mut leaving));
 
     for (number, client) in clients.into_iter().enumerate() {
         let acknowledged = tokio::time::timeout(WAIT_TIMEOUT, client).await.unwrap().unwrap();
-        assert_eq!(read_counter(number).await, acknowledged.to_string(), "a write got no reply");
+        assert_eq!(read_counter(number).await, format!("${acknowledged}"), "a write got no reply");
     }
-    assert!(idle.run(&["PING"]).await.is_empty(), "the idle connection must be closed");
+    assert!(idle.run_typed(&["PING"]).await.is_empty(), "the idle connection must be closed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -155,19 +114,19 @@ async fn drained_node_respects_global_logout_and_then_steers_clients_away() {
     // The connection stays open only briefly after the drain, so a slow machine may need several rounds.
     for round in 0.. {
         assert!(round < 10, "the drained node never forwarded the transaction");
-        let mut connection = RedisConnection::open_when_ready(ADDRESS).await;
+        let mut connection = RedisClient::connect_when_ready(ADDRESS).await;
         let key = |user: &str| format!("sess:{user}{round:029}");
         for user in ["ada", "bob"] {
             let login = format!(r#"SET {} '{{"passport":{{"user":"{user}"}}}}' EX 600"#, key(user));
-            assert_eq!(connection.run(&[&login]).await, ["+OK"]);
+            assert_eq!(connection.run_typed(&[&login]).await, ["+OK"]);
         }
         // An open `MULTI` block delays the close.
-        assert_eq!(connection.run(&["MULTI"]).await, ["+OK"]);
+        assert_eq!(connection.run_typed(&["MULTI"]).await, ["+OK"]);
         client.change_nodes(&drain).await.unwrap();
         await_closed_port(ADDRESS).await;
         client.end_all_sessions("redis", "ada").wait_all_regions().await.unwrap();
         let [ada, bob] = ["ada", "bob"].map(|user| format!("EXISTS {}", key(user)));
-        let replies = connection.run(&[&ada, &bob, "EXEC"]).await;
+        let replies = connection.run_typed(&[&ada, &bob, "EXEC"]).await;
         if !replies.is_empty() {
             assert_eq!(replies, ["+QUEUED", "+QUEUED", ":0", ":1"]);
             break;
@@ -180,12 +139,12 @@ async fn drained_node_respects_global_logout_and_then_steers_clients_away() {
         TcpStream::connect(ADDRESS).await.is_ok()
     })
     .await;
-    let mut connection = RedisConnection(BufReader::new(TcpStream::connect(ADDRESS).await.unwrap()));
-    let replies = connection.run(&["PING", "ROLE", "SENTINEL masters", "GET key"]).await;
+    let mut connection = RedisClient::connect(ADDRESS).await;
+    let replies = connection.run_typed(&["PING", "ROLE", "SENTINEL masters", "GET key"]).await;
     assert_eq!(replies.iter().filter(|reply| reply.starts_with("-LOADING ")).count(), 4, "{replies:?}");
 
     block_in_place(|| cluster.cli_ok(&["node", "drain", "eu-3", "--undo", "--yes"]));
-    assert_eq!(RedisConnection::open_when_ready(ADDRESS).await.run(&["SET key value"]).await, ["+OK"]);
+    assert_eq!(RedisClient::connect_when_ready(ADDRESS).await.run_typed(&["SET key value"]).await, ["+OK"]);
 }
 
 /// A new node is ready before it has synced the global partition, which contains the global logouts.
@@ -197,11 +156,11 @@ async fn joining_node_respects_earlier_global_logout() {
     write_cluster_certificates(&data.path().join("tls"));
     let cluster = Cluster::start_in(data, "eu", 3);
     let _node = enable_redis(&cluster, "eu-3", ADDRESS).await;
-    let mut connection = RedisConnection::open_when_ready(ADDRESS).await;
+    let mut connection = RedisClient::connect_when_ready(ADDRESS).await;
     let key = |user: &str| format!("sess:{user}{:029}", 0);
     for user in ["ada", "bob"] {
         let login = format!(r#"SET {} '{{"passport":{{"user":"{user}"}}}}' EX 600"#, key(user));
-        assert_eq!(connection.run(&[&login]).await, ["+OK"]);
+        assert_eq!(connection.run_typed(&[&login]).await, ["+OK"]);
     }
     let client = cluster.client("eu").await;
     client.end_all_sessions("redis", "ada").wait_all_regions().await.unwrap();
@@ -211,12 +170,12 @@ async fn joining_node_respects_earlier_global_logout() {
         redis.as_table_mut().unwrap().insert("listen".into(), NEW_NODE_ADDRESS.into());
         config
     });
-    let mut connection = RedisConnection::open_when_ready(NEW_NODE_ADDRESS).await;
+    let mut connection = RedisClient::connect_when_ready(NEW_NODE_ADDRESS).await;
     let [ada, bob] = ["ada", "bob"].map(|user| format!("EXISTS {}", key(user)));
     let started = Instant::now();
     loop {
         let has_joined = is_extra_node_serving(&client).await;
-        assert_eq!(connection.run(&[&ada, &bob]).await, [":0", ":1"]);
+        assert_eq!(connection.run_typed(&[&ada, &bob]).await, [":0", ":1"]);
         if has_joined {
             break;
         }

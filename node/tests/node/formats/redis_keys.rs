@@ -14,7 +14,8 @@
 use sojourn_node::env::Environment;
 
 use super::restore_fixture;
-use crate::redis::{RedisClient, redis_listen_config};
+use crate::redis::redis_listen_config;
+use crate::support::RedisClient;
 use crate::support::nodes::{TestCluster, TestNode, free_address};
 
 const STOPPED_AT_MS: u64 = 1_798_246_446_929;

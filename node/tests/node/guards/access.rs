@@ -13,7 +13,8 @@ use super::fixture::{
 use super::probe::{Credentials, Probe, ProbeOutcome, post_revoke, post_to_console};
 use super::table::{ALL_ACCESS_PATHS, AccessPath, Guard};
 use crate::access::call_rpc;
-use crate::redis::{RedisClient, redis_listen_config};
+use crate::redis::redis_listen_config;
+use crate::support::RedisClient;
 use crate::support::daemon::http_request;
 use crate::support::nodes::{TestCluster, free_address, wait_until};
 

@@ -22,7 +22,7 @@ use tower::ServiceExt;
 
 use super::fixture::{OWN_NAMESPACE, SecuredNode, default_grants};
 use super::table::AccessPath;
-use crate::redis::RedisClient;
+use crate::support::RedisClient;
 use crate::support::http_port::{HttpConnection, api_key, response_reason};
 use crate::support::nodes::wait_until;
 

@@ -9,7 +9,7 @@ use serde_json::Value;
 use sojourn_node::security::TlsFiles;
 
 use super::table::{ALL_ACCESS_PATHS, AccessPath};
-use crate::redis::RedisClient;
+use crate::support::RedisClient;
 use crate::support::daemon::{ChildGuard, DaemonFixture, http_get};
 use crate::support::http_port::{HttpConnection, api_key_toml};
 use crate::support::nodes::{TestNode, free_address, wait_until};

@@ -13,7 +13,8 @@ use tonic::transport::Channel;
 
 use super::fixture::{OWN_NAMESPACE, PASSWORD, SecuredNode, default_grants, grant_toml};
 use super::probe::post_revoke;
-use crate::redis::{RedisClient, redis_listen_config};
+use crate::redis::redis_listen_config;
+use crate::support::RedisClient;
 use crate::support::http_port::HttpConnection;
 use crate::support::nodes::{free_address, wait_until};
 use crate::support::region::{TestRegion, token_for_future_writes};

@@ -23,7 +23,7 @@ use tonic::{Status, Streaming};
 use super::fixture::{ADMIN_USER, OWN_NAMESPACE, PASSWORD, SecuredNode};
 use super::table::AccessPath;
 use crate::access::{call_rpc, error_reason};
-use crate::redis::RedisClient;
+use crate::support::RedisClient;
 use crate::support::TestCa;
 use crate::support::daemon::http_request;
 use crate::support::http_port::{

@@ -11,7 +11,7 @@ use sojourn_proto::FILE_DESCRIPTOR_SET;
 use super::fixture::{ADMIN_USER, FOREIGN_NAMESPACE, OWN_NAMESPACE, SecuredNode, grant_toml};
 use super::probe::{ProbeOutcome, outcome_from_grpc_result, outcome_from_redis_reply};
 use crate::access::{call_rpc, error_reason};
-use crate::redis::RedisClient;
+use crate::support::RedisClient;
 use crate::support::http_port::{HttpConnection, api_key, channel_with_api_key, response_reason};
 use crate::support::nodes::wait_until;
 

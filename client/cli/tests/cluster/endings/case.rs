@@ -1,6 +1,5 @@
 //! One cell of the table: a session, how it ends, and who reads it.
 
-use redis::Commands;
 use serde_json::json;
 use sojourn_client::{Auth, Changes, Error, SessionId};
 
@@ -73,7 +72,7 @@ impl Case {
         };
         let user = &case.users[0];
         if case.is_redis_string() {
-            case.save_redis_string(region, user);
+            case.save_redis_string(region, user).await;
         } else {
             let create =
                 region.client.create(&case.namespace).changes(login(user).set("oidc_sid", user.as_str()));
@@ -92,11 +91,9 @@ impl Case {
             && !matches!(self.ending, Ending::ProviderLogout | Ending::TokenReuse | Ending::LoginConflict)
     }
 
-    fn save_redis_string(&self, region: &Region, user: &str) {
-        region
-            .redis(self.ending as u8)
-            .set_ex(self.id.reveal(), json!({ "user": user }).to_string(), 1_800)
-            .unwrap()
+    async fn save_redis_string(&self, region: &Region, user: &str) {
+        let value = json!({ "user": user }).to_string();
+        assert_eq!(region.redis(self.ending as u8, &["SETEX", self.id.reveal(), "1800", &value]).await, "OK");
     }
 
     async fn mint_token(&mut self, region: &Region) {
@@ -108,7 +105,7 @@ impl Case {
     /// Changes every field by which a logout finds the session.
     pub(super) async fn write_concurrently(&mut self, region: &Region) {
         if self.is_redis_string() {
-            return self.save_redis_string(region, &self.users[1]);
+            return self.save_redis_string(region, &self.users[1]).await;
         }
         region
             .client

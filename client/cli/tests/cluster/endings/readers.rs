@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 
 use futures::FutureExt;
-use redis::Commands;
-
 use sojourn_client::{Error, TokenRefused, TokenVerifier, Watch, WatchKind};
 use sojourn_proto::token::v1::IntrospectRequest;
 use sojourn_proto::token::v1::token_service_client::TokenServiceClient;
@@ -78,7 +76,10 @@ impl<'a> Readers<'a> {
             Reader::Get | Reader::Restore => is_accepted(client.get(namespace, id).await),
             Reader::Cache => is_accepted(cached_client.get(namespace, id).await),
             Reader::Refresh => is_accepted(client.refresh(namespace, id, "orders").await),
-            Reader::Redis => self.region.redis(case.ending as u8).exists(id.reveal()).unwrap(),
+            Reader::Redis => {
+                let count = self.region.redis(case.ending as u8, &["EXISTS", id.reveal()]).await;
+                count.parse::<u8>().expect(&count) == 1
+            }
             Reader::Gateway => {
                 let status = self.region.post(&format!("/gateway/g{}", case.ending as u8), id.reveal(), "");
                 assert!(matches!(status, 200 | 401), "{status}");

@@ -7,6 +7,7 @@ use sojourn_client::{Client, ReadCacheConfig};
 use tonic::transport::Channel;
 
 use crate::harness::Cluster;
+use crate::redis_client::RedisClient;
 
 pub(super) struct Region {
     pub(super) client: Client,
@@ -31,11 +32,11 @@ impl Region {
         }
     }
 
-    pub(super) fn redis(&self, database: u8) -> redis::Connection {
-        redis::Client::open(format!("redis://127.0.0.1:{}/{database}", self.redis_port))
-            .unwrap()
-            .get_connection()
-            .unwrap()
+    /// Runs one Redis command in `database`, and returns its reply.
+    pub(super) async fn redis(&self, database: u8, command: &[&str]) -> String {
+        let mut redis = RedisClient::connect(&format!("127.0.0.1:{}", self.redis_port)).await;
+        assert_eq!(redis.run_inline(&format!("SELECT {database}")).await, "OK");
+        redis.run_command(command).await.unwrap()
     }
 
     /// Posts a form, and returns the status.
