@@ -73,6 +73,11 @@ impl BenchCluster {
         .await
     }
 
+    /// Starts a temporary region of `nodes` nodes that never evict a session, as memory comparisons require.
+    pub(crate) async fn start_with_unlimited_cache(args: &BenchArgs, nodes: u16) -> Result<Self, CliError> {
+        Self::start_region(args, nodes, |plan| plan.engine_config.cache_bytes_max = 1 << 40).await
+    }
+
     /// Starts a temporary cluster after `customize` has changed its specification.
     pub(crate) async fn start_with_custom_spec(
         args: &BenchArgs,

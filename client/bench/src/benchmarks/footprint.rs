@@ -1,41 +1,26 @@
 //! Compares the memory of a node that caches all its sessions with the memory of Redis storing the same data.
 
-use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
 
 use super::CHECKPOINT_INTERVAL_WITH_MARGIN;
 use super::redis::{RedisPersistence, RedisServer};
 use crate::args::BenchArgs;
 use crate::bench_cluster::BenchCluster;
+use crate::procfs;
 use crate::report::BenchReport;
 use crate::sessions::{self, SessionAuthentication, SessionShape};
-use crate::{DEFAULT_SINGLE_REGION, procfs};
 
 const SESSION_COUNT_MIN: u32 = 100_000;
-/// A cache size so large that no session is evicted.
-pub(super) const UNLIMITED_CACHE_BYTES: u64 = 1 << 40;
 
 /// Loads the same sessions into a new node and a new Redis server, and reports each process's resident memory
 /// per session.
 pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<(), CliError> {
-    let engine = EngineSection { cache_bytes_max: UNLIMITED_CACHE_BYTES, ..EngineSection::default() };
-    let cluster = BenchCluster::start_with_engine_config(
-        args,
-        DEFAULT_SINGLE_REGION.map(String::from).to_vec(),
-        engine,
-    )
-    .await?;
+    let cluster = BenchCluster::start_with_unlimited_cache(args, args.nodes).await?;
     let client = cluster.connect_client(cluster.first_region()).await?;
     let count = args.sessions.max(SESSION_COUNT_MIN);
     let shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
-    sessions::create_sessions(
-        &client,
-        shape,
-        count as usize,
-        args.callers as usize,
-        SessionAuthentication::DistinctUserPerSession,
-    )
-    .await?;
+    let login = SessionAuthentication::DistinctUserPerSession;
+    sessions::create_sessions(&client, shape, count as usize, args.callers as usize, login).await?;
     let redis = RedisServer::start(cluster.state(), RedisPersistence::Disabled).await?;
     if let Some(redis) = &redis {
         redis.populate_sessions(count, shape).await?;

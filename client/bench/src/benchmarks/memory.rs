@@ -23,16 +23,11 @@ pub(crate) async fn run(
     shape: SessionShape,
     report: &mut BenchReport,
 ) -> Result<(), CliError> {
+    let create_sessions =
+        |login| sessions::create_sessions(client, shape, SESSION_COUNT, CONCURRENT_REQUESTS, login);
     let before = fetch_storage_usage(cluster, client).await?;
     let process_before = cluster.total_resident_bytes().await;
-    sessions::create_sessions(
-        client,
-        shape,
-        SESSION_COUNT,
-        CONCURRENT_REQUESTS,
-        SessionAuthentication::Anonymous,
-    )
-    .await?;
+    create_sessions(SessionAuthentication::Anonymous).await?;
     let after = fetch_storage_usage(cluster, client).await?;
     let process_after = cluster.total_resident_bytes().await;
     let records = after.record_count.saturating_sub(before.record_count).max(1) as f64;
@@ -45,14 +40,7 @@ pub(crate) async fn run(
         report.add_metric("  growth of the whole process", growth_bytes / records, "bytes a session", "");
     }
     let before = fetch_storage_usage(cluster, client).await?;
-    sessions::create_sessions(
-        client,
-        shape,
-        SESSION_COUNT,
-        CONCURRENT_REQUESTS,
-        SessionAuthentication::DistinctUserPerSession,
-    )
-    .await?;
+    create_sessions(SessionAuthentication::DistinctUserPerSession).await?;
     let bytes =
         fetch_storage_usage(cluster, client).await?.cache_bytes.saturating_sub(before.cache_bytes) as f64;
     let name = "memory of a cached session with a login, its user's record included";

@@ -15,16 +15,17 @@ use tokio::process::{Child, Command};
 use crate::resp::{Connection, Endpoint};
 use crate::tls;
 
-/// The server binaries with their product names, in order of preference.
-const SERVER_BINARIES: [(&str, &str); 2] = [("valkey-server", "Valkey"), ("redis-server", "Redis")];
+/// A server binary and its product name.
+const VALKEY: (&str, &str) = ("valkey-server", "Valkey");
+const REDIS: (&str, &str) = ("redis-server", "Redis");
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The settings of every server that differ from the defaults.
-const SETTINGS: &[&[&str]] = &[
-    &["--bind", "127.0.0.1"],
+/// The settings of every server. Snapshots would only add to the peer's cost, because a server that must be
+/// durable has an append-only file.
+const COMMON_SETTINGS: [&str; 4] = ["--bind", "127.0.0.1", "--save", ""];
+/// The further settings of a primary and its replicas.
+const REPLICATED_SETTINGS: &[&[&str]] = &[
     &["--appendonly", "yes"],
-    // The append-only file already makes the data durable, so snapshots would only add to the peer's cost.
-    &["--save", ""],
     &["--repl-diskless-sync-delay", "0"],
     // A replica that falls behind under load must catch up, instead of starting a full resynchronization.
     &["--client-output-buffer-limit", "replica", "0", "0", "0"],
@@ -49,7 +50,16 @@ pub(crate) struct PeerBinary {
 impl PeerBinary {
     /// Looks for Valkey and then for Redis in `PATH`. Returns `None` if neither is installed.
     pub(crate) async fn find() -> Result<Option<Self>, CliError> {
-        for (command, product) in SERVER_BINARIES {
+        Self::find_first(&[VALKEY, REDIS]).await
+    }
+
+    /// Looks only for Redis, for the results that are named after it.
+    pub(super) async fn find_redis() -> Result<Option<Self>, CliError> {
+        Self::find_first(&[REDIS]).await
+    }
+
+    async fn find_first(candidates: &[(&'static str, &str)]) -> Result<Option<Self>, CliError> {
+        for &(command, product) in candidates {
             let output = match Command::new(command).arg("--version").output().await {
                 Ok(output) => output,
                 // A missing binary is reported as denied if `PATH` has an unreadable directory.
@@ -66,6 +76,51 @@ impl PeerBinary {
         }
         Ok(None)
     }
+
+    pub(super) fn command(&self) -> Command {
+        let mut command = Command::new(self.command);
+        command.args(COMMON_SETTINGS);
+        command
+    }
+}
+
+/// One server, which is killed on drop.
+pub(super) struct PeerProcess {
+    process: Child,
+    _dir: TempDir,
+}
+
+impl PeerProcess {
+    /// Runs `command` with an empty data directory, and waits until the server is ready at `endpoint`.
+    pub(super) async fn start(mut command: Command, endpoint: &Endpoint) -> Result<Self, CliError> {
+        let dir = tempfile::Builder::new()
+            .prefix("sojourn-bench-peer-")
+            .tempdir()
+            .map_err(|error| CliError::from_io_error("cannot create a temporary directory", error))?;
+        let log_file = dir.path().join("log");
+        let mut spawn = || {
+            let log = File::create(&log_file)?;
+            command.arg("--dir").arg(dir.path()).stdin(Stdio::null()).stderr(log.try_clone()?).stdout(log);
+            command.process_group(0).kill_on_drop(true).spawn()
+        };
+        let mut process = spawn().map_err(|error| CliError::from_io_error("cannot start the peer", error))?;
+        let started_at = host::now();
+        while !fetch_info(endpoint).await.is_ok_and(|info| is_ready(&info)) {
+            if !matches!(process.try_wait(), Ok(None)) || started_at.elapsed() > STARTUP_TIMEOUT {
+                let log = std::fs::read_to_string(&log_file).unwrap_or_default();
+                let last_line = log.lines().last().unwrap_or_default();
+                return Err(CliError::Other(format!(
+                    "the peer did not start; its log ends with: {last_line}"
+                )));
+            }
+            tokio::time::sleep(STARTUP_POLL_INTERVAL).await;
+        }
+        Ok(Self { process, _dir: dir })
+    }
+
+    pub(super) fn pid(&self) -> Option<u32> {
+        self.process.id()
+    }
 }
 
 /// How the servers are connected.
@@ -80,24 +135,19 @@ pub(super) struct PeerTopology<'a> {
 
 /// The running servers, which are killed on drop. The primary comes first.
 pub(super) struct PeerServers {
-    processes: Vec<Child>,
+    processes: Vec<PeerProcess>,
     pub(super) endpoints: Vec<Endpoint>,
-    dir: TempDir,
 }
 
 impl PeerServers {
     /// Starts the servers, and waits until the replicas have synchronized with the primary.
     pub(super) async fn start(binary: &PeerBinary, topology: PeerTopology<'_>) -> Result<Self, CliError> {
-        let dir = tempfile::Builder::new()
-            .prefix("sojourn-bench-peer-")
-            .tempdir()
-            .map_err(|error| CliError::from_io_error("cannot create a temporary directory", error))?;
         let tls = topology.certificates.map(tls::redis_connector).transpose()?;
         let primary_port = find_free_base_port(usize::from(topology.replica_count) + 1)?;
-        let mut servers = Self { processes: Vec::new(), endpoints: Vec::new(), dir };
+        let mut servers = Self { processes: Vec::new(), endpoints: Vec::new() };
         for port in primary_port..=primary_port + topology.replica_count {
-            let mut command = Command::new(binary.command);
-            command.args(SETTINGS.concat());
+            let mut command = binary.command();
+            command.args(REPLICATED_SETTINGS.concat());
             add_listener_arguments(&mut command, port, topology.certificates);
             if port != primary_port {
                 let host = topology.primary_host.unwrap_or(Ipv4Addr::LOCALHOST);
@@ -108,40 +158,15 @@ impl PeerServers {
             }
             let endpoint =
                 Endpoint { address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)), tls: tls.clone() };
-            servers.start_server(command, endpoint).await?;
+            servers.processes.push(PeerProcess::start(command, &endpoint).await?);
+            servers.endpoints.push(endpoint);
         }
         Ok(servers)
     }
 
-    async fn start_server(&mut self, mut command: Command, endpoint: Endpoint) -> Result<(), CliError> {
-        let dir = self.dir.path().join(endpoint.address.port().to_string());
-        let log_file = dir.join("log");
-        let mut spawn = || {
-            std::fs::create_dir(&dir)?;
-            let log = File::create(&log_file)?;
-            command.arg("--dir").arg(&dir).stdin(Stdio::null()).stderr(log.try_clone()?).stdout(log);
-            command.process_group(0).kill_on_drop(true).spawn()
-        };
-        let mut process = spawn().map_err(|error| CliError::from_io_error("cannot start the peer", error))?;
-        let started_at = host::now();
-        while !fetch_info(&endpoint).await.is_ok_and(|info| is_ready(&info)) {
-            if !matches!(process.try_wait(), Ok(None)) || started_at.elapsed() > STARTUP_TIMEOUT {
-                let log = std::fs::read_to_string(&log_file).unwrap_or_default();
-                let last_line = log.lines().last().unwrap_or_default();
-                return Err(CliError::Other(format!(
-                    "the peer did not start; its log ends with: {last_line}"
-                )));
-            }
-            tokio::time::sleep(STARTUP_POLL_INTERVAL).await;
-        }
-        self.processes.push(process);
-        self.endpoints.push(endpoint);
-        Ok(())
-    }
-
     /// Returns the process ID of each server.
     pub(super) fn pids(&self) -> Option<Vec<u32>> {
-        self.processes.iter().map(Child::id).collect()
+        self.processes.iter().map(PeerProcess::pid).collect()
     }
 
     /// Returns whether a server still has to write to disk, or to apply replicated writes.

@@ -1,16 +1,15 @@
 //! Runs a local Redis server as a baseline, and measures its CPU time for equivalent reads and writes, with
 //! and without TLS.
 
-use std::path::Path;
+use std::net::Ipv4Addr;
 use std::process::Stdio;
-use std::time::Duration;
 
 use sojourn_toolkit::cluster::{ClusterState, find_free_base_port};
 use sojourn_toolkit::error::CliError;
-use tempfile::TempDir;
-use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
+use super::peer::{PeerBinary, PeerProcess};
+use crate::resp::Endpoint;
 use crate::sessions::SessionShape;
 use crate::{procfs, tls};
 
@@ -20,17 +19,16 @@ const PIPELINE_DEPTH: u32 = 16;
 /// The number of requests that `redis-benchmark` sends in one CPU time measurement. Sending them takes a few
 /// seconds.
 const REQUESTS_PER_MEASUREMENT: u32 = 2_000_000;
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
-const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// `redis-benchmark` replaces `__rand_int__` with a random session number.
+const SESSION_KEY_PATTERN: &str = "session:__rand_int__";
 
 /// A `redis-server` child process, which is killed on drop.
 pub(super) struct RedisServer {
-    process: Child,
+    process: PeerProcess,
     /// The `redis-benchmark` arguments for connecting over TLS.
     tls_args: Vec<String>,
     /// The `redis-benchmark` arguments for connecting without TLS.
     pub(super) plaintext_args: Vec<String>,
-    _temp_dir: TempDir,
 }
 
 /// Whether connections to Redis use TLS.
@@ -55,63 +53,40 @@ impl RedisServer {
         state: &ClusterState,
         persistence: RedisPersistence,
     ) -> Result<Option<Self>, CliError> {
-        let temp_dir = tempfile::tempdir()
-            .map_err(|error| CliError::from_io_error("cannot create a temporary directory", error))?;
+        let Some(binary) = PeerBinary::find_redis().await? else { return Ok(None) };
         let port = find_free_base_port(2)?;
-        let plain_port = port.saturating_add(1);
-        let path_string = |file: &Path| file.display().to_string();
-        let ca = path_string(&state.ca_file);
-        let process = Command::new("redis-server")
-            .args(["--port", &plain_port.to_string(), "--tls-port", &port.to_string(), "--bind", "127.0.0.1"])
-            .args(tls::redis_server_certificate_args(state))
-            .args(["--save", "", "--dir", &path_string(temp_dir.path())])
-            .args([
-                "--appendonly",
-                if persistence == RedisPersistence::AppendOnlyFile { "yes" } else { "no" },
-            ])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .process_group(0)
-            .kill_on_drop(true)
-            .spawn();
-        let process = match process {
-            Ok(process) => process,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(CliError::from_io_error("cannot start redis-server", error)),
-        };
-        let certificate = path_string(&state.cert_file);
-        let key = path_string(&state.key_file);
-        let port_text = port.to_string();
-        let plain_text = plain_port.to_string();
-        let tls_args = ["-p", &port_text, "--tls", "--cacert", &ca, "--cert", &certificate, "--key", &key];
-        let tls_args = tls_args.map(str::to_owned).to_vec();
-        let plaintext_args = ["-p", &plain_text].map(str::to_owned).to_vec();
-        let redis = Self { process, tls_args, plaintext_args, _temp_dir: temp_dir };
-        let listening = async {
-            while TcpStream::connect(("127.0.0.1", port)).await.is_err() {
-                tokio::time::sleep(STARTUP_POLL_INTERVAL).await;
-            }
-        };
-        let startup_error =
-            |_| CliError::Other("redis-server did not start; it may have been built without TLS".into());
-        tokio::time::timeout(STARTUP_TIMEOUT, listening).await.map_err(startup_error)?;
-        Ok(Some(redis))
+        let endpoint = Endpoint { address: (Ipv4Addr::LOCALHOST, port).into(), tls: None };
+        let [plain_port, tls_port] = [port, port + 1].map(|port| port.to_string());
+        let append_only = if persistence == RedisPersistence::AppendOnlyFile { "yes" } else { "no" };
+        let mut command = binary.command();
+        command.args(["--port", &plain_port, "--tls-port", &tls_port, "--appendonly", append_only]);
+        command.args(tls::redis_server_certificate_args(state));
+        let [ca, cert, key] =
+            [&state.ca_file, &state.cert_file, &state.key_file].map(|file| file.display().to_string());
+        let tls_args = ["-p", &tls_port, "--tls", "--cacert", &ca, "--cert", &cert, "--key", &key];
+        Ok(Some(Self {
+            process: PeerProcess::start(command, &endpoint).await?,
+            tls_args: tls_args.map(str::to_owned).to_vec(),
+            plaintext_args: vec!["-p".to_owned(), plain_port],
+        }))
     }
 
     /// Stores about `sessions` sessions in Redis, each as a hash with the attributes in `shape`.
     /// `redis-benchmark` picks keys at random, so this sends ten times as many requests as sessions, which
     /// creates nearly every key.
     pub(super) async fn populate_sessions(&self, sessions: u32, shape: SessionShape) -> Result<(), CliError> {
-        let fields = (0..u64::from(shape.attribute_count))
-            .flat_map(|field| [shape.attribute_name(field), filler_value(shape)]);
-        let command: Vec<_> = ["HSET".to_owned(), session_key_pattern()].into_iter().chain(fields).collect();
+        let fields: Vec<_> = (0..u64::from(shape.attribute_count))
+            .flat_map(|field| [shape.attribute_name(field), filler_value(shape)])
+            .collect();
+        let mut command = vec!["HSET", SESSION_KEY_PATTERN];
+        command.extend(fields.iter().map(String::as_str));
         self.send_requests(RedisTransport::Plaintext, sessions, 10 * sessions, &command).await
     }
 
     /// Calls `read_stat` with the Redis server's process ID. Returns `None` if the ID or the statistic is
     /// unavailable.
     pub(super) fn read_process_stat(&self, read_stat: fn(u32) -> Option<u64>) -> Option<u64> {
-        self.process.id().and_then(read_stat)
+        self.process.pid().and_then(read_stat)
     }
 
     /// Measures the server CPU time per `HGETALL` request, in microseconds.
@@ -120,7 +95,7 @@ impl RedisServer {
         transport: RedisTransport,
         sessions: u32,
     ) -> Result<f64, CliError> {
-        self.measure_command_cpu_us(transport, sessions, &["HGETALL".to_owned(), session_key_pattern()]).await
+        self.measure_command_cpu_us(transport, sessions, &["HGETALL", SESSION_KEY_PATTERN]).await
     }
 
     /// Measures the server CPU time per single-field `HSET` request, in microseconds.
@@ -130,19 +105,15 @@ impl RedisServer {
         sessions: u32,
         shape: SessionShape,
     ) -> Result<f64, CliError> {
-        self.measure_command_cpu_us(
-            transport,
-            sessions,
-            &["HSET".to_owned(), session_key_pattern(), shape.attribute_name(0), filler_value(shape)],
-        )
-        .await
+        let command = ["HSET", SESSION_KEY_PATTERN, &shape.attribute_name(0), &filler_value(shape)];
+        self.measure_command_cpu_us(transport, sessions, &command).await
     }
 
     async fn measure_command_cpu_us(
         &self,
         transport: RedisTransport,
         sessions: u32,
-        command: &[String],
+        command: &[&str],
     ) -> Result<f64, CliError> {
         let before = self.cpu_us()?;
         self.send_requests(transport, sessions, REQUESTS_PER_MEASUREMENT, command).await?;
@@ -163,7 +134,7 @@ impl RedisServer {
         transport: RedisTransport,
         sessions: u32,
         request_count: u32,
-        command: &[String],
+        command: &[&str],
     ) -> Result<(), CliError> {
         let connection_args =
             if transport == RedisTransport::Tls { &self.tls_args } else { &self.plaintext_args };
@@ -177,7 +148,7 @@ pub(super) async fn run_redis_benchmark(
     pipeline_depth: u32,
     sessions: u32,
     request_count: u32,
-    command: &[String],
+    command: &[&str],
 ) -> Result<f64, CliError> {
     let numbers = [("-c", CONNECTION_COUNT), ("-P", pipeline_depth), ("-r", sessions), ("-n", request_count)];
     let run = Command::new("redis-benchmark")
@@ -200,12 +171,6 @@ pub(super) async fn run_redis_benchmark(
 /// `"command","rate",…`, and quotes inside the command are not escaped.
 fn parse_throughput(csv: &str) -> Option<f64> {
     csv.lines().last()?.split("\",\"").find_map(|field| field.parse().ok())
-}
-
-/// Returns the Redis key pattern for sessions. `redis-benchmark` replaces `__rand_int__` with a random
-/// session number.
-fn session_key_pattern() -> String {
-    "session:__rand_int__".to_owned()
 }
 
 fn filler_value(shape: SessionShape) -> String {

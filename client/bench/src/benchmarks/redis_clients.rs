@@ -1,16 +1,18 @@
 //! Compares a node's Redis port with Redis, using the commands that session libraries send. Each server is
 //! pinned to one core.
 
-use sojourn_toolkit::cluster::EngineSection;
+use std::sync::LazyLock;
+
 use sojourn_toolkit::error::CliError;
 
+use super::CHECKPOINT_INTERVAL_WITH_MARGIN;
 use super::redis::{RedisPersistence, RedisServer, run_redis_benchmark};
-use super::{CHECKPOINT_INTERVAL_WITH_MARGIN, footprint};
-use crate::affinity::{self, CpuCoreSelection};
+use crate::affinity::CpuCoreSelection::{AllButFirst, FirstOnly};
+use crate::affinity::run_pinned_to_cores;
 use crate::args::BenchArgs;
 use crate::bench_cluster::BenchCluster;
+use crate::procfs;
 use crate::report::BenchReport;
-use crate::{DEFAULT_SINGLE_REGION, procfs};
 
 const SESSION_VALUE_BYTES: usize = 512;
 /// The key pattern that is passed to `redis-benchmark` for the plain `GET` and `SET` workloads. The tool
@@ -46,36 +48,18 @@ type NodeAndRedisConnectionArgs<'a> = [&'a [String]; 2];
 
 /// Compares the throughput and memory usage of a node and Redis. Reports nothing if Redis is not installed.
 pub(crate) async fn run(args: &BenchArgs, report: &mut BenchReport) -> Result<(), CliError> {
-    let engine =
-        EngineSection { cache_bytes_max: footprint::UNLIMITED_CACHE_BYTES, ..EngineSection::default() };
-    let regions = DEFAULT_SINGLE_REGION.map(String::from).to_vec();
     // The servers run on the first core and `redis-benchmark` on the others, so that the client does not slow
     // them down.
-    let cluster = affinity::run_pinned_to_cores(
-        CpuCoreSelection::FirstOnly,
-        BenchCluster::start_with_engine_config(args, regions, engine),
-    )
-    .await?;
-    let redis = affinity::run_pinned_to_cores(
-        CpuCoreSelection::FirstOnly,
-        RedisServer::start(cluster.state(), RedisPersistence::Disabled),
-    )
-    .await?;
-    if let Some((redis, port)) = redis.zip(cluster.redis_port()) {
+    let cluster =
+        run_pinned_to_cores(FirstOnly, BenchCluster::start_with_unlimited_cache(args, args.nodes)).await?;
+    let start_redis =
+        |persistence| run_pinned_to_cores(FirstOnly, RedisServer::start(cluster.state(), persistence));
+    if let Some((redis, port)) = start_redis(RedisPersistence::Disabled).await?.zip(cluster.redis_port()) {
         let servers = [&["-p".to_owned(), port.to_string()], &redis.plaintext_args[..]];
-        affinity::run_pinned_to_cores(CpuCoreSelection::AllButFirst, compare_throughput(servers, report))
-            .await?;
-        let aof_redis = affinity::run_pinned_to_cores(
-            CpuCoreSelection::FirstOnly,
-            RedisServer::start(cluster.state(), RedisPersistence::AppendOnlyFile),
-        )
-        .await?;
-        if let Some(aof_redis) = aof_redis {
-            affinity::run_pinned_to_cores(
-                CpuCoreSelection::AllButFirst,
-                compare_throughput_with_aof([servers[0], &aof_redis.plaintext_args], report),
-            )
-            .await?;
+        run_pinned_to_cores(AllButFirst, compare_throughput(servers, report)).await?;
+        if let Some(aof_redis) = start_redis(RedisPersistence::AppendOnlyFile).await? {
+            let servers = [servers[0], &aof_redis.plaintext_args];
+            run_pinned_to_cores(AllButFirst, compare_throughput_with_aof(servers, report)).await?;
         }
         compare_memory(&cluster, &redis, servers, report).await?;
     }
@@ -90,22 +74,14 @@ async fn compare_throughput(
     for (pipeline_depth, set_target, get_target) in THROUGHPUT_GOALS_BY_PIPELINE_DEPTH {
         for (name, command, target) in [
             ("SET", &redis_set_command()[..], set_target),
-            ("GET", &["GET", SESSION_KEY_PATTERN].map(str::to_owned), get_target),
-            (
-                "SET of JSON",
-                &["SET", JSON_SESSION_KEY_PATTERN, &json, "EX", SESSION_TTL_S].map(str::to_owned),
-                "",
-            ),
-            ("GET of JSON", &["GET", JSON_SESSION_KEY_PATTERN].map(str::to_owned), ""),
-            ("EXPIRE", &["EXPIRE", JSON_SESSION_KEY_PATTERN, SESSION_TTL_S].map(str::to_owned), ""),
+            ("GET", &["GET", SESSION_KEY_PATTERN], get_target),
+            ("SET of JSON", &["SET", JSON_SESSION_KEY_PATTERN, &json, "EX", SESSION_TTL_S], ""),
+            ("GET of JSON", &["GET", JSON_SESSION_KEY_PATTERN], ""),
+            ("EXPIRE", &["EXPIRE", JSON_SESSION_KEY_PATTERN, SESSION_TTL_S], ""),
         ] {
             let metric_name = format!("{name} of a Redis client, {pipeline_depth} at once: rate / Redis");
-            report.add_metric(
-                &metric_name,
-                median_throughput_relative_to_redis(servers, pipeline_depth, command).await?,
-                "",
-                target,
-            );
+            let ratio = median_throughput_relative_to_redis(servers, pipeline_depth, command).await?;
+            report.add_metric(&metric_name, ratio, "", target);
         }
     }
     Ok(())
@@ -121,12 +97,9 @@ async fn compare_throughput_with_aof(
     for (pipeline_depth, ..) in THROUGHPUT_GOALS_BY_PIPELINE_DEPTH {
         let metric_name =
             format!("SET of a Redis client, {pipeline_depth} at once: rate / Redis with appendonly");
-        report.add_metric(
-            &metric_name,
-            median_throughput_relative_to_redis(servers, pipeline_depth, &redis_set_command()).await?,
-            "",
-            "",
-        );
+        let ratio =
+            median_throughput_relative_to_redis(servers, pipeline_depth, &redis_set_command()).await?;
+        report.add_metric(&metric_name, ratio, "", "");
     }
     Ok(())
 }
@@ -134,7 +107,7 @@ async fn compare_throughput_with_aof(
 async fn median_throughput_relative_to_redis(
     servers: NodeAndRedisConnectionArgs<'_>,
     pipeline_depth: u32,
-    command: &[String],
+    command: &[&str],
 ) -> Result<f64, CliError> {
     let request_count =
         if pipeline_depth == 1 { UNPIPELINED_REQUESTS_PER_ROUND } else { 6 * UNPIPELINED_REQUESTS_PER_ROUND };
@@ -189,21 +162,17 @@ async fn compare_memory(
 /// database and compacting it, which temporarily uses extra memory.
 async fn wait_until_node_cpu_is_idle(cluster: &BenchCluster) {
     tokio::time::sleep(2 * CHECKPOINT_INTERVAL_WITH_MARGIN).await;
+    let cpu_us = async || cluster.sum_procfs_stat_over_nodes(procfs::cpu_time_us).await.unwrap_or_default();
     for _ in 0..POLLS_UNTIL_CPU_IS_IDLE_MAX {
-        let before_us = cluster.sum_procfs_stat_over_nodes(procfs::cpu_time_us).await.unwrap_or_default();
+        let before_us = cpu_us().await;
         tokio::time::sleep(CHECKPOINT_INTERVAL_WITH_MARGIN).await;
-        if cluster
-            .sum_procfs_stat_over_nodes(procfs::cpu_time_us)
-            .await
-            .unwrap_or_default()
-            .saturating_sub(before_us)
-            < IDLE_NODE_CPU_US_PER_POLL_MAX
-        {
+        if cpu_us().await.saturating_sub(before_us) < IDLE_NODE_CPU_US_PER_POLL_MAX {
             return;
         }
     }
 }
 
-fn redis_set_command() -> [String; 5] {
-    ["SET", SESSION_KEY_PATTERN, &"a".repeat(SESSION_VALUE_BYTES), "EX", SESSION_TTL_S].map(str::to_owned)
+fn redis_set_command() -> [&'static str; 5] {
+    static VALUE: LazyLock<String> = LazyLock::new(|| "a".repeat(SESSION_VALUE_BYTES));
+    ["SET", SESSION_KEY_PATTERN, &VALUE, "EX", SESSION_TTL_S]
 }

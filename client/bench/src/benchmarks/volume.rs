@@ -5,7 +5,6 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::progress::ProgressSpinner;
 
 use super::deployment::{CONNECTION_COUNT, Deployment, VALUE_BYTES};
-use super::footprint::UNLIMITED_CACHE_BYTES;
 use super::peer::{PeerBinary, PeerTopology};
 use super::scrape;
 use crate::args::BenchArgs;
@@ -101,10 +100,7 @@ fn ensure_enough_memory(session_count: u64) -> Result<(), CliError> {
 }
 
 async fn start_node(args: &BenchArgs) -> Result<Deployment, CliError> {
-    let cluster = BenchCluster::start_region(args, 1, |spec| {
-        spec.engine_config.cache_bytes_max = UNLIMITED_CACHE_BYTES
-    });
-    Deployment::from_cluster(cluster.await?).await
+    Deployment::from_cluster(BenchCluster::start_with_unlimited_cache(args, 1).await?).await
 }
 
 /// Grows the system through the ascending `volumes`, and then stops it.
