@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use sojourn_proto::session::v1 as pb;
-use tokio::net::TcpStream;
 use tonic::Code;
 
 use crate::support::RedisClient;

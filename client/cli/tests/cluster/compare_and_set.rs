@@ -27,7 +27,7 @@ async fn claim_ticket(client: &Client, id: &SessionId) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compare_and_set_is_atomic_on_one_replica() {
     let cluster = Cluster::start("eu,us,ap", 1);
-    let client = cluster.client("eu").await;
+    let client = cluster.pinned_client("eu").await;
     let total = CONCURRENT_CALLERS * TICKETS_PER_CALLER;
     let created =
         client.create("shop").changes(Changes::new().set("tickets", total.to_string())).await.unwrap();
@@ -43,8 +43,8 @@ async fn compare_and_set_is_atomic_on_one_replica() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compare_and_set_succeeds_on_both_sides_of_partition_and_last_write_wins() {
     let cluster = Cluster::start("eu,us,ap", 1);
-    let eu = cluster.client("eu").await;
-    let us = cluster.client("us").await;
+    let eu = cluster.pinned_client("eu").await;
+    let us = cluster.pinned_client("us").await;
     let created = eu.create("shop").await.unwrap();
     us.get("shop", &created.id).after(&created.token).await.unwrap();
     cluster.isolate("eu");
@@ -56,7 +56,7 @@ async fn compare_and_set_succeeds_on_both_sides_of_partition_and_last_write_wins
     }
     cluster.heal();
     eventually("digests match", || async { cluster.digests_agree() }).await;
-    for client in [&eu, &us, &cluster.client("ap").await] {
+    for client in [&eu, &us, &cluster.pinned_client("ap").await] {
         let seat = client.get("shop", &created.id).await.unwrap().session.text("seat").map(str::to_owned);
         assert_eq!(seat.as_deref(), Some("aisle"), "the later write must win");
     }

@@ -3,7 +3,6 @@
 //! Each request must fail with the right status code and machine-readable details, and must change nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use sojourn_client::{Auth, Changes, Client, SessionId, Watch, WatchEvent, WatchKind};
 use sojourn_proto::directory::v1 as directory_pb;
@@ -614,5 +613,5 @@ async fn remaining_operations_report_invalid_field() {
     assert!(client.get("shop", &bob_session).await.is_ok(), "rejected requests must not log anyone out");
     assert_eq!(client.list_sessions("shop", "bob").await.unwrap().len(), 1);
     assert_eq!(client.policy("shop").await.unwrap().version, policy.version);
-    tokio::time::timeout(Duration::from_secs(5), client.get("shop", &bob_session)).await.unwrap().unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, client.get("shop", &bob_session)).await.unwrap().unwrap();
 }

@@ -15,9 +15,9 @@ use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::harness::{Cluster, WAIT_TIMEOUT};
+use crate::harness::{Cluster, WAIT_TIMEOUT, block_until};
+use crate::identities;
 use crate::signal::send_signal;
-use crate::{identities, raw_grpc};
 
 const SESSION_COUNT: usize = 3_000;
 const EXTRA_NODE_ADDRESS: &str = "127.0.0.1:24350";
@@ -94,11 +94,7 @@ impl ExtraNode {
 
     /// Waits for the node to exit by itself, and returns its log.
     pub(crate) fn wait_for_exit(&mut self) -> String {
-        let started = Instant::now();
-        while self.process.try_wait().unwrap().is_none() {
-            assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for the node to exit");
-            std::thread::yield_now();
-        }
+        block_until("the node exits", || self.process.try_wait().unwrap().is_some());
         std::fs::read_to_string(&self.log).unwrap()
     }
 }
@@ -133,11 +129,8 @@ async fn joining_node_never_reports_existing_session_as_not_found() {
     let ids: Vec<String> = stream::iter(0..SESSION_COUNT).map(create).buffer_unordered(64).collect().await;
 
     let _newcomer = ExtraNode::start(&cluster, EXTRA_NODE_ADDRESS);
-    let mut channel = None;
-    while channel.is_none() {
-        channel = raw_grpc::connect_channel(EXTRA_NODE_ADDRESS, &cluster.tls_dir(), "client").await.ok();
-    }
-    let node = SessionServiceClient::new(channel.unwrap());
+    let channel = cluster.channel_when_listening(EXTRA_NODE_ADDRESS).await;
+    let node = SessionServiceClient::new(channel);
     let started = Instant::now();
     let mut passes_after = 0;
     while passes_after < 2 {

@@ -14,7 +14,7 @@ use tonic::Code;
 use tonic_types::StatusExt;
 
 use crate::extra_node::{self, ExtraNode};
-use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
+use crate::harness::{Cluster, WAIT_TIMEOUT, block_until, eventually};
 
 /// Appends events from `watch` to `received` until `condition` is true for them. Panics on timeout.
 async fn read_until(
@@ -424,9 +424,9 @@ async fn invalid_watch_request_returns_clear_error() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn explain_reports_concurrent_writes_in_every_region() {
     let cluster = Cluster::start("eu,us,ap", 1);
-    let eu = cluster.client("eu").await;
-    let us = cluster.client("us").await;
-    let ap = cluster.client("ap").await;
+    let eu = cluster.pinned_client("eu").await;
+    let us = cluster.pinned_client("us").await;
+    let ap = cluster.pinned_client("ap").await;
     let created = eu.create("shop").changes(Changes::new().set("cart", "0").add("n", 1)).await.unwrap();
     us.get("shop", &created.id).after(&created.token).await.unwrap();
     cluster.isolate("eu");
@@ -514,11 +514,7 @@ async fn cli_watches_archives_and_explains() {
     std::thread::scope(|threads| {
         let archived = threads.spawn(|| cluster.cli(&archiving));
         let watched = threads.spawn(|| cluster.cli(&watching));
-        let started = std::time::Instant::now();
-        while !(archive.join("cursor").exists() && cursor.exists()) {
-            assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for `archive` and `watch` to start");
-            std::thread::yield_now();
-        }
+        block_until("`archive` and `watch` start", || archive.join("cursor").exists() && cursor.exists());
         tokio::task::block_in_place(|| {
             tokio::runtime::Handle::current().block_on(revoke("first"));
         });

@@ -1,15 +1,17 @@
-//! The test harness, which runs a separate local cluster for each test with `sojourn up`.
+//! The test harness, which runs local clusters with `sojourn up`.
 
 use std::future::Future;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use sojourn_client::{Client, ClientConfig, TlsConfig};
 use sojourn_toolkit::cluster::NodeProcessReport;
+use tokio::net::TcpSocket;
 use tonic::transport::Channel;
 
 use crate::raw_grpc;
@@ -17,6 +19,10 @@ use crate::signal::send_signal;
 
 /// How long a test waits for a condition before it fails.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The bounds of the pause between polls. Polling without a pause would take a core away from the nodes.
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(1);
+const POLL_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The number of trailing lines of each node's log that a failed test prints.
 const LOG_TAIL_LINES: usize = 60;
@@ -53,6 +59,19 @@ impl Cluster {
     /// Starts a cluster with an emulated one-way latency between regions, such as `40ms`.
     pub(crate) fn start_with_latency(regions: &str, nodes: u16, latency: &str) -> Self {
         Self::start_with_options(tempfile::tempdir().unwrap(), regions, nodes, &["--wan", latency])
+    }
+
+    /// Starts a cluster whose nodes have the TOML text `extra_config` merged into their configuration.
+    pub(crate) fn start_with_config(regions: &str, nodes: u16, extra_config: &str) -> Self {
+        let data_dir = tempfile::tempdir().unwrap();
+        let file = data_dir.path().join("extra.toml");
+        std::fs::write(&file, extra_config).unwrap();
+        Self::start_with_options(
+            data_dir,
+            regions,
+            nodes,
+            &["--wan", "0ms", "--extra-config", file.to_str().unwrap()],
+        )
     }
 
     /// Starts a cluster with further `options` for `sojourn up`.
@@ -123,6 +142,7 @@ impl Cluster {
                 "the cluster is not ready: {}",
                 self.cli_output(&["status"])
             );
+            std::thread::sleep(poll_pause(started));
         }
     }
 
@@ -219,12 +239,54 @@ impl Cluster {
         raw_grpc::connect_channel(&self.addresses(region)[0], &self.tls_dir(), "client").await.unwrap()
     }
 
+    /// Opens a raw gRPC channel as soon as a starting node accepts it, which is before the node is ready.
+    pub(crate) async fn channel_when_listening(&self, address: &str) -> Channel {
+        let started = Instant::now();
+        loop {
+            if let Ok(channel) = raw_grpc::connect_channel(address, &self.tls_dir(), "client").await {
+                return channel;
+            }
+            assert_in_time(started, address);
+            tokio::time::sleep(POLL_PAUSE_MIN).await;
+        }
+    }
+
     /// Connects a client whose local region is `region`.
     pub(crate) async fn client(&self, region: &str) -> Client {
         Client::connect(self.client_config(region)).await.unwrap()
     }
 
+    /// Connects a client that can reach only `region`, for tests that assert what one region sees. Any other
+    /// client sends a request to a second region as soon as a busy machine stalls its node.
+    pub(crate) async fn pinned_client(&self, region: &str) -> Client {
+        Client::connect(self.pin_to_region(self.client_config(region))).await.unwrap()
+    }
+
+    pub(crate) fn pin_to_region(&self, mut config: ClientConfig) -> ClientConfig {
+        // A socket that is bound but not listening rejects connections, and keeps its port from being reused.
+        static CLOSED_PORT: LazyLock<TcpSocket> = LazyLock::new(|| {
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+            socket
+        });
+        for node in self.state["nodes"].as_array().unwrap() {
+            if node["region"].as_str() != config.region.as_deref() {
+                let closed = CLOSED_PORT.local_addr().unwrap().to_string();
+                config = config.address_override(node["address"].as_str().unwrap().to_owned(), closed);
+            }
+        }
+        config
+    }
+
+    /// Returns a configuration with timeouts that a debug build meets on a busy machine.
     pub(crate) fn client_config(&self, region: &str) -> ClientConfig {
+        let mut config =
+            self.default_client_config(region).request_timeout_ms(20_000).attempt_timeout_ms(5_000);
+        config.connect_timeout_ms = 10_000;
+        config
+    }
+
+    pub(crate) fn default_client_config(&self, region: &str) -> ClientConfig {
         ClientConfig::new(self.addresses(region), self.cluster_id(), self.tls_config()).region(region)
     }
 }
@@ -251,6 +313,15 @@ fn spawn_supervisor(data: &Path, arguments: &[&str]) -> Child {
         .unwrap()
 }
 
+/// Returns how long to pause before the next poll of a wait that began at `started`.
+pub(crate) fn poll_pause(started: Instant) -> Duration {
+    (started.elapsed() / 10).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX)
+}
+
+fn assert_in_time(started: Instant, description: &str) {
+    assert!(started.elapsed() < WAIT_TIMEOUT, "timed out after {WAIT_TIMEOUT:?} waiting for: {description}");
+}
+
 /// Polls until `condition` is true. Panics with `description` after `WAIT_TIMEOUT`.
 pub(crate) async fn eventually<F: Future<Output = bool>>(
     description: &str,
@@ -258,11 +329,29 @@ pub(crate) async fn eventually<F: Future<Output = bool>>(
 ) {
     let started = Instant::now();
     while !condition().await {
-        assert!(
-            started.elapsed() < WAIT_TIMEOUT,
-            "timed out after {WAIT_TIMEOUT:?} waiting for: {description}"
-        );
-        tokio::task::yield_now().await;
+        assert_in_time(started, description);
+        tokio::time::sleep(poll_pause(started)).await;
+    }
+}
+
+/// Like [`eventually`], for a condition that also asserts that a brief wrong state never appears.
+pub(crate) async fn poll_rapidly<F: Future<Output = bool>>(
+    description: &str,
+    mut condition: impl FnMut() -> F,
+) {
+    let started = Instant::now();
+    while !condition().await {
+        assert_in_time(started, description);
+        tokio::time::sleep(POLL_PAUSE_MIN).await;
+    }
+}
+
+/// Like [`eventually`], but blocks the thread.
+pub(crate) fn block_until(description: &str, mut condition: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !condition() {
+        assert_in_time(started, description);
+        std::thread::sleep(poll_pause(started));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use rcgen::{CertificateParams, KeyPair, SanType};
 use sojourn_client::{Client, ClientConfig, TlsConfig};
@@ -11,7 +11,7 @@ use sojourn_proto::replication::v1::replication_service_client::ReplicationServi
 use sojourn_proto::session::v1::GetRequest;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, WAIT_TIMEOUT, poll_pause};
 use crate::raw_grpc;
 
 /// Writes a certificate to `{file}.pem` and its key to `{file}.key`, with `uri` as a subject alternative
@@ -109,17 +109,17 @@ pub(crate) fn sojournd_command(config: &Path) -> Command {
     command
 }
 
-/// Runs a node until it exits. Kills the node and panics if it is still running after 40 seconds.
+/// Runs a node until it exits. Kills the node and panics if it is still running after `WAIT_TIMEOUT`.
 pub(crate) fn run_node_until_exit(config: &Path) -> Output {
     let mut child = sojournd_command(config).spawn().unwrap();
     let started = Instant::now();
     while child.try_wait().unwrap().is_none() {
-        if started.elapsed() > Duration::from_secs(40) {
+        if started.elapsed() > WAIT_TIMEOUT {
             child.kill().unwrap();
             let output = child.wait_with_output().unwrap();
             panic!("the node did not exit: {}", String::from_utf8_lossy(&output.stderr));
         }
-        std::thread::yield_now();
+        std::thread::sleep(poll_pause(started));
     }
     child.wait_with_output().unwrap()
 }

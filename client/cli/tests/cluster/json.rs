@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use sojourn_client::{Changes, Client, Error, ReadCacheConfig, SessionId, Value};
 
-use crate::harness::{Cluster, WAIT_TIMEOUT};
+use crate::harness::{Cluster, block_until};
 
 /// JSON texts by attribute name.
 type JsonDocuments = BTreeMap<String, String>;
@@ -364,11 +364,7 @@ async fn cli_prints_and_archives_exact_json_text() {
     let (set, got, watched, archived) = std::thread::scope(|threads| {
         let archived = threads.spawn(|| cluster.cli(&archiving));
         let watched = threads.spawn(|| cluster.cli(&watching));
-        let started = std::time::Instant::now();
-        while !(archive.join("cursor").exists() && cursor.exists()) {
-            assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for `archive` and `watch` to start");
-            std::thread::yield_now();
-        }
+        block_until("`archive` and `watch` start", || archive.join("cursor").exists() && cursor.exists());
         let set = cluster.cli(&setting);
         let got = cluster.cli(&getting);
         cluster.cli_ok(&["session", "revoke", "--namespace", "shop", id.reveal()]);

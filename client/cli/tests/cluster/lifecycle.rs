@@ -7,8 +7,9 @@ use sojourn_client::{Auth, Changes, Client, Consistency, Created, Error, WatchKi
 use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
 
 const ABSOLUTE_TIMEOUT_MS: u64 = 4_000;
-/// How late a test may observe an expiry, which allows for clock skew and scheduling delays.
-const EXPIRY_TOLERANCE_MS: u64 = 1_500;
+/// How long after its deadline a session may still be served, which allows for clock skew.
+const EXPIRY_TOLERANCE_MS: u64 = 1_000;
+const TOUCH_INTERVAL: Duration = Duration::from_millis(50);
 
 async fn is_live(client: &Client, created: &Created) -> bool {
     match client.get("shop", &created.id).await {
@@ -22,33 +23,31 @@ async fn is_live(client: &Client, created: &Created) -> bool {
 async fn touches_never_extend_absolute_deadline() {
     let cluster = Cluster::start("eu,us,ap", 1);
     let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
-    let created_at = Instant::now();
     let request = clients[0].create("shop").idle_timeout_ms(2_000).absolute_timeout_ms(ABSOLUTE_TIMEOUT_MS);
     let created = request.consistency(Consistency::All).await.unwrap();
     let deadline_ms = created.session.absolute_deadline_ms;
-    let mut touches = 0;
-    // Touch the session continuously in all regions, until well past its absolute deadline.
-    while created_at.elapsed() < Duration::from_millis(ABSOLUTE_TIMEOUT_MS + EXPIRY_TOLERANCE_MS) {
+    let created_by = Instant::now();
+    let mut extended_to_ms = 0;
+    let mut ticker = tokio::time::interval(TOUCH_INTERVAL);
+    let mut is_past_deadline = false;
+    // Keep touching the session in all regions. The last round starts after its absolute deadline.
+    while !is_past_deadline {
+        ticker.tick().await;
+        is_past_deadline =
+            created_by.elapsed() >= Duration::from_millis(ABSOLUTE_TIMEOUT_MS + EXPIRY_TOLERANCE_MS);
         for client in &clients {
             match client.touch("shop", &created.id).await {
                 Ok(touched) => {
-                    touches += 1;
-                    assert!(
-                        touched.expires_at_ms <= deadline_ms,
-                        "the idle deadline must not exceed the absolute deadline"
-                    );
-                    assert!(
-                        created_at.elapsed()
-                            < Duration::from_millis(ABSOLUTE_TIMEOUT_MS + EXPIRY_TOLERANCE_MS),
-                        "a touch must fail after the absolute deadline"
-                    );
+                    assert!(!is_past_deadline, "a touch must fail after the absolute deadline");
+                    extended_to_ms = touched.expires_at_ms.max(extended_to_ms);
                 }
                 Err(Error::NotFound) => {}
                 Err(error) => panic!("{error}"),
             }
         }
     }
-    assert!(touches > 10, "{touches}");
+    assert!(extended_to_ms > created.session.expires_at_ms, "the touches must extend the idle deadline");
+    assert!(extended_to_ms <= deadline_ms, "the idle deadline must not exceed the absolute deadline");
     for client in &clients {
         assert!(!is_live(client, &created).await);
         let late = client.update("shop", &created.id, Changes::new().set("a", "1")).touch().await;
@@ -64,7 +63,9 @@ async fn touches_and_idle_expiry_apply_in_all_regions() {
     let ap = cluster.client("ap").await;
     let created_at = Instant::now();
     let created = eu.create("shop").idle_timeout_ms(2_000).consistency(Consistency::All).await.unwrap();
+    let mut ticker = tokio::time::interval(TOUCH_INTERVAL);
     while created_at.elapsed() < Duration::from_secs(5) {
+        ticker.tick().await;
         us.touch("shop", &created.id).await.unwrap();
     }
     for unused in [&eu, &ap] {
@@ -76,9 +77,14 @@ async fn touches_and_idle_expiry_apply_in_all_regions() {
     let idle_since = Instant::now();
     let expiry_limit = Duration::from_millis(2_000 + EXPIRY_TOLERANCE_MS);
     for client in [&eu, &us, &ap] {
-        eventually("the idle session expires", || async { !is_live(client, &created).await }).await;
+        eventually("the idle session expires", || async {
+            let idle_time = idle_since.elapsed();
+            let has_expired = !is_live(client, &created).await;
+            assert!(has_expired || idle_time < expiry_limit, "still live after {idle_time:?}");
+            has_expired
+        })
+        .await;
     }
-    assert!(idle_since.elapsed() < expiry_limit, "{:?}", idle_since.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -21,8 +21,7 @@ use tower_sessions::SessionStore;
 use tower_sessions::cookie::time::OffsetDateTime;
 use tower_sessions::session::{Id, Record};
 
-use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
-use crate::raw_grpc;
+use crate::harness::{Cluster, WAIT_TIMEOUT, eventually, poll_rapidly};
 
 /// The default of `engine.clock_offset_max_ms`, which bounds how far the clock of a serving node may lag.
 const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(500);
@@ -165,7 +164,7 @@ async fn check_isolated_region_lookups(cluster: &Cluster, client: &Client, activ
 
     cluster.heal();
     for id in [&created_during_partition, active] {
-        eventually("lookups from `us` succeed again", || async {
+        poll_rapidly("lookups from `us` succeed again", || async {
             let outcome = us.read_outcome(id).await;
             assert_ne!(outcome, "SESSION_NOT_FOUND");
             outcome == "OK"
@@ -180,8 +179,11 @@ async fn check_isolated_region_lookups(cluster: &Cluster, client: &Client, activ
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flood_of_unknown_ids_is_throttled_without_denying_real_sessions() {
-    const BOGUS_ID_COUNT: usize = 20_000;
-    let cluster = Cluster::start("eu,us,ap", 1);
+    const BOGUS_ID_COUNT: usize = 5_000;
+    // Even a busy machine exceeds this limit.
+    const LOOKUPS_PER_SECOND_MAX: usize = 50;
+    let config = format!("[api]\nlookups_per_second_max = {LOOKUPS_PER_SECOND_MAX}");
+    let cluster = Cluster::start_with_config("eu,us,ap", 1, &config);
     let eu = cluster.client("eu").await;
     let us = NodeConnection::connect(&cluster, "us").await;
     let existing_id = eu.create("shop").consistency(Consistency::All).await.unwrap().id;
@@ -194,7 +196,8 @@ async fn flood_of_unknown_ids_is_throttled_without_denying_real_sessions() {
         };
         let call = move |id| pb::PipelineCall {
             id: id as u64,
-            timeout_ms: 5_000,
+            // A node sheds a request as `OVERLOADED` if it has queued for too much of its timeout.
+            timeout_ms: 0,
             call: Some(Call::Get(get(id))),
             ..Default::default()
         };
@@ -207,7 +210,7 @@ async fn flood_of_unknown_ids_is_throttled_without_denying_real_sessions() {
         while let Some(response) = responses.message().await.unwrap() {
             for reply in response.replies {
                 let Some(Reply::Error(error)) = reply.reply else { panic!("{reply:?}") };
-                assert_eq!(error.retry_after_ms > 0, error.reason == "NOT_YET");
+                assert_eq!(error.retry_after_ms > 0, error.reason == "NOT_YET", "{error:?}");
                 *outcomes.entry(error.reason).or_default() += 1;
             }
         }
@@ -218,7 +221,7 @@ async fn flood_of_unknown_ids_is_throttled_without_denying_real_sessions() {
         while is_flooded.load(Ordering::Relaxed) {
             assert_eq!(us.read_outcome(&existing_id).await, "OK");
             let new_id = eu.create("shop").await.unwrap().id;
-            eventually("the new session is readable", || async {
+            poll_rapidly("the new session is readable", || async {
                 let outcomes = us.read_outcome(&new_id).await;
                 assert_ne!(outcomes, "SESSION_NOT_FOUND");
                 outcomes == "OK"
@@ -230,18 +233,17 @@ async fn flood_of_unknown_ids_is_throttled_without_denying_real_sessions() {
     let (outcomes, ()) = tokio::join!(flood, users);
     assert_eq!(outcomes.values().sum::<usize>(), BOGUS_ID_COUNT);
     let reasons: Vec<&str> = outcomes.keys().map(String::as_str).collect();
-    // On a machine too busy to send 1,000 IDs per second, the lookups may never be throttled.
-    let is_flood = started.elapsed().as_secs() < BOGUS_ID_COUNT as u64 / 1_000 - 2;
-    if is_flood || reasons != ["SESSION_NOT_FOUND"] {
-        assert_eq!(reasons, ["NOT_YET", "SESSION_NOT_FOUND"], "{outcomes:?}");
-    }
+    assert_eq!(reasons, ["NOT_YET", "SESSION_NOT_FOUND"], "{outcomes:?}");
+    // One second is for the initial burst, and one for rounding.
+    let lookups_max = LOOKUPS_PER_SECOND_MAX * (started.elapsed().as_secs() as usize + 2);
+    assert!(outcomes["SESSION_NOT_FOUND"] <= lookups_max, "{outcomes:?}");
 }
 
 /// Creates sessions until `should_stop` is set, and returns the IDs of those that all replicas confirmed.
 async fn create_sessions_until_stopped(client: &Client, should_stop: &AtomicBool) -> Vec<SessionId> {
     let mut ids = Vec::new();
     while !should_stop.load(Ordering::Relaxed) {
-        let created = client.create("shop").consistency(Consistency::All).timeout_ms(500).await;
+        let created = client.create("shop").consistency(Consistency::All).timeout_ms(2_000).await;
         ids.extend(created.ok().map(|created| created.id));
     }
     ids
@@ -270,11 +272,8 @@ async fn restarted_node_never_reports_replicated_session_as_not_found() {
     let mut restart = Command::new(env!("CARGO_BIN_EXE_sojourn"));
     restart.args(["node", "restart", "us-1", "--data"]).arg(cluster.data_dir.path()).stdout(Stdio::null());
     let mut restart = restart.spawn().unwrap();
-    let mut channel = None;
-    while channel.is_none() {
-        channel = raw_grpc::connect_channel(&address, &cluster.tls_dir(), "client").await.ok();
-    }
-    let node = NodeConnection(SessionServiceClient::new(channel.unwrap()));
+    let channel = cluster.channel_when_listening(&address).await;
+    let node = NodeConnection(SessionServiceClient::new(channel));
     let started = Instant::now();
     // Some requests get no response, because a node closes its earlier connections when it finishes starting.
     loop {
@@ -298,14 +297,7 @@ async fn restarted_node_never_reports_replicated_session_as_not_found() {
 async fn logout_of_unreachable_session_completes_after_partition_heals() {
     let cluster = Cluster::start("eu,us", 1);
     let in_eu = SojournStore::new(cluster.client("eu").await, "shop");
-    let mut config = cluster.client_config("us");
-    // A socket that is bound but not listening rejects connections, and keeps other tests from taking its
-    // port.
-    let closed_port = tokio::net::TcpSocket::new_v4().unwrap();
-    closed_port.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    for address in cluster.addresses("eu") {
-        config = config.address_override(address, closed_port.local_addr().unwrap().to_string());
-    }
+    let config = cluster.pin_to_region(cluster.default_client_config("us"));
     let in_us = SojournStore::new(Client::connect(config).await.unwrap(), "shop");
     cluster.isolate("us");
     let expiry_date = OffsetDateTime::now_utc() + tower_sessions::cookie::time::Duration::HOUR;

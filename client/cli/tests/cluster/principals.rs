@@ -1,11 +1,11 @@
 //! Tests global logouts, session lists, session limits and policies across regions.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use sojourn_client::directory_types::Policy;
 use sojourn_client::{Auth, Changes, Client, Consistency, Created, Error, WatchEvent, WatchKind};
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
 
 async fn log_in(client: &Client, principal: &str, device: &str) -> Result<Created, Error> {
     let created =
@@ -36,8 +36,8 @@ async fn list_devices(client: &Client, principal: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn global_logout_revokes_sessions_not_yet_replicated() {
     let cluster = Cluster::start("eu,us,ap", 1);
-    let eu = cluster.client("eu").await;
-    let us = cluster.client("us").await;
+    let eu = cluster.pinned_client("eu").await;
+    let us = cluster.pinned_client("us").await;
     let known = log_in(&eu, "ada", "laptop").await.unwrap();
     let bob = log_in(&eu, "bob", "phone").await.unwrap();
     us.get("shop", &known.id).after(&known.token).await.unwrap();
@@ -71,8 +71,8 @@ async fn global_logout_revokes_sessions_not_yet_replicated() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn namespace_logout_revokes_unreplicated_sessions_but_not_later_ones() {
     let cluster = Cluster::start("eu,us", 1);
-    let eu = cluster.client("eu").await;
-    let us = cluster.client("us").await;
+    let eu = cluster.pinned_client("eu").await;
+    let us = cluster.pinned_client("us").await;
     let known = log_in(&eu, "ada", "laptop").await.unwrap();
     let foreign = eu.create("bank").await.unwrap();
     let mut feed = us.watch("shop").await.unwrap();
@@ -106,9 +106,7 @@ async fn namespace_logout_revokes_unreplicated_sessions_but_not_later_ones() {
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), logout_event)
-        .await
-        .expect("the change feed must report the logout");
+    tokio::time::timeout(WAIT_TIMEOUT, logout_event).await.expect("the change feed must report the logout");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

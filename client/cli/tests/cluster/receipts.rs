@@ -16,9 +16,9 @@ async fn fetch_receipt(client: &Client, session: &Created, token: &CausalToken) 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logout_reaches_every_region_after_partition_and_restart() {
     let cluster = Cluster::start("eu,us,ap", 1);
-    let eu = cluster.client("eu").await;
-    let us = cluster.client("us").await;
-    let ap = cluster.client("ap").await;
+    let eu = cluster.pinned_client("eu").await;
+    let us = cluster.pinned_client("us").await;
+    let ap = cluster.pinned_client("ap").await;
     let session = eu.create("shop").await.unwrap();
     for client in [&us, &ap] {
         client.get("shop", &session.id).after(&session.token).await.unwrap();
@@ -64,8 +64,8 @@ async fn logout_reaches_every_region_after_partition_and_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn global_logout_and_revocation_by_reference_return_receipts() {
     let cluster = Cluster::start("eu,us,ap", 1);
-    let eu = cluster.client("eu").await;
-    let us = cluster.client("us").await;
+    let eu = cluster.pinned_client("eu").await;
+    let us = cluster.pinned_client("us").await;
     let login = |device| Changes::new().auth(Auth::new("ada")).device(device);
     let laptop = eu.create("shop").changes(login("laptop")).await.unwrap();
     us.get("shop", &laptop.id).after(&laptop.token).await.unwrap();
@@ -82,7 +82,7 @@ async fn global_logout_and_revocation_by_reference_return_receipts() {
     assert_eq!(again.to_string(), "applied in eu; pending ap, us");
 
     cluster.heal();
-    for client in [&eu, &us, &cluster.client("ap").await] {
+    for client in [&eu, &us, &cluster.pinned_client("ap").await] {
         eventually("the receipt is complete", || async {
             let waited = client.principal_receipt(&global_logout.receipt.token).wait_all_regions().await;
             waited.is_ok_and(|receipt| receipt.is_complete())
@@ -97,8 +97,8 @@ async fn global_logout_and_revocation_by_reference_return_receipts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partial_success_reports_regions_and_keeps_write() {
     let cluster = Cluster::start("eu,us,ap", 1);
-    let eu = cluster.client("eu").await;
-    let us = cluster.client("us").await;
+    let eu = cluster.pinned_client("eu").await;
+    let us = cluster.pinned_client("us").await;
     let session = eu.create("shop").await.unwrap();
     us.get("shop", &session.id).after(&session.token).await.unwrap();
     let error = eu.revoke("shop", &session.id, "logout").wait_regions(["mars"]).await.unwrap_err();

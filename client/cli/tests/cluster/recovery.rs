@@ -4,7 +4,7 @@ use sojourn_proto::session::v1::GetRequest;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 use tonic::Code;
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, eventually, poll_rapidly};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_node_rejects_sessions_revoked_while_down() {
@@ -23,7 +23,7 @@ async fn restarted_node_rejects_sessions_revoked_while_down() {
         for session in sessions.iter().rev() {
             let session_id = session.id.reveal().to_owned();
             let request = GetRequest { namespace: "shop".into(), session_id, options: None };
-            eventually("the node rejects the session", || async {
+            poll_rapidly("the node rejects the session", || async {
                 let status =
                     node.clone().get(request.clone()).await.expect_err("reading a revoked session must fail");
                 status.code() == Code::FailedPrecondition

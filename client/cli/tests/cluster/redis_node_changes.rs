@@ -1,17 +1,16 @@
 //! Tests the Redis clients of a node that joins the cluster, or is drained, removed or stopped.
 
 use std::io::ErrorKind;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use sojourn_client::cluster_types::{NodeAction, NodeChange};
 use tokio::net::TcpStream;
 use tokio::task::block_in_place;
 
 use crate::extra_node::{ExtraNode, is_extra_node_serving, write_cluster_certificates};
-use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
+use crate::harness::{Cluster, WAIT_TIMEOUT, eventually, poll_rapidly};
 use crate::redis_client::RedisClient;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const BUSY_CLIENT_COUNT: usize = 4;
 
 /// Restarts a node of the cluster with a Redis port.
@@ -23,8 +22,7 @@ async fn enable_redis(cluster: &Cluster, name: &str, address: &str) -> ExtraNode
 }
 
 async fn await_closed_port(address: &str) {
-    eventually("the Redis port refuses connections", || async {
-        tokio::time::sleep(POLL_INTERVAL).await;
+    poll_rapidly("the Redis port refuses connections", || async {
         TcpStream::connect(address).await.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
     })
     .await;
@@ -134,11 +132,7 @@ async fn drained_node_respects_global_logout_and_then_steers_clients_away() {
         block_in_place(|| cluster.cli_ok(&["node", "drain", "eu-3", "--undo", "--yes"]));
     }
 
-    eventually("the port reopens", || async {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        TcpStream::connect(ADDRESS).await.is_ok()
-    })
-    .await;
+    eventually("the port reopens", || async { TcpStream::connect(ADDRESS).await.is_ok() }).await;
     let mut connection = RedisClient::connect(ADDRESS).await;
     let replies = connection.run_typed(&["PING", "ROLE", "SENTINEL masters", "GET key"]).await;
     assert_eq!(replies.iter().filter(|reply| reply.starts_with("-LOADING ")).count(), 4, "{replies:?}");

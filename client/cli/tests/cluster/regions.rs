@@ -39,8 +39,8 @@ async fn replicates_all_field_types_to_other_regions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_sides_of_network_partition_accept_writes_and_converge() {
     let cluster = Cluster::start("eu,us,ap", 1);
-    let eu = cluster.client("eu").await;
-    let us = cluster.client("us").await;
+    let eu = cluster.pinned_client("eu").await;
+    let us = cluster.pinned_client("us").await;
     let live = eu.create("shop").changes(Changes::new().set("step", "0")).await.unwrap();
     let ended = eu.create("shop").await.unwrap();
     for created in [&live, &ended] {
@@ -68,7 +68,7 @@ async fn both_sides_of_network_partition_accept_writes_and_converge() {
 
     cluster.heal();
     eventually("digests match", || async { cluster.digests_agree() }).await;
-    for client in [&eu, &us, &cluster.client("ap").await] {
+    for client in [&eu, &us, &cluster.pinned_client("ap").await] {
         let session = client.get("shop", &live.id).await.unwrap().session;
         assert_eq!((session.text("eu"), session.text("us")), (Some("yes"), Some("yes")));
         assert_eq!(session.counter("n"), 11);
@@ -81,7 +81,11 @@ async fn both_sides_of_network_partition_accept_writes_and_converge() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_logins_of_different_users_end_the_session_in_every_region() {
     let cluster = Cluster::start("eu,us,ap", 1);
-    let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
+    let clients = [
+        cluster.pinned_client("eu").await,
+        cluster.pinned_client("us").await,
+        cluster.pinned_client("ap").await,
+    ];
     let created = clients[0].create("shop").consistency(Consistency::All).await.unwrap();
     for region in ["eu", "us"] {
         cluster.isolate(region);

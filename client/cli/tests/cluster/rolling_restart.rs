@@ -1,6 +1,6 @@
 //! Tests a rolling restart of all nodes while applications keep sending requests.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use sojourn_client::{Changes, Client, Consistency, Durability, SessionId};
@@ -16,11 +16,13 @@ const USERS_PER_REGION: usize = 4;
 /// second.
 const ROUND_INTERVAL: Duration = Duration::from_millis(50);
 const REQUEST_TIMEOUT_MS: u32 = 30_000;
+const REQUESTS_PER_RESTART_MIN: usize = 120;
 
-/// The request counts, created sessions and failures of one simulated user.
+static REQUEST_COUNT: AtomicUsize = AtomicUsize::new(0);
+
+/// The acknowledged visits, created sessions and failures of one simulated user.
 struct UserStats {
     session_id: SessionId,
-    request_count: usize,
     acknowledged_visits: i64,
     created_ids: Vec<SessionId>,
     failures: Vec<String>,
@@ -28,7 +30,7 @@ struct UserStats {
 
 impl UserStats {
     fn record_outcome<T>(&mut self, operation: &str, outcome: Result<T, sojourn_client::Error>) -> Option<T> {
-        self.request_count += 1;
+        REQUEST_COUNT.fetch_add(1, Ordering::Relaxed);
         outcome.map_err(|error| self.failures.push(format!("{operation}: {error}"))).ok()
     }
 }
@@ -37,13 +39,8 @@ impl UserStats {
 ///
 /// The updates wait for an fsync, so that some writes are almost always in flight.
 async fn run_user(client: Client, session_id: SessionId, stop: &AtomicBool) -> UserStats {
-    let mut stats = UserStats {
-        session_id,
-        request_count: 0,
-        acknowledged_visits: 0,
-        created_ids: Vec::new(),
-        failures: Vec::new(),
-    };
+    let mut stats =
+        UserStats { session_id, acknowledged_visits: 0, created_ids: Vec::new(), failures: Vec::new() };
     let session_id = stats.session_id.clone();
     let mut rounds = tokio::time::interval(ROUND_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -82,16 +79,20 @@ async fn rolling_restart_fails_no_request_and_duplicates_no_write() {
     for region in REGIONS {
         for number in 1..=NODES_PER_REGION {
             let name = format!("{region}-{number}");
+            let target = REQUEST_COUNT.load(Ordering::Relaxed) + REQUESTS_PER_RESTART_MIN;
             tokio::task::block_in_place(|| cluster.cli_ok(&["node", "restart", &name]));
+            eventually("the users make progress", || async {
+                REQUEST_COUNT.load(Ordering::Relaxed) >= target
+            })
+            .await;
         }
     }
     STOP.store(true, Ordering::Relaxed);
     let all_stats = users.join_all().await;
 
-    let total_requests: usize = all_stats.iter().map(|stats| stats.request_count).sum();
+    let total_requests = REQUEST_COUNT.load(Ordering::Relaxed);
     let failed: Vec<&String> = all_stats.iter().flat_map(|stats| &stats.failures).collect();
     assert!(failed.is_empty(), "{} of {total_requests} requests failed: {failed:#?}", failed.len());
-    assert!(total_requests > 1_000, "only {total_requests} requests were sent");
     eventually("digests match", || async { cluster.digests_agree() }).await;
     for stats in &all_stats {
         let visits = eu.get("shop", &stats.session_id).await.unwrap().session.counter("visits");

@@ -11,8 +11,8 @@ use tonic_types::StatusExt;
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
 
-/// A grace period that is long enough for a slow machine to finish the steps that must happen within it.
-const GRACE_PERIOD_MS: u32 = 20_000;
+/// A grace period that outlasts any test.
+const GRACE_PERIOD_MS: u32 = 600_000;
 
 fn login_changes() -> Changes {
     Changes::new().auth(Auth::new("ada").method("pwd"))
@@ -49,7 +49,11 @@ async fn assert_all_operations_reject_id(client: &Client, id: &SessionId) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn login_invalidates_old_id_immediately_and_keeps_concurrent_writes() {
     let cluster = Cluster::start("eu,us,ap", 1);
-    let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
+    let clients = [
+        cluster.pinned_client("eu").await,
+        cluster.pinned_client("us").await,
+        cluster.pinned_client("ap").await,
+    ];
     let [eu, us, _] = &clients;
     let old = create_on_all_replicas(eu, Changes::new().set("cart", "1 apple")).await;
     let before = eu.get("shop", &old).await.unwrap().session;
@@ -124,10 +128,12 @@ async fn routine_rotation_accepts_both_ids_during_grace_period() {
     .await;
 
     // An old ID can also revoke the session during its grace period.
-    let ended = eu.rotate("shop", &other).grace_ms(600_000).await.unwrap();
+    let ended = eu.rotate("shop", &other).grace_ms(GRACE_PERIOD_MS).await.unwrap();
     eu.revoke("shop", &other, "logout").await.unwrap();
     assert!(matches!(eu.get("shop", &ended.id).await, Err(Error::Revoked(_))));
 
+    let old = create_on_all_replicas(&eu, Changes::new()).await;
+    let rotated = eu.rotate("shop", &old).grace_ms(1_000).await.unwrap();
     for client in [&eu, &us] {
         eventually("the grace period ends", || async { is_rejected_as_rotated(client, &old).await }).await;
         assert!(is_current_id(client, &rotated.id).await);
@@ -140,7 +146,11 @@ async fn routine_rotation_accepts_both_ids_during_grace_period() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_rotations_converge_on_one_session() {
     let cluster = Cluster::start("eu,us,ap", 1);
-    let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
+    let clients = [
+        cluster.pinned_client("eu").await,
+        cluster.pinned_client("us").await,
+        cluster.pinned_client("ap").await,
+    ];
     let [eu, us, _] = &clients;
 
     // Within a region, exactly one rotation succeeds, and the others fail with `AlreadyRotated`.
@@ -157,10 +167,16 @@ async fn concurrent_rotations_converge_on_one_session() {
 
     // During a network partition, both regions rotate. One of the new IDs wins when the partition heals.
     cluster.isolate("eu");
-    let in_eu =
-        eu.rotate("shop", &succeeded.id).changes(Changes::new().set("eu", "yes")).grace_ms(600_000).await;
-    let in_us =
-        us.rotate("shop", &succeeded.id).changes(Changes::new().set("us", "yes")).grace_ms(600_000).await;
+    let in_eu = eu
+        .rotate("shop", &succeeded.id)
+        .changes(Changes::new().set("eu", "yes"))
+        .grace_ms(GRACE_PERIOD_MS)
+        .await;
+    let in_us = us
+        .rotate("shop", &succeeded.id)
+        .changes(Changes::new().set("us", "yes"))
+        .grace_ms(GRACE_PERIOD_MS)
+        .await;
     let ids = [in_eu.unwrap().id, in_us.unwrap().id];
     assert!(is_current_id(eu, &ids[0]).await && is_current_id(us, &ids[1]).await);
     cluster.heal();
@@ -179,7 +195,7 @@ async fn concurrent_rotations_converge_on_one_session() {
     // A login wins over a concurrent routine rotation, even a later one.
     cluster.isolate("eu");
     let login = eu.rotate("shop", &ids[1]).changes(login_changes()).await.unwrap();
-    let routine = us.rotate("shop", &ids[1]).grace_ms(600_000).await.unwrap();
+    let routine = us.rotate("shop", &ids[1]).grace_ms(GRACE_PERIOD_MS).await.unwrap();
     cluster.heal();
     for client in &clients {
         eventually("the login's ID wins", || async { is_current_id(client, &login.id).await }).await;

@@ -56,9 +56,9 @@ async fn set_policy_and_wait(clients: &[&Client], policy: Policy) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn session_revoked_by_limit_stays_revoked() {
     let cluster = Cluster::start("eu,us,ap", 1);
-    let eu = cluster.client("eu").await;
-    let us = cluster.client("us").await;
-    let ap = cluster.client("ap").await;
+    let eu = cluster.pinned_client("eu").await;
+    let us = cluster.pinned_client("us").await;
+    let ap = cluster.pinned_client("ap").await;
     let at_most = |sessions_max| Policy { sessions_max: Some(sessions_max), ..Policy::default() };
     set_policy_and_wait(&[&eu, &us, &ap], at_most(2)).await;
     let mut victims = Vec::new();

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use sojourn_client::{Auth, Changes, Client, Created, Error};
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, eventually, poll_rapidly};
 
 const STALENESS_BOUND_MS: u64 = 4_000;
 
@@ -48,7 +48,7 @@ async fn bounded_read_fails_during_network_partition_and_reports_lag() {
 
     cluster.isolate("us");
     let partitioned_at = Instant::now();
-    eventually("a bounded read is rejected", || async {
+    poll_rapidly("a bounded read is rejected", || async {
         let partitioned_ms = elapsed_ms(partitioned_at);
         match read_with_staleness_bound(&eu, &session).await {
             Ok(age_ms) => {
@@ -78,7 +78,7 @@ async fn bounded_read_fails_during_network_partition_and_reports_lag() {
     let ended_at = Instant::now();
     assert!(eu.get("shop", &session.id).await.is_ok(), "an unbounded read must still be served locally");
     cluster.heal();
-    eventually("the logout is replicated", || async {
+    poll_rapidly("the logout is replicated", || async {
         let ended_ms = elapsed_ms(ended_at);
         match eu.get("shop", &session.id).report_revocations_staleness().await {
             Ok(read) => {

@@ -2,7 +2,7 @@
 
 use sojourn_client::{Auth, Changes, Value};
 
-use crate::harness::{Cluster, WAIT_TIMEOUT};
+use crate::harness::{Cluster, block_until};
 
 /// Text that attacks a terminal: it clears the screen, starts a forged line, sets a color with a C1 control
 /// character, and reverses the text direction.
@@ -41,11 +41,7 @@ async fn cli_escapes_control_characters_in_user_data() {
     let watching = ["watch", "default", "--values", "--cursor", cursor.to_str().unwrap(), "--count", "2"];
     let watched = std::thread::scope(|threads| {
         let watched = threads.spawn(|| cluster.cli_human_output(&watching));
-        let started = std::time::Instant::now();
-        while !cursor.exists() {
-            assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for `watch` to start");
-            std::thread::yield_now();
-        }
+        block_until("`watch` starts", || cursor.exists());
         let ended = tokio::task::block_in_place(|| {
             tokio::runtime::Handle::current()
                 .block_on(client.create("default").changes(content).into_future())

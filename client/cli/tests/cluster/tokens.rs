@@ -10,7 +10,7 @@ use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 use sojourn_proto::session::v1::{self as pb, value::Kind};
 use tonic::transport::Channel;
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, eventually};
 use crate::raw_grpc;
 
 /// An upper bound on the size of a causal token for a partition that three nodes write to.
@@ -73,9 +73,11 @@ fn forge_token(token: &CausalToken) -> CausalToken {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitioned_region_returns_not_yet_until_it_has_tokens_writes() {
     let cluster = Cluster::start("eu,us,ap", 1);
-    let eu = cluster.client("eu").await;
-    let us = cluster.client("us").await;
+    let eu = cluster.pinned_client("eu").await;
+    let us = cluster.pinned_client("us").await;
     let Created { id, token: creation_token, .. } = eu.create("shop").await.unwrap();
+    // The raw requests below have too short a timeout to wait for replication.
+    eventually("digests match", || async { cluster.digests_agree() }).await;
     let mut remote_nodes =
         [NodeConnection::connect(&cluster, "us").await, NodeConnection::connect(&cluster, "ap").await];
     for node in &mut remote_nodes {
@@ -99,8 +101,14 @@ async fn partitioned_region_returns_not_yet_until_it_has_tokens_writes() {
     let read = us.get("shop", &id).after(&written).timeout_ms(30_000).await.unwrap();
     assert_eq!(read.session.text("step"), Some("paid"));
     // A read also returns a token, so that a later read in any region is at least as new (monotonic reads).
-    let later =
-        cluster.client("ap").await.get("shop", &id).after(&read.token).timeout_ms(30_000).await.unwrap();
+    let later = cluster
+        .pinned_client("ap")
+        .await
+        .get("shop", &id)
+        .after(&read.token)
+        .timeout_ms(30_000)
+        .await
+        .unwrap();
     assert_eq!(later.session.text("step"), Some("paid"));
 }
 

@@ -57,7 +57,7 @@ async fn unresponsive_node_does_not_block_requests_that_others_can_serve() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_waiting_for_lookup_is_not_marked_unresponsive() {
     let cluster = Cluster::start("eu,us", 1);
-    let eu = cluster.client("eu").await;
+    let eu = Client::connect(cluster.default_client_config("eu")).await.unwrap();
     let us = cluster.client("us").await;
     let local_replica_id = eu.create("shop").await.unwrap().replica_id;
     cluster.isolate("eu");

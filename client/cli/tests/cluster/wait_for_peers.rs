@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -11,7 +10,6 @@ use crate::extra_node::ExtraNode;
 use crate::harness::{Cluster, eventually};
 
 const READY: &str = "200 ready\n";
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns the status code and the body of `/readyz?{query}`, or `None` if the node is not listening.
 async fn readyz(address: &str, query: &str) -> Option<String> {
@@ -25,7 +23,6 @@ async fn readyz(address: &str, query: &str) -> Option<String> {
 
 async fn await_response(address: &str, query: &str, is_expected: impl Fn(&str) -> bool) {
     eventually(&format!("the expected response to {address}/readyz?{query}"), || async {
-        tokio::time::sleep(POLL_INTERVAL).await;
         readyz(address, query).await.is_some_and(|response| is_expected(&response))
     })
     .await;

@@ -20,10 +20,10 @@ pub(super) struct Region {
 
 impl Region {
     pub(super) async fn connect(cluster: &Cluster, name: &str, redis_port: u16, http_port: u16) -> Self {
-        let mut config = cluster.client_config(name);
+        let mut config = cluster.pin_to_region(cluster.client_config(name));
         config.read_cache = Some(ReadCacheConfig::new(60_000));
         Self {
-            client: cluster.client(name).await,
+            client: cluster.pinned_client(name).await,
             cached_client: Client::connect(config).await.unwrap(),
             channel: cluster.channel(name).await,
             api_key: std::fs::read_to_string(cluster.data_dir.path().join("api-key")).unwrap().trim().into(),
