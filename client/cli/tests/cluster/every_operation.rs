@@ -22,6 +22,7 @@ use tonic_types::StatusExt;
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
 use crate::raw_grpc;
+use crate::shared::{SharedCluster, shop};
 
 /// The machine-readable part of an error: its reason and metadata.
 type Rejection = (String, BTreeMap<String, String>);
@@ -260,21 +261,21 @@ async fn collect_events_until_write(watch: &mut Watch, attribute: &str) -> Vec<W
 }
 
 async fn create_session_for(client: &Client, principal: &str) -> SessionId {
-    client.create("shop").changes(Changes::new().auth(Auth::new(principal))).await.unwrap().id
+    client.create(shop()).changes(Changes::new().auth(Auth::new(principal))).await.unwrap().id
 }
 
 /// Creates an expired, a revoked, a globally logged-out and a rotated session.
 ///
 /// Returns a description, the invalid session ID and the expected error reason for each.
 async fn create_invalid_sessions(client: &Client) -> Vec<(&'static str, SessionId, &'static str)> {
-    let expired = client.create("shop").idle_timeout_ms(1_000).await.unwrap().id;
+    let expired = client.create(shop()).idle_timeout_ms(1_000).await.unwrap().id;
     let revoked = create_session_for(client, "bob").await;
-    client.revoke("shop", &revoked, "logout").await.unwrap();
+    client.revoke(shop(), &revoked, "logout").await.unwrap();
     let logged_out = create_session_for(client, "carl").await;
-    client.end_all_sessions("shop", "carl").await.unwrap();
+    client.end_all_sessions(shop(), "carl").await.unwrap();
     let replaced = create_session_for(client, "dora").await;
-    client.rotate("shop", &replaced).grace_ms(0).await.unwrap();
-    eventually("the session expires", || async { client.get("shop", &expired).await.is_err() }).await;
+    client.rotate(shop(), &replaced).grace_ms(0).await.unwrap();
+    eventually("the session expires", || async { client.get(shop(), &expired).await.is_err() }).await;
     vec![
         ("expired", expired, "SESSION_NOT_FOUND"),
         ("revoked", revoked, "SESSION_REVOKED"),
@@ -285,15 +286,15 @@ async fn create_invalid_sessions(client: &Client) -> Vec<(&'static str, SessionI
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_operation_rejects_invalid_sessions_and_changes_nothing() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let client = cluster.client("eu").await;
     let api = ServiceClients::connect(&cluster, "eu").await;
     let live = create_session_for(&client, "ada").await;
     let over = create_invalid_sessions(&client).await;
-    let before = client.get("shop", &live).await.unwrap().session;
-    let mut watches = [client.watch("shop").await.unwrap(), client.watch("bank").await.unwrap()];
+    let before = client.get(shop(), &live).await.unwrap().session;
+    let mut watches = [client.watch(shop()).await.unwrap(), client.watch("bank").await.unwrap()];
 
-    let good = SessionTarget::new("shop", live.reveal());
+    let good = SessionTarget::new(shop(), live.reveal());
     let field = |name: &'static str| Some(("field", name));
     let mut inputs = vec![
         (
@@ -303,18 +304,18 @@ async fn every_operation_rejects_invalid_sessions_and_changes_nothing() {
             field("namespace"),
         ),
         ("no namespace", SessionTarget::new("", &good.id), "INVALID_FIELD", field("namespace")),
-        ("a malformed id", SessionTarget::new("shop", "no such/id"), "INVALID_FIELD", field("session_id")),
+        ("a malformed id", SessionTarget::new(shop(), "no such/id"), "INVALID_FIELD", field("session_id")),
         (
             "a too long id",
-            SessionTarget::new("shop", &"A".repeat(5_000)),
+            SessionTarget::new(shop(), &"A".repeat(5_000)),
             "INVALID_FIELD",
             field("session_id"),
         ),
-        ("an unknown id", SessionTarget::new("shop", &"A".repeat(43)), "SESSION_NOT_FOUND", None),
+        ("an unknown id", SessionTarget::new(shop(), &"A".repeat(43)), "SESSION_NOT_FOUND", None),
         ("another namespace", SessionTarget::new("bank", &good.id), "SESSION_NOT_FOUND", None),
     ];
     inputs.extend(
-        over.iter().map(|(case, id, reason)| (*case, SessionTarget::new("shop", id.reveal()), *reason, None)),
+        over.iter().map(|(case, id, reason)| (*case, SessionTarget::new(shop(), id.reveal()), *reason, None)),
     );
     let malformed =
         SessionTarget { causal_token: bytes::Bytes::from_static(b"\xffnonsense"), ..good.clone() };
@@ -353,9 +354,9 @@ async fn every_operation_rejects_invalid_sessions_and_changes_nothing() {
         }
     }
 
-    assert_eq!(client.get("shop", &live).await.unwrap().session, before);
+    assert_eq!(client.get(shop(), &live).await.unwrap().session, before);
     let in_bank = client.create("bank").await.unwrap().id;
-    for ((watch, namespace), id) in watches.iter_mut().zip(["shop", "bank"]).zip([&live, &in_bank]) {
+    for ((watch, namespace), id) in watches.iter_mut().zip([shop(), "bank"]).zip([&live, &in_bank]) {
         client.update(namespace, id, Changes::new().set("last", "1")).await.unwrap();
         let reported = collect_events_until_write(watch, "last").await;
         // The feed also reports replays of old IDs and expiries, but those events are not changes.
@@ -378,29 +379,29 @@ async fn every_operation_accepts_session_just_created_in_another_region() {
     for operation in Operation::ALL {
         let session_id = create_session_for(&client, "ada").await;
         assert_eq!(
-            api.execute(operation, &SessionTarget::new("shop", session_id.reveal())).await,
+            api.execute(operation, &SessionTarget::new(shop(), session_id.reveal())).await,
             Ok(()),
             "{operation:?}"
         );
         let session_id = create_session_for(&client, "ada").await;
-        let rotated = client.rotate("shop", &session_id).grace_ms(0).await.unwrap().id;
-        let by_new_id = api.execute(operation, &SessionTarget::new("shop", rotated.reveal())).await;
+        let rotated = client.rotate(shop(), &session_id).grace_ms(0).await.unwrap().id;
+        let by_new_id = api.execute(operation, &SessionTarget::new(shop(), rotated.reveal())).await;
         assert_eq!(by_new_id, Ok(()), "{operation:?} must succeed with the new ID");
     }
     // Operations on a principal can also name a session: to exempt it from a global logout, or to revoke only
     // it.
     let session_id = create_session_for(&client, "bob").await;
     let keep = directory_pb::EndAllSessionsRequest {
-        namespace: "shop".into(),
+        namespace: shop().into(),
         principal: "bob".into(),
         keep_session_id: session_id.reveal().into(),
         ..Default::default()
     };
     api.directory.clone().end_all_sessions(keep).await.unwrap();
     create_session_for(&client, "carl").await;
-    let listed = client.list_sessions("shop", "carl").await.unwrap();
+    let listed = client.list_sessions(shop(), "carl").await.unwrap();
     let end = directory_pb::EndSessionRequest {
-        namespace: "shop".into(),
+        namespace: shop().into(),
         principal: "carl".into(),
         session_ref: listed[0].session_ref.clone(),
         reason: "test".into(),
@@ -415,14 +416,14 @@ async fn remaining_operations_report_invalid_field() {
     let client = cluster.client("eu").await;
     let api = ServiceClients::connect(&cluster, "eu").await;
     let bob_session = create_session_for(&client, "bob").await;
-    let policy = client.policy("shop").await.unwrap();
+    let policy = client.policy(shop()).await.unwrap();
     let ServiceClients { mut sessions, mut directory, mut feed, mut export, .. } = api;
     let long = "x".repeat(10_000);
     let mut results: Vec<(&str, Result<(), Rejection>, &str, &str)> = Vec::new();
     let mut expect = |case, result, reason, field| results.push((case, result, reason, field));
 
     let create = |edit: fn(&mut pb::CreateRequest)| {
-        let mut request = pb::CreateRequest { namespace: "shop".into(), ..Default::default() };
+        let mut request = pb::CreateRequest { namespace: shop().into(), ..Default::default() };
         edit(&mut request);
         request
     };
@@ -453,11 +454,11 @@ async fn remaining_operations_report_invalid_field() {
         expect(case, to_outcome(sessions.create(request).await), reason, field);
     }
     let login = Changes::new().auth(Auth::new("x".repeat(4_097)));
-    let rejected = client.create("shop").changes(login).await.unwrap_err();
+    let rejected = client.create(shop()).changes(login).await.unwrap_err();
     assert_eq!(rejected.details().unwrap().metadata["field"], "principal");
     let wait = Some(pb::ReceiptWait { all: false, regions: vec!["mars".into()] });
     let receipt = pb::ReceiptRequest {
-        namespace: "shop".into(),
+        namespace: shop().into(),
         session_id: bob_session.reveal().into(),
         ..Default::default()
     };
@@ -465,7 +466,7 @@ async fn remaining_operations_report_invalid_field() {
     expect("a receipt's token", to_outcome(sessions.receipt(malformed).await), "MALFORMED_TOKEN", "token");
     let revoke = pb::RevokeRequest {
         wait: wait.clone(),
-        ..SessionTarget::new("shop", bob_session.reveal()).revoke_request()
+        ..SessionTarget::new(shop(), bob_session.reveal()).revoke_request()
     };
     expect(
         "a region to wait for",
@@ -474,13 +475,13 @@ async fn remaining_operations_report_invalid_field() {
         "wait.regions",
     );
     let batch = pb::BatchGetRequest {
-        namespace: "shop".into(),
+        namespace: shop().into(),
         session_ids: vec!["A".repeat(43); 2_000],
         options: None,
     };
     expect("a batch", to_outcome(sessions.batch_get(batch).await), "LIMIT_EXCEEDED", "session_ids");
 
-    let namespace = String::from("shop");
+    let namespace = String::from(shop());
     let principal = String::from("bob");
     let list = directory_pb::ListSessionsRequest { namespace: namespace.clone(), principal: long.clone() };
     expect("a principal", to_outcome(directory.list_sessions(list).await), "INVALID_FIELD", "principal");
@@ -541,7 +542,7 @@ async fn remaining_operations_report_invalid_field() {
         "namespace",
     );
     let set_policy = |preset: &str, policy: Option<directory_pb::Policy>| directory_pb::SetPolicyRequest {
-        namespace: "shop".into(),
+        namespace: shop().into(),
         preset: preset.into(),
         policy,
         ..Default::default()
@@ -563,7 +564,7 @@ async fn remaining_operations_report_invalid_field() {
     expect("a page", to_outcome(directory.list_policies(page).await), "INVALID_FIELD", "page_token");
 
     let watch = |partitions: Vec<u32>| feed_pb::WatchRequest {
-        namespace: "shop".into(),
+        namespace: shop().into(),
         partitions,
         ..Default::default()
     };
@@ -578,7 +579,7 @@ async fn remaining_operations_report_invalid_field() {
     expect("a cursor", to_outcome(feed.watch(from).await), "MALFORMED_CURSOR", "cursors");
     let export_request = |partition, after_key: &[u8]| export_pb::ExportRequest {
         include_tombstones: false,
-        namespace: "shop".into(),
+        namespace: shop().into(),
         partition,
         after_key: after_key.to_vec().into(),
     };
@@ -594,7 +595,7 @@ async fn remaining_operations_report_invalid_field() {
         "INVALID_FIELD",
         "after_key",
     );
-    let import = export_pb::ImportRequest { namespace: "shop".into(), ..Default::default() };
+    let import = export_pb::ImportRequest { namespace: shop().into(), ..Default::default() };
     expect(
         "an import of another cluster's key",
         to_outcome(export.import(import).await),
@@ -610,8 +611,8 @@ async fn remaining_operations_report_invalid_field() {
         let is_range = actual_reason == "INVALID_FIELD";
         assert_eq!(is_range, error_metadata.contains_key("allowed"), "{case}: {error_metadata:?}");
     }
-    assert!(client.get("shop", &bob_session).await.is_ok(), "rejected requests must not log anyone out");
-    assert_eq!(client.list_sessions("shop", "bob").await.unwrap().len(), 1);
-    assert_eq!(client.policy("shop").await.unwrap().version, policy.version);
-    tokio::time::timeout(WAIT_TIMEOUT, client.get("shop", &bob_session)).await.unwrap().unwrap();
+    assert!(client.get(shop(), &bob_session).await.is_ok(), "rejected requests must not log anyone out");
+    assert_eq!(client.list_sessions(shop(), "bob").await.unwrap().len(), 1);
+    assert_eq!(client.policy(shop()).await.unwrap().version, policy.version);
+    tokio::time::timeout(WAIT_TIMEOUT, client.get(shop(), &bob_session)).await.unwrap().unwrap();
 }

@@ -15,6 +15,7 @@ use tonic_types::StatusExt;
 
 use crate::extra_node::{self, ExtraNode};
 use crate::harness::{Cluster, WAIT_TIMEOUT, block_until, eventually};
+use crate::shared::{SharedCluster, shop};
 
 /// Appends events from `watch` to `received` until `condition` is true for them. Panics on timeout.
 async fn read_until(
@@ -57,38 +58,38 @@ fn summarize_events(events: &[WatchEvent]) -> BTreeMap<[u8; 16], Vec<String>> {
 
 /// Creates a session on all replicas, so that no watch that starts later reports its creation.
 async fn create_on_all_replicas(client: &Client, changes: Changes) -> SessionId {
-    client.create("shop").changes(changes).consistency(Consistency::All).await.unwrap().id
+    client.create(shop()).changes(changes).consistency(Consistency::All).await.unwrap().id
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn feed_reports_events_in_every_region() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
     let mut watches = Vec::new();
     for client in &clients {
-        watches.push(client.watch("shop").include_values().final_state().await.unwrap());
+        watches.push(client.watch(shop()).include_values().final_state().await.unwrap());
     }
-    let mut ada_watch = clients[1].watch("shop").principal("ada").await.unwrap();
+    let mut ada_watch = clients[1].watch(shop()).principal("ada").await.unwrap();
     let eu = &clients[0];
 
     let ada_session =
         create_on_all_replicas(eu, Changes::new().auth(Auth::new("ada").level(1)).set("cart", "1 apple"))
             .await;
-    let mut session_watch = clients[2].watch("shop").session(&ada_session).await.unwrap();
+    let mut session_watch = clients[2].watch(shop()).session(&ada_session).await.unwrap();
     eu.update(
-        "shop",
+        shop(),
         &ada_session,
         Changes::new().set("cart", "2 apples").add("n", 2).add_member("tags", "red"),
     )
     .await
     .unwrap();
-    eu.touch("shop", &ada_session).await.unwrap();
+    eu.touch(shop(), &ada_session).await.unwrap();
     let short =
-        eu.create("shop").idle_timeout_ms(1_500).changes(Changes::new().set("a", "b")).await.unwrap().id;
+        eu.create(shop()).idle_timeout_ms(1_500).changes(Changes::new().set("a", "b")).await.unwrap().id;
     create_on_all_replicas(eu, Changes::new().set("cart", "3")).await;
     let foreign = eu.create("other").await.unwrap().id;
     eu.revoke("other", &foreign, "logout").await.unwrap();
-    eu.revoke("shop", &ada_session, "logout").await.unwrap();
+    eu.revoke(shop(), &ada_session, "logout").await.unwrap();
 
     for watch in &mut watches {
         let mut events = Vec::new();
@@ -108,7 +109,7 @@ async fn feed_reports_events_in_every_region() {
         let now_ms = events.iter().filter_map(|event| event.at_ms).max().unwrap();
         assert!(events.iter().all(|event| event.at_ms.unwrap_or(now_ms) + 60_000 > now_ms));
         for event in &events {
-            assert_eq!((event.namespace.as_str(), event.principal_unknown), ("shop", false));
+            assert_eq!((event.namespace.as_str(), event.principal_unknown), (shop(), false));
             match &event.kind {
                 WatchKind::Changed(changed) => {
                     assert_eq!(event.principal.as_deref(), Some("ada"));
@@ -149,14 +150,14 @@ async fn feed_reports_events_in_every_region() {
     let events = summarize_events(&events).into_values().collect::<Vec<_>>();
     assert_eq!(events.len(), 1, "there must be exactly one event");
     assert!(events[0].ends_with(&["cart".to_owned(), "revoked logout".to_owned()]), "{events:?}");
-    assert!(matches!(clients[2].get("shop", &short).await, Err(Error::NotFound)));
+    assert!(matches!(clients[2].get(shop(), &short).await, Err(Error::NotFound)));
 
     let has_creation = |events: &Result<Vec<WatchEvent>, Error>| {
         let is_new = |event: &WatchEvent| matches!(event.kind, WatchKind::Created(_));
         ready(events.as_ref().is_ok_and(|events| events.iter().any(is_new)))
     };
     let mut stream = pin!(watches.remove(0).into_stream().filter(has_creation));
-    eu.create("shop").await.unwrap();
+    eu.create(shop()).await.unwrap();
     assert!(tokio::time::timeout(WAIT_TIMEOUT, stream.next()).await.unwrap().is_some());
 }
 
@@ -191,21 +192,21 @@ async fn feed_reports_principal_logouts_in_remote_region_and_after_restart() {
     let first = create_on_all_replicas(&eu, login("ada")).await;
     let second = create_on_all_replicas(&eu, login("ada")).await;
     create_on_all_replicas(&eu, login("bob")).await;
-    let mut namespace_watch = us.watch("shop").await.unwrap();
-    let mut bob_watch = us.watch("shop").principal("bob").await.unwrap();
+    let mut namespace_watch = us.watch(shop()).await.unwrap();
+    let mut bob_watch = us.watch(shop()).principal("bob").await.unwrap();
     let mut bank_watch = us.watch("bank").await.unwrap();
-    let mut first_watch = us.watch("shop").session(&first).await.unwrap();
-    let mut second_watch = us.watch("shop").session(&second).await.unwrap();
+    let mut first_watch = us.watch(shop()).session(&first).await.unwrap();
+    let mut second_watch = us.watch(shop()).session(&second).await.unwrap();
 
-    let listed = eu.list_sessions("shop", "ada").await.unwrap();
-    eu.end_session("shop", "ada", &listed[0].session_ref, "stolen").await.unwrap();
+    let listed = eu.list_sessions(shop(), "ada").await.unwrap();
+    eu.end_session(shop(), "ada", &listed[0].session_ref, "stolen").await.unwrap();
     // Both the decision and the tombstone are reported.
     assert_logout_events(&mut namespace_watch, &["revoked stolen"; 2]).await;
     let cursor = namespace_watch.cursor();
-    let is_first_live = eu.get("shop", &first).await.is_ok();
+    let is_first_live = eu.get(shop(), &first).await.is_ok();
     let exempted = if is_first_live { &first } else { &second };
-    eu.end_all_sessions("shop", "ada").keep(exempted).await.unwrap();
-    eu.end_all_sessions("shop", "bob").await.unwrap();
+    eu.end_all_sessions(shop(), "ada").keep(exempted).await.unwrap();
+    eu.end_all_sessions(shop(), "bob").await.unwrap();
     eu.end_all_sessions("bank", "carl").await.unwrap();
 
     let rest = ["ada logged out but 1", "bob logged out but 0", "revoked everywhere"];
@@ -214,7 +215,7 @@ async fn feed_reports_principal_logouts_in_remote_region_and_after_restart() {
     assert_logout_events(&mut bank_watch, &["carl logged out but 0"]).await;
     cluster.restart();
     let us = cluster.client("us").await;
-    let mut again = us.watch("shop").from_cursor(cursor).await.unwrap();
+    let mut again = us.watch(shop()).from_cursor(cursor).await.unwrap();
     assert_logout_events(&mut again, &rest).await;
 
     // A watch on the exempted session does not report the global logout that exempted it.
@@ -225,7 +226,7 @@ async fn feed_reports_principal_logouts_in_remote_region_and_after_restart() {
     };
     assert_logout_events(revoked_watch, &["ada logged out but 1", "revoked stolen", "revoked stolen"]).await;
     let eu = cluster.client("eu").await;
-    eu.end_all_sessions("shop", "ada").await.unwrap();
+    eu.end_all_sessions(shop(), "ada").await.unwrap();
     assert_logout_events(exempted_watch, &["ada logged out but 0", "revoked everywhere"]).await;
 }
 
@@ -237,11 +238,11 @@ async fn feed_resumes_from_cursor_after_disconnect_kill_and_restart() {
     for _ in 0..8 {
         ids.push(create_on_all_replicas(&client, Changes::new()).await);
     }
-    let mut watch = client.watch("shop").await.unwrap();
+    let mut watch = client.watch(shop()).await.unwrap();
     let write = async |round: usize| {
         for (number, id) in ids.iter().enumerate() {
             let changes = Changes::new().set(format!("r{round}-{number}"), "x");
-            client.update("shop", id, changes).consistency(Consistency::All).await.unwrap();
+            client.update(shop(), id, changes).consistency(Consistency::All).await.unwrap();
         }
     };
     let names = |events: &[WatchEvent]| -> Vec<String> {
@@ -265,7 +266,7 @@ async fn feed_resumes_from_cursor_after_disconnect_kill_and_restart() {
     drop(watch);
     write(1).await;
     let cursor = WatchCursor::from_bytes(&saved_cursor).unwrap();
-    let mut watch = client.watch("shop").from_cursor(cursor).await.unwrap();
+    let mut watch = client.watch(shop()).from_cursor(cursor).await.unwrap();
     read_until(&mut watch, &mut events, |events| events.len() >= 16).await;
     assert_eq!(names(&events), expected(2));
 
@@ -280,7 +281,7 @@ async fn feed_resumes_from_cursor_after_disconnect_kill_and_restart() {
     // Resume from the first cursor again. Every node has restarted since, so the events come from the log on
     // disk.
     let cursor = WatchCursor::from_bytes(&saved_cursor).unwrap();
-    let mut again = client.watch("shop").from_cursor(cursor).await.unwrap();
+    let mut again = client.watch(shop()).from_cursor(cursor).await.unwrap();
     let mut events = Vec::new();
     read_until(&mut again, &mut events, |events| events.len() >= 32).await;
     let mut later: Vec<String> = expected(5).into_iter().filter(|name| !name.starts_with("r0")).collect();
@@ -297,7 +298,7 @@ async fn feed_continues_during_rebalancing() {
     // Create the sessions concurrently, because each one waits for the disks of three nodes.
     let ids =
         futures::future::join_all((0..64).map(|_| create_on_all_replicas(&client, Changes::new()))).await;
-    let mut watch = client.watch("shop").await.unwrap();
+    let mut watch = client.watch(shop()).await.unwrap();
     let _newcomer = ExtraNode::start(&cluster, "127.0.0.1:23250");
     let mut events = Vec::new();
     let mut rounds = 0;
@@ -307,7 +308,7 @@ async fn feed_continues_during_rebalancing() {
         rounds_after += usize::from(extra_node::is_extra_node_serving(&client).await);
         for id in &ids {
             let changes = Changes::new().set(format!("r{}", rounds % 50), format!("{rounds}"));
-            client.update("shop", id, changes).await.unwrap();
+            client.update(shop(), id, changes).await.unwrap();
         }
         rounds += 1;
         read_until(&mut watch, &mut events, |events| events.len() >= rounds * ids.len()).await;
@@ -332,7 +333,7 @@ async fn write_round_with_node_down(
         let name = format!("r{round}-{number}");
         let is_written = || async {
             let changes = Changes::new().set(name.clone(), "x");
-            let write = client.update("shop", id, changes).idempotency_key(name.clone().into_bytes());
+            let write = client.update(shop(), id, changes).idempotency_key(name.clone().into_bytes());
             write.consistency(Consistency::LocalQuorum).await.is_ok()
         };
         eventually("the write is accepted", is_written).await;
@@ -345,12 +346,12 @@ async fn slow_watcher_receives_all_events_from_log() {
     let cluster = Cluster::start("eu", 1);
     let client = cluster.client("eu").await;
     let id = create_on_all_replicas(&client, Changes::new()).await;
-    let mut watch = client.watch("shop").include_values().await.unwrap();
+    let mut watch = client.watch(shop()).include_values().await.unwrap();
     // Write far more data than the flow-control windows and buffers between the node and the client can hold.
     let writes = 200;
     for number in 0..writes {
         let changes = Changes::new().set("n", format!("{number:05}{}", "x".repeat(40_000)));
-        client.update("shop", &id, changes).await.unwrap();
+        client.update(shop(), &id, changes).await.unwrap();
     }
     let mut events = Vec::new();
     read_until(&mut watch, &mut events, |events| events.len() >= writes).await;
@@ -373,22 +374,26 @@ async fn invalid_watch_request_returns_clear_error() {
     let channel = cluster.channel("eu").await;
     let mut feeds = FeedServiceClient::new(channel);
     let cursor = |partition, cursor: &'static [u8]| pb::PartitionCursor { partition, cursor: cursor.into() };
-    let shop = || pb::WatchRequest { namespace: "shop".into(), ..Default::default() };
+    let valid = || pb::WatchRequest { namespace: shop().into(), ..Default::default() };
     let cases = [
-        ("a bad namespace", pb::WatchRequest { namespace: "Shop Nr 1".into(), ..shop() }, "INVALID_FIELD"),
+        ("a bad namespace", pb::WatchRequest { namespace: "Shop Nr 1".into(), ..valid() }, "INVALID_FIELD"),
         ("no namespace", pb::WatchRequest::default(), "INVALID_FIELD"),
-        ("a bad id", pb::WatchRequest { session_id: "no id".into(), ..shop() }, "INVALID_FIELD"),
-        ("a long principal", pb::WatchRequest { principal: "p".repeat(5_000), ..shop() }, "INVALID_FIELD"),
-        ("an unknown partition", pb::WatchRequest { partitions: vec![70_000], ..shop() }, "INVALID_FIELD"),
+        ("a bad id", pb::WatchRequest { session_id: "no id".into(), ..valid() }, "INVALID_FIELD"),
+        ("a long principal", pb::WatchRequest { principal: "p".repeat(5_000), ..valid() }, "INVALID_FIELD"),
+        ("an unknown partition", pb::WatchRequest { partitions: vec![70_000], ..valid() }, "INVALID_FIELD"),
         (
             "a bad cursor",
-            pb::WatchRequest { cursors: vec![cursor(0, b"junk")], ..shop() },
+            pb::WatchRequest { cursors: vec![cursor(0, b"junk")], ..valid() },
             "MALFORMED_CURSOR",
         ),
-        ("an empty cursor", pb::WatchRequest { cursors: vec![cursor(0, b"")], ..shop() }, "MALFORMED_CURSOR"),
+        (
+            "an empty cursor",
+            pb::WatchRequest { cursors: vec![cursor(0, b"")], ..valid() },
+            "MALFORMED_CURSOR",
+        ),
         (
             "a foreign cursor",
-            pb::WatchRequest { cursors: vec![cursor(70_000, b"")], ..shop() },
+            pb::WatchRequest { cursors: vec![cursor(70_000, b"")], ..valid() },
             "INVALID_FIELD",
         ),
     ];
@@ -399,20 +404,20 @@ async fn invalid_watch_request_returns_clear_error() {
     }
 
     // A cursor that belongs to another partition is rejected.
-    let first = feeds.watch(shop()).await.unwrap().into_inner().message().await.unwrap().unwrap();
+    let first = feeds.watch(valid()).await.unwrap().into_inner().message().await.unwrap().unwrap();
     let moved = first.cursors[0].cursor.clone();
     let partition = first.cursors[1].partition;
     let swapped = pb::PartitionCursor { partition, cursor: moved };
-    let status = feeds.watch(pb::WatchRequest { cursors: vec![swapped], ..shop() }).await.unwrap_err();
+    let status = feeds.watch(pb::WatchRequest { cursors: vec![swapped], ..valid() }).await.unwrap_err();
     assert_eq!(status.get_error_details().error_info().unwrap().reason, "MALFORMED_CURSOR");
     assert!(WatchCursor::from_bytes(b"junk").is_err());
 
     // Watching an ID that does not exist in the namespace returns neither events nor an error.
     let foreign = client.create("other").await.unwrap().id;
-    let mut watch = client.watch("shop").session(&foreign).await.unwrap();
+    let mut watch = client.watch(shop()).session(&foreign).await.unwrap();
     client.update("other", &foreign, Changes::new().set("a", "b")).await.unwrap();
     let unknown = SessionId::new(&"A".repeat(43));
-    let mut unknown_watch = client.watch("shop").session(&unknown).await.unwrap();
+    let mut unknown_watch = client.watch(shop()).session(&unknown).await.unwrap();
     let mut namespace_watch = client.watch("other").await.unwrap();
     client.revoke("other", &foreign, "logout").await.unwrap();
     read_until(&mut namespace_watch, &mut Vec::new(), |events| !events.is_empty()).await;
@@ -427,12 +432,12 @@ async fn explain_reports_concurrent_writes_in_every_region() {
     let eu = cluster.pinned_client("eu").await;
     let us = cluster.pinned_client("us").await;
     let ap = cluster.pinned_client("ap").await;
-    let created = eu.create("shop").changes(Changes::new().set("cart", "0").add("n", 1)).await.unwrap();
-    us.get("shop", &created.id).after(&created.token).await.unwrap();
+    let created = eu.create(shop()).changes(Changes::new().set("cart", "0").add("n", 1)).await.unwrap();
+    us.get(shop(), &created.id).after(&created.token).await.unwrap();
     cluster.isolate("eu");
-    eu.update("shop", &created.id, Changes::new().remove("cart")).await.unwrap();
-    us.update("shop", &created.id, Changes::new().set("cart", "1 apple").add("n", 2)).await.unwrap();
-    let during_partition = eu.explain("shop", &created.id).await.unwrap();
+    eu.update(shop(), &created.id, Changes::new().remove("cart")).await.unwrap();
+    us.update(shop(), &created.id, Changes::new().set("cart", "1 apple").add("n", 2)).await.unwrap();
+    let during_partition = eu.explain(shop(), &created.id).await.unwrap();
     let comparison_in = |explained: &pb::ExplainResponse, region: &str| {
         explained.replicas.iter().find(|replica| replica.region == region).unwrap().comparison()
     };
@@ -444,7 +449,7 @@ async fn explain_reports_concurrent_writes_in_every_region() {
     eventually("digests match", || async { cluster.digests_agree() }).await;
 
     for client in [&eu, &us, &ap] {
-        let explained = client.explain("shop", &created.id).await.unwrap();
+        let explained = client.explain(shop(), &created.id).await.unwrap();
         assert_eq!(explained.liveness(), pb::Liveness::Live);
         assert!(explained.replicas.iter().all(|replica| replica.comparison() == pb::Comparison::Equal));
         let cart: Vec<_> = explained.writes.iter().filter(|write| write.name == "cart").collect();
@@ -464,8 +469,8 @@ async fn explain_reports_concurrent_writes_in_every_region() {
         let individual_writes = [("eu", true, Some(1)), ("us", true, Some(2))];
         assert_eq!(added, totals.into_iter().chain(individual_writes).collect());
     }
-    eu.update("shop", &created.id, Changes::new().set("cart", "2 apples")).await.unwrap();
-    let explained = eu.explain("shop", &created.id).await.unwrap();
+    eu.update(shop(), &created.id, Changes::new().set("cart", "2 apples")).await.unwrap();
+    let explained = eu.explain(shop(), &created.id).await.unwrap();
     let cart = explained.writes.iter().filter(|write| write.name == "cart");
     let verdicts: Vec<_> = cart.map(|write| (write.region.as_str(), write.verdict())).collect();
     // The writes are listed oldest first: the initial value, the two concurrent writes, and the latest write.
@@ -478,18 +483,18 @@ async fn explain_reports_concurrent_writes_in_every_region() {
     );
 
     let ada = create_on_all_replicas(&eu, Changes::new().auth(Auth::new("ada"))).await;
-    eu.end_all_sessions("shop", "ada").await.unwrap();
+    eu.end_all_sessions(shop(), "ada").await.unwrap();
     eventually("explain shows the logout in the other region", || async {
-        let explained = us.explain("shop", &ada).await.unwrap();
+        let explained = us.explain(shop(), &ada).await.unwrap();
         let ends = explained.writes.iter().filter(|write| write.kind() == pb::WriteKind::EndByPrincipal);
         let reasons: Vec<_> = ends.map(|write| write.name.as_str()).collect();
         assert_eq!(explained.liveness() == pb::Liveness::Revoked, !reasons.is_empty());
         reasons == ["everywhere"]
     })
     .await;
-    let unknown = eu.explain("shop", &SessionId::new(&"A".repeat(43))).await;
+    let unknown = eu.explain(shop(), &SessionId::new(&"A".repeat(43))).await;
     assert!(matches!(unknown, Err(Error::NotFound)), "{unknown:?}");
-    let bad = eu.explain("shop", &SessionId::new("no id")).await;
+    let bad = eu.explain(shop(), &SessionId::new("no id")).await;
     assert!(matches!(bad, Err(Error::InvalidArgument(_))), "{bad:?}");
 }
 
@@ -503,11 +508,11 @@ async fn cli_watches_archives_and_explains() {
     let text = |path: &std::path::Path| path.to_str().unwrap().to_owned();
     let archive_dir = text(&archive);
     let cursor_file = text(&cursor);
-    let archiving = ["archive", "shop", "--dir", &archive_dir, "--file-bytes-max", "1B", "--count", "1"];
-    let watching = ["watch", "shop", "--values", "--cursor", &cursor_file, "--count", "1"];
+    let archiving = ["archive", shop(), "--dir", &archive_dir, "--file-bytes-max", "1B", "--count", "1"];
+    let watching = ["watch", shop(), "--values", "--cursor", &cursor_file, "--count", "1"];
     let revoke = async |name: &str| {
         let id = create_on_all_replicas(&client, Changes::new().set("name", name)).await;
-        client.revoke("shop", &id, "logout").await.unwrap();
+        client.revoke(shop(), &id, "logout").await.unwrap();
         id
     };
 
@@ -521,7 +526,7 @@ async fn cli_watches_archives_and_explains() {
         assert!(archived.join().unwrap().status.success());
         let watched = String::from_utf8(watched.join().unwrap().stdout).unwrap();
         let first: serde_json::Value = serde_json::from_str(watched.lines().next().unwrap()).unwrap();
-        assert_eq!((&first["event"], &first["namespace"]), (&"created".into(), &"shop".into()));
+        assert_eq!((&first["event"], &first["namespace"]), (&"created".into(), &shop().into()));
         assert_eq!(first["changed"]["attributes"][0]["value"]["text"], "first");
     });
 
@@ -537,7 +542,7 @@ async fn cli_watches_archives_and_explains() {
     }
     assert_eq!(names, ["first", "second"]);
 
-    let explained = cluster.cli_output(&["explain", "shop", id.reveal()]);
+    let explained = cluster.cli_output(&["explain", shop(), id.reveal()]);
     assert!(explained.contains("WRITE_KIND_REVOKE") && !explained.contains("second"), "{explained}");
     assert!(!explained.contains(id.reveal()));
     std::fs::write(&cursor, "junk").unwrap();

@@ -46,7 +46,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts `nodes` nodes in each of `regions` and waits until all are ready.
+    /// Starts `nodes` nodes in each of `regions` and waits until all are ready and connected.
     pub(crate) fn start(regions: &str, nodes: u16) -> Self {
         Self::start_in(tempfile::tempdir().unwrap(), regions, nodes)
     }
@@ -118,7 +118,7 @@ impl Cluster {
     ///
     /// This writes to stderr directly. The test runner would capture `eprintln!` output for its summary,
     /// where the logs would bury the cause of the failure.
-    fn print_logs(&self) {
+    pub(crate) fn print_logs(&self) {
         for entry in std::fs::read_dir(self.data_dir.path().join("logs")).into_iter().flatten().flatten() {
             let log = std::fs::read_to_string(entry.path()).unwrap_or_default();
             let first = log.lines().count().saturating_sub(LOG_TAIL_LINES);
@@ -157,8 +157,13 @@ impl Cluster {
                 .ok()?;
         let status: serde_json::Value = serde_json::from_slice(&self.cli(&["status"]).stdout).ok()?;
         let nodes = status["nodes"].as_array()?;
-        let all_ready =
-            nodes.len() == state["nodes"].as_array()?.len() && nodes.iter().all(|n| n["ready"] == true);
+        // A node reports ready before all of its links are open.
+        let is_linked = |node: &serde_json::Value| {
+            let peers = node["peers"].as_array().into_iter().flatten();
+            peers.filter(|peer| peer["connected"] == true).count() == nodes.len() - 1
+        };
+        let all_ready = nodes.len() == state["nodes"].as_array()?.len()
+            && nodes.iter().all(|n| n["ready"] == true && is_linked(n));
         all_ready.then_some(state)
     }
 

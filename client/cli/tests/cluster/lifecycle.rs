@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use sojourn_client::{Auth, Changes, Client, Consistency, Created, Error, WatchKind};
 
-use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
+use crate::harness::{WAIT_TIMEOUT, eventually};
+use crate::shared::{SharedCluster, shop};
 
 const ABSOLUTE_TIMEOUT_MS: u64 = 4_000;
 /// How long after its deadline a session may still be served, which allows for clock skew.
@@ -12,7 +13,7 @@ const EXPIRY_TOLERANCE_MS: u64 = 1_000;
 const TOUCH_INTERVAL: Duration = Duration::from_millis(50);
 
 async fn is_live(client: &Client, created: &Created) -> bool {
-    match client.get("shop", &created.id).await {
+    match client.get(shop(), &created.id).await {
         Ok(_) => true,
         Err(Error::NotFound) => false,
         Err(error) => panic!("{error}"),
@@ -21,9 +22,9 @@ async fn is_live(client: &Client, created: &Created) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn touches_never_extend_absolute_deadline() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
-    let request = clients[0].create("shop").idle_timeout_ms(2_000).absolute_timeout_ms(ABSOLUTE_TIMEOUT_MS);
+    let request = clients[0].create(shop()).idle_timeout_ms(2_000).absolute_timeout_ms(ABSOLUTE_TIMEOUT_MS);
     let created = request.consistency(Consistency::All).await.unwrap();
     let deadline_ms = created.session.absolute_deadline_ms;
     let created_by = Instant::now();
@@ -36,7 +37,7 @@ async fn touches_never_extend_absolute_deadline() {
         is_past_deadline =
             created_by.elapsed() >= Duration::from_millis(ABSOLUTE_TIMEOUT_MS + EXPIRY_TOLERANCE_MS);
         for client in &clients {
-            match client.touch("shop", &created.id).await {
+            match client.touch(shop(), &created.id).await {
                 Ok(touched) => {
                     assert!(!is_past_deadline, "a touch must fail after the absolute deadline");
                     extended_to_ms = touched.expires_at_ms.max(extended_to_ms);
@@ -50,23 +51,23 @@ async fn touches_never_extend_absolute_deadline() {
     assert!(extended_to_ms <= deadline_ms, "the idle deadline must not exceed the absolute deadline");
     for client in &clients {
         assert!(!is_live(client, &created).await);
-        let late = client.update("shop", &created.id, Changes::new().set("a", "1")).touch().await;
+        let late = client.update(shop(), &created.id, Changes::new().set("a", "1")).touch().await;
         assert!(matches!(late, Err(Error::NotFound)), "{late:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn touches_and_idle_expiry_apply_in_all_regions() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let eu = cluster.client("eu").await;
     let us = cluster.client("us").await;
     let ap = cluster.client("ap").await;
     let created_at = Instant::now();
-    let created = eu.create("shop").idle_timeout_ms(2_000).consistency(Consistency::All).await.unwrap();
+    let created = eu.create(shop()).idle_timeout_ms(2_000).consistency(Consistency::All).await.unwrap();
     let mut ticker = tokio::time::interval(TOUCH_INTERVAL);
     while created_at.elapsed() < Duration::from_secs(5) {
         ticker.tick().await;
-        us.touch("shop", &created.id).await.unwrap();
+        us.touch(shop(), &created.id).await.unwrap();
     }
     for unused in [&eu, &ap] {
         assert!(
@@ -89,18 +90,18 @@ async fn touches_and_idle_expiry_apply_in_all_regions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_expiry_is_reported_once_and_leaves_principals_session_list() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let eu = cluster.client("eu").await;
     let us = cluster.client("us").await;
     let ap = cluster.client("ap").await;
-    let mut watch = us.watch("shop").await.unwrap();
+    let mut watch = us.watch(shop()).await.unwrap();
     let mut short_lived = Vec::new();
     for number in 0..20 {
         let client = [&eu, &us, &ap][number % 3];
         let changes = Changes::new().auth(Auth::new("ada").level(1)).device(format!("device {number}"));
-        short_lived.push(client.create("shop").idle_timeout_ms(1_500).changes(changes).await.unwrap());
+        short_lived.push(client.create(shop()).idle_timeout_ms(1_500).changes(changes).await.unwrap());
     }
-    let long_lived = eu.create("shop").changes(Changes::new().auth(Auth::new("ada").level(1))).await.unwrap();
+    let long_lived = eu.create(shop()).changes(Changes::new().auth(Auth::new("ada").level(1))).await.unwrap();
     let mut expired = Vec::new();
     let reading = async {
         while expired.len() < short_lived.len() {
@@ -121,7 +122,7 @@ async fn each_expiry_is_reported_once_and_leaves_principals_session_list() {
     }
     for client in [&eu, &us, &ap] {
         eventually("only the live session is listed", || async {
-            client.list_sessions("shop", "ada").await.unwrap().len() == 1
+            client.list_sessions(shop(), "ada").await.unwrap().len() == 1
         })
         .await;
     }
@@ -129,19 +130,19 @@ async fn each_expiry_is_reported_once_and_leaves_principals_session_list() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_timeout_change_applies_in_all_regions() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let eu = cluster.client("eu").await;
     let us = cluster.client("us").await;
     let ap = cluster.client("ap").await;
-    let mut watch = us.watch("shop").await.unwrap();
+    let mut watch = us.watch(shop()).await.unwrap();
     let all = Consistency::All;
-    let shortened = eu.create("shop").consistency(all).await.unwrap();
-    let lengthened = eu.create("shop").idle_timeout_ms(2_000).consistency(all).await.unwrap();
+    let shortened = eu.create(shop()).consistency(all).await.unwrap();
+    let lengthened = eu.create(shop()).idle_timeout_ms(2_000).consistency(all).await.unwrap();
     let changes = Changes::new().set("remember", "yes");
-    let request = us.update("shop", &lengthened.id, changes).idle_timeout_ms(3_600_000).return_session();
+    let request = us.update(shop(), &lengthened.id, changes).idle_timeout_ms(3_600_000).return_session();
     let changed = request.consistency(all).await.unwrap().session.unwrap();
     assert_eq!((changed.idle_timeout_ms, changed.attributes.len()), (3_600_000, 1));
-    ap.touch("shop", &shortened.id).idle_timeout_ms(2_000).consistency(all).await.unwrap();
+    ap.touch(shop(), &shortened.id).idle_timeout_ms(2_000).consistency(all).await.unwrap();
     for client in [&eu, &us, &ap] {
         eventually("the shorter idle timeout takes effect", || async { !is_live(client, &shortened).await })
             .await;

@@ -58,6 +58,7 @@ mod removed_certificate;
 mod rolling_restart;
 mod rotation;
 mod sessions_max;
+mod shared;
 #[path = "../../../../node/tests/node/support/signal.rs"]
 mod signal;
 mod staleness;

@@ -6,10 +6,11 @@ use sojourn_client::directory_types::Policy;
 use sojourn_client::{Auth, Changes, Client, Consistency, Created, Error, WatchEvent, WatchKind};
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
+use crate::shared::{SharedCluster, shop};
 
 async fn log_in(client: &Client, principal: &str, device: &str) -> Result<Created, Error> {
     let created =
-        client.create("shop").changes(Changes::new().auth(Auth::new(principal)).device(device)).await?;
+        client.create(shop()).changes(Changes::new().auth(Auth::new(principal)).device(device)).await?;
     // Wait for the next millisecond, because only their timestamps order logins in different regions.
     let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     let logged_in_ms = now_ms();
@@ -20,15 +21,15 @@ async fn log_in(client: &Client, principal: &str, device: &str) -> Result<Create
 }
 
 async fn is_live(client: &Client, session: &Created) -> bool {
-    client.get("shop", &session.id).await.is_ok()
+    client.get(shop(), &session.id).await.is_ok()
 }
 
 async fn is_revoked(client: &Client, session: &Created) -> bool {
-    matches!(client.get("shop", &session.id).await, Err(Error::Revoked(_)))
+    matches!(client.get(shop(), &session.id).await, Err(Error::Revoked(_)))
 }
 
 async fn list_devices(client: &Client, principal: &str) -> Vec<String> {
-    let sessions = client.list_sessions("shop", principal).await.unwrap();
+    let sessions = client.list_sessions(shop(), principal).await.unwrap();
     sessions.into_iter().map(|session| session.device).collect()
 }
 
@@ -40,11 +41,11 @@ async fn global_logout_revokes_sessions_not_yet_replicated() {
     let us = cluster.pinned_client("us").await;
     let known = log_in(&eu, "ada", "laptop").await.unwrap();
     let bob = log_in(&eu, "bob", "phone").await.unwrap();
-    us.get("shop", &known.id).after(&known.token).await.unwrap();
+    us.get(shop(), &known.id).after(&known.token).await.unwrap();
 
     cluster.isolate("eu");
     let unseen = log_in(&eu, "ada", "tablet").await.unwrap();
-    us.end_all_sessions("shop", "ada").await.unwrap();
+    us.end_all_sessions(shop(), "ada").await.unwrap();
     assert!(is_revoked(&us, &known).await, "the logout must apply immediately in its own region");
     assert!(is_live(&eu, &unseen).await, "the partitioned region must not see the logout yet");
     let later = log_in(&us, "ada", "phone").await.unwrap();
@@ -53,11 +54,11 @@ async fn global_logout_revokes_sessions_not_yet_replicated() {
     for client in [&eu, &us] {
         for ended in [&known, &unseen] {
             eventually("the session is revoked", || async { is_revoked(client, ended).await }).await;
-            let late = client.update("shop", &ended.id, Changes::new().set("late", "write")).await;
+            let late = client.update(shop(), &ended.id, Changes::new().set("late", "write")).await;
             assert!(
                 matches!(&late, Err(Error::Revoked(details)) if details.metadata["revoke_reason"] == "everywhere")
             );
-            assert!(matches!(client.touch("shop", &ended.id).await, Err(Error::Revoked(_))));
+            assert!(matches!(client.touch(shop(), &ended.id).await, Err(Error::Revoked(_))));
         }
         eventually("the later login is live", || async { is_live(client, &later).await }).await;
         eventually("bob is live", || async { is_live(client, &bob).await }).await;
@@ -75,10 +76,10 @@ async fn namespace_logout_revokes_unreplicated_sessions_but_not_later_ones() {
     let us = cluster.pinned_client("us").await;
     let known = log_in(&eu, "ada", "laptop").await.unwrap();
     let foreign = eu.create("bank").await.unwrap();
-    let mut feed = us.watch("shop").await.unwrap();
+    let mut feed = us.watch(shop()).await.unwrap();
     cluster.isolate("eu");
-    let unseen = eu.create("shop").await.unwrap();
-    us.end_namespace("shop").await.unwrap();
+    let unseen = eu.create(shop()).await.unwrap();
+    us.end_namespace(shop()).await.unwrap();
     assert!(is_live(&eu, &unseen).await, "the partitioned region must not see the logout yet");
     let later = log_in(&us, "ada", "phone").await.unwrap();
     assert!(is_live(&us, &later).await, "a session created after the logout must stay live");
@@ -86,14 +87,14 @@ async fn namespace_logout_revokes_unreplicated_sessions_but_not_later_ones() {
     for client in [&eu, &us] {
         for ended in [&known, &unseen] {
             eventually("the session is revoked", || async { is_revoked(client, ended).await }).await;
-            let late = client.update("shop", &ended.id, Changes::new().set("late", "write")).await;
+            let late = client.update(shop(), &ended.id, Changes::new().set("late", "write")).await;
             let Err(Error::Revoked(details)) = &late else { panic!("{late:?}") };
             assert_eq!(details.metadata["revoke_reason"], "namespace");
         }
         eventually("the later login is live", || async { is_live(client, &later).await }).await;
     }
     assert!(eu.get("bank", &foreign.id).await.is_ok());
-    eu.set_policy("shop", "aal2", Policy::default()).await.unwrap();
+    eu.set_policy(shop(), "aal2", Policy::default()).await.unwrap();
     assert!(is_revoked(&eu, &known).await, "a new policy must not resurrect revoked sessions");
     let logout_event = async {
         loop {
@@ -111,7 +112,7 @@ async fn namespace_logout_revokes_unreplicated_sessions_but_not_later_ones() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_sessions_and_revokes_one_or_all_but_one() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let eu = cluster.client("eu").await;
     let us = cluster.client("us").await;
     let laptop = log_in(&eu, "ada", "laptop").await.unwrap();
@@ -121,22 +122,22 @@ async fn lists_sessions_and_revokes_one_or_all_but_one() {
         list_devices(&eu, "ada").await == ["tablet", "phone", "laptop"]
     })
     .await;
-    let listed = eu.list_sessions("shop", "ada").await.unwrap();
+    let listed = eu.list_sessions(shop(), "ada").await.unwrap();
     assert_eq!((listed[0].region.as_str(), listed[2].region.as_str()), ("us", "eu"));
     assert!(listed.iter().all(|session| session.level == 1 && session.last_seen_ms >= session.created_at_ms));
     assert!(listed.iter().all(|session| session.created_at_ms > 0 && session.session_ref.len() == 16));
 
-    eu.end_session("shop", "ada", &listed[1].session_ref, "lost").await.unwrap();
+    eu.end_session(shop(), "ada", &listed[1].session_ref, "lost").await.unwrap();
     assert!(is_revoked(&eu, &phone).await);
     eventually("the session is revoked in `us`", || async { is_revoked(&us, &phone).await }).await;
-    us.revoke("shop", &tablet.id, "logout").await.unwrap();
+    us.revoke(shop(), &tablet.id, "logout").await.unwrap();
     eventually("ended sessions are no longer listed", || async {
         list_devices(&eu, "ada").await == ["laptop"]
     })
     .await;
 
     let other = log_in(&eu, "ada", "kiosk").await.unwrap();
-    eu.end_all_sessions("shop", "ada").keep(&laptop.id).consistency(Consistency::EachQuorum).await.unwrap();
+    eu.end_all_sessions(shop(), "ada").keep(&laptop.id).consistency(Consistency::EachQuorum).await.unwrap();
     for client in [&eu, &us] {
         assert!(
             is_live(client, &laptop).await && is_revoked(client, &other).await,
@@ -144,22 +145,22 @@ async fn lists_sessions_and_revokes_one_or_all_but_one() {
         );
     }
     let foreign = log_in(&eu, "bob", "").await.unwrap();
-    let rejected = eu.end_all_sessions("shop", "ada").keep(&foreign.id).await;
+    let rejected = eu.end_all_sessions(shop(), "ada").keep(&foreign.id).await;
     assert_eq!(rejected.unwrap_err().details().unwrap().metadata["field"], "keep_session_id");
     assert!(
         is_live(&eu, &laptop).await && is_live(&eu, &foreign).await,
         "a rejected request must change nothing"
     );
-    let unknown = eu.end_session("shop", "ada", &[7; 16], "lost").await;
+    let unknown = eu.end_session(shop(), "ada", &[7; 16], "lost").await;
     assert!(matches!(unknown, Err(Error::NotFound)), "{unknown:?}");
-    let short = eu.end_session("shop", "ada", &[7; 3], "lost").await.unwrap_err();
+    let short = eu.end_session(shop(), "ada", &[7; 3], "lost").await.unwrap_err();
     assert_eq!(short.details().unwrap().metadata["field"], "session_ref");
-    let nobody = eu.list_sessions("shop", "").await.unwrap_err();
+    let nobody = eu.list_sessions(shop(), "").await.unwrap_err();
     assert_eq!(nobody.details().unwrap().metadata["field"], "principal");
     let long = "x".repeat(4_000);
     let session = log_in(&eu, &long, "laptop").await.unwrap();
     assert_eq!(list_devices(&eu, &long).await, ["laptop"]);
-    eu.end_all_sessions("shop", &long).await.unwrap();
+    eu.end_all_sessions(shop(), &long).await.unwrap();
     assert!(is_revoked(&eu, &session).await, "global logout must accept any principal that can log in");
 }
 
@@ -171,9 +172,9 @@ async fn session_limit_revokes_same_sessions_in_every_region() {
     let eu = cluster.client("eu").await;
     let us = cluster.client("us").await;
     let policy = Policy { sessions_max: Some(2), ..Policy::default() };
-    let set = eu.set_policy("shop", "", policy).await.unwrap();
+    let set = eu.set_policy(shop(), "", policy).await.unwrap();
     assert_eq!((set.version, set.sessions_max), (1, Some(2)));
-    eventually("the policy replicates to `us`", || async { us.policy("shop").await.unwrap() == set }).await;
+    eventually("the policy replicates to `us`", || async { us.policy(shop()).await.unwrap() == set }).await;
 
     let mut sessions = Vec::new();
     for device in ["1", "2", "3"] {
@@ -211,57 +212,57 @@ async fn session_limit_revokes_same_sessions_in_every_region() {
     }
 
     let reject_policy = Policy { refuse_beyond_sessions_max: Some(true), ..set };
-    eu.set_policy("shop", "", reject_policy).await.unwrap();
+    eu.set_policy(shop(), "", reject_policy).await.unwrap();
     let rejected = log_in(&eu, "ada", "8").await.unwrap_err();
     assert_eq!(rejected.details().unwrap().reason, "TOO_MANY_SESSIONS");
     assert_eq!(list_devices(&eu, "ada").await, ["7", "6"], "a rejected login must not be listed");
-    eu.revoke("shop", &sessions[6].id, "logout").await.unwrap();
+    eu.revoke(shop(), &sessions[6].id, "logout").await.unwrap();
     log_in(&eu, "ada", "9").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn policy_applies_to_new_sessions_in_every_region() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let eu = cluster.client("eu").await;
     let us = cluster.client("us").await;
-    let before = eu.create("shop").await.unwrap();
+    let before = eu.create(shop()).await.unwrap();
     let limits = Policy { attributes_max: Some(1), value_bytes_max: Some(4), ..Policy::default() };
-    eu.set_policy("shop", "aal2", limits).await.unwrap();
-    eventually("the policy replicates to `us`", || async { us.policy("shop").await.unwrap().version == 1 })
+    eu.set_policy(shop(), "aal2", limits).await.unwrap();
+    eventually("the policy replicates to `us`", || async { us.policy(shop()).await.unwrap().version == 1 })
         .await;
-    let after = us.create("shop").changes(Changes::new().set("a", "1")).await.unwrap();
+    let after = us.create(shop()).changes(Changes::new().set("a", "1")).await.unwrap();
     assert_eq!(after.session.idle_timeout_ms, 3_600_000);
     assert_eq!(after.session.absolute_deadline_ms - after.session.created_at_ms, 86_400_000);
-    let too_long = us.create("shop").idle_timeout_ms(3_600_001).await.unwrap_err();
+    let too_long = us.create(shop()).idle_timeout_ms(3_600_001).await.unwrap_err();
     assert_eq!(too_long.details().unwrap().metadata["field"], "idle_timeout_ms");
-    let too_many = us.update("shop", &after.id, Changes::new().set("b", "1")).await.unwrap_err();
+    let too_many = us.update(shop(), &after.id, Changes::new().set("b", "1")).await.unwrap_err();
     assert_eq!(too_many.details().unwrap().metadata["field"], "attributes_max");
-    let too_large = us.update("shop", &after.id, Changes::new().set("a", "12345")).await.unwrap_err();
+    let too_large = us.update(shop(), &after.id, Changes::new().set("a", "12345")).await.unwrap_err();
     assert_eq!(too_large.details().unwrap().metadata["field"], "value_bytes_max");
     assert!(
         us.create("other").idle_timeout_ms(3_600_001).await.is_ok(),
         "the policy must not apply to another namespace"
     );
-    let existing = eu.get("shop", &before.id).await.unwrap().session;
+    let existing = eu.get(shop(), &before.id).await.unwrap().session;
     assert_eq!(
         existing.expires_at_ms, before.session.expires_at_ms,
         "an existing session must keep its original limits"
     );
 
     let tight = Policy { absolute_timeout_ms: Some(1_000), tighten_at_once: Some(true), ..Policy::default() };
-    eu.set_policy("shop", "", tight).await.unwrap();
+    eu.set_policy(shop(), "", tight).await.unwrap();
     for client in [&eu, &us] {
         eventually("the session expires", || async {
-            matches!(client.get("shop", &before.id).await, Err(Error::NotFound))
+            matches!(client.get(shop(), &before.id).await, Err(Error::NotFound))
         })
         .await;
     }
     let out_of_range = Policy { absolute_timeout_ms: Some(1), ..Policy::default() };
-    let rejected = eu.set_policy("shop", "", out_of_range).await.unwrap_err();
+    let rejected = eu.set_policy(shop(), "", out_of_range).await.unwrap_err();
     assert_eq!(rejected.details().unwrap().metadata["field"], "absolute_timeout_ms");
-    let rejected = eu.set_policy("shop", "aal9", Policy::default()).await.unwrap_err();
+    let rejected = eu.set_policy(shop(), "aal9", Policy::default()).await.unwrap_err();
     assert_eq!(rejected.details().unwrap().metadata["field"], "preset");
-    assert_eq!(eu.policy("shop").await.unwrap().version, 2, "a rejected request must change nothing");
+    assert_eq!(eu.policy(shop()).await.unwrap().version, 2, "a rejected request must change nothing");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,6 +10,7 @@ use tonic::Code;
 use tonic_types::StatusExt;
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
+use crate::shared::{SharedCluster, shop};
 
 /// A grace period that outlasts any test.
 const GRACE_PERIOD_MS: u32 = 600_000;
@@ -20,30 +21,30 @@ fn login_changes() -> Changes {
 
 /// Creates a session and waits until all replicas have it.
 async fn create_on_all_replicas(client: &Client, changes: Changes) -> SessionId {
-    client.create("shop").changes(changes).consistency(Consistency::All).await.unwrap().id
+    client.create(shop()).changes(changes).consistency(Consistency::All).await.unwrap().id
 }
 
 async fn is_current_id(client: &Client, id: &SessionId) -> bool {
-    client.get("shop", id).await.is_ok_and(|read| !read.id_replaced)
+    client.get(shop(), id).await.is_ok_and(|read| !read.id_replaced)
 }
 
 async fn is_rejected_as_rotated(client: &Client, id: &SessionId) -> bool {
-    matches!(client.get("shop", id).await, Err(Error::Rotated(_)))
+    matches!(client.get(shop(), id).await, Err(Error::Rotated(_)))
 }
 
 /// Asserts that every operation with the invalidated `id` fails with `Error::Rotated`.
 async fn assert_all_operations_reject_id(client: &Client, id: &SessionId) {
     let assert_rotated = |error: Error| assert!(matches!(error, Error::Rotated(_)), "{error:?}");
-    assert_rotated(client.get("shop", id).await.unwrap_err());
-    assert_rotated(client.get("shop", id).consistency(Consistency::LocalQuorum).await.unwrap_err());
-    assert_rotated(client.update("shop", id, Changes::new().set("late", "write")).await.unwrap_err());
-    assert_rotated(client.update("shop", id, login_changes()).return_session().await.unwrap_err());
-    assert_rotated(client.touch("shop", id).await.unwrap_err());
-    assert_rotated(client.revoke("shop", id, "logout").await.unwrap_err());
-    assert_rotated(client.rotate("shop", id).await.unwrap_err());
-    assert_rotated(client.rotate("shop", id).changes(login_changes()).await.unwrap_err());
-    assert_rotated(client.explain("shop", id).await.unwrap_err());
-    assert_rotated(client.batch_get("shop", std::slice::from_ref(id)).await.unwrap().remove(0).unwrap_err());
+    assert_rotated(client.get(shop(), id).await.unwrap_err());
+    assert_rotated(client.get(shop(), id).consistency(Consistency::LocalQuorum).await.unwrap_err());
+    assert_rotated(client.update(shop(), id, Changes::new().set("late", "write")).await.unwrap_err());
+    assert_rotated(client.update(shop(), id, login_changes()).return_session().await.unwrap_err());
+    assert_rotated(client.touch(shop(), id).await.unwrap_err());
+    assert_rotated(client.revoke(shop(), id, "logout").await.unwrap_err());
+    assert_rotated(client.rotate(shop(), id).await.unwrap_err());
+    assert_rotated(client.rotate(shop(), id).changes(login_changes()).await.unwrap_err());
+    assert_rotated(client.explain(shop(), id).await.unwrap_err());
+    assert_rotated(client.batch_get(shop(), std::slice::from_ref(id)).await.unwrap().remove(0).unwrap_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,16 +57,16 @@ async fn login_invalidates_old_id_immediately_and_keeps_concurrent_writes() {
     ];
     let [eu, us, _] = &clients;
     let old = create_on_all_replicas(eu, Changes::new().set("cart", "1 apple")).await;
-    let before = eu.get("shop", &old).await.unwrap().session;
+    let before = eu.get(shop(), &old).await.unwrap().session;
     cluster.isolate("eu");
     let rotated =
-        eu.rotate("shop", &old).changes(login_changes().set("theme", "dark")).return_session().await.unwrap();
+        eu.rotate(shop(), &old).changes(login_changes().set("theme", "dark")).return_session().await.unwrap();
     assert_eq!(rotated.session.as_ref().unwrap().principal(), Some("ada"));
     assert_all_operations_reject_id(eu, &old).await;
     // A region that has not received the rotation still accepts the old ID.
-    us.update("shop", &old, Changes::new().set("us", "yes").add("n", 1)).await.unwrap();
+    us.update(shop(), &old, Changes::new().set("us", "yes").add("n", 1)).await.unwrap();
     let in_us =
-        GetRequest { namespace: "shop".into(), session_id: rotated.id.reveal().into(), options: None };
+        GetRequest { namespace: shop().into(), session_id: rotated.id.reveal().into(), options: None };
     let unknown = SessionServiceClient::new(cluster.channel("us").await).get(in_us).await.unwrap_err();
     assert_eq!(
         unknown.get_details_error_info().unwrap().reason,
@@ -76,26 +77,26 @@ async fn login_invalidates_old_id_immediately_and_keeps_concurrent_writes() {
     cluster.heal();
     for client in &clients {
         eventually("the old ID is rejected", || async { is_rejected_as_rotated(client, &old).await }).await;
-        let read = client.get("shop", &rotated.id).after(&rotated.token).await.unwrap();
+        let read = client.get(shop(), &rotated.id).after(&rotated.token).await.unwrap();
         assert_eq!((read.session.principal(), read.id_replaced), (Some("ada"), false));
         assert_eq!((read.session.text("cart"), read.session.text("theme")), (Some("1 apple"), Some("dark")));
         assert_eq!(read.session.absolute_deadline_ms, before.absolute_deadline_ms);
         assert!(read.session.rotated_at_ms >= before.created_at_ms);
         eventually("the write from `us` is merged", || async {
-            let read = client.get("shop", &rotated.id).await.unwrap().session;
+            let read = client.get(shop(), &rotated.id).await.unwrap().session;
             (read.text("us"), read.counter("n"), read.text("late")) == (Some("yes"), 1, None)
         })
         .await;
     }
     assert_all_operations_reject_id(us, &old).await;
     eventually("the rotated session is listed once", || async {
-        us.list_sessions("shop", "ada").await.unwrap().len() == 1
+        us.list_sessions(shop(), "ada").await.unwrap().len() == 1
     })
     .await;
-    us.revoke("shop", &rotated.id, "logout").await.unwrap();
+    us.revoke(shop(), &rotated.id, "logout").await.unwrap();
     for id in [&old, &rotated.id] {
         eventually("the logout applies to each of the session's IDs", || async {
-            matches!(eu.get("shop", id).await, Err(Error::Revoked(_)))
+            matches!(eu.get(shop(), id).await, Err(Error::Revoked(_)))
         })
         .await;
     }
@@ -103,37 +104,37 @@ async fn login_invalidates_old_id_immediately_and_keeps_concurrent_writes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn routine_rotation_accepts_both_ids_during_grace_period() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let eu = cluster.client("eu").await;
     let us = cluster.client("us").await;
     let old = create_on_all_replicas(&eu, Changes::new()).await;
     let other = create_on_all_replicas(&eu, Changes::new()).await;
-    let rotated = eu.rotate("shop", &old).grace_ms(GRACE_PERIOD_MS).await.unwrap();
-    us.get("shop", &rotated.id).after(&rotated.token).await.unwrap();
+    let rotated = eu.rotate(shop(), &old).grace_ms(GRACE_PERIOD_MS).await.unwrap();
+    us.get(shop(), &rotated.id).after(&rotated.token).await.unwrap();
     for client in [&eu, &us] {
-        let read = async |id| client.get("shop", id).await;
+        let read = async |id| client.get(shop(), id).await;
         let (by_old, by_new) = tokio::join!(read(&old), read(&rotated.id));
         assert_eq!((by_old.unwrap().id_replaced, by_new.unwrap().id_replaced), (true, false));
-        client.update("shop", &old, Changes::new().add("n", 1)).touch().await.unwrap();
-        client.touch("shop", &old).await.unwrap();
+        client.update(shop(), &old, Changes::new().add("n", 1)).touch().await.unwrap();
+        client.touch(shop(), &old).await.unwrap();
         for changes in [Changes::new(), login_changes()] {
-            let again = client.rotate("shop", &old).changes(changes).await;
+            let again = client.rotate(shop(), &old).changes(changes).await;
             assert!(matches!(again, Err(Error::AlreadyRotated(_))), "{again:?}");
         }
     }
-    assert!(us.list_sessions("shop", "ada").await.unwrap().is_empty(), "a rejected login must not be listed");
+    assert!(us.list_sessions(shop(), "ada").await.unwrap().is_empty(), "a rejected login must not be listed");
     eventually("both writes apply to the same session", || async {
-        eu.get("shop", &rotated.id).await.unwrap().session.counter("n") == 2
+        eu.get(shop(), &rotated.id).await.unwrap().session.counter("n") == 2
     })
     .await;
 
     // An old ID can also revoke the session during its grace period.
-    let ended = eu.rotate("shop", &other).grace_ms(GRACE_PERIOD_MS).await.unwrap();
-    eu.revoke("shop", &other, "logout").await.unwrap();
-    assert!(matches!(eu.get("shop", &ended.id).await, Err(Error::Revoked(_))));
+    let ended = eu.rotate(shop(), &other).grace_ms(GRACE_PERIOD_MS).await.unwrap();
+    eu.revoke(shop(), &other, "logout").await.unwrap();
+    assert!(matches!(eu.get(shop(), &ended.id).await, Err(Error::Revoked(_))));
 
     let old = create_on_all_replicas(&eu, Changes::new()).await;
-    let rotated = eu.rotate("shop", &old).grace_ms(1_000).await.unwrap();
+    let rotated = eu.rotate(shop(), &old).grace_ms(1_000).await.unwrap();
     for client in [&eu, &us] {
         eventually("the grace period ends", || async { is_rejected_as_rotated(client, &old).await }).await;
         assert!(is_current_id(client, &rotated.id).await);
@@ -156,24 +157,24 @@ async fn concurrent_rotations_converge_on_one_session() {
     // Within a region, exactly one rotation succeeds, and the others fail with `AlreadyRotated`.
     let first = create_on_all_replicas(eu, Changes::new()).await;
     let raced =
-        join_all((0..16).map(|_| async { eu.rotate("shop", &first).grace_ms(GRACE_PERIOD_MS).await })).await;
+        join_all((0..16).map(|_| async { eu.rotate(shop(), &first).grace_ms(GRACE_PERIOD_MS).await })).await;
     let (succeeded, refused): (Vec<_>, Vec<_>) = raced.into_iter().partition(Result::is_ok);
     assert_eq!(succeeded.len(), 1);
     assert!(refused.iter().all(|raced| matches!(raced, Err(Error::AlreadyRotated(_)))), "{refused:?}");
     let succeeded = succeeded.into_iter().next().unwrap().unwrap();
     for client in &clients {
-        client.get("shop", &succeeded.id).after(&succeeded.token).await.unwrap();
+        client.get(shop(), &succeeded.id).after(&succeeded.token).await.unwrap();
     }
 
     // During a network partition, both regions rotate. One of the new IDs wins when the partition heals.
     cluster.isolate("eu");
     let in_eu = eu
-        .rotate("shop", &succeeded.id)
+        .rotate(shop(), &succeeded.id)
         .changes(Changes::new().set("eu", "yes"))
         .grace_ms(GRACE_PERIOD_MS)
         .await;
     let in_us = us
-        .rotate("shop", &succeeded.id)
+        .rotate(shop(), &succeeded.id)
         .changes(Changes::new().set("us", "yes"))
         .grace_ms(GRACE_PERIOD_MS)
         .await;
@@ -184,7 +185,7 @@ async fn concurrent_rotations_converge_on_one_session() {
     let mut current = Vec::new();
     for client in &clients {
         for id in &ids {
-            let session = client.get("shop", id).await.unwrap().session;
+            let session = client.get(shop(), id).await.unwrap().session;
             assert_eq!((session.text("eu"), session.text("us")), (Some("yes"), Some("yes")));
         }
         current.push((is_current_id(client, &ids[0]).await, is_current_id(client, &ids[1]).await));
@@ -194,8 +195,8 @@ async fn concurrent_rotations_converge_on_one_session() {
 
     // A login wins over a concurrent routine rotation, even a later one.
     cluster.isolate("eu");
-    let login = eu.rotate("shop", &ids[1]).changes(login_changes()).await.unwrap();
-    let routine = us.rotate("shop", &ids[1]).grace_ms(GRACE_PERIOD_MS).await.unwrap();
+    let login = eu.rotate(shop(), &ids[1]).changes(login_changes()).await.unwrap();
+    let routine = us.rotate(shop(), &ids[1]).grace_ms(GRACE_PERIOD_MS).await.unwrap();
     cluster.heal();
     for client in &clients {
         eventually("the login's ID wins", || async { is_current_id(client, &login.id).await }).await;
@@ -204,7 +205,7 @@ async fn concurrent_rotations_converge_on_one_session() {
                 .await;
         }
         assert!(is_current_id(client, &login.id).await);
-        let has_one_session = || async { client.list_sessions("shop", "ada").await.unwrap().len() == 1 };
+        let has_one_session = || async { client.list_sessions(shop(), "ada").await.unwrap().len() == 1 };
         eventually("the rotated session is listed once", has_one_session).await;
     }
 }
@@ -219,10 +220,10 @@ async fn replay_of_old_id_appears_in_feed_and_explain() {
     while old.reveal().starts_with('-') {
         old = create_on_all_replicas(&eu, Changes::new()).await;
     }
-    let mut watch = us.watch("shop").await.unwrap();
-    let rotated = eu.rotate("shop", &old).changes(login_changes()).await.unwrap();
+    let mut watch = us.watch(shop()).await.unwrap();
+    let rotated = eu.rotate(shop(), &old).changes(login_changes()).await.unwrap();
     assert_all_operations_reject_id(&eu, &old).await;
-    eu.update("shop", &rotated.id, Changes::new().set("last", "write")).await.unwrap();
+    eu.update(shop(), &rotated.id, Changes::new().set("last", "write")).await.unwrap();
 
     let mut event_kinds = Vec::new();
     let reading = async {
@@ -241,9 +242,9 @@ async fn replay_of_old_id_appears_in_feed_and_explain() {
         "ten replays must be reported as one event"
     );
 
-    us.get("shop", &rotated.id).after(&rotated.token).await.unwrap();
+    us.get(shop(), &rotated.id).after(&rotated.token).await.unwrap();
     eventually("explain shows the replay in `us`", || async {
-        let explained = us.explain("shop", &rotated.id).await.unwrap();
+        let explained = us.explain(shop(), &rotated.id).await.unwrap();
         let kinds: Vec<_> = explained.writes.iter().map(feed_pb::KnownWrite::kind).collect();
         assert!(kinds.contains(&feed_pb::WriteKind::RotateWithoutGrace), "{kinds:?}");
         let replays: Vec<_> =
@@ -251,18 +252,18 @@ async fn replay_of_old_id_appears_in_feed_and_explain() {
         replays.len() == 1 && replays[0].region == "eu"
     })
     .await;
-    assert!(matches!(us.get("shop", &old).await, Err(Error::Rotated(_))));
+    assert!(matches!(us.get(shop(), &old).await, Err(Error::Rotated(_))));
     let status: serde_json::Value = serde_json::from_slice(&cluster.cli(&["status"]).stdout).unwrap();
     let replays =
         status["nodes"].as_array().unwrap().iter().map(|node| node["replays_total"].as_u64().unwrap());
     assert!(replays.sum::<u64>() >= 11, "every replay must be counted: {status}");
 
     // Rotate through the CLI, and check that neither the explanation nor the log reveals a session ID.
-    let rotate = ["session", "rotate", rotated.id.reveal(), "--namespace", "shop", "--grace", "0s"];
+    let rotate = ["session", "rotate", rotated.id.reveal(), "--namespace", shop(), "--grace", "0s"];
     let response: serde_json::Value = serde_json::from_slice(&cluster.cli(&rotate).stdout).unwrap();
     let newest = SessionId::new(response["session_id"].as_str().unwrap());
     eventually("the newest ID is valid", || async { is_current_id(&us, &newest).await }).await;
-    let explained = cluster.cli_output(&["explain", "shop", newest.reveal()]);
+    let explained = cluster.cli_output(&["explain", shop(), newest.reveal()]);
     assert!(explained.contains("WRITE_KIND_REPLAY"), "{explained}");
     let secret = newest.reveal().split('~').nth(1).unwrap();
     assert!(!explained.contains(secret) && !explained.contains(old.reveal()), "{explained}");
@@ -272,7 +273,7 @@ async fn replay_of_old_id_appears_in_feed_and_explain() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retried_rotation_returns_same_id_and_invalid_input_is_rejected() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let eu = cluster.client("eu").await;
     let us = cluster.client("us").await;
     let old = create_on_all_replicas(&eu, Changes::new()).await;
@@ -281,25 +282,25 @@ async fn retried_rotation_returns_same_id_and_invalid_input_is_rejected() {
         let client = client.clone();
         let id = old.clone();
         async move {
-            let pending_rotation = client.rotate("shop", &id).changes(Changes::new().add("n", 1)).grace_ms(0);
+            let pending_rotation = client.rotate(shop(), &id).changes(Changes::new().add("n", 1)).grace_ms(0);
             pending_rotation.idempotency_key(key()).consistency(Consistency::All).await
         }
     };
     let ids = [rotate(&eu).await.unwrap().id, rotate(&eu).await.unwrap().id, rotate(&us).await.unwrap().id];
     assert!(ids.iter().all(|id| *id == ids[0]));
-    assert_eq!(us.get("shop", &ids[0]).await.unwrap().session.counter("n"), 1);
+    assert_eq!(us.get(shop(), &ids[0]).await.unwrap().session.counter("n"), 1);
     assert!(
-        matches!(eu.rotate("shop", &old).await, Err(Error::Rotated(_))),
+        matches!(eu.rotate(shop(), &old).await, Err(Error::Rotated(_))),
         "a retry with another idempotency key must be rejected"
     );
-    let reused = eu.rotate("shop", &ids[0]).idempotency_key(key()).await.unwrap_err();
+    let reused = eu.rotate(shop(), &ids[0]).idempotency_key(key()).await.unwrap_err();
     assert_eq!(reused.reason(), "IDEMPOTENCY_KEY_REUSED");
 
     let revoked = create_on_all_replicas(&eu, Changes::new()).await;
-    eu.revoke("shop", &revoked, "logout").await.unwrap();
-    let expired = eu.create("shop").idle_timeout_ms(1_000).await.unwrap().id;
+    eu.revoke(shop(), &revoked, "logout").await.unwrap();
+    let expired = eu.create(shop()).idle_timeout_ms(1_000).await.unwrap().id;
     eventually("the session expires", || async {
-        matches!(eu.get("shop", &expired).await, Err(Error::NotFound))
+        matches!(eu.get(shop(), &expired).await, Err(Error::NotFound))
     })
     .await;
     let current = ids[0].reveal();
@@ -307,7 +308,7 @@ async fn retried_rotation_returns_same_id_and_invalid_input_is_rejected() {
     let unknown = format!("{first}~{}", "A".repeat(22));
     let malformed = format!("{first}~{}", "A".repeat(21));
     let rotate = |id: &str, edit: fn(&mut pb::RotateRequest)| {
-        let namespace = "shop".into();
+        let namespace = shop().into();
         let session_id = id.into();
         let mut request = pb::RotateRequest { namespace, session_id, ..Default::default() };
         edit(&mut request);
@@ -357,7 +358,7 @@ async fn retried_rotation_returns_same_id_and_invalid_input_is_rejected() {
         assert_eq!(status.get_details_error_info().expect(case).reason, reason, "{case}");
         assert!(!status.message().contains(first), "{case}: the error must not contain the session ID");
     }
-    let looks_rotated = eu.create("shop").adopted_id(&SessionId::new(&unknown)).await.unwrap_err();
+    let looks_rotated = eu.create(shop()).adopted_id(&SessionId::new(&unknown)).await.unwrap_err();
     assert_eq!(looks_rotated.details().unwrap().metadata["field"], "adopted_session_id");
     assert!(is_current_id(&eu, &ids[0]).await, "rejected requests must change nothing");
 }

@@ -12,6 +12,7 @@ use tonic::transport::Channel;
 
 use crate::harness::{Cluster, eventually};
 use crate::raw_grpc;
+use crate::shared::{SharedCluster, shop};
 
 /// An upper bound on the size of a causal token for a partition that three nodes write to.
 const TOKEN_BYTES_MAX: usize = 64;
@@ -31,7 +32,7 @@ impl NodeConnection {
         token: &CausalToken,
     ) -> Result<Option<String>, String> {
         let options = Some(pb::ReadOptions { causal_token: token_bytes(token), ..Default::default() });
-        let get = pb::GetRequest { namespace: "shop".into(), session_id: id.reveal().into(), options };
+        let get = pb::GetRequest { namespace: shop().into(), session_id: id.reveal().into(), options };
         let Reply::Get(response) = self.send_request(Call::Get(get)).await? else {
             panic!("unexpected response")
         };
@@ -42,7 +43,7 @@ impl NodeConnection {
     async fn touch(&mut self, id: &SessionId, token: &CausalToken) -> Result<(), String> {
         let options = Some(pb::WriteOptions { causal_token: token_bytes(token), ..Default::default() });
         let touch = pb::TouchRequest {
-            namespace: "shop".into(),
+            namespace: shop().into(),
             session_id: id.reveal().into(),
             options,
             ..Default::default()
@@ -75,7 +76,7 @@ async fn partitioned_region_returns_not_yet_until_it_has_tokens_writes() {
     let cluster = Cluster::start("eu,us,ap", 1);
     let eu = cluster.pinned_client("eu").await;
     let us = cluster.pinned_client("us").await;
-    let Created { id, token: creation_token, .. } = eu.create("shop").await.unwrap();
+    let Created { id, token: creation_token, .. } = eu.create(shop()).await.unwrap();
     // The raw requests below have too short a timeout to wait for replication.
     eventually("digests match", || async { cluster.digests_agree() }).await;
     let mut remote_nodes =
@@ -85,7 +86,7 @@ async fn partitioned_region_returns_not_yet_until_it_has_tokens_writes() {
     }
 
     cluster.isolate("eu");
-    let written = eu.update("shop", &id, Changes::new().set("step", "paid")).await.unwrap().token;
+    let written = eu.update(shop(), &id, Changes::new().set("step", "paid")).await.unwrap().token;
     assert!(written.as_bytes().len() < TOKEN_BYTES_MAX);
     for node in &mut remote_nodes {
         assert_eq!(node.read_text_attribute(&id, "step", &written).await.unwrap_err(), "NOT_YET");
@@ -98,13 +99,13 @@ async fn partitioned_region_returns_not_yet_until_it_has_tokens_writes() {
     }
 
     cluster.heal();
-    let read = us.get("shop", &id).after(&written).timeout_ms(30_000).await.unwrap();
+    let read = us.get(shop(), &id).after(&written).timeout_ms(30_000).await.unwrap();
     assert_eq!(read.session.text("step"), Some("paid"));
     // A read also returns a token, so that a later read in any region is at least as new (monotonic reads).
     let later = cluster
         .pinned_client("ap")
         .await
-        .get("shop", &id)
+        .get(shop(), &id)
         .after(&read.token)
         .timeout_ms(30_000)
         .await
@@ -114,15 +115,15 @@ async fn partitioned_region_returns_not_yet_until_it_has_tokens_writes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_switching_regions_reads_its_own_writes_in_order() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
-    let Created { id, mut token, .. } = clients[0].create("shop").await.unwrap();
+    let Created { id, mut token, .. } = clients[0].create(shop()).await.unwrap();
     for step in 1..=30_usize {
         let writer = &clients[step % 3];
         let reader = &clients[(step + 1) % 3];
         let changes = Changes::new().set("step", step.to_string()).add("n", 1);
-        let written = writer.update("shop", &id, changes).after(&token).await.unwrap().token;
-        let read = reader.get("shop", &id).after(&written).await.unwrap();
+        let written = writer.update(shop(), &id, changes).after(&token).await.unwrap().token;
+        let read = reader.get(shop(), &id).after(&written).await.unwrap();
         assert_eq!(read.session.text("step"), Some(step.to_string().as_str()), "the later write must win");
         assert_eq!(read.session.counter("n"), i64::try_from(step).unwrap());
         assert!(read.token.as_bytes().len() < TOKEN_BYTES_MAX);
@@ -132,9 +133,9 @@ async fn client_switching_regions_reads_its_own_writes_in_order() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forged_token_fails_only_its_own_request() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
-    let Created { id, token, .. } = clients[0].create("shop").await.unwrap();
+    let Created { id, token, .. } = clients[0].create(shop()).await.unwrap();
     for (client, region) in clients.iter().zip(["eu", "us", "ap"]) {
         let mut node = NodeConnection::connect(&cluster, region).await;
         assert_eq!(
@@ -143,8 +144,8 @@ async fn forged_token_fails_only_its_own_request() {
             "{region}"
         );
         assert_eq!(node.touch(&id, &forge_token(&token)).await.unwrap_err(), "NOT_YET", "{region}");
-        client.update("shop", &id, Changes::new().add("n", 1)).after(&token).await.unwrap();
-        let junk = client.get("shop", &id).after(&CausalToken::from_bytes(&b"junk"[..])).await.unwrap_err();
+        client.update(shop(), &id, Changes::new().add("n", 1)).after(&token).await.unwrap();
+        let junk = client.get(shop(), &id).after(&CausalToken::from_bytes(&b"junk"[..])).await.unwrap_err();
         assert!(matches!(junk, Error::InvalidArgument(_)), "{junk}");
     }
 }

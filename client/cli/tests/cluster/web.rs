@@ -10,9 +10,10 @@ use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 
 use crate::browser::{Browser, HandlerGate, build_app};
 use crate::harness::{Cluster, eventually};
+use crate::shared::{SharedCluster, shop};
 
 fn build_web_app(client: &Client, mode: CookieMode) -> (Router, HandlerGate) {
-    let mut config = SessionConfig::new("shop");
+    let mut config = SessionConfig::new(shop());
     config.cookie.mode = mode;
     // Wait for a causal token long enough even for a slow machine.
     config.token_wait_ms = 10_000;
@@ -25,7 +26,7 @@ fn cookie_keys(fill_bytes: &[u8]) -> CookieKeys {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn user_reads_own_writes_in_another_region() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let eu = cluster.client("eu").await;
     let us = cluster.client("us").await;
     let (in_eu, _) = build_web_app(&eu, CookieMode::Plain);
@@ -46,7 +47,7 @@ async fn user_reads_own_writes_in_another_region() {
         assert_eq!(browser.visit(&in_eu, "/add/visits").await.body, format!("{} 1", 2 * visit));
     }
     assert!(
-        matches!(eu.get("shop", &before.session_id()).await, Err(Error::Rotated(_))),
+        matches!(eu.get(shop(), &before.session_id()).await, Err(Error::Rotated(_))),
         "the pre-login ID must be rejected"
     );
 
@@ -61,7 +62,7 @@ async fn user_reads_own_writes_in_another_region() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stale_write_in_another_region_does_not_undo_logout() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let eu = cluster.client("eu").await;
     let us = cluster.client("us").await;
     let (in_eu, gate) = build_web_app(&eu, CookieMode::Plain);
@@ -74,7 +75,7 @@ async fn stale_write_in_another_region_does_not_undo_logout() {
     gate.wait_for_arrival().await;
     assert_eq!(browser.visit(&in_us, "/logout").await.body, "goodbye");
     eventually("the logout replicates to `eu`", || async {
-        matches!(eu.get("shop", &id).await, Err(Error::Revoked(_)))
+        matches!(eu.get(shop(), &id).await, Err(Error::Revoked(_)))
     })
     .await;
     gate.release_one();
@@ -83,13 +84,13 @@ async fn stale_write_in_another_region_does_not_undo_logout() {
     assert_eq!(late.extensions.get::<NotSaved>(), Some(&NotSaved::Ended));
     assert!(late.removes_cookie());
     for client in [&eu, &us] {
-        assert!(matches!(client.get("shop", &id).await, Err(Error::Revoked(_))));
+        assert!(matches!(client.get(shop(), &id).await, Err(Error::Revoked(_))));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_requests_in_two_regions_preserve_each_others_fields() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = SharedCluster::get();
     let eu = cluster.client("eu").await;
     let us = cluster.client("us").await;
     let (in_eu, eu_gate) = build_web_app(&eu, CookieMode::Plain);
@@ -182,7 +183,7 @@ async fn unknown_cookie_id_starts_new_session_and_is_never_adopted() {
         assert_eq!(browser.visit(&app, "/get/theme").await.body, "dark");
     }
     let bogus_id = bogus_id.as_str().into();
-    assert!(matches!(client.get("shop", &bogus_id).await, Err(Error::NotFound)));
+    assert!(matches!(client.get(shop(), &bogus_id).await, Err(Error::NotFound)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -191,7 +192,7 @@ async fn partially_confirmed_rotation_still_updates_cookie() {
     let mut client = cluster.client_config("eu");
     client.request_timeout_ms = 1_000;
     let eu = Client::connect(client).await.unwrap();
-    let mut config = SessionConfig::new("shop");
+    let mut config = SessionConfig::new(shop());
     config.login.consistency = Some(Consistency::EachQuorum);
     let strict = SessionLayer::new(eu.clone(), config.clone()).unwrap();
     config.save = config.login;
@@ -206,7 +207,7 @@ async fn partially_confirmed_rotation_still_updates_cookie() {
     cluster.isolate("eu");
     assert_eq!(browser.visit(&in_eu, "/login/ada").await.status, StatusCode::SERVICE_UNAVAILABLE);
     let second = browser.session_id();
-    assert!(second != first && matches!(eu.get("shop", &first).await, Err(Error::Rotated(_))));
+    assert!(second != first && matches!(eu.get(shop(), &first).await, Err(Error::Rotated(_))));
     assert_eq!(browser.visit(&in_eu, "/whoami").await.body, "ada");
     assert_eq!(browser.visit(&rotating, "/get/theme").await.body, "dark");
     assert!(browser.session_id() != second, "a periodic rotation must change the ID");
@@ -221,7 +222,7 @@ async fn step_up_keeps_device_name() {
     let (app, _) = build_web_app(&client, CookieMode::Plain);
     let mut browser = Browser::default();
     let devices = || async {
-        let sessions = client.list_sessions("shop", "ada").await.unwrap();
+        let sessions = client.list_sessions(shop(), "ada").await.unwrap();
         sessions.into_iter().map(|session| session.device).collect::<Vec<_>>()
     };
     browser.visit(&app, "/set/theme/dark").await;
@@ -233,7 +234,7 @@ async fn step_up_keeps_device_name() {
     browser.visit(&app, &format!("/login/ada/{long}%C3%A4{long}")).await;
     assert_eq!(devices().await, [long], "the name must be truncated at a character boundary");
     browser.visit(&app, "/login/eve").await;
-    let eve_sessions = client.list_sessions("shop", "eve").await.unwrap();
+    let eve_sessions = client.list_sessions(shop(), "eve").await.unwrap();
     assert_eq!(eve_sessions[0].device, "", "the device name must not carry over to another principal");
 }
 
@@ -242,7 +243,7 @@ async fn value_over_policy_limit_returns_413() {
     let cluster = Cluster::start("eu", 1);
     let client = cluster.client("eu").await;
     let policy = Policy { value_bytes_max: Some(100), ..Policy::default() };
-    client.set_policy("shop", "", policy).await.unwrap();
+    client.set_policy(shop(), "", policy).await.unwrap();
     let (app, _) = build_web_app(&client, CookieMode::Plain);
     let mut browser = Browser::default();
     browser.visit(&app, "/login/ada").await;
@@ -259,20 +260,20 @@ async fn responses_include_node_time() {
     let cluster = Cluster::start("eu", 1);
     let client = cluster.client("eu").await;
     let mut node = SessionServiceClient::new(cluster.channel("eu").await);
-    let created = client.create("shop").await.unwrap();
+    let created = client.create(shop()).await.unwrap();
     let get = |id: &SessionId| GetRequest {
-        namespace: "shop".into(),
+        namespace: shop().into(),
         session_id: id.reveal().to_owned(),
         options: None,
     };
     let response = node.get(get(&created.id)).await.unwrap().into_inner();
     assert!(response.answered_at_ms.abs_diff(created.session.created_at_ms) < 60_000, "{response:?}");
 
-    let rotated = client.rotate("shop", &created.id).grace_ms(0).await.unwrap();
-    let old = client.get("shop", &created.id).await.unwrap_err();
-    client.revoke("shop", &rotated.id, "logout").await.unwrap();
-    let ended = client.get("shop", &rotated.id).await.unwrap_err();
-    let late = client.update("shop", &rotated.id, Changes::new().set("late", "write")).await.unwrap_err();
+    let rotated = client.rotate(shop(), &created.id).grace_ms(0).await.unwrap();
+    let old = client.get(shop(), &created.id).await.unwrap_err();
+    client.revoke(shop(), &rotated.id, "logout").await.unwrap();
+    let ended = client.get(shop(), &rotated.id).await.unwrap_err();
+    let late = client.update(shop(), &rotated.id, Changes::new().set("late", "write")).await.unwrap_err();
     for (error, time_key) in [(old, "rotated_at_ms"), (ended, "revoked_at_ms"), (late, "revoked_at_ms")] {
         let reported_ms = |name: &str| error.details().unwrap().metadata[name].parse::<u64>().unwrap();
         assert!(reported_ms("answered_at_ms").abs_diff(reported_ms(time_key)) < 60_000, "{error:?}");
@@ -297,7 +298,7 @@ async fn challenges_when_login_is_too_weak_or_too_old() {
         assert_eq!(paid.body == "ada pays", missing.is_none(), "{login}: {}", paid.body);
         // The client library makes the same check without the web layer.
         let read =
-            eu.get("shop", &browser.session_id()).recent_login(2, std::time::Duration::from_secs(600)).await;
+            eu.get(shop(), &browser.session_id()).recent_login(2, std::time::Duration::from_secs(600)).await;
         match (read, missing) {
             (Ok(_), None) => {}
             (Err(Error::LoginNeeded(details)), Some(missing)) => {
