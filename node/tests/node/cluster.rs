@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use crate::support::nodes::{
-    TestCluster, TestNode, assert_converged_and_stop, assert_rejected, set_attribute_request, start_nodes,
-    text_value, wait_for_stable_cluster, wait_until,
+    TestCluster, TestNode, assert_converged_and_stop, assert_rejected, send_with_short_deadline,
+    set_attribute_request, start_nodes, text_value, wait_for_stable_cluster, wait_until,
 };
 use sojourn_node::env::{Clock, Environment, SystemClock};
 use sojourn_node::store::SimDisk;
@@ -139,14 +139,12 @@ async fn write_is_applied_even_if_its_consistency_level_is_not_reached() {
     nodes[0].update_session(update.clone()).await.unwrap();
     nodes.pop().unwrap().stop().await;
     update.changes = set_attribute_request(&id, "a", text_value("c")).changes;
-    let mut request = tonic::Request::new(update);
-    request.set_timeout(std::time::Duration::from_millis(500));
-    let outcome = nodes[0].session_client().update(request).await;
+    let outcome =
+        send_with_short_deadline(update, async |it| nodes[0].session_client().update(it).await).await;
     assert_rejected(outcome, Code::DeadlineExceeded, "CONSISTENCY_NOT_REACHED");
     assert_eq!(nodes[0].get_session(&id).await.unwrap().attributes["a"], text_value("c"));
-    let mut request = tonic::Request::new(get_request(&id, pb::Consistency::All, Default::default()));
-    request.set_timeout(std::time::Duration::from_millis(500));
-    let outcome = nodes[0].session_client().get(request).await;
+    let get = get_request(&id, pb::Consistency::All, Default::default());
+    let outcome = send_with_short_deadline(get, async |it| nodes[0].session_client().get(it).await).await;
     assert_rejected(outcome, Code::Unavailable, "READ_CONSISTENCY_NOT_REACHED");
     for node in nodes {
         node.stop().await;

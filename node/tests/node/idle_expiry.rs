@@ -15,15 +15,15 @@ use crate::support::nodes::{
 const FAST_SWEEP_CONFIG: &str = "[engine]\nsweep_interval_ms = 200\nremoval_margin_ms = 100\n";
 const ONE_NODE_PER_REGION: &[(&str, &str)] = &[("eu", "eu-1"), ("us", "us-1"), ("ap", "ap-1")];
 const ATTRIBUTE_BYTES: usize = 10_000;
+const GLOBAL_PARTITION: u32 = 256;
 const SESSION_COUNT: usize = 20;
 
 async fn create_large_session(node: &TestNode, idle_timeout_ms: u64) -> String {
-    let request = pb::CreateRequest { namespace: "shop".into(), idle_timeout_ms, ..Default::default() };
-    let id = node.session_client().create(request).await.unwrap().into_inner().session_id;
-    node.update_session(set_attribute_request(&id, "a", text_value(&"x".repeat(ATTRIBUTE_BYTES))))
-        .await
-        .unwrap();
-    id
+    let set_attributes = [("a".to_owned(), text_value(&"x".repeat(ATTRIBUTE_BYTES)))].into();
+    let changes = Some(pb::Changes { set_attributes, ..Default::default() });
+    let request =
+        pb::CreateRequest { namespace: "shop".into(), idle_timeout_ms, changes, ..Default::default() };
+    node.session_client().create(request).await.unwrap().into_inner().session_id
 }
 
 async fn known_write_kinds(node: &TestNode, id: &str) -> Vec<feed::WriteKind> {
@@ -42,7 +42,7 @@ async fn idle_sessions_free_their_memory_and_lapse() {
     let nodes = start_nodes(&cluster, 3, FAST_SWEEP_CONFIG).await;
     let mut idle = Vec::new();
     for number in 0..SESSION_COUNT {
-        idle.push(create_large_session(&nodes[number % 3], 1_000).await);
+        idle.push(create_large_session(&nodes[number % 3], 3_600_000).await);
     }
     let long_lived_id = create_large_session(&nodes[0], 3_600_000).await;
     for node in &nodes {
@@ -51,12 +51,17 @@ async fn idle_sessions_free_their_memory_and_lapse() {
         })
         .await;
     }
+    // Shorten the timeouts only now, so that no session is freed before all have been counted.
+    for (number, id) in idle.iter().enumerate() {
+        set_idle_timeout(&nodes[number % 3], id, 1_000).await;
+    }
     for node in &nodes {
         wait_until("memory is reclaimed", || async {
             (resident_bytes(node).await as usize) < SESSION_COUNT * ATTRIBUTE_BYTES / 5
         })
         .await;
         for id in &idle {
+            wait_until("expired", || async { node.get_session(id).await.is_err() }).await;
             assert_rejected(node.get_session(id).await, Code::NotFound, "SESSION_NOT_FOUND");
             let late = node.update_session(set_attribute_request(id, "b", text_value("c"))).await;
             assert_rejected(late, Code::NotFound, "SESSION_NOT_FOUND");
@@ -100,11 +105,38 @@ async fn record_count(node: &TestNode) -> u64 {
     node.status().await.unwrap().digests.iter().map(|digest| digest.records).sum()
 }
 
+/// Makes the cluster write its permanent format flag now, as it otherwise would after 30 seconds. Returns each
+/// node's memory usage with only that record.
+async fn write_format_flag(nodes: &[TestNode]) -> Vec<u64> {
+    // Any login causes the write, and one without a user leaves no other record behind.
+    let changes = Some(pb::Changes { set_auth: Some(pb::AuthBlock::default()), ..Default::default() });
+    let options = Some(pb::WriteOptions { consistency: pb::Consistency::All.into(), ..Default::default() });
+    let request = pb::CreateRequest {
+        namespace: "shop".into(),
+        absolute_timeout_ms: 1_000,
+        changes,
+        options,
+        ..Default::default()
+    };
+    nodes[0].session_client().create(request).await.unwrap();
+    let mut usage = Vec::new();
+    for node in nodes {
+        wait_until("only the flag is stored", || async {
+            let digests = node.status().await.unwrap().digests;
+            digests.iter().all(|digest| digest.records == u64::from(digest.partition == GLOBAL_PARTITION))
+        })
+        .await;
+        usage.push(resident_bytes(node).await);
+    }
+    usage
+}
+
 /// Guards against a known problem of other stores, whose tombstones accumulate until the process crashes.
 #[tokio::test(flavor = "multi_thread")]
 async fn tombstones_are_deleted_in_every_region_once_no_longer_needed() {
     let cluster = TestCluster::new(ONE_NODE_PER_REGION);
     let nodes = start_nodes(&cluster, 3, FAST_SWEEP_CONFIG).await;
+    let initial_bytes = write_format_flag(&nodes).await;
     for _ in 0..3 {
         let mut revoked = Vec::new();
         for number in 0..SESSION_COUNT {
@@ -128,11 +160,13 @@ async fn tombstones_are_deleted_in_every_region_once_no_longer_needed() {
             revoker.session_client().revoke(revoke).await.unwrap();
             revoked.push(session_id);
         }
-        assert!(record_count(&nodes[1]).await > 0, "a tombstone must be retained");
-        for node in &nodes {
-            wait_until("no tombstone is left", || async { record_count(node).await == 0 }).await;
-            wait_until("the tombstones' memory is reclaimed", || async { resident_bytes(node).await == 0 })
-                .await;
+        assert!(record_count(&nodes[1]).await > 1, "a tombstone must be retained");
+        for (node, initial_bytes) in nodes.iter().zip(&initial_bytes) {
+            wait_until("no tombstone is left", || async { record_count(node).await == 1 }).await;
+            wait_until("the tombstones' memory is reclaimed", || async {
+                resident_bytes(node).await <= *initial_bytes
+            })
+            .await;
             for id in &revoked {
                 assert_rejected(node.get_session(id).await, Code::NotFound, "SESSION_NOT_FOUND");
             }

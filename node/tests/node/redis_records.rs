@@ -23,9 +23,9 @@ async fn a_large_value_is_written_and_read_through_every_node() {
     let (_cluster, nodes, mut clients) = start_five_node_region("").await;
     for writer in 0..clients.len() {
         let value = writer.to_string().repeat(600 << 10);
-        assert_eq!(clients[writer].run_command(&["SET", "large", &value]).await.unwrap(), "OK");
+        assert_eq!(clients[writer].run_when_owned(&["SET", "large", &value]).await, "OK");
         for reader in &mut clients {
-            assert!(reader.run_inline("GET large").await == value, "written through node {writer}");
+            assert!(reader.run_when_owned(&["GET", "large"]).await == value, "written through node {writer}");
         }
     }
     futures::future::join_all(nodes.into_iter().map(TestNode::stop)).await;
@@ -43,15 +43,16 @@ async fn members_and_fields_can_be_added_and_removed_indefinitely() {
     for number in 0..300 {
         let name = format!("{number:0200}");
         let document = format!(r#"{{"kept":1,"{name}":2}}"#);
-        let lines = [
-            format!("HSET hash {name} 2"),
-            format!("HDEL hash {name}"),
-            format!("SADD set {name}"),
-            format!("SREM set {name}"),
-            format!("SET doc '{document}'"),
-            "GET doc".to_owned(),
-        ];
-        assert_eq!(clients[number % 5].run_pipelined(&lines).await, ["1", "1", "1", "1", "OK", &document]);
+        for (command, reply) in [
+            (&["HSET", "hash", &name, "2"][..], "1"),
+            (&["HDEL", "hash", &name], "1"),
+            (&["SADD", "set", &name], "1"),
+            (&["SREM", "set", &name], "1"),
+            (&["SET", "doc", &document], "OK"),
+            (&["GET", "doc"], &document),
+        ] {
+            assert_eq!(clients[number % 5].run_when_owned(command).await, reply, "{command:?}");
+        }
     }
     for client in &mut clients {
         client

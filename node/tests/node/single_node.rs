@@ -1,8 +1,8 @@
 //! Tests the gRPC API of a single node, with sled on a real disk and TLS on a real socket.
 
-use std::time::Duration;
-
-use crate::support::nodes::{TestCluster, assert_rejected, set_attribute_request, text_value};
+use crate::support::nodes::{
+    TestCluster, assert_rejected, send_with_short_deadline, set_attribute_request, text_value,
+};
 use sojourn_proto::cluster::v1 as cluster;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::session::v1 as pb;
@@ -227,9 +227,8 @@ async fn causal_token_for_a_future_write_fails_with_not_yet() {
     *token.last_mut().unwrap() += 100;
     let options = Some(pb::ReadOptions { causal_token: token.into(), ..Default::default() });
     let get = pb::GetRequest { namespace: "shop".into(), session_id: created.session_id, options };
-    let mut request = tonic::Request::new(get);
-    request.set_timeout(Duration::from_millis(300));
-    assert_rejected(node.session_client().get(request).await, Code::Unavailable, "NOT_YET");
+    let outcome = send_with_short_deadline(get, async |get| node.session_client().get(get).await).await;
+    assert_rejected(outcome, Code::Unavailable, "NOT_YET");
     node.stop().await;
 }
 

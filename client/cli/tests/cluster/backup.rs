@@ -6,7 +6,7 @@ use serde_json::Value;
 use sojourn_client::{Auth, Changes, Client, Created};
 
 use crate::export::data_dir_with_same_key;
-use crate::harness::Cluster;
+use crate::harness::{Cluster, FEW_PARTITIONS};
 
 /// A temporary directory that contains a backup key and the backups that are encrypted with it.
 pub(crate) struct BackupDir(tempfile::TempDir);
@@ -51,7 +51,7 @@ async fn live_flags(client: &Client, sessions: &[(&str, Created)]) -> Vec<bool> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restoring_backups_in_any_order_never_resurrects_session() {
-    let old = Cluster::start("eu", 1);
+    let old = Cluster::start_with_config("eu", 1, FEW_PARTITIONS);
     let eu = old.client("eu").await;
     let backups = BackupDir::new(&old);
     let mut sessions = Vec::new();
@@ -87,7 +87,7 @@ async fn restoring_backups_in_any_order_never_resurrects_session() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn verify_detects_swapped_file_missing_file_and_modified_manifest() {
-    let cluster = Cluster::start("eu", 1);
+    let cluster = Cluster::start_with_config("eu", 1, FEW_PARTITIONS);
     log_in(&cluster.client("eu").await, "shop", "ada").await;
     let backups = BackupDir::new(&cluster);
     let [first, second] = [(); 2].map(|()| PathBuf::from(backups.create_backup(&cluster)));

@@ -6,7 +6,7 @@ use std::process::Command;
 use rustix::process::Signal;
 use sojourn_client::{Auth, Changes, Consistency};
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, FEW_PARTITIONS, SHORT_NODE_TIMEOUT, eventually};
 use crate::signal::send_signal;
 
 fn help_text() -> String {
@@ -46,7 +46,7 @@ fn documented_exit_codes() -> BTreeSet<i32> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exit_codes_match_help_text() {
-    let cluster = Cluster::start("eu,us", 1);
+    let cluster = Cluster::start_with_config("eu,us", 1, SHORT_NODE_TIMEOUT);
     let eu = cluster.client("eu").await;
     let session_id = eu.create("default").consistency(Consistency::All).await.unwrap().id;
     let id = session_id.reveal();
@@ -72,9 +72,9 @@ async fn exit_codes_match_help_text() {
     expect(2, &["node", "remove", "eu-9", "--yes"]);
     expect(4, &["session", "set", id, "a=NaN", "--json"]);
     cluster.isolate("eu");
-    expect(5, &["session", "touch", id, "--region", "eu", "--consistency", "all", "--timeout", "1s"]);
+    expect(5, &["session", "touch", id, "--region", "eu", "--consistency", "all", "--timeout", "10s"]);
     expect(0, &["session", "revoke", id, "--region", "eu", "--wait", "eu"]);
-    expect(5, &["session", "revoke", id, "--region", "eu", "--wait", "all", "--timeout", "1s"]);
+    expect(5, &["session", "revoke", id, "--region", "eu", "--wait", "all", "--timeout", "10s"]);
     cluster.heal();
 
     let pid = cluster.node_pid("us-1");
@@ -88,7 +88,7 @@ async fn exit_codes_match_help_text() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_and_exports_all_namespaces() {
-    let cluster = Cluster::start("eu", 1);
+    let cluster = Cluster::start_with_config("eu", 1, FEW_PARTITIONS);
     let eu = cluster.client("eu").await;
     let backups = cluster.data_dir.path().join("backups");
     let files = || -> Vec<String> {

@@ -9,7 +9,7 @@ use sojourn_client::directory_types::Policy;
 use sojourn_client::export_types::{ExportChunk, ImportResponse};
 use sojourn_client::{Auth, Changes, Client, Created, Error};
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, FEW_PARTITIONS, eventually};
 
 async fn export_all(client: &Client) -> Vec<ExportChunk> {
     let mut export = client.export("shop");
@@ -211,7 +211,7 @@ async fn import_into_same_cluster_preserves_later_writes_and_logouts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cli_exports_and_imports_encrypted_file() {
-    let cluster = Cluster::start("eu", 1);
+    let cluster = Cluster::start_with_config("eu", 1, FEW_PARTITIONS);
     let eu = cluster.client("eu").await;
     let session = create_session(&eu, 7).await;
     let path = |name: &str| cluster.data_dir.path().join(name).to_str().unwrap().to_owned();

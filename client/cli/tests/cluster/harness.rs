@@ -20,6 +20,14 @@ use crate::signal::send_signal;
 /// How long a test waits for a condition before it fails.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Settings for tests that export many times, because an export makes one request per partition.
+pub(crate) const FEW_PARTITIONS: &str = "[membership]\npartition_count = 8\n";
+
+/// Settings for tests that expect a partial result. With a longer timeout at the client, the node gives up well
+/// before it. Otherwise the response has 150 ms to arrive, which a busy machine can miss.
+pub(crate) const SHORT_NODE_TIMEOUT: &str =
+    "[api]\ncall_timeout_default_ms = 2000\ncall_timeout_max_ms = 2000\n";
+
 /// The bounds of the pause between polls. Polling without a pause would take a core away from the nodes.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(1);
 const POLL_PAUSE_MAX: Duration = Duration::from_millis(100);

@@ -4,12 +4,12 @@ use std::process::{Command, Stdio};
 
 use sojourn_client::Client;
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, FEW_PARTITIONS, eventually};
 use crate::identities::{config_file, sojournd_command};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_feeds_and_backups_need_no_operate_role() {
-    let mut cluster = Cluster::start("eu", 1);
+    let mut cluster = Cluster::start_with_config("eu", 1, FEW_PARTITIONS);
     cluster.stop();
     let path = |name: &str| cluster.data_dir.path().join(name).display().to_string();
     let grants = "[[grant]]\nclient = 'client'\nnamespaces = ['shop']\nroles = ['app', 'watch', 'export']";

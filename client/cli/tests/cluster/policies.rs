@@ -3,12 +3,12 @@
 use sojourn_client::directory_types::Policy;
 use sojourn_client::{Auth, Changes, Consistency, Durability, Error, SessionId};
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, SHORT_NODE_TIMEOUT, eventually};
 use crate::shared::{SharedCluster, shop};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_default_to_policy_consistency_level() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = Cluster::start_with_config("eu,us,ap", 1, SHORT_NODE_TIMEOUT);
     let eu = cluster.client("eu").await;
     let created = eu.create(shop()).await.unwrap();
     let strict = Policy {
@@ -19,11 +19,11 @@ async fn requests_default_to_policy_consistency_level() {
     };
     assert_eq!(eu.set_policy(shop(), "", strict).await.unwrap(), Policy { version: 1, ..strict });
     cluster.isolate("eu");
-    let set = |name: &str| eu.update(shop(), &created.id, Changes::new().set(name, "1")).timeout_ms(1_500);
+    let set = |name: &str| eu.update(shop(), &created.id, Changes::new().set(name, "1"));
     let shortfall = set("a").await.unwrap_err();
     assert_eq!(shortfall.details().unwrap().reason, "CONSISTENCY_NOT_REACHED", "{shortfall}");
     set("b").consistency(Consistency::LocalOne).await.unwrap();
-    let shortfall = eu.get(shop(), &created.id).timeout_ms(1_500).await.unwrap_err();
+    let shortfall = eu.get(shop(), &created.id).await.unwrap_err();
     assert_eq!(shortfall.details().unwrap().reason, "READ_CONSISTENCY_NOT_REACHED", "{shortfall}");
     let read = eu.get(shop(), &created.id).consistency(Consistency::LocalOne).await.unwrap();
     assert_eq!((read.session.text("a"), read.session.text("b")), (Some("1"), Some("1")));
@@ -45,7 +45,7 @@ async fn requests_default_to_policy_consistency_level() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn principal_logouts_default_to_policy_consistency_level() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = Cluster::start_with_config("eu,us,ap", 1, SHORT_NODE_TIMEOUT);
     let eu = cluster.client("eu").await;
     let each_quorum =
         Policy { write_consistency: Some(Consistency::EachQuorum.number()), ..Policy::default() };
@@ -57,8 +57,7 @@ async fn principal_logouts_default_to_policy_consistency_level() {
     let listed = eu.list_sessions(shop(), "ada").await.unwrap();
     cluster.isolate("eu");
 
-    let revoke_listed =
-        |index: usize| eu.end_session(shop(), "ada", &listed[index].session_ref, "lost").timeout_ms(1_500);
+    let revoke_listed = |index: usize| eu.end_session(shop(), "ada", &listed[index].session_ref, "lost");
     let shortfall = revoke_listed(0).await.unwrap_err();
     assert!(matches!(&shortfall, Error::Partial(partial) if partial.applied == ["eu"]), "{shortfall}");
     let receipt = revoke_listed(1).consistency(Consistency::LocalOne).wait_all_regions().await.unwrap();
@@ -67,7 +66,7 @@ async fn principal_logouts_default_to_policy_consistency_level() {
         "applied in eu; pending ap, us",
         "the logout must be applied locally and pending elsewhere"
     );
-    let global_logout = || eu.end_all_sessions(shop(), "ada").timeout_ms(1_500);
+    let global_logout = || eu.end_all_sessions(shop(), "ada");
     let shortfall = global_logout().await.unwrap_err();
     assert!(matches!(&shortfall, Error::Partial(_)), "{shortfall}");
     global_logout().consistency(Consistency::LocalOne).await.unwrap();
@@ -78,7 +77,7 @@ async fn principal_logouts_default_to_policy_consistency_level() {
     let is_partial = |line: &[&str]| cluster.cli(line).status.code() == Some(5);
     eventually("the CLI defaults to the policy's consistency level", || async { is_partial(&logout) }).await;
     cluster.cli_ok(&[&logout[..], &["--consistency", "local-one", "--durability", "synced"]].concat());
-    let set = eu.set_policy(shop(), "", Policy::default()).timeout_ms(1_500);
+    let set = eu.set_policy(shop(), "", Policy::default());
     let shortfall = set.consistency(Consistency::EachQuorum).await.unwrap_err();
     assert!(matches!(&shortfall, Error::Partial(_)), "{shortfall}");
     assert_eq!(

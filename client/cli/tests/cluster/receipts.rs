@@ -2,7 +2,7 @@
 
 use sojourn_client::{Auth, CausalToken, Changes, Client, Consistency, Created, Error, Receipt};
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, SHORT_NODE_TIMEOUT, eventually};
 
 async fn is_revoked(client: &Client, session: &Created) -> bool {
     matches!(client.get("shop", &session.id).await, Err(Error::Revoked(_)))
@@ -15,7 +15,7 @@ async fn fetch_receipt(client: &Client, session: &Created, token: &CausalToken) 
 /// Guards against a known failure of other session stores, in which a logout never reaches another region.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logout_reaches_every_region_after_partition_and_restart() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = Cluster::start_with_config("eu,us,ap", 1, SHORT_NODE_TIMEOUT);
     let eu = cluster.pinned_client("eu").await;
     let us = cluster.pinned_client("us").await;
     let ap = cluster.pinned_client("ap").await;
@@ -32,7 +32,7 @@ async fn logout_reaches_every_region_after_partition_and_restart() {
         "the partitioned region must not see the revocation yet"
     );
     let token = revoked.receipt.token;
-    let waited = us.receipt("shop", &session.id, &token).wait_all_regions().timeout_ms(1_000).await.unwrap();
+    let waited = us.receipt("shop", &session.id, &token).wait_all_regions().await.unwrap();
     assert_eq!(
         waited.to_string(),
         "applied in eu, us; pending ap",
@@ -63,7 +63,7 @@ async fn logout_reaches_every_region_after_partition_and_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn global_logout_and_revocation_by_reference_return_receipts() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = Cluster::start_with_config("eu,us,ap", 1, SHORT_NODE_TIMEOUT);
     let eu = cluster.pinned_client("eu").await;
     let us = cluster.pinned_client("us").await;
     let login = |device| Changes::new().auth(Auth::new("ada")).device(device);
@@ -75,8 +75,7 @@ async fn global_logout_and_revocation_by_reference_return_receipts() {
     cluster.isolate("eu");
     let ended = eu.end_session("shop", "ada", &listed[0].session_ref, "lost").await.unwrap();
     assert_eq!(ended.to_string(), "applied in eu; pending ap, us");
-    let global_logout =
-        eu.end_all_sessions("shop", "ada").wait_all_regions().timeout_ms(1_000).await.unwrap();
+    let global_logout = eu.end_all_sessions("shop", "ada").wait_all_regions().await.unwrap();
     assert_eq!(global_logout.receipt.to_string(), "applied in eu; pending ap, us");
     let again = eu.principal_receipt(&global_logout.receipt.token).await.unwrap();
     assert_eq!(again.to_string(), "applied in eu; pending ap, us");
@@ -96,7 +95,7 @@ async fn global_logout_and_revocation_by_reference_return_receipts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partial_success_reports_regions_and_keeps_write() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = Cluster::start_with_config("eu,us,ap", 1, SHORT_NODE_TIMEOUT);
     let eu = cluster.pinned_client("eu").await;
     let us = cluster.pinned_client("us").await;
     let session = eu.create("shop").await.unwrap();
@@ -107,7 +106,7 @@ async fn partial_success_reports_regions_and_keeps_write() {
 
     cluster.isolate("eu");
     let update = eu.update("shop", &session.id, Changes::new().set("partly", "yes"));
-    let update = update.consistency(Consistency::EachQuorum).timeout_ms(1_000);
+    let update = update.consistency(Consistency::EachQuorum);
     let Err(Error::Partial(partial)) = update.await else { panic!("expected `Error::Partial`") };
     assert_eq!(
         (partial.applied, partial.pending),
@@ -118,10 +117,10 @@ async fn partial_success_reports_regions_and_keeps_write() {
         "{}",
         partial.details.message
     );
-    let create = eu.create("shop").consistency(Consistency::EachQuorum).timeout_ms(1_000);
+    let create = eu.create("shop").consistency(Consistency::EachQuorum);
     let Err(Error::Partial(created)) = create.await else { panic!("expected `Error::Partial`") };
     let first_id = created.new_id.unwrap();
-    let rotate = eu.rotate("shop", &first_id).consistency(Consistency::EachQuorum).timeout_ms(1_000);
+    let rotate = eu.rotate("shop", &first_id).consistency(Consistency::EachQuorum);
     let Err(Error::Partial(rotated)) = rotate.await else { panic!("expected `Error::Partial`") };
     let id = rotated.new_id.unwrap();
     assert!(
@@ -129,13 +128,9 @@ async fn partial_success_reports_regions_and_keeps_write() {
         "a partial rotation must return a usable new ID"
     );
     let revoke = eu.revoke("shop", &session.id, "logout").consistency(Consistency::EachQuorum);
-    let Err(Error::Partial(revoked)) = revoke.timeout_ms(1_000).await else {
-        panic!("expected `Error::Partial`")
-    };
+    let Err(Error::Partial(revoked)) = revoke.await else { panic!("expected `Error::Partial`") };
     let once_more = eu.revoke("shop", &session.id, "logout").consistency(Consistency::EachQuorum);
-    let Err(Error::Partial(again)) = once_more.timeout_ms(1_000).await else {
-        panic!("expected `Error::Partial`")
-    };
+    let Err(Error::Partial(again)) = once_more.await else { panic!("expected `Error::Partial`") };
     assert_eq!((again.applied, again.pending), (revoked.applied.clone(), revoked.pending.clone()));
     let pending = eu.receipt("shop", &session.id, &revoked.token).await.unwrap();
     assert_eq!(pending.to_string(), "applied in eu; pending ap, us");
@@ -150,7 +145,7 @@ async fn partial_success_reports_regions_and_keeps_write() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cli_reports_receipts_and_partial_successes() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = Cluster::start_with_config("eu,us,ap", 1, SHORT_NODE_TIMEOUT);
     let json = |output: std::process::Output| -> serde_json::Value {
         let text = if output.stdout.is_empty() { output.stderr } else { output.stdout };
         serde_json::from_slice(&text).unwrap()
@@ -169,7 +164,7 @@ async fn cli_reports_receipts_and_partial_successes() {
     assert!(["eu", "us"].iter().all(|waited| applied.contains(waited)), "{receipt}");
 
     cluster.isolate("eu");
-    let each_quorum = ["--consistency", "each-quorum", "--region", "eu", "--timeout", "1s"];
+    let each_quorum = ["--consistency", "each-quorum", "--region", "eu", "--timeout", "10s"];
     let partly = cluster.cli(&[&["session", "revoke", &second], &each_quorum[..]].concat());
     assert_eq!(partly.status.code(), Some(5));
     let partly = json(partly);

@@ -2,7 +2,7 @@
 
 use sojourn_client::{Auth, Changes, Consistency, Durability, Error, SessionId, Value};
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, SHORT_NODE_TIMEOUT, eventually};
 use crate::shared::{SharedCluster, shop};
 
 const PROFILE_JSON: &str = r#"{"theme":"dark"}"#;
@@ -39,7 +39,7 @@ async fn replicates_all_field_types_to_other_regions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_sides_of_network_partition_accept_writes_and_converge() {
-    let cluster = Cluster::start("eu,us,ap", 1);
+    let cluster = Cluster::start_with_config("eu,us,ap", 1, SHORT_NODE_TIMEOUT);
     let eu = cluster.pinned_client("eu").await;
     let us = cluster.pinned_client("us").await;
     let live = eu.create(shop()).changes(Changes::new().set("step", "0")).await.unwrap();
@@ -62,7 +62,6 @@ async fn both_sides_of_network_partition_accept_writes_and_converge() {
     let shortfall = us
         .update(shop(), &live.id, Changes::new().set("each", "try"))
         .consistency(Consistency::EachQuorum)
-        .timeout_ms(1500)
         .await
         .unwrap_err();
     assert_eq!(shortfall.details().unwrap().reason, "CONSISTENCY_NOT_REACHED", "{shortfall}");

@@ -9,7 +9,7 @@ use sojourn_proto::session::v1::GetRequest;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 
 use crate::browser::{Browser, HandlerGate, build_app};
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, SHORT_NODE_TIMEOUT, eventually};
 use crate::shared::{SharedCluster, shop};
 
 fn build_web_app(client: &Client, mode: CookieMode) -> (Router, HandlerGate) {
@@ -188,10 +188,8 @@ async fn unknown_cookie_id_starts_new_session_and_is_never_adopted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partially_confirmed_rotation_still_updates_cookie() {
-    let cluster = Cluster::start("eu,us,ap", 1);
-    let mut client = cluster.client_config("eu");
-    client.request_timeout_ms = 1_000;
-    let eu = Client::connect(client).await.unwrap();
+    let cluster = Cluster::start_with_config("eu,us,ap", 1, SHORT_NODE_TIMEOUT);
+    let eu = cluster.pinned_client("eu").await;
     let mut config = SessionConfig::new(shop());
     config.login.consistency = Some(Consistency::EachQuorum);
     let strict = SessionLayer::new(eu.clone(), config.clone()).unwrap();

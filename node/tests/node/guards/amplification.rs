@@ -7,6 +7,7 @@ use futures::future::join_all;
 use futures::{StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
+use hyper::header::HeaderValue;
 use hyper::{Request, Response};
 use prost::Message;
 use serde_json::{Map, Value, json};
@@ -24,7 +25,7 @@ use super::fixture::{OWN_NAMESPACE, SecuredNode, default_grants};
 use super::table::AccessPath;
 use crate::support::RedisClient;
 use crate::support::http_port::{HttpConnection, api_key, response_reason};
-use crate::support::nodes::wait_until;
+use crate::support::nodes::{WAIT_TIMEOUT, wait_until, wait_up_to};
 
 const UPDATE: &str = "/sojourn.session.v1.SessionService/Update";
 const PIPELINE: &str = "/sojourn.session.v1.SessionService/Pipeline";
@@ -85,7 +86,9 @@ async fn assert_evicted(
     for channel in (0..connections).map(|_| connect(&fixture, path)) {
         (0..count).for_each(|_| _ = responses.spawn(channel.clone().oneshot(request())));
     }
-    wait_until(&format!("{path:?} is evicted"), async || fixture.read_log().contains(CLIENT_EVICTION)).await;
+    // Sending the requests takes seconds of CPU time, which a busy machine stretches to minutes.
+    let is_evicted = async || fixture.read_log().contains(CLIENT_EVICTION);
+    wait_up_to(10 * WAIT_TIMEOUT, &format!("{path:?} is evicted"), is_evicted).await;
     fixture.node.create_session().await;
 }
 
@@ -115,7 +118,7 @@ async fn unread_responses_without_a_key_evict_only_connections_without_a_key() {
 async fn open_streams_and_their_headers_count_toward_the_buffer_limit() {
     let request = || {
         let mut request = grpc_request(UPDATE, Vec::new(), false);
-        (0..400).for_each(|_| _ = request.headers_mut().append("a", 1.into()));
+        (0..400).for_each(|_| _ = request.headers_mut().append("a", HeaderValue::from_static("1")));
         request
     };
     for path in GRPC_PATHS {

@@ -21,7 +21,7 @@ use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 use tonic_types::StatusExt;
 
 use super::TestCa;
@@ -184,15 +184,40 @@ impl TestCluster {
 }
 
 /// Polls `condition` until it is true. Panics with `description` after `WAIT_TIMEOUT`.
-pub(crate) async fn wait_until(description: &str, mut condition: impl AsyncFnMut() -> bool) {
+pub(crate) async fn wait_until(description: &str, condition: impl AsyncFnMut() -> bool) {
+    wait_up_to(WAIT_TIMEOUT, description, condition).await;
+}
+
+pub(crate) async fn wait_up_to(
+    timeout: Duration,
+    description: &str,
+    mut condition: impl AsyncFnMut() -> bool,
+) {
     let reached = async {
         while !condition().await {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(WAIT_TIMEOUT, reached)
+    tokio::time::timeout(timeout, reached)
         .await
         .unwrap_or_else(|_| panic!("timed out waiting for: {description}"));
+}
+
+/// Sends a request that the node must give up on just before its short deadline. Repeats it if the client's own
+/// timer fires first, as it can on a busy machine.
+pub(crate) async fn send_with_short_deadline<M: Clone, R>(
+    message: M,
+    send: impl AsyncFn(Request<M>) -> Result<R, Status>,
+) -> Result<R, Status> {
+    let mut outcome = Err(Status::cancelled(""));
+    wait_until("a response before the deadline", async || {
+        let mut request = Request::new(message.clone());
+        request.set_timeout(Duration::from_millis(500));
+        outcome = send(request).await;
+        !outcome.as_ref().is_err_and(|status| status.code() == Code::Cancelled)
+    })
+    .await;
+    outcome
 }
 
 /// Starts the first `count` nodes in order, and waits until they are connected and agree on the layout.

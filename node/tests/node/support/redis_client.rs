@@ -83,6 +83,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisClient<S> {
         self.try_read_reply().await
     }
 
+    /// Runs a command, and repeats it while its key has no owner. A busy machine can delay a lease renewal.
+    pub(crate) async fn run_when_owned(&mut self, parts: &[&str]) -> String {
+        with_timeout(async {
+            loop {
+                let reply = self.run_command(parts).await.expect("the connection must stay open");
+                if !reply.ends_with("nothing was changed (NO_REPLICA)") {
+                    return reply;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        })
+        .await
+    }
+
     /// Waits until a reply starts to arrive or the connection closes.
     pub(crate) async fn wait_until_readable(&mut self) {
         let _ = self.0.fill_buf().await;

@@ -14,7 +14,7 @@ use self::readers::{Reader, Readers, is_accepted};
 use self::region::Region;
 use crate::backup::BackupDir;
 use crate::export::data_dir_with_same_key;
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, FEW_PARTITIONS, eventually};
 use crate::oidc_provider::TestProvider;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,7 +37,7 @@ async fn start_cluster(redis_port: u16, provider: &TestProvider) -> (Cluster, [R
     };
     let config = tempfile::NamedTempFile::new().unwrap();
     let sso = provider.config_toml("sso", &Ending::ProviderLogout.namespace());
-    std::fs::write(&config, sso + &Ending::ALL.map(gateway).concat()).unwrap();
+    std::fs::write(&config, sso + &Ending::ALL.map(gateway).concat() + FEW_PARTITIONS).unwrap();
     let http_port = redis_port + 5;
     let options = [
         "--redis-port",
