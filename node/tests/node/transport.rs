@@ -173,8 +173,12 @@ async fn clients_cannot_call_node_to_node_rpcs() {
     assert_eq!(error.get_error_details().error_info().unwrap().reason, "NODE_CERTIFICATE_REQUIRED");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rejected_requests_do_not_close_the_connection() {
+    // On a busy machine, the server's time limits would close the connection. A blocking task keeps the paused
+    // clock from advancing.
+    let (_clock_guard, test_end) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || test_end.recv());
     let routes = startup_routes(Routes::default(), Environment::real().spawn);
     let server = TestServer::start_with_routes(routes, TransportLimits::default()).await;
     for (uri, reason) in

@@ -183,6 +183,14 @@ impl TestCluster {
     }
 }
 
+impl Drop for TestCluster {
+    fn drop(&mut self) {
+        // A node that is still running can create a file during the removal, which `TempDir` does not retry.
+        let is_not_empty = |error: std::io::Error| error.kind() == std::io::ErrorKind::DirectoryNotEmpty;
+        while std::fs::remove_dir_all(self.dir()).is_err_and(is_not_empty) {}
+    }
+}
+
 /// Polls `condition` until it is true. Panics with `description` after `WAIT_TIMEOUT`.
 pub(crate) async fn wait_until(description: &str, condition: impl AsyncFnMut() -> bool) {
     wait_up_to(WAIT_TIMEOUT, description, condition).await;
