@@ -62,12 +62,16 @@ pub(crate) fn channel_with_api_key(address: &str, key: &str) -> AuthenticatedCha
     InterceptedService::new(channel, AddApiKey(Some(key.to_owned())))
 }
 
-/// One HTTP/1.1 connection, which is never reopened. Its methods return `None` once it has been closed.
-pub(crate) struct HttpConnection(SendRequest<Full<Bytes>>);
+/// One HTTP/1.1 connection. Only `call_shop` reopens it; the other methods return `None` once it has been closed.
+pub(crate) struct HttpConnection {
+    sender: SendRequest<Full<Bytes>>,
+    address: Option<String>,
+}
 
 impl HttpConnection {
     pub(crate) async fn open(address: &str) -> Self {
-        Self::over(TcpStream::connect(address).await.unwrap()).await
+        let connection = Self::over(TcpStream::connect(address).await.unwrap()).await;
+        Self { address: Some(address.to_owned()), ..connection }
     }
 
     /// Connects to a node that has just started. It opens this port after its gRPC port.
@@ -79,7 +83,7 @@ impl HttpConnection {
     pub(crate) async fn over(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Self {
         let (sender, connection) = handshake(TokioIo::new(stream)).await.unwrap();
         tokio::spawn(connection);
-        Self(sender)
+        Self { sender, address: None }
     }
 
     pub(crate) async fn post(
@@ -90,8 +94,9 @@ impl HttpConnection {
     ) -> Option<Response<String>> {
         let request = Request::post(path).header("host", "localhost");
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        self.0.ready().await.ok()?;
-        let (head, body) = self.0.send_request(request.body(body.into()).unwrap()).await.ok()?.into_parts();
+        self.sender.ready().await.ok()?;
+        let (head, body) =
+            self.sender.send_request(request.body(body.into()).unwrap()).await.ok()?.into_parts();
         let body = body.collect().await.ok()?.to_bytes();
         Some(Response::from_parts(head, String::from_utf8(body.into()).unwrap()))
     }
@@ -104,6 +109,12 @@ impl HttpConnection {
 
     /// Sends a Connect request for the namespace `shop` as the client `shop`, and returns the response's body.
     pub(crate) async fn call_shop(&mut self, method: &str, mut body: Value) -> Value {
+        // A node closes a connection that is idle for 30 seconds, as it can be while other nodes start.
+        if self.sender.is_closed()
+            && let Some(address) = &self.address
+        {
+            *self = Self::open(address).await;
+        }
         body["namespace"] = "shop".into();
         serde_json::from_str(self.call(&api_key("shop"), method, &body).await.unwrap().body()).unwrap()
     }
