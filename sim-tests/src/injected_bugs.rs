@@ -16,11 +16,15 @@ use crate::{RunFailure, run, run_with_injected_bug};
 struct RecordedPlan {
     /// The scenario that generates the plan. Without one, the plan is random.
     scenario: Option<String>,
+    /// Set for a bug in the core logic that only the requests of whole nodes expose.
+    level: Option<SimulationDetailLevel>,
     seed: u64,
 }
 
-fn recorded_plans() -> Result<BTreeMap<String, RecordedPlan>, toml::de::Error> {
-    toml::from_str(include_str!("../detecting-plans.toml"))
+fn recorded_plan(bug: InjectedBug) -> Option<RecordedPlan> {
+    let mut plans: BTreeMap<String, RecordedPlan> =
+        toml::from_str(include_str!("../detecting-plans.toml")).ok()?;
+    plans.remove(bug.name())
 }
 
 /// The seed and invariant with which the simulator detected a deliberately injected bug.
@@ -34,11 +38,13 @@ pub struct BugDetection {
     pub invariant_id: String,
 }
 
-/// Returns the simulation level that can expose `bug`: `Core` if the bug is in the core logic, and otherwise
-/// `Full`, which simulates whole nodes.
+/// Returns the simulation level that can expose `bug`: that of its recorded plan, or else the lowest level that
+/// runs the bug's code.
 #[must_use]
 pub fn detail_level_that_exposes_bug(bug: InjectedBug) -> SimulationDetailLevel {
-    if bug.is_in_core() { SimulationDetailLevel::Core } else { SimulationDetailLevel::FullStack }
+    let lowest =
+        if bug.is_in_core() { SimulationDetailLevel::Core } else { SimulationDetailLevel::FullStack };
+    recorded_plan(bug).and_then(|plan| plan.level).unwrap_or(lowest)
 }
 
 /// Returns the injected bug that is called `name`.
@@ -57,7 +63,7 @@ pub fn find_bug(name: &str) -> Result<InjectedBug, UnknownNameError> {
 pub fn search_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seeds_max: u64) -> Option<BugDetection> {
     let recorded = match scenario {
         Some(_) => RecordedPlan::default(),
-        None => recorded_plans().ok()?.remove(bug.name()).unwrap_or_default(),
+        None => recorded_plan(bug)?,
     };
     let scenario =
         scenario.or(recorded.scenario.as_deref().map(scenarios::find_scenario).transpose().ok()?);

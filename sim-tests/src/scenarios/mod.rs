@@ -32,8 +32,10 @@ mod reads_during_a_transfer;
 mod reads_of_all;
 mod redis_failover;
 mod redis_long_freeze;
+mod redis_writer_lost;
 mod region_cut;
 mod region_lost;
+mod repair_outlives_writer;
 mod restarts_behind_a_repair;
 mod restarts_with_a_slow_clock;
 mod retired_behind_a_cut;
@@ -122,10 +124,12 @@ pub const GENERATED_SCENARIOS: &[Scenario] = &[
     late_save::SCENARIO,
     redis_failover::SCENARIO,
     redis_long_freeze::SCENARIO,
+    redis_writer_lost::SCENARIO,
     ahead_of_replication::SCENARIO,
     reads_of_all::SCENARIO,
     reads_behind_a_repair::SCENARIO,
     restarts_behind_a_repair::SCENARIO,
+    repair_outlives_writer::SCENARIO,
     restarts_with_a_slow_clock::SCENARIO,
     reads_during_a_transfer::SCENARIO,
     use_behind_a_cut::SCENARIO,
@@ -153,8 +157,13 @@ pub fn all_scenarios() -> impl Iterator<Item = &'static Scenario> {
 /// use `Core`.
 #[must_use]
 pub fn default_simulation_detail_level(name: &str) -> SimulationDetailLevel {
-    if [late_save::SCENARIO.name, redis_failover::SCENARIO.name, redis_long_freeze::SCENARIO.name]
-        .contains(&name)
+    if [
+        late_save::SCENARIO.name,
+        redis_failover::SCENARIO.name,
+        redis_long_freeze::SCENARIO.name,
+        redis_writer_lost::SCENARIO.name,
+    ]
+    .contains(&name)
     {
         return SimulationDetailLevel::FullStack;
     }

@@ -1,6 +1,6 @@
 //! A replica restarts after read repair has put it ahead of the rest of its region.
 //!
-//! In each round, a link between two regions stalls briefly, and a user writes in the first region. A client
+//! In each round, the links from one region to a node stall, and a user writes in the first region. A client
 //! in the second region immediately reads from all replicas. Then that region is partitioned and loses power, so
 //! one replica may restart with the repaired record, and cannot fetch the log entry for the write. Another client
 //! reads from each replica in turn. Because of its causal token, no replica may return older data than that
@@ -21,7 +21,7 @@ const NODE_RESTART_COUNT: u64 = 4;
 
 /// How many reads follow each restart. It is enough for the reads to reach every replica in the region
 /// several times.
-const READS_PER_RESTART: u64 = 24;
+const READS_PER_RESTART: u64 = 12;
 
 fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
@@ -31,7 +31,15 @@ fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let session = builder.create_session_in_region(home_region);
     for round in 0..NODE_RESTART_COUNT {
         let begin_ms = 4_000 + round * 14_000;
-        builder.stall_random_link(home_region, remote_region, begin_ms, begin_ms + 3_500);
+        // In some round, the stalled node is the one that relays the write within its region.
+        let receivers: Vec<_> = builder.nodes_in_region(remote_region).collect();
+        let to = receivers[round as usize % receivers.len()];
+        for from in builder.nodes_in_region(home_region).collect::<Vec<_>>() {
+            builder
+                .begin_step_at_ms(begin_ms)
+                .ending_at_ms(begin_ms + 3_500)
+                .inject_fault(Fault::Clog { from, to });
+        }
         let writer = builder.random_client_in_region(home_region);
         let repair_client = builder.random_client_in_region(remote_region);
         let set = Action::SetAttribute { attribute_index: (round % 2) as u8 };
@@ -51,8 +59,9 @@ fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
         let power_loss = Fault::RegionPowerLoss { region: remote_region };
         builder.begin_step_at_ms(down_ms).ending_at_ms(down_ms + 200).inject_fault(power_loss);
         let reader = builder.random_client_in_region(remote_region);
+        // Until its nodes stop waiting for their peers, the client would fail over to another region.
         for read in 0..READS_PER_RESTART {
-            builder.begin_step_at_ms(down_ms + 3_500 + read * 200).send_with_client_causal_token(
+            builder.begin_step_at_ms(down_ms + 6_000 + read * 200).send_with_client_causal_token(
                 reader,
                 session,
                 Action::Read,

@@ -59,13 +59,11 @@ mod detection {
     }
 
     fn scenario_from_file(path: &Path) -> Result<Scenario, CliError> {
-        let json = serde_json::to_string(&plan_source::load_plan_file(path)?)
-            .map_err(|error| CliError::Usage(error.to_string()))?;
-        Ok(Scenario {
-            name: "file",
-            description: "A plan file.",
-            plan_source: PlanSource::StoredJson(json.leak()),
-        })
+        let plan = plan_source::load_plan_file(path)?;
+        let json = serde_json::to_string(&plan).map_err(|error| CliError::Usage(error.to_string()))?;
+        // The name decides whether Redis clients run, as they do in a random plan.
+        let name = plan.scenario.map_or("redis-and-grpc", |name| name.leak());
+        Ok(Scenario { name, description: "A plan file.", plan_source: PlanSource::StoredJson(json.leak()) })
     }
 
     fn search_for_bugs_in_parallel(
