@@ -63,7 +63,7 @@ def test_lint_mypy_drills():
 
 @pytest.mark.parametrize(
     ("name", "flags", "directories"),
-    [("strict", ["--strict"], [".ci", "tests/support"]), ("suites", [], ["tests"])],
+    [("strict", ["--strict"], [".ci", "tests/support", "tests/api", ":!tests/api/test_*"]), ("suites", [], ["tests"])],
     ids=["strict", "suites"],
 )
 def test_lint_mypy(name, flags, directories):
