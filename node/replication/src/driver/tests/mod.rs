@@ -5,6 +5,7 @@ mod cluster;
 mod engines;
 mod lookups;
 mod memory;
+mod old_releases;
 mod overload;
 
 use std::time::Duration;
