@@ -72,7 +72,9 @@ impl Verifier<Vec<u8>> for RingKey<DecodingKey> {
                     Algorithm::PS512 => &signature::RSA_PSS_2048_8192_SHA512,
                     _ => return Err(Error::new()),
                 };
-                RsaPublicKeyComponents { n, e }.verify(parameters, message, signature)
+                // Some libraries prefix the modulus with a sign byte (RFC 7518, section 6.3.1.1), which ring rejects.
+                let n = n.strip_prefix(&[0]).unwrap_or(n);
+                RsaPublicKeyComponents { n, e: e.as_slice() }.verify(parameters, message, signature)
             }
             DecodingKeyKind::SecretOrDer(point) => {
                 let curve: &dyn VerificationAlgorithm = match self.algorithm {

@@ -1,5 +1,6 @@
 //! Verifies signatures that another implementation made: the `crypto` module of Node.js signed `signatures.json`.
 
+use jsonwebtoken::DecodingKeyKind;
 use jsonwebtoken::jwk::Jwk;
 use serde::Deserialize;
 
@@ -33,4 +34,14 @@ fn accepts_a_signature_only_with_its_own_key_algorithm_and_message() {
             }
         }
     }
+}
+
+#[test]
+fn accepts_an_rsa_modulus_with_a_sign_byte() {
+    let samples: Vec<Sample> = serde_json::from_str(include_str!("signatures.json")).unwrap();
+    let key = DecodingKey::from_jwk(&samples[0].key).unwrap();
+    let DecodingKeyKind::RsaModulusExponent { n, e } = key.kind() else { panic!("not an RSA key") };
+    let signed = DecodingKey::from_rsa_raw_components(&[&[0], n.as_slice()].concat(), e);
+    let (algorithm, signature) = &samples[0].signatures[0];
+    assert!(verify(signature, MESSAGE, &signed, *algorithm));
 }

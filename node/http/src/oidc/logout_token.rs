@@ -5,7 +5,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, PublicKeyUse};
-use jsonwebtoken::{Algorithm, DecodingKey, Header};
+use jsonwebtoken::{Algorithm, DecodingKey};
 use serde_json::Value;
 use sojourn_base::status::Failure;
 use sojourn_config::OidcProviderConfig;
@@ -24,7 +24,8 @@ pub(super) fn invalid_token(expected: &str) -> Failure {
 
 /// A JWT whose signature and claims have not been checked.
 pub(super) struct UnverifiedToken<'a> {
-    header: Header,
+    algorithm: Algorithm,
+    key_id: Option<String>,
     claims: Value,
     signed_part: &'a str,
     signature: &'a str,
@@ -40,7 +41,9 @@ impl<'a> UnverifiedToken<'a> {
             // `crit` lists extensions that a recipient must understand, and none is implemented.
             let header = header.filter(|header| header.get("crit").is_none())?;
             Some(Self {
-                header: serde_json::from_value(header).ok()?,
+                // Other header parameters are ignored, whatever their types.
+                algorithm: header.get("alg")?.as_str()?.parse().ok()?,
+                key_id: serde_json::from_value(header["kid"].clone()).ok()?,
                 claims: claims?,
                 signed_part,
                 signature,
@@ -50,13 +53,13 @@ impl<'a> UnverifiedToken<'a> {
     }
 
     pub(super) fn key_id(&self) -> Option<&str> {
-        self.header.kid.as_deref()
+        self.key_id.as_deref()
     }
 
     /// Returns whether `key` made the token's signature.
     pub(super) fn is_signed_by(&self, key: &Jwk) -> bool {
         use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
-        let algorithm = self.header.alg;
+        let algorithm = self.algorithm;
         // The sender chooses the algorithm. With HMAC, it could use a public key as the secret.
         let fits_key_type = matches!(
             (&key.algorithm, algorithm),
@@ -68,7 +71,7 @@ impl<'a> UnverifiedToken<'a> {
         fits_key_type
             && key_info.public_key_use.as_ref().is_none_or(|purpose| *purpose == PublicKeyUse::Signature)
             && key_info.key_algorithm.is_none_or(|allowed| allowed.to_string().parse() == Ok(algorithm))
-            && (self.header.kid.is_none() || key_info.key_id.is_none() || self.header.kid == key_info.key_id)
+            && (self.key_id.is_none() || key_info.key_id.is_none() || self.key_id == key_info.key_id)
             && DecodingKey::from_jwk(key)
                 .is_ok_and(|key| sojourn_jwt::verify(self.signature, self.signed_part, &key, algorithm))
     }
@@ -136,7 +139,7 @@ mod tests {
         let fields = claims.as_object_mut().unwrap();
         fields.extend(changes.as_object().unwrap().clone());
         fields.retain(|_, value| !value.is_null());
-        let signed = [json!({"typ": "JWT", "alg": "HS256"}), claims]
+        let signed = [json!({"typ": "JWT", "alg": "HS256", "nonce": 1}), claims]
             .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
             .join(".");
         let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, b"public"), signed.as_bytes());
