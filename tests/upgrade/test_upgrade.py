@@ -1,12 +1,14 @@
 """Upgrades a two-region cluster one node at a time, under Redis, gRPC and HTTP load."""
 
 import itertools
+import shutil
 from collections import Counter
 
 import pytest
 
 from tests.support.cluster import Cluster
 from tests.support.polling import wait_until
+from tests.support.processes import run
 from tests.upgrade.load import Load
 from tests.upgrade.scenarios import SCENARIOS, TTL_S
 from tests.upgrade.verifying_client import RedisClient
@@ -81,6 +83,8 @@ def test_node_upgrades_under_load(cluster, binaries, load, stored, name):
     load.advance(WRITES_PER_STAGE)
     load.write_through(node)
     stored.verify()
+    findings = run(binaries / "sojourn", *cluster.command[1:], "doctor", status=None)
+    assert ("mixed versions" in findings) == (name != NODES[-1]), findings
 
 
 def test_data_format_switches_under_load(cluster, load):
@@ -123,3 +127,13 @@ def test_everything_survives_a_restart_of_the_whole_cluster(cluster, binaries, s
     cluster.settle()
     for client in [stored, *load.clients]:
         client.verify()
+
+
+def test_old_release_can_no_longer_join(cluster):
+    node = cluster.nodes[-1]
+    cluster.cli("node", "remove", node.name, "--yes")
+    node.kill()
+    shutil.rmtree(node.directory / "data")
+    node.start(cluster.binaries)
+    assert node.process.wait(60) != 0
+    assert "must be upgraded: this cluster uses data format 8" in node.log.read_text()

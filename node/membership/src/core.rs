@@ -1,6 +1,7 @@
 //! The state that all membership tasks share, and the logic for proposing changes.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use openraft::error::{ClientWriteError, RaftError};
@@ -42,6 +43,8 @@ pub(super) struct MembershipCore {
     /// The monotonic time until which this node stays out of Raft elections, because it was restored from an
     /// old disk snapshot. Zero if the node has not been restored or has caught up.
     pub(super) abstain_from_elections_until: Mutex<Duration>,
+    /// The data format that a new node must support. Zero until the cluster has switched to format 8.
+    pub(super) required_data_format: AtomicU32,
 }
 
 /// The result of submitting a change to the local Raft instance.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use sojourn_base::env::Environment;
@@ -120,6 +121,12 @@ impl MembershipHandle {
     /// contacting the peer and the seed nodes until it has exchanged addresses with the peer.
     pub fn rediscover_peer(&self, replica: ReplicaId) {
         self.membership_core.address_exchange.mark_peer_disconnected(replica);
+    }
+
+    /// Unstable. Rejects future join requests from new nodes that do not support the data format `format`.
+    #[doc(hidden)]
+    pub fn require_data_format(&self, format: u32) {
+        self.membership_core.required_data_format.fetch_max(format, Ordering::Relaxed);
     }
 
     /// Waits until a read or write of the membership data fails with a disk error, and returns the error.

@@ -67,6 +67,7 @@ impl PeerClients {
             weight: candidate.weight,
             zone: candidate.zone.clone(),
             supports_zones: true,
+            data_format: sojourn_storage::store::keys::DISK_FORMAT_VERSION,
             store_id: decode_hex(&candidate.store_id).unwrap_or_default().into(),
             keeps_weight: candidate.keeps_weight,
             epoch: self.membership_epoch(),

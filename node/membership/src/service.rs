@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,7 +24,7 @@ use super::identity::encode_hex;
 use super::state::RecoveryGeneration;
 use super::{
     ChangeOutcome, ChangeRejection, ClusterState, JoinCandidate, Membership, MembershipChange,
-    MembershipError, Node, NodeState, REPLICA_ID_MAX, disk, zones,
+    MembershipError, Node, NodeState, REPLICA_ID_MAX, disk,
 };
 
 const DATA_DIRECTORY_ID_BYTES: usize = 16;
@@ -63,8 +64,7 @@ impl MembershipService for MembershipServiceImpl {
             request.epoch,
         )?;
         self.check_cluster_key(&candidate, KeyFingerprint::from_bytes(&request.key_fingerprint))?;
-        zones::check_zone_support(request.supports_zones)
-            .map_err(|it| change_rejection_to_grpc_status(&it))?;
+        self.check_release(&candidate, request.supports_zones, request.data_format)?;
         // Use half of the request timeout, so that the joining node still receives the response if the
         // cluster has no leader.
         let timeout = Duration::from_millis(self.core.config.call_timeout_ms / 2);
@@ -198,6 +198,35 @@ impl MembershipServiceImpl {
             return Ok(());
         }
         Err(Status::failed_precondition(format!("this node is replica {local_id}, not replica {recipient}")))
+    }
+
+    /// Rejects a new node whose replication links would be rejected. It would report ready without serving any
+    /// request, and would block rebalancing.
+    fn check_release(
+        &self,
+        candidate: &JoinCandidate,
+        supports_zones: bool,
+        data_format: u32,
+    ) -> Result<(), Status> {
+        let required_format = self.core.required_data_format.load(Ordering::Relaxed);
+        // The cluster switched formats only after every member had reported its support on a link.
+        let is_member = self
+            .core
+            .membership_watch
+            .borrow()
+            .nodes
+            .values()
+            .any(|node| node.store_id == candidate.store_id);
+        let rule = if data_format < required_format && !is_member {
+            format!("must be upgraded: this cluster uses data format {required_format}")
+        } else if !supports_zones {
+            "must be upgraded: this cluster needs release 08c6f67b or later".to_owned()
+        } else {
+            return Ok(());
+        };
+        let refusal = ChangeRejection::Invalid { what: "the node's release".to_owned(), rule };
+        sojourn_base::warn!(name = candidate.name, region = candidate.region, %refusal, "rejected a node");
+        Err(change_rejection_to_grpc_status(&refusal))
     }
 
     /// Rejects a new node's join request if the node has the wrong cluster key (the secret that all nodes

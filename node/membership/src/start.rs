@@ -215,6 +215,7 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
     };
     let (peer_verifier, last_leader_contact_at, abstain_from_elections_until) = Default::default();
     let core = Arc::new(MembershipCore {
+        required_data_format: 0.into(),
         raft,
         local_replica_id,
         local_node,

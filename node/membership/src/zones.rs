@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use sojourn_model::session::ReplicaId;
 
-use super::{AddressBook, ChangeRejection, MembershipChange, Node, NodeState};
+use super::{AddressBook, MembershipChange, Node, NodeState};
 
 fn current_members(nodes: &BTreeMap<ReplicaId, Node>) -> impl Iterator<Item = &Node> {
     nodes.values().filter(|node| node.state != NodeState::Removed)
@@ -33,15 +33,6 @@ pub(super) fn clear_zone_unless_all_support_it(
     {
         candidate.zone.clear();
     }
-}
-
-/// Rejects a joining node whose release does not support availability zones. It could not replicate either.
-pub(super) fn check_zone_support(supports_zones: bool) -> Result<(), ChangeRejection> {
-    if supports_zones {
-        return Ok(());
-    }
-    let rule = "must be upgraded: this cluster needs release 08c6f67b or later".to_owned();
-    Err(ChangeRejection::Invalid { what: "the node's release".to_owned(), rule })
 }
 
 #[cfg(test)]
@@ -84,7 +75,5 @@ mod tests {
 
         book.merge_announcement(ReplicaId(1), announced(true));
         assert_eq!(joined(&book)[&ReplicaId(2)].zone, "z1");
-        assert!(check_zone_support(false).is_err());
-        assert_eq!(check_zone_support(true), Ok(()));
     }
 }

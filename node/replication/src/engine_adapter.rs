@@ -277,4 +277,8 @@ impl MembershipReporter for MembershipHandle {
     fn link_lost(&self, peer: ReplicaId) {
         self.rediscover_peer(peer);
     }
+
+    fn data_format_required(&self, format: u32) {
+        self.require_data_format(format);
+    }
 }

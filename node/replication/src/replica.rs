@@ -214,4 +214,8 @@ pub trait MembershipReporter: Send + Sync + 'static {
     /// Reports that the connection to a peer has closed, so that the membership module contacts the peer
     /// again. The peer may have restarted with a new address or an empty disk.
     fn link_lost(&self, _peer: ReplicaId) {}
+
+    /// Unstable. Reports that links now need the data format `format`, so that no older node joins.
+    #[doc(hidden)]
+    fn data_format_required(&self, _format: u32) {}
 }

@@ -161,7 +161,11 @@ fn describe_imminent_certificate_expiry(status: &GetStatusResponse, now_ms: u64)
 }
 
 fn find_mixed_versions(views: &[NodeStatusView]) -> Option<Finding> {
-    let by_version = group_nodes_by_status_message(views, |status| vec![status.version.clone()]);
+    // Builds without a numbered release have the same version, but may differ in their data format.
+    let by_version = group_nodes_by_status_message(views, |status| match status.data_format {
+        0 => vec![status.version.clone()],
+        format => vec![format!("{} with data format {format}", status.version)],
+    });
     let versions: Vec<String> = by_version
         .iter()
         .map(|(version, nodes)| format!("{version} ({})", format_truncated_list(nodes)))

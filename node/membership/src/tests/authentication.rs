@@ -183,3 +183,11 @@ async fn rejects_removed_node_under_any_replica_id() {
     assert_eq!(removed.join(with(9)).await.unwrap_err().code(), Code::PermissionDenied);
     assert_eq!(removed.join(with(8)).await.unwrap().into_inner().replica_id, 3);
 }
+
+#[tokio::test]
+async fn release_without_zone_support_cannot_join() {
+    let machine = start_single_node().await;
+    let request = JoinRequest { supports_zones: false, ..join_request("eu-2", "eu") };
+    let rejection = client_as(&machine, node_identity("eu-2", "eu")).join(request).await.unwrap_err();
+    assert!(rejection.message().contains("needs release 08c6f67b or later"), "{rejection}");
+}

@@ -240,6 +240,7 @@ impl Replication {
     #[doc(hidden)]
     pub fn require_data_format(&self, format: u32) {
         self.context.required_data_format.fetch_max(format, Ordering::Release);
+        self.context.sync_and_link_loss_reporter.data_format_required(format);
     }
 
     /// Returns the number of partitions whose records differ from a peer's even though both nodes have
