@@ -128,7 +128,14 @@ fn verify_recovery(world: &mut SimulatedWorld) -> Result<(), SimulationAborted> 
     if !step_until(world, converge_ms_max, |world| have_replicas_converged(world, compared_us, false))? {
         return record_violation(world, "I17", "replicas are not equal in time after every session was read");
     }
-    step_until(world, CHANGE_FEED_DRAIN_WAIT_MS, |_| false)?;
+    // A tombstone can make the records equal while earlier log entries are still missing. The feed waits for those, so
+    // it has as long as the replicas have to converge.
+    for _ in 0..(converge_ms_max / CHANGE_FEED_DRAIN_WAIT_MS).max(1) {
+        step_until(world, CHANGE_FEED_DRAIN_WAIT_MS, |_| false)?;
+        if world.recorder.are_change_feeds_complete() {
+            break;
+        }
+    }
     Ok(())
 }
 

@@ -149,6 +149,12 @@ impl InvariantChecker {
         Ok(())
     }
 
+    /// Returns whether the change feeds have reported everything that I25 requires at the end of the run.
+    pub(crate) fn are_change_feeds_complete(&mut self) -> bool {
+        let mut feeds = self.invariants.iter_mut().filter(|invariant| invariant.id() == "I25");
+        feeds.all(|invariant| invariant.check_end_of_run(&self.oracle).is_ok())
+    }
+
     pub(crate) fn request_counts(&self) -> RequestCounts {
         self.oracle.request_counts()
     }

@@ -53,6 +53,13 @@ impl SharedRecorder {
         self.recorder.lock().as_ref().is_some_and(Recorder::has_violation)
     }
 
+    pub(crate) fn are_change_feeds_complete(&self) -> bool {
+        self.recorder
+            .lock()
+            .as_mut()
+            .is_none_or(|recorder| recorder.invariant_checker.are_change_feeds_complete())
+    }
+
     /// Ends the recording and returns the run's outcome, or `None` if the recording has already ended. Later
     /// events are discarded.
     pub(crate) fn finish(&self) -> Option<RunOutcome> {

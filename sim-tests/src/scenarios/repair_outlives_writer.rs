@@ -15,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const READER_REGION: u16 = 0;
 const WRITER_REGION: u16 = 1;
 /// Enough that the unreachable node is the relay for some session's partition.
-const SESSION_COUNT: u64 = 8;
+const SESSION_COUNT: u64 = 20;
 
 fn build_plan(seed: u64, level: SimulationDetailLevel) -> Plan {
     let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
