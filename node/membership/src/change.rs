@@ -32,7 +32,7 @@ pub struct JoinCandidate {
     /// Whether to ignore `weight`, so that a rejoining node keeps its current share of the partitions.
     ///
     /// A node sets this flag unless the weight in its configuration has changed. A restart then does not undo
-    /// a weight that an operator has set at runtime. [`Change::with_joining_node_weight_resolved`] clears the
+    /// a weight that an operator has set at runtime. [`MembershipChange::with_joining_node_weight_resolved`] clears the
     /// flag before the change is written to the Raft log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_weight: bool,
