@@ -200,6 +200,10 @@ impl MembershipServiceImpl {
         Err(Status::failed_precondition(format!("this node is replica {local_id}, not replica {recipient}")))
     }
 
+    fn is_member(&self, candidate: &JoinCandidate) -> bool {
+        self.core.membership_watch.borrow().nodes.values().any(|node| node.store_id == candidate.store_id)
+    }
+
     /// Rejects a new node whose replication links would be rejected. It would report ready without serving any
     /// request, and would block rebalancing.
     fn check_release(
@@ -210,14 +214,7 @@ impl MembershipServiceImpl {
     ) -> Result<(), Status> {
         let required_format = self.core.required_data_format.load(Ordering::Relaxed);
         // The cluster switched formats only after every member had reported its support on a link.
-        let is_member = self
-            .core
-            .membership_watch
-            .borrow()
-            .nodes
-            .values()
-            .any(|node| node.store_id == candidate.store_id);
-        let rule = if data_format < required_format && !is_member {
+        let rule = if data_format < required_format && !self.is_member(candidate) {
             format!("must be upgraded: this cluster uses data format {required_format}")
         } else if !supports_zones {
             "must be upgraded: this cluster needs release 08c6f67b or later".to_owned()
@@ -239,11 +236,9 @@ impl MembershipServiceImpl {
         candidate: &JoinCandidate,
         candidate_key: Option<KeyFingerprint>,
     ) -> Result<(), Status> {
-        let view = self.core.membership_watch.borrow();
-        let known = view.nodes.values().find(|node| node.store_id == candidate.store_id);
-        let cluster = view.majority_key_fingerprint().or(self.core.local_node.key_fingerprint);
-        match (known, candidate_key, cluster) {
-            (None, Some(node), Some(cluster)) if node != cluster => {
+        let majority_key = self.core.membership_watch.borrow().majority_key_fingerprint();
+        match (candidate_key, majority_key.or(self.core.local_node.key_fingerprint)) {
+            (Some(node), Some(cluster)) if node != cluster && !self.is_member(candidate) => {
                 let refusal = ChangeRejection::WrongClusterKey { node, cluster };
                 sojourn_base::warn!(name = candidate.name, region = candidate.region, %refusal, "rejected a node");
                 Err(change_rejection_to_grpc_status(&refusal))

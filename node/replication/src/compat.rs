@@ -445,6 +445,14 @@ pub(crate) mod root {
     }
 
     impl Replication {
+        /// Returns empty bytes if `replica` has no such record, and `None` if it cannot return all of it.
+        #[deprecated(note = "use `fetch_from_all_replicas`")]
+        #[doc(hidden)]
+        pub async fn fetch_record(&self, replica: ReplicaId, key: Key) -> Option<Bytes> {
+            let fetched = self.context.fetch_single_record(replica, key).await?.1.pop()?;
+            fetched.state.or_else(|| (!fetched.held_in_part).then(Bytes::new))
+        }
+
         #[deprecated(note = "renamed to `replication_status_by_region`")]
         #[doc(hidden)]
         pub fn coverage(&self, partition: Partition, vector: &VersionVector) -> ReplicationStatusByRegion {

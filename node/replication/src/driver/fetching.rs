@@ -82,7 +82,7 @@ impl ReplicationContext {
 impl ReplicationContext {
     /// Fetches one record from `replica`. Returns the version of the newest layout (assignment of partitions
     /// to nodes) that the replica knows, and the record. Returns `None` if the fetch fails.
-    pub(super) async fn fetch_single_record(
+    pub(crate) async fn fetch_single_record(
         &self,
         replica: ReplicaId,
         key: Key,

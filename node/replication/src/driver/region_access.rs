@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
-use sojourn_model::session::{Key, Partition, ReplicaId};
+use sojourn_model::session::{Partition, ReplicaId};
 use tokio::sync::futures::Notified;
 
 use super::Replication;
@@ -41,14 +40,6 @@ impl Replication {
     /// Returns whether this node has an open link to `peer`.
     pub fn has_open_link(&self, peer: ReplicaId) -> bool {
         self.context.has_open_link(peer)
-    }
-
-    /// Fetches the record for `key` from another replica. Returns empty bytes if the replica has no such
-    /// record. Returns `None` if the replica does not respond, or if the record may exist but the replica
-    /// cannot return all of it.
-    pub async fn fetch_record(&self, replica: ReplicaId, key: Key) -> Option<Bytes> {
-        let fetched = self.context.fetch_single_record(replica, key).await?.1.pop()?;
-        fetched.state.or_else(|| (!fetched.held_in_part).then(Bytes::new))
     }
 
     /// Returns a future that completes the next time the region's partition owners or this node's leases

@@ -196,8 +196,6 @@ impl Principal {
         {
             return Some(SessionEndCause::Everywhere);
         }
-        let sessions_max =
-            sessions_max + usize::from(crate::injected_bug!(SessionsMaxSparesOne) && sessions_max > 0);
         // An unlisted session cannot be ranked against the other logins, so the limit does not end it.
         let is_over_limit = sessions_max > 0
             && self.sessions_by_key.contains_key(key)
