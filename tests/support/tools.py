@@ -24,7 +24,7 @@ def cached(name: str, inputs: object, install: Callable[[Path], object]) -> Path
     with Path(f"{directory}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not (directory / ".complete").exists():
-            print(f"Installing {directory.name}", flush=True)
+            print(f"Installing {directory.name}", file=sys.stderr)
             shutil.rmtree(directory, ignore_errors=True)
             directory.mkdir()
             install(directory)
@@ -49,14 +49,16 @@ def apt(*packages: str) -> None:
     run(*apt_get, "install", "--no-install-recommends", *missing, timeout=INSTALL_TIMEOUT_S)
 
 
-def conda(*packages: str) -> None:
-    """Adds the programs of conda-forge packages to PATH."""
+def conda(*packages: str) -> Path:
+    """Adds the programs of conda-forge packages to PATH, and returns their directory."""
 
     def install(directory: Path) -> None:
         options = ["--quiet", "--yes", "--prefix", directory / "env", "--channel", "conda-forge"]
         run("micromamba", "create", *options, *packages, timeout=INSTALL_TIMEOUT_S)
 
-    add_to_path(cached(packages[0].split("=")[0], packages, install) / "env/bin")
+    programs = cached(packages[0].split("=")[0], packages, install) / "env/bin"
+    add_to_path(programs)
+    return programs
 
 
 def npm_install(directory: Path, *arguments: object) -> None:
