@@ -60,6 +60,14 @@ def has_switched_format(node):
     return FORMAT_SWITCH in node.log.read_text()
 
 
+def assert_old_release_is_rejected(cluster, node):
+    shutil.rmtree(node.directory / "data")
+    node.log.unlink()
+    node.start(cluster.binaries)
+    assert node.process.wait(60) != 0
+    assert "must be upgraded: this cluster uses data format 8" in node.log.read_text()
+
+
 def test_old_release_stores_live_deleted_and_reused_keys(stored, paused_scenarios):
     for writes, count in paused_scenarios:
         for write in itertools.islice(writes, count):
@@ -133,7 +141,11 @@ def test_old_release_can_no_longer_join(cluster):
     node = cluster.nodes[-1]
     cluster.cli("node", "remove", node.name, "--yes")
     node.kill()
-    shutil.rmtree(node.directory / "data")
-    node.start(cluster.binaries)
-    assert node.process.wait(60) != 0
-    assert "must be upgraded: this cluster uses data format 8" in node.log.read_text()
+    assert_old_release_is_rejected(cluster, node)
+
+
+def test_old_release_cannot_join_while_another_region_is_down(cluster):
+    for node in cluster.nodes:
+        if node.name.startswith("eu-"):
+            node.kill()
+    assert_old_release_is_rejected(cluster, cluster.nodes[-1])
