@@ -32,7 +32,7 @@ class Application(ThreadingHTTPServer):
                 self.wfile.write(name.encode())
 
             def log_message(self, format: str, *args: object) -> None:
-                """Tells nothing."""
+                """Disables the access log."""
 
         super().__init__(("127.0.0.1", 0), Handler)
         threading.Thread(target=self.serve_forever, daemon=True).start()

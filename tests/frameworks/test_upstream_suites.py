@@ -36,7 +36,7 @@ def test_connect_redis(port, tmp_path, store, client):
     # They write 1,000 keys that live for a second, and count them: that would test the speed of this machine.
     cases = cases.replace("Date.now() + 1000)", "Date.now() + 60_000)")
     (tmp_path / "index.test.ts").write_text(cases.replace('from "./"', 'from "./index"'))
-    # They would start a Redis of their own.
+    # They would start their own Redis.
     server = "export async function connect() {}\nexport async function disconnect() {}\n"
     (tmp_path / "testdata/server.ts").write_text(f"export const port = {port}\n{server}")
     run_suite(tmp_path / "node_modules/.bin/vitest", "run", "--testTimeout=60000", "--no-cache", cwd=tmp_path)

@@ -1,4 +1,4 @@
-"""Runs each scenario in a thread of its own."""
+"""Runs each scenario in a separate thread."""
 
 import contextlib
 import itertools

@@ -1,7 +1,7 @@
 //! A node misses Redis writes whose writer then crashes.
 //!
 //! The node is paused too briefly to catch up as a returning node does, and a connection reset discards the writes
-//! that were waiting for it. Only the third node's lease tells it that they exist.
+//! that were waiting for it. Only the third node's lease reveals that they exist.
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};
