@@ -198,6 +198,7 @@ impl ClusterService for ClusterServiceImpl {
             raft_log_index,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             data_format: sojourn_storage::store::keys::DISK_FORMAT_VERSION,
+            in_sync: None,
             reads_total: handler.coordinator.counters.read_count(),
             writes_total: handler.coordinator.counters.write_count(),
             replays_total: handler.coordinator.counters.session_id_replay_count(),

@@ -113,6 +113,8 @@ pub fn build_hello_frame(membership: &Membership, me: Origin) -> pb::Frame {
         supports_recovery: true,
         supports_user_generations: true,
         supports_write_claims: true,
+        supports_in_sync_sets: false,
+        data_format: sojourn_storage::store::keys::DISK_FORMAT_VERSION,
     };
     pb::Frame { kind: Some(pb::frame::Kind::Hello(hello)), traces: Vec::new() }
 }
@@ -162,10 +164,11 @@ impl PeerFeatures {
     pub(super) fn from_first_frame(first: Option<&pb::Frame>) -> Self {
         match first.and_then(|frame| frame.kind.as_ref()) {
             Some(pb::frame::Kind::Hello(hello)) => Self {
-                data_format: 5
-                    + u32::from(hello.supports_generations)
-                    + u32::from(hello.supports_recovery)
-                    + u32::from(hello.supports_user_generations),
+                data_format: hello.data_format.max(
+                    5 + u32::from(hello.supports_generations)
+                        + u32::from(hello.supports_recovery)
+                        + u32::from(hello.supports_user_generations),
+                ),
                 supports_write_claims: hello.supports_write_claims,
             },
             _ => Self::default(),

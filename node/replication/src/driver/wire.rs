@@ -146,7 +146,7 @@ pub(super) fn encode_message(message: PeerControlMessage) -> pb::Frame {
 pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError> {
     let message = match frame.kind.ok_or(FrameError)? {
         // `Hello` is valid only as the first frame, which the handshake has already consumed.
-        Kind::Hello(_) => return Err(FrameError),
+        Kind::Hello(_) | Kind::InSyncReport(_) | Kind::Evictions(_) => return Err(FrameError),
         Kind::Batch(bytes) => return Ok(InboundFrame::LogEntryBatch(bytes)),
         Kind::BatchAck(pb::BatchAck { entries }) => PeerControlMessage::BatchAck { entries },
         Kind::Applied(pb::Applied { incarnation, dots }) => {

@@ -21,6 +21,7 @@ async fn link_needs_data_format_7() {
         hello.supports_generations = format >= 6;
         hello.supports_recovery = format >= 7;
         hello.supports_user_generations = false;
+        hello.data_format = 0;
         let frames = client.link(stream::iter([first]).chain(stream::pending())).await.unwrap().into_inner();
         let continues_after_handshake = matches!(frames.skip(1).next().await, Some(Ok(_)));
         assert_eq!(continues_after_handshake, format == 7, "format {format}");
