@@ -884,3 +884,29 @@ pub(crate) mod vectors {
         encode_single_partition(partition, vector)
     }
 }
+
+/// The longest time that [`crate::Replication::wait_until_visible_in_region`] waits.
+const REGION_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(5);
+
+impl crate::Replication {
+    #[deprecated(note = "use `RedisKeyService::wait_until_acknowledged`, which also reports a failover")]
+    #[doc(hidden)]
+    pub async fn wait_until_visible_in_region(
+        &self,
+        writes: &[(sojourn_model::session::Partition, u64)],
+    ) -> bool {
+        let status = self.partition_owners_and_leases(self.context.env.clock.monotonic()).failover_status();
+        self.wait_for_region(writes.to_vec(), status, REGION_WAIT_MAX).await == crate::RegionAck::Replicated
+    }
+
+    #[deprecated(note = "use `RedisKeyService::wait_until_acknowledged`")]
+    #[doc(hidden)]
+    pub async fn may_have_failed_over_since(
+        &self,
+        earlier: crate::core::FailoverStatus,
+        timeout: std::time::Duration,
+    ) -> bool {
+        let ack = tokio::time::timeout(timeout, self.wait_for_region(Vec::new(), earlier, timeout)).await;
+        ack != Ok(crate::RegionAck::Replicated)
+    }
+}

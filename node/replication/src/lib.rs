@@ -24,6 +24,7 @@ mod engine_adapter;
 mod fetch;
 mod forward;
 mod idle_expiry;
+mod in_sync;
 mod incoming_batch;
 mod lookup;
 mod quorum;
@@ -35,6 +36,8 @@ mod transfer;
 mod varint;
 pub mod vectors;
 
+#[doc(hidden)]
+pub use crate::driver::ack_waiters::RegionAck;
 pub use crate::driver::key_requests::RedisKeyRequestHandler;
 pub use crate::driver::request_stream::GRPC_MESSAGE_TARGET_BYTES;
 #[doc(hidden)]

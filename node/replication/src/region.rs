@@ -1,6 +1,5 @@
 //! This node's view of its region for Redis commands: who owns each partition, and whether the local replicas
-//! may be read. Also implements the wait that precedes the acknowledgment of a write. The rules are in
-//! `core/lease`.
+//! may be read. The rules are in `in_sync`.
 
 use std::time::Duration;
 
@@ -9,9 +8,10 @@ use sojourn_model::placement::Layout;
 use sojourn_model::session::{Partition, ReplicaId};
 use tokio::sync::Notify;
 
-use super::core::{FailoverStatus, RedisLeaseState, Topology};
+use super::core::{FailoverStatus, RedisLeaseState, ReplicationCore, Topology};
+use super::in_sync::Nodes;
 
-/// A node renews its Redis leases only for a while after a Redis request. A new request extends that period
+/// A node renews its leases frequently for a while after a Redis request. A new request extends that period
 /// if less than this much of it remains.
 pub(super) const LEASE_RENEWAL_LEAD_TIME: Duration = Duration::from_secs(1);
 
@@ -40,6 +40,7 @@ struct PartitionRoute {
 #[derive(Debug, Default)]
 pub struct PartitionOwnershipView {
     pub(super) read_and_write_leases: RedisLeaseState,
+    in_sync_members: Nodes,
     partition_routes: Vec<PartitionRoute>,
     has_other_regions: bool,
     all_region_peers_accept_redis_writes: bool,
@@ -87,6 +88,18 @@ impl PartitionOwnershipView {
         self.read_and_write_leases.nodes_claiming_partition_ownership.contains(&replica)
     }
 
+    /// Unstable. Returns whether `replica` is in the region's in-sync set.
+    #[doc(hidden)]
+    pub fn is_in_sync(&self, replica: ReplicaId) -> bool {
+        self.in_sync_members.contains(&replica)
+    }
+
+    /// Unstable. Returns whether this node is a member of the in-sync set that serves the region at `now`.
+    #[doc(hidden)]
+    pub fn has_leases(&self, now: Duration) -> bool {
+        now < self.read_and_write_leases.may_serve_local_reads_until
+    }
+
     /// Returns whether any node in this region can act as a partition owner, which is the replica that
     /// commits a partition's Redis writes.
     pub fn has_partition_owners(&self) -> bool {
@@ -127,15 +140,16 @@ impl PartitionOwnershipState {
     /// requests (its leases). Wakes the tasks that wait for a change.
     ///
     /// Must be called with the replication core locked, after each event that can change the leases.
-    pub(super) fn publish_leases_and_owners(
-        &self,
-        leases: RedisLeaseState,
-        topology: &Topology,
-        is_new_topology: bool,
-    ) {
+    pub(super) fn publish_leases_and_owners(&self, core: &ReplicationCore, is_new_topology: bool) {
+        let leases = core.redis_lease_state();
+        let members = core.in_sync().members();
+        let topology = core.topology();
         // Most events change nothing. Check under the read lock first, because the write lock blocks all
         // requests.
-        if !is_new_topology && self.owners_and_leases.read().read_and_write_leases == leases {
+        let is_current = |view: &PartitionOwnershipView| {
+            view.read_and_write_leases == leases && view.in_sync_members == *members
+        };
+        if !is_new_topology && is_current(&self.owners_and_leases.read()) {
             return;
         }
         let mut view = self.owners_and_leases.write();
@@ -152,6 +166,7 @@ impl PartitionOwnershipState {
                 .all(|peer| leases.nodes_claiming_partition_ownership.contains(peer));
         }
         view.read_and_write_leases = leases;
+        view.in_sync_members.clone_from(members);
         drop(view);
         self.view_change_notifier.notify_waiters();
     }

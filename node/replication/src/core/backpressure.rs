@@ -2,8 +2,8 @@
 //! region's replicas behind.
 //!
 //! Only a neighbor that is keeping up can throttle writers. A neighbor that is frozen, very slow or catching
-//! up from the log is left behind, and stops serving on its own (`readiness`). Peers in other regions never
-//! throttle writers.
+//! up from the log is left behind, and stops serving on its own (`readiness`). Evicted nodes and peers in other
+//! regions never throttle writers.
 
 use std::time::Duration;
 
@@ -13,7 +13,11 @@ use super::{Effect, EventContext, LEASE_DURATION, ReplicationCore};
 
 impl ReplicationCore {
     pub(super) fn update_write_throttle(&mut self, context: &mut EventContext<'_>) {
-        let links = self.same_region_peers().filter_map(|id| self.peers.get(&id)?.link.as_ref());
+        let links = self
+            .in_sync()
+            .neighbors()
+            .filter(|id| !self.in_sync().has_evicted(*id))
+            .filter_map(|id| self.peers.get(&id)?.link.as_ref());
         let until =
             links.filter_map(|link| write_throttle_deadline(link, self.config.backlog_bytes_max)).max();
         let until = until.filter(|until| *until > context.now).unwrap_or_default();

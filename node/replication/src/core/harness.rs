@@ -227,6 +227,7 @@ impl LocalStorageView for FakeEngine {
 enum Frame {
     Entries(Vec<Arc<LogEntry>>, bool),
     Message(PeerControlMessage),
+    Region(super::RegionMessage),
 }
 
 pub(super) struct TestNode {
@@ -401,8 +402,16 @@ impl TestCluster {
     }
 
     pub(super) fn handle_event(&mut self, node_id: u16, event: Event) {
+        self.handle_input(node_id, super::CoreInput::Event(event));
+    }
+
+    fn handle_input(&mut self, node_id: u16, input: super::CoreInput) {
         let node = self.nodes.get_mut(&node_id).unwrap();
-        let mut effects = node.core.handle_event(event, clock_at(self.now), &node.engine, &mut node.rng);
+        let output = node.core.handle_input(input, clock_at(self.now), &node.engine, &mut node.rng);
+        for (to, message) in output.region_messages {
+            self.send(node_id, to.0, Frame::Region(message));
+        }
+        let mut effects = output.effects;
         // Run `Close` effects last, because the core may use a link until it is notified that the link has
         // closed.
         effects.sort_by_key(|effect| matches!(effect, Effect::Close { .. }));
@@ -541,6 +550,9 @@ impl TestCluster {
         let from = ReplicaId(from);
         match frame {
             Frame::Message(message) => self.handle_event(to, Event::Received { from, link, message }),
+            Frame::Region(message) => {
+                self.handle_input(to, super::CoreInput::Received { from, link, message })
+            }
             Frame::Entries(entries, relay) => {
                 let taken = entries.len() as u64;
                 let entries = if self.drops_entries { Vec::new() } else { entries };

@@ -18,7 +18,7 @@
 //!   (`staleness`).
 //! - A node that has just started, was paused or has fallen behind does not serve its local data until it has
 //!   caught up (`readiness`).
-//! - The nodes of a region grant each other read leases, and agree on partition owners (`lease`).
+//! - The nodes of a region agree on an in-sync set, from which leases and partition owners derive (`region_sync`).
 //! - If a peer needs entries that are no longer in the log, it is notified and requests a transfer of the
 //!   partition's records (`transfer`).
 //!
@@ -36,12 +36,12 @@ mod event;
 mod gaps;
 mod gossip;
 mod handover;
-mod lease;
 mod link;
 mod peer_status;
 mod priority;
 mod push;
 mod readiness;
+mod region_sync;
 mod retire;
 mod rollback;
 mod staleness;
@@ -60,18 +60,19 @@ pub use event::{
     SharedPartitionHashes, WriteConfirmation,
 };
 pub use handover::HandoverProgress;
-pub use lease::{
-    FailoverStatus, LEASE_DURATION, LeaseGrant, LeaseRequest, NEIGHBOR_TIMEOUT, RedisLeaseState,
-    WriteAckStatus,
-};
 pub use peer_status::PeerState;
 pub use readiness::peer_wait::{AwaitedPeers, PeerWaitReason};
 pub(crate) use readiness::peer_wait::{PeerWait, PeerWaitStatus};
+pub use region_sync::WriteAckStatus;
+pub(crate) use region_sync::{CoreInput, DriverWaits, RegionMessage};
 pub use retire::RetiredOriginsByPartition;
 pub use topology::Topology;
 
 #[doc(hidden)]
 pub use crate::compat::core::*;
+pub use crate::in_sync::{
+    FailoverStatus, LEASE_DURATION, LeaseGrant, LeaseRequest, NEIGHBOR_TIMEOUT, RedisLeaseState,
+};
 
 use sojourn_base::env::{ClockReading, StdRng};
 use sojourn_model::session::{Origin, Partition, ReplicaId, RetiredOrigins, VersionVector};
@@ -81,14 +82,15 @@ use self::clock::ClockMonitor;
 use self::confirm::RecentlyConfirmedWrites;
 use self::digests::{DigestMismatch, PartitionRepairState};
 use self::gaps::UnfilledGap;
-use self::lease::LeaseTracker;
 use self::link::Link;
 use self::priority::RecentHighPriorityLogEntries;
 use self::readiness::NodeReadinessTracker;
+use self::region_sync::RegionSync;
 use self::retire::OriginRetirementVotingRound;
 use self::staleness::PeerStalenessTracker;
 use self::sync::RebalancingSyncProgress;
 use super::config::ReplicationConfig;
+use super::in_sync::{self, Input};
 use super::vectors::PartitionVectors;
 
 /// A read-only view of the data in this node's storage engine.
@@ -172,7 +174,7 @@ pub struct ReplicationCore {
     /// The monotonic time at which a starting node stops waiting to connect to a majority of the nodes in its
     /// region.
     region_majority_wait_deadline: Duration,
-    leases: LeaseTracker,
+    region_sync: RegionSync,
     readiness: NodeReadinessTracker,
     origin_retirement_round: OriginRetirementVotingRound,
     recent_high_priority_entries: RecentHighPriorityLogEntries,
@@ -261,6 +263,7 @@ impl ReplicationCore {
             now,
         );
         let readiness = NodeReadinessTracker::new(&config, started_at);
+        let region_sync = RegionSync::new(&topology, startup_connect_timeout(&config), started_at);
         let mut core = Self {
             config,
             topology,
@@ -278,14 +281,13 @@ impl ReplicationCore {
             clock_monitor,
             has_connected_to_region_majority: false,
             region_majority_wait_deadline,
-            leases: LeaseTracker::new(started_at),
+            region_sync,
             readiness,
             origin_retirement_round: OriginRetirementVotingRound::new(started_at),
             recent_high_priority_entries: RecentHighPriorityLogEntries::default(),
             writes_throttled_until: Duration::ZERO,
         };
         core.update_partitions_shared_with_peers(started_at);
-        core.update_peers_for_redis_leases(false, started_at);
         core.plan_rebalancing_sync();
         core.finish_initial_catch_up_if_done(started_at);
         core.clock_monitor.evaluate_local_clock(now, core.peers.is_empty());
@@ -304,7 +306,7 @@ impl ReplicationCore {
     /// [`Event::Tick`].
     #[must_use]
     pub fn next_tick_at(&self) -> Duration {
-        self.next_gossip_at.min(self.next_heartbeat_at).min(self.leases.next_lease_renewal_time())
+        self.next_gossip_at.min(self.next_heartbeat_at).min(self.in_sync().next_tick_at())
     }
 
     /// Returns this node's view of the cluster's members and of the partitions that each one stores.
@@ -313,6 +315,8 @@ impl ReplicationCore {
     }
 
     /// Processes one event and returns the resulting effects, which the caller must execute in order.
+    ///
+    /// Effects cannot express the reports about the in-sync set, so peers see a node of release 08c6f67b.
     pub fn handle_event(
         &mut self,
         event: Event,
@@ -320,57 +324,56 @@ impl ReplicationCore {
         local_state: &dyn LocalStorageView,
         rng: &mut StdRng,
     ) -> Vec<Effect> {
-        let ClockReading { monotonic, wall_ms: wall_clock_ms } = now;
-        let mut context =
-            EventContext { now: monotonic, wall_clock_ms, local_state, rng, effects: Vec::new() };
-        // Check for a pause first, so that a message that was queued during the pause is not taken as
-        // current.
-        self.recover_if_process_was_paused(&mut context);
+        let output = self.handle_input(CoreInput::Event(event), now, local_state, rng);
+        let send = |(to, message): (ReplicaId, RegionMessage)| {
+            Some(Effect::Send { to, message: message.into_control_message()? })
+        };
+        output.region_messages.into_iter().filter_map(send).chain(output.effects).collect()
+    }
+
+    fn on_event(&mut self, event: Event, context: &mut EventContext<'_>) {
         match event {
-            Event::Topology(topology) => self.change_topology(topology, &mut context),
-            Event::Connected { peer, link: link_id } => self.on_connected(peer, link_id, &mut context),
-            Event::Disconnected { peer, link: link_id } => self.on_disconnected(peer, link_id, &mut context),
-            Event::Committed(entries) => self.push_local_writes(entries, &mut context),
-            Event::CommitsSkipped => self.exchange_version_vectors_with_peers(&mut context),
+            Event::Topology(topology) => self.change_topology(topology, context),
+            Event::Connected { peer, link: link_id } => self.on_connected(peer, link_id, context),
+            Event::Disconnected { peer, link: link_id } => self.on_disconnected(peer, link_id, context),
+            Event::Committed(entries) => self.push_local_writes(entries, context),
+            Event::CommitsSkipped => self.exchange_version_vectors_with_peers(context),
             Event::EntriesApplied { from, link: link_id, taken, pass_on } => {
-                self.acknowledge_batch(from, link_id, taken, &mut context);
-                self.relay_entries_within_region(from, pass_on, &mut context);
-                self.activate_pending_leases(&mut context);
+                self.acknowledge_batch(from, link_id, taken, context);
+                self.relay_entries_within_region(from, pass_on, context);
+                if self.in_sync().awaits_writes() {
+                    self.run_in_sync(Input::Recheck, context);
+                }
             }
-            Event::EntriesSynced(dots) => self.send_write_confirmations(dots, &mut context),
+            Event::EntriesSynced(dots) => self.send_write_confirmations(dots, context),
             Event::Received { from, link: link_id, message } => {
-                self.on_message(from, link_id, message, &mut context)
+                self.on_message(from, link_id, message, context)
             }
             Event::LogRead { peer, link: link_id, page } => {
-                self.on_log_page_read(peer, link_id, page, &mut context)
+                self.on_log_page_read(peer, link_id, page, context)
             }
             Event::TransferEnded { partition, brought } => {
-                self.on_transfer_ended(partition, brought, &mut context);
+                self.on_transfer_ended(partition, brought, context);
             }
-            Event::RecordsCompared(compared) => self.on_records_compared(compared, &mut context),
+            Event::RecordsCompared(compared) => self.on_records_compared(compared, context),
             #[expect(deprecated, reason = "released callers may still send it")]
             Event::PeerCapabilitiesReported { .. } => {}
             Event::OutboundConnectivityChanged { peer, link_id, is_dialable } => {
                 self.current_link(peer, link_id)
                     .into_iter()
                     .for_each(|link_id| link_id.is_dialable = is_dialable);
+                self.on_dial_result(peer, context);
             }
-            Event::ServingStatusChanged(is_serving) => {
-                self.on_serving_status_changed(is_serving, &mut context)
-            }
-            Event::ReadLeasesNeeded => self.on_leases_needed(&mut context),
-            Event::Tick => self.on_tick(&mut context),
+            Event::ServingStatusChanged(is_serving) => self.run_in_sync(Input::Serving(is_serving), context),
+            Event::ReadLeasesNeeded => self.run_in_sync(Input::LeasesNeeded, context),
+            Event::Tick => self.on_tick(context),
         }
-        self.update_write_throttle(&mut context);
-        self.update_serving_deadline(&mut context);
-        context.effects
     }
 
     fn change_topology(&mut self, topology: Topology, context: &mut EventContext<'_>) {
         let known_version = self.topology.newest_layout_version();
-        let is_new_placement = topology.region_placement_hash() != self.topology.region_placement_hash();
         self.topology = topology;
-        self.update_peers_for_redis_leases(is_new_placement, context.now);
+        self.run_in_sync(Input::Roster(self.topology.roster()), context);
         if self.topology.newest_layout_version() > known_version {
             self.new_replicas_caught_up_since.clear();
             self.announce_partition_layout_version(context);
@@ -449,7 +452,7 @@ impl ReplicationCore {
         }
         // The peer also sends its vectors when the link opens, so no reply is needed.
         self.start_version_vector_exchange(origin.replica, false, context);
-        self.reset_read_leases_with_peer(origin.replica, true, context.now);
+        self.run_in_sync(Input::Connected(origin), context);
         self.request_sync_source_positions(context);
     }
 
@@ -462,7 +465,7 @@ impl ReplicationCore {
         }
         self.stop_waiting_for_peer_entries(replica);
         self.digest_mismatches.retain(|(other, _), _| *other != replica);
-        self.reset_read_leases_with_peer(replica, false, context.now);
+        self.run_in_sync(Input::Disconnected(replica), context);
         self.reroute_relayed_entries(replica, link, context);
     }
 
@@ -494,8 +497,12 @@ impl ReplicationCore {
             PeerControlMessage::GapsShared(gaps) => self.on_gap_response(from, &gaps, context),
             PeerControlMessage::Seen(vectors) => self.on_peer_latest_seqs(from, vectors, context),
             PeerControlMessage::Heartbeat(beat) => self.on_heartbeat(from, beat, context),
-            PeerControlMessage::LeaseRequest(request) => self.on_lease_request(from, request, context),
-            PeerControlMessage::LeaseGrant(grant) => self.on_lease_grant(from, grant, context),
+            PeerControlMessage::LeaseRequest(request) => {
+                self.on_in_sync_message(from, in_sync::Message::Request(request), context)
+            }
+            PeerControlMessage::LeaseGrant(grant) => {
+                self.on_in_sync_message(from, in_sync::Message::Grant(grant), context)
+            }
             PeerControlMessage::OriginRetirementProposal { voting_round, retired_origins } => {
                 self.on_origin_retirement_proposal(from, voting_round, &retired_origins, context)
             }
@@ -564,7 +571,7 @@ impl ReplicationCore {
 
     fn on_tick(&mut self, context: &mut EventContext<'_>) {
         self.tick_readiness(context);
-        self.tick_leases(self.next_tick_at(), context);
+        self.run_in_sync(Input::Recheck, context);
         self.check_clock_skew(context);
         let interval = Duration::from_millis(self.config.heartbeat_ms);
         let silence_max = link_silence_timeout(&self.config);
@@ -597,6 +604,10 @@ impl ReplicationCore {
     /// Returns the peer's open link, or `None` if link `link_id` has been closed or replaced.
     fn current_link(&mut self, peer: ReplicaId, link_id: u64) -> Option<&mut Link> {
         self.peers.get_mut(&peer)?.link.as_mut().filter(|link| link.id == link_id)
+    }
+
+    pub(crate) fn link_id(&self, peer: ReplicaId) -> Option<u64> {
+        Some(self.peers.get(&peer)?.link.as_ref()?.id)
     }
 
     fn is_connected(&self, replica: ReplicaId) -> bool {

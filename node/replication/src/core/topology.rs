@@ -8,6 +8,8 @@ use sojourn_model::placement::{Layout, RegionReplicas};
 use sojourn_model::session::{Origin, Partition, ReplicaId};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::in_sync::{Nodes, Roster};
+
 /// One node's view of the cluster: the members, their regions, and the assignment of partitions to them.
 #[derive(Clone, Debug)]
 pub struct Topology {
@@ -89,16 +91,32 @@ impl Topology {
         self.layout.newest_version()
     }
 
-    /// Returns the version of the layout (assignment of partitions to nodes) that currently serves reads.
-    /// During rebalancing, that is the old layout.
-    pub(super) fn serving_layout_version(&self) -> u64 {
-        self.layout.version
+    /// Returns the nodes of this region, from which its in-sync set is chosen.
+    pub(super) fn roster(&self) -> Roster {
+        let replicas_in = |partitions: &[RegionReplicas]| -> Nodes {
+            let replicas = partitions.iter().filter_map(|regions| regions.get(&self.local_region)).flatten();
+            replicas.copied().filter(|replica| !self.is_removed(*replica)).collect()
+        };
+        let neighbors = self.node_regions.keys().copied().filter(|id| self.is_peer_in_same_region(*id));
+        let nodes: Nodes = neighbors.chain([self.local_origin.replica]).collect();
+        let serving = replicas_in(&self.layout.partitions);
+        let next_voters =
+            self.layout.next.as_ref().map(|next| replicas_in(&next.partitions)).unwrap_or_default();
+        Roster {
+            awaits_first_partitions: serving.is_empty() && !next_voters.is_empty(),
+            voters: if serving.is_empty() { nodes.clone() } else { serving },
+            next_voters,
+            nodes,
+            layout_version: self.layout.version,
+            placement_hash: self.region_placement_hash,
+        }
     }
 
-    /// Returns a hash of the replicas that serve each partition in this region. Changes in other regions do
-    /// not affect the hash.
-    pub(super) fn region_placement_hash(&self) -> u64 {
-        self.region_placement_hash
+    /// Returns the other nodes in this region that serve a partition's reads.
+    pub(super) fn serving_neighbors(&self, partition: Partition) -> impl Iterator<Item = ReplicaId> {
+        let replicas =
+            self.layout.replicas_for_reads(partition).and_then(|regions| regions.get(&self.local_region));
+        replicas.into_iter().flatten().copied().filter(|replica| *replica != self.local_origin.replica)
     }
 
     pub(crate) fn layout(&self) -> Arc<Layout> {

@@ -81,7 +81,7 @@ impl ReplicationContext {
                 () = self.shutdown_token.cancelled() => return,
                 end = self.dial_or_await_link(&node) => end,
             };
-            // Neighbors that have no link for `NEIGHBOR_TIMEOUT` continue without each other. Reset the
+            // Neighbors that have no link for `NEIGHBOR_TIMEOUT` report each other as faulty. Reset the
             // backoff sooner for them, so that a single broken connection does not inherit the backoff of an
             // earlier outage.
             let is_neighbor = self

@@ -7,7 +7,7 @@ use sojourn_storage::engine::LogRange;
 
 use super::outgoing::PeerSendQueueItem;
 use super::{ReplicationContext, ReplicationDriverState};
-use crate::core::{Effect, Event, LocalLinkCloseReason, PeerControlMessage};
+use crate::core::{CoreInput, Effect, Event, LocalLinkCloseReason, RegionMessage};
 use crate::replica::Replica;
 
 /// An action that the replication core has requested and that needs I/O, so it runs in its own task.
@@ -19,38 +19,38 @@ enum AsyncEffect {
 }
 
 impl ReplicationContext {
-    /// Passes `event` to the replication core, and executes the actions that the core requests. Actions that
-    /// need I/O run in their own tasks, so this method does not wait for them.
     pub(crate) fn handle_event(self: &Arc<Self>, event: Event) {
-        let now = self.env.clock.now();
+        self.handle_input(CoreInput::Event(event));
+    }
+
+    /// Passes `input` to the replication core, and executes the actions that the core requests. Actions that
+    /// need I/O run in their own tasks, so this method does not wait for them.
+    pub(super) fn handle_input(self: &Arc<Self>, input: CoreInput) {
+        use Event::{Committed, Connected, Disconnected, EntriesApplied, Topology};
         let mut async_effects = Vec::new();
-        // Classify the event before the core consumes it. Frequent events skip the updates that they cannot
+        // Classify the input before the core consumes it. Frequent events skip the updates that they cannot
         // affect.
-        let is_new_topology = matches!(event, Event::Topology(_));
-        let may_confirm = !matches!(event, Event::Committed(_) | Event::EntriesApplied { .. });
-        let may_change_leases = !matches!(
-            event,
-            Event::Committed(_) | Event::Received { message: PeerControlMessage::BatchAck { .. }, .. }
+        let is_new_topology = matches!(input, CoreInput::Event(Topology(_)));
+        let may_confirm = !matches!(input, CoreInput::Event(Committed(_) | EntriesApplied { .. }));
+        let may_change_connectivity = matches!(
+            input,
+            CoreInput::Event(Connected { .. } | Disconnected { .. } | Topology(_)) | CoreInput::Tick(_)
         );
         {
-            use Event::{Connected, Disconnected, Tick, Topology};
-            let may_change_connectivity =
-                matches!(event, Connected { .. } | Disconnected { .. } | Tick | Topology(_));
             let mut state = self.state.lock();
+            // Read the clock under the lock, so that no write is acknowledged under a lease that expired earlier.
+            let now = self.env.clock.now();
             let ReplicationDriverState { core, rng, ack_waiters, .. } = &mut *state;
             let scheduled_wake_at = core.next_tick_at();
-            let effects = core.handle_event(event, now, &*self.local_replica, rng);
+            let output = core.handle_input(input, now, &*self.local_replica, rng);
             if core.next_tick_at() < scheduled_wake_at {
                 self.partition_ownership.timer_reschedule_notifier.notify_one();
             }
-            if may_change_leases {
-                self.partition_ownership.publish_leases_and_owners(
-                    core.redis_lease_state(),
-                    core.topology(),
-                    is_new_topology,
-                );
+            if output.has_in_sync_update {
+                self.partition_ownership.publish_leases_and_owners(core, is_new_topology);
+                self.publish_in_sync_status(core);
             }
-            if may_confirm {
+            if may_confirm || output.has_in_sync_update {
                 ack_waiters.wake_unblocked(core, now.monotonic);
             }
             if may_change_connectivity {
@@ -64,7 +64,10 @@ impl ReplicationContext {
             }
             // Execute the effects under the lock, so that each link sends messages in the order in which the
             // core produced them.
-            for effect in effects {
+            for (to, message) in output.region_messages {
+                state.send_region_message(to, message);
+            }
+            for effect in output.effects {
                 async_effects.extend(state.execute_effect(effect, &*self.local_replica));
             }
         }
@@ -140,8 +143,19 @@ impl ReplicationDriverState {
         None
     }
 
+    fn send_region_message(&self, to: ReplicaId, message: RegionMessage) {
+        if self.links.get(&to).is_some_and(|link| link.peer_features.supports_in_sync_sets) {
+            self.enqueue_on_link(to, PeerSendQueueItem::Region(message));
+        } else if let Some(message) = message.into_control_message() {
+            self.enqueue_on_link(to, PeerSendQueueItem::Message(message));
+        }
+    }
+
     fn enqueue_on_link(&self, to: ReplicaId, outgoing: PeerSendQueueItem) {
-        let Some(link) = self.links.get(&to) else { return };
+        // The core learns of a new link just after it is registered. Until then, its messages belong to the old one.
+        let Some(link) = self.links.get(&to).filter(|link| self.core.link_id(to) == Some(link.id)) else {
+            return;
+        };
         // Close the link if its queue is full. Acknowledgments count the entries on a link, so none may be
         // dropped silently.
         if link.outgoing_sender.try_send(outgoing).is_err() {

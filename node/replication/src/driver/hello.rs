@@ -113,7 +113,7 @@ pub fn build_hello_frame(membership: &Membership, me: Origin) -> pb::Frame {
         supports_recovery: true,
         supports_user_generations: true,
         supports_write_claims: true,
-        supports_in_sync_sets: false,
+        supports_in_sync_sets: true,
         data_format: sojourn_storage::store::keys::DISK_FORMAT_VERSION,
     };
     pb::Frame { kind: Some(pb::frame::Kind::Hello(hello)), traces: Vec::new() }
@@ -158,6 +158,7 @@ pub(super) struct PeerFeatures {
     /// The newest data format that the peer supports, or 5 for that format and all earlier ones.
     pub(super) data_format: u32,
     pub(super) supports_write_claims: bool,
+    pub(super) supports_in_sync_sets: bool,
 }
 
 impl PeerFeatures {
@@ -170,6 +171,7 @@ impl PeerFeatures {
                         + u32::from(hello.supports_user_generations),
                 ),
                 supports_write_claims: hello.supports_write_claims,
+                supports_in_sync_sets: hello.supports_in_sync_sets,
             },
             _ => Self::default(),
         }

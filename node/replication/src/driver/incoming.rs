@@ -22,7 +22,8 @@ use super::ReplicationContext;
 use super::link::LinkCloseReason;
 use super::wire::{self, InboundFrame};
 use crate::batch::{BatchCodecParams, BatchLimits, DecodedBatch, LogBatchDecoder};
-use crate::core::Event;
+use crate::core::{CoreInput, Event};
+use crate::in_sync::Input;
 use crate::incoming_batch::IncomingBatch;
 
 /// A batch is applied and acknowledged in parts of about this size. The sender throttles its writers only for a
@@ -95,6 +96,13 @@ impl FrameReader<'_> {
                 let memory_bytes = size_of::<EncodedBatch>() + entries.len() + trace_bytes;
                 self.queued_bytes += memory_bytes;
                 self.batches.push_back(EncodedBatch { entries, traces, memory_bytes });
+            }
+            InboundFrame::Region(message) => {
+                self.context.handle_input(CoreInput::Received {
+                    from: self.peer,
+                    link: self.link_id,
+                    message,
+                });
             }
             InboundFrame::ControlMessage(message) => {
                 let context = self.context;
@@ -173,8 +181,13 @@ impl ReplicationContext {
         let incoming = IncomingBatch::new(&decoded, partition_count);
         let traced = decoded.entries.iter().filter_map(|entry| entry.trace.as_ref());
         let spans: Vec<Span> = traced.map(traces::replicated_write_span).collect();
+        let entry_count = decoded.entries.len();
         let applied = self.local_replica.apply(decoded.entries).await?;
         drop(spans);
+        // The sender must learn of deferred entries before the acknowledgment, or it would count them as applied.
+        if applied.present.len() < entry_count {
+            self.handle_input(CoreInput::InSync(Input::Recheck));
+        }
         let (event, dots_to_confirm) = incoming.into_event_and_confirmations(peer, link_id, applied);
         self.handle_event(event);
         if !dots_to_confirm.is_empty() {

@@ -1,6 +1,6 @@
 //! Runs the pure replication core, and performs its I/O: links, timers, log reads and transfers.
 
-mod ack_waiters;
+pub(crate) mod ack_waiters;
 mod broadcasting;
 mod confirmations;
 mod dial;
@@ -8,6 +8,7 @@ mod effects;
 mod fetching;
 mod forwarding;
 mod hello;
+mod in_sync_control;
 mod incoming;
 pub(crate) mod key_requests;
 mod link;
@@ -15,6 +16,7 @@ mod outgoing;
 mod peer_wait;
 mod probe;
 mod region_access;
+mod region_wire;
 pub(crate) mod request_stream;
 mod sent_bytes;
 mod service;
@@ -34,6 +36,7 @@ use sojourn_base::env::{Environment, StdRng};
 use sojourn_base::transport::PeerChannels;
 use sojourn_membership::{Membership, MembershipWatch};
 use sojourn_model::session::{Origin, ReplicaId};
+use sojourn_proto::cluster::v1::InSyncStatus;
 use sojourn_proto::replication::v1 as pb;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -103,6 +106,7 @@ pub(crate) struct ReplicationContext {
     pub(crate) sent_byte_counters: Arc<SentBytes>,
     link_registration_lock: Mutex<()>,
     region_connectivity_sender: watch::Sender<RegionConnectivity>,
+    in_sync_status_sender: watch::Sender<InSyncStatus>,
     pub(crate) state: Mutex<ReplicationDriverState>,
 }
 
@@ -151,7 +155,8 @@ impl Replication {
         local_replica.allow_serving_requests_until(core.may_serve_local_data_until());
         let rng = env.rng.fork("replication.core");
         let partition_ownership = PartitionOwnershipState::default();
-        partition_ownership.publish_leases_and_owners(core.redis_lease_state(), core.topology(), true);
+        partition_ownership.publish_leases_and_owners(&core, true);
+        let in_sync_status_sender = watch::Sender::new(core.in_sync().status());
         let state = ReplicationDriverState {
             core,
             rng,
@@ -187,6 +192,7 @@ impl Replication {
             sent_byte_counters: Arc::default(),
             link_registration_lock: Mutex::new(()),
             region_connectivity_sender,
+            in_sync_status_sender,
             state: Mutex::new(state),
         });
         context.spawn("replication.membership", context.clone().watch_membership());
@@ -311,6 +317,8 @@ impl Replication {
     #[allow(clippy::unused_async, reason = "the node's parts stop alike")]
     pub async fn shutdown(&self) {
         self.context.shutdown_token.cancel();
+        // No tick will end their wait anymore.
+        self.context.state.lock().ack_waiters = AckWaiters::default();
     }
 }
 

@@ -10,14 +10,15 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::sent_bytes::SentBytes;
-use super::wire;
+use super::{region_wire, wire};
 use crate::batch;
-use crate::core::PeerControlMessage;
+use crate::core::{PeerControlMessage, RegionMessage};
 
 /// An item in a link's send queue: either log entries or a protocol message.
 pub(super) enum PeerSendQueueItem {
     Entries { entries: Vec<Arc<LogEntry>>, peer_should_relay_to_its_region: bool },
     Message(PeerControlMessage),
+    Region(RegionMessage),
 }
 
 /// The encoder, batch limits and byte counters for the sending side of one link.
@@ -67,6 +68,7 @@ impl OutgoingFrameStreamState {
         };
         Some(match outgoing {
             PeerSendQueueItem::Message(message) => wire::encode_message(message),
+            PeerSendQueueItem::Region(message) => region_wire::encode(message),
             PeerSendQueueItem::Entries { entries, peer_should_relay_to_its_region } => {
                 self.build_batch_frame(entries, peer_should_relay_to_its_region)
             }

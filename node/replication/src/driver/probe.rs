@@ -5,6 +5,7 @@
 //! that is forwarded to such a peer cannot be retried elsewhere, because it may still be applied. The peer
 //! must therefore respond to an empty fetch first.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,10 @@ const SAME_REGION_PEER_SILENCE_THRESHOLD: Duration = Duration::from_millis(20);
 /// The initial backoff between health checks of a peer. It is short because a starting peer connects just
 /// before it accepts requests, so an early failure soon clears.
 const INITIAL_PROBE_RETRY_DELAY: Duration = Duration::from_millis(10);
+
+/// How often a node checks that it can dial its neighbors, while it has Redis commands to forward.
+const NEIGHBOR_PROBE_INTERVAL: Duration = Duration::from_millis(200);
+const IDLE_NEIGHBOR_PROBE_INTERVAL: Duration = Duration::from_millis(700);
 
 /// The state of an in-progress health check, which tests whether a connected peer responds to requests.
 #[derive(Clone)]
@@ -87,6 +92,32 @@ impl Replication {
 }
 
 impl ReplicationContext {
+    /// Starts the neighbors' probes that are due. Returns how long each running probe has waited, or
+    /// `Duration::MAX` if it has failed.
+    pub(super) fn probe_neighbors(self: &Arc<Self>, now: Duration) -> BTreeMap<ReplicaId, Duration> {
+        let mut delays = BTreeMap::new();
+        let mut due = Vec::new();
+        {
+            let state = self.state.lock();
+            let in_sync = state.core.in_sync();
+            let interval =
+                if in_sync.is_busy() { NEIGHBOR_PROBE_INTERVAL } else { IDLE_NEIGHBOR_PROBE_INTERVAL };
+            for (id, link) in in_sync.neighbors().filter_map(|id| Some((id, state.links.get(&id)?))) {
+                if let Some(probe) = &link.active_probe {
+                    let waited = now.saturating_sub(probe.awaiting_response_since);
+                    delays.insert(id, if probe.has_failed_attempt { Duration::MAX } else { waited });
+                } else if link.identity.dialer == id && now >= link.last_response_at + interval {
+                    // A link that this node dialed needs no probe, because requests share its connection.
+                    due.push(id);
+                }
+            }
+        }
+        for id in due {
+            self.get_or_start_probe(id, now);
+        }
+        delays
+    }
+
     /// Records the current time as the last time at which `peer` responded.
     pub(crate) fn record_peer_responded(&self, peer: ReplicaId) {
         let now = self.env.clock.monotonic();

@@ -7,7 +7,7 @@ use sojourn_model::session::{Partition, ReplicaId};
 use tokio::sync::futures::Notified;
 
 use super::Replication;
-use super::ack_waiters::AwaitedWrite;
+use super::ack_waiters::{AwaitedWrites, RegionAck};
 use crate::core::{Event, FailoverStatus};
 use crate::region::{LEASE_RENEWAL_LEAD_TIME, PartitionOwnershipView};
 
@@ -19,7 +19,7 @@ impl Replication {
     }
 
     /// Returns which node in the region handles each partition's Redis writes, and this node's leases
-    /// (time-limited permissions to serve Redis requests locally). Each call also keeps lease renewal active
+    /// (time-limited permissions to serve Redis requests locally). Each call also keeps lease renewal frequent
     /// for a few more seconds.
     ///
     /// Do not hold the guard across an await, or while calling any other method of `Replication`. Those
@@ -48,61 +48,28 @@ impl Replication {
         self.context.partition_ownership.view_change_notifier.notified()
     }
 
-    /// Waits until every later read in this region is guaranteed to see `writes`. Each of them is a write
-    /// that this node accepted, given as a partition and a sequence number. Returns `true` if each write is
-    /// also in the memory of at least one other replica.
-    pub async fn wait_until_visible_in_region(&self, writes: &[(Partition, u64)]) -> bool {
+    /// Unstable. Waits until every later read in this region is guaranteed to see `writes`. Each of them is a
+    /// write that this node accepted, given as a partition and a sequence number. `failover_status` must be
+    /// from before the first one.
+    #[doc(hidden)]
+    pub async fn wait_for_region(
+        &self,
+        writes: Vec<(Partition, u64)>,
+        failover_status: FailoverStatus,
+        timeout: Duration,
+    ) -> RegionAck {
         let shared = &self.context;
-        let written_at = shared.env.clock.monotonic();
-        let mut now = written_at;
-        let mut remaining = writes;
-        let mut is_replicated = true;
-        loop {
-            // Check and register under one lock, so that no acknowledgment is missed in between.
-            let (deadline, unblocked) = {
-                let mut state = shared.state.lock();
-                loop {
-                    // Start with the newest write. It is usually confirmed last, so one wait covers them all.
-                    let Some((&(partition, seq), rest)) = remaining.split_last() else {
-                        return is_replicated;
-                    };
-                    let status = state.core.write_ack_status(partition, seq, written_at, now);
-                    let deadline = status.replication_wait_deadline;
-                    if deadline > now {
-                        let write = AwaitedWrite { partition, seq, written_at, deadline };
-                        break (deadline, state.ack_waiters.register(write));
-                    }
-                    is_replicated &= status.is_replicated;
-                    remaining = rest;
-                }
-            };
-            shared.partition_ownership.replicate_now_notifier.notify_one();
-            // The next iteration checks again, whether an acknowledgment arrived or the wait timed out.
-            let _ = tokio::time::timeout(deadline - now, unblocked).await;
-            now = shared.env.clock.monotonic();
-        }
-    }
-
-    /// Returns whether the region may have continued without this node since `earlier` was read. After a long
-    /// wait or a pause, only the neighbors know that. If they do not respond within `timeout`, returns `true`.
-    pub async fn may_have_failed_over_since(&self, earlier: FailoverStatus, timeout: Duration) -> bool {
-        let clock = &self.context.env.clock;
-        let called_at = clock.monotonic();
-        let mut now = called_at;
-        loop {
-            // Subscribe before checking, so that a change between the check and the wait is not missed.
-            let changed = self.wait_for_owner_or_lease_change();
-            let current = self.partition_owners_and_leases(now).failover_status();
-            if let Some(has_failed_over) = earlier.has_failed_over(called_at, current) {
-                return has_failed_over;
+        // Check and register under one lock, so that no acknowledgment is missed in between.
+        let result = {
+            let mut state = shared.state.lock();
+            let now = shared.env.clock.monotonic();
+            let mut awaited = AwaitedWrites::new(writes, failover_status, now, timeout);
+            if let Some(ack) = awaited.check(&state.core, now) {
+                return ack;
             }
-            let remaining = (called_at + timeout).saturating_sub(now);
-            if remaining.is_zero() {
-                return true;
-            }
-            // Check again in time to keep the leases renewing.
-            let _ = tokio::time::timeout(remaining.min(LEASE_RENEWAL_LEAD_TIME), changed).await;
-            now = clock.monotonic();
-        }
+            state.ack_waiters.register(awaited)
+        };
+        shared.partition_ownership.replicate_now_notifier.notify_one();
+        result.await.unwrap_or(RegionAck::TimedOut)
     }
 }

@@ -9,9 +9,10 @@ use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::frame::Kind;
 use sojourn_storage::engine::{DiskHighWaterMark, LogEntry, LogGap};
 
+use super::region_wire;
 use crate::core::{
-    Heartbeat, LeaseGrant, LeaseRequest, PartitionDigests, PeerControlMessage, RetiredOriginsByPartition,
-    SharedPartitionHashes, WriteConfirmation,
+    Heartbeat, LeaseGrant, LeaseRequest, PartitionDigests, PeerControlMessage, RegionMessage,
+    RetiredOriginsByPartition, SharedPartitionHashes, WriteConfirmation,
 };
 use crate::vectors;
 
@@ -25,6 +26,7 @@ pub(super) struct FrameError;
 pub(super) enum InboundFrame {
     LogEntryBatch(Bytes),
     ControlMessage(PeerControlMessage),
+    Region(RegionMessage),
 }
 
 pub(super) fn frame_without_traces(kind: Kind) -> pb::Frame {
@@ -146,7 +148,11 @@ pub(super) fn encode_message(message: PeerControlMessage) -> pb::Frame {
 pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError> {
     let message = match frame.kind.ok_or(FrameError)? {
         // `Hello` is valid only as the first frame, which the handshake has already consumed.
-        Kind::Hello(_) | Kind::InSyncReport(_) | Kind::Evictions(_) => return Err(FrameError),
+        Kind::Hello(_) => return Err(FrameError),
+        Kind::InSyncReport(report) => return region_wire::decode_report(report).map(InboundFrame::Region),
+        Kind::Evictions(evictions) => {
+            return region_wire::decode_evictions(evictions).map(InboundFrame::Region);
+        }
         Kind::Batch(bytes) => return Ok(InboundFrame::LogEntryBatch(bytes)),
         Kind::BatchAck(pb::BatchAck { entries }) => PeerControlMessage::BatchAck { entries },
         Kind::Applied(pb::Applied { incarnation, dots }) => {

@@ -9,7 +9,7 @@ use sojourn_model::session::{Key, Partition, ReplicaId};
 use tokio::sync::{mpsc, oneshot};
 
 use super::ReplicationContext;
-use crate::core::Event;
+use crate::core::{CoreInput, DriverWaits, Event};
 use crate::fetch::{
     FetchScope, RECORDS_REPAIRED_PER_FETCH_MAX, group_keys_by_partition, repair_lost_or_incomplete_records,
     replicas_nearest_first,
@@ -26,7 +26,7 @@ const INCOMPLETE_RECORD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const PUSH_BATCHING_DELAY: Duration = Duration::from_millis(1);
 
 impl ReplicationContext {
-    /// Runs the replication core's timer until shutdown, delivering `Event::Tick` at each time that the core
+    /// Runs the replication core's timer until shutdown, delivering a tick at each time that the core
     /// requests.
     pub(super) async fn run_tick_loop(self: Arc<Self>) {
         loop {
@@ -37,7 +37,10 @@ impl ReplicationContext {
                 () = tokio::time::sleep(wait.max(Duration::from_millis(1))) => {}
                 () = self.partition_ownership.timer_reschedule_notifier.notified() => continue,
             }
-            self.handle_event(Event::Tick);
+            let now = self.env.clock.monotonic();
+            let probes = self.probe_neighbors(now);
+            let write = self.state.lock().ack_waiters.oldest_write(now);
+            self.handle_input(CoreInput::Tick(DriverWaits { probes, write }));
         }
     }
 

@@ -5,7 +5,8 @@
 //! - **after a start or a pause**, until it has every entry that each reachable peer had when their link
 //!   opened. Peers that do not connect in time are ignored, so a partitioned region still serves;
 //! - **when it falls behind**, which means that it has known for [`REPLICATION_LAG_WHILE_SERVING_MAX`] that it lacks writes of a
-//!   neighbor.
+//!   neighbor;
+//! - **outside the in-sync set** of its region.
 //!
 //! A paused process cannot extend the deadline, so it serves nothing stale after resuming, even before its
 //! timers run.
@@ -88,6 +89,11 @@ impl ReplicationCore {
     /// Returns the monotonic time until which this node may serve its local data.
     #[must_use]
     pub fn may_serve_local_data_until(&self) -> Duration {
+        self.caught_up_until().min(self.in_sync().in_sync_until())
+    }
+
+    /// Returns the monotonic time until which this node counts as caught up with its peers.
+    pub(super) fn caught_up_until(&self) -> Duration {
         if self.peers.is_empty() || sojourn_model::injected_bug!(ReturningNodeServesEarly) {
             return Duration::MAX;
         }
@@ -95,12 +101,11 @@ impl ReplicationCore {
             return Duration::ZERO;
         }
         // Only a neighbor's backlog limits the deadline. Lag behind other regions is reported by
-        // `replication_lag` instead.
-        let neighbor_backlogs = self
-            .readiness
-            .missing_entries_by_peer
-            .iter()
-            .filter(|(peer, _)| self.topology.is_peer_in_same_region(**peer));
+        // `replication_lag` instead. An evicted neighbor may be too slow to send its writes, which must not stop
+        // the healthy nodes.
+        let neighbor_backlogs = self.readiness.missing_entries_by_peer.iter().filter(|(peer, _)| {
+            self.topology.is_peer_in_same_region(**peer) && !self.in_sync().has_evicted(**peer)
+        });
         neighbor_backlogs
             .map(|(_, backlog)| {
                 backlog.current_catch_up_target.noticed_missing_at + REPLICATION_LAG_WHILE_SERVING_MAX
@@ -294,10 +299,10 @@ impl ReplicationCore {
             .missing_entries_by_peer
             .retain(|_, backlog| backlog.drop_reached_catch_up_targets(context.local_state));
         self.finish_initial_catch_up_if_done(context.now);
+        self.recheck_in_sync_if_catch_up_changed(context);
         let serve_until = self.may_serve_local_data_until();
         if self.readiness.last_emitted_serving_deadline.replace(serve_until) != Some(serve_until) {
             context.effects.push(Effect::AllowServingRequestsUntil { serve_until });
-            self.update_partition_ownership_claim(context);
         }
     }
 

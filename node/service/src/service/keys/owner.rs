@@ -101,7 +101,7 @@ impl RedisKeyService {
                     return None;
                 }
             }
-            // Check again within a second, because leases are renewed only while they are being asked for.
+            // Check again within a second, because leases are renewed frequently only while they are being asked for.
             let _ = tokio::time::timeout(Duration::from_secs(1), changed).await;
         }
     }

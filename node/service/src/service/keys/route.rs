@@ -7,7 +7,6 @@ use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::{Key, Partition, ReplicaId};
 use sojourn_replication::PartitionOwner;
-use sojourn_replication::core::NEIGHBOR_TIMEOUT;
 
 use super::owner_messages::{PartitionOwnerOperation, PartitionOwnerRequest, PartitionOwnerResponse};
 use super::{RedisKeyService, wire};
@@ -16,6 +15,10 @@ use crate::coordinator::{Deadline, PartitionLocation, RequestPriority};
 /// The maximum delay before a key operation is retried. The retry happens earlier if the region's partition
 /// owners or leases change.
 const KEY_OPERATION_RETRY_DELAY_MAX: Duration = Duration::from_millis(20);
+
+/// How long a write waits for its response after the owner has left the in-sync set. An owner that shuts down
+/// sends its last responses just before it leaves, but on another stream.
+const LAST_RESPONSE_WAIT: Duration = Duration::from_millis(200);
 
 impl RedisKeyService {
     /// Returns the replica that commits the partition's Redis writes in this region. If all of the region's
@@ -27,11 +30,17 @@ impl RedisKeyService {
         }
         let router = &self.coordinator.router;
         let PartitionLocation::There(mut replicas) = router.locate_partition(partition) else { return owner };
-        replicas.retain(|replica| self.replication.has_open_link(*replica));
         let membership = router.membership();
         let is_local = |replica: &ReplicaId| {
             membership.nodes.get(replica).is_some_and(|node| node.region == router.local_region())
         };
+        // A node without leases may be the one that is partitioned, while the region's replicas keep serving.
+        let now = self.monotonic_now();
+        if replicas.iter().any(is_local) && !self.replication.partition_owners_and_leases(now).has_leases(now)
+        {
+            return owner;
+        }
+        replicas.retain(|replica| self.replication.has_open_link(*replica));
         if replicas.is_empty() || replicas.iter().any(is_local) {
             return owner;
         }
@@ -138,17 +147,12 @@ impl RedisKeyService {
         let has_writes = matches!(&request.operation, PartitionOwnerOperation::Commit(commit) if !commit.writes.is_empty());
         let expected = wire::ExpectedResponseKind::for_operation(&request.operation);
         let timeout = deadline.remaining_wait_time(&*self.coordinator.env.clock);
-        let was_claimant = self
-            .replication
-            .partition_owners_and_leases(self.monotonic_now())
-            .claims_partition_ownership(replica);
+        let was_member = self.is_in_sync(replica);
         let sent =
             self.replication.send_redis_key_request(replica, wire::encode_request(request, timeout), timeout);
         let failed_over = async {
-            self.wait_for_failover(replica).await;
-            // A node that gives up ownership gracefully still responds to the writes that it accepted, so
-            // allow time for that.
-            tokio::time::sleep(if has_writes { NEIGHBOR_TIMEOUT } else { Duration::ZERO }).await;
+            self.wait_for_eviction(replica).await;
+            tokio::time::sleep(if has_writes { LAST_RESPONSE_WAIT } else { Duration::ZERO }).await;
         };
         let error = tokio::select! {
             biased;
@@ -157,7 +161,7 @@ impl RedisKeyService {
                 Err(error) if error.is_safe_to_retry() => return Ok(PartitionOwnerResponse::NotOwner),
                 Err(error) => error.to_string(),
             },
-            () = failed_over, if was_claimant => format!("replica {replica} has stopped responding"),
+            () = failed_over, if was_member => format!("replica {replica} has stopped responding"),
         };
         // Only a request without writes is safe to retry, because the owner may already have run it.
         if !has_writes {
@@ -166,16 +170,14 @@ impl RedisKeyService {
         Err(Failure::new(Reason::TimedOut, format!("{error}; the write may have been applied")))
     }
 
-    /// Waits until `replica` is no longer one of this region's partition owners, the nodes that commit Redis
-    /// writes.
-    async fn wait_for_failover(&self, replica: ReplicaId) {
+    fn is_in_sync(&self, replica: ReplicaId) -> bool {
+        self.replication.partition_owners_and_leases(self.monotonic_now()).is_in_sync(replica)
+    }
+
+    async fn wait_for_eviction(&self, replica: ReplicaId) {
         loop {
             let changed = self.replication.wait_for_owner_or_lease_change();
-            if !self
-                .replication
-                .partition_owners_and_leases(self.monotonic_now())
-                .claims_partition_ownership(replica)
-            {
+            if !self.is_in_sync(replica) {
                 return;
             }
             changed.await;

@@ -6,7 +6,7 @@ use sojourn_model::command::{Command, RedisKeyAction, RedisKeyCreationCause, Red
 use sojourn_model::session::{Dot, Key, Partition};
 use sojourn_model::step::SessionCommandError;
 use sojourn_replication::core::FailoverStatus;
-use sojourn_replication::{Consistency, PartitionOwnershipView};
+use sojourn_replication::{Consistency, PartitionOwnershipView, RegionAck};
 use sojourn_storage::engine::{Durability, EngineError, ExecuteOptions, LoggedWrite, NamespaceUsage};
 
 use super::RedisKeyService;
@@ -27,7 +27,7 @@ pub struct UnacknowledgedWrites {
     last_log_block_number: u64,
     needs_fsync: bool,
     /// The failover status from before the first write.
-    failover_status: Option<FailoverStatus>,
+    failover_status: FailoverStatus,
 }
 
 impl UnacknowledgedWrites {
@@ -45,7 +45,7 @@ impl UnacknowledgedWrites {
     /// failover. Call this before adding a write.
     pub(super) fn begin_write(&mut self, region: &PartitionOwnershipView) {
         if self.is_empty() {
-            self.failover_status = Some(region.failover_status());
+            self.failover_status = region.failover_status();
         }
     }
 }
@@ -164,17 +164,24 @@ impl RedisKeyService {
         }
         let engine = &self.coordinator.engine;
         let deadline = self.default_deadline();
-        let is_replicated = sojourn_model::injected_bug!(AckSkipsReplicas)
-            || self.replication.wait_until_visible_in_region(&unacknowledged.sequence_numbers).await;
-        // This process may have been paused after it applied the writes. Its successor then did not see them,
-        // even if they have replicated since, and may have acknowledged conflicting writes.
-        let timeout = deadline.remaining_wait_time(&*self.coordinator.env.clock) / 2;
-        if let Some(status) = unacknowledged.failover_status
-            && self.replication.may_have_failed_over_since(status, timeout).await
-        {
-            let message = "another node took over during the write; the write may have been applied";
-            return Err(Failure::new(Reason::TimedOut, message));
+        let timeout = deadline.remaining_wait_time(&*self.coordinator.env.clock);
+        let mut writes = unacknowledged.sequence_numbers;
+        if sojourn_model::injected_bug!(AckSkipsReplicas) {
+            writes.clear();
         }
+        let unknown_outcome = |cause: &str| {
+            Err(Failure::new(Reason::TimedOut, format!("{cause}; the write may have been applied")))
+        };
+        let is_replicated =
+            match self.replication.wait_for_region(writes, unacknowledged.failover_status, timeout).await {
+                RegionAck::Replicated => true,
+                RegionAck::OnlyLocal => false,
+                // The successor may have acknowledged conflicting writes, even if these have replicated since.
+                RegionAck::FailedOver => return unknown_outcome("another node took over during the write"),
+                RegionAck::TimedOut => {
+                    return unknown_outcome("the region's replicas did not confirm the write");
+                }
+            };
         // If no other replica has the writes in memory, they must at least reach the operating system to
         // survive a process crash.
         if unacknowledged.needs_fsync {

@@ -1,12 +1,9 @@
 //! Tests leases in a region of three nodes, with random message delays and paused nodes.
 
-use sojourn_base::env::Rng;
-use sojourn_model::session::epoch::includes_all_writes;
-
 use super::*;
 use crate::ReplicationConfig;
-use crate::core::Event;
-use crate::core::harness::{TestCluster, layout, origin};
+
+use crate::core::harness::{TestCluster, layout};
 
 const NODES: [u16; 3] = [1, 2, 3];
 const PARTITION: Partition = Partition(0);
@@ -21,7 +18,7 @@ fn cluster_with_leases(seed: u64, regions: &[u16]) -> TestCluster {
     for node in NODES {
         net.handle_event(node, Event::ServingStatusChanged(true));
     }
-    run_with_leases_for(&mut net, Duration::from_secs(1));
+    run_with_leases_for(&mut net, Duration::from_millis(1_500));
     net
 }
 
@@ -62,10 +59,10 @@ fn ownership_fails_over_from_paused_owner_and_returns() {
     let mut net = single_region_cluster(1);
     assert_eq!((eligible_writers(&net), eligible_readers(&net)), (vec![1], vec![1, 2, 3]));
     net.paused_nodes = vec![1];
-    run_with_leases_for(&mut net, Duration::from_secs(1));
+    run_with_leases_for(&mut net, Duration::from_millis(1_500));
     assert_eq!((eligible_writers(&net), eligible_readers(&net)), (vec![2], vec![2, 3]));
     net.paused_nodes.clear();
-    run_with_leases_for(&mut net, Duration::from_secs(1));
+    run_with_leases_for(&mut net, Duration::from_millis(1_500));
     assert_eq!((eligible_writers(&net), eligible_readers(&net)), (vec![1], vec![1, 2, 3]));
 }
 
@@ -76,17 +73,17 @@ fn lease_state(net: &TestCluster, node: u16) -> RedisLeaseState {
 #[test]
 fn paused_owner_learns_whether_it_was_replaced() {
     // The neighbors' timeout has not passed in the first case, although the owner cannot know that by itself.
-    for (pause_ms, is_replaced) in [(450, false), (800, true), (1_500, true)] {
+    for (pause_ms, is_replaced) in [(450, false), (1_400, true)] {
         let mut net = single_region_cluster(1);
         let before = lease_state(&net, 1);
         net.paused_nodes = vec![1];
         run_with_leases_for(&mut net, Duration::from_millis(pause_ms));
         assert_eq!(eligible_writers(&net) == [2], is_replaced, "{pause_ms} ms");
-        let resumed_at = net.now.max(before.failover.none_before);
+        let resumed_at = net.now;
         assert_eq!(before.failover.has_failed_over(resumed_at, lease_state(&net, 1).failover), None);
         net.paused_nodes.clear();
         net.deliver_all();
-        run_with_leases_for(&mut net, Duration::from_secs(1));
+        run_with_leases_for(&mut net, Duration::from_millis(1_500));
         let after = lease_state(&net, 1);
         assert_eq!(
             before.failover.has_failed_over(resumed_at, after.failover),
@@ -102,10 +99,10 @@ fn paused_replica_is_not_a_failover_of_the_owner() {
     let mut net = single_region_cluster(1);
     let before = lease_state(&net, 1);
     net.paused_nodes = vec![3];
-    run_with_leases_for(&mut net, Duration::from_secs(1));
+    run_with_leases_for(&mut net, Duration::from_millis(1_500));
     assert_eq!(before.failover.has_failed_over(net.now, lease_state(&net, 1).failover), Some(false));
     net.paused_nodes.clear();
-    run_with_leases_for(&mut net, Duration::from_secs(1));
+    run_with_leases_for(&mut net, Duration::from_millis(1_500));
     let after = lease_state(&net, 1);
     assert_eq!(before.failover.has_failed_over(net.now, after.failover), Some(false));
     assert_eq!(after.ownership_term, before.ownership_term);
@@ -117,7 +114,7 @@ fn layout_change_in_other_region_keeps_leases() {
     net.apply_layout(1, &layout(9, &[&[1, 2, 3], &[5]]));
     assert_eq!((eligible_writers(&net), eligible_readers(&net)), (vec![1], vec![1, 2, 3]));
     // The other two nodes still have the old layout.
-    run_with_leases_for(&mut net, Duration::from_secs(1));
+    run_with_leases_for(&mut net, Duration::from_millis(1_500));
     assert_eq!((eligible_writers(&net), eligible_readers(&net)), (vec![1], vec![1, 2, 3]));
 }
 
@@ -135,61 +132,27 @@ fn reordering_replicas_invalidates_leases() {
 }
 
 #[test]
-fn leases_expire_without_redis_clients() {
-    let mut net = single_region_cluster(1);
-    net.run_for(STOP_LEASE_RENEWAL_AFTER_IDLE + LEASE_DURATION);
-    assert_eq!(eligible_readers(&net), [0; 0]);
-    run_with_leases_for(&mut net, Duration::ZERO);
-    assert_eq!(eligible_readers(&net), NODES);
+fn isolated_node_learns_of_its_eviction_through_another_region() {
+    let mut net = cluster_with_leases(1, &[3, 1]);
+    net.disconnect(1, 2);
+    net.disconnect(1, 3);
+    run_with_leases_for(&mut net, Duration::from_millis(1_500));
+    assert_eq!(eligible_readers(&net), [2, 3]);
+    assert!(net.nodes[&1].core.may_serve_local_data_until() < net.now);
+    net.disconnect(1, 4);
+    run_with_leases_for(&mut net, Duration::from_secs(3));
+    assert_eq!(eligible_readers(&net), NODES, "by default, a node that cannot tell keeps serving");
 }
 
 #[test]
-fn at_most_one_writer_and_readers_have_all_acknowledged_writes() {
-    let mut takeovers = 0;
-    for seed in 0..40 {
-        let mut net = single_region_cluster(seed);
-        let mut unacknowledged = Vec::new();
-        let mut acknowledged = VersionVector::new();
-        for step in 0..600 {
-            if step % 150 == 0 {
-                net.paused_nodes = vec![net.rng.random_range(1..=3)];
-            } else if step % 150 > 20 && net.rng.random_ratio(1, 50) || step % 150 == 90 {
-                net.paused_nodes.clear();
-            }
-            net.advance_clock(Duration::from_millis(10));
-            net.connect_all();
-            signal_leases_needed(&mut net);
-            for _ in 0..net.rng.random_range(0..12) {
-                net.deliver_one();
-                let writers = eligible_writers(&net);
-                assert!(writers.len() <= 1, "seed {seed}, step {step}: {writers:?}");
-                let writer = writers.into_iter().find(|node| !net.paused_nodes.contains(node));
-                if let Some(writer) = writer.filter(|_| net.rng.random_ratio(1, 16)) {
-                    net.write(writer, PARTITION.0, 10);
-                    unacknowledged.push((writer, net.nodes[&writer].write_counts[&PARTITION], net.now));
-                    takeovers += usize::from(writer != 1);
-                }
-                unacknowledged.retain(|(writer, seq, written_at)| {
-                    let awaiting =
-                        net.nodes[writer].core.write_ack_status(PARTITION, *seq, *written_at, net.now);
-                    // Treat a write that no other replica has as unacknowledged: it is unreachable while its
-                    // writer is paused.
-                    let is_waiting = net.now < awaiting.replication_wait_deadline || !awaiting.is_replicated;
-                    if !is_waiting {
-                        let seq = acknowledged.get(&origin(*writer)).max(*seq);
-                        acknowledged.dots.insert(origin(*writer), seq);
-                    }
-                    is_waiting
-                });
-                for reader in eligible_readers(&net) {
-                    let held = &net.vectors(reader)[&PARTITION];
-                    assert!(
-                        includes_all_writes(held, &acknowledged),
-                        "seed {seed}, step {step}: node {reader} is stale"
-                    );
-                }
-            }
-        }
+fn write_waits_for_a_replica_until_its_eviction() {
+    let mut net = single_region_cluster(1);
+    net.paused_nodes = vec![3];
+    net.write(1, PARTITION.0, 10);
+    let written_at = net.now;
+    for (ms, is_waiting) in [(450, true), (1_000, false)] {
+        run_with_leases_for(&mut net, Duration::from_millis(ms));
+        let status = net.nodes[&1].core.write_ack_status(PARTITION, 1, written_at, net.now);
+        assert_eq!((net.now < status.replication_wait_deadline, status.is_replicated), (is_waiting, true));
     }
-    assert!(takeovers > 0, "no schedule changed the owner");
 }

@@ -1,0 +1,267 @@
+//! Runs the region's in-sync set (`crate::in_sync`) on the core's topology, links and replicas.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+mod acknowledge;
+mod surroundings;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use sojourn_base::env::{ClockReading, StdRng};
+use sojourn_model::session::{Partition, ReplicaId};
+
+pub use self::acknowledge::WriteAckStatus;
+use self::surroundings::CoreSurroundings;
+use super::{Effect, Event, EventContext, LocalStorageView, PeerControlMessage, ReplicationCore, Topology};
+use crate::in_sync::{InSyncMachine, Input, Message, Nodes, RedisLeaseState};
+use crate::vectors::PartitionVectors;
+
+/// How often a majority notifies the nodes that it excludes, through other regions.
+const EVICTION_NOTICE_INTERVAL: Duration = Duration::from_millis(400);
+/// The number of nodes in other regions that each member asks to pass on that notice.
+const EVICTION_NOTICE_RELAYS_MAX: usize = 3;
+
+/// An input to the core. [`Event`] is a released enum, so the newer inputs are here.
+#[derive(Debug)]
+pub(crate) enum CoreInput {
+    Event(Event),
+    InSync(Input),
+    Received {
+        from: ReplicaId,
+        link: u64,
+        message: RegionMessage,
+    },
+    /// [`Event::Tick`], with what only the driver can observe.
+    Tick(DriverWaits),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum RegionMessage {
+    InSync(Message),
+    /// A majority is serving without these nodes.
+    Evictions(Nodes),
+}
+
+impl RegionMessage {
+    /// Returns the message in the form that release 08c6f67b knows, if there is one.
+    pub(crate) fn into_control_message(self) -> Option<PeerControlMessage> {
+        match self {
+            Self::InSync(Message::Request(request)) => Some(PeerControlMessage::LeaseRequest(request)),
+            Self::InSync(Message::Grant(grant)) => Some(PeerControlMessage::LeaseGrant(grant)),
+            Self::InSync(Message::Report(_)) | Self::Evictions(_) => None,
+        }
+    }
+}
+
+/// What the driver has been waiting for, and for how long.
+#[derive(Debug, Default)]
+pub(crate) struct DriverWaits {
+    /// The neighbors that have not responded to a probe. `Duration::MAX` means that the probe has failed.
+    pub(crate) probes: BTreeMap<ReplicaId, Duration>,
+    /// The partition and sequence number of the oldest write that a client is waiting for.
+    pub(crate) write: Option<(Partition, u64, Duration)>,
+}
+
+/// The results of one input.
+pub(crate) struct CoreOutput {
+    /// Whether the leases or the in-sync set may have changed. If so, publish them before anything else.
+    pub(crate) has_in_sync_update: bool,
+    /// Send these before executing the effects.
+    pub(crate) region_messages: Vec<(ReplicaId, RegionMessage)>,
+    pub(crate) effects: Vec<Effect>,
+}
+
+pub(super) struct RegionSync {
+    machine: InSyncMachine,
+    probe_delays: BTreeMap<ReplicaId, Duration>,
+    /// The member that alone has delayed a client's write for too long.
+    lagging_member: Option<ReplicaId>,
+    /// The value of `ReplicationCore::caught_up_until` when the machine last ran.
+    caught_up_until: Duration,
+    next_eviction_notice_at: Duration,
+    has_update: bool,
+    outbox: Vec<(ReplicaId, RegionMessage)>,
+}
+
+impl RegionSync {
+    pub(super) fn new(topology: &Topology, connect_timeout: Duration, now: Duration) -> Self {
+        Self {
+            machine: InSyncMachine::new(
+                topology.local_origin().replica,
+                topology.roster(),
+                connect_timeout,
+                now,
+            ),
+            probe_delays: BTreeMap::new(),
+            lagging_member: None,
+            caught_up_until: Duration::ZERO,
+            next_eviction_notice_at: now,
+            has_update: false,
+            outbox: Vec::new(),
+        }
+    }
+}
+
+impl ReplicationCore {
+    /// Processes one input.
+    pub(crate) fn handle_input(
+        &mut self,
+        input: CoreInput,
+        now: ClockReading,
+        local_state: &dyn LocalStorageView,
+        rng: &mut StdRng,
+    ) -> CoreOutput {
+        let ClockReading { monotonic, wall_ms: wall_clock_ms } = now;
+        let mut context =
+            EventContext { now: monotonic, wall_clock_ms, local_state, rng, effects: Vec::new() };
+        // Check for a pause first, so that a message that was queued during the pause is not taken as
+        // current.
+        self.recover_if_process_was_paused(&mut context);
+        match input {
+            CoreInput::Event(event) => self.on_event(event, &mut context),
+            CoreInput::InSync(input) => self.run_in_sync(input, &context),
+            CoreInput::Received { from, link, message } => {
+                if self.current_link(from, link).is_some() {
+                    self.on_region_message(from, message, &mut context);
+                }
+            }
+            CoreInput::Tick(waits) => {
+                self.region_sync.probe_delays = waits.probes;
+                self.region_sync.lagging_member =
+                    waits.write.and_then(|write| self.investigate_delayed_write(write, &mut context));
+                self.on_tick(&mut context);
+            }
+        }
+        self.update_write_throttle(&mut context);
+        self.update_serving_deadline(&mut context);
+        CoreOutput {
+            has_in_sync_update: std::mem::take(&mut self.region_sync.has_update),
+            region_messages: std::mem::take(&mut self.region_sync.outbox),
+            effects: context.effects,
+        }
+    }
+
+    pub(crate) fn in_sync(&self) -> &InSyncMachine {
+        &self.region_sync.machine
+    }
+
+    /// Returns until when this node may read and write Redis keys locally, and which nodes in the region are
+    /// eligible to commit Redis writes.
+    #[must_use]
+    pub fn redis_lease_state(&self) -> RedisLeaseState {
+        let mut state = self.in_sync().lease_state();
+        // Leases cover only this region's writes. This deadline also guards against missed logouts from other
+        // regions.
+        let caught_up_until = self.caught_up_until();
+        state.may_serve_local_reads_until = state.may_serve_local_reads_until.min(caught_up_until);
+        state.may_commit_writes_until = state.may_commit_writes_until.min(caught_up_until);
+        state
+    }
+
+    pub(super) fn run_in_sync(&mut self, input: Input, context: &EventContext<'_>) {
+        let caught_up_until = self.caught_up_until();
+        let sync = &mut self.region_sync;
+        let surroundings = CoreSurroundings {
+            topology: &self.topology,
+            peers: &self.peers,
+            storage: context.local_state,
+            deferred_origins: context.local_state.origins_with_deferred_writes(),
+            probe_delays: &sync.probe_delays,
+            lagging_member: sync.lagging_member,
+            is_caught_up: context.now < caught_up_until,
+            now: context.now,
+        };
+        let mut outbox = Vec::new();
+        sync.machine.handle(input, context.now, &surroundings, &mut outbox);
+        sync.outbox.extend(outbox.into_iter().map(|(to, message)| (to, RegionMessage::InSync(message))));
+        sync.caught_up_until = caught_up_until;
+        sync.has_update = true;
+        self.send_eviction_notices(context.now);
+    }
+
+    pub(super) fn recheck_in_sync_if_catch_up_changed(&mut self, context: &EventContext<'_>) {
+        if self.region_sync.caught_up_until != self.caught_up_until() {
+            self.run_in_sync(Input::Recheck, context);
+        }
+    }
+
+    pub(super) fn on_dial_result(&mut self, peer: ReplicaId, context: &EventContext<'_>) {
+        self.region_sync.probe_delays.remove(&peer);
+        self.run_in_sync(Input::Recheck, context);
+    }
+
+    fn on_region_message(&mut self, from: ReplicaId, message: RegionMessage, context: &mut EventContext<'_>) {
+        match message {
+            RegionMessage::InSync(message) => self.on_in_sync_message(from, message, context),
+            RegionMessage::Evictions(evicted) => {
+                for id in evicted {
+                    if id == self.topology.local_origin().replica {
+                        self.run_in_sync(Input::MajorityElsewhere, context);
+                    } else if self.is_connected(id) {
+                        self.region_sync.outbox.push((id, RegionMessage::Evictions(Nodes::from([id]))));
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn on_in_sync_message(
+        &mut self,
+        from: ReplicaId,
+        message: Message,
+        context: &mut EventContext<'_>,
+    ) {
+        if let Message::Request(request) = &message {
+            self.send_orphaned_writes(from, &request.vectors_of_lagging_partitions, context);
+        }
+        self.run_in_sync(Input::Received(from, message), context);
+    }
+
+    fn send_eviction_notices(&mut self, now: Duration) {
+        if now < self.region_sync.next_eviction_notice_at {
+            return;
+        }
+        let evicted = self.in_sync().nodes_excluded_by_majority();
+        if evicted.is_empty() {
+            return;
+        }
+        self.region_sync.next_eviction_notice_at = now + EVICTION_NOTICE_INTERVAL;
+        let relays = self
+            .peers
+            .iter()
+            .filter(|(id, peer)| peer.link.is_some() && !self.topology.is_peer_in_same_region(**id));
+        let notices = relays.map(|(id, _)| (*id, RegionMessage::Evictions(evicted.clone())));
+        self.region_sync.outbox.extend(notices.take(EVICTION_NOTICE_RELAYS_MAX));
+    }
+
+    /// Immediately sends node `to` the region's writes that it lacks, and that their writer may never send.
+    /// Waiting for gossip would take seconds, during which `to` could not serve.
+    fn send_orphaned_writes(
+        &mut self,
+        to: ReplicaId,
+        lagging_vectors: &PartitionVectors,
+        context: &mut EventContext<'_>,
+    ) {
+        for (partition, peer_vector) in lagging_vectors {
+            if !self.topology.is_replica_of(to, *partition) {
+                continue;
+            }
+            for (origin, until) in context.local_state.vector(*partition).dots {
+                let Some(writer) = self.peers.get(&origin.replica) else { continue };
+                let is_writer_healthy = writer.link.is_some()
+                    && writer.last_known_origin == Some(origin)
+                    && self.in_sync().is_member(origin.replica);
+                let is_orphaned = self.topology.is_peer_in_same_region(origin.replica) && !is_writer_healthy;
+                let received = peer_vector.get(&origin);
+                // An excluded node catches up at the normal pace, because nobody is waiting for it.
+                if is_orphaned && received < until && self.in_sync().is_member(to) {
+                    self.schedule_catch_up(to, (*partition, origin), received, until, context.now);
+                }
+            }
+        }
+        self.send_queued_entries(to, context);
+    }
+}

@@ -1,0 +1,57 @@
+//! Converts between the messages about in-sync sets and protobuf frames.
+
+use sojourn_model::session::ReplicaId;
+use sojourn_proto::replication::v1 as pb;
+use sojourn_proto::replication::v1::frame::Kind;
+
+use super::wire::{FrameError, encode_message, frame_without_traces};
+use crate::core::{PeerControlMessage, RegionMessage};
+use crate::in_sync::{InSyncSet, Message, NodeFault, Nodes, Report};
+
+pub(super) fn encode(message: RegionMessage) -> pb::Frame {
+    let encode_nodes = |nodes: Nodes| nodes.into_iter().map(|id| u32::from(id.0)).collect();
+    match message {
+        RegionMessage::InSync(Message::Request(request)) => {
+            encode_message(PeerControlMessage::LeaseRequest(request))
+        }
+        RegionMessage::InSync(Message::Grant(grant)) => encode_message(PeerControlMessage::LeaseGrant(grant)),
+        RegionMessage::InSync(Message::Report(report)) => {
+            frame_without_traces(Kind::InSyncReport(pb::InSyncReport {
+                number: report.set.number,
+                members: encode_nodes(report.set.members),
+                is_forced: report.set.is_forced,
+                faults: report.faults.into_iter().map(|(id, fault)| (id.0.into(), fault.into())).collect(),
+                has_deferred_entries: report.has_deferred_entries,
+            }))
+        }
+        RegionMessage::Evictions(nodes) => {
+            frame_without_traces(Kind::Evictions(pb::Evictions { replica_ids: encode_nodes(nodes) }))
+        }
+    }
+}
+
+pub(super) fn decode_report(report: pb::InSyncReport) -> Result<RegionMessage, FrameError> {
+    // A fault that only a later release knows still counts as a complaint.
+    let decode_fault = |(id, fault)| Ok((decode_id(id)?, NodeFault::try_from(fault).unwrap_or_default()));
+    Ok(RegionMessage::InSync(Message::Report(Report {
+        set: InSyncSet {
+            number: report.number,
+            members: decode_nodes(report.members)?,
+            is_forced: report.is_forced,
+        },
+        faults: report.faults.into_iter().map(decode_fault).collect::<Result<_, _>>()?,
+        has_deferred_entries: report.has_deferred_entries,
+    })))
+}
+
+pub(super) fn decode_evictions(evictions: pb::Evictions) -> Result<RegionMessage, FrameError> {
+    decode_nodes(evictions.replica_ids).map(RegionMessage::Evictions)
+}
+
+fn decode_nodes(ids: Vec<u32>) -> Result<Nodes, FrameError> {
+    ids.into_iter().map(decode_id).collect()
+}
+
+fn decode_id(id: u32) -> Result<ReplicaId, FrameError> {
+    u16::try_from(id).map(ReplicaId).map_err(|_| FrameError)
+}

@@ -1,0 +1,46 @@
+//! An in-sync set, and the roster of nodes that it is chosen from.
+
+use std::collections::BTreeSet;
+
+use sojourn_model::session::ReplicaId;
+
+pub(crate) type Nodes = BTreeSet<ReplicaId>;
+
+/// Sets are ordered by number, and then by their other fields. Every node moves to the highest set that it
+/// learns of, so concurrent proposals need no leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct InSyncSet {
+    pub(crate) number: u64,
+    pub(crate) members: Nodes,
+    /// Whether an operator has allowed the members to serve although they are no majority.
+    pub(crate) is_forced: bool,
+}
+
+/// The nodes of a region, according to the last cluster membership that this node received.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Roster {
+    /// All nodes, including this one.
+    pub(crate) nodes: Nodes,
+    /// The nodes that count toward a majority. Joining and drained nodes do not.
+    pub(crate) voters: Nodes,
+    /// The voters after the rebalancing that is in progress. Empty if there is none.
+    pub(crate) next_voters: Nodes,
+    /// Whether the region is new, and still copies its data from other regions.
+    pub(crate) awaits_first_partitions: bool,
+    pub(crate) layout_version: u64,
+    /// Identifies the assignment of partitions to the region's nodes.
+    pub(crate) placement_hash: u64,
+}
+
+impl Roster {
+    /// Returns whether `nodes` overlap every other majority. Other nodes may already know that the rebalancing
+    /// has finished, so that includes the majorities of the next voters.
+    pub(super) fn is_majority(&self, nodes: &Nodes) -> bool {
+        2 * self.voters.intersection(nodes).count() > self.voters.len()
+            && 2 * self.next_voters.intersection(nodes).count() >= self.next_voters.len()
+    }
+
+    pub(super) fn tolerates_a_failure(&self) -> bool {
+        self.voters.len() >= 3
+    }
+}

@@ -1,0 +1,191 @@
+//! Tests which nodes serve under each kind of fault.
+
+use std::time::Duration;
+
+use sojourn_proto::cluster::v1::InSyncState;
+
+use super::region::Region;
+use crate::in_sync::{Input, NodeFault};
+
+/// Runs the region with a client that keeps writing. `delay_ms` gives the latency from one node to another.
+fn run_with_delays(region: &mut Region, ms: u64, delay_ms: impl Fn(u16, u16) -> u64) {
+    for _ in 0..ms / 10 {
+        region.pass(Duration::from_millis(10), &[]);
+        region.idle_owner().into_iter().for_each(|owner| region.write(owner));
+        region.deliver_while(|from, to, age| age >= Duration::from_millis(delay_ms(from, to)));
+    }
+}
+
+fn run(region: &mut Region, ms: u64) {
+    run_with_delays(region, ms, |_, _| 0);
+}
+
+fn isolate(region: &mut Region, id: u16) {
+    region.ids().for_each(|other| region.disconnect(id, other));
+}
+
+fn state(region: &Region, id: u16) -> InSyncState {
+    region.node(id).machine.status().state()
+}
+
+/// Injects a fault into each node of three and of five in turn. The others must evict it once, and name it.
+fn check_eviction(fault: NodeFault, inject: impl Fn(&mut Region, u16), delay_ms: impl Fn(bool, bool) -> u64) {
+    for (size, bad) in [3, 5].into_iter().flat_map(|size| (1..=size).map(move |bad| (size, bad))) {
+        let mut region = Region::new(size, false);
+        let healthy: Vec<u16> = region.ids().filter(|id| *id != bad).collect();
+        inject(&mut region, bad);
+        for ms in [1_400, 3_000] {
+            run_with_delays(&mut region, ms, |from, to| delay_ms(from == bad, to == bad));
+            assert_eq!(region.readers(), healthy, "{fault:?}");
+            assert_eq!(region.acknowledged_at, region.now);
+            assert!(region.node(bad).machine.in_sync_until() <= region.now);
+            let status = region.node(healthy[0]).machine.status();
+            assert_eq!((status.excluded[0].fault(), status.evictions_total), (fault, 1));
+        }
+        for id in region.ids() {
+            region.node_mut(id).replica.cannot_dial.clear();
+            region.node_mut(id).replica.defers = None;
+        }
+        region.handle(bad, Input::LocalFault(None));
+        region.connect_all();
+        run(&mut region, 1_000);
+        assert_eq!(region.readers().len(), usize::from(size));
+        assert!(region.is_safe());
+    }
+}
+
+#[test]
+fn slow_node_is_evicted() {
+    for ms in [200, 350, 1_000, 60_000] {
+        check_eviction(NodeFault::Slow, |_, _| {}, |is_sender, _| u64::from(is_sender) * ms);
+        check_eviction(NodeFault::Slow, |_, _| {}, |_, is_recipient| u64::from(is_recipient) * ms);
+    }
+}
+
+#[test]
+fn isolated_node_is_evicted() {
+    check_eviction(NodeFault::Disconnected, isolate, |_, _| 0);
+}
+
+#[test]
+fn node_with_connections_in_one_direction_is_evicted() {
+    let block_inbound = |region: &mut Region, bad| {
+        region.nodes.iter_mut().for_each(|node| node.replica.cannot_dial = [bad].into())
+    };
+    check_eviction(NodeFault::Undialable, block_inbound, |_, _| 0);
+    let block_outbound =
+        |region: &mut Region, bad| region.node_mut(bad).replica.cannot_dial = (1..=5).collect();
+    check_eviction(NodeFault::Undialable, block_outbound, |_, _| 0);
+}
+
+#[test]
+fn node_with_future_dated_writes_is_evicted() {
+    let defer =
+        |region: &mut Region, bad| region.nodes.iter_mut().for_each(|node| node.replica.defers = Some(bad));
+    check_eviction(NodeFault::OutOfSync, defer, |_, _| 0);
+}
+
+#[test]
+fn node_that_reports_its_own_fault_is_evicted() {
+    let fill_disk = |region: &mut Region, bad| region.handle(bad, Input::LocalFault(Some(NodeFault::Disk)));
+    check_eviction(NodeFault::Disk, fill_disk, |_, _| 0);
+}
+
+#[test]
+fn cut_link_evicts_one_end_even_if_a_minority_may_serve() {
+    for (size, a, b) in [(3, 1, 2), (3, 1, 3), (3, 2, 3), (5, 1, 4)] {
+        let mut region = Region::new(size, true);
+        region.disconnect(a, b);
+        for ms in [1_400, 6_000] {
+            run(&mut region, ms);
+            assert_eq!(region.readers(), Vec::from_iter(region.ids().filter(|id| *id != b)));
+            assert_eq!(state(&region, b), InSyncState::Excluded);
+        }
+        assert!(region.is_safe());
+    }
+}
+
+#[test]
+fn uniformly_slow_region_evicts_nobody() {
+    for ms in [100, 400, 2_000] {
+        let mut region = Region::new(3, true);
+        region.ids().for_each(|id| region.handle(id, Input::LocalFault(Some(NodeFault::Disk))));
+        run_with_delays(&mut region, 6_000, |from, _| ms + 10 * u64::from(from));
+        region.ids().for_each(|id| region.handle(id, Input::LocalFault(None)));
+        run(&mut region, 1_000);
+        assert!(region.nodes.iter().all(|node| node.machine.status().evictions_total == 0), "{ms} ms");
+    }
+}
+
+#[test]
+fn flapping_node_stays_out() {
+    let mut region = Region::new(3, false);
+    for _ in 0..10 {
+        run_with_delays(&mut region, 1_500, |from, _| u64::from(from == 1) * 350);
+        run(&mut region, 1_500);
+    }
+    assert_eq!(region.node(2).machine.status().evictions_total, 3);
+    run(&mut region, 1_000);
+    assert_eq!(region.readers(), [1, 2, 3]);
+}
+
+#[test]
+fn minority_serves_only_until_it_learns_of_the_majority() {
+    let mut region = Region::new(3, true);
+    isolate(&mut region, 1);
+    run(&mut region, 1_000);
+    assert_eq!(state(&region, 1), InSyncState::ServingAsMinority);
+    region.handle(1, Input::MajorityElsewhere);
+    assert_eq!((state(&region, 1), region.readers()), (InSyncState::Excluded, vec![2, 3]));
+}
+
+#[test]
+fn returning_minority_does_not_displace_the_majority() {
+    let mut region = Region::new(3, true);
+    isolate(&mut region, 3);
+    run(&mut region, 1_000);
+    let term = region.node(1).machine.lease_state().ownership_term;
+    region.connect_all();
+    run(&mut region, 1_000);
+    assert_eq!(region.readers(), [1, 2, 3]);
+    assert_eq!(region.node(1).machine.lease_state().ownership_term, term);
+}
+
+#[test]
+fn operator_lets_survivor_serve_until_a_majority_returns() {
+    let mut region = Region::new(3, false);
+    for _ in 0..2 {
+        region.handle(1, Input::ServeAlone);
+        region.ids().for_each(|id| isolate(&mut region, id));
+        run(&mut region, 5_000);
+        assert_eq!((state(&region, 1), region.readers()), (InSyncState::NoMajority, vec![]));
+        region.handle(1, Input::ServeAlone);
+        assert_eq!((state(&region, 1), region.owners()), (InSyncState::ServingAsMinority, vec![1]));
+        region.connect_all();
+        run(&mut region, 3_000);
+        assert_eq!(region.readers(), [1, 2, 3]);
+    }
+}
+
+#[test]
+fn one_of_two_nodes_continues_alone() {
+    let mut region = Region::new(2, false);
+    run_with_delays(&mut region, 4_000, |_, _| 350);
+    assert_eq!(region.readers().len(), 1);
+    run(&mut region, 2_000);
+    assert_eq!(region.readers(), [1, 2]);
+    assert!(region.is_safe());
+    region.restart(1);
+    run(&mut region, 700);
+    assert_eq!(region.owners(), [2]);
+}
+
+#[test]
+fn shutdown_causes_no_stall_and_counts_as_no_eviction() {
+    let mut region = Region::new(3, false);
+    region.handle(1, Input::Leave);
+    region.deliver_while(|_, _, _| true);
+    assert!(region.node(1).machine.has_left());
+    assert_eq!((region.owners(), region.readers()), (vec![2], vec![2, 3]));
+    assert!(region.nodes.iter().all(|node| node.machine.status().evictions_total == 0));
+}

@@ -1,0 +1,6 @@
+//! Tests of the in-sync machine, on a model of a region with one partition.
+
+mod faults;
+mod progress_model;
+mod region;
+mod safety_model;
