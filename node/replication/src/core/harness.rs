@@ -323,7 +323,7 @@ impl TestCluster {
 
     pub(super) fn node_pairs(&self) -> Vec<(u16, u16)> {
         let ids: Vec<u16> = self.nodes.keys().copied().collect();
-        ids.iter().flat_map(|a| ids.iter().filter(move |b| a < b).map(move |b| (*a, *b))).collect()
+        ids.iter().flat_map(|a| ids.iter().filter(move |b| a < *b).map(move |b| (*a, *b))).collect()
     }
 
     pub(super) fn connect(&mut self, a: u16, b: u16) {

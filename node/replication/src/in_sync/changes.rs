@@ -51,13 +51,10 @@ impl InSyncMachine {
                 is_member && is_local_member,
                 self.now,
             );
-            let has_stopped = neighbor.admitted_fault == Some(NodeFault::Stopped);
-            self.evictions += u64::from(was_member && !is_member && !has_stopped);
         }
         self.own_suspicion.record_change(was_local_member, is_local_member, self.now);
         if was_local_member && !is_local_member {
             self.failovers += 1;
-            self.evictions += u64::from(self.local_fault != Some(NodeFault::Stopped));
         }
         self.intended = None;
         self.unblocked_at = self.now;

@@ -137,6 +137,8 @@ pub(crate) struct InSyncMachine {
     /// The members that this node intends to propose, and since when.
     intended: Option<(Nodes, Duration)>,
     next_proposal_at: Duration,
+    /// The members of the last set in which this node served. Empty while it is excluded.
+    served_with: Nodes,
     evictions: u64,
 }
 
@@ -211,6 +213,7 @@ impl InSyncMachine {
             self.review_set();
             self.update_claim(surroundings);
             self.in_sync_until = self.compute_in_sync_until();
+            self.count_evictions();
         }
         self.send_reports(surroundings, outbox);
         if self.is_started {

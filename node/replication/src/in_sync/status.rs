@@ -30,6 +30,20 @@ impl InSyncMachine {
         }
     }
 
+    /// Compares only the sets that have served, because concurrent proposals replace each other without a fault.
+    pub(super) fn count_evictions(&mut self) {
+        if !self.is_member(self.me) {
+            let has_served = !std::mem::take(&mut self.served_with).is_empty();
+            self.evictions += u64::from(has_served && self.local_fault != Some(NodeFault::Stopped));
+        } else if self.served_with != self.set.members && self.now < self.leased_until() {
+            let absent =
+                self.served_with.difference(&self.set.members).filter_map(|id| self.neighbors.get(id));
+            self.evictions +=
+                absent.filter(|node| node.admitted_fault != Some(NodeFault::Stopped)).count() as u64;
+            self.served_with.clone_from(&self.set.members);
+        }
+    }
+
     fn state(&self) -> InSyncState {
         let is_member = self.is_member(self.me);
         if is_member && self.now < self.in_sync_until {

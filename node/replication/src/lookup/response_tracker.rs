@@ -106,10 +106,10 @@ impl ReplicaResponseTracker {
     #[must_use]
     pub fn outcome_so_far(&self) -> LookupMiss {
         // One response is not enough while another replica of the region is pending, because only that
-        // replica may have the session.
+        // replica may have the session. Nor is a minority enough, because the others may be serving without it.
         let is_checked = |region: &BTreeMap<ReplicaId, QueryState>| {
-            let has = |state: QueryState| region.values().any(|it| *it == state);
-            has(QueryState::Responded) && !has(QueryState::Pending)
+            let count = |state: QueryState| region.values().filter(|it| **it == state).count();
+            count(QueryState::Responded) >= count(QueryState::Failed) && count(QueryState::Pending) == 0
                 || sojourn_model::injected_bug!(SilenceIsADenial)
         };
         let unchecked = self.query_states_by_region.iter().filter(|(_, region)| !is_checked(region));
@@ -180,6 +180,15 @@ mod tests {
         let change = layout(1, &[("eu", &[1, 2]), ("us", &[3, 4])]).with_next_layout(next);
         let poll = ReplicaResponseTracker::new(&change, Partition(0), ME, |_| true);
         assert_eq!(poll.pending_replicas().collect::<Vec<_>>(), [2, 5, 3, 4].map(ReplicaId));
+    }
+
+    #[test]
+    fn minority_cannot_rule_out_a_session() {
+        let layout = layout(1, &[("eu", &[1, 2, 3])]);
+        let mut poll = ReplicaResponseTracker::new(&layout, Partition(0), ME, |_| false);
+        assert_eq!(poll.miss_reason_if_finished(), Some(unchecked_regions(&["eu"])));
+        poll.record_response(ReplicaId(2), true);
+        assert_eq!(poll.miss_reason_if_finished(), Some(LookupMiss::Everywhere));
     }
 
     #[test]

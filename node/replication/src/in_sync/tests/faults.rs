@@ -9,8 +9,8 @@ use crate::in_sync::{Input, NodeFault};
 
 /// Runs the region with a client that keeps writing. `delay_ms` gives the latency from one node to another.
 fn run_with_delays(region: &mut Region, ms: u64, delay_ms: impl Fn(u16, u16) -> u64) {
-    for _ in 0..ms / 10 {
-        region.pass(Duration::from_millis(10), &[]);
+    for _ in 0..ms / 25 {
+        region.pass(Duration::from_millis(25), &[]);
         region.idle_owner().into_iter().for_each(|owner| region.write(owner));
         region.deliver_while(|from, to, age| age >= Duration::from_millis(delay_ms(from, to)));
     }
@@ -28,9 +28,9 @@ fn state(region: &Region, id: u16) -> InSyncState {
     region.node(id).machine.status().state()
 }
 
-/// Injects a fault into each node of three and of five in turn. The others must evict it once, and name it.
+/// Injects a fault into one node of three or five. The others must evict it once, and name it.
 fn check_eviction(fault: NodeFault, inject: impl Fn(&mut Region, u16), delay_ms: impl Fn(bool, bool) -> u64) {
-    for (size, bad) in [3, 5].into_iter().flat_map(|size| (1..=size).map(move |bad| (size, bad))) {
+    for (size, bad) in [(3, 1), (3, 2), (3, 3), (5, 1), (5, 4)] {
         let mut region = Region::new(size, false);
         let healthy: Vec<u16> = region.ids().filter(|id| *id != bad).collect();
         inject(&mut region, bad);

@@ -187,12 +187,13 @@ impl RedisKeyService {
     /// Waits before retrying an operation that has changed nothing.
     ///
     /// # Errors
-    /// Fails if the deadline leaves no time to retry. Also fails if this node's storage has failed and no
-    /// node in the region accepts Redis writes.
+    /// Fails if the deadline leaves no time to retry, or this node is no longer ready. Also fails if its storage
+    /// has failed and no node in the region accepts Redis writes.
     pub(super) async fn wait_before_retry(&self, deadline: Deadline) -> Result<(), Failure> {
         if !self.replication.partition_owners_and_leases(self.monotonic_now()).has_partition_owners() {
             self.coordinator.engine.check_writable()?;
         }
+        self.coordinator.check_ready()?;
         if deadline.remaining_wait_time(&*self.coordinator.env.clock).is_zero() {
             return Err(Failure::new(
                 Reason::NoReplica,
