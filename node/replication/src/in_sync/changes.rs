@@ -122,8 +122,13 @@ impl InSyncMachine {
         let evicted = &self.known_members() - &members;
         let wait = evicted.iter().map(|id| self.eviction_wait(*id, &complaints)).max().unwrap_or_default();
         // A node that gets no timely responses has outdated reports, and is probably the faulty one.
-        let is_informed = evicted.is_empty() || members.is_subset(&self.responsive_nodes());
-        if is_informed && self.now >= self.next_proposal_at.max(since + wait) {
+        let is_informed = match evicted.is_empty() {
+            true => members.iter().all(|id| self.has_responded(*id)),
+            false => members.is_subset(&self.responsive_nodes()),
+        };
+        // A node learns of its own fault first. Only the others can tell whether they have the same one.
+        let is_up_to_others = evicted.contains(&self.me) && self.reaches_deciding_member();
+        if is_informed && !is_up_to_others && self.now >= self.next_proposal_at.max(since + wait) {
             self.next_proposal_at = self.now + PROPOSAL_INTERVAL_MIN;
             self.propose(members);
         } else {
@@ -135,8 +140,8 @@ impl InSyncMachine {
     fn select_members(&self, complaints: &Complaints) -> Option<Nodes> {
         let is_member = self.is_member(self.me);
         let is_settled = complaints.0.is_empty() && self.set.members == self.roster.nodes;
-        // An excluded node leaves the decision to the members, if it can reach one that makes decisions.
-        if is_settled || !is_member && self.reports().any(|(id, _)| self.is_member(id)) {
+        // An excluded node leaves the decision to the members.
+        if is_settled || !is_member && self.reaches_deciding_member() {
             return None;
         }
         let reachable = self.reachable_nodes();
@@ -167,10 +172,9 @@ impl InSyncMachine {
     }
 
     fn eviction_wait(&self, id: ReplicaId, complaints: &Complaints) -> Duration {
-        let has_other_witness = self.reports().any(|(other, _)| self.is_member(other));
         match self.faults.get(&id) {
             _ if complaints.opponents(id).intersection(&self.set.members).count() >= 2 => Duration::ZERO,
-            Some(NodeFault::Disconnected) if !has_other_witness => Duration::ZERO,
+            Some(NodeFault::Disconnected) if !self.reaches_deciding_member() => Duration::ZERO,
             // Each end of a cut link would evict the other, so let a node that reaches both decide.
             Some(NodeFault::Disconnected) => 2 * CORROBORATION_WAIT,
             _ => CORROBORATION_WAIT,
@@ -199,6 +203,11 @@ impl InSyncMachine {
         Complaints(reported.filter(|complaint| !is_outdated(complaint)).chain(implied).collect())
     }
 
+    /// Returns whether another member is linked, other than one of an older release, which proposes nothing.
+    fn reaches_deciding_member(&self) -> bool {
+        self.reports().any(|(id, _)| self.is_member(id))
+    }
+
     fn known_members(&self) -> Nodes {
         &self.set.members & &self.roster.nodes
     }
@@ -214,7 +223,7 @@ impl InSyncMachine {
         let responsive = self
             .neighbors
             .iter()
-            .filter(|(_, neighbor)| neighbor.is_linked && self.delay(neighbor) < LEASE_DURATION);
+            .filter(|(_, neighbor)| neighbor.leases.has_responded() && self.delay(neighbor) < LEASE_DURATION);
         responsive.map(|(id, _)| *id).chain([self.me]).collect()
     }
 

@@ -75,7 +75,8 @@ impl Suspicion {
             self.admitted_at = now;
         } else if were_members && !are_members {
             self.probation = match now < self.admitted_at + RELAPSE_PERIOD {
-                _ if self.symptom_time.is_zero() => Duration::ZERO,
+                // These symptoms did not cause the eviction.
+                _ if self.symptom_time < NEIGHBOR_TIMEOUT / 2 => Duration::ZERO,
                 true => (2 * self.probation).clamp(PROBATION_MIN, PROBATION_MAX),
                 false => PROBATION_MIN,
             };
