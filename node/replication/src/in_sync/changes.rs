@@ -126,9 +126,16 @@ impl InSyncMachine {
             true => members.iter().all(|id| self.has_responded(*id)),
             false => members.is_subset(&self.responsive_nodes()),
         };
+        // The reports that caused the last eviction may still be on their way to this node.
+        let is_premature = !members.is_subset(&self.set.members)
+            && self.reports().any(|(id, report)| members.contains(&id) && report.set != self.set);
         // A node learns of its own fault first. Only the others can tell whether they have the same one.
         let is_up_to_others = evicted.contains(&self.me) && self.reaches_deciding_member();
-        if is_informed && !is_up_to_others && self.now >= self.next_proposal_at.max(since + wait) {
+        if is_informed
+            && !is_premature
+            && !is_up_to_others
+            && self.now >= self.next_proposal_at.max(since + wait)
+        {
             self.next_proposal_at = self.now + PROPOSAL_INTERVAL_MIN;
             self.propose(members);
         } else {

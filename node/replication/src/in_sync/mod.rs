@@ -81,7 +81,7 @@ pub(crate) enum Input {
     Received(ReplicaId, Message),
     /// Time has passed, or the [`Surroundings`] have changed.
     Recheck,
-    /// Whether this node wants to own partitions. The machine is passive until it first receives this.
+    /// Whether this node wants to own partitions.
     Serving(bool),
     LocalFault(Option<NodeFault>),
     /// Whether the configuration lets a minority serve.
@@ -108,6 +108,7 @@ pub(crate) struct InSyncMachine {
     neighbors: BTreeMap<ReplicaId, Neighbor>,
     /// The monotonic time of the last input.
     now: Duration,
+    /// The machine is passive until the first [`Input::Serving`] or [`Input::LeasesNeeded`].
     is_started: bool,
     is_serving: bool,
     is_minority_allowed: bool,
@@ -200,7 +201,10 @@ impl InSyncMachine {
             Input::LocalFault(_) if self.local_fault == Some(NodeFault::Stopped) => {}
             Input::LocalFault(fault) => self.local_fault = fault,
             Input::MinorityAllowed(is_allowed) => self.is_minority_allowed = is_allowed,
-            Input::LeasesNeeded => self.busy_until = self.now + BUSY_PERIOD,
+            Input::LeasesNeeded => {
+                self.is_started = true;
+                self.busy_until = self.now + BUSY_PERIOD;
+            }
             Input::MajorityElsewhere => self.majority_elsewhere_until = self.now + MAJORITY_NOTICE_TTL,
             Input::ServeAlone => self.serve_alone(),
             Input::Leave => self.leave(),

@@ -27,6 +27,13 @@ async fn start_linked_pair() -> Cluster {
 async fn node_with_a_stalled_disk_still_exchanges_leases() {
     let cluster = start_linked_pair().await;
     let [healthy, stalled] = &cluster.nodes[..] else { panic!("the cluster must have two nodes") };
+    for node in [healthy, stalled] {
+        node.replication.set_serving_requests(true);
+    }
+    eventually("both nodes are in sync", || {
+        healthy.replication.watch_in_sync_status().borrow().excluded.is_empty()
+    })
+    .await;
     let disk = stalled.replica.disk.lock().await;
     let (partition, _) = healthy.replica.write(key_in_partition(0), b"fragment", false);
     eventually("the write has arrived", || !stalled.replica.applied_batch_sizes.lock().is_empty()).await;

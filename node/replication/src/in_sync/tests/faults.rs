@@ -34,11 +34,12 @@ fn check_eviction(fault: NodeFault, inject: impl Fn(&mut Region, u16), delay_ms:
         let mut region = Region::new(size, false);
         let healthy: Vec<u16> = region.ids().filter(|id| *id != bad).collect();
         inject(&mut region, bad);
+        let injected_at = region.now;
         for ms in [1_400, 3_000] {
             run_with_delays(&mut region, ms, |from, to| delay_ms(from == bad, to == bad));
             assert_eq!(region.readers(), healthy, "{fault:?}");
             assert_eq!(region.acknowledged_at, region.now);
-            assert!(region.node(bad).machine.in_sync_until() <= region.now);
+            assert!(region.node(bad).machine.in_sync_until() <= injected_at + Duration::from_secs(2));
             let status = region.node(healthy[0]).machine.status();
             assert_eq!((status.excluded[0].fault(), status.evictions_total), (fault, 1));
         }
