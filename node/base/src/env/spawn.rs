@@ -3,14 +3,34 @@
 use std::future::Future;
 use std::pin::Pin;
 
+use futures::FutureExt;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
 /// Spawns tasks and blocking work. The simulator has its own implementation, which runs each task on its
 /// node's simulated host.
 pub trait Spawn: Send + Sync + 'static {
     /// Runs `task` in the background until it completes or the runtime shuts down.
     fn spawn(&self, name: &'static str, task: Pin<Box<dyn Future<Output = ()> + Send>>);
+
+    /// Unstable. Runs a task that the node cannot work without. The task must not end until `_stop` has been
+    /// canceled. A spawner that supervises its workers reports an earlier end in [`Self::failed_worker`].
+    #[doc(hidden)]
+    fn spawn_worker(
+        &self,
+        name: &'static str,
+        _stop: CancellationToken,
+        task: Pin<Box<dyn Future<Output = ()> + Send>>,
+    ) {
+        self.spawn(name, task);
+    }
+
+    /// Unstable. Returns the name of the first worker that panicked or returned early.
+    #[doc(hidden)]
+    fn failed_worker(&self) -> Option<&'static str> {
+        None
+    }
 
     /// Runs blocking work, such as disk I/O, without stalling other tasks.
     fn blocking(&self, work: Box<dyn FnOnce() + Send>);
@@ -24,6 +44,18 @@ pub trait Spawn: Send + Sync + 'static {
 }
 
 impl dyn Spawn {
+    /// Unstable. Runs an endless `task` as a [worker](Spawn::spawn_worker), and drops it when `stop` is canceled.
+    #[doc(hidden)]
+    pub fn spawn_worker_until(
+        &self,
+        name: &'static str,
+        stop: &CancellationToken,
+        task: impl Future + Send + 'static,
+    ) {
+        let task = stop.clone().run_until_cancelled_owned(task);
+        self.spawn_worker(name, stop.clone(), Box::pin(task.map(drop)));
+    }
+
     /// Runs blocking work and returns its result, or `None` if the runtime shuts down first. Once started,
     /// the work completes even if the returned future is dropped.
     pub async fn run_blocking<T: Send + 'static>(

@@ -1,5 +1,6 @@
 //! Checks a node's own certificate for problems that would make peers reject it.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use rustls::CertificateError;
@@ -7,17 +8,17 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
-use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
 
 use super::tls_material::TlsMaterial;
 use super::trust::crypto_provider;
 
-/// Returns the certificate's expiry time in milliseconds since the Unix epoch, or 0 if the certificate cannot
-/// be parsed.
-pub(super) fn expires_at_ms(leaf: &[u8]) -> u64 {
-    let parsed = X509Certificate::from_der(leaf).ok();
-    let seconds = parsed.map_or(0, |(_, certificate)| certificate.validity().not_after.timestamp());
-    u64::try_from(seconds).unwrap_or_default().saturating_mul(1_000)
+/// Returns the certificate's validity period in milliseconds since the Unix epoch. A certificate that cannot be
+/// parsed expires at 0.
+pub(super) fn validity_ms(leaf: &[u8]) -> RangeInclusive<u64> {
+    let Ok((_, certificate)) = X509Certificate::from_der(leaf) else { return 0..=0 };
+    let to_ms = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or_default().saturating_mul(1_000);
+    to_ms(certificate.validity().not_before)..=to_ms(certificate.validity().not_after)
 }
 
 /// Checks that peers would accept this node's certificate, both as the server certificate for `host` and as a

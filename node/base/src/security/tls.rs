@@ -1,6 +1,7 @@
 //! A node's TLS configuration: mutual TLS (mTLS) 1.3 for gRPC clients and nodes, and server-only TLS for
 //! clients that log in with a password.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -63,6 +64,7 @@ struct TlsConfigs {
     /// The server configuration that does not request a client certificate.
     server_config_without_client_auth: Arc<ServerConfig>,
     tls_material: Arc<TlsMaterial>,
+    validity_ms: RangeInclusive<u64>,
 }
 
 impl NodeTls {
@@ -80,6 +82,7 @@ impl NodeTls {
         let certificate_chain = certified.cert.clone();
         check_local_certificate_identity(&files.cert_file, &certificate_chain, cluster_id, own_identity)?;
         let trust_store = Arc::new(load_trust_store(files, &certificate_chain)?);
+        let validity_ms = certificate_chain.first().map_or(0..=0, |leaf| own_certificate::validity_ms(leaf));
         let tls_material = Arc::new(TlsMaterial {
             trust_store,
             certificate_chain,
@@ -93,6 +96,7 @@ impl NodeTls {
                 tls_material.build_server_config_without_client_auth()?,
             ),
             tls_material,
+            validity_ms,
         };
         let configs = Arc::new(watch::Sender::new(loaded));
         Ok(Self { configs, cluster_id: Arc::from(cluster_id) })
@@ -156,12 +160,14 @@ impl NodeTls {
     /// Returns the expiry time of the node's certificate, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn certificate_expires_at_ms(&self) -> u64 {
-        self.configs
-            .borrow()
-            .tls_material
-            .certificate_chain
-            .first()
-            .map_or(0, |leaf| own_certificate::expires_at_ms(leaf))
+        *self.certificate_validity_ms().end()
+    }
+
+    /// Unstable. Returns the validity period of the node's certificate, in milliseconds since the Unix epoch.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn certificate_validity_ms(&self) -> RangeInclusive<u64> {
+        self.configs.borrow().validity_ms.clone()
     }
 
     /// Returns the number of whole days until the node's certificate expires.
