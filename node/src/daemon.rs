@@ -10,7 +10,7 @@ use clap::{CommandFactory, Parser};
 use sojourn_base::env::Environment;
 use sojourn_base::security::ClusterKey;
 use sojourn_base::telemetry::{LoggingHandle, available_cpu_cores};
-use sojourn_config::Config;
+use sojourn_config::{Config, ExtendedConfig};
 use sojourn_model::tokens::TokenIssuer;
 use sojourn_storage::store::{EncryptedStore, SledStore, Store, check_and_upgrade_format_version};
 use tokio::runtime::Runtime;
@@ -156,11 +156,11 @@ fn print_error(error: &DaemonError) {
 #[allow(clippy::print_stdout, reason = "it is what was asked for")]
 fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
     if arguments.print_default_config {
-        print!("{}", Config::default_toml());
+        print!("{}", ExtendedConfig::default_toml());
         return Ok(());
     }
     let Some(path) = &arguments.config else { return Ok(()) };
-    let mut config = Config::read(path)?;
+    let ExtendedConfig { base: mut config, extensions } = ExtendedConfig::read(path)?;
     if arguments.health {
         return build_runtime()?
             .block_on(probes::check_node_ready(&config.api.health_listen))
@@ -214,6 +214,7 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         let connections_max = config.api.http_connections_max;
         let routes = build_operations_http_router(&config, &process, &env)?;
         let spawn = env.spawn.clone();
+        let config = ExtendedConfig { base: config, extensions };
         tokio::select! {
             node_result = run_with_memory_budget(&process, Some(memory_budget), config, env, store, shutdown) => node_result,
             served = http_server::serve_http(&address, connections_max, routes, &spawn), if !address.is_empty() => {

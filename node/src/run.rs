@@ -13,7 +13,7 @@ use sojourn_base::transport::{
     ClientBufferBudget, PeerChannels, SharedListener, TlsChannels, TransportError,
     serve_until_future_completes, serve_with_admission_policy, startup_routes,
 };
-use sojourn_config::Config;
+use sojourn_config::{Config, ExtendedConfig};
 use sojourn_grpc::{ApiDependencies, GrpcApi, Metrics, StreamShutdown, TokenEndpoints};
 use sojourn_http::HttpServerDependencies;
 use sojourn_membership::{LocalNode, MembershipHandle, StartupService};
@@ -98,6 +98,21 @@ pub async fn run_in_process(
     store: Arc<dyn Store>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
+    run_extended(process, config.into(), env, store, shutdown).await
+}
+
+/// Unstable. Runs a node like [`run_in_process`], including the settings that [`Config`] has no field for.
+///
+/// # Errors
+/// Returns the error that prevented the node from starting, or that stopped it.
+#[doc(hidden)]
+pub async fn run_extended(
+    process: &ProcessContext,
+    config: ExtendedConfig,
+    env: Environment,
+    store: Arc<dyn Store>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), RunError> {
     run_with_memory_budget(process, None, config, env, store, shutdown).await
 }
 
@@ -105,7 +120,7 @@ pub async fn run_in_process(
 pub(crate) async fn run_with_memory_budget(
     process: &ProcessContext,
     memory_budget: Option<MemoryBudget>,
-    config: Config,
+    ExtendedConfig { base: config, extensions }: ExtendedConfig,
     env: Environment,
     store: Arc<dyn Store>,
     shutdown: impl Future<Output = ()>,
@@ -167,7 +182,8 @@ pub(crate) async fn run_with_memory_budget(
     };
     tracing::info!(
         cluster = cluster_id, cluster_key = %key.fingerprint(), node = config.node.name, region = config.node.region,
-        replica = %node.membership_handle.replica_id(), address = config.node.advertised_address(), "node is up"
+        replica = %node.membership_handle.replica_id(), address = config.node.advertised_address(),
+        minority = ?extensions.replication.minority, "node is up"
     );
     if config.node.advertises_wildcard_address() {
         let advertise = config.node.advertised_address();

@@ -7,7 +7,8 @@ use std::ops::Range;
 
 use serde::de::DeserializeOwned;
 use sojourn_files::quantity::{parse_bytes, parse_duration};
-use toml::de::{DeTable, DeValue};
+use toml::Spanned;
+use toml::de::{DeTable, DeValue, Deserializer};
 
 use crate::config_error::ConfigError;
 
@@ -23,13 +24,45 @@ struct TomlKeyValue {
 /// invalid setting.
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
     let text = convert_durations_and_sizes(text)?;
-    // Parse the rewritten text again, because the replacements shift the byte offsets that errors refer to.
-    let settings = parse_settings(&text)?;
-    toml::from_str(&text).map_err(|error: toml::de::Error| {
+    deserialize(&text, parse_document(&text)?)
+}
+
+/// Unstable. Parses TOML text like [`parse`], but into two types that share its sections. `is_second` receives
+/// a section and a key, and returns whether that setting belongs to `Second`.
+#[doc(hidden)]
+pub fn parse_split<First: DeserializeOwned, Second: DeserializeOwned>(
+    text: &str,
+    is_second: impl Fn(&str, &str) -> bool,
+) -> Result<(First, Second), ConfigError> {
+    let text = convert_durations_and_sizes(text)?;
+    let select = |wants_second: bool| {
+        let mut document = parse_document(&text)?;
+        for (section, value) in document.get_mut().iter_mut() {
+            if let DeValue::Table(table) = value.get_mut() {
+                *table = std::mem::take(table)
+                    .into_iter()
+                    .filter(|(key, _)| is_second(section.get_ref(), key.get_ref()) == wants_second)
+                    .collect();
+            }
+        }
+        Ok::<_, ConfigError>(document)
+    };
+    Ok((deserialize(&text, select(false)?)?, deserialize(&text, select(true)?)?))
+}
+
+fn parse_document(text: &str) -> Result<Spanned<DeTable<'_>>, ConfigError> {
+    DeTable::parse(text)
+        .map_err(|error| parse_error_at_offset(text, byte_offset_of_error(&error), error.message()))
+}
+
+/// Converts `document` to `T`. Errors refer to byte offsets, so `document` must have been parsed from `text`.
+fn deserialize<T: DeserializeOwned>(text: &str, document: Spanned<DeTable<'_>>) -> Result<T, ConfigError> {
+    let settings = parse_settings(text)?;
+    T::deserialize(Deserializer::from(document)).map_err(|error| {
         let offset = byte_offset_of_error(&error);
         match settings.iter().find(|setting| setting.value_span.contains(&offset)) {
-            Some(setting) => setting.to_config_error(&text, error.message()),
-            None => parse_error_at_offset(&text, offset, error.message()),
+            Some(setting) => setting.to_config_error(text, error.message()),
+            None => parse_error_at_offset(text, offset, error.message()),
         }
     })
 }
@@ -54,8 +87,7 @@ fn convert_durations_and_sizes(text: &str) -> Result<String, ConfigError> {
 
 /// Returns the settings of all sections, ordered by their position in `text`.
 fn parse_settings(text: &str) -> Result<Vec<TomlKeyValue>, ConfigError> {
-    let file = DeTable::parse(text)
-        .map_err(|error| parse_error_at_offset(text, byte_offset_of_error(&error), error.message()))?;
+    let file = parse_document(text)?;
     let mut settings = Vec::new();
     for (section, value) in file.get_ref() {
         let tables = value.get_ref().as_table().into_iter().chain(tables_in_array(value.get_ref()));

@@ -3,12 +3,13 @@
 //! Each subsystem defines its own section, and [`Config`] combines them. An unknown key or an out-of-range value is
 //! an error that names the setting.
 //!
-//! Start with [`Config::parse`].
+//! Start with [`Config::parse`]. New settings belong in `extended.rs`.
 
 mod access;
 mod api;
 mod audit;
 mod compat;
+mod extended;
 mod http;
 mod node;
 mod paths;
@@ -30,6 +31,10 @@ pub use self::http::{CookieFormat, GatewayConfig, HttpConfig, OidcProviderConfig
 pub use access::AccessConfig;
 pub use api::ApiConfig;
 pub use audit::{AUDIT_FILE_COUNT_UPPER_BOUND, AuditConfig, AuditFailureAction};
+#[doc(hidden)]
+pub use extended::{
+    ConfigExtensions, ExtendedConfig, MinorityPolicy, RedisExtensions, ReplicationExtensions,
+};
 pub use node::{KeyFiles, NodeConfig};
 pub use redis::{RedisConfig, RedisKeyPrefixConfig, WriteAfterDeleteRule};
 pub use sojourn_base::config_error::ConfigError;
@@ -37,7 +42,10 @@ pub use sojourn_base::config_error::ConfigError;
 #[doc(hidden)]
 pub use crate::compat::*;
 
-/// A node's complete configuration. A file may omit any setting that has a default.
+/// A node's configuration. A file may omit any setting that has a default.
+///
+/// This struct has no field for `replication.minority` and `redis.strict_consistency`. Parsing validates them,
+/// but a node that is run from a `Config` uses their defaults.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
@@ -93,13 +101,7 @@ impl Config {
     /// Fails if the file is unreadable or invalid. The error names the file, and for an invalid setting also
     /// its value and the allowed values.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let display_path = path.display().to_string();
-        let text = sojourn_files::text::read(path).map_err(|error| ConfigError::Unreadable {
-            path: display_path.clone(),
-            detail: error.to_string(),
-        })?;
-        let config = Self::parse(&text).map_err(|error| error.in_file(&display_path))?;
-        Ok(config)
+        ExtendedConfig::read(path).map(|config| config.base)
     }
 
     /// Parses and validates a configuration in TOML, expanding `~` and environment variables.
@@ -108,11 +110,7 @@ impl Config {
     /// Fails if the text is invalid. For an invalid setting, the error gives its name, its value and the
     /// allowed values.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
-        let mut config: Self = sojourn_base::toml_file::parse(text)?;
-        config.expand_home_directory(std::env::home_dir().as_deref())?;
-        config.node.expand_variables(|name| std::env::var(name).ok())?;
-        config.validate()?;
-        Ok(config)
+        ExtendedConfig::parse(text).map(|config| config.base)
     }
 
     /// Checks that all settings are in range and consistent with each other.

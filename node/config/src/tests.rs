@@ -40,7 +40,7 @@ fn default_config_round_trips() {
 #[test]
 fn docs_list_every_key_with_its_default() {
     let page = sojourn_docs::Page::read("docs/reference/configuration.md").unwrap();
-    let printed: toml::Table = Config::default_toml().parse().unwrap();
+    let printed: toml::Table = ExtendedConfig::default_toml().parse().unwrap();
     for (section, keys) in &printed {
         let keys = keys.as_table().unwrap().iter();
         let printed: BTreeMap<_, _> =
@@ -54,6 +54,26 @@ fn docs_list_every_key_with_its_default() {
             "docs/reference/configuration.md, {section}"
         );
     }
+}
+
+#[test]
+fn extensions_share_their_sections_with_other_settings() {
+    let defaults = ExtendedConfig::parse(&ExtendedConfig::default_toml()).unwrap().extensions;
+    assert_eq!(defaults.replication.minority, MinorityPolicy::Serve);
+    assert!(!defaults.redis.strict_consistency);
+
+    let text = format!(
+        "redis.strict_consistency = true{MINIMAL_CONFIG}[replication]\nheartbeat_ms = '1s'\nminority = 'stop'"
+    );
+    let ExtendedConfig { base, extensions } = ExtendedConfig::parse(&text).unwrap();
+    assert_eq!(base.replication.heartbeat_ms, 1_000);
+    assert_eq!(extensions.replication.minority, MinorityPolicy::Stop);
+    assert!(extensions.redis.strict_consistency);
+
+    let error = Config::parse(&text.replace("'stop'", "'halt'")).unwrap_err().to_string();
+    assert_eq!(error, "line 19: replication.minority: unknown variant `halt`, expected `serve` or `stop`");
+    let error = error_after_replacing("[keys]", "[redis]\nminority = 'stop'\n[keys]");
+    assert!(error.contains("unknown field `minority`"), "{error}");
 }
 
 #[track_caller]

@@ -25,6 +25,10 @@ ca_file = "/etc/sojourn/tls/ca.pem"
 [keys]
 cluster_key_file = "/etc/sojourn/cluster.key"
 
+[replication]
+# In a region of three or more nodes, stop serving without a majority. See `sojourn node serve-alone --help`.
+minority = "stop"
+
 [api]
 health_listen = {operations}
 console_password_file = "/etc/sojourn/console-password"
