@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
+use sojourn_proto::cluster::v1::region_service_client::RegionServiceClient;
 use sojourn_proto::cluster::v1::{
     ChangeNodesResponse, GetLayoutRequest, GetStatusRequest, GetStatusResponse, Layout, ListMembersRequest,
-    ListMembersResponse, NodeChange, NodeChangePlan, SetLogFilterRequest,
+    ListMembersResponse, NodeChange, NodeChangePlan, ServeAloneRequest, ServeAloneResponse,
+    SetLogFilterRequest,
 };
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -38,6 +40,16 @@ impl Client {
         let mut node = self.inner.cluster_client_for_address(address);
         let request = SetLogFilterRequest { log_filter: filter.to_owned() };
         Ok(self.await_with_request_timeout(node.set_log_filter(request)).await?.log_filter)
+    }
+
+    /// Lets the node at `address` serve without a majority of its region, until a majority is in sync again.
+    /// Call this only if the region's other nodes are down. If they are serving, it causes split brain.
+    ///
+    /// # Errors
+    /// Fails if the node is unreachable. The reason `NODE_CHANGE_REFUSED` means that a majority is in sync.
+    pub async fn serve_alone(&self, address: &str) -> Result<ServeAloneResponse, Error> {
+        let mut node = RegionServiceClient::new(self.inner.channel_for_address(address));
+        self.await_with_request_timeout(node.serve_alone(ServeAloneRequest {})).await
     }
 
     /// Lists the cluster's nodes, as known to the node that responds.

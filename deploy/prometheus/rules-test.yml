@@ -68,3 +68,25 @@ tests:
       - expr: count(ALERTS{alertname="SojournSessionsExpireFast", alertstate="firing"})
         eval_time: 1490m
         exp_samples: [{labels: '{}', value: 1}]
+  - interval: 30s
+    input_series:
+      # eu-3 is evicted repeatedly, us-3 only briefly, and ap-3 was shut down.
+      - {series: 'sojourn_peer_excluded{instance="eu-1", peer="eu-3", region="eu", fault="slow"}', values: '1 1 stale 1 1 1 stale 1 1'}
+      - {series: 'sojourn_peer_excluded{instance="eu-2", peer="eu-3", region="eu", fault="slow"}', values: '1 1 stale 1 1 1 stale 1 1'}
+      - {series: 'sojourn_peer_excluded{instance="us-1", peer="us-3", region="us", fault="disk"}', values: '1 1 stale'}
+      - {series: 'sojourn_peer_excluded{instance="ap-1", peer="ap-3", region="ap", fault="stopped"}', values: '1x8'}
+      - {series: 'sojourn_region_majority{instance="eu-1"}', values: '1x8'}
+      - {series: 'sojourn_region_majority{instance="eu-3"}', values: '0x8'}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: SojournNodeExcluded
+        exp_alerts:
+          - exp_labels: {peer: eu-3, region: eu, fault: slow, severity: page}
+            exp_annotations:
+              summary: Region eu has excluded node eu-3 (slow)
+              remedy: Run `sojourn doctor`, and repair the fault. The node then returns automatically.
+              runbook_url: docs/operate/alerts.md#sojournnodeexcluded
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="SojournRegionHasNoMajority", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{labels: '{instance="eu-3"}', value: 1}]

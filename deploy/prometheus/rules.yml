@@ -20,6 +20,23 @@ groups:
           summary: Node {{ $labels.instance }} is running but not ready to serve requests
           remedy: Run `sojourn doctor` to find the cause.
           runbook_url: docs/operate/alerts.md#sojournnodenotready
+      - alert: SojournNodeExcluded
+        # The window keeps the alert active for a node that is evicted and admitted repeatedly.
+        expr: max by (peer, region, fault) (max_over_time(sojourn_peer_excluded{fault!~"stopped|recovering"}[1m])) == 1
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: Region {{ $labels.region }} has excluded node {{ $labels.peer }} ({{ $labels.fault }})
+          remedy: Run `sojourn doctor`, and repair the fault. The node then returns automatically.
+          runbook_url: docs/operate/alerts.md#sojournnodeexcluded
+      - alert: SojournRegionHasNoMajority
+        expr: sojourn_region_majority == 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: Node {{ $labels.instance }} cannot reach a majority of its region
+          remedy: Restore the other nodes or the network. If they stay down, run `sojourn node serve-alone`.
+          runbook_url: docs/operate/alerts.md#sojournregionhasnomajority
       - alert: SojournDiskRefusesWrites
         expr: sojourn_disk_writable == 0
         for: 1m

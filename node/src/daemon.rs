@@ -24,6 +24,7 @@ use crate::run::{ProcessContext, run_with_memory_budget};
 use crate::run_error::RunError;
 use crate::supervisor::SystemdNotifier;
 use crate::systemd_unit::{SystemdUnit, UnitError};
+use crate::workers::supervise_workers;
 use crate::{check, console, disk_watch, http_server, open_files, probes, supervisor, token_endpoints};
 
 /// The Sojourn server. Runs one node of a cluster.
@@ -174,7 +175,7 @@ fn run_command(arguments: &DaemonArguments) -> Result<(), RunError> {
         return Ok(());
     }
     let memory_budget = MemoryBudget::divide(&mut config.engine, &mut config.replication, &mut config.api);
-    let env = Environment::real();
+    let env = supervise_workers(Environment::real());
     let runtime = build_runtime()?;
     let logs = {
         let _on_runtime = runtime.enter();

@@ -34,7 +34,11 @@ pub(crate) async fn start(
 ) -> Result<(), RunError> {
     let env = parts.env.clone();
     let listener = listen(parts.config, &env).await?;
-    env.spawn.spawn("http.accept", Box::pin(HttpServer::new(parts)?.serve(listener, stopping)));
+    env.spawn.spawn_worker(
+        "http.accept",
+        stopping.clone(),
+        Box::pin(HttpServer::new(parts)?.serve(listener, stopping)),
+    );
     Ok(())
 }
 

@@ -32,6 +32,7 @@ mod run_error;
 mod supervisor;
 mod systemd_unit;
 mod token_endpoints;
+mod workers;
 
 pub use sojourn_base::{env, security, status, telemetry, transport};
 pub use sojourn_config as config;
@@ -42,6 +43,8 @@ pub use sojourn_model::injected_bugs;
 pub use sojourn_model::{directory, feed, placement, session, tokens};
 pub use sojourn_redis as redis;
 pub use sojourn_replication as replication;
+#[doc(hidden)]
+pub use sojourn_service::readiness::fault_label;
 pub use sojourn_service::{access, audit, coordinator, service};
 pub use sojourn_storage::{engine, store};
 

@@ -13,7 +13,7 @@ use sojourn_base::transport::{
     ClientBufferBudget, PeerChannels, SharedListener, TlsChannels, TransportError,
     serve_until_future_completes, serve_with_admission_policy, startup_routes,
 };
-use sojourn_config::{Config, ExtendedConfig};
+use sojourn_config::{Config, ConfigExtensions, ExtendedConfig, MinorityPolicy};
 use sojourn_grpc::{ApiDependencies, GrpcApi, Metrics, StreamShutdown, TokenEndpoints};
 use sojourn_http::HttpServerDependencies;
 use sojourn_membership::{LocalNode, MembershipHandle, StartupService};
@@ -31,9 +31,10 @@ use tonic::service::Routes;
 use crate::admission::GrpcAdmissionControl;
 use crate::console::{Console, ConsoleDependencies};
 use crate::memory_budget::MemoryBudget;
-use crate::readiness::{spawn_readiness_task, start_sending_health_to_replication};
+use crate::readiness::apply_verdicts;
 use crate::reload::{CredentialReloader, WatchedFileHashes};
 pub use crate::run_error::RunError;
+use crate::workers::supervise_workers;
 
 #[doc(hidden)]
 pub use crate::compat::run::*;
@@ -113,7 +114,7 @@ pub async fn run_extended(
     store: Arc<dyn Store>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
-    run_with_memory_budget(process, None, config, env, store, shutdown).await
+    run_with_memory_budget(process, None, config, supervise_workers(env), store, shutdown).await
 }
 
 /// Runs a node like [`run_in_process`]. Only a node that has the process to itself gets a `memory_budget`.
@@ -159,7 +160,7 @@ pub(crate) async fn run_with_memory_budget(
     let startup_service = StartupService::default();
     // Boxed because the wrapper below would otherwise hold several copies of this large future.
     let start = Box::pin(RunningNode::start(
-        &config,
+        (&config, &extensions),
         &env,
         &store,
         &key,
@@ -236,8 +237,7 @@ pub(crate) async fn run_with_memory_budget(
         http_certificate: http_files.as_ref().and_then(|files| files.certificate.clone()),
         reload_notify: process.reload_notify.clone(),
     };
-    let reload = node.stream_shutdown.stopping.clone().run_until_cancelled_owned(reloader.run(file_hashes));
-    env.spawn.spawn("run.reload", Box::pin(reload.map(drop)));
+    env.spawn.spawn_worker_until("run.reload", &node.stream_shutdown.stopping, reloader.run(file_hashes));
     let client_buffer_budget = ClientBufferBudget::new(config.transport.client_buffer_bytes_max);
     let redis = redis.map(|redis| redis.spawn_server(&node, &config, &env, client_buffer_budget.clone()));
     if let Some(files) = http_files {
@@ -354,8 +354,13 @@ impl BoundRedisListener {
         let stopping = node.stream_shutdown.stopping.child_token();
         let stopped = CancellationToken::new();
         let on_exit = stopped.clone().drop_guard();
-        let server = RedisServer::new(parts).serve(self.listener, stopping.clone());
-        env.spawn.spawn("redis.accept", Box::pin(server.map(move |()| drop(on_exit))));
+        let server = RedisServer::with_verdicts(parts, node.grpc_api.watch_verdict())
+            .serve(self.listener, stopping.clone());
+        env.spawn.spawn_worker(
+            "redis.accept",
+            stopping.clone(),
+            Box::pin(server.map(move |()| drop(on_exit))),
+        );
         RunningRedisServer { stopping, stopped }
     }
 }
@@ -366,7 +371,7 @@ struct RunningRedisServer {
 }
 
 impl RunningRedisServer {
-    /// Closes the Redis port, and waits up to `timeout` for the connections to close gracefully.
+    /// Moves clients to other nodes, and waits up to `timeout` for their connections to close gracefully.
     async fn stop(self, timeout: Duration) {
         self.stopping.cancel();
         if tokio::time::timeout(timeout, self.stopped.cancelled()).await.is_err() {
@@ -387,7 +392,7 @@ struct RunningNode {
 
 impl RunningNode {
     async fn start(
-        config: &Config,
+        (config, extensions): (&Config, &ConfigExtensions),
         env: &Environment,
         store: &Arc<dyn Store>,
         key: &ClusterKey,
@@ -424,23 +429,9 @@ impl RunningNode {
             config.replication.clone(),
             env.clone(),
         );
+        replication.set_minority_may_serve(extensions.replication.minority == MinorityPolicy::Serve);
         let readiness = Arc::new(Readiness::default());
         let stream_shutdown = StreamShutdown::default();
-        spawn_readiness_task(
-            membership_handle.replica_id(),
-            membership.clone(),
-            (engine.subscribe_to_clock_skew_checks(), replication.watch_region_connectivity()),
-            &readiness,
-            &stream_shutdown.stopping,
-            env,
-        );
-        start_sending_health_to_replication(
-            &readiness,
-            engine.clone(),
-            replication.clone(),
-            &stream_shutdown.stopping,
-            env,
-        );
         let id_keys = config.keys.id_keys()?;
         let grpc_api = GrpcApi::new(ApiDependencies {
             engine: engine.clone(),
@@ -470,6 +461,14 @@ impl RunningNode {
             access: access.clone(),
             id_keys,
         });
+        let stopping = &stream_shutdown.stopping;
+        let apply = apply_verdicts(
+            grpc_api.watch_verdict(),
+            readiness.clone(),
+            replication.clone(),
+            stopping.clone(),
+        );
+        env.spawn.spawn_worker("run.readiness", stopping.clone(), Box::pin(apply));
         Ok(Self {
             peer_channels,
             engine,
@@ -510,9 +509,9 @@ impl RunningNode {
                 Ok(())
             }
         };
+        self.stream_shutdown.stopping.cancel();
         self.readiness.set(false);
         self.replication.set_serving_requests(false);
-        self.stream_shutdown.stopping.cancel();
         tokio::select! {
             // Keep the server running during the drain, so that new requests are rejected with an error and
             // can be retried on another node.
@@ -537,6 +536,7 @@ impl RunningNode {
     async fn drain_requests_and_replication(&self) {
         self.grpc_api.wait_until_idle().await;
         self.replication.flush_to_peers().await;
+        self.replication.leave_in_sync_set().await;
         // Once replication has stopped, peers no longer forward requests to this node, so their forwarding
         // streams end too.
         self.replication.shutdown().await;

@@ -331,13 +331,16 @@ impl ClientInner {
     /// Returns a cluster service client for the node at `address`, even if that node is not in the client's
     /// routing table.
     pub(crate) fn cluster_client_for_address(&self, address: &str) -> ClusterServiceClient<Channel> {
+        self.cluster_client_from_channel(self.channel_for_address(address))
+    }
+
+    pub(crate) fn channel_for_address(&self, address: &str) -> Channel {
         let routes = self.routes();
         let known = routes.node_pools.iter().find(|node| node.identity.address == address);
-        let channel = match known.and_then(|node| node.unary_channel()) {
+        match known.and_then(|node| node.unary_channel()) {
             Some(channel) => channel,
             None => self.dialer.create_channel(address, None),
-        };
-        self.cluster_client_from_channel(channel)
+        }
     }
 
     fn cluster_client_from_channel(&self, channel: Channel) -> ClusterServiceClient<Channel> {

@@ -162,8 +162,8 @@ impl ClusterService for ClusterServiceImpl {
         let local_node = membership.nodes.get(&handler.coordinator.router.local_replica());
         let include_digests = request.into_inner().include_digests;
         let engine_stats = handler.coordinator.engine.stats();
-        let not_ready_reasons =
-            diagnostics::not_ready_reasons(handler, &membership, self.shutdown_token.is_cancelled());
+        let verdict = handler.readiness.refresh();
+        let in_sync = handler.replication.watch_in_sync_status().borrow().clone();
         let key = membership.keys.get(&handler.coordinator.router.local_replica());
         let digests = if include_digests { self.partition_digests(&membership) } else { Vec::new() };
         // If the Raft log cannot be read from disk, report zeros instead of failing the request.
@@ -174,8 +174,8 @@ impl ClusterService for ClusterServiceImpl {
             node: local_node.map(|node| encode_member(node, &membership)),
             cluster_id: membership.cluster_id.clone(),
             incarnation: handler.coordinator.engine.origin().incarnation,
-            ready: not_ready_reasons.is_empty(),
-            not_ready_reasons,
+            ready: verdict.is_ready(),
+            not_ready_reasons: verdict.reasons(),
             raft_leader: membership.leader.map_or(0, |leader| leader.0.into()),
             raft_term: membership.term,
             layout_version: membership.layout.version,
@@ -198,7 +198,7 @@ impl ClusterService for ClusterServiceImpl {
             raft_log_index,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             data_format: sojourn_storage::store::keys::DISK_FORMAT_VERSION,
-            in_sync: None,
+            in_sync: Some(in_sync),
             reads_total: handler.coordinator.counters.read_count(),
             writes_total: handler.coordinator.counters.write_count(),
             replays_total: handler.coordinator.counters.session_id_replay_count(),

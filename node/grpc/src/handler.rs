@@ -13,6 +13,7 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_replication::Replication;
 use sojourn_service::access::{AccessControl, Caller};
 use sojourn_service::coordinator::{AttemptError, LiveSessionRecord, RequestCoordinator};
+use sojourn_service::readiness::ReadinessMonitor;
 use sojourn_service::service::{
     BatchRead, RequestPermit, RequestSource, RequestWaitReason, SessionRequest, SessionRequestService,
 };
@@ -28,6 +29,7 @@ pub(super) struct RequestHandler {
     /// status, for metrics, and for requests that `request_service` has already authorized.
     pub(super) coordinator: Arc<RequestCoordinator>,
     pub(super) replication: Arc<Replication>,
+    pub(super) readiness: Arc<ReadinessMonitor>,
     pub(super) pipeline_logouts: LogoutTasks,
     pub(super) message_bytes_max: usize,
     pub(super) trace_sampler: TraceSampler,

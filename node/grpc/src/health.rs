@@ -1,7 +1,6 @@
 //! The standard gRPC health and server reflection services.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use sojourn_base::telemetry::Readiness;
 use sojourn_proto::FILE_DESCRIPTOR_SET;
@@ -13,35 +12,27 @@ use tonic_health::server::health_reporter;
 
 use super::handler::RequestHandler;
 
-/// The interval between checks of the disk's health.
-const DISK_HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
 /// Creates the gRPC health service, and spawns a task that keeps the reported status and the `serving` flag
 /// up to date.
 ///
-/// The node is reported as healthy only if it is ready, can write to its disk, and has caught up with its
-/// peers. The same status is reported for the session service and for the empty service name, which stands
-/// for the whole server.
+/// The readiness verdict is reported for the session service and for the empty service name, which stands for
+/// the whole server.
 pub(super) fn start_health_service(
     handler: &RequestHandler,
     serving: &Arc<Readiness>,
 ) -> HealthServer<impl Health + use<>> {
     let (reporter, service) = health_reporter();
-    let mut changes = handler.coordinator.readiness.watch();
-    let engine = handler.coordinator.engine.clone();
+    let mut verdicts = handler.readiness.watch();
     let serving = serving.clone();
     let task = async move {
         loop {
-            let is_current = engine.is_caught_up();
-            let ready = *changes.borrow_and_update() && engine.check_writable().is_ok() && is_current;
+            let ready = verdicts.borrow_and_update().is_ready();
             serving.set(ready);
             let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
             reporter.set_service_status("", status).await;
             reporter.set_service_status(SERVICE_NAME, status).await;
-            tokio::select! {
-                changed = changes.changed() => if changed.is_err() { return },
-                () = engine.wait_until_caught_up_or_behind(!is_current) => {}
-                () = tokio::time::sleep(DISK_HEALTH_CHECK_INTERVAL) => {}
+            if verdicts.changed().await.is_err() {
+                return;
             }
         }
     };

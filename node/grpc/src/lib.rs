@@ -23,6 +23,7 @@ mod metrics;
 mod node_changes;
 mod pipeline;
 mod record_counts;
+mod region_service;
 mod services;
 mod session_service;
 mod stall_timeout;

@@ -13,6 +13,7 @@ use sojourn_model::session::ReplicaId;
 use sojourn_model::tokens::TokenIssuer;
 use sojourn_proto::cluster::v1::DiskKey;
 use sojourn_proto::cluster::v1::cluster_service_server::ClusterServiceServer;
+use sojourn_proto::cluster::v1::region_service_server::RegionServiceServer;
 use sojourn_proto::directory::v1::directory_service_server::DirectoryServiceServer;
 use sojourn_proto::export::v1::export_service_server::ExportServiceServer;
 use sojourn_proto::feed::v1::explain_service_server::ExplainServiceServer;
@@ -21,9 +22,11 @@ use sojourn_proto::token::v1::token_service_server::TokenServiceServer;
 use sojourn_replication::{ForwardHandler, RemoteSessionLookupService, Replication};
 use sojourn_service::access::AccessControl;
 use sojourn_service::coordinator::{CoordinatorDependencies, RequestCoordinator};
+use sojourn_service::readiness::{ReadinessMonitor, Verdict};
 use sojourn_service::service::SessionRequestService;
 use sojourn_storage::engine::Engine;
 use sojourn_storage::store::Store;
+use tokio::sync::watch;
 use tonic::service::Routes;
 
 use super::cluster_service::{ClusterServiceImpl, DiskAndIdKeyInfo};
@@ -37,6 +40,7 @@ use super::health;
 use super::http_operations::HttpOperations;
 use super::metrics::Metrics;
 use super::pipeline::PipelinedSessionServer;
+use super::region_service::RegionServiceImpl;
 use super::session_service::SessionServiceImpl;
 use super::stream_shutdown::StreamShutdown;
 use super::token_endpoints::TokenEndpoints;
@@ -70,7 +74,7 @@ pub struct ApiDependencies<'a> {
     /// The flag that says whether the node accepts requests. The API only reads it.
     pub readiness: Arc<Readiness>,
     /// The node's health check result, which the gRPC health service keeps up to date. It is true while the
-    /// node is ready, has caught up with its peers and can write to its disk.
+    /// node accepts requests, has no fault and is in sync with its region.
     pub serving: Arc<Readiness>,
     /// The signals that close streams during shutdown.
     pub endings: StreamShutdown,
@@ -142,7 +146,14 @@ impl GrpcApi {
             &parts.key_secret,
             &parts.id_keys,
         );
+        let readiness = ReadinessMonitor::start(
+            coordinator.clone(),
+            parts.replication.clone(),
+            parts.tls.clone(),
+            parts.endings.stopping.clone(),
+        );
         let handler = Arc::new(RequestHandler {
+            readiness,
             request_service: Arc::new(service),
             pipeline_logouts: LogoutTasks::new(coordinator.env.spawn.clone()),
             coordinator,
@@ -167,6 +178,13 @@ impl GrpcApi {
                 session_id_hash_key_fingerprints: parts.id_keys.fingerprints(),
             },
         }
+    }
+
+    /// Unstable. Returns a receiver of the node's readiness verdict.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn watch_verdict(&self) -> watch::Receiver<Verdict> {
+        self.handler.readiness.watch()
     }
 
     /// Waits until no request is in flight. Call this after marking the node not ready, so that new requests
@@ -247,10 +265,14 @@ impl GrpcApi {
             ExportServiceServer::new(ExportServiceImpl::new(self.handler.clone(), stopping.clone()))
                 .max_decoding_message_size(bytes_max)
                 .max_encoding_message_size(bytes_max);
+        let region = RegionServiceServer::new(RegionServiceImpl { handler: self.handler.clone() })
+            .max_decoding_message_size(bytes_max)
+            .max_encoding_message_size(bytes_max);
         let health = health::start_health_service(&self.handler, &self.readiness_for_health_checks);
         let routes = self
             .application_routes()
             .add_service(cluster)
+            .add_service(region)
             .add_service(feeds)
             .add_service(explanations)
             .add_service(exports)

@@ -239,13 +239,12 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
         fatal_error_receiver: fatal_error_watch,
         shutdown_token: CancellationToken::new(),
     };
-    handle.spawn_background_task("membership publisher", publisher.run());
-    handle.spawn_background_task(
+    handle.spawn_worker("membership publisher", publisher.run());
+    handle.spawn_worker(
         "membership reconciler",
         reconcile::run_reconciler(core.clone(), join_candidate.clone()),
     );
-    handle
-        .spawn_background_task("membership elections", election_backoff::run_election_backoff(core.clone()));
+    handle.spawn_worker("membership elections", election_backoff::run_election_backoff(core.clone()));
     handle.spawn_background_task(
         "membership silence",
         removal_check::watch_for_local_node_removal(core.clone(), join_candidate.clone()),
@@ -253,7 +252,7 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
     if local_replica_id == BOOTSTRAP_REPLICA_ID && stored_state.nodes.is_empty() {
         bootstrap_cluster(&core).await?;
     }
-    handle.spawn_background_task("membership meeting", core.clone().run_address_exchange());
+    handle.spawn_worker("membership meeting", core.clone().run_address_exchange());
     // After a restart, the address or weight may have changed. A new node announces itself only if it has a
     // zone, because the leader may have dropped the zone from its join request.
     if is_restart || !join_candidate.zone.is_empty() {
@@ -266,6 +265,11 @@ async fn start_raft_and_tasks(setup: RaftStartupContext) -> Result<MembershipHan
 }
 
 impl MembershipHandle {
+    /// Spawns a task that must run until the membership shuts down.
+    fn spawn_worker(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.membership_core.env.spawn.spawn_worker_until(name, &self.shutdown_token, task);
+    }
+
     /// Spawns a background task that is canceled when the membership shuts down.
     pub(super) fn spawn_background_task(
         &self,

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -12,17 +12,20 @@ use sojourn_base::security::PasswordStore;
 use sojourn_base::transport::{ClientBufferBudget, ConnectionMemoryAccount};
 use sojourn_config::RedisConfig;
 use sojourn_service::access::{Caller, Role};
+use sojourn_service::readiness::Verdict;
 use sojourn_service::service::RequestPermit;
 use sojourn_service::service::keys::{
     CommandHandlerOutcome, KeyRequestContext, RedisKeyAccessMode, RedisKeyService, RedisKeyView,
     RedisSlowPathReason,
 };
+use tokio::sync::watch;
 
 use super::channels::PubSubBroker;
 use super::commands::Command;
 use super::discards::WriteAfterLogoutReporter;
 use super::error::{CommandResult, LOADING_ERROR, fail_with_reply};
 use super::events::KeyEventNotifier;
+use super::failover::AnnouncementSchedule;
 use super::keyspace::{CommitEffects, RecentlyReadKeys, Transaction, WritePlanner};
 use super::protocol::{CommandLimits, Reply};
 use super::rules::{KeyPrefixCounter, KeyPrefixRules};
@@ -56,21 +59,37 @@ pub(super) struct SharedServerState {
     pub(super) config: RedisConfig,
     pub(super) info_command_stats: ServerInfoStats,
     pub(super) rejected_http_request_count: AtomicU64,
+    pub(super) verdicts: watch::Receiver<Verdict>,
+    /// Whether the node is closing its connections, or is about to.
+    pub(super) is_moving_clients: AtomicBool,
+    pub(super) announcements: Mutex<AnnouncementSchedule>,
 }
 
 impl SharedServerState {
-    /// Fails if the node is not ready. The error is always `LOADING`, regardless of the cause, because
+    /// Returns the readiness verdict. The key service detects a clock jump before the next verdict does.
+    pub(super) fn is_ready(&self) -> bool {
+        self.key_service.is_ready() && self.verdicts.borrow().is_ready()
+    }
+
+    /// Fails if the node is not ready, unless it is drained and forwards the current command.
+    /// The error is always `LOADING`, regardless of the cause, because
     /// clients and health checks recognize that error.
     pub(super) fn check_ready(&self) -> CommandResult<()> {
-        self.key_service.check_ready().or_else(|_| fail_with_reply(LOADING_ERROR))
+        let keys = &self.key_service;
+        if self.is_ready() || (keys.is_forwarding_while_drained() && keys.check_ready().is_ok()) {
+            return Ok(());
+        }
+        fail_with_reply(LOADING_ERROR)
     }
 
     /// Returns whether a connection must close instead of sending `reply`, because the command failed after
     /// the node stopped being ready. Clients handle that like a Redis shutdown and reconnect, whereas they
     /// would pass the error to the application.
     pub(super) fn must_disconnect_instead_of(&self, reply: &Reply) -> bool {
-        matches!(reply, Reply::Error(error) if error.starts_with("LOADING ") || error.starts_with("TRYAGAIN "))
-            && self.key_service.is_disconnecting_clients()
+        let Reply::Error(error) = reply else { return false };
+        let is_loading = error.starts_with("LOADING ");
+        (is_loading && self.is_moving_clients.load(Ordering::Relaxed))
+            || ((is_loading || error.starts_with("TRYAGAIN ")) && self.key_service.is_disconnecting_clients())
     }
 
     /// Counts an HTTP request that arrived on the Redis port, and logs a warning each time the total doubles.

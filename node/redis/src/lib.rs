@@ -25,6 +25,7 @@ mod discards;
 mod error;
 mod events;
 mod expired_keys;
+mod failover;
 mod keyspace;
 mod listener;
 mod loading;

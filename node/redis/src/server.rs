@@ -1,6 +1,7 @@
 //! The Redis server of a running node: its shared state, its connections and its background tasks.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -8,8 +9,10 @@ use sojourn_base::env::Environment;
 use sojourn_base::security::PasswordStore;
 use sojourn_base::transport::ClientBufferBudget;
 use sojourn_config::RedisConfig;
+use sojourn_service::readiness::Verdict;
 use sojourn_service::service::keys::RedisKeyService;
 use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -20,6 +23,7 @@ use super::commands::COMMANDS;
 use super::connection::{Connection, handshake_deadline};
 use super::discards::WriteAfterLogoutReporter;
 use super::events::KeyEventNotifier;
+use super::failover::parse_departure_notice;
 use super::listener::{IncomingConnection, RedisListener};
 use super::protocol::CommandLimits;
 use super::rules::KeyPrefixRules;
@@ -28,6 +32,8 @@ use super::stats::ServerInfoStats;
 
 /// How often the server checks the node's readiness, in addition to being notified of changes.
 const READINESS_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a node keeps serving after its departure notice, so that Sentinel clients can switch first.
+const CLIENT_SWITCH_DURATION: Duration = Duration::from_millis(300);
 /// How long the port stays closed after the node stops being ready. Until its health check fails, a load
 /// balancer sends reconnecting clients back here. Balancers and clients retry a refused connection, whereas
 /// `LOADING` would fail the application's command.
@@ -69,6 +75,14 @@ impl RedisServer {
     /// Creates the server and the state that all of its connections share.
     #[must_use]
     pub fn new(parts: RedisServerDependencies<'_>) -> Self {
+        Self::with_verdicts(parts, watch::channel(Verdict::default()).1)
+    }
+
+    /// Unstable. Creates a server that follows the node's readiness verdict. Without one, it is ready whenever
+    /// the key service is.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_verdicts(parts: RedisServerDependencies<'_>, verdicts: watch::Receiver<Verdict>) -> Self {
         let RedisServerDependencies { redis_key_service, env, config, passwords, client_buffer_budget } =
             parts;
         redis_key_service.counters().redis().register_commands(COMMANDS.iter().map(|command| command.name));
@@ -94,6 +108,9 @@ impl RedisServer {
             rejected_http_request_count: 0.into(),
             config: config.clone(),
             info_command_stats: ServerInfoStats::new(env.clock.monotonic()),
+            verdicts,
+            is_moving_clients: false.into(),
+            announcements: parking_lot::Mutex::default(),
         };
         Self { server_state: Arc::new(shared), env, open_connections: TaskTracker::new() }
     }
@@ -107,16 +124,22 @@ impl RedisServer {
     }
 
     async fn spawn_tasks_and_accept(self, mut listener: RedisListener, stopping: CancellationToken) {
-        let receive =
-            stopping.clone().run_until_cancelled_owned(receive_pubsub_broadcasts(self.server_state.clone()));
-        self.env.spawn.spawn("redis.broadcasts", Box::pin(async { receive.await.unwrap_or_default() }));
+        // Subscribers keep receiving messages until their connections have closed.
+        let closed = CancellationToken::new();
+        let _stop_workers = closed.clone().drop_guard();
+        self.env.spawn.spawn_worker_until(
+            "redis.broadcasts",
+            &closed,
+            receive_pubsub_broadcasts(self.server_state.clone()),
+        );
         let keys = self.server_state.key_service.clone();
         let format_upgrade =
             stopping.clone().run_until_cancelled_owned(async move { keys.upgrade_data_format().await });
         self.env.spawn.spawn("redis.format", Box::pin(async { format_upgrade.await.unwrap_or_default() }));
-        self.env.spawn.spawn(
+        self.env.spawn.spawn_worker(
             "redis.expiries",
-            Box::pin(run_maintenance_loop(self.server_state.clone(), stopping.clone())),
+            closed.clone(),
+            Box::pin(run_maintenance_loop(self.server_state.clone(), closed)),
         );
         self.run_accept_loop(&mut listener, &stopping).await;
         self.open_connections.close();
@@ -126,21 +149,28 @@ impl RedisServer {
     /// Accepts connections until `stopping` is canceled, and then closes the port and the connections.
     ///
     /// Also closes them when the node stops being ready, because clients and load balancers fail over only
-    /// when they reconnect. The port always closes first, so that no client reconnects to this node.
+    /// when they reconnect. Sentinel clients are moved first. The port closes next, so that no client
+    /// reconnects to this node.
     async fn run_accept_loop(&self, listener: &mut RedisListener, stopping: &CancellationToken) {
-        let keys = &self.server_state.key_service;
+        let shared = &self.server_state;
+        let keys = &shared.key_service;
+        let mut verdicts = shared.verdicts.clone();
         let mut readiness = keys.watch_readiness();
         let mut readiness_checks = tokio::time::interval(READINESS_CHECK_INTERVAL);
         readiness_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut disconnect = CancellationToken::new();
-        let mut was_ready = false;
+        // Whether the node has been ready since it last closed its connections.
+        let mut has_clients = false;
+        let mut is_stopping = false;
+        let mut close_at = None;
         let mut reopen_at = Duration::ZERO;
         let mut has_reopen_failed = false;
         let mut id = 0;
         loop {
             tokio::select! {
                 biased;
-                () = stopping.cancelled() => break,
+                () = stopping.cancelled(), if !is_stopping => is_stopping = true,
+                Ok(()) = verdicts.changed() => {}
                 Ok(()) = readiness.changed() => {}
                 _ = readiness_checks.tick() => {}
                 incoming = listener.accept() => match incoming {
@@ -151,9 +181,18 @@ impl RedisServer {
                     None => self.server_state.report_rejected_connection(""),
                 },
             }
-            let is_ready = keys.is_ready();
+            let is_ready = shared.is_ready() && !is_stopping;
+            let must_close = is_stopping || !keys.is_ready() || verdicts.borrow().disconnects_clients();
             let now = self.env.clock.monotonic();
-            if was_ready && !is_ready {
+            has_clients |= is_ready;
+            close_at = (has_clients && must_close)
+                .then(|| close_at.unwrap_or_else(|| now + self.start_moving_clients()));
+            let is_close_due = close_at.take_if(|at| now >= *at).is_some();
+            if is_stopping && close_at.is_none() {
+                break;
+            }
+            if is_close_due {
+                has_clients = false;
                 listener.close();
                 std::mem::take(&mut disconnect).cancel();
                 reopen_at = now + PORT_CLOSED_DURATION;
@@ -164,13 +203,29 @@ impl RedisServer {
                 }
                 has_reopen_failed = reopened.is_err();
             }
-            was_ready = is_ready;
             keys.set_has_admitted_clients(
-                is_ready || listener.is_closed() && !self.open_connections.is_empty(),
+                has_clients || listener.is_closed() && !self.open_connections.is_empty(),
             );
+            shared.is_moving_clients.store(close_at.is_some() || listener.is_closed(), Ordering::Relaxed);
+            shared.announce_master_if_due();
         }
         listener.close();
         disconnect.cancel();
+    }
+
+    /// Directs Sentinel clients to the other nodes, and returns how long to keep serving them.
+    fn start_moving_clients(&self) -> Duration {
+        let shared = &self.server_state;
+        shared.is_moving_clients.store(true, Ordering::Relaxed);
+        shared.send_departure_notice();
+        let can_run_commands =
+            shared.key_service.is_ready() || shared.key_service.is_forwarding_while_drained();
+        let has_successor = !shared.verdicts.borrow().region.in_sync_peers.is_empty();
+        if can_run_commands && has_successor && !self.open_connections.is_empty() {
+            CLIENT_SWITCH_DURATION
+        } else {
+            Duration::ZERO
+        }
     }
 
     fn spawn_connection(&self, incoming: IncomingConnection, id: i64, disconnect: CancellationToken) {
@@ -199,9 +254,12 @@ async fn receive_pubsub_broadcasts(shared: Arc<SharedServerState>) {
     let mut broadcasts = shared.key_service.replication().subscribe_to_broadcasts();
     loop {
         match broadcasts.recv().await {
-            Ok(queued) => {
-                shared.pubsub_broker.handle_broadcast(queued.broadcast, &shared.namespace_by_database)
-            }
+            Ok(queued) => match parse_departure_notice(&queued.broadcast) {
+                Some(peer) => shared.handle_departure_notice(peer),
+                None => {
+                    shared.pubsub_broker.handle_broadcast(queued.broadcast, &shared.namespace_by_database)
+                }
+            },
             // Pub/sub delivers at most once, so missed messages stay lost.
             Err(RecvError::Lagged(_)) => {}
             Err(RecvError::Closed) => return,

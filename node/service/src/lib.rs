@@ -6,6 +6,7 @@
 //! | [`coordinator`] | Runs operations on the sessions that this node stores, and waits for other replicas. |
 //! | [`access`] | Grants, the role that each method needs, rate limits, and delays after wrong passwords. |
 //! | [`audit`] | The tamper-evident audit log. |
+//! | `readiness` | The verdict on whether the node is ready, which every probe and front end reports. |
 //!
 //! # Invariants
 //! - Every entry point requires a `RequestPermit`. Only `service/permit.rs` creates one, after it has checked the client's
@@ -20,4 +21,6 @@ pub mod access;
 pub mod audit;
 mod compat;
 pub mod coordinator;
+#[doc(hidden)]
+pub mod readiness;
 pub mod service;

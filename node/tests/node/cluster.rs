@@ -1,14 +1,14 @@
 //! Tests clusters of several real nodes: replication, forwarding, consistency levels and node failures.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
+use crate::support::clock::SteppedClock;
 use crate::support::nodes::{
     TestCluster, TestNode, assert_converged_and_stop, assert_rejected, send_with_short_deadline,
     set_attribute_request, start_nodes, text_value, wait_for_stable_cluster, wait_until,
 };
-use sojourn_node::env::{Clock, Environment, SystemClock};
+use sojourn_node::env::Environment;
 use sojourn_node::store::SimDisk;
 use sojourn_proto::cluster::v1::ListMembersRequest;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
@@ -212,26 +212,10 @@ async fn last_node_in_region_serves_and_warns_about_missing_peers() {
     other.stop().await;
 }
 
-/// The system clock, with a wall time that the test can step forward or backward.
-struct SteppedClock {
-    system: SystemClock,
-    offset_ms: AtomicI64,
-}
-
-impl Clock for SteppedClock {
-    fn wall_ms(&self) -> u64 {
-        self.system.wall_ms().saturating_add_signed(self.offset_ms.load(Ordering::Relaxed))
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.system.monotonic()
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn node_rejects_requests_while_its_clock_is_skewed() {
     let cluster = TestCluster::new(&[("eu", "eu-1"), ("us", "us-1"), ("ap", "ap-1")]);
-    let clock = Arc::new(SteppedClock { system: SystemClock::new(), offset_ms: AtomicI64::new(0) });
+    let clock = Arc::new(SteppedClock::default());
     let env = Environment { clock: clock.clone(), ..Environment::real() };
     let node = cluster.start_with_env(env, 0, "").await;
     let others = [cluster.start(1, "").await, cluster.start(2, "").await];

@@ -30,6 +30,7 @@ mod known_vulnerabilities;
 mod load_shedding;
 mod metrics;
 mod oidc_logout;
+mod readiness;
 mod redis;
 mod redis_frameworks;
 mod redis_lifetime;

@@ -167,6 +167,21 @@ A new node with an empty data directory can reuse the name.")]
     Replace(ReplaceNodeArgs),
     /// Change a node's weight, which sets its share of its region's partitions.
     Reweight(ReweightNodeArgs),
+    /// Let a node serve without a majority of its region, after the other nodes have failed.
+    #[command(after_help = "\
+Example:
+  sojourn node serve-alone eu-1
+
+Confirm first that the other nodes are down. If they are serving behind a network partition,
+logouts do not cross it and a lock can have two holders. The node may also lack their latest writes.
+The permission covers the nodes that this node reaches, and ends when a majority is in sync again.")]
+    ServeAlone {
+        /// Surviving node, for example eu-1.
+        name: String,
+        /// Skip the confirmation prompt.
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Kill a node of a local cluster with SIGKILL, to simulate a crash.
     #[command(after_help = "Example:\n  sojourn node kill eu-1")]
     Kill {

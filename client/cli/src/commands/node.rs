@@ -7,6 +7,7 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
 use super::members::connect_to_named_or_any_node;
+use super::status::in_sync_to_json;
 use crate::args::{NodeCommand, NodeSelectionArgs};
 use crate::nodes;
 
@@ -53,6 +54,7 @@ pub(crate) async fn run(
             )
             .await;
         }
+        NodeCommand::ServeAlone { name, yes } => return serve_alone(target, &name, yes, output).await,
         NodeCommand::LogFilter { name: node_name, filter } => {
             return set_log_filter(target, &node_name, &filter, output).await;
         }
@@ -66,6 +68,26 @@ pub(crate) async fn run(
     if let ControlResponse::Nodes(nodes) = send_control_request(dir, &ControlRequest::ListNodes).await? {
         print_node_processes(&nodes, output);
     }
+    Ok(())
+}
+
+async fn serve_alone(
+    target: &ClusterLocation,
+    name: &str,
+    is_confirmed: bool,
+    output: &Output,
+) -> Result<(), CliError> {
+    let address = target.load_cluster_state().await?.find_node(name)?.address.clone();
+    if !is_confirmed {
+        let question =
+            format!("If the rest of its region is running, this causes split brain. Let {name} serve alone?");
+        nodes::require_confirmation(&question, "add --yes if the other nodes are down", output).await?;
+    }
+    let client =
+        connect_to_named_or_any_node(target, &NodeSelectionArgs { node: Some(name.to_owned()) }).await?;
+    let in_sync = client.serve_alone(&address).await?.in_sync;
+    output.print_line(format!("{name} may serve alone until a majority of its region is in sync again"));
+    output.print_json(&json!({ "node": name, "in_sync": in_sync.as_ref().map(in_sync_to_json) }));
     Ok(())
 }
 

@@ -1,7 +1,8 @@
 //! The `sojourn status` command, which summarizes the health of all nodes.
 
 use serde_json::json;
-use sojourn_client::cluster_types::GetStatusResponse;
+use sojourn_client::cluster_types::{ExcludedNode, GetStatusResponse, InSyncStatus};
+use sojourn_node::fault_label;
 use sojourn_toolkit::cluster::{
     ClusterLocation, DigestComparison, NodeStatusView, compare_digests, fetch_member_views,
 };
@@ -12,7 +13,7 @@ use std::collections::BTreeSet;
 
 use super::members::REQUEST_TIMEOUT;
 use crate::args::StatusArgs;
-use crate::doctor::{Finding, ProblemKind, diagnose_cluster};
+use crate::doctor::{Finding, ProblemKind, diagnose_cluster, in_sync_sets};
 use crate::time_format::format_duration_ms;
 
 /// Prints the status of every node and any problems found. With `--digests`, also compares the replicas'
@@ -22,6 +23,7 @@ pub(crate) async fn run(target: &ClusterLocation, args: StatusArgs, output: &Out
     output.print_table(&status_table(&views));
     let findings = diagnose_cluster(&views, host::now_unix_ms());
     output.print_line(describe_raft_leader(&views, &findings));
+    describe_in_sync_sets(&views).into_iter().for_each(|line| output.print_line(line));
     describe_rebalancing(&views).into_iter().for_each(|line| output.print_line(line));
     for finding in &findings {
         output.print_line(format!("✗ {}", finding.summary_line()));
@@ -57,6 +59,16 @@ fn describe_raft_leader(views: &[NodeStatusView], findings: &[Finding]) -> Strin
         return "Raft leader: none".to_owned();
     }
     format!("Raft leader: {}", leaders.join(" or "))
+}
+
+/// Returns the output line that counts the in-sync nodes of each region that is serving.
+fn describe_in_sync_sets(views: &[NodeStatusView]) -> Option<String> {
+    let describe = |(region, set): (&str, &InSyncStatus)| {
+        let members = set.member_replica_ids.len();
+        format!("{region} {members}/{}", members + set.excluded.len())
+    };
+    let regions: Vec<String> = in_sync_sets(views).into_iter().map(describe).collect();
+    (!regions.is_empty()).then(|| format!("In sync: {}", regions.join(", ")))
 }
 
 /// Returns a line that describes the rebalancing in progress and the replicas that it is waiting for. Returns
@@ -156,6 +168,19 @@ fn node_status_to_json(view: &NodeStatusView) -> serde_json::Value {
         "cpu_us_total": status.cpu_us_total,
         "wan_sent_bytes_total": status.wan_sent_bytes_total, "version": status.version,
         "clock_offset_ms": status.clock_offset_ms, "peers": peers,
+        "in_sync": status.in_sync.as_ref().map(in_sync_to_json),
+    })
+}
+
+pub(super) fn in_sync_to_json(set: &InSyncStatus) -> serde_json::Value {
+    let to_json =
+        |node: &ExcludedNode| json!({ "replica_id": node.replica_id, "fault": fault_label(node.fault()) });
+    json!({
+        "number": set.number,
+        "state": set.state().as_str_name().trim_start_matches("IN_SYNC_STATE_").to_ascii_lowercase(),
+        "member_replica_ids": set.member_replica_ids,
+        "excluded": set.excluded.iter().map(to_json).collect::<Vec<_>>(),
+        "evictions_total": set.evictions_total,
     })
 }
 

@@ -15,6 +15,7 @@ pub(crate) enum ProblemKind {
     RegionUnreachable,
     NetworkPartition,
     NodesUnreachable,
+    NodeExcluded,
     NoRaftMajority,
     NoRaftLeader,
     LinksDown,

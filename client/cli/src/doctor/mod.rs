@@ -3,6 +3,7 @@
 
 mod connectivity;
 mod finding;
+mod in_sync;
 mod network;
 mod nodes;
 
@@ -15,6 +16,7 @@ use sojourn_toolkit::output::Output;
 
 use self::connectivity::ClusterConnectivity;
 pub(crate) use self::finding::{Finding, ProblemKind};
+pub(crate) use self::in_sync::in_sync_sets;
 
 /// How long a node may take to respond to a status request.
 const NODE_STATUS_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,6 +37,7 @@ pub(crate) async fn run(target: &ClusterLocation, output: &Output) -> Result<(),
             finding.cause,
             ProblemKind::NetworkPartition
                 | ProblemKind::LinksDown
+                | ProblemKind::NodeExcluded
                 | ProblemKind::NotReady
                 | ProblemKind::ReplicationLag
         )
@@ -62,7 +65,9 @@ pub(crate) async fn run(target: &ClusterLocation, output: &Output) -> Result<(),
 
 /// Returns the problems that the nodes' statuses reveal, most urgent first.
 pub(crate) fn diagnose_cluster(views: &[NodeStatusView], now_ms: u64) -> Vec<Finding> {
-    let mut findings = network::find_network_problems(&ClusterConnectivity::from_node_views(views));
+    let connectivity = ClusterConnectivity::from_node_views(views);
+    let mut findings = network::find_network_problems(&connectivity);
+    findings.extend(in_sync::find_excluded_nodes(&connectivity));
     findings.extend(nodes::find_node_problems(views, now_ms));
     findings.sort_by_key(|finding| finding.cause);
     findings

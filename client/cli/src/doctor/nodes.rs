@@ -82,7 +82,7 @@ pub(super) fn find_node_problems(views: &[NodeStatusView], now_ms: u64) -> Vec<F
         )
         .map(|finding| {
             finding
-                .with_user_impact("Once it has expired, clients and other nodes cannot connect.")
+                .with_user_impact("Once it has expired, the node stops serving.")
                 .with_remedy("Install a renewed certificate.")
         }),
     );

@@ -1,4 +1,6 @@
-use sojourn_client::cluster_types::{GetStatusResponse, PartitionDigest, PeerStatus};
+use sojourn_client::cluster_types::{
+    ExcludedNode, GetStatusResponse, InSyncState, InSyncStatus, NodeFault, PartitionDigest, PeerStatus,
+};
 use sojourn_toolkit::cluster::NodeEntry;
 
 use super::*;
@@ -143,4 +145,17 @@ fn reports_divergence_only_if_it_persists() {
     assert_eq!(find_lasting_divergence(&views_with_digest("a"), &views_with_digest("b")), None);
     let lasting = find_lasting_divergence(&views_with_digest("a"), &views_with_digest("a")).unwrap();
     assert!(lasting.problem.ends_with("(partition 7: ap-1 ≠ ap-2, ap-3)"), "{lasting:?}");
+}
+
+#[test]
+fn names_the_node_that_the_majority_has_excluded() {
+    let mut views = cluster_views(&[], &[]);
+    // ap-1 (replica 1) and ap-2 (replica 2) blame each other. Each is the other's first peer.
+    for (index, state, peer) in [(0, InSyncState::Member, 2), (1, InSyncState::ServingAsMinority, 1)] {
+        let status = views[index].status.as_mut().unwrap();
+        status.peers[0].replica_id = peer;
+        let excluded = vec![ExcludedNode { replica_id: peer, fault: NodeFault::OutOfSync.into() }];
+        status.in_sync = Some(InSyncStatus { state: state.into(), excluded, ..Default::default() });
+    }
+    assert_eq!(headlines(&views), ["ap-2: excluded from the in-sync set of region ap (out_of_sync)"]);
 }

@@ -1,27 +1,19 @@
-//! Asks the operator to confirm a membership change.
+//! Asks the operator to confirm a change to the cluster.
 
 use std::io::{self, IsTerminal, Write};
 
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
-use crate::args::MembershipChangeFlags;
-
-/// Prompts for confirmation unless `--yes` is set. Fails if the user declines, or if prompting is impossible
-/// because of JSON output or a missing terminal.
-pub(super) async fn require_confirmation(
+/// Prompts for confirmation. Fails if the user declines, or if prompting is impossible because of JSON output or
+/// a missing terminal. The error then suggests `alternative`.
+pub(crate) async fn require_confirmation(
     question: &str,
-    flags: &MembershipChangeFlags,
+    alternative: &str,
     output: &Output,
 ) -> Result<(), CliError> {
-    if flags.yes {
-        return Ok(());
-    }
     if output.is_json() || !io::stdin().is_terminal() {
-        return Err(CliError::Usage(
-            "cannot prompt for confirmation: add --yes to apply the change, or --dry-run to preview it"
-                .to_owned(),
-        ));
+        return Err(CliError::Usage(format!("cannot prompt for confirmation: {alternative}")));
     }
     let text = format!("{question} [y/N] ");
     // Reading standard input blocks, so do it on another thread. Ctrl-C must still end the command.

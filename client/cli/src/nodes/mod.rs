@@ -18,7 +18,7 @@ use sojourn_client::cluster_types::{Member, NodeAction, NodeChange, NodeState};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
-use self::confirm::require_confirmation;
+pub(crate) use self::confirm::require_confirmation;
 use self::plan::MembershipChangePreview;
 use self::progress::MembershipChangeMonitor;
 use self::snapshot::ClusterSnapshot;
@@ -90,7 +90,10 @@ impl<'a> MembershipCommand<'a> {
             self.output.print_json(&json!({ "plan": plan.to_json(), "made": false }));
             return Ok(false);
         }
-        require_confirmation(question, self.flags, self.output).await?;
+        if !self.flags.yes {
+            let alternative = "add --yes to apply the change, or --dry-run to preview it";
+            require_confirmation(question, alternative, self.output).await?;
+        }
         Ok(true)
     }
 

@@ -1,5 +1,6 @@
 //! The node's Prometheus metrics. A test checks them against the list in `docs/reference/metrics.md`.
 
+mod in_sync;
 mod page;
 
 use std::sync::Arc;
@@ -37,6 +38,7 @@ impl Metrics {
         self.add_session_metrics(&mut page, &stats).await;
         self.add_storage_metrics(&mut page, &stats).await;
         self.add_replication_metrics(&mut page, &membership);
+        self.add_in_sync_metrics(&mut page, &membership);
         self.add_node_metrics(&mut page, &membership);
         page.render()
     }
@@ -292,9 +294,7 @@ impl Metrics {
         page.add_gauge(
             "sojourn_ready",
             "1 if this node is ready to serve traffic, otherwise 0",
-            bool_to_f64(
-                handler.coordinator.readiness.is_ready() && handler.coordinator.engine.is_caught_up(),
-            ),
+            bool_to_f64(handler.readiness.refresh().is_ready()),
         );
         page.add_gauge(
             "sojourn_clock_offset_seconds",

@@ -153,6 +153,11 @@ impl PubSubBroker {
         received
     }
 
+    /// Sends a Sentinel `+switch-master` event that names this node to the local subscribers.
+    pub(super) fn announce_master(&self, master_name: &str) {
+        self.subscriptions.lock().announce_master(master_name);
+    }
+
     fn broadcast_to_peers(&self, broadcast: PubSubBroadcast) {
         if let Some(replication) = &self.replication {
             replication.broadcast(broadcast);

@@ -10,6 +10,7 @@ use sojourn_service::access::{Caller, Role};
 use tokio::sync::mpsc;
 
 use super::{GLOB_MATCH_STEPS_MAX, PubSubMessage, glob_matches};
+use crate::address::HostPort;
 use crate::protocol::Reply;
 
 /// The maximum number of queued messages per subscriber. As in Redis, a subscriber that falls further behind
@@ -44,6 +45,8 @@ pub(crate) struct Subscriber {
 /// The sending end of a subscriber's message queue, which publishers use.
 struct SubscriberMailbox {
     connection_id: i64,
+    /// The address at which the subscriber reaches this node.
+    node_address: HostPort,
     caller: Mutex<Caller>,
     buffer_memory_account: ConnectionMemoryAccount,
     message_tx: mpsc::Sender<(Reply, BufferMemoryGuard)>,
@@ -52,6 +55,7 @@ struct SubscriberMailbox {
 impl Subscriber {
     pub(crate) fn new(
         connection_id: i64,
+        node_address: HostPort,
         caller: Caller,
         buffer_memory_account: ConnectionMemoryAccount,
     ) -> Self {
@@ -59,6 +63,7 @@ impl Subscriber {
         let channel_names_memory_usage = buffer_memory_account.track_memory(0);
         let mailbox = Arc::new(SubscriberMailbox {
             connection_id,
+            node_address,
             caller: Mutex::new(caller),
             buffer_memory_account,
             message_tx: sender,
@@ -81,15 +86,19 @@ impl SubscriberMailbox {
     /// Returns whether the subscriber is still connected and is authorized for `namespace`.
     ///
     /// Messages can contain session IDs, which are credentials. Authorization is therefore checked for each
-    /// message, so that revoking a user's access also affects existing subscriptions.
-    fn may_receive_from(&self, namespace: &str) -> bool {
+    /// message, so that revoking a user's access also affects existing subscriptions. A Sentinel event has no
+    /// namespace, and every subscriber may receive it.
+    fn may_receive_from(&self, namespace: Option<&str>) -> bool {
         !self.buffer_memory_account.close_connection_token().is_cancelled()
-            && self.caller.lock().has_role(Role::App, namespace)
+            && namespace.is_none_or(|namespace| self.caller.lock().has_role(Role::App, namespace))
     }
 
     /// Queues a message, or disconnects the subscriber if its queue is full. Returns whether the subscriber
     /// is still connected.
-    fn enqueue_message(&self, message: Reply) -> bool {
+    fn enqueue_message(&self, pattern: Option<&Bytes>, channel: &Bytes, payload: &Bytes) -> bool {
+        let mut parts = vec![Reply::bulk(if pattern.is_some() { "pmessage" } else { "message" })];
+        parts.extend(pattern.into_iter().chain([channel, payload]).cloned().map(Reply::BulkString));
+        let message = Reply::Push(parts);
         let charge = self.buffer_memory_account.track_memory(message.memory_bytes());
         if self.message_tx.try_send((message, charge)).is_err() {
             self.disconnect();
@@ -178,39 +187,45 @@ impl SubscriptionTable {
 
     /// Delivers a message to all matching subscriptions, and returns the number of successful deliveries.
     pub(super) fn deliver_message(&self, message: &PubSubMessage) -> usize {
-        let send = |(mailbox, pattern): &(&SubscriberMailbox, Option<&Bytes>)| {
-            let mut parts = vec![Reply::bulk(if pattern.is_some() { "pmessage" } else { "message" })];
-            parts.extend(
-                pattern
-                    .iter()
-                    .copied()
-                    .chain([&message.channel, &message.payload])
-                    .cloned()
-                    .map(Reply::BulkString),
+        let PubSubMessage { namespace, channel, payload } = message;
+        let receivers = self.find_receivers(Some(namespace), channel).into_iter();
+        receivers.filter(|(mailbox, pattern)| mailbox.enqueue_message(*pattern, channel, payload)).count()
+    }
+
+    pub(super) fn announce_master(&self, master_name: &str) {
+        let channel = Bytes::from_static(b"+switch-master");
+        for (mailbox, pattern) in self.find_receivers(None, &channel) {
+            let HostPort { host, port } = &mailbox.node_address;
+            // The previous master's address is unknown, and clients ignore it.
+            mailbox.enqueue_message(
+                pattern,
+                &channel,
+                &format!("{master_name} 0.0.0.0 0 {host} {port}").into(),
             );
-            mailbox.enqueue_message(Reply::Push(parts))
-        };
-        self.find_receivers(message).into_iter().filter(send).count()
+        }
     }
 
     pub(super) fn count_receivers(&self, message: &PubSubMessage) -> usize {
-        self.find_receivers(message).len()
+        self.find_receivers(Some(&message.namespace), &message.channel).len()
     }
 
     /// Returns the number of subscribers to `channel` that are authorized for `namespace`.
     pub(super) fn count_subscribers(&self, namespace: &str, channel: &Bytes) -> usize {
-        self.channel_subscribers(namespace, channel).count()
+        self.channel_subscribers(Some(namespace), channel).count()
     }
 
     /// Returns the number of distinct subscribed patterns. Counts only the subscribers that are authorized
     /// for `namespace`.
     pub(super) fn count_patterns(&self, namespace: &str) -> usize {
-        self.pattern_subscribers(namespace).flat_map(|(_, patterns)| patterns).collect::<BTreeSet<_>>().len()
+        self.pattern_subscribers(Some(namespace))
+            .flat_map(|(_, patterns)| patterns)
+            .collect::<BTreeSet<_>>()
+            .len()
     }
 
     fn channel_subscribers<'a>(
         &'a self,
-        namespace: &'a str,
+        namespace: Option<&'a str>,
         channel: &Bytes,
     ) -> impl Iterator<Item = &'a SubscriberMailbox> {
         let mailboxes = self.mailboxes_by_channel.get(channel).into_iter().flat_map(BTreeMap::values);
@@ -219,18 +234,18 @@ impl SubscriptionTable {
 
     fn pattern_subscribers<'a>(
         &'a self,
-        namespace: &'a str,
+        namespace: Option<&'a str>,
     ) -> impl Iterator<Item = &'a (Arc<SubscriberMailbox>, BTreeSet<Bytes>)> {
         self.patterns_by_connection.values().filter(move |(mailbox, _)| mailbox.may_receive_from(namespace))
     }
 
-    /// Returns the mailbox of each subscription that matches `message`, together with the matching pattern
+    /// Returns the mailbox of each subscription that matches `channel`, together with the matching pattern
     /// for a pattern subscription. Disconnects any subscriber whose patterns take too long to match.
     fn find_receivers<'a>(
         &'a self,
-        message: &'a PubSubMessage,
+        namespace: Option<&'a str>,
+        channel: &Bytes,
     ) -> Vec<(&'a SubscriberMailbox, Option<&'a Bytes>)> {
-        let PubSubMessage { namespace, channel, .. } = message;
         let mut receivers: Vec<_> =
             self.channel_subscribers(namespace, channel).map(|mailbox| (mailbox, None)).collect();
         let mut steps_spent = 0;

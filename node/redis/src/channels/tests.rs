@@ -3,6 +3,7 @@ use sojourn_base::transport::{ClientBufferBudget, ConnectionMemoryAccount};
 use sojourn_service::access::{AccessControl, Grants};
 
 use super::*;
+use crate::address::HostPort;
 
 const GRANTS: &str = "[[grant]]\nclient = 'app'\nnamespaces = ['redis']\nroles = ['app']";
 
@@ -23,7 +24,14 @@ fn subscribe(
     let account = ClientBufferBudget::new(1 << 20).register_connection(0);
     let mut subscriber = None;
     for (kind, name) in subscriptions {
-        let create = || Subscriber::new(id, access.caller_for_client("app"), account.clone());
+        let create = || {
+            Subscriber::new(
+                id,
+                HostPort::parse("node:6379").unwrap(),
+                access.caller_for_client("app"),
+                account.clone(),
+            )
+        };
         channels.subscribe(&mut subscriber, create, *kind, &(*name).to_owned().into()).unwrap();
     }
     (subscriber, account)

@@ -100,7 +100,8 @@ impl ClientContext {
                 fields.add_field("maxmemory", 0);
                 fields.add_field("maxmemory_policy", "noeviction");
             }
-            "Persistence" => fields.add_field("loading", u8::from(shared.check_ready().is_err())),
+            // Clients send nothing while this is 1, so a node that can still serve reads must report 0.
+            "Persistence" => fields.add_field("loading", u8::from(shared.key_service.check_ready().is_err())),
             "Stats" => {
                 let connections = counters.connection_counts();
                 fields.add_field("total_connections_received", connections.accepted);

@@ -54,6 +54,7 @@ impl Connection {
         let create = || {
             Subscriber::new(
                 self.id,
+                self.advertised_address.clone(),
                 self.client_context.caller.clone(),
                 self.client_context.buffer_memory_account.clone(),
             )

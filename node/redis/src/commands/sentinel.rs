@@ -1,23 +1,25 @@
 //! Sentinel discovery.
 //!
 //! Every ready node accepts writes, so each acts as a sentinel that names itself as the master. Clients list the nodes of
-//! their region as sentinels, and ask the next one when a node is down or returns an error.
+//! their region as sentinels, and ask the next one when a node is down or returns an error. The `failover` module
+//! publishes the events.
 
 use bytes::Bytes;
 
 use super::arguments::{escape_for_error_message, uppercase_keyword, wrong_arity_error};
 use crate::address::HostPort;
 use crate::connection::Connection;
-use crate::error::{CommandResult, fail_with_reply};
+use crate::error::{CommandResult, LOADING_ERROR, fail_with_reply};
 use crate::protocol::Reply;
 
 impl Connection {
     pub(super) fn run_sentinel_command(&self, action: &[u8], arguments: &[Bytes]) -> CommandResult {
         let shared = &self.client_context.server_state;
-        shared.check_ready()?;
+        if !shared.can_be_master() {
+            return fail_with_reply(LOADING_ERROR);
+        }
         let master_name = &shared.config.sentinel_master_name;
-        let advertised = HostPort::parse(&shared.config.advertise);
-        let address = advertised.as_ref().unwrap_or(&self.local_address);
+        let address = &self.advertised_address;
         match (uppercase_keyword(action).as_ref(), arguments) {
             ("MASTERS", []) => Ok(Reply::Array(vec![describe_master(master_name, address)])),
             ("GET-MASTER-ADDR-BY-NAME", [name]) if name != master_name => Ok(Reply::NilArray),

@@ -47,8 +47,8 @@ const CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Connection {
     pub(super) id: i64,
-    /// The address that the client used to reach this node.
-    pub(super) local_address: HostPort,
+    /// The address that Sentinel discovery returns: `redis.advertise`, or else the one that the client used.
+    pub(super) advertised_address: HostPort,
     /// The connection's current user and database. `AUTH` and `SELECT` replace the whole `Arc`, so in-flight
     /// commands keep the user and database that they started with.
     pub(super) client_context: Arc<ClientContext>,
@@ -89,10 +89,11 @@ impl Connection {
             _connection_slot,
         } = established;
         let caller = shared.key_service.access_control().caller_for_client(DEFAULT_USER);
+        let advertised_address = HostPort::parse(&shared.config.advertise).unwrap_or(local_address);
         let client_context = Arc::new(ClientContext::new(shared, caller.clone()));
         let mut connection = Self {
             id,
-            local_address,
+            advertised_address,
             buffer_memory_usage: client_context.buffer_memory_account.track_memory(0),
             client_context,
             client_name: Bytes::new(),

@@ -195,12 +195,12 @@ impl Replication {
             in_sync_status_sender,
             state: Mutex::new(state),
         });
-        context.spawn("replication.membership", context.clone().watch_membership());
-        context.spawn("replication.timer", context.clone().run_tick_loop());
-        context.spawn("replication.push", context.clone().push_local_writes_to_peers(barriers));
-        context.spawn("replication.partials", context.clone().run_incomplete_record_repair());
-        context.spawn("replication.lapse", context.clone().run_idle_session_expiry_loop());
-        context.spawn("replication.broadcast", context.clone().send_broadcasts(broadcast_queue));
+        context.spawn_worker("replication.membership", context.clone().watch_membership());
+        context.spawn_worker("replication.timer", context.clone().run_tick_loop());
+        context.spawn_worker("replication.push", context.clone().push_local_writes_to_peers(barriers));
+        context.spawn_worker("replication.partials", context.clone().run_incomplete_record_repair());
+        context.spawn_worker("replication.lapse", context.clone().run_idle_session_expiry_loop());
+        context.spawn_worker("replication.broadcast", context.clone().send_broadcasts(broadcast_queue));
         Arc::new(Self { context })
     }
 
@@ -331,6 +331,11 @@ impl Drop for Replication {
 impl ReplicationContext {
     pub(crate) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.env.spawn.spawn(name, Box::pin(task));
+    }
+
+    /// Spawns a task that must run until replication shuts down.
+    fn spawn_worker(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.env.spawn.spawn_worker(name, self.shutdown_token.clone(), Box::pin(task));
     }
 
     pub(crate) fn membership(&self) -> Arc<Membership> {

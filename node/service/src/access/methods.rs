@@ -81,6 +81,7 @@ pub const METHOD_ROLES: &[(&str, Option<Role>)] = &[
     ("/sojourn.cluster.v1.ClusterService/PlanNodeChange", Some(Role::Operate)),
     ("/sojourn.cluster.v1.ClusterService/ChangeNodes", Some(Role::Operate)),
     ("/sojourn.cluster.v1.ClusterService/SetLogFilter", Some(Role::Operate)),
+    ("/sojourn.cluster.v1.RegionService/ServeAlone", Some(Role::Operate)),
     ("/sojourn.token.v1.TokenService/Mint", Some(Role::App)),
     ("/sojourn.token.v1.TokenService/Refresh", Some(Role::App)),
     ("/sojourn.token.v1.TokenService/Introspect", Some(Role::Read)),
@@ -92,7 +93,7 @@ pub const METHOD_ROLES: &[(&str, Option<Role>)] = &[
 
 /// The gRPC methods and Redis commands that are written to the audit log. An `Update` is audited only if it
 /// logs a user in or out.
-const AUDITED_METHODS: [&str; 16] = [
+const AUDITED_METHODS: [&str; 17] = [
     "Create",
     "Update",
     "Rotate",
@@ -106,6 +107,7 @@ const AUDITED_METHODS: [&str; 16] = [
     "Import",
     "ChangeNodes",
     "SetLogFilter",
+    "ServeAlone",
     "KEYS",
     "SCAN",
     "SOJOURN.LISTED",

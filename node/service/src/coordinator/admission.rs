@@ -120,7 +120,7 @@ impl RequestCoordinator {
     /// Checks that this node is ready to serve requests, or is drained and may forward the current request.
     ///
     /// # Errors
-    /// The node is starting or shutting down, or its clock cannot be trusted.
+    /// The node does not accept requests, or its clock cannot be trusted.
     pub fn check_ready(&self) -> Result<(), Failure> {
         self.wall_clock_ms_if_node_ready().map(drop).or_else(|not_ready| {
             if !self.may_forward_while_drained() {
@@ -138,7 +138,9 @@ impl RequestCoordinator {
         if self.readiness.is_ready() {
             return Ok(now_ms);
         }
-        Err(Failure::new(Reason::NotReady, "this node is starting or shutting down"))
+        // A failed disk is the more useful explanation.
+        self.engine.check_writable()?;
+        Err(Failure::new(Reason::NotReady, "this node is not ready; `sojourn status` shows the reason"))
     }
 
     /// Waits until this node has caught up with its peers, so that a request can be served from local state.
@@ -147,10 +149,15 @@ impl RequestCoordinator {
             return Ok(());
         }
         let caught_up = tokio::time::timeout(timeout, self.engine.wait_until_caught_up_or_behind(true));
-        match self.shutdown_token.run_until_cancelled(caught_up).await {
-            Some(Ok(())) => Ok(()),
-            _ => Err(Failure::new(Reason::NotReady, "this node is catching up with its peers")),
+        let mut accepts_requests = self.readiness.watch();
+        tokio::select! {
+            biased;
+            outcome = caught_up => if outcome.is_ok() { return Ok(()) },
+            () = self.shutdown_token.cancelled() => {}
+            // Leave the client the rest of its deadline to try another node.
+            _ = accepts_requests.wait_for(|accepts| !accepts) => {}
         }
+        Err(Failure::new(Reason::NotReady, "this node is catching up with its peers"))
     }
 
     /// Waits up to `CATCH_UP_TIMEOUT` for this node to catch up with its peers, and otherwise fails. The

@@ -24,6 +24,7 @@ mod codec;
 mod config;
 mod digest;
 mod disk;
+mod disk_stall;
 mod error;
 mod failures;
 mod feeds;

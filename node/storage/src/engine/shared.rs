@@ -87,6 +87,8 @@ pub(super) struct EngineShared {
     pub(super) event_counters: EngineMetricCounters,
     pub(super) write_throttle: WriteThrottle,
     pub(super) caught_up_status_expiry: CaughtUpStatusExpiry,
+    /// When the outstanding log write began, on the monotonic clock.
+    pub(super) log_write_started_at: Mutex<Option<std::time::Duration>>,
     pub(super) rollback_detector: DiskRollbackDetector,
     pub(super) namespace_usage_tracker: Mutex<NamespaceUsageTracker>,
     pub(super) checkpoint_request_notify: Notify,

@@ -22,10 +22,16 @@ impl Engine {
     /// Starts the background workers. Call this once, on the runtime that should run them.
     pub fn start_workers(&self) {
         let shared = &self.shared;
-        shared.spawn_worker("engine log", run_log_writer(Arc::clone(shared)));
-        shared.spawn_worker("engine checkpoint", run_checkpoint_loop(Arc::clone(shared)));
-        shared.spawn_worker("engine held entries", apply_future_dated_writes_when_due(Arc::clone(shared)));
-        shared.spawn_worker("engine removal", run_sweep_loop(Arc::clone(shared)));
+        let spawn = &shared.env.spawn;
+        let stop = &shared.stop_token;
+        spawn.spawn_worker_until("engine log", stop, run_log_writer(Arc::clone(shared)));
+        spawn.spawn_worker_until("engine checkpoint", stop, run_checkpoint_loop(Arc::clone(shared)));
+        spawn.spawn_worker_until(
+            "engine held entries",
+            stop,
+            apply_future_dated_writes_when_due(Arc::clone(shared)),
+        );
+        spawn.spawn_worker_until("engine removal", stop, run_sweep_loop(Arc::clone(shared)));
         let uncleared = shared.partitions_pending_cleanup();
         if !uncleared.is_empty() {
             shared.spawn_worker(
@@ -83,6 +89,7 @@ async fn run_log_writer(shared: Arc<EngineShared>) {
         };
         let Some(work) = shared.log.take_next_disk_write_job(is_tick) else { continue };
         let write = shared.run_blocking(move |shared| shared.log.run_write_job(&*shared.store, &work));
+        let write = shared.time_log_write(write);
         match with_pause_tolerant_timeout(write, Duration::from_millis(shared.config.disk_timeout_ms)).await {
             Some(Ok(())) => {}
             Some(Err(_)) => {

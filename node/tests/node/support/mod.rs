@@ -1,6 +1,7 @@
 //! Shared fixtures and helpers for the node integration tests.
 
 mod authority;
+pub(crate) mod clock;
 pub(crate) mod daemon;
 pub(crate) mod http_port;
 pub(crate) mod nodes;

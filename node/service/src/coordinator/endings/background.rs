@@ -42,8 +42,17 @@ impl RequestCoordinator {
     #[doc(hidden)]
     pub fn spawn_tombstone_tasks(self: &Arc<Self>) {
         let scan_request = Arc::new(Notify::new());
-        self.spawn_until_shutdown("endings.follow", self.clone().follow_decisions(scan_request.clone()));
-        self.spawn_until_shutdown("endings.scan", self.clone().scan_repeatedly(scan_request));
+        let spawn = &self.env.spawn;
+        spawn.spawn_worker_until(
+            "endings.follow",
+            &self.shutdown_token,
+            self.clone().follow_decisions(scan_request.clone()),
+        );
+        spawn.spawn_worker_until(
+            "endings.scan",
+            &self.shutdown_token,
+            self.clone().scan_repeatedly(scan_request),
+        );
     }
 
     async fn follow_decisions(self: Arc<Self>, scan_request: Arc<Notify>) {

@@ -109,6 +109,7 @@ impl Engine {
             event_counters: EngineMetricCounters::default(),
             write_throttle: WriteThrottle::default(),
             caught_up_status_expiry: CaughtUpStatusExpiry::default(),
+            log_write_started_at: Mutex::default(),
             namespace_usage_tracker: Mutex::default(),
             checkpoint_request_notify: Notify::new(),
             checkpoint_progress: CheckpointProgress::default(),

@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use sojourn_base::env::Environment;
+use tokio_util::sync::CancellationToken;
 
 use super::super::StoreError;
 use super::database::SledDatabase;
@@ -183,7 +184,8 @@ impl SledStore {
                 }
             }
         };
-        environment.spawn.spawn("disk upkeep", Box::pin(task));
+        // The task ends normally only once the store is dropped, when no node is left to report it.
+        environment.spawn.spawn_worker("disk upkeep", CancellationToken::new(), Box::pin(task));
     }
 
     fn count_live_bytes_in_next_page(

@@ -1,0 +1,119 @@
+//! Derives the readiness verdict from what was observed.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use sojourn_model::session::ReplicaId;
+use sojourn_proto::cluster::v1::NodeFault;
+
+use super::problem::Problem;
+
+/// How long a node stays ready while it is excluded or behind. It forwards requests meanwhile, which hurts
+/// clients less than closing their connections.
+pub(super) const OUT_OF_SYNC_GRACE_PERIOD: Duration = Duration::from_millis(700);
+/// How long a log write may be outstanding before the disk counts as stalled.
+pub(super) const LOG_WRITE_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// The state of the node at one moment.
+#[derive(Default)]
+pub(super) struct Observation {
+    /// The problems that the node has regardless of its region's in-sync set.
+    pub(super) local_problems: Vec<Problem>,
+    /// Why the node may not serve its own data, if it is excluded or behind.
+    pub(super) sync_problem: Option<Problem>,
+    pub(super) log_write_age: Duration,
+    /// Whether admission control, which follows the verdict, still rejects requests.
+    pub(super) is_rejecting_requests: bool,
+    pub(super) region: RegionView,
+}
+
+/// Unstable. A node's view of its region's in-sync set.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RegionView {
+    /// This node's replica ID, once it is known.
+    pub local_replica: Option<ReplicaId>,
+    /// Whether this node is outside every set that serves requests.
+    pub is_excluded: bool,
+    /// Whether this node is a member of a set that has a majority.
+    pub has_majority: bool,
+    /// The set's other members.
+    pub in_sync_peers: BTreeSet<ReplicaId>,
+    /// The region's other nodes that are not members.
+    pub excluded_peers: BTreeSet<ReplicaId>,
+}
+
+/// Unstable. Whether the node is ready, and what it does if it is not. The default has no problems.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Verdict {
+    pub(super) problems: Vec<Problem>,
+    /// The fault to report to the region. It decides the in-sync set, so it never depends on that set.
+    pub local_fault: Option<NodeFault>,
+    /// Whether the node offers to own partitions. Like `local_fault`, it never depends on the in-sync set.
+    pub may_own_partitions: bool,
+    /// The in-sync set at the time of the verdict.
+    pub region: RegionView,
+}
+
+impl Verdict {
+    /// Returns whether clients should use this node.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.problems.is_empty()
+    }
+
+    /// Returns why the node is not ready, for operators.
+    #[must_use]
+    pub fn reasons(&self) -> Vec<String> {
+        self.problems.iter().map(ToString::to_string).collect()
+    }
+
+    /// Returns whether the node admits requests. It may do so although it is not ready.
+    #[must_use]
+    pub fn accepts_requests(&self) -> bool {
+        !self.problems.iter().any(Problem::rejects_requests)
+    }
+
+    /// Returns whether to close the connections of clients that fail over only when they reconnect. They stay
+    /// if this node is still of some use and its region has no other.
+    #[must_use]
+    pub fn disconnects_clients(&self) -> bool {
+        !self.accepts_requests() || (!self.is_ready() && !self.region.in_sync_peers.is_empty())
+    }
+}
+
+/// Turns successive observations into verdicts.
+#[derive(Default)]
+pub(super) struct ReadinessEvaluator {
+    was_ready: bool,
+    out_of_sync_since: Option<Duration>,
+}
+
+impl ReadinessEvaluator {
+    pub(super) fn evaluate(&mut self, observation: Observation, now: Duration) -> Verdict {
+        let mut problems = observation.local_problems;
+        // A stall is only reported. The region evicts the node if it can spare it, so a region whose disks are
+        // all busy keeps serving.
+        let stall = (observation.log_write_age > LOG_WRITE_AGE_MAX).then_some(NodeFault::Disk);
+        let local_fault = problems.iter().find_map(Problem::local_fault).or(stall);
+        let may_own_partitions = problems.is_empty();
+
+        self.out_of_sync_since =
+            observation.sync_problem.as_ref().map(|_| self.out_of_sync_since.unwrap_or(now));
+        let is_brief = self.out_of_sync_since.is_some_and(|since| now < since + OUT_OF_SYNC_GRACE_PERIOD);
+        let is_tolerated = self.was_ready && is_brief;
+        // A node that rejects requests anyway is expected to be out of sync.
+        if !is_tolerated && !problems.iter().any(Problem::rejects_requests) {
+            problems.extend(observation.sync_problem);
+        }
+        // No probe may succeed before a request would.
+        if problems.is_empty() && observation.is_rejecting_requests {
+            problems.push(Problem::Starting);
+        }
+        self.was_ready = problems.is_empty();
+        Verdict { problems, local_fault, may_own_partitions, region: observation.region }
+    }
+}

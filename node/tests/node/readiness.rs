@@ -1,0 +1,153 @@
+//! Tests that an unhealthy node stops being ready on every interface, and that its clients are sent elsewhere.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use sojourn_node::env::{Environment, Spawn, TokioSpawn};
+use sojourn_node::store::SimDisk;
+use sojourn_proto::cluster::v1::region_service_client::RegionServiceClient;
+use sojourn_proto::cluster::v1::{NodeFault, ServeAloneRequest};
+use tokio_util::sync::CancellationToken;
+use tonic::Code;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_client::HealthClient;
+
+use crate::redis::redis_listen_config;
+use crate::support::RedisClient;
+use crate::support::clock::SteppedClock;
+use crate::support::nodes::{
+    TestCluster, TestNode, assert_rejected, free_address, wait_for_stable_cluster, wait_until,
+};
+use crate::support::region::TestRegion;
+
+async fn wait_until_not_ready(node: &TestNode, reason: &str) {
+    wait_until(reason, async || {
+        let health = HealthClient::new(node.channel.clone()).check(HealthCheckRequest::default()).await;
+        health.unwrap().into_inner().status() == ServingStatus::NotServing
+            && node.status().await.unwrap().not_ready_reasons.concat().contains(reason)
+    })
+    .await;
+}
+
+async fn subscribe_to_failovers(address: &str) -> RedisClient {
+    let mut sentinel = RedisClient::connect_when_ready(address).await;
+    sentinel.run_inline("SUBSCRIBE +switch-master").await;
+    sentinel
+}
+
+fn switch_master_event(address: &str) -> String {
+    format!("message +switch-master mymaster 0.0.0.0 0 {}", address.replace(':', " "))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_is_ready_only_while_its_certificate_is_valid() {
+    const YEAR_MS: i64 = 365 * 24 * 3_600_000;
+    let cluster = TestCluster::new(&[("eu", "eu-1")]);
+    let address = free_address();
+    let clock = Arc::new(SteppedClock::default());
+    let env = Environment { clock: clock.clone(), ..Environment::real() };
+    let node = cluster.start_with_env(env, 0, &redis_listen_config(&address)).await;
+    let id = node.create_session().await.session_id;
+    // Test certificates are valid from 1975 to 4096.
+    for (years, reason) in [(-100, "certificate is not valid yet"), (3_000, "certificate has expired")] {
+        let mut redis = RedisClient::connect_when_ready(&address).await;
+        clock.offset_ms.store(years * YEAR_MS, Ordering::Relaxed);
+        wait_until_not_ready(&node, reason).await;
+        assert_eq!(redis.read_until_closed().await, "");
+        assert_rejected(node.get_session(&id).await, Code::Unavailable, "NOT_READY");
+        clock.offset_ms.store(0, Ordering::Relaxed);
+    }
+    node.stop().await;
+}
+
+/// Drops the task that reloads certificates when the token is canceled, as a panic would.
+struct ReloaderKiller(CancellationToken);
+
+impl Spawn for ReloaderKiller {
+    fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>) {
+        let kill = if name == "run.reload" { self.0.clone() } else { CancellationToken::new() };
+        TokioSpawn.spawn(name, kill.run_until_cancelled_owned(task).map(drop).boxed());
+    }
+
+    fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        TokioSpawn.blocking(work);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_with_a_dead_worker_is_not_ready() {
+    let cluster = TestCluster::new(&[("eu", "eu-1")]);
+    let kill = CancellationToken::new();
+    let env = Environment { spawn: Arc::new(ReloaderKiller(kill.clone())), ..Environment::real() };
+    let node = cluster.start_with_env(env, 0, "").await;
+    kill.cancel();
+    wait_until_not_ready(&node, "\"run.reload\" has stopped").await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_disk_moves_redis_clients_unless_the_node_is_the_last_one() {
+    let cluster = TestCluster::new(&[("eu", "eu-1"), ("eu", "eu-2")]);
+    let addresses = [free_address(), free_address()];
+    let disks = [SimDisk::new(), SimDisk::new()];
+    let mut nodes = Vec::new();
+    for (index, disk) in disks.iter().enumerate() {
+        let config = redis_listen_config(&addresses[index]);
+        nodes
+            .push(cluster.start_with_store(Arc::new(disk.open()), Environment::real(), index, &config).await);
+    }
+    wait_for_stable_cluster(&nodes).await;
+    let mut sentinel = subscribe_to_failovers(&addresses[0]).await;
+    let mut moved = RedisClient::connect_when_ready(&addresses[1]).await;
+
+    disks[1].set_capacity_bytes(Some(0));
+    let id = nodes[0].create_session().await.session_id;
+    assert_eq!(sentinel.read_reply().await, switch_master_event(&addresses[0]));
+    assert_eq!(moved.read_until_closed().await, "");
+    wait_until("the healthy node names the fault", async || {
+        let excluded = nodes[0].status().await.unwrap().in_sync.unwrap().excluded;
+        matches!(excluded[..], [node] if node.fault() == NodeFault::Disk)
+    })
+    .await;
+
+    let mut kept = RedisClient::connect_when_ready(&addresses[0]).await;
+    disks[0].set_capacity_bytes(Some(0));
+    kept.run_inline("SET a b").await;
+    wait_until_not_ready(&nodes[0], "").await;
+    for command in ["PING", "ROLE", "SENTINEL masters"] {
+        assert!(kept.run_inline(command).await.starts_with("LOADING "), "{command}");
+    }
+    nodes[0].get_session(&id).await.unwrap();
+    for node in nodes {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn minority_stops_until_it_may_serve_alone() {
+    const STOP: &str = "[replication]\nminority = 'stop'\n";
+    let address = free_address();
+    let mut region = TestRegion::start(&[&(redis_listen_config(&address) + STOP), STOP, STOP]).await;
+    let id = region.nodes[0].create_session().await.session_id;
+    let mut operator = RegionServiceClient::new(region.nodes[0].channel.clone());
+    let premature = operator.serve_alone(ServeAloneRequest {}).await;
+    assert_rejected(premature, Code::FailedPrecondition, "NODE_CHANGE_REFUSED");
+
+    let mut sentinel = subscribe_to_failovers(&address).await;
+    region.kill(2);
+    assert_eq!(sentinel.read_reply().await, switch_master_event(&address));
+    region.kill(1);
+    let survivor = &region.nodes[0];
+    wait_until_not_ready(survivor, "cannot reach a majority").await;
+    sentinel.read_until_closed().await;
+    assert_rejected(survivor.get_session(&id).await, Code::Unavailable, "NOT_READY");
+
+    operator.serve_alone(ServeAloneRequest {}).await.unwrap();
+    assert_eq!(RedisClient::connect_when_ready(&address).await.run_inline("SET a b").await, "OK");
+    survivor.get_session(&id).await.unwrap();
+    // The unreachable replicas may have a session that this node has never seen.
+    assert_rejected(survivor.get_session(&format!("{id}x")).await, Code::Unavailable, "NOT_YET");
+}
