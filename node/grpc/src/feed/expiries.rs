@@ -63,7 +63,7 @@ impl RequestHandler {
     pub(super) fn latest_reportable_session_expiry(&self) -> Option<ExpiryEventPosition> {
         let now_ms = self.coordinator.engine.trusted_wall_ms().ok()?;
         Some(ExpiryEventPosition::end_of_millisecond(
-            now_ms.saturating_sub(self.coordinator.engine.config().clock_offset_max_ms),
+            now_ms.saturating_sub(self.coordinator.engine.peer_clock_lag_max_ms()),
         ))
     }
 

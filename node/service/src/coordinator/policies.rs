@@ -132,7 +132,7 @@ impl RequestCoordinator {
             )
             .await?;
         // The cutoff has passed on this node's clock, but the next session may be created on a slower one.
-        tokio::time::sleep(Duration::from_millis(self.engine.config().clock_offset_max_ms)).await;
+        tokio::time::sleep(Duration::from_millis(self.engine.peer_clock_lag_max_ms())).await;
         Ok(receipt)
     }
 
@@ -190,9 +190,9 @@ impl RequestCoordinator {
     }
 
     /// Returns the time before which a logout at `now_ms` ends sessions. Another region's clock may be ahead,
-    /// so the cutoff adds the maximum clock offset to cover the sessions that it has just created.
+    /// so the cutoff adds the largest possible lead to cover the sessions that it has just created.
     pub(super) fn logout_cutoff_ms(&self, now_ms: u64) -> u64 {
-        now_ms.saturating_add(self.engine.config().clock_offset_max_ms)
+        now_ms.saturating_add(self.engine.peer_clock_lead_max_ms())
     }
 
     /// Delays a logout's response, because a session created before the cutoff would be revoked too.

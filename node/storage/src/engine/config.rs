@@ -73,7 +73,7 @@ pub struct EngineConfig {
     /// bytes. The default is 4 MiB.
     pub held_bytes_max: usize,
     /// How long to wait before deleting expired data, in milliseconds. The default is 60,000, and
-    /// `clock_offset_max_ms` is added to it.
+    /// Twice `clock_offset_max_ms` is added to it.
     ///
     /// The wait starts at the absolute deadline for a whole record, and at the idle deadline for an idle
     /// session's content.

@@ -35,6 +35,7 @@ mod partition;
 mod read;
 mod remote;
 mod shared;
+mod skew;
 mod stats;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

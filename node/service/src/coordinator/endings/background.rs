@@ -134,7 +134,7 @@ impl RequestCoordinator {
             // Either the request or the timeout starts a scan.
             let _ = tokio::time::timeout(delay, scan_request.notified()).await;
             // A namespace logout also ends the sessions that are created just after it.
-            tokio::time::sleep(Duration::from_millis(self.engine.config().clock_offset_max_ms)).await;
+            tokio::time::sleep(Duration::from_millis(self.engine.peer_clock_lead_max_ms())).await;
             let started_at = self.env.clock.monotonic();
             let mut scan =
                 Scan { next_due_ms: self.env.clock.wall_ms() + SCAN_INTERVAL_MS, may_ask_all_replicas: true };

@@ -111,7 +111,7 @@ impl RequestCoordinator {
             self.end_indexed_sessions(namespace, &ProviderIndex::new(locator), tombstone_deadline).await;
         }
         // The next login may reach a node with a slower clock.
-        self.wait_until_cutoff_has_passed(cutoff_ms.saturating_add(self.engine.config().clock_offset_max_ms))
+        self.wait_until_cutoff_has_passed(cutoff_ms.saturating_add(self.engine.peer_clock_lag_max_ms()))
             .await;
         Ok(())
     }

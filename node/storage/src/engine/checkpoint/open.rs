@@ -149,7 +149,7 @@ impl EngineShared {
 /// Returns the cutoff for deleting expired sessions, in milliseconds since the Unix epoch. Sessions that
 /// expired after the cutoff cannot have been deleted yet.
 fn expired_session_deletion_cutoff_ms(config: &EngineConfig, now_ms: u64) -> u64 {
-    now_ms.saturating_sub(config.removal_margin_ms.saturating_add(config.clock_offset_max_ms))
+    now_ms.saturating_sub(config.removal_margin_ms.saturating_add(config.clock_spread_max_ms()))
 }
 
 /// Returns the timestamp from which the hybrid logical clock resumes after a restart. It is above every

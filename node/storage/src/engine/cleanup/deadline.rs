@@ -22,7 +22,7 @@ impl EngineShared {
         if sojourn_model::injected_bug!(RemovalHasNoMargin) {
             return now_ms > deadline_ms;
         }
-        let margin_ms = self.config.removal_margin_ms.saturating_add(self.config.clock_offset_max_ms);
+        let margin_ms = self.config.removal_margin_ms.saturating_add(self.config.clock_spread_max_ms());
         now_ms > deadline_ms.saturating_add(margin_ms)
     }
 }

@@ -21,6 +21,7 @@ use crate::engine::partition::vectors::AddDotOutcome;
 use crate::engine::partition::{LoadedRecord, PartitionState};
 use crate::engine::read::PREFETCH_BATCH_SIZE;
 use crate::engine::shared::{EngineShared, SharedPartitionState};
+use crate::engine::skew::NotDueYet;
 
 /// After a cache miss, the records of this many further entries are loaded too. Each separate read would have to
 /// wait for a thread, and for the checkpoint's current step.
@@ -202,16 +203,8 @@ impl EngineShared {
         };
         let now_ms = self.env.clock.wall_ms();
         let hlc = newest_hlc(&fragment);
-        if self
-            .hybrid_clock
-            .lock()
-            .observe_remote_timestamp(hlc, now_ms, self.config.clock_offset_max_ms)
-            .is_err()
-        {
-            // The upper 48 bits of a timestamp are wall clock milliseconds. The entry is due once they are
-            // within the allowed clock offset.
-            let apply_at_ms = (hlc >> 16).saturating_sub(self.config.clock_offset_max_ms);
-            return Ok(ApplyEntryOutcome::DeferredUntilClockCatchesUp { apply_at_ms });
+        if let Err(NotDueYet { due_at_ms }) = self.accept_remote_timestamp(hlc, now_ms) {
+            return Ok(ApplyEntryOutcome::DeferredUntilClockCatchesUp { apply_at_ms: due_at_ms });
         }
         if let Some(patch) = self.build_patch_for_replicated_write(partition, &entry.key, &fragment) {
             let apply = |partition: &mut PartitionState| {

@@ -77,7 +77,7 @@ impl Engine {
     /// # Errors
     /// Returns [`SessionCommandError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if a record is
     /// malformed, invalid or belongs to another partition. Returns [`EngineError::NotReady`] if a record's
-    /// timestamp is more than `clock_offset_max_ms` ahead of the wall clock, in which case a later retry may
+    /// timestamp is further ahead than tolerated clock skew can explain, in which case a later retry may
     /// succeed. In both cases, the other records are merged, but the partition's version vector does not
     /// advance.
     pub async fn merge_peer_records(
@@ -185,13 +185,7 @@ impl EngineShared {
                 }
                 // A state with a timestamp too far in the future is not merged, and does not advance this
                 // node's clock.
-                let offset_max_ms = self.config.clock_offset_max_ms;
-                if self
-                    .hybrid_clock
-                    .lock()
-                    .observe_remote_timestamp(newest_hlc(&session), now_ms, offset_max_ms)
-                    .is_err()
-                {
+                if self.accept_remote_timestamp(newest_hlc(&session), now_ms).is_err() {
                     return Err(PeerRecordMergeOutcome::TimestampTooFarAhead);
                 }
                 match self.compute_merge(partition, key, session.clone(), loaded.as_ref(), now_ms) {

@@ -134,3 +134,28 @@ async fn future_timestamps_do_not_delay_writes_after_clock_correction() {
         "only writes from before the clock was verified must be held"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn tolerated_skew_defers_nothing_even_after_following_a_wrong_clock() {
+    let nodes = [1, 2, 3].map(TestNode::new);
+    let [slow, fast, wrong] = nodes.each_ref().map(TestNode::open);
+    nodes[1].clock.0.fetch_add(1_000, Ordering::Relaxed);
+    nodes[2].clock.0.fetch_add(3_000, Ordering::Relaxed);
+    run_command(&fast, 1, create_command()).await.unwrap();
+    run_command(&wrong, 2, create_command()).await.unwrap();
+    assert_eq!(fast.apply_remote_entries(all_log_entries(&wrong).await).await.unwrap().new.len(), 1);
+    run_command(&fast, 3, create_command()).await.unwrap();
+    let applied = slow.apply_remote_entries(all_log_entries(&fast).await).await.unwrap();
+    let arrived: Vec<Key> = applied.new.iter().map(|entry| entry.key).collect();
+    assert_eq!((arrived, applied.held), (vec![key(1), key(3)], 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn bounds_on_peer_clocks_include_the_local_offset() {
+    let engine = TestNode::new(1).open();
+    for (offset_ms, expected) in [(0, (500, 500)), (-300, (800, 500)), (300, (500, 800))] {
+        engine
+            .set_clock_verdict(ClockSkewCheckResult { offset_ms, ..clock_verdict(ClockState::Agreed, None) });
+        assert_eq!((engine.peer_clock_lead_max_ms(), engine.peer_clock_lag_max_ms()), expected);
+    }
+}

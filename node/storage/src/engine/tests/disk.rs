@@ -199,7 +199,7 @@ async fn does_not_abandon_repair_after_new_fragment_arrives() {
 
 #[tokio::test]
 async fn corrupt_record_awaits_repair_until_retention_ends() {
-    const LIFETIME_PLUS_MARGIN_MS: u64 = 3_600_000 + 60_500;
+    const LIFETIME_PLUS_MARGIN_MS: u64 = 3_600_000 + 61_000;
     let one = TestNode::new(1);
     let two = TestNode::new(2);
     let engine = open_with_corrupt_record(&one, 2).await;

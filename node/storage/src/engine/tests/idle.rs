@@ -5,7 +5,7 @@ use sojourn_model::session::SessionValidity;
 use super::*;
 
 const IDLE_TIMEOUT_MS: u64 = 1_800_000;
-const REMOVAL_MARGIN_MS: u64 = 60_500;
+const REMOVAL_MARGIN_MS: u64 = 61_000;
 
 async fn read_state(engine: &Engine, number: u8) -> Bytes {
     engine.read(key(number)).await.unwrap().unwrap().state

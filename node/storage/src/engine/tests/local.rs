@@ -186,7 +186,7 @@ async fn records_past_their_deadline_are_removed() {
     });
     run_command(&engine, 1, create_command()).await.unwrap();
     engine.shared.run_checkpoint().await.unwrap();
-    node.clock.0.fetch_add(3_600_000 + 60_500, Ordering::Relaxed);
+    node.clock.0.fetch_add(3_600_000 + 61_000, Ordering::Relaxed);
     engine.shared.sweep_expired_records(Partition(0), u64::MAX).await.unwrap();
     assert_eq!(engine.digest(Partition(0)).records, 1);
     node.clock.0.fetch_add(1, Ordering::Relaxed);
@@ -213,7 +213,7 @@ async fn tombstones_and_version_vectors_stay_bounded() {
         }
         engine.shared.run_checkpoint().await.unwrap();
         peak_records = peak_records.max(engine.stats().records);
-        node.clock.0.fetch_add(3_600_000 + 60_501, Ordering::Relaxed);
+        node.clock.0.fetch_add(3_600_000 + 61_001, Ordering::Relaxed);
         for partition in engine.config().partitions() {
             engine.shared.sweep_expired_records(partition, u64::MAX).await.unwrap();
         }

@@ -219,7 +219,7 @@ async fn caches_last_state_of_ended_session() {
         state: ClockState::Alone,
         ..ClockSkewCheckResult::default()
     });
-    two.clock.0.fetch_add(3_600_000 + 60_501, Ordering::Relaxed);
+    two.clock.0.fetch_add(3_600_000 + 61_001, Ordering::Relaxed);
     to.shared.sweep_expired_records(Partition(0), u64::MAX).await.unwrap();
     assert_eq!(to.recently_expired_sessions(Partition(0)), [(key(2), START_MS + 1_800_000)]);
     assert!(to.expirations_known_since_ms() < START_MS);

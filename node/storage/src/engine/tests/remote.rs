@@ -28,7 +28,7 @@ async fn defers_entries_with_future_timestamps() {
     let two = TestNode::new(2);
     let from = one.open();
     let to = two.open();
-    one.clock.0.fetch_add(501, Ordering::Relaxed);
+    one.clock.0.fetch_add(2_001, Ordering::Relaxed);
     run_command(&from, 1, create_command()).await.unwrap();
     let applied = to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
     assert_eq!((applied.held, applied.present.len()), (1, 0));
@@ -116,7 +116,7 @@ async fn state_past_retention_updates_existing_record_but_creates_none() {
     to.apply_remote_entries(all_log_entries(&from).await).await.unwrap();
     run_command(&from, 2, create_command()).await.unwrap();
     run_command(&from, 1, revoke_command()).await.unwrap();
-    advance_clock(&two, 3_600_000 + 60_501);
+    advance_clock(&two, 3_600_000 + 61_001);
     assert_eq!(to.apply_remote_entries(all_log_entries(&from).await).await.unwrap().new.len(), 2);
     let stored = to.read(key(1)).await.unwrap().unwrap().state;
     assert!(SessionView::open(&stored, &DecodeLimits::default()).unwrap().revocation().is_some());
@@ -280,7 +280,7 @@ async fn skips_states_with_future_timestamps() {
     let from = one.open();
     let to = two.open();
     run_command(&from, 1, create_command()).await.unwrap();
-    one.clock.0.fetch_add(501, Ordering::Relaxed);
+    one.clock.0.fetch_add(2_001, Ordering::Relaxed);
     run_command(&from, 2, create_command()).await.unwrap();
     let states = from.scan(Partition(0), None, 9).await.unwrap();
     let clock = to.shared.hybrid_clock.lock().last_timestamp();
@@ -312,7 +312,7 @@ async fn skips_states_with_future_timestamps() {
     .unwrap();
     assert_eq!(to.digest(Partition(0)), from.digest(Partition(0)));
     let stamp = to.shared.hybrid_clock.lock().last_timestamp();
-    assert!(stamp >= (START_MS + 501) << 16, "a merged timestamp must advance the local clock");
+    assert!(stamp >= (START_MS + 1_001) << 16, "a merged timestamp must advance the local clock");
 }
 
 #[tokio::test]

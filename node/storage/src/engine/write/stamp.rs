@@ -46,9 +46,8 @@ impl EngineShared {
     /// further ahead came from a wrong clock. Returns `None` unless this node's own clock agrees with the
     /// majority of nodes.
     pub(super) fn future_timestamp_tolerance_ms(&self) -> Option<u64> {
-        // Allow twice the maximum offset: a peer's clock may be ahead by that offset, and the local clock may
-        // be set back by as much.
-        let ahead_max_ms = 2 * self.config.clock_offset_max_ms;
+        // A peer's clock may be ahead by the spread, and the local clock may then be set back by the offset.
+        let ahead_max_ms = self.config.clock_spread_max_ms().saturating_add(self.config.clock_offset_max_ms);
         (self.wall_clock_validator.agrees_with_majority() && !sojourn_model::injected_bug!(StampsStayAhead))
             .then_some(ahead_max_ms)
     }
