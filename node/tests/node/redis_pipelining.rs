@@ -92,7 +92,9 @@ async fn a_pipeline_has_the_same_effect_as_single_commands() {
         let stored_session = async |namespace: &str| {
             let get = pb::GetRequest { namespace: namespace.into(), session_id: key.clone(), options: None };
             let session = node.session_client().get(get).await.ok()?.into_inner().session?;
-            Some((session.attributes, session.idle_timeout_ms, session.auth.map(|auth| auth.principal)))
+            // `KEEPTTL` stores the remaining time, which depends on when the command ran.
+            let ttl_minutes = session.idle_timeout_ms.div_ceil(60_000);
+            Some((session.attributes, ttl_minutes, session.auth.map(|auth| auth.principal)))
         };
         assert_eq!(stored_session("redis").await, stored_session("redis.1").await, "{lines:#?}");
     }

@@ -38,8 +38,7 @@ async fn members_and_fields_can_be_added_and_removed_indefinitely() {
     clients[0]
         .assert_replies(&[("HSET hash kept 1", "1"), ("SADD set kept", "1"), ("EXPIRE hash 5000", "1")])
         .await;
-    // The tombstones of this many removed names exceed the size at which the record is rewritten from
-    // scratch.
+    // The tombstones of this many removed names are pruned several times.
     for number in 0..300 {
         let name = format!("{number:0200}");
         let document = format!(r#"{{"kept":1,"{name}":2}}"#);

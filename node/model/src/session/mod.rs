@@ -7,6 +7,8 @@
 pub mod auth;
 pub mod birth;
 pub mod body;
+#[doc(hidden)]
+pub mod carry_over;
 pub mod codec;
 pub mod counter;
 pub mod dot;

@@ -37,7 +37,37 @@ pub struct SessionView<'a> {
     pub(super) last_seen_ms: u64,
     /// The byte range in the record at which `last_seen_ms` is encoded.
     pub(super) last_use_timestamp_byte_range: Range<usize>,
+    changed_idle_timeout: Option<ChangedIdleTimeout>,
     optional_metadata: Option<Box<OptionalSessionMetadata>>,
+}
+
+/// A summary of the idle timeout's register. Every Redis key has one, so reading it must not allocate.
+#[derive(Clone, Copy)]
+struct ChangedIdleTimeout {
+    timeout_ms: u64,
+    register_offset: usize,
+    has_attributes_after: bool,
+}
+
+impl ChangedIdleTimeout {
+    /// This must follow the same rule as `Register::winner`.
+    #[inline]
+    fn read(
+        decoder: &mut Decoder<'_>,
+        initial_ms: u64,
+        has_attributes_after: bool,
+    ) -> Result<Self, DecodeError> {
+        let register_offset = decoder.reader.position();
+        let mut winner = None;
+        loop {
+            let (stamp, has_more) = decoder.read_register_write_header()?;
+            winner = winner.max(decoder.read_duration_ms()?.map(|timeout_ms| (stamp, timeout_ms)));
+            if !has_more {
+                let timeout_ms = winner.map_or(initial_ms, |(_, timeout_ms)| timeout_ms);
+                return Ok(Self { timeout_ms, register_offset, has_attributes_after });
+            }
+        }
+    }
 }
 
 static EMPTY_OPTIONAL_METADATA: LazyLock<OptionalSessionMetadata> =
@@ -47,7 +77,6 @@ static EMPTY_OPTIONAL_METADATA: LazyLock<OptionalSessionMetadata> =
 /// create.
 #[derive(Clone, Default)]
 struct OptionalSessionMetadata {
-    idle_timeout_ms: Register<u64>,
     idle_expiry_stamp: Option<Stamp>,
     session_id_rotations: Register<Rotation>,
     /// The losing IDs that are current too.
@@ -108,7 +137,6 @@ impl OptionalSessionMetadata {
             idle_expiry_stamp: decoder.read_idle_expiry_timestamp(sections)?,
             session_id_rotations: decoder.read_rotations(sections)?,
             invalidated_id_uses: decoder.read_invalidated_id_uses(sections)?,
-            idle_timeout_ms: decoder.peek_idle_timeout_ms(sections)?,
             twin_ids: Vec::new(),
         });
         let ids = &metadata.session_id_rotations;
@@ -135,24 +163,27 @@ impl<'a> SessionView<'a> {
         let last_seen_at = decoder.reader.position();
         let last_seen_ms = decoder.read_last_seen_ms(section_mask)?;
         let last_use_timestamp_byte_range = last_seen_at..decoder.reader.position();
-        // A changed idle timeout has no section bit, because it is stored as an attribute. Only a lookahead
-        // can detect it.
         let has_extras = header.is_revoked
             || [RecordSection::IdleExpiry, RecordSection::Rotations, RecordSection::InvalidatedIdUses]
                 .into_iter()
-                .any(|it| it.is_in_mask(section_mask))
-            || decoder.peek_changed_idle_timeout(section_mask, |_| Ok(()))?.is_some();
+                .any(|it| it.is_in_mask(section_mask));
         let optional_metadata = if has_extras {
             Some(OptionalSessionMetadata::read(&mut decoder, section_mask, &header)?)
         } else {
             None
         };
+        // A changed idle timeout has no section bit, because it is stored as an attribute. Only a lookahead
+        // can detect it.
+        let changed_idle_timeout = decoder.peek_changed_idle_timeout(section_mask, |decoder, has_more| {
+            ChangedIdleTimeout::read(decoder, header.idle_timeout_ms, has_more)
+        })?;
         Ok(Self {
             header,
             decoder,
             section_mask,
             last_seen_ms,
             last_use_timestamp_byte_range,
+            changed_idle_timeout,
             optional_metadata,
         })
     }
@@ -199,11 +230,18 @@ impl<'a> SessionView<'a> {
     /// Returns the idle timeout that is in effect, in milliseconds.
     #[must_use]
     pub fn idle_timeout_ms(&self) -> u64 {
-        self.optional_metadata().idle_timeout_ms.value().copied().unwrap_or(self.header.idle_timeout_ms)
+        self.changed_idle_timeout.map_or(self.header.idle_timeout_ms, |changed| changed.timeout_ms)
     }
 
-    pub(super) fn has_changed_idle_timeout(&self) -> bool {
-        !self.optional_metadata().idle_timeout_ms.is_empty()
+    pub(super) fn is_idle_timeout_the_only_attribute(&self) -> bool {
+        self.changed_idle_timeout.is_some_and(|changed| !changed.has_attributes_after)
+    }
+
+    fn decode_idle_timeout_register(&self) -> Option<Register<u64>> {
+        // `open` has already applied the limits, and no item is smaller than a byte.
+        let mut reader = Reader::new(self.record(), self.record().len());
+        reader.read_slice(self.changed_idle_timeout?.register_offset).ok()?;
+        Decoder { reader, ..self.decoder.clone() }.read_register(Decoder::read_duration_ms).ok()
     }
 
     /// Returns the time of the session's last known use in milliseconds since the Unix epoch, or 0 if it is
@@ -262,7 +300,7 @@ impl<'a> SessionView<'a> {
         let birth = self.header.to_creation_metadata();
         let last_seen_ms = self.last_seen_ms;
         let lapsed = self.optional_metadata().idle_expiry_stamp;
-        let idle_timeout_ms = self.optional_metadata().idle_timeout_ms.clone();
+        let idle_timeout_ms = self.decode_idle_timeout_register().unwrap_or_default();
         let body = LiveSessionBody { last_seen_ms, idle_timeout_ms, lapsed, ..LiveSessionBody::default() };
         let root = self
             .optional_metadata()

@@ -25,8 +25,8 @@ impl<'a> SessionView<'a> {
     #[inline]
     pub fn login_agreement(&self) -> Result<LoginAgreement, DecodeError> {
         // A conflict of owners drops all attributes except the idle timeout, so most reads skip the search.
-        let may_be_emptied =
-            !RecordSection::Attributes.is_in_mask(self.section_mask) || self.has_changed_idle_timeout();
+        let may_be_emptied = !RecordSection::Attributes.is_in_mask(self.section_mask)
+            || self.is_idle_timeout_the_only_attribute();
         if may_be_emptied && self.owner()?.is_conflict() {
             return Ok(LoginAgreement::Conflict);
         }

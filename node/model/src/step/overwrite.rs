@@ -4,9 +4,11 @@
 use super::redis_key::idle_timeout_for_ttl;
 use super::{StepContext, idle_timeout_after_touch_ms};
 use crate::command::{Changes, Command, RedisKeyAction, RedisKeyWrite, TtlChange};
+use crate::session::codec::IDLE_TIMEOUT_ATTRIBUTE;
 use crate::session::codec::patch::{EncodedRecordPatch, PatchableRecord};
+use crate::session::retention::UNLIMITED_TIMEOUT_MS;
 use crate::session::{
-    AttributeRef, AttributeRefs, LiveSessionBody, SessionIdStatus, SessionValidity, SessionView,
+    AttributeRef, AttributeRefs, LiveSessionBody, SessionIdStatus, SessionValidity, SessionView, ValueKind,
 };
 use crate::validate::limits::{check_attribute_size, check_encoded_size, check_entry_counts};
 
@@ -53,8 +55,8 @@ pub fn try_overwrite_attributes(
         return None;
     }
     let current_timeout_ms = view.idle_timeout_ms();
-    // A `last_seen_ms` of 0 means no touch. A changed idle timeout cannot be patched, so it falls back to
-    // `step`.
+    // A `last_seen_ms` of 0 means no touch. Sessions rarely change their idle timeout, so that is left to `step`.
+    let mut key_timeout_ms = None;
     let last_seen_ms = match command {
         Command::Update(update) => {
             match idle_timeout_after_touch_ms(view.last_seen_ms(), current_timeout_ms, update, ctx) {
@@ -67,10 +69,12 @@ pub fn try_overwrite_attributes(
         Command::WriteRedisKey(write) if write.observed_generation == view.redis_key_generation() => {
             match write.ttl_change {
                 TtlChange::Keep if !attributes.is_empty() => 0,
-                TtlChange::Set(ttl_ms)
-                    if idle_timeout_for_ttl(ttl_ms, write.now_ms, view.last_seen_ms())
-                        == current_timeout_ms =>
-                {
+                TtlChange::Set(ttl_ms) => {
+                    key_timeout_ms = Some(idle_timeout_for_ttl(ttl_ms, write.now_ms, view.last_seen_ms()));
+                    write.now_ms
+                }
+                TtlChange::Persist => {
+                    key_timeout_ms = Some(UNLIMITED_TIMEOUT_MS);
                     write.now_ms
                 }
                 _ => return None,
@@ -79,6 +83,15 @@ pub fn try_overwrite_attributes(
         _ => return None,
     };
     attributes.iter().try_for_each(|attribute| check_attribute_size(*attribute, ctx.limits)).ok()?;
+    if attributes.iter().any(|attribute| attribute.name == IDLE_TIMEOUT_ATTRIBUTE) {
+        return None;
+    }
+    let timeout_bytes = key_timeout_ms.map(u64::to_be_bytes);
+    let with_timeout = timeout_bytes.as_ref().map(|bytes| {
+        let timeout = AttributeRef { name: IDLE_TIMEOUT_ATTRIBUTE, kind: ValueKind::Data, bytes };
+        std::iter::once(timeout).chain(attributes.iter().copied()).collect::<AttributeRefs<'_>>()
+    });
+    let attributes = with_timeout.as_deref().unwrap_or(attributes);
     let record = view.record();
     let patch_target =
         PatchableRecord::locate_attributes(view, attributes.iter().map(|attribute| attribute.name))

@@ -66,9 +66,8 @@ fn update_existing_key(
     if state.birth.redis_key_generation != write.observed_generation || state.has_ended() || !state.complete {
         return Err(SessionCommandError::Revoked);
     }
-    let idle_timeout_ms = state.idle_timeout_ms();
     let SessionState::Live(body) = &mut state.root else { return Err(SessionCommandError::Revoked) };
-    let fragment = build_key_write_fragment(body, idle_timeout_ms, write, ctx)?;
+    let fragment = build_key_write_fragment(body, write.ttl_change, write, ctx)?;
     let fragment = Some(apply_write(&mut state, fragment, ctx, format)?);
     Ok(StepOutput { state, fragment, reply: Reply::Updated })
 }
@@ -90,8 +89,17 @@ fn create_or_replace_key(
             write.observed_generation.next_after_key_delete(ctx.stamp.hlc).next_after_key_overwrite()
         }
     };
-    let body = LiveSessionBody { last_seen_ms: write.now_ms, ..LiveSessionBody::default() };
-    let content = build_key_write_fragment(&body, birth.idle_timeout_ms, write, ctx)?;
+    let mut body = LiveSessionBody { last_seen_ms: write.now_ms, ..LiveSessionBody::default() };
+    if format == WriteFormat::V8 && redis_key_generation != RedisKeyGeneration::NONE {
+        let predecessor = existing.as_ref().filter(|it| it.birth.redis_key_generation < redis_key_generation);
+        body.record_predecessor(predecessor, write.now_ms);
+    }
+    // The TTL in the creation metadata would lose to every concurrent write, even to an earlier one.
+    let ttl_change = match write.ttl_change {
+        TtlChange::Keep => TtlChange::Set(birth.idle_timeout_ms),
+        change => change,
+    };
+    let content = build_key_write_fragment(&body, ttl_change, write, ctx)?;
     let birth = CreationMetadata {
         namespace: birth.namespace.clone(),
         created: ctx.stamp,
@@ -120,21 +128,20 @@ fn create_or_replace_key(
 
 fn build_key_write_fragment(
     body: &LiveSessionBody,
-    idle_timeout_ms: u64,
+    ttl_change: TtlChange,
     write: &RedisKeyWrite,
     ctx: &StepContext<'_>,
 ) -> Result<LiveSessionBody, SessionCommandError> {
     let mut fragment = build_fragment(body, &write.changes, ctx)?;
-    let timeout_ms = match write.ttl_change {
+    let timeout_ms = match ttl_change {
         TtlChange::Keep => return Ok(fragment),
         TtlChange::Set(ttl_ms) => Some(idle_timeout_for_ttl(ttl_ms, write.now_ms, body.last_seen_ms)),
         TtlChange::Persist => Some(UNLIMITED_TIMEOUT_MS),
         TtlChange::ResetToCreationTtl => None,
     };
     fragment.last_seen_ms = write.now_ms;
-    if timeout_ms != Some(idle_timeout_ms) || write.ttl_change == TtlChange::Persist {
-        fragment.idle_timeout_ms = body.idle_timeout_ms.write(ctx.dot, ctx.stamp.hlc, timeout_ms);
-    }
+    // An unchanged TTL is written too, because another region may have changed it concurrently.
+    fragment.idle_timeout_ms = body.idle_timeout_ms.write(ctx.dot, ctx.stamp.hlc, timeout_ms);
     Ok(fragment)
 }
 

@@ -128,16 +128,6 @@ impl<'r> KeyContent<'r> {
         }
     }
 
-    /// Returns an upper bound on the extra bytes that a new record needs to encode the hash fields or set
-    /// members. These bytes are in addition to [`Self::size_bytes`].
-    pub(super) fn encoding_overhead_bytes(&self) -> usize {
-        match self {
-            Self::String(_) => 0,
-            Self::Hash(fields) => 16 * fields.len(),
-            Self::Set(members) => 9 * members.len(),
-        }
-    }
-
     /// Converts the content to the record attributes (named values) that store it. Returns no attributes for
     /// a set, because a record stores set members separately.
     pub(super) fn into_attributes(self, merges_json: bool) -> Vec<(SessionFieldName, Value)> {

@@ -17,7 +17,9 @@ use sojourn_model::session::{AuthState, DecodeLimits, SessionView, Value, ValueK
 use sojourn_service::coordinator::check_principal;
 use sojourn_service::service::keys::{KEY_NAME_ATTRIBUTE, REDIS_SET_STORAGE_NAME, RedisKeyStatus};
 
-use super::content::{KeyContent, SetMembers, field_to_attribute, field_to_attribute_name};
+use super::content::{
+    KeyContent, SetMembers, field_to_attribute, field_to_attribute_name, stored_field_name_len,
+};
 use super::key::KeyInTransaction;
 use super::principal::{extract_principal_from_hash_field, extract_principal_from_value};
 use super::read_history::RecentlyReadKeys;
@@ -27,9 +29,14 @@ use crate::rules::{KeyPrefixCounter, KeyPrefixRules};
 /// stores at creation. Code 0 means that the key was created before data format version 6.
 pub(crate) const AFTER_DELETE_RULES_BY_STORED_CODE: [WriteAfterDeleteRule; 3] =
     [WriteAfterDeleteRule::Always, WriteAfterDeleteRule::IfSeenAbsent, WriteAfterDeleteRule::Never];
-/// The maximum size of the tombstones that removed hash fields and set members leave in one record, in bytes.
-/// Above this limit, the next write compacts the record by rewriting it without those tombstones.
-const FIELD_TOMBSTONE_BYTES_MAX: usize = 32 << 10;
+/// The record size up to which no single write can exceed the two limits below.
+const SMALL_RECORD_BYTES_MAX: usize = 32 << 10;
+/// The size, including tombstones, beyond which a record would approach the storage engine's limit.
+const RECORD_BYTES_MAX: usize = 1_664 << 10;
+/// The number of entries, including tombstones, beyond which a record would approach the decoder's limit.
+const RECORD_ENTRIES_MAX: usize = 24_576;
+/// An upper bound on the bytes that a new field or member takes in addition to its name and value.
+const ENTRY_OVERHEAD_BYTES: usize = 16;
 /// The maximum length of a stored key name, in bytes. A key with a longer name does not appear in `KEYS` and
 /// `SCAN`.
 const STORED_KEY_NAME_BYTES_MAX: usize = 64 << 10;
@@ -210,7 +217,10 @@ impl WritePlanner<'_> {
         let (action, mut changes, ttl) = match generation_cause {
             None => {
                 let ttl = match ttl_ms {
-                    Some(ttl_ms) if key.pending_changes.is_ttl_changed => TtlChange::Set(ttl_ms),
+                    // A string wins or loses as a whole, so even `INCR` and `KEEPTTL` write its deadline.
+                    Some(ttl_ms) if key.pending_changes.is_ttl_changed || !is_collection => {
+                        TtlChange::Set(ttl_ms)
+                    }
                     Some(_) => TtlChange::Keep,
                     None if is_collection => TtlChange::Persist,
                     None => TtlChange::Set(UNLIMITED_TIMEOUT_MS),
@@ -343,56 +353,45 @@ fn find_reason_to_replace_record(
             Some(RedisKeyCreationCause::DeleteAndRecreate)
         }
         None => Some(RedisKeyCreationCause::WriteToAbsentKey),
-        Some(record) => {
-            // Removed fields leave markers that other regions need, and so does replacing large content.
-            // Compact the record once the markers take too much space.
-            let is_string = matches!(content, KeyContent::String(_));
-            if record.len() <= FIELD_TOMBSTONE_BYTES_MAX
-                || !key.pending_changes.is_content_written
-                || is_string && !has_excess_field_tombstones(key, record)
-            {
-                return None;
-            }
-            let live_bytes = content.size_bytes() + content.encoding_overhead_bytes() + key.name.len();
-            let has_garbage = is_string
-                || key.pending_changes.is_content_fully_replaced
-                || record.len()
-                    > live_bytes
-                        + FIELD_TOMBSTONE_BYTES_MAX
-                        + sum_stored_bytes_of_changed_fields(key, record);
-            has_garbage.then_some(RedisKeyCreationCause::Compaction)
-        }
+        Some(record) => would_overflow(key, content, record).then_some(RedisKeyCreationCause::Compaction),
     }
 }
 
-/// Returns whether the record of a string key needs compaction, because its tombstones exceed
-/// `FIELD_TOMBSTONE_BYTES_MAX`. A string key can have tombstones if it stores a JSON object member by member,
-/// or if it used to be a hash.
-fn has_excess_field_tombstones(key: &KeyInTransaction<'_>, record: &Bytes) -> bool {
-    (key.stored_state.storage_flags.needs_full_comparison_on_write
-        || key.pending_changes.is_content_fully_replaced)
-        && record.len() > sum_attribute_bytes(record, |_| true) + FIELD_TOMBSTONE_BYTES_MAX
-}
-
-/// Returns the stored size, in bytes, of the hash fields that the pending write overwrites or removes.
+/// Returns whether the record has no room for both the write and its tombstones.
 ///
-/// These bytes must not count as wasted space in `record`, or an ordinary overwrite could trigger a
-/// compaction.
-fn sum_stored_bytes_of_changed_fields(key: &KeyInTransaction<'_>, record: &Bytes) -> usize {
-    sum_attribute_bytes(record, |name| {
-        key.pending_changes.changed_fields_or_members.contains(name.as_bytes())
-    })
-}
-
-fn sum_attribute_bytes(record: &Bytes, is_included: impl Fn(&str) -> bool) -> usize {
-    let mut bytes = 0;
-    for_each_record_entry(record, |entry| match entry {
-        SessionFieldView::Attribute(name, value) if is_included(name) => {
-            bytes += name.len() + value.bytes.len()
-        }
-        _ => {}
-    });
-    bytes
+/// The storage engine normally prunes tombstones long before. It cannot if a client replaces most of a very large
+/// key at once, or until a rolling upgrade to data format 8 has finished.
+fn would_overflow(key: &KeyInTransaction<'_>, content: &KeyContent<'_>, record: &Bytes) -> bool {
+    let changes = &key.pending_changes;
+    if record.len() <= SMALL_RECORD_BYTES_MAX || !changes.is_content_written {
+        return false;
+    }
+    let writes_all =
+        changes.is_content_fully_replaced || key.stored_state.storage_flags.needs_full_comparison_on_write;
+    let is_written = |name: &[u8]| writes_all || changes.changed_fields_or_members.contains(name);
+    let written_sizes: Vec<usize> = match content {
+        KeyContent::String(_) if !writes_all => return false,
+        KeyContent::String(value) => vec![value.len()],
+        KeyContent::Hash(fields) => fields
+            .iter()
+            .filter(|(field, _)| is_written(field))
+            .map(|(field, value)| stored_field_name_len(field) + value.len())
+            .collect(),
+        KeyContent::Set(members) => members.iter().filter(|it| is_written(it)).map(Bytes::len).collect(),
+    };
+    let mut bytes =
+        record.len() + written_sizes.iter().map(|size| size + ENTRY_OVERHEAD_BYTES).sum::<usize>();
+    if bytes > RECORD_BYTES_MAX {
+        for_each_record_entry(record, |entry| match entry {
+            SessionFieldView::Attribute(name, value) if is_written(name.as_bytes()) => {
+                bytes -= value.bytes.len()
+            }
+            _ => {}
+        });
+    }
+    let counts = SessionView::open(record, &DecodeLimits::default()).and_then(|view| view.count_entries());
+    bytes > RECORD_BYTES_MAX
+        || counts.is_ok_and(|counts| counts.live + counts.removed + written_sizes.len() > RECORD_ENTRIES_MAX)
 }
 
 fn for_each_record_entry<'r>(record: &'r Bytes, visit: impl FnMut(SessionFieldView<'r>)) {

@@ -23,6 +23,7 @@ use super::freshness::CaughtUpStatusExpiry;
 use super::log::ReplicationLog;
 use super::namespace_usage::NamespaceUsageTracker;
 use super::partition::{LogoutAndPolicyChangeFilter, PartitionState};
+use super::remote::carry_over::DisplacedRecords;
 use super::remote::deferred::DeferredWriteQueue;
 use super::stats::EngineMetricCounters;
 use super::write::format::FormatSwitch;
@@ -60,6 +61,7 @@ pub(super) struct EngineShared {
     pub(super) ending_queue: Arc<BoundedRecordKeyQueue>,
     /// The number of replicated states whose content was dropped because it belonged to another user.
     pub(super) foreign_write_count: AtomicU64,
+    pub(super) displaced_records: Mutex<DisplacedRecords>,
     pub(super) format_switch: FormatSwitch,
     pub(super) ended_session_cache: EndedSessionCache,
     /// The number of times that a partition's version vector has changed without a new log entry, for example

@@ -170,7 +170,7 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    fn read_duration_ms(&mut self) -> Result<Option<u64>, DecodeError> {
+    pub(crate) fn read_duration_ms(&mut self) -> Result<Option<u64>, DecodeError> {
         let Some(ValueView { kind, bytes, .. }) = self.read_value_view()? else { return Ok(None) };
         match <[u8; 8]>::try_from(bytes) {
             Ok(bytes) if kind == ValueKind::Data => Ok(Some(u64::from_be_bytes(bytes))),
@@ -183,12 +183,12 @@ impl<'a> Decoder<'a> {
     /// login section.
     pub(crate) fn peek_idle_timeout_ms(&mut self, sections: u8) -> Result<Register<u64>, DecodeError> {
         Ok(self
-            .peek_changed_idle_timeout(sections, |it| it.read_register(Self::read_duration_ms))?
+            .peek_changed_idle_timeout(sections, |it, _| it.read_register(Self::read_duration_ms))?
             .unwrap_or_default())
     }
 
     /// Decodes the session's idle timeout with `read`, without advancing the decoder. Returns `None` if the
-    /// session still has the timeout that it was created with.
+    /// session still has the timeout that it was created with. `read` also receives whether attributes follow.
     ///
     /// The decoder must be at the start of the record's login section. An updated timeout is stored as the
     /// first attribute, so only the login has to be skipped.
@@ -196,7 +196,7 @@ impl<'a> Decoder<'a> {
     pub(crate) fn peek_changed_idle_timeout<T>(
         &mut self,
         sections: u8,
-        read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
+        read: impl FnOnce(&mut Self, bool) -> Result<T, DecodeError>,
     ) -> Result<Option<T>, DecodeError> {
         if !RecordSection::Attributes.is_in_mask(sections) {
             return Ok(None);
@@ -205,8 +205,9 @@ impl<'a> Decoder<'a> {
         if RecordSection::Auth.is_in_mask(sections) {
             self.skip_auth_state()?;
         }
-        let is_changed = self.reader.read_name_without_utf8_check()?.0 == IDLE_TIMEOUT_ATTRIBUTE.as_bytes();
-        let changed = if is_changed { Some(read(self)?) } else { None };
+        let (name, has_more) = self.reader.read_name_without_utf8_check()?;
+        let changed =
+            if name == IDLE_TIMEOUT_ATTRIBUTE.as_bytes() { Some(read(self, has_more)?) } else { None };
         self.reader = saved_reader;
         Ok(changed)
     }

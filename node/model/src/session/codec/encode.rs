@@ -147,10 +147,18 @@ impl Encoder {
         self.writer.write_raw(bytes);
     }
 
-    fn write_duration_ms(&mut self, duration_ms: Option<&u64>) {
-        let bytes = |duration_ms: &u64| Bytes::copy_from_slice(&duration_ms.to_be_bytes());
-        let value = duration_ms.map(|it| Value { kind: ValueKind::Data, bytes: bytes(it) });
-        self.write_value(value.as_ref());
+    pub(super) fn write_duration_ms(&mut self, duration_ms: Option<&u64>) {
+        match duration_ms {
+            Some(duration_ms) => self.write_value_bytes(ValueKind::Data, &duration_ms.to_be_bytes()),
+            None => self.write_value(None),
+        }
+    }
+
+    pub(super) fn write_stored_attribute(&mut self, attribute: StoredAttribute<'_>) {
+        match attribute {
+            StoredAttribute::IdleTimeout(register) => self.write_register(register, Self::write_duration_ms),
+            StoredAttribute::Client(register) => self.write_register(register, Self::write_value),
+        }
     }
 
     fn write_rotation(&mut self, rotation: Option<&Rotation>) {
@@ -237,4 +245,20 @@ fn iter_version_vector_entries(vector: &VersionVector) -> impl ExactSizeIterator
 fn zigzag_encode(number: u64) -> u64 {
     let signed = number as i64;
     ((signed << 1) ^ (signed >> 63)) as u64
+}
+
+/// An entry in a record's attributes section.
+#[derive(Clone, Copy)]
+pub(super) enum StoredAttribute<'a> {
+    IdleTimeout(&'a Register<u64>),
+    Client(&'a Register<Value>),
+}
+
+/// Returns the entries of the attributes section that stores `body`, in order.
+pub(super) fn stored_attributes(body: &LiveSessionBody) -> impl Iterator<Item = (&str, StoredAttribute<'_>)> {
+    let timeout = (!body.idle_timeout_ms.is_empty())
+        .then_some((IDLE_TIMEOUT_ATTRIBUTE, StoredAttribute::IdleTimeout(&body.idle_timeout_ms)));
+    let attributes =
+        body.attributes.iter().map(|(name, register)| (&**name, StoredAttribute::Client(register)));
+    timeout.into_iter().chain(attributes)
 }

@@ -12,8 +12,7 @@
 //! - No origin is removed. A changed attribute, counter or set still refers to every origin that it referred
 //!   to before.
 //!
-//! Changes to rotations, logins, replays and the idle timeout can remove an origin, so they always use the
-//! whole session.
+//! Changes to rotations, logins and replays can remove an origin, so they always use the whole session.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,16 +20,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::decode::{Decoder, SortedFieldNameReader};
-use super::encode::Encoder;
+use super::encode::{Encoder, stored_attributes};
 use super::members::SetMemberByteOffsets;
 use super::origins::{OriginTable, for_each_origin};
 use super::read::Reader;
 use super::write::RecordWriter;
-use super::{DecodeError, DecodeLimits, RecordSection, header};
+use super::{DecodeError, DecodeLimits, IDLE_TIMEOUT_ATTRIBUTE, RecordSection, header};
 use crate::session::reserved::RESERVED_SET;
 use crate::session::{
-    CreationMetadata, LiveSessionBody, Members, Origin, Register, Session, SessionFieldName, SessionState,
-    SessionView, Value,
+    CreationMetadata, LiveSessionBody, Members, Origin, Session, SessionFieldName, SessionState, SessionView,
+    Value,
 };
 
 #[doc(hidden)]
@@ -70,7 +69,7 @@ impl<'n> FieldsToDecode<'n> {
 }
 
 /// Returns the session data in the replicated write `fragment`, if the write changes nothing but attributes,
-/// counters, sets and the time of last use. Otherwise returns `None`.
+/// counters, sets, the idle timeout and the time of last use. Otherwise returns `None`.
 pub(super) fn as_change_to_session_fields_only(fragment: &Session) -> Option<&LiveSessionBody> {
     let body = fragment.body().filter(|_| !fragment.complete)?;
     // The pattern lists every field, so that a new field of `Body` causes a compile error here.
@@ -79,18 +78,14 @@ pub(super) fn as_change_to_session_fields_only(fragment: &Session) -> Option<&Li
         attributes: _,
         counters: _,
         sets: _,
-        idle_timeout_ms,
+        idle_timeout_ms: _,
         lapsed,
         ids,
         replays,
         auth,
     } = body;
-    let has_only_entries = lapsed.is_none()
-        && idle_timeout_ms.is_empty()
-        && ids.is_empty()
-        && replays.is_empty()
-        && auth.is_empty()
-        && body.floor().is_none();
+    let has_only_entries =
+        lapsed.is_none() && ids.is_empty() && replays.is_empty() && auth.is_empty() && body.floor().is_none();
     has_only_entries.then_some(body)
 }
 
@@ -128,7 +123,6 @@ pub struct PartiallyDecodedRecord<'n> {
     /// The byte offset in `record` of the section that stores the session ID rotations. All bytes from here
     /// up to the attributes are copied unchanged when the record is encoded again.
     rotations_offset: usize,
-    idle_timeout_ms: Register<u64>,
     reserved_set: Option<Members>,
     attributes_section_offsets: SectionOffsets<'n>,
     counters_section_offsets: SectionOffsets<'n>,
@@ -195,8 +189,8 @@ pub fn decode_partially_for_merge<'n>(
     Ok(excerpt.filter(|(session, _)| session.birth == fragment.birth))
 }
 
-/// Extracts the selected attributes, counters and sets from `record`, along with the time of the session's
-/// last use. Returns `None` if the session has ended.
+/// Extracts the selected attributes, counters and sets from `record`, along with the idle timeout and the
+/// time of last use. Returns `None` if the session has ended.
 ///
 /// The result can serve as a delta. Merging it into an older copy of the record gives the current record,
 /// provided that nothing else has changed.
@@ -208,10 +202,17 @@ pub fn extract_selected_entries(
     let excerpt = decode_partially(record, selection, |_| true, limits)?;
     let Some((Session { birth, root: SessionState::Live(body), .. }, _)) = excerpt else { return Ok(None) };
     let owner = body.owner();
-    let LiveSessionBody { last_seen_ms, attributes, counters, mut sets, .. } = body;
+    let LiveSessionBody { last_seen_ms, idle_timeout_ms, attributes, counters, mut sets, .. } = body;
     // With the record's floor, the delta would remove every entry that it omits.
     sets.remove(RESERVED_SET);
-    let mut body = LiveSessionBody { last_seen_ms, attributes, counters, sets, ..LiveSessionBody::default() };
+    let mut body = LiveSessionBody {
+        last_seen_ms,
+        idle_timeout_ms,
+        attributes,
+        counters,
+        sets,
+        ..LiveSessionBody::default()
+    };
     body.set_owner(owner);
     Ok(Some(Session { birth, complete: false, root: SessionState::Live(body) }))
 }
@@ -272,16 +273,28 @@ fn decode_partially<'n>(
     // again.
     body.idle_timeout_ms = decoder.peek_idle_timeout_ms(section_mask & RecordSection::Attributes as u8)?;
     let mut skipped_counts = UndecodedSessionFieldCounts::default();
-    let attributes_section_offsets = decoder.decode_session_fields_by_name(
+    let mut idle_timeout_end_offset = decoder.reader.position();
+    let mut attributes_section_offsets = decoder.decode_session_fields_by_name(
         RecordSection::Attributes.is_in_mask(section_mask),
         &selection.attributes,
         (&mut body.attributes, |decoder| decoder.read_register(Decoder::read_value)),
         |decoder, name| {
-            // The attribute with the empty name stores the idle timeout, and does not count toward the limit.
-            skipped_counts.attributes += usize::from(!name.is_empty());
-            decoder.skip_attribute()
+            decoder.skip_attribute()?;
+            // The idle timeout does not count toward the limit.
+            if name == IDLE_TIMEOUT_ATTRIBUTE {
+                idle_timeout_end_offset = decoder.reader.position();
+            } else {
+                skipped_counts.attributes += 1;
+            }
+            Ok(())
         },
     )?;
+    let idle_timeout_range = SessionFieldByteRange {
+        name: IDLE_TIMEOUT_ATTRIBUTE,
+        start_offset: attributes_section_offsets.start_offset,
+        end_offset: idle_timeout_end_offset,
+    };
+    attributes_section_offsets.selected_entries.insert(0, idle_timeout_range);
     let counters_section_offsets = decoder.decode_session_fields_by_name(
         RecordSection::Counters.is_in_mask(section_mask),
         &selection.counters,
@@ -324,7 +337,6 @@ fn decode_partially<'n>(
         content_offset,
         section_mask,
         rotations_offset,
-        idle_timeout_ms: body.idle_timeout_ms.clone(),
         reserved_set,
         attributes_section_offsets,
         counters_section_offsets,
@@ -392,20 +404,18 @@ impl PartiallyDecodedRecord<'_> {
     /// Returns a new encoded record, in which the attributes, counters and sets in `changed` replace the old
     /// ones. `changed` is the partially decoded session after the caller has modified it.
     ///
-    /// Returns `None` if the creation metadata, owner or idle timeout changed, or the session ended. The caller must
+    /// Returns `None` if the creation metadata or the owner changed, or the session ended. The caller must
     /// then decode and change the whole session instead.
     pub fn encode_with_changes(self, changed: &Session) -> Option<Bytes> {
         let is_changed = |body: &LiveSessionBody| {
-            body.lapsed.is_some()
-                || body.idle_timeout_ms != self.idle_timeout_ms
-                || body.reserved_set() != self.reserved_set.as_ref()
+            body.lapsed.is_some() || body.reserved_set() != self.reserved_set.as_ref()
         };
         let body =
             changed.body().filter(|body| changed.birth == self.creation_metadata && !is_changed(body))?;
         let session_created_ms = self.creation_metadata.created.wall_ms();
         let sections = self.section_mask
             | RecordSection::LastSeen.mask_bit_if_present(body.last_seen_ms != 0)
-            | RecordSection::Attributes.mask_bit_if_present(!body.attributes.is_empty())
+            | RecordSection::Attributes.mask_bit_if_present(stored_attributes(body).next().is_some())
             | RecordSection::Counters.mask_bit_if_present(!body.counters.is_empty())
             | RecordSection::Sets.mask_bit_if_present(!body.sets.is_empty());
         let mut writer = RecordWriter::new(
@@ -424,25 +434,22 @@ impl PartiallyDecodedRecord<'_> {
         }
         writer.write_raw(&self.record[ids_at..self.attributes_section_offsets.start_offset]);
         let mut encoder = Encoder { writer, origin_table: self.origin_table, session_created_ms };
-        let value = |encoder: &mut Encoder, register: &Register<Value>| {
-            encoder.write_register(register, Encoder::write_value)
-        };
         self.attributes_section_offsets.write_with_changes(
             &self.record,
             &mut encoder,
-            &body.attributes,
-            value,
+            stored_attributes(body),
+            Encoder::write_stored_attribute,
         );
         self.counters_section_offsets.write_with_changes(
             &self.record,
             &mut encoder,
-            &body.counters,
+            body.counters.iter().map(|(name, counter)| (&**name, counter)),
             Encoder::write_counter,
         );
         self.sets_section_offsets.write_with_changes(
             &self.record,
             &mut encoder,
-            &body.sets,
+            body.client_sets().map(|(name, members)| (&**name, members)),
             |encoder, members| match &self.member_offsets {
                 Some(offsets) => offsets.write_with_changes(&self.record, encoder, members),
                 None => encoder.write_set_members(members),
@@ -458,7 +465,7 @@ fn estimate_attribute_bytes(body: &LiveSessionBody) -> usize {
     let attributes = body.attributes.iter().flat_map(|(name, register)| {
         register.writes().iter().map(move |write| name.len() + 24 + value(&write.value))
     });
-    16 + attributes.sum::<usize>()
+    16 + 32 * body.idle_timeout_ms.writes().len() + attributes.sum::<usize>()
 }
 
 impl SectionOffsets<'_> {
@@ -470,17 +477,17 @@ impl SectionOffsets<'_> {
 
     /// Re-encodes one section of `record`: its attributes, its counters or its sets. The entries in `changed`
     /// are encoded with `write`, and all others are copied unchanged.
-    fn write_with_changes<T>(
+    fn write_with_changes<'c, T>(
         &self,
         record: &[u8],
         encoder: &mut Encoder,
-        changed: &BTreeMap<SessionFieldName, T>,
-        write: impl Fn(&mut Encoder, &T),
+        changed: impl Iterator<Item = (&'c str, T)>,
+        write: impl Fn(&mut Encoder, T),
     ) {
-        let mut changed = changed.iter().filter(|(name, _)| ***name != *RESERVED_SET).peekable();
+        let mut changed = changed.peekable();
         let mut copied_until = self.start_offset;
         for span in &self.selected_entries {
-            let Some((name, entry)) = changed.next_if(|(name, _)| ***name == *span.name) else { continue };
+            let Some((name, entry)) = changed.next_if(|(name, _)| *name == span.name) else { continue };
             let output_offset = encoder.writer.buffer.len();
             encoder.writer.write_raw(&record[copied_until..span.start_offset]);
             if span.start_offset == self.end_offset

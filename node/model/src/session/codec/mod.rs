@@ -63,7 +63,7 @@ const REDIS_GENERATION_ENCODING_VERSION: u8 = 2;
 ///
 /// No real attribute can have this name, and it sorts first. Older nodes that do not know its meaning still
 /// store and replicate it like any other attribute.
-const IDLE_TIMEOUT_ATTRIBUTE: &str = "";
+pub(crate) const IDLE_TIMEOUT_ATTRIBUTE: &str = "";
 
 /// The reference time 2026-01-01T00:00:00Z, in milliseconds since the Unix epoch. A record stores its
 /// creation time as an offset from this time.

@@ -1,5 +1,5 @@
-//! The fast path for most writes: overwrites attributes and the last touch time directly in the encoded
-//! record.
+//! The fast path for most writes: overwrites attributes, the idle timeout and the last touch time directly in
+//! the encoded record.
 //!
 //! A patch applies only to a write that supersedes all current writes of its attributes, and gives exactly
 //! the same bytes as `merge`. The origin table does not change: such a write refers to every origin that the
@@ -12,14 +12,14 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::decode::{Decoder, name_equals};
-use super::encode::Encoder;
+use super::encode::{Encoder, StoredAttribute, stored_attributes};
 use super::header::{self, RecordHeader};
 use super::origins::OriginTable;
 use super::write::RecordWriter;
-use super::{DecodeError, DecodeLimits, RecordSection, UndecodedSessionFieldCounts};
+use super::{DecodeError, DecodeLimits, IDLE_TIMEOUT_ATTRIBUTE, RecordSection, UndecodedSessionFieldCounts};
 use crate::session::owner::ContentOwner;
 use crate::session::reserved::RESERVED_SET;
-use crate::session::{AttributeRef, Dot, Session, SessionView};
+use crate::session::{AttributeRef, Dot, Register, Session, SessionView};
 
 /// When an update changes the length of an encoded record, records up to this size in bytes are copied to a
 /// new buffer, and larger ones are resized in place. Copying a small record is faster, because resizing reads
@@ -92,7 +92,7 @@ impl<'r> PatchableRecord<'r> {
         decoder.for_each_entry(RecordSection::Attributes.is_in_mask(section_mask), |decoder, name| {
             // The attribute with the empty name stores the idle timeout, and does not count toward the limit.
             session_field_counts.attributes += usize::from(!name.is_empty());
-            match names.next_if(|wanted| name_equals(name, wanted) && !name.is_empty()) {
+            match names.next_if(|wanted| name_equals(name, wanted)) {
                 Some(_) => {
                     decoder.locate_attribute().map(|attribute| attributes_to_overwrite.push(attribute))
                 }
@@ -156,6 +156,20 @@ impl<'r> PatchableRecord<'r> {
         }))
     }
 
+    /// Returns whether merging `register` into a stored attribute simply replaces it.
+    fn can_replace<T>(&self, stored: &AttributeToOverwrite, register: &Register<T>) -> bool {
+        let [write] = register.writes() else { return false };
+        let mut origins = write.seen.dots.keys().chain([&write.dot.origin]);
+        // The write must supersede all stored writes. A concurrent write would have to be kept next to
+        // them, which needs a full merge.
+        let has_seen_all = stored.version_vector.iter().all(|stored| write.equals_or_has_seen(*stored))
+            || crate::injected_bug!(PatchDropsConcurrentWrites);
+        has_seen_all
+            && !covers_dot(&stored.version_vector, write.dot)
+            && !covers_dot(&self.floor, write.dot)
+            && origins.all(|it| self.origin_table.contains(*it))
+    }
+
     fn encode_fragment(
         &self,
         (dot, hlc): (Dot, u64),
@@ -179,7 +193,8 @@ impl<'r> PatchableRecord<'r> {
             &RecordHeader { has_full_session_state: false, ..self.header },
             &origin_table,
         );
-        let owner = if attributes.is_empty() { None } else { self.owner.to_member() };
+        let has_content = attributes.iter().any(|attribute| attribute.name != IDLE_TIMEOUT_ATTRIBUTE);
+        let owner = if has_content { self.owner.to_member() } else { None };
         writer.write_byte(
             RecordSection::LastSeen.mask_bit_if_present(last_seen_ms != 0)
                 | RecordSection::Attributes.mask_bit_if_present(!attributes.is_empty())
@@ -249,7 +264,7 @@ impl EncodedRecordPatch {
     pub fn from_fragment(record: &Bytes, fragment: &Session, limits: &DecodeLimits) -> Option<Self> {
         let body = super::excerpt::as_change_to_session_fields_only(fragment)
             .filter(|it| it.counters.is_empty() && it.client_sets().next().is_none())?;
-        let names = body.attributes.keys().map(|name| &**name);
+        let names = stored_attributes(body).map(|(name, _)| name);
         let located =
             PatchableRecord::locate_attributes(SessionView::open(record, limits).ok()?, names).ok()??;
         // A patch never rewrites the header, so the two headers must match in everything but the `complete`
@@ -263,31 +278,20 @@ impl EncodedRecordPatch {
         if !is_touch && body.owner() != located.owner {
             return None;
         }
-        for (register, AttributeToOverwrite { version_vector, .. }) in
-            body.attributes.values().zip(&located.attributes_to_overwrite)
-        {
-            let [write] = register.writes() else { return None };
-            let mut origins = write.seen.dots.keys().chain([&write.dot.origin]);
-            // The write must supersede all stored writes. A concurrent write would have to be kept next to
-            // them, which needs a full merge.
-            let has_seen_all = version_vector.iter().all(|stored| write.equals_or_has_seen(*stored))
-                || crate::injected_bug!(PatchDropsConcurrentWrites);
-            if !has_seen_all
-                || covers_dot(version_vector, write.dot)
-                || covers_dot(&located.floor, write.dot)
-                || !origins.all(|it| located.origin_table.contains(*it))
-            {
-                return None;
-            }
+        let attributes = || stored_attributes(body).map(|(_, attribute)| attribute);
+        let can_patch =
+            attributes().zip(&located.attributes_to_overwrite).all(|(attribute, stored)| match attribute {
+                StoredAttribute::IdleTimeout(register) => located.can_replace(stored, register),
+                StoredAttribute::Client(register) => located.can_replace(stored, register),
+            });
+        if !can_patch {
+            return None;
         }
-        let registers = body.attributes.values();
         let patch = located.build_patch(
             RecordWriter::new(256),
             body.last_seen_ms,
-            registers,
-            |encoder, _, register| {
-                encoder.write_register(register, Encoder::write_value);
-            },
+            attributes(),
+            |encoder, _, attribute| encoder.write_stored_attribute(attribute),
         );
         (!patch.byte_range_replacements.is_empty()).then_some(patch)
     }

@@ -95,7 +95,7 @@ impl<'a> Reader<'a> {
         usize::try_from(self.read_varint()?).map_err(|_| DecodeError::Malformed(LENGTH_ERROR_MESSAGE))
     }
 
-    pub(super) fn read_slice(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
+    pub(crate) fn read_slice(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
         self.unread_bytes.split_off(..len).ok_or(DecodeError::Truncated)
     }
 

@@ -84,6 +84,7 @@ impl Engine {
             idle_session_queue: Arc::default(),
             ending_queue: Arc::default(),
             foreign_write_count: AtomicU64::new(0),
+            displaced_records: Mutex::default(),
             format_switch: Default::default(),
             ended_session_cache: EndedSessionCache::new(
                 config.final_bytes_max,

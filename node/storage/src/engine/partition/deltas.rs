@@ -16,8 +16,8 @@ use sojourn_model::session::{Key, Session, SessionFieldName};
 /// The parts of a record that have changed since it was last written in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::engine) enum ChangedRecordParts {
-    /// The named fields have changed. The session's time of last use may have changed too, but nothing else
-    /// has.
+    /// The named fields have changed. The session's idle timeout and time of last use may have changed too, but
+    /// nothing else has.
     Fields(FieldNames),
     /// The change cannot be stored as a set of changed fields, so the record must be written in full.
     WholeRecord,

@@ -23,6 +23,8 @@ pub(in crate::engine) struct PendingRecordChange {
     /// dropped.
     pub(in crate::engine) ends_session: bool,
     has_login_conflict: bool,
+    /// Whether the merge changes the generation or adds to an incomplete record, which a carry-over may follow.
+    may_displace: bool,
 }
 
 /// The result of merging a peer's full state, or a single replicated write, into a record.
@@ -79,6 +81,9 @@ impl EngineShared {
     ) -> Result<MergeOutcome, DecodeError> {
         let existing_view =
             existing.as_ref().map(|existing| SessionView::open(existing, &self.decode_limits)).transpose()?;
+        let may_displace = existing_view.as_ref().is_some_and(|view| {
+            view.redis_key_generation() < other.birth.redis_key_generation || !view.has_full_session_state()
+        });
         // Deltas on disk and excerpts are valid only within the generation and for the owner that they were taken from.
         let is_same_generation = match existing_view {
             Some(view) if view.redis_key_generation() == other.birth.redis_key_generation => {
@@ -115,6 +120,7 @@ impl EngineShared {
             changed_parts,
             ends_session,
             has_login_conflict,
+            may_displace,
         }))
     }
 
@@ -227,6 +233,7 @@ impl EngineShared {
             changed_parts,
             ends_session,
             has_login_conflict,
+            may_displace,
         } = change;
         if has_login_conflict {
             self.ending_queue.push(key);
@@ -235,10 +242,15 @@ impl EngineShared {
         partition.replace_record(
             key,
             old_state.as_ref(),
-            Some(new_state),
+            Some(new_state.clone()),
             is_new_state_incomplete,
             changed_parts,
         );
+        if let Some(old_state) = old_state.as_ref().filter(|_| may_displace)
+            && let Err(error) = self.carry_over_displaced_record(partition, key, old_state, &new_state)
+        {
+            sojourn_base::warn!(%error, "cannot keep the content of a key that another region has recreated");
+        }
         if let Some(old_state) = old_state.filter(|_| ends_session) {
             self.ended_session_cache.insert(key, old_state, None);
         }

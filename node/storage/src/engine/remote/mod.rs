@@ -5,6 +5,7 @@
 
 mod abandon_repair;
 mod apply;
+pub(super) mod carry_over;
 pub(super) mod deferred;
 mod gaps;
 pub(super) mod merge;

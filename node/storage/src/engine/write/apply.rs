@@ -56,6 +56,23 @@ impl EngineShared {
         self.apply_command_to_decoded_session(partition, &write, command)
     }
 
+    /// Logs and replicates a fragment that no client has requested. The caller must then apply it to the record.
+    pub(in crate::engine) fn replicate_maintenance_write(
+        &self,
+        partition: &mut PartitionState,
+        key: Key,
+        fragment: Bytes,
+    ) -> Result<(), EngineError> {
+        // A wrong wall clock must not advance the hybrid logical clock.
+        let now_ms =
+            self.trusted_wall_ms().unwrap_or_else(|_| self.hybrid_clock.lock().last_timestamp() >> 16);
+        let options = ExecuteOptions::default();
+        let write = self.create_pending_write(self.next_dot(partition), key, &options, now_ms);
+        self.append_write_to_log(partition, &write, &fragment)?;
+        self.recent_local_commits.push(|| write.to_log_entry(fragment));
+        Ok(())
+    }
+
     pub(super) fn next_dot(&self, partition: &PartitionState) -> Dot {
         let origin = self.local_origin();
         Dot { origin, seq: partition.last_assigned_seq(&origin) + 1 }

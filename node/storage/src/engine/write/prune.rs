@@ -2,7 +2,7 @@
 
 use sojourn_model::command::Command;
 use sojourn_model::session::pruning::EntryCounts;
-use sojourn_model::session::{Key, RedisKeyGeneration, SessionView};
+use sojourn_model::session::{Key, SessionView};
 use sojourn_model::step::{SessionCommandError, WriteFormat};
 
 use super::ExecuteOptions;
@@ -11,6 +11,11 @@ use crate::engine::partition::PartitionState;
 use crate::engine::partition::deltas::ChangedRecordParts;
 use crate::engine::partition::idempotency::WriteOutcome;
 use crate::engine::shared::EngineShared;
+
+/// The record size from which every write to a Redis key checks for tombstones, not only a removal.
+const LARGE_KEY_BYTES: usize = 32 << 10;
+/// The record size from which a Redis key is pruned even of a few tombstones, whose names must then be long.
+const NEARLY_FULL_KEY_BYTES: usize = 1_280 << 10;
 
 impl EngineShared {
     /// Applies a command, and prunes the record if it has many tombstones or they would make the command fail.
@@ -26,7 +31,16 @@ impl EngineShared {
             !changes.remove_attributes.is_empty()
                 || changes.change_sets.iter().any(|set| !set.remove.is_empty())
         });
-        if adds_tombstones {
+        // A Redis key that reaches its limits is rewritten, which loses concurrent writes, so it is pruned early.
+        let key_bytes = match command {
+            Command::WriteRedisKey(write) if !write.changes.is_empty() => {
+                partition.cached_record(&key).map_or(0, |record| record.len())
+            }
+            _ => 0,
+        };
+        if key_bytes > NEARLY_FULL_KEY_BYTES {
+            self.prune(partition, key, now_ms, |counts| counts.removed > 0)?;
+        } else if adds_tombstones || key_bytes > LARGE_KEY_BYTES {
             self.prune(partition, key, now_ms, EntryCounts::is_worth_pruning)?;
         }
         let outcome = self.apply_command(partition, key, command, options, now_ms);
@@ -46,10 +60,9 @@ impl EngineShared {
         is_due: impl Fn(EntryCounts) -> bool,
     ) -> Result<bool, EngineError> {
         let Some(record) = partition.cached_record(&key).cloned() else { return Ok(false) };
-        // A Redis key is compacted by starting a new generation instead.
-        let is_due = SessionView::open(&record, &self.decode_limits).is_ok_and(|view| {
-            view.redis_key_generation() == RedisKeyGeneration::NONE && view.count_entries().is_ok_and(is_due)
-        });
+        let is_due = SessionView::open(&record, &self.decode_limits)
+            .and_then(|view| view.count_entries())
+            .is_ok_and(is_due);
         // A record that awaits repair lacks writes that the partition has received.
         if !is_due
             || partition.incomplete_record_keys().contains(&key)
@@ -62,10 +75,7 @@ impl EngineShared {
         else {
             return Ok(false);
         };
-        let fragment = fragment.encode();
-        let options = ExecuteOptions::default();
-        let write = self.create_pending_write(self.next_dot(partition), key, &options, now_ms);
-        self.append_write_to_log(partition, &write, &fragment)?;
+        self.replicate_maintenance_write(partition, key, fragment.encode())?;
         partition.replace_record(
             key,
             Some(&record),
@@ -73,7 +83,6 @@ impl EngineShared {
             false,
             ChangedRecordParts::WholeRecord,
         );
-        self.recent_local_commits.push(|| write.to_log_entry(fragment));
         Ok(true)
     }
 }

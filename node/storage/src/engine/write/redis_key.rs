@@ -49,7 +49,8 @@ impl Engine {
                 && state.cached_record(&key).is_some_and(|record| {
                     SessionView::open(record, &shared.decode_limits).is_ok_and(|view| !view.has_ended())
                 });
-            let outcome = shared.apply_command(state, key, command, options, shared.trusted_wall_ms()?)?;
+            let outcome =
+                shared.prune_and_apply_command(state, key, command, options, shared.trusted_wall_ms()?)?;
             let bytes = state.cached_record(&key).map_or(0, |record| record.len() as u64);
             let logged = outcome
                 .dot

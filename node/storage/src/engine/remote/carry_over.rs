@@ -1,0 +1,82 @@
+//! Writes a live Redis key into the generation that has displaced it. The rules are in the model's `carry_over`.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use sojourn_model::session::carry_over::{CarryOver, carry_over, is_displaced_while_live};
+use sojourn_model::session::{Key, SessionView};
+
+use super::merge::MergeOutcome;
+use crate::engine::EngineError;
+use crate::engine::disk::corrupt_record_error;
+use crate::engine::partition::PartitionState;
+use crate::engine::shared::EngineShared;
+
+const DISPLACED_BYTES_MAX: usize = 16 << 20;
+
+/// The records that were displaced by a write that overtook the creation of its generation, until that arrives.
+#[derive(Default)]
+pub(in crate::engine) struct DisplacedRecords {
+    records: BTreeMap<Key, Bytes>,
+    bytes: usize,
+}
+
+impl DisplacedRecords {
+    fn insert(&mut self, key: Key, record: Bytes) {
+        self.take(&key);
+        self.bytes += record.len();
+        while self.bytes > DISPLACED_BYTES_MAX
+            && let Some((_, evicted)) = self.records.pop_first()
+        {
+            self.bytes -= evicted.len();
+        }
+        self.records.insert(key, record);
+    }
+
+    fn take(&mut self, key: &Key) -> Option<Bytes> {
+        self.records.remove(key).inspect(|record| self.bytes -= record.len())
+    }
+}
+
+impl EngineShared {
+    /// Call this after a merge has changed a record from `before` to `after`.
+    pub(super) fn carry_over_displaced_record(
+        &self,
+        partition: &mut PartitionState,
+        key: Key,
+        before: &Bytes,
+        after: &Bytes,
+    ) -> Result<(), EngineError> {
+        let open = |record| SessionView::open(record, &self.decode_limits).map_err(corrupt_record_error);
+        let waiting = if open(before)?.has_full_session_state() {
+            None
+        } else {
+            self.displaced_records.lock().take(&key)
+        };
+        let displaced = waiting.as_ref().unwrap_or(before);
+        let successor = open(after)?;
+        if !is_displaced_while_live(&open(displaced)?, &successor) {
+            return Ok(());
+        }
+        if !successor.has_full_session_state() {
+            self.displaced_records.lock().insert(key, displaced.clone());
+            return Ok(());
+        }
+        match carry_over(self.decode_stored_session(displaced)?, &self.decode_stored_session(after)?) {
+            CarryOver::Nothing => {}
+            CarryOver::OtherUser => {
+                self.foreign_write_count.fetch_add(1, Ordering::Relaxed);
+            }
+            CarryOver::Write(fragment) => {
+                let encoded = fragment.encode();
+                let merged = self.merge_into_encoded_record(Some(after.clone()), *fragment);
+                if let MergeOutcome::Changed(change) = merged.map_err(corrupt_record_error)? {
+                    self.replicate_maintenance_write(partition, key, encoded)?;
+                    self.apply_record_change(partition, key, change);
+                }
+            }
+        }
+        Ok(())
+    }
+}

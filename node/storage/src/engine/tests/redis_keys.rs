@@ -1,0 +1,226 @@
+//! Tests concurrent writes to one Redis key in different regions.
+
+use sojourn_base::env::{Rng, SharedRng};
+use sojourn_model::command::{
+    NewRedisKeyProperties, RedisKeyAction, RedisKeyCreationCause, RedisKeyWrite, TtlChange,
+};
+use sojourn_model::session::retention::UNLIMITED_TIMEOUT_MS;
+use sojourn_model::session::{AuthState, RedisKeyGeneration, SessionValidity};
+
+use super::*;
+
+pub(super) const DAY_MS: u64 = 86_400_000;
+/// The time after `START_MS` at which the garbage collection horizon advances.
+const BOUNDARY_MS: u64 = 30 * DAY_MS - START_MS % (30 * DAY_MS);
+
+pub(super) struct Region {
+    pub(super) node: TestNode,
+    pub(super) engine: Arc<Engine>,
+}
+
+pub(super) fn field(name: &str, value: &str) -> Changes {
+    set_attribute(name, value).changes().unwrap().clone()
+}
+
+fn creation(ttl_ms: u64) -> RedisKeyAction {
+    RedisKeyAction::CreateOrReplace(NewRedisKeyProperties {
+        namespace: "web".into(),
+        creation_cause: RedisKeyCreationCause::WriteToAbsentKey,
+        idle_timeout_ms: ttl_ms,
+        absolute_timeout_ms: UNLIMITED_TIMEOUT_MS,
+        redis_after_delete_rule_code: 1,
+    })
+}
+
+impl Region {
+    pub(super) fn new(id: u16) -> Self {
+        let mut node = TestNode::new(id);
+        node.config.verify_excerpts = true;
+        Self { engine: node.open(), node }
+    }
+
+    pub(super) fn at(&self, after_ms: u64) -> &Self {
+        self.node.clock.0.store(START_MS + after_ms, Ordering::Relaxed);
+        self
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.node.clock.0.load(Ordering::Relaxed)
+    }
+
+    pub(super) async fn state(&self) -> Option<Session> {
+        let record = self.engine.read(key(1)).await.unwrap()?;
+        Some(Session::decode(&record.state, &DecodeLimits::default()).unwrap())
+    }
+
+    async fn write(&self, action: RedisKeyAction, changes: Changes, ttl_change: TtlChange) {
+        let observed_generation =
+            self.state().await.map_or(RedisKeyGeneration::NONE, |it| it.birth.redis_key_generation);
+        let write = RedisKeyWrite { action, observed_generation, now_ms: self.now_ms(), changes, ttl_change };
+        let command = Command::WriteRedisKey(write);
+        let options = ExecuteOptions::default();
+        self.engine.try_write_redis_key(key(1), &command, &options).unwrap().unwrap();
+    }
+
+    pub(super) async fn set(&self, changes: Changes, ttl_ms: u64) {
+        if self.state().await.is_some_and(|it| it.liveness(self.now_ms()) == SessionValidity::Live) {
+            self.write(RedisKeyAction::Update, changes, TtlChange::Set(ttl_ms)).await;
+        } else {
+            self.write(creation(ttl_ms), changes, TtlChange::Keep).await;
+        }
+    }
+
+    pub(super) async fn delete(&self) {
+        let action = RedisKeyAction::Delete { namespace: "web".into(), allows_recreating_key: true };
+        self.write(action, Changes::default(), TtlChange::Keep).await;
+    }
+
+    pub(super) async fn receive_log(&self, from: &Self) -> AppliedEntries {
+        self.engine.apply_remote_entries(all_log_entries(&from.engine).await).await.unwrap()
+    }
+
+    pub(super) async fn receive_transfer(&self, from: &Self) {
+        let records = from.engine.scan(Partition(0), None, 9).await.unwrap();
+        let coverage = partition_coverage(from.engine.version_vector_for_peers(Partition(0)));
+        self.engine.merge_peer_records(Partition(0), records, coverage).await.unwrap();
+    }
+
+    async fn fields(&self) -> Vec<String> {
+        let state = self.state().await.unwrap();
+        let attributes = state.body().into_iter().flat_map(|body| &body.attributes);
+        attributes.filter(|(_, it)| it.value().is_some()).map(|(name, _)| name.to_string()).collect()
+    }
+}
+
+/// Delivers all entries in a random order, until the regions have the same record.
+async fn heal(regions: &[Region], rng: &SharedRng) {
+    let now_ms = regions.iter().map(Region::now_ms).max().unwrap();
+    let mut has_news = true;
+    while std::mem::take(&mut has_news) {
+        let mut entries = Vec::new();
+        for region in regions {
+            entries.extend(all_log_entries(&region.at(now_ms - START_MS).engine).await);
+        }
+        for region in regions {
+            entries.sort_by_cached_key(|_| rng.with(|rng| rng.random_range(0..u32::MAX)));
+            let applied = region.engine.apply_remote_entries(entries.clone()).await.unwrap();
+            assert_eq!(applied.refused, []);
+            has_news |= !applied.new.is_empty();
+        }
+    }
+    for region in regions {
+        assert_eq!(region.state().await, regions[0].state().await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_set_wins_with_its_ttl_unless_a_delete_was_concurrent() {
+    for seed in 0..100 {
+        let rng = SharedRng::from_seed(seed);
+        let pick = |count: usize| rng.with(|rng| rng.random_range(0..count));
+        let regions = [1, 2, 3].map(Region::new);
+        let mut now_ms = [0, BOUNDARY_MS - 400][pick(2)];
+        let mut ttl_ms = 0;
+        for _ in 0..=pick(8) {
+            now_ms += 100;
+            let [writer, source] = [pick(3), pick(3)].map(|index| regions[index].at(now_ms));
+            if pick(3) == 0 {
+                writer.receive_log(source).await;
+            }
+            ttl_ms = [50, 50, 250, DAY_MS, UNLIMITED_TIMEOUT_MS][pick(5)];
+            writer.set(field("value", &now_ms.to_string()), ttl_ms).await;
+        }
+        let is_deleted = pick(5) == 0;
+        if is_deleted {
+            regions[0].at(now_ms + 1).delete().await;
+            regions[1].at(now_ms + 500).set(field("value", "stale"), DAY_MS).await;
+        }
+        heal(&regions, &rng).await;
+        let expected = (!is_deleted).then(|| Bytes::from(now_ms.to_string()));
+        assert_eq!(read_attribute(&regions[0].engine, 1, "value").await, expected, "seed {seed}");
+        let state = regions[0].state().await.unwrap();
+        if let Some(body) = state.body() {
+            assert_eq!(
+                (body.last_seen_ms, state.idle_timeout_ms()),
+                (START_MS + now_ms, ttl_ms),
+                "seed {seed}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hashes_created_on_both_sides_of_the_horizon_merge() {
+    for seed in 0..8 {
+        let regions = [1, 2].map(Region::new);
+        regions[0].at(BOUNDARY_MS - 1).set(field("a", ""), DAY_MS).await;
+        regions[1].at(BOUNDARY_MS).set(field("b", ""), DAY_MS).await;
+        regions[1].set(field("c", ""), DAY_MS).await;
+        heal(&regions, &SharedRng::from_seed(seed)).await;
+        assert_eq!(regions[0].fields().await, ["a", "b", "c"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pruning_keeps_concurrent_writes_and_removals() {
+    let removal = |name: &str| Changes { remove_attributes: vec![name.into()], ..Changes::default() };
+    let regions = [1, 2].map(Region::new);
+    let [eu, us] = &regions;
+    eu.set(field("removed", ""), DAY_MS).await;
+    us.receive_log(eu).await;
+    us.set(field("added", ""), DAY_MS).await;
+    us.set(removal("removed"), DAY_MS).await;
+    for name in (0..70).map(|number| number.to_string()) {
+        eu.set(field(&name, ""), DAY_MS).await;
+        eu.set(removal(&name), DAY_MS).await;
+    }
+    heal(&regions, &SharedRng::from_seed(1)).await;
+    assert_eq!(eu.fields().await, ["added"]);
+    assert!(eu.state().await.unwrap().body().unwrap().attributes.len() < 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn outdated_copy_is_not_carried_over() {
+    for ending in ["expired", "flushed", "deleted", "previous format"] {
+        let [eu, us] = [1, 2].map(Region::new);
+        eu.set(field("old", ""), UNLIMITED_TIMEOUT_MS).await;
+        us.receive_log(&eu).await;
+        match ending {
+            "expired" => eu.at(1).set(Changes::default(), 0).await,
+            "deleted" => eu.at(1).delete().await,
+            _ => {}
+        }
+        // By then, the horizon hides that there was a delete.
+        let later_ms = BOUNDARY_MS + 60 * DAY_MS;
+        eu.engine.shutdown().await;
+        let eu = Region { engine: eu.node.open(), node: eu.node };
+        eu.engine.format_switch().set_supported(ending != "previous format");
+        eu.at(later_ms).write(creation(1), field("first", ""), TtlChange::Keep).await;
+        eu.at(later_ms + 1).set(field("new", ""), DAY_MS).await;
+        if ending != "expired" {
+            us.at(later_ms + 2).set(field("stale", ""), DAY_MS).await;
+        }
+        us.at(later_ms + 2).receive_transfer(&eu).await;
+        assert_eq!(us.fields().await, ["new"], "{ending}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn login_is_carried_over_only_if_it_is_later_than_the_new_generation() {
+    for (login_ms, fields, discarded) in
+        [(BOUNDARY_MS - 1, &["eu"][..], 1), (BOUNDARY_MS + 1, &["cart", "eu", "us"], 0)]
+    {
+        let regions = [1, 2].map(Region::new);
+        let [eu, us] = &regions;
+        let login = AuthState { principal: "ada".into(), level: 1, ..AuthState::default() };
+        us.at(BOUNDARY_MS - 2).set(field("cart", ""), DAY_MS).await;
+        us.at(login_ms).set(Changes { set_auth: Some(login), ..field("us", "") }, DAY_MS).await;
+        eu.at(BOUNDARY_MS).set(field("eu", ""), DAY_MS).await;
+        heal(&regions, &SharedRng::from_seed(1)).await;
+        assert_eq!(eu.fields().await, fields);
+        assert_eq!(us.engine.foreign_write_count(), discarded);
+        let state = eu.state().await.unwrap();
+        assert!(state.complete);
+        assert_eq!(state.body().unwrap().auth.is_empty(), discarded == 1);
+    }
+}
