@@ -21,7 +21,7 @@ use sojourn_storage::engine::{
 
 use super::config::ReplicationConfig;
 use super::core::{LocalStorageView, WallClockSanityLimits};
-use super::driver::Replication;
+use super::driver::{Replication, ReplicationContext};
 use super::replica::{
     ApplyBatchOutcome, CommittedEntries, KeysToCheckSubscription, LocalWriteSubscription, MembershipReporter,
     RecordWithVersionVectors, Replica, ReplicaError,
@@ -39,7 +39,24 @@ impl Replication {
         config: ReplicationConfig,
         env: Environment,
     ) -> Arc<Self> {
-        Self::start_with_replica(engine, membership, channels, reports, config, env)
+        engine.allow_tombstone_collection_until(0);
+        let replication =
+            Self::start_with_replica(engine.clone(), membership, channels, reports, config, env);
+        let context = &replication.context;
+        context.spawn_until_shutdown(
+            "replication.collection",
+            context.clone().control_tombstone_collection(engine),
+        );
+        replication
+    }
+}
+
+impl ReplicationContext {
+    fn spawn_until_shutdown(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        let shutdown = self.shutdown_token.clone();
+        self.spawn(name, async move {
+            shutdown.run_until_cancelled(task).await;
+        });
     }
 }
 

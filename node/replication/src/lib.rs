@@ -32,6 +32,7 @@ mod reachability;
 mod record_comparison;
 mod region;
 mod replica;
+mod tombstone_collection;
 mod transfer;
 mod varint;
 pub mod vectors;

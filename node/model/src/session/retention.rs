@@ -3,7 +3,7 @@
 //! Most sessions have an absolute deadline within 100 days, and their records are kept until then. An
 //! *open-ended* session lives for as long as it is used, like a Redis key. Its absolute deadline is a century
 //! away, so its record is deleted [`RETENTION_AFTER_LAST_USE_MS`] after its last touch or its revocation, but never before
-//! it expires. By then, every replica has the tombstone, unless it was unreachable for that whole time.
+//! it expires. The storage engine keeps it longer while a replica may lack the tombstone.
 
 use super::limits::DAY_MS;
 use super::{RedisKeyGeneration, Session, SessionLimits, SessionState};
@@ -27,6 +27,14 @@ pub fn has_unlimited_lifetime(created_ms: u64, absolute_deadline_ms: u64) -> boo
     absolute_deadline_ms.saturating_sub(created_ms).abs_diff(UNLIMITED_TIMEOUT_MS) < UNLIMITED_TIMEOUT_MS / 2
 }
 
+/// Unstable. Returns whether a disk that was last used at `used_ms` is older than the retention period. A new disk has
+/// the time 0.
+#[doc(hidden)]
+#[must_use]
+pub fn is_older_than_retention(used_ms: u64, now_ms: u64) -> bool {
+    used_ms > 0 && now_ms.saturating_sub(used_ms) > RETENTION_AFTER_LAST_USE_MS
+}
+
 impl SessionLimits {
     /// Returns whether these limits allow sessions that have no absolute timeout. That requires a maximum
     /// idle timeout of at most 90 days (`RETENTION_AFTER_LAST_USE_MS`), and a maximum absolute timeout of at least 90
@@ -37,6 +45,14 @@ impl SessionLimits {
 }
 
 impl Session {
+    /// Unstable. Returns whether an outdated copy can still be live when this record's retention period ends.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_be_outlived_by_stale_copy(&self) -> bool {
+        self.birth.redis_key_generation != RedisKeyGeneration::NONE
+            || has_unlimited_lifetime(self.birth.created.wall_ms(), self.birth.absolute_deadline_ms)
+    }
+
     /// Returns the time until which the record is kept and its ID cannot be reused, in milliseconds since the
     /// Unix epoch.
     pub fn retained_until_ms(&self) -> u64 {
@@ -44,9 +60,7 @@ impl Session {
         let created_ms = self.birth.created.wall_ms();
         // A record with a generation must be kept until the horizon has passed its epoch, regardless of its
         // deadline.
-        if self.birth.redis_key_generation == RedisKeyGeneration::NONE
-            && !has_unlimited_lifetime(created_ms, deadline_ms)
-        {
+        if !self.may_be_outlived_by_stale_copy() {
             return deadline_ms;
         }
         // An incomplete record may lack the last touch, so the retention period cannot be counted from it.

@@ -29,6 +29,7 @@
 mod backpressure;
 mod catch_up;
 mod clock;
+pub(crate) mod collection;
 mod confirm;
 mod connectivity;
 mod digests;

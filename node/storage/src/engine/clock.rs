@@ -66,7 +66,8 @@ pub enum ClockError {
     /// The node is still waiting for its peers to report their clocks.
     #[error(
         "this node has not compared its clock with its peers' clocks since it started; without peers, it \
-         keeps waiting if its clock is behind the latest timestamp on its disk or has jumped since startup"
+         keeps waiting if its clock is behind the latest timestamp on its disk, is more than 90 days ahead of \
+         it, or has jumped since startup; correct the clock or start another node"
     )]
     Waiting,
 }

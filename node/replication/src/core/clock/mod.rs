@@ -12,7 +12,8 @@
 //!
 //! A starting node that has peers waits a limited time for a majority. It then proceeds without one, because
 //! it may be the last node in its region. It keeps waiting only if its clock is provably wrong: the clock has
-//! jumped since startup, or is behind a timestamp on the node's own disk.
+//! jumped since startup, or is behind a timestamp on the node's own disk. It also waits if the disk seems older than
+//! tombstones are normally kept, because either the clock or the data is then unusable.
 //!
 //! This module is pure: it reads no clock itself, and uses no randomness or I/O.
 
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 use sojourn_base::env::ClockReading;
 use sojourn_model::session::ReplicaId;
+use sojourn_model::session::retention::is_older_than_retention;
 use sojourn_storage::engine::{ClockSkewCheckResult, ClockState};
 
 /// The limits against which a node checks its wall clock. They come from the node's configuration and disk,
@@ -62,6 +64,7 @@ struct ClusterMedianClock {
 /// Compares the local wall clock with the peers' clocks, and decides whether it can be trusted.
 pub(super) struct ClockMonitor {
     wall_clock_limits: WallClockSanityLimits,
+    is_disk_outdated: bool,
     peer_clock_estimate_ttl: Duration,
     wait_for_clock_majority_until: Duration,
     peer_clock_estimates: BTreeMap<ReplicaId, PeerClockEstimate>,
@@ -94,6 +97,7 @@ impl ClockMonitor {
         let back_within_skew_limit_since = None;
         Self {
             wall_clock_limits,
+            is_disk_outdated: is_older_than_retention(wall_clock_limits.wall_ms_min, now.wall_ms),
             peer_clock_estimate_ttl,
             wait_for_clock_majority_until,
             peer_clock_estimates,
@@ -225,7 +229,8 @@ impl ClockMonitor {
             (None, _)
                 if is_off
                     || now.monotonic < self.wait_for_clock_majority_until
-                    || self.is_behind_persisted_time(now.wall_ms) =>
+                    || self.is_behind_persisted_time(now.wall_ms)
+                    || self.is_disk_outdated =>
             {
                 (ClockState::Waiting, drift_ms)
             }

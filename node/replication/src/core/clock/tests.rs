@@ -278,3 +278,15 @@ fn clock_jump_before_first_heartbeat_waits_for_majority() {
         );
     }
 }
+
+#[test]
+fn node_with_outdated_disk_does_not_start_without_a_peer() {
+    const DAY_MS: i64 = 24 * HOUR_MS;
+    let bounds = WallClockSanityLimits { wall_ms_min: TRUE_START_MS.unsigned_abs(), ..BOUNDS };
+    let start = |days: i64| TestNode::start(bounds, Duration::from_secs(4), days * DAY_MS);
+    assert_eq!(start(89).isolate().state, ClockState::Unheard);
+    assert_eq!(start(91).isolate().state, ClockState::Waiting);
+    assert_eq!(start(91).receive_heartbeats(&[91 * DAY_MS]).state, ClockState::Agreed);
+    let mut only = start(91);
+    assert_eq!(only.monitor.evaluate_local_clock(only.now(), true).unwrap().state, ClockState::Alone);
+}

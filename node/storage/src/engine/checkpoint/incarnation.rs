@@ -1,6 +1,7 @@
 //! Persists the incarnation and the wall clock time of each startup.
 
 use sojourn_base::env::{Rng, SharedRng};
+use sojourn_model::session::retention::is_older_than_retention;
 
 use crate::engine::error::EngineError;
 use crate::store::keys::{Incarnation, LatestStartupTime, StoreMetadataValue};
@@ -10,15 +11,19 @@ use crate::store::{Batch, Store, StoreError};
 /// that a node restored from an old disk snapshot is unlikely to reuse a number.
 const INCARNATION_INCREASE_PER_START_MAX: u32 = 1 << 14;
 
-/// Saves the time of this startup, unless a later startup time is already stored. Returns the previously
-/// stored time in milliseconds since the Unix epoch, or 0 if there was none.
+/// Saves the time of this startup, unless a later startup time is already stored. Returns the later of the
+/// stored time and `logged_ms`, in milliseconds since the Unix epoch, or 0 if there was none.
 ///
 /// Does not sync to disk, because `advance_incarnation` runs next and syncs.
-pub(super) fn record_startup_time(store: &dyn Store, now_ms: u64) -> Result<u64, StoreError> {
-    let latest_ms = LatestStartupTime::get(store)?.map_or(0, |latest| latest.0);
-    let mut batch = Batch::default();
-    LatestStartupTime(now_ms.max(latest_ms)).put(&mut batch);
-    store.apply(batch)?;
+pub(super) fn record_startup_time(store: &dyn Store, now_ms: u64, logged_ms: u64) -> Result<u64, StoreError> {
+    let started_ms = LatestStartupTime::get(store)?.map_or(0, |latest| latest.0);
+    let latest_ms = started_ms.max(logged_ms);
+    // A restart must not make outdated data look recent.
+    if !is_older_than_retention(latest_ms, now_ms) {
+        let mut batch = Batch::default();
+        LatestStartupTime(now_ms.max(started_ms)).put(&mut batch);
+        store.apply(batch)?;
+    }
     Ok(latest_ms)
 }
 

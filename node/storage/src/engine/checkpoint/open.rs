@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
 use parking_lot::Mutex;
 use sojourn_base::env::{Clock, Environment};
 use sojourn_model::session::hlc::timestamp_from_wall_ms;
-use sojourn_model::session::retention::RETENTION_AFTER_LAST_USE_MS;
+use sojourn_model::session::retention::is_older_than_retention;
 use sojourn_model::session::{DecodeLimits, Hlc, Partition};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -51,8 +51,6 @@ impl Engine {
         config.validate()?;
         let rollback = take_rollback_marker(&*store)?;
         let earlier_incarnation = Incarnation::get(&*store)?.map_or(0, |earlier| earlier.0);
-        let latest_wall_ms_before_startup = record_startup_time(&*store, env.clock.wall_ms())?;
-        let incarnation = advance_incarnation(&*store, &env.rng)?;
         let partition_states = load_partitions(&*store, &config, &*env.clock)?;
         let StoredLogSummary { block_sizes, next_block_number, highest_timestamp } =
             StoredLogSummary::scan_and_delete_corrupt_blocks(&*store)?;
@@ -61,12 +59,12 @@ impl Engine {
             .map(|global| global.state.lock().init_logout_and_policy_change_filter())
             .unwrap_or_default();
         // The upper 48 bits of a hybrid logical clock timestamp are the wall clock time in milliseconds.
-        let latest_wall_ms_before_startup = latest_wall_ms_before_startup.max(highest_timestamp >> 16);
+        let latest_wall_ms_before_startup =
+            record_startup_time(&*store, env.clock.wall_ms(), highest_timestamp >> 16)?;
+        let incarnation = advance_incarnation(&*store, &env.rng)?;
         // This matters only if a peer later reveals that the disk is an old snapshot. Peers may then have
         // deleted tombstones that the snapshot never received.
-        let is_outdated = latest_wall_ms_before_startup > 0
-            && env.clock.wall_ms().saturating_sub(latest_wall_ms_before_startup)
-                > RETENTION_AFTER_LAST_USE_MS;
+        let is_outdated = is_older_than_retention(latest_wall_ms_before_startup, env.clock.wall_ms());
         let shared = EngineShared {
             rollback_detector: DiskRollbackDetector::new(
                 DiskHighWaterMark {
@@ -85,6 +83,7 @@ impl Engine {
             ending_queue: Arc::default(),
             foreign_write_count: AtomicU64::new(0),
             displaced_records: Mutex::default(),
+            tombstone_collection_until_ms: AtomicU64::new(u64::MAX),
             format_switch: Default::default(),
             ended_session_cache: EndedSessionCache::new(
                 config.final_bytes_max,

@@ -3,17 +3,31 @@
 //! If one replica deleted a record while another still served the session, the next merge would bring the
 //! record back.
 
+use std::sync::atomic::Ordering;
+
 use sojourn_model::session::Session;
 
+use crate::engine::Engine;
 use crate::engine::shared::EngineShared;
+
+impl Engine {
+    /// Unstable. Allows collecting the records of Redis keys and open-ended sessions only until the wall clock
+    /// reaches `until_ms`. Replication extends this while all replicas keep up. Without replication, there is no limit.
+    #[doc(hidden)]
+    pub fn allow_tombstone_collection_until(&self, until_ms: u64) {
+        self.shared.tombstone_collection_until_ms.store(until_ms, Ordering::Relaxed);
+    }
+}
 
 impl EngineShared {
     /// Returns whether the session's record can be deleted, because its retention period has ended on every
     /// node's clock. Deletion is irreversible, so this returns `false` until this node's clock has been
-    /// verified against its peers' clocks.
+    /// verified against its peers' clocks, and while an absent replica may still have a live copy.
     pub(in crate::engine) fn can_delete_record(&self, session: &Session, now_ms: u64) -> bool {
         self.has_deadline_passed_on_all_nodes(session.retained_until_ms(), now_ms)
             && self.wall_ms_if_safe_for_deletion().is_some()
+            && (!session.may_be_outlived_by_stale_copy()
+                || now_ms < self.tombstone_collection_until_ms.load(Ordering::Relaxed))
     }
 
     /// Returns whether `deadline_ms` has passed on every node's clock, allowing for the maximum clock offset

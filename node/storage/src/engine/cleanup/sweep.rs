@@ -80,9 +80,7 @@ impl EngineShared {
     fn choose_sweep_action(&self, view: &SessionView<'_>, now_ms: u64) -> SweepAction {
         let is_revoked_and_swept =
             sojourn_model::injected_bug!(RevokedIsSweptAtOnce) && view.revocation().is_some();
-        if self.has_deadline_passed_on_all_nodes(view.without_content().retained_until_ms(), now_ms)
-            || is_revoked_and_swept
-        {
+        if self.can_delete_record(&view.without_content(), now_ms) || is_revoked_and_swept {
             SweepAction::DeleteRecord
         } else if view.has_full_session_state()
             && !view.has_ended()

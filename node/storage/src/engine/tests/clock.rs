@@ -159,3 +159,12 @@ async fn bounds_on_peer_clocks_include_the_local_offset() {
         assert_eq!((engine.peer_clock_lead_max_ms(), engine.peer_clock_lag_max_ms()), expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn restart_does_not_make_an_outdated_disk_look_recent() {
+    let node = TestNode::new(1);
+    let engine = node.open();
+    advance_clock(&node, 91 * redis_keys::DAY_MS);
+    let engine = node.crash_and_reopen(node.crash_and_reopen(engine));
+    assert_eq!(engine.latest_wall_ms_before_startup(), START_MS);
+}

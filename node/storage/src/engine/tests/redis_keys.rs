@@ -224,3 +224,23 @@ async fn login_is_carried_over_only_if_it_is_later_than_the_new_generation() {
         assert_eq!(state.body().unwrap().auth.is_empty(), discarded == 1);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn tombstone_is_kept_for_an_absent_replica() {
+    let [present, absent] = [1, 2].map(Region::new);
+    present.set(field("value", ""), UNLIMITED_TIMEOUT_MS).await;
+    run_command(&present.engine, 2, create_command()).await.unwrap();
+    absent.receive_log(&present).await;
+    present.delete().await;
+    trust_clock(&present.at(120 * DAY_MS).engine);
+    let sweep = async |allowed_days: u64| {
+        present.engine.allow_tombstone_collection_until(START_MS + allowed_days * DAY_MS);
+        present.engine.shared.sweep_expired_records(Partition(0), u64::MAX).await.unwrap();
+    };
+    sweep(1).await;
+    assert!(present.engine.read(key(2)).await.unwrap().is_none(), "a fixed deadline needs no other replica");
+    present.receive_transfer(&absent).await;
+    assert!(present.state().await.unwrap().has_ended());
+    sweep(121).await;
+    assert_eq!(present.state().await, None);
+}
