@@ -44,6 +44,10 @@ impl Replication {
             Self::start_with_replica(engine.clone(), membership, channels, reports, config, env);
         let context = &replication.context;
         context.spawn_until_shutdown(
+            "replication.redating",
+            context.clone().redate_writes_after_clock_correction(engine.clone()),
+        );
+        context.spawn_until_shutdown(
             "replication.collection",
             context.clone().control_tombstone_collection(engine),
         );

@@ -30,6 +30,7 @@ mod lookup;
 mod quorum;
 mod reachability;
 mod record_comparison;
+mod redating;
 mod region;
 mod replica;
 mod tombstone_collection;

@@ -65,6 +65,11 @@ impl Metrics {
             "Replicated writes that were discarded because their session had changed its user",
             count_to_f64(self.handler.coordinator.engine.foreign_write_count()),
         );
+        page.add_counter(
+            "sojourn_records_redated",
+            "Records whose timestamps were moved back after this node's clock was corrected",
+            count_to_f64(self.handler.coordinator.engine.redated_record_count()),
+        );
     }
 
     fn add_redis_metrics(&self, page: &mut MetricsPage) {

@@ -88,6 +88,17 @@ impl RedisKeyGeneration {
         self.major_version_hlc > earlier.major_version_hlc && self.major_version_in_compact_form().is_none()
     }
 
+    /// Lowers an epoch that a fast clock has produced. The result is still higher than the epoch of any delete, or
+    /// any horizon, respectively, from a clock up to `limit_ms`.
+    pub(super) fn not_after(self, limit_ms: u64) -> Self {
+        let highest = if self.was_deleted_since(Self::NONE) {
+            Self::NONE.next_after_key_delete(timestamp_from_wall_ms(limit_ms + 1))
+        } else {
+            Self::NONE.next_for_key_creation(limit_ms + GC_HORIZON_GRANULARITY_MS)
+        };
+        Self { major_version_hlc: self.major_version_hlc.min(highest.major_version_hlc), ..self }
+    }
+
     /// Returns a shorter encoding of `major_version_hlc`: its value divided by `GC_HORIZON_GRANULARITY_HLC` (30 days).
     /// Returns `None` if `major_version_hlc` is the time of a delete, which is never an exact multiple.
     pub(super) fn major_version_in_compact_form(self) -> Option<u64> {

@@ -28,6 +28,8 @@ pub mod owner;
 pub mod presence;
 #[doc(hidden)]
 pub mod pruning;
+#[doc(hidden)]
+pub mod redating;
 pub mod register;
 pub mod rename;
 pub mod replays;

@@ -146,6 +146,11 @@ impl<T> Register<T> {
         self
     }
 
+    /// The caller must not change the writes' dots or causal contexts.
+    pub(crate) fn writes_mut(&mut self) -> &mut [RegisterWrite<T>] {
+        &mut self.writes
+    }
+
     pub(super) fn retain(&mut self, is_kept: impl FnMut(&RegisterWrite<T>) -> bool) {
         self.writes.retain(is_kept);
     }

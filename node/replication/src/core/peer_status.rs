@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crdts::CvRDT;
 use sojourn_model::session::epoch::includes_all_writes;
 use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 
 use super::{LocalStorageView, Peer, ReplicationCore};
+use crate::vectors::PartitionVectors;
 
 /// A peer that has had no link for this long is considered down. The delay gives links time to open after
 /// startup.
@@ -53,6 +55,18 @@ impl ReplicationCore {
                 .is_some_and(|confirmed| includes_all_writes(confirmed, wanted))
         };
         self.peers.get(&peer).is_some_and(|peer| peer.link.is_some() && holds(peer))
+    }
+
+    /// Returns the writes that at least one other replica has applied, or `None` unless all have reported theirs.
+    pub(crate) fn writes_applied_by_any_peer(&self) -> Option<PartitionVectors> {
+        let mut applied = PartitionVectors::new();
+        for peer in self.peers.values() {
+            for partition in &peer.shared_partitions {
+                let reported = peer.applied_version_vectors.get(partition).filter(|_| peer.link.is_some())?;
+                applied.entry(*partition).or_default().merge(reported.clone());
+            }
+        }
+        Some(applied)
     }
 
     /// Returns the longest time that any open link has gone without receiving a message.

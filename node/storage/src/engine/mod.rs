@@ -33,6 +33,7 @@ mod log;
 mod namespace_usage;
 mod partition;
 mod read;
+mod redating;
 mod remote;
 mod shared;
 mod skew;

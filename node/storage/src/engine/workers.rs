@@ -17,6 +17,8 @@ use super::shared::EngineShared;
 /// How often to check for deferred writes that can now be applied, in milliseconds. A replicated write is
 /// deferred while its timestamp is too far ahead of the wall clock.
 const DEFERRED_WRITE_POLL_INTERVAL_MS: u64 = 50;
+/// The number of those checks after which deferred writes from the distant future are dropped.
+const POLLS_PER_DISTANT_WRITE_DROP: u64 = 100;
 
 impl Engine {
     /// Starts the background workers. Call this once, on the runtime that should run them.
@@ -150,11 +152,14 @@ async fn run_checkpoint_loop(shared: Arc<EngineShared>) {
 }
 
 async fn apply_future_dated_writes_when_due(shared: Arc<EngineShared>) {
-    loop {
+    for poll in 1..=u64::MAX {
         if shared.deferred_writes.lock().is_empty() {
             shared.future_dated_write_queued_notify.notified().await;
         }
         tokio::time::sleep(Duration::from_millis(DEFERRED_WRITE_POLL_INTERVAL_MS)).await;
+        if poll.is_multiple_of(POLLS_PER_DISTANT_WRITE_DROP) {
+            shared.deferred_writes.lock().drop_distant_entries(shared.env.clock.wall_ms());
+        }
         let ready_entries =
             shared.deferred_writes.lock().pop_entries_ready_to_apply(shared.env.clock.wall_ms());
         if ready_entries.is_empty() {

@@ -4,10 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{NamespacePolicy, encode_setting, highest_setting};
+use super::{
+    NAMESPACE_LOGOUT_TIME_ATTRIBUTE, NamespacePolicy, encode_setting, highest_setting, parse_setting,
+};
 use crate::command::Changes;
 use crate::directory::{SessionLimitAction, SessionListEntry};
-use crate::session::{RedisKeyGeneration, Session, SessionView};
+use crate::session::redating::Redating;
+use crate::session::{LiveSessionBody, RedisKeyGeneration, Session, SessionView};
 use crate::step::RENEWALS_PER_IDLE_TIMEOUT_MAX;
 
 /// The reason in the tombstone of a session that a tightened policy has expired.
@@ -156,5 +159,27 @@ impl PolicyHistory {
             return Some(0);
         }
         policy.expiry_of_existing_session_ms(created_ms, last_use_ms)
+    }
+}
+
+/// Moves the times in a policy's future-dated writes back by each write's lead. A cutoff in the future would end every
+/// new session until then.
+pub(crate) fn redate_cutoffs(body: &mut LiveSessionBody, redating: Redating) {
+    let times = [
+        NAMESPACE_LOGOUT_TIME_ATTRIBUTE,
+        LOGGED_OUT_BEFORE,
+        EXPIRED_IF_CREATED_BEFORE,
+        EXPIRED_IF_USED_BEFORE,
+        IDLE_TIGHTENED_AT,
+        IDLE_ENFORCED_SINCE,
+    ];
+    let registers =
+        body.attributes.iter_mut().filter(|(name, _)| times.iter().any(|it| name.starts_with(it)));
+    for write in registers.flat_map(|(_, register)| register.writes_mut()) {
+        let Some(time_ms) = write.value.as_ref().and_then(parse_setting) else { continue };
+        if redating.is_future(write.hlc) {
+            let lead_ms = write.timestamp().wall_ms() - redating.now_ms;
+            write.value = Some(encode_setting(time_ms.saturating_sub(lead_ms)));
+        }
     }
 }

@@ -43,7 +43,7 @@ impl EngineShared {
         }
     }
 
-    fn is_global(&self, key: Key) -> bool {
+    pub(in crate::engine) fn is_global(&self, key: Key) -> bool {
         key.partition(self.config.partition_count) == Partition::global(self.config.partition_count)
     }
 }

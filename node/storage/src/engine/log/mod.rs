@@ -287,6 +287,14 @@ impl ReplicationLog {
         log_state.recent_blocks.get(&number).cloned()
     }
 
+    /// Syncs the log, and returns the numbers of the blocks that contain all of its entries so far.
+    pub(super) async fn sync_and_list_blocks(&self) -> Result<Vec<u64>, EngineError> {
+        if let Some(newest) = self.newest_block_number() {
+            self.wait_until_synced(newest).await?;
+        }
+        Ok(self.state.lock().stored_block_sizes.keys().copied().collect())
+    }
+
     /// Returns the total bytes written to disk since startup.
     pub(super) fn bytes_written_since_startup(&self) -> u64 {
         self.state.lock().bytes_written_since_startup

@@ -7,6 +7,9 @@ use sojourn_model::session::Origin;
 use crate::engine::Engine;
 use crate::engine::log::LogEntry;
 
+/// Entries that are further ahead than this do not stay queued. It must be well below `REDATING_LEAD_MS`.
+const DISTANT_MS: u64 = 60_000;
+
 /// A size-limited queue of replicated writes whose timestamps are too far in the future, ordered by the time
 /// at which they can be applied. A write that does not fit is dropped, and gossip delivers it again.
 #[derive(Debug, Default)]
@@ -54,6 +57,13 @@ impl DeferredWriteQueue {
         let entries: Vec<_> = due.into_values().flatten().collect();
         self.queued_bytes -= entries.iter().map(LogEntry::memory_bytes).sum::<usize>();
         entries
+    }
+
+    /// Drops the entries that their writer may redate, so that the originals are never applied. Gossip delivers them
+    /// again for as long as they exist.
+    pub(in crate::engine) fn drop_distant_entries(&mut self, now_ms: u64) {
+        let distant = self.entries_by_apply_time_ms.split_off(&now_ms.saturating_add(DISTANT_MS));
+        self.queued_bytes -= distant.values().flatten().map(LogEntry::memory_bytes).sum::<usize>();
     }
 
     pub(in crate::engine) fn is_empty(&self) -> bool {
