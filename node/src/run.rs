@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::FusedFuture;
 use sojourn_base::env::Environment;
 use sojourn_base::security::{ClusterKey, NodeTls, PasswordStore};
-use sojourn_base::telemetry::{LoggingHandle, Readiness, RequestCounters};
+use sojourn_base::telemetry::{LoggingHandle, Readiness, RequestCounters, TraceSampler};
 use sojourn_base::transport::{
     ClientBufferBudget, PeerChannels, SharedListener, TlsChannels, TransportError,
     serve_until_future_completes, serve_with_admission_policy, startup_routes,
@@ -22,6 +22,7 @@ use sojourn_redis::{RedisListener, RedisServer, RedisServerDependencies};
 use sojourn_replication::Replication;
 use sojourn_service::access::{AccessControl, Grants};
 use sojourn_service::audit::AuditLog;
+use sojourn_service::service::keys::RedisKeySettings;
 use sojourn_storage::engine::{Engine, EngineConfig};
 use sojourn_storage::store::Store;
 use tokio::sync::Notify;
@@ -460,6 +461,10 @@ impl RunningNode {
             cores: process.cores,
             access: access.clone(),
             id_keys,
+        });
+        grpc_api.request_service().redis_key_service().configure(RedisKeySettings {
+            strict_consistency: extensions.redis.strict_consistency,
+            trace_sampler: TraceSampler::new(&config.telemetry),
         });
         let stopping = &stream_shutdown.stopping;
         let apply = apply_verdicts(

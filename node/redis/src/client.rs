@@ -43,6 +43,8 @@ pub(super) struct SharedServerState {
     pub(super) key_service: Arc<RedisKeyService>,
     pub(super) env: Environment,
     pub(super) key_rules: KeyPrefixRules,
+    /// Equal on nodes that give a command the same meaning.
+    pub(super) rules_hash: u64,
     pub(super) created_key_counts_by_prefix: Mutex<KeyPrefixCounter>,
     pub(super) write_after_logout_reporter: WriteAfterLogoutReporter,
     /// The namespace of each database, indexed by database number.
@@ -170,7 +172,10 @@ impl ClientContext {
         audit_name: &'static str,
         role: Role,
     ) -> CommandResult<RequestPermit<'_>> {
-        Ok(RequestPermit::acquire(&self.caller, audit_name, role, self.namespace())?)
+        RequestPermit::acquire(&self.caller, audit_name, role, self.namespace()).map_err(|failure| {
+            self.server_state.key_service.record_rejection(matches!(role, Role::App | Role::Admin), &failure);
+            failure.into()
+        })
     }
 
     #[inline]

@@ -26,6 +26,7 @@ impl From<Failure> for Reply {
             Reason::NotReady => "LOADING",
             Reason::NotGranted => "NOPERM",
             Reason::NamespaceFull => "OOM",
+            Reason::ConsistencyNotReached => "NOREPLICAS",
             Reason::NotYet
             | Reason::NoReplica
             | Reason::Overloaded

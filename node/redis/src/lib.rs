@@ -26,6 +26,7 @@ mod error;
 mod events;
 mod expired_keys;
 mod failover;
+mod forwarded;
 mod keyspace;
 mod listener;
 mod loading;

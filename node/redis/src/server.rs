@@ -24,6 +24,7 @@ use super::connection::{Connection, handshake_deadline};
 use super::discards::WriteAfterLogoutReporter;
 use super::events::KeyEventNotifier;
 use super::failover::parse_departure_notice;
+use super::forwarded;
 use super::listener::{IncomingConnection, RedisListener};
 use super::protocol::CommandLimits;
 use super::rules::KeyPrefixRules;
@@ -95,6 +96,7 @@ impl RedisServer {
             key_service: redis_key_service,
             env: env.clone(),
             key_rules: KeyPrefixRules::new(&config.prefixes),
+            rules_hash: forwarded::hash_rules(config),
             created_key_counts_by_prefix: parking_lot::Mutex::default(),
             write_after_logout_reporter: WriteAfterLogoutReporter::default(),
             namespace_by_database: (0..DATABASE_COUNT).map(namespace).collect(),
@@ -112,7 +114,9 @@ impl RedisServer {
             is_moving_clients: false.into(),
             announcements: parking_lot::Mutex::default(),
         };
-        Self { server_state: Arc::new(shared), env, open_connections: TaskTracker::new() }
+        let server_state = Arc::new(shared);
+        server_state.key_service.replication().set_redis_command_handler(&server_state);
+        Self { server_state, env, open_connections: TaskTracker::new() }
     }
 
     /// Starts the background tasks, and accepts connections until `stopping` is canceled. It then closes the

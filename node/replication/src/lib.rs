@@ -40,6 +40,8 @@ pub mod vectors;
 
 #[doc(hidden)]
 pub use crate::driver::ack_waiters::RegionAck;
+#[doc(hidden)]
+pub use crate::driver::commands::{CommandCallback, CommandOutcome, ExecutedCommands, RedisCommandHandler};
 pub use crate::driver::key_requests::RedisKeyRequestHandler;
 pub use crate::driver::request_stream::GRPC_MESSAGE_TARGET_BYTES;
 #[doc(hidden)]

@@ -41,6 +41,7 @@ struct PartitionRoute {
 pub struct PartitionOwnershipView {
     pub(super) read_and_write_leases: RedisLeaseState,
     in_sync_members: Nodes,
+    in_sync_hash: u64,
     partition_routes: Vec<PartitionRoute>,
     has_other_regions: bool,
     all_region_peers_accept_redis_writes: bool,
@@ -100,6 +101,11 @@ impl PartitionOwnershipView {
         now < self.read_and_write_leases.may_serve_local_reads_until
     }
 
+    /// Identifies the in-sync set and the placement under which this node has leases at `now`, if it has them.
+    pub(crate) fn serving_hash(&self, now: Duration) -> Option<u64> {
+        self.has_leases(now).then_some(self.in_sync_hash)
+    }
+
     /// Returns whether any node in this region can act as a partition owner, which is the replica that
     /// commits a partition's Redis writes.
     pub fn has_partition_owners(&self) -> bool {
@@ -128,8 +134,8 @@ pub(super) struct PartitionOwnershipState {
     /// in-flight writes finish.
     pub(super) owners_and_leases: RwLock<PartitionOwnershipView>,
     pub(super) view_change_notifier: Notify,
-    /// Notified when a request is waiting for its write to reach the region's other replicas. The write is
-    /// then sent immediately, instead of waiting to be batched.
+    /// Notified when a request is waiting for a write or a forwarded command. That is then handled immediately,
+    /// instead of waiting to be batched.
     pub(super) replicate_now_notifier: Notify,
     /// Notified when the replication core's timer must fire sooner than scheduled.
     pub(super) timer_reschedule_notifier: Notify,
@@ -144,10 +150,11 @@ impl PartitionOwnershipState {
         let leases = core.redis_lease_state();
         let members = core.in_sync().members();
         let topology = core.topology();
+        let in_sync_hash = core.in_sync().set_and_placement_hash();
         // Most events change nothing. Check under the read lock first, because the write lock blocks all
         // requests.
         let is_current = |view: &PartitionOwnershipView| {
-            view.read_and_write_leases == leases && view.in_sync_members == *members
+            view.read_and_write_leases == leases && view.in_sync_hash == in_sync_hash
         };
         if !is_new_topology && is_current(&self.owners_and_leases.read()) {
             return;
@@ -167,6 +174,7 @@ impl PartitionOwnershipState {
         }
         view.read_and_write_leases = leases;
         view.in_sync_members.clone_from(members);
+        view.in_sync_hash = in_sync_hash;
         drop(view);
         self.view_change_notifier.notify_waiters();
     }

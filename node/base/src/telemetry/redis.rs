@@ -106,6 +106,7 @@ impl Drop for CommandCountBatch<'_> {
 #[derive(Debug, Default)]
 pub struct RedisCounters {
     discarded_writes_by_reason: [AtomicU64; WriteDiscardReason::ALL.len()],
+    missed_quorums: AtomicU64,
     command_counters: OnceLock<Vec<CommandCounter>>,
     connection_counts: Mutex<ConnectionCounts>,
     prefixes_without_logout_protection: Mutex<Vec<(String, u64)>>,
@@ -121,6 +122,19 @@ impl RedisCounters {
     #[must_use]
     pub fn discarded_write_count(&self, reason: WriteDiscardReason) -> u64 {
         self.discarded_writes_by_reason[reason as usize].load(Ordering::Relaxed)
+    }
+
+    /// Unstable. Counts writes that missed the quorum of their namespace's policy.
+    #[doc(hidden)]
+    pub fn record_missed_quorums(&self, write_count: u64) {
+        self.missed_quorums.fetch_add(write_count, Ordering::Relaxed);
+    }
+
+    /// Unstable. Returns the number of writes that missed their quorum.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn missed_quorum_count(&self) -> u64 {
+        self.missed_quorums.load(Ordering::Relaxed)
     }
 
     /// Creates a counter for each command name. Commands are then identified by their index in `names`. Only

@@ -114,6 +114,11 @@ impl Metrics {
             "Redis connections rejected because of redis.connections_max",
             count_to_f64(connections.rejected),
         );
+        page.add_counter(
+            "sojourn_redis_missed_quorums",
+            "Redis writes that were applied, but missed the quorum of their policy",
+            count_to_f64(redis.missed_quorum_count()),
+        );
     }
 
     async fn add_session_metrics(&self, page: &mut MetricsPage, stats: &EngineStats) {

@@ -6,14 +6,16 @@ use std::iter::StepBy;
 use std::ops::{Deref, Range};
 use std::sync::LazyLock;
 
+use sojourn_model::command::RedisKeyWrite;
 use sojourn_service::access::Role;
-use sojourn_service::service::keys::RedisKeyAccessMode;
+use sojourn_service::service::keys::{KeyRequestContext, RedisKeyAccessMode, RedisKeyView};
 
 use self::KeyPositions::{AllArguments, FirstArgument, KeyValuePairs};
 use super::arguments::{escape_for_error_message, wrong_arity_error};
 use super::{Args, KeyCommandResult, hashes, keys, migration, sets, strings};
 use crate::error::{CommandResult, fail_with_reply};
-use crate::keyspace::Transaction;
+use crate::keyspace::{Transaction, WritePlanner};
+use crate::protocol::ProtocolVersion;
 
 const READ_ACCESS: RedisKeyAccessMode =
     RedisKeyAccessMode { may_write: false, needs_cross_region_lookup: true, needs_locks: false };
@@ -259,6 +261,28 @@ impl KeyCommand {
     fn key_argument_indexes(&self, argument_count: usize) -> StepBy<Range<usize>> {
         let end = if self.key_positions == FirstArgument { 2 } else { argument_count };
         (1..end).step_by(if self.key_positions == KeyValuePairs { 2 } else { 1 })
+    }
+
+    /// Runs a single-key command, appends its reply to `output`, and returns its write.
+    #[inline]
+    pub(crate) fn run_on_key(
+        &self,
+        args: Args<'_>,
+        (key_view, context): (&mut RedisKeyView<'_>, &KeyRequestContext<'_>),
+        planner: &mut WritePlanner<'_>,
+        version: ProtocolVersion,
+        output: &mut Vec<u8>,
+    ) -> Option<RedisKeyWrite> {
+        let mut transaction = Transaction::for_single_key(args[1], context);
+        if let Err(error) = transaction.key_mut(args[1]).load_stored_state(key_view) {
+            error.encode(version, output);
+            return None;
+        }
+        match self.run(&mut transaction, args) {
+            Ok(reply) => reply.encode(version, output),
+            Err(error) => error.encode(version, output),
+        }
+        transaction.plan_single_key_write(planner)
     }
 
     /// Runs the command's handler in `transaction`. `args` must have been validated by [`Command::parse`].

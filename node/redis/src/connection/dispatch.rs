@@ -1,6 +1,7 @@
 //! Dispatches each command to the handler for its kind.
 
 use bytes::Bytes;
+use tracing::{Instrument, Span};
 
 use super::Connection;
 use crate::commands::{Command, CommandKind, args_as_byte_slices};
@@ -67,7 +68,11 @@ impl Connection {
         let reply = if matches!(command.name, "sentinel" | "role") {
             self.run_command(command, &parts).await
         } else {
-            service.run_with_forwarding(self.run_command(command, &parts)).await
+            let span = match command.kind {
+                CommandKind::ConnectionOrServer => Span::none(),
+                _ => service.start_span(command.name_for_audit_log(), ""),
+            };
+            service.run_with_forwarding(self.run_command(command, &parts)).instrument(span).await
         };
         let reply = reply.unwrap_or_else(|error| error);
         if self.client_context.server_state.must_disconnect_instead_of(&reply) {

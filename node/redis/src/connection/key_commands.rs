@@ -1,34 +1,24 @@
-//! Starts key commands. Each command is first attempted synchronously. A command that must wait continues in
-//! its own task, so that it does not block the commands behind it.
+//! Starts key commands. Each command is first attempted synchronously. A command that must wait continues as
+//! a `WaitingCommand`, so that it does not block the commands behind it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use smallvec::SmallVec;
 use sojourn_base::telemetry::CommandCountBatch;
 use sojourn_model::session::Key;
-use sojourn_service::service::RequestPermit;
-use sojourn_service::service::keys::{
-    AttemptError, PREFETCH_BATCH_SIZE, RedisFastPathContext, RedisSlowPathReason,
-};
-use tokio::sync::oneshot;
+use sojourn_service::service::keys::{AttemptError, PREFETCH_BATCH_SIZE, RedisFastPathContext};
 
 use super::Connection;
-use super::pipeline::{EncodedReplies, InFlightKeyAccess, ReplyPipeline};
-use crate::client::{ClientContext, WatchedKeyVersions};
-use crate::commands::{Args, Command, KeyCommand, args_as_byte_slices};
-use crate::error::CommandResult;
-use crate::keyspace::Transaction;
+use super::pipeline::ReplyPipeline;
+use super::waiting_command::WaitingCommand;
+use crate::client::ClientContext;
+use crate::commands::{Args, Command, KeyCommand};
 use crate::protocol::{CommandReader, ProtocolVersion, RawCommand, Reply};
 
 /// How long a connection starts commands before other connections get their turn. It bounds how long a client
 /// with few commands, such as a logout, waits behind clients with many.
 const TURN_DURATION: Duration = Duration::from_micros(200);
-
-/// The memory that a running command needs for each argument, even an empty one, in its lists of arguments,
-/// names and keys.
-const ARGUMENT_OVERHEAD_BYTES: usize = 128;
 
 /// The connection's next step after it has started a batch of single-key commands.
 pub(super) enum ActionAfterCommandBatch {
@@ -42,10 +32,10 @@ pub(super) enum ActionAfterCommandBatch {
 
 /// A parsed command that reads or writes keys, together with its arguments.
 #[derive(Clone, Copy)]
-struct KeyCommandInvocation<'a> {
-    command: Command,
-    key_command: &'static KeyCommand,
-    args: Args<'a>,
+pub(super) struct KeyCommandInvocation<'a> {
+    pub(super) command: Command,
+    pub(super) key_command: &'static KeyCommand,
+    pub(super) args: Args<'a>,
 }
 
 /// A single-key command whose arguments are still in the receive buffer.
@@ -141,7 +131,7 @@ impl Connection {
                 args.clear();
                 raw_command.iter().for_each(|part| args.push(part));
                 let request = KeyCommandInvocation { command, key_command, args: &args };
-                run_inline_or_spawn_command(
+                start_single_key_command(
                     &self.client_context,
                     &mut self.pipeline,
                     self.protocol_version,
@@ -181,7 +171,7 @@ impl Connection {
             && let Some(mut batch) = client.server_state.key_service.begin_batch(client.namespace())
         {
             let mut tally = client.server_state.key_service.counters().redis().start_command_count_batch();
-            return run_inline_or_spawn_command(
+            return start_single_key_command(
                 client,
                 &mut self.pipeline,
                 self.protocol_version,
@@ -190,24 +180,28 @@ impl Connection {
                 request,
             );
         }
-        match client.acquire_permit(command.name_for_audit_log(), key_command.required_role()) {
-            Ok(permit) => spawn_key_command(
+        let span = client.server_state.key_service.start_span(command.name_for_audit_log(), "");
+        match span
+            .in_scope(|| client.acquire_permit(command.name_for_audit_log(), key_command.required_role()))
+        {
+            Ok(permit) => WaitingCommand::enqueue(
                 client,
                 &mut self.pipeline,
                 self.protocol_version,
-                (permit, None),
+                (permit, span),
                 keys,
                 request,
-            ),
+            )
+            .spawn(None),
             Err(denied) => self.queue_reply(command, &denied),
         }
     }
 }
 
-/// Tries to run a single-key command synchronously, and appends its reply to the pipeline. If the command
-/// must wait, for example for another node, it continues in a new task.
+/// Tries to run a single-key command synchronously, and appends its reply to the pipeline. Otherwise, forwards
+/// the command to its owner, or continues it in a new task.
 #[inline]
-fn run_inline_or_spawn_command(
+fn start_single_key_command(
     client: &Arc<ClientContext>,
     pipeline: &mut ReplyPipeline,
     version: ProtocolVersion,
@@ -217,7 +211,8 @@ fn run_inline_or_spawn_command(
 ) {
     let KeyCommandInvocation { command, key_command, args } = request;
     let reply_start = pipeline.staged_replies.len();
-    let mut outcome: CommandResult<()> = Ok(());
+    let span = client.server_state.key_service.start_span(command.name_for_audit_log(), "");
+    let entered = span.enter();
     match client.acquire_permit(command.name_for_audit_log(), key_command.required_role()) {
         Ok(permit) => {
             let mut planner = client.new_write_planner();
@@ -227,98 +222,35 @@ fn run_inline_or_spawn_command(
                 key_command.access,
                 &mut pipeline.unacknowledged_writes,
                 |key_view, context| {
-                    let mut transaction = Transaction::for_single_key(args[1], context);
-                    if let Err(error) = transaction.key_mut(args[1]).load_stored_state(key_view) {
-                        outcome = Err(error);
-                        return None;
-                    }
-                    match key_command.run(&mut transaction, args) {
-                        Ok(output) => output.encode(version, &mut pipeline.staged_replies),
-                        Err(error) => outcome = Err(error),
-                    }
-                    transaction.plan_single_key_write(&mut planner)
+                    key_command.run_on_key(
+                        args,
+                        (key_view, context),
+                        &mut planner,
+                        version,
+                        &mut pipeline.staged_replies,
+                    )
                 },
             );
+            if attempted.is_err() {
+                // The handler may already have written a reply, but the attempt changed nothing.
+                pipeline.staged_replies.truncate(reply_start);
+            }
             match attempted {
                 Ok(()) => client.apply_commit_effects(planner.commit_effects),
-                Err(AttemptError::Failed(failure)) => outcome = Err(failure.into()),
+                Err(AttemptError::Failed(failure)) => {
+                    Reply::from(failure).encode(version, &mut pipeline.staged_replies)
+                }
                 Err(AttemptError::MustWait(wait)) => {
-                    // The attempt may already have written a reply, but it changed nothing. The task produces
-                    // the real reply.
-                    pipeline.staged_replies.truncate(reply_start);
-                    return spawn_key_command(
-                        client,
-                        pipeline,
-                        version,
-                        (permit, Some(wait)),
-                        smallvec::smallvec![key],
-                        request,
-                    );
+                    drop(entered);
+                    let keys = smallvec::smallvec![key];
+                    return WaitingCommand::enqueue(client, pipeline, version, (permit, span), keys, request)
+                        .forward_or_spawn(batch, key, wait);
                 }
             }
         }
-        Err(denied) => outcome = Err(denied),
+        Err(denied) => denied.encode(version, &mut pipeline.staged_replies),
     }
-    tally.record_call(command.table_index, outcome.is_err());
-    if let Err(error) = outcome {
-        // The write can fail after the handler has written a success reply, so remove that reply first.
-        pipeline.staged_replies.truncate(reply_start);
-        error.encode(version, &mut pipeline.staged_replies);
-    }
-}
-
-/// Runs a command that reads or writes keys in its own task, and reserves the position of its reply in the
-/// pipeline. The task runs to completion even if the client disconnects, so that it releases its key locks.
-fn spawn_key_command(
-    client: &Arc<ClientContext>,
-    pipeline: &mut ReplyPipeline,
-    version: ProtocolVersion,
-    (permit, wait): (RequestPermit<'_>, Option<RedisSlowPathReason>),
-    keys: SmallVec<[Key; 1]>,
-    request: KeyCommandInvocation<'_>,
-) {
-    let KeyCommandInvocation { command, key_command, .. } = request;
-    let parts: Vec<Bytes> = request.args.iter().map(|part| Bytes::copy_from_slice(part)).collect();
-    let bytes = parts.iter().map(|part| ARGUMENT_OVERHEAD_BYTES + part.len()).sum();
-    let permit = permit.into_owned();
-    let (reply_tx, reply) = oneshot::channel();
-    let task_client = client.clone();
-    let run = async move {
-        let args = args_as_byte_slices(&parts);
-        let names: Vec<Bytes> = key_command.key_names(&args).map(Bytes::copy_from_slice).collect();
-        let run = |keys: &mut Transaction<'_>| {
-            Ok(key_command.run(keys, &args).map_or_else(|error| error, |output| output.into_reply()))
-        };
-        let shared = &task_client.server_state;
-        let watched = WatchedKeyVersions::new();
-        let outcome = shared
-            .key_service
-            .run_with_forwarding(task_client.run_transaction(
-                &permit,
-                names,
-                (key_command.access, wait),
-                &watched,
-                run,
-            ))
-            .await;
-        let reply = outcome.unwrap_or_else(Some).unwrap_or(Reply::Nil);
-        task_client.record_command_stats(command, &reply);
-        if shared.must_disconnect_instead_of(&reply) {
-            // Dropping `reply_tx` closes the connection after the earlier replies.
-            return;
-        }
-        let mut out = Vec::new();
-        reply.encode(version, &mut out);
-        let charge = task_client.buffer_memory_account.track_memory(out.len());
-        // Sending fails only if the connection has closed.
-        drop(reply_tx.send(EncodedReplies { bytes: out, charge: Some(charge) }));
-    };
-    client.server_state.env.spawn.spawn("redis.command", Box::pin(run));
-    let key_usage = InFlightKeyAccess { keys, is_write: key_command.access.may_write };
-    pipeline.enqueue_pending_reply(
-        &client.server_state.key_service,
-        key_usage,
-        bytes,
-        Box::pin(async { reply.await.ok() }),
-    );
+    drop(entered);
+    pipeline.unacknowledged_writes.add_span(span);
+    tally.record_call(command.table_index, Reply::is_encoded_error(&pipeline.staged_replies[reply_start..]));
 }

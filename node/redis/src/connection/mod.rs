@@ -5,6 +5,7 @@ mod dispatch;
 mod key_commands;
 mod login;
 mod pipeline;
+mod waiting_command;
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -25,7 +25,7 @@ pub(crate) struct RecentlyReadKeys {
 impl RecentlyReadKeys {
     /// Records which generation (version) of a key the connection has read. `None` means that the connection
     /// found the key absent, or deleted it.
-    pub(super) fn record_read(&mut self, database: u32, name: &[u8], generation: Option<RedisKeyGeneration>) {
+    pub(crate) fn record_read(&mut self, database: u32, name: &[u8], generation: Option<RedisKeyGeneration>) {
         let id = compute_key_name_hash(database, name);
         self.reads_evicted_next.remove(&id);
         match generation {
@@ -37,7 +37,7 @@ impl RecentlyReadKeys {
         }
     }
 
-    pub(super) fn key_generation_at_last_read(
+    pub(crate) fn key_generation_at_last_read(
         &self,
         database: u32,
         name: &[u8],

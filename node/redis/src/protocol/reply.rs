@@ -42,6 +42,12 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
+    /// Returns whether `encoded` starts with an error reply.
+    #[inline]
+    pub(crate) fn is_encoded_error(encoded: &[u8]) -> bool {
+        encoded.starts_with(b"-")
+    }
+
     pub(crate) const OK: Self = Self::SimpleString(Cow::Borrowed("OK"));
 
     /// Creates a simple string reply from static text, which must not contain line breaks.

@@ -4,12 +4,16 @@
 //! therefore checked, so an acknowledgment costs no more than the writes that it completes. Ticks enforce the
 //! deadlines, so a request needs no timer.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_model::session::Partition;
+use sojourn_model::session::{Partition, ReplicaId};
+use sojourn_storage::engine::LogEntry;
 use tokio::sync::oneshot;
 
+use super::ReplicationDriverState;
+use super::outgoing::AckUrgency;
 use crate::core::{FailoverStatus, ReplicationCore};
 
 /// Unstable. The result of waiting for writes to reach the in-sync set.
@@ -54,7 +58,7 @@ impl AwaitedWrites {
     }
 
     /// Returns the result, if there is one. Every check covers all writes, because the set may have changed.
-    pub(super) fn check(&mut self, core: &ReplicationCore, now: Duration) -> Option<RegionAck> {
+    fn check(&mut self, core: &ReplicationCore, now: Duration) -> Option<RegionAck> {
         let mut ack = RegionAck::Replicated;
         // Start with the newest write, which is usually confirmed last.
         self.blocking_write = self.writes.iter().rev().copied().find(|&(partition, seq)| {
@@ -72,29 +76,72 @@ impl AwaitedWrites {
     }
 }
 
+type Queue = VecDeque<(AwaitedWrites, oneshot::Sender<RegionAck>)>;
+
 #[derive(Default)]
-pub(super) struct AckWaiters(VecDeque<(AwaitedWrites, oneshot::Sender<RegionAck>)>);
+pub(super) struct AckWaiters {
+    urgent: Queue,
+    /// Forwarded batches, whose clients normally rely on receipts instead.
+    unhurried: Queue,
+    /// The last write of each partition that was pushed without asking for an immediate acknowledgment.
+    last_unhurried_seqs: BTreeMap<Partition, u64>,
+}
 
 impl AckWaiters {
-    pub(super) fn register(&mut self, writes: AwaitedWrites) -> oneshot::Receiver<RegionAck> {
-        let (sender, receiver) = oneshot::channel();
-        self.0.push_back((writes, sender));
-        receiver
+    /// Decides how to push `entries`, which include the writes of forwarded commands.
+    pub(super) fn choose_urgency(&mut self, entries: &[Arc<LogEntry>], partition_count: u32) -> AckUrgency {
+        if !self.urgent.is_empty() {
+            return AckUrgency::Immediate;
+        }
+        self.last_unhurried_seqs
+            .extend(entries.iter().map(|entry| (entry.key.partition(partition_count), entry.seq)));
+        AckUrgency::Unhurried
     }
 
     pub(super) fn wake_unblocked(&mut self, core: &ReplicationCore, now: Duration) {
-        while let Some(ack) = self.0.front_mut().and_then(|(writes, _)| writes.check(core, now))
-            && let Some((_, sender)) = self.0.pop_front()
-        {
-            // An error only means that the request was canceled.
-            let _ = sender.send(ack);
+        for queue in [&mut self.urgent, &mut self.unhurried] {
+            while let Some(ack) = queue.front_mut().and_then(|(writes, _)| writes.check(core, now))
+                && let Some((_, sender)) = queue.pop_front()
+            {
+                // An error only means that the request was canceled.
+                let _ = sender.send(ack);
+            }
         }
     }
 
     /// Returns the write that the oldest request is waiting for, and how long it has waited.
     pub(super) fn oldest_write(&self, now: Duration) -> Option<(Partition, u64, Duration)> {
-        let (oldest, _) = self.0.front()?;
+        let fronts = self.urgent.front().into_iter().chain(self.unhurried.front());
+        let (oldest, _) = fronts.min_by_key(|(writes, _)| writes.started_at)?;
         let (partition, seq) = oldest.blocking_write?;
         Some((partition, seq, now.saturating_sub(oldest.started_at)))
+    }
+}
+
+impl ReplicationDriverState {
+    /// Checking and registering under one lock ensures that no acknowledgment is missed in between.
+    pub(super) fn await_acks(
+        &mut self,
+        mut awaited: AwaitedWrites,
+        is_urgent: bool,
+        now: Duration,
+    ) -> oneshot::Receiver<RegionAck> {
+        let (sender, receiver) = oneshot::channel();
+        if !is_urgent {
+            self.ack_waiters.unhurried.push_back((awaited, sender));
+        } else if let Some(ack) = awaited.check(&self.core, now) {
+            // The receiver still exists.
+            let _ = sender.send(ack);
+        } else {
+            let last_unhurried = &self.ack_waiters.last_unhurried_seqs;
+            let unhurried =
+                awaited.writes.iter().filter(|(partition, seq)| last_unhurried.get(partition) >= Some(seq));
+            let replicas = unhurried.flat_map(|(partition, seq)| self.core.member_replicas(*partition, *seq));
+            let holders: Vec<ReplicaId> =
+                replicas.filter_map(|(id, is_awaited)| is_awaited.then_some(id)).collect();
+            holders.into_iter().for_each(|id| self.request_held_ack(id));
+            self.ack_waiters.urgent.push_back((awaited, sender));
+        }
+        receiver
     }
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use sojourn_model::session::{Partition, ReplicaId};
 use sojourn_storage::engine::LogRange;
 
-use super::outgoing::PeerSendQueueItem;
+use super::outgoing::{AckUrgency, PeerSendQueueItem};
 use super::{ReplicationContext, ReplicationDriverState};
-use crate::core::{CoreInput, Effect, Event, LocalLinkCloseReason, RegionMessage};
+use crate::core::{CoreInput, Effect, Event, LocalLinkCloseReason, PeerControlMessage};
 use crate::replica::Replica;
 
 /// An action that the replication core has requested and that needs I/O, so it runs in its own task.
@@ -23,9 +23,15 @@ impl ReplicationContext {
         self.handle_input(CoreInput::Event(event));
     }
 
+    pub(super) fn handle_input(self: &Arc<Self>, input: CoreInput) {
+        self.handle_input_with_urgency(input, AckUrgency::Immediate);
+    }
+
     /// Passes `input` to the replication core, and executes the actions that the core requests. Actions that
     /// need I/O run in their own tasks, so this method does not wait for them.
-    pub(super) fn handle_input(self: &Arc<Self>, input: CoreInput) {
+    ///
+    /// `urgency` applies to the entries that `input` reports as committed or applied.
+    pub(super) fn handle_input_with_urgency(self: &Arc<Self>, input: CoreInput, mut urgency: AckUrgency) {
         use Event::{Committed, Connected, Disconnected, EntriesApplied, Topology};
         let mut async_effects = Vec::new();
         // Classify the input before the core consumes it. Frequent events skip the updates that they cannot
@@ -41,6 +47,9 @@ impl ReplicationContext {
             // Read the clock under the lock, so that no write is acknowledged under a lease that expired earlier.
             let now = self.env.clock.now();
             let ReplicationDriverState { core, rng, ack_waiters, .. } = &mut *state;
+            if let (CoreInput::Event(Committed(entries)), AckUrgency::Unhurried) = (&input, urgency) {
+                urgency = ack_waiters.choose_urgency(entries, core.topology().partition_count());
+            }
             let scheduled_wake_at = core.next_tick_at();
             let output = core.handle_input(input, now, &*self.local_replica, rng);
             if core.next_tick_at() < scheduled_wake_at {
@@ -68,7 +77,7 @@ impl ReplicationContext {
                 state.send_region_message(to, message);
             }
             for effect in output.effects {
-                async_effects.extend(state.execute_effect(effect, &*self.local_replica));
+                async_effects.extend(state.execute_effect(effect, urgency, &*self.local_replica));
             }
         }
         self.peer_progress_notifier.notify_waiters();
@@ -112,10 +121,29 @@ impl ReplicationContext {
 
 impl ReplicationDriverState {
     /// Executes `effect` immediately, or returns it if it must run in its own task.
-    fn execute_effect(&mut self, effect: Effect, replica: &dyn Replica) -> Option<AsyncEffect> {
+    fn execute_effect(
+        &mut self,
+        effect: Effect,
+        urgency: AckUrgency,
+        replica: &dyn Replica,
+    ) -> Option<AsyncEffect> {
         match effect {
-            Effect::SendEntries { to, entries, relay: peer_should_relay_to_its_region } => self
-                .enqueue_on_link(to, PeerSendQueueItem::Entries { entries, peer_should_relay_to_its_region }),
+            Effect::SendEntries { to, entries, relay: peer_should_relay_to_its_region } => {
+                let may_hold_ack = urgency == AckUrgency::Unhurried
+                    && self.supports_redis_commands(to)
+                    && self.core.in_sync().is_member(to);
+                self.current_link(to)?.may_hold_ack = may_hold_ack;
+                let urgency = if may_hold_ack { urgency } else { AckUrgency::Immediate };
+                self.enqueue_on_link(
+                    to,
+                    PeerSendQueueItem::Entries { entries, peer_should_relay_to_its_region, urgency },
+                );
+            }
+            Effect::Send { to, message: ack @ PeerControlMessage::BatchAck { .. } }
+                if urgency == AckUrgency::Unhurried =>
+            {
+                self.enqueue_with_next_message(to, PeerSendQueueItem::Message(ack));
+            }
             Effect::Send { to, message } => self.enqueue_on_link(to, PeerSendQueueItem::Message(message)),
             Effect::Clock(verdict) => replica.set_clock(verdict),
             Effect::AllowServingRequestsUntil { serve_until } => {
@@ -141,26 +169,6 @@ impl ReplicationDriverState {
             }
         }
         None
-    }
-
-    fn send_region_message(&self, to: ReplicaId, message: RegionMessage) {
-        if self.links.get(&to).is_some_and(|link| link.peer_features.supports_in_sync_sets) {
-            self.enqueue_on_link(to, PeerSendQueueItem::Region(message));
-        } else if let Some(message) = message.into_control_message() {
-            self.enqueue_on_link(to, PeerSendQueueItem::Message(message));
-        }
-    }
-
-    fn enqueue_on_link(&self, to: ReplicaId, outgoing: PeerSendQueueItem) {
-        // The core learns of a new link just after it is registered. Until then, its messages belong to the old one.
-        let Some(link) = self.links.get(&to).filter(|link| self.core.link_id(to) == Some(link.id)) else {
-            return;
-        };
-        // Close the link if its queue is full. Acknowledgments count the entries on a link, so none may be
-        // dropped silently.
-        if link.outgoing_sender.try_send(outgoing).is_err() {
-            link.close_token.cancel();
-        }
     }
 
     fn close_link(&self, peer: ReplicaId, reason: LocalLinkCloseReason) {

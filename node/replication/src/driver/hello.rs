@@ -114,6 +114,7 @@ pub fn build_hello_frame(membership: &Membership, me: Origin) -> pb::Frame {
         supports_user_generations: true,
         supports_write_claims: true,
         supports_in_sync_sets: true,
+        supports_redis_commands: true,
         data_format: sojourn_storage::store::keys::DISK_FORMAT_VERSION,
     };
     pb::Frame { kind: Some(pb::frame::Kind::Hello(hello)), traces: Vec::new() }
@@ -159,6 +160,7 @@ pub(super) struct PeerFeatures {
     pub(super) data_format: u32,
     pub(super) supports_write_claims: bool,
     pub(super) supports_in_sync_sets: bool,
+    pub(super) supports_redis_commands: bool,
 }
 
 impl PeerFeatures {
@@ -172,6 +174,7 @@ impl PeerFeatures {
                 ),
                 supports_write_claims: hello.supports_write_claims,
                 supports_in_sync_sets: hello.supports_in_sync_sets,
+                supports_redis_commands: hello.supports_redis_commands,
             },
             _ => Self::default(),
         }

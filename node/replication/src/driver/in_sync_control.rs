@@ -37,7 +37,7 @@ impl Replication {
     }
 
     /// Unstable. Leaves the set permanently, so that the region need not wait for this node's leases to expire.
-    /// Call this after the last request has finished.
+    /// Call this after the last request has finished, and after [`Self::flush_to_peers`].
     #[doc(hidden)]
     pub async fn leave_in_sync_set(&self) {
         let shared = &self.context;

@@ -20,10 +20,11 @@ use tracing::Span;
 
 use super::ReplicationContext;
 use super::link::LinkCloseReason;
+use super::outgoing::AckUrgency;
 use super::wire::{self, InboundFrame};
 use crate::batch::{BatchCodecParams, BatchLimits, DecodedBatch, LogBatchDecoder};
-use crate::core::{CoreInput, Event};
-use crate::in_sync::Input;
+use crate::core::{CoreInput, Event, RegionMessage};
+use crate::in_sync::{Input, Message, NodeFault};
 use crate::incoming_batch::IncomingBatch;
 
 /// A batch is applied and acknowledged in parts of about this size. The sender throttles its writers only for a
@@ -34,7 +35,14 @@ const ACKNOWLEDGED_PART_BYTES: usize = 64 << 10;
 struct EncodedBatch {
     entries: Bytes,
     traces: Vec<pb::EntryTrace>,
-    memory_bytes: usize,
+    urgency: AckUrgency,
+}
+
+/// A frame that is handled only after the batches before it have been applied.
+enum OrderedFrame {
+    Batch(EncodedBatch),
+    ReceiptRequest(pb::ReceiptRequest),
+    AckRequest,
 }
 
 /// Reads a link's frames. Handles the control messages, and queues the batches.
@@ -43,7 +51,10 @@ struct FrameReader<'a> {
     peer: ReplicaId,
     link_id: u64,
     frames: Streaming<pb::Frame>,
-    batches: VecDeque<EncodedBatch>,
+    /// The queued frames, each with its size in memory.
+    batches: VecDeque<(OrderedFrame, usize)>,
+    /// The size of the consecutive batches whose acknowledgment may have been held back.
+    unhurried_bytes: usize,
     queued_bytes: usize,
     /// Why no more frames can be read. The link closes once the queued batches are applied.
     end: Option<LinkCloseReason>,
@@ -51,10 +62,10 @@ struct FrameReader<'a> {
 
 impl FrameReader<'_> {
     /// Returns the oldest queued batch, or waits for the next one.
-    async fn next_batch(&mut self) -> Result<EncodedBatch, LinkCloseReason> {
+    async fn next_batch(&mut self) -> Result<OrderedFrame, LinkCloseReason> {
         loop {
-            if let Some(batch) = self.batches.pop_front() {
-                self.queued_bytes -= batch.memory_bytes;
+            if let Some((batch, memory_bytes)) = self.batches.pop_front() {
+                self.queued_bytes -= memory_bytes;
                 return Ok(batch);
             }
             if let Some(end) = self.end.take() {
@@ -87,17 +98,45 @@ impl FrameReader<'_> {
         };
     }
 
+    fn queue_batch(&mut self, entries: Bytes, traces: Vec<pb::EntryTrace>, mut urgency: AckUrgency) {
+        let trace_bytes: usize = traces.iter().map(|trace| size_of_val(trace) + trace.encoded_len()).sum();
+        let bytes = entries.len() + trace_bytes;
+        self.unhurried_bytes += bytes;
+        // Acknowledge well before the backlog makes the sender throttle its writes.
+        if urgency == AckUrgency::Immediate
+            || self.unhurried_bytes > self.context.config.backlog_bytes_max / 16
+        {
+            urgency = AckUrgency::Immediate;
+            self.unhurried_bytes = 0;
+        }
+        self.queue(OrderedFrame::Batch(EncodedBatch { entries, traces, urgency }), bytes);
+    }
+
+    fn queue(&mut self, frame: OrderedFrame, heap_bytes: usize) {
+        let memory_bytes = size_of::<OrderedFrame>() + heap_bytes;
+        self.queued_bytes += memory_bytes;
+        self.batches.push_back((frame, memory_bytes));
+    }
+
     fn handle_frame(&mut self, mut frame: pb::Frame) -> Result<(), LinkCloseReason> {
         let traces = std::mem::take(&mut frame.traces);
         match wire::decode_frame(frame)? {
-            InboundFrame::LogEntryBatch(entries) => {
-                let trace_bytes: usize =
-                    traces.iter().map(|trace| size_of_val(trace) + trace.encoded_len()).sum();
-                let memory_bytes = size_of::<EncodedBatch>() + entries.len() + trace_bytes;
-                self.queued_bytes += memory_bytes;
-                self.batches.push_back(EncodedBatch { entries, traces, memory_bytes });
+            InboundFrame::LogEntryBatch(entries) => self.queue_batch(entries, traces, AckUrgency::Immediate),
+            InboundFrame::UnhurriedBatch(entries) if entries.is_empty() => {
+                self.queue(OrderedFrame::AckRequest, 0)
             }
+            InboundFrame::UnhurriedBatch(entries) => self.queue_batch(entries, traces, AckUrgency::Unhurried),
+            InboundFrame::ReceiptRequest(request) => {
+                let bytes = size_of_val(&request.dots[..]);
+                self.queue(OrderedFrame::ReceiptRequest(request), bytes);
+            }
+            InboundFrame::Command(frame) => self.context.handle_command_frame(self.peer, self.link_id, frame),
             InboundFrame::Region(message) => {
+                if let RegionMessage::InSync(Message::Report(report)) = &message
+                    && report.faults.get(&self.peer) == Some(&NodeFault::Stopped)
+                {
+                    self.context.stop_forwarding_commands(self.peer, self.link_id, true);
+                }
                 self.context.handle_input(CoreInput::Received {
                     from: self.peer,
                     link: self.link_id,
@@ -132,17 +171,21 @@ impl ReplicationContext {
             link_id,
             frames,
             batches: VecDeque::new(),
+            unhurried_bytes: 0,
             queued_bytes: 0,
             end: None,
         };
         loop {
-            let batch = match reader.next_batch().await {
-                Ok(batch) => batch,
+            match reader.next_batch().await {
+                Ok(OrderedFrame::Batch(batch)) => {
+                    let apply = self.decode_and_apply_batch(peer.replica, link_id, batch, &mut decoder);
+                    if let Err(end) = reader.read_during(apply).await {
+                        return end;
+                    }
+                }
+                Ok(OrderedFrame::ReceiptRequest(request)) => self.send_receipt_if_applied(peer, &request),
+                Ok(OrderedFrame::AckRequest) => self.state.lock().release_held_messages(peer.replica),
                 Err(end) => return end,
-            };
-            let apply = self.decode_and_apply_batch(peer.replica, link_id, batch, &mut decoder);
-            if let Err(end) = reader.read_during(apply).await {
-                return end;
             }
         }
     }
@@ -166,7 +209,7 @@ impl ReplicationContext {
         while !remaining.as_slice().is_empty() {
             let entry_count = count_entries_in_first_part(remaining.as_slice());
             let entries = remaining.by_ref().take(entry_count).collect();
-            self.apply_and_acknowledge(peer, link_id, DecodedBatch { relay, entries }).await?;
+            self.apply_and_acknowledge(peer, link_id, DecodedBatch { relay, entries }, batch.urgency).await?;
         }
         Ok(())
     }
@@ -176,6 +219,7 @@ impl ReplicationContext {
         peer: ReplicaId,
         link_id: u64,
         decoded: DecodedBatch,
+        urgency: AckUrgency,
     ) -> Result<(), LinkCloseReason> {
         let partition_count = self.membership.borrow().layout.partition_count;
         let incoming = IncomingBatch::new(&decoded, partition_count);
@@ -189,7 +233,7 @@ impl ReplicationContext {
             self.handle_input(CoreInput::InSync(Input::Recheck));
         }
         let (event, dots_to_confirm) = incoming.into_event_and_confirmations(peer, link_id, applied);
-        self.handle_event(event);
+        self.handle_input_with_urgency(CoreInput::Event(event), urgency);
         if !dots_to_confirm.is_empty() {
             self.spawn("replication.confirm", self.clone().confirm_writes_after_disk_sync(dots_to_confirm));
         }

@@ -133,6 +133,8 @@ impl ReplicationContext {
                 peer_features,
                 outgoing_sender,
                 close_token,
+                held_messages: Vec::new(),
+                may_hold_ack: false,
                 last_response_at: Duration::ZERO,
                 active_probe: None,
             };
@@ -142,6 +144,9 @@ impl ReplicationContext {
             id
         };
         self.handle_event(Event::Connected { peer, link: id });
+        if peer_features.supports_redis_commands {
+            self.start_forwarding_commands(peer.replica, id);
+        }
         // The peer dialed this link, which does not prove that this node can dial the peer. A probe checks
         // that.
         if dialer == peer.replica {
@@ -169,5 +174,6 @@ impl ReplicationContext {
         }
         self.sync_and_link_loss_reporter.link_lost(peer);
         self.handle_event(Event::Disconnected { peer, link: id });
+        self.stop_forwarding_commands(peer, id, false);
     }
 }

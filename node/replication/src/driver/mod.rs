@@ -2,6 +2,7 @@
 
 pub(crate) mod ack_waiters;
 mod broadcasting;
+pub(crate) mod commands;
 mod confirmations;
 mod dial;
 mod effects;
@@ -15,9 +16,11 @@ mod link;
 mod outgoing;
 mod peer_wait;
 mod probe;
+mod push;
 mod region_access;
 mod region_wire;
 pub(crate) mod request_stream;
+mod send_queue;
 mod sent_bytes;
 mod service;
 mod sync_report;
@@ -54,6 +57,7 @@ pub use sync_report::repair_incomplete_records_in_partition;
 pub use crate::compat::driver::*;
 
 use self::ack_waiters::AckWaiters;
+use self::commands::CommandForwarding;
 use self::forwarding::ForwardRpc;
 use self::key_requests::{RedisKeyRequestHandler, RedisKeysRpc};
 use self::outgoing::PeerSendQueueItem;
@@ -91,6 +95,7 @@ pub(crate) struct ReplicationContext {
     redis_key_request_streams: RequestStreams<RedisKeysRpc>,
     pub(crate) redis_key_request_handler: OnceLock<Weak<dyn RedisKeyRequestHandler>>,
     pub(crate) partition_ownership: PartitionOwnershipState,
+    commands: CommandForwarding,
     /// Links with nodes that do not support this data format are rejected.
     required_data_format: AtomicU32,
     pub(crate) broadcast_queues: super::broadcast::BroadcastQueues,
@@ -128,6 +133,9 @@ struct OpenLink {
     identity: LinkIdentity,
     peer_features: hello::PeerFeatures,
     outgoing_sender: mpsc::Sender<PeerSendQueueItem>,
+    held_messages: Vec<PeerSendQueueItem>,
+    /// Whether the last batch that this node sent was unhurried.
+    may_hold_ack: bool,
     close_token: CancellationToken,
     /// The monotonic time at which the peer last responded to a forwarded request or a health check.
     last_response_at: Duration,
@@ -169,6 +177,7 @@ impl Replication {
         let (flush_request_sender, barriers) = mpsc::unbounded_channel();
         let (broadcast_queues, broadcast_queue) = super::broadcast::BroadcastQueues::new();
         let context = Arc::new(ReplicationContext {
+            commands: CommandForwarding::new(local_origin.incarnation, config.forward_bytes_max),
             local_origin,
             local_replica,
             membership,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::Stream;
 use sojourn_proto::replication::v1 as pb;
+use sojourn_proto::replication::v1::frame::Kind;
 use sojourn_storage::engine::LogEntry;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -14,9 +15,18 @@ use super::{region_wire, wire};
 use crate::batch;
 use crate::core::{PeerControlMessage, RegionMessage};
 
+/// Whether a client may be waiting for the acknowledgment of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AckUrgency {
+    Immediate,
+    /// The acknowledgment is sent with the next message. Lease renewals ensure that there is one.
+    Unhurried,
+}
+
 /// An item in a link's send queue: either log entries or a protocol message.
 pub(super) enum PeerSendQueueItem {
-    Entries { entries: Vec<Arc<LogEntry>>, peer_should_relay_to_its_region: bool },
+    Entries { entries: Vec<Arc<LogEntry>>, peer_should_relay_to_its_region: bool, urgency: AckUrgency },
+    Frame(Kind),
     Message(PeerControlMessage),
     Region(RegionMessage),
 }
@@ -69,14 +79,20 @@ impl OutgoingFrameStreamState {
         Some(match outgoing {
             PeerSendQueueItem::Message(message) => wire::encode_message(message),
             PeerSendQueueItem::Region(message) => region_wire::encode(message),
-            PeerSendQueueItem::Entries { entries, peer_should_relay_to_its_region } => {
-                self.build_batch_frame(entries, peer_should_relay_to_its_region)
+            PeerSendQueueItem::Frame(kind) => wire::frame_without_traces(kind),
+            PeerSendQueueItem::Entries { entries, peer_should_relay_to_its_region, urgency } => {
+                self.build_batch_frame(entries, peer_should_relay_to_its_region, urgency)
             }
         })
     }
 
     /// Encodes `entries` as one batch, together with as many queued entries as fit the batch limits.
-    fn build_batch_frame(&mut self, mut entries: Vec<Arc<LogEntry>>, relay: bool) -> pb::Frame {
+    fn build_batch_frame(
+        &mut self,
+        mut entries: Vec<Arc<LogEntry>>,
+        relay: bool,
+        urgency: AckUrgency,
+    ) -> pb::Frame {
         let estimate_bytes = |entries: &[Arc<LogEntry>]| -> usize {
             entries.iter().map(|entry| entry.fragment.len() + 24).sum()
         };
@@ -86,7 +102,9 @@ impl OutgoingFrameStreamState {
                 PeerSendQueueItem::Entries {
                     entries: more_entries,
                     peer_should_relay_to_its_region: other_relay,
+                    urgency: other_urgency,
                 } if other_relay == relay
+                    && other_urgency == urgency
                     && bytes + estimate_bytes(&more_entries) <= self.writer.batch_bytes_max
                     && entries.len() + more_entries.len() <= self.writer.batch_entries_max =>
                 {
@@ -103,6 +121,10 @@ impl OutgoingFrameStreamState {
         }
         let compress_bytes_min = self.writer.compress_bytes_min;
         let bytes = self.writer.encoder.encode(&entries, relay, compress_bytes_min);
-        wire::build_frame_for_log_entries(bytes.into(), &entries)
+        let batch = match urgency {
+            AckUrgency::Immediate => Kind::Batch(bytes.into()),
+            AckUrgency::Unhurried => Kind::UnhurriedBatch(bytes.into()),
+        };
+        wire::build_frame_for_log_entries(batch, &entries)
     }
 }

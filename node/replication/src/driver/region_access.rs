@@ -59,16 +59,14 @@ impl Replication {
         timeout: Duration,
     ) -> RegionAck {
         let shared = &self.context;
-        // Check and register under one lock, so that no acknowledgment is missed in between.
-        let result = {
+        let mut result = {
             let mut state = shared.state.lock();
             let now = shared.env.clock.monotonic();
-            let mut awaited = AwaitedWrites::new(writes, failover_status, now, timeout);
-            if let Some(ack) = awaited.check(&state.core, now) {
-                return ack;
-            }
-            state.ack_waiters.register(awaited)
+            state.await_acks(AwaitedWrites::new(writes, failover_status, now, timeout), true, now)
         };
+        if let Ok(ack) = result.try_recv() {
+            return ack;
+        }
         shared.partition_ownership.replicate_now_notifier.notify_one();
         result.await.unwrap_or(RegionAck::TimedOut)
     }

@@ -47,7 +47,17 @@ impl SentBytes {
     pub(super) fn record_sent_frame(&self, frame: &pb::Frame, is_cross_region: bool) {
         let bytes = frame.encoded_len() as u64 + FRAMING_BYTES;
         let kind = match &frame.kind {
-            Some(Kind::Batch(_) | Kind::BatchAck(_) | Kind::Applied(_)) => &self.write_replication_bytes,
+            Some(
+                Kind::Batch(_)
+                | Kind::UnhurriedBatch(_)
+                | Kind::BatchAck(_)
+                | Kind::Applied(_)
+                | Kind::ReceiptRequest(_)
+                | Kind::Receipt(_)
+                | Kind::Verdict(_),
+            ) => &self.write_replication_bytes,
+            // Forwarded requests are not replication traffic.
+            Some(Kind::RedisCommands(_) | Kind::RedisReplies(_)) => return,
             _ => &self.gossip_bytes,
         };
         kind.fetch_add(bytes, Ordering::Relaxed);

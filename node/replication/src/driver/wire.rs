@@ -9,6 +9,7 @@ use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::frame::Kind;
 use sojourn_storage::engine::{DiskHighWaterMark, LogEntry, LogGap};
 
+use super::commands::CommandFrame;
 use super::region_wire;
 use crate::core::{
     Heartbeat, LeaseGrant, LeaseRequest, PartitionDigests, PeerControlMessage, RegionMessage,
@@ -22,9 +23,12 @@ use crate::vectors;
 pub(super) struct FrameError;
 
 /// The content of a frame received after the handshake.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq)]
 pub(super) enum InboundFrame {
     LogEntryBatch(Bytes),
+    UnhurriedBatch(Bytes),
+    ReceiptRequest(pb::ReceiptRequest),
+    Command(CommandFrame),
     ControlMessage(PeerControlMessage),
     Region(RegionMessage),
 }
@@ -34,13 +38,13 @@ pub(super) fn frame_without_traces(kind: Kind) -> pb::Frame {
 }
 
 /// Builds a frame from an encoded batch, and attaches the trace context of each traced entry.
-pub(super) fn build_frame_for_log_entries(encoded: Bytes, entries: &[Arc<LogEntry>]) -> pb::Frame {
+pub(super) fn build_frame_for_log_entries(batch: Kind, entries: &[Arc<LogEntry>]) -> pb::Frame {
     let trace = |(index, entry): (usize, &Arc<LogEntry>)| {
         let (entry, traceparent) = (u32::try_from(index).ok()?, entry.trace.as_ref()?.to_string());
         Some(pb::EntryTrace { entry, traceparent })
     };
     let traces = entries.iter().enumerate().filter_map(trace).collect();
-    pb::Frame { kind: Some(Kind::Batch(encoded)), traces }
+    pb::Frame { kind: Some(batch), traces }
 }
 
 /// Attaches the trace contexts received in a frame to the decoded entries that they belong to.
@@ -149,6 +153,12 @@ pub(super) fn decode_frame(frame: pb::Frame) -> Result<InboundFrame, FrameError>
     let message = match frame.kind.ok_or(FrameError)? {
         // `Hello` is valid only as the first frame, which the handshake has already consumed.
         Kind::Hello(_) => return Err(FrameError),
+        Kind::UnhurriedBatch(bytes) => return Ok(InboundFrame::UnhurriedBatch(bytes)),
+        Kind::ReceiptRequest(request) => return Ok(InboundFrame::ReceiptRequest(request)),
+        Kind::RedisCommands(batch) => return Ok(InboundFrame::Command(CommandFrame::Commands(batch))),
+        Kind::RedisReplies(replies) => return Ok(InboundFrame::Command(CommandFrame::Replies(replies))),
+        Kind::Receipt(receipt) => return Ok(InboundFrame::Command(CommandFrame::Receipt(receipt))),
+        Kind::Verdict(verdict) => return Ok(InboundFrame::Command(CommandFrame::Verdict(verdict))),
         Kind::InSyncReport(report) => return region_wire::decode_report(report).map(InboundFrame::Region),
         Kind::Evictions(evictions) => {
             return region_wire::decode_evictions(evictions).map(InboundFrame::Region);

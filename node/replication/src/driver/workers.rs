@@ -1,12 +1,10 @@
-//! The background tasks of replication: ticking the core, pushing writes, completing incomplete records and
+//! The background tasks of replication: ticking the core, completing incomplete records and
 //! expiring idle sessions.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_membership::Membership;
 use sojourn_model::session::{Key, Partition, ReplicaId};
-use tokio::sync::{mpsc, oneshot};
 
 use super::ReplicationContext;
 use crate::core::{CoreInput, DriverWaits, Event};
@@ -20,10 +18,6 @@ use crate::record_comparison::compare_records_with_nearest_replica;
 /// How often this node retries fetching the records that it has received only in part. The timer restarts
 /// whenever another such record appears.
 const INCOMPLETE_RECORD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How long to collect writes into one batch before sending them to peers, if no request is waiting for them
-/// to replicate.
-const PUSH_BATCHING_DELAY: Duration = Duration::from_millis(1);
 
 impl ReplicationContext {
     /// Runs the replication core's timer until shutdown, delivering a tick at each time that the core
@@ -41,72 +35,7 @@ impl ReplicationContext {
             let probes = self.probe_neighbors(now);
             let write = self.state.lock().ack_waiters.oldest_write(now);
             self.handle_input(CoreInput::Tick(DriverWaits { probes, write }));
-        }
-    }
-
-    /// Pushes this node's writes to its peers as they are committed, until shutdown.
-    pub(super) async fn push_local_writes_to_peers(
-        self: Arc<Self>,
-        mut flush_requests: mpsc::UnboundedReceiver<oneshot::Sender<()>>,
-    ) {
-        if self
-            .shutdown_token
-            .run_until_cancelled(self.wait_until_cluster_has_peers(&mut flush_requests))
-            .await
-            .is_none()
-        {
-            return;
-        }
-        let mut commits = self.local_replica.commits();
-        // Writes that were committed before this subscription reach the peers through gossip.
-        self.handle_event(Event::CommitsSkipped);
-        loop {
-            let committed = tokio::select! {
-                // Poll commits before barriers, so that a barrier completes only when no write is pending.
-                biased;
-                () = self.shutdown_token.cancelled() => return,
-                committed = commits.next() => committed,
-                Some(barrier) = flush_requests.recv() => {
-                    // An error only means that the caller has stopped waiting.
-                    let _ = barrier.send(());
-                    continue;
-                }
-            };
-            if committed.skipped {
-                self.handle_event(Event::CommitsSkipped);
-            }
-            self.handle_event(Event::Committed(committed.entries));
-            // The first write after an idle period is sent immediately. Under load, this pause lets the
-            // following writes share a message, because one message costs both nodes as much as many writes
-            // do.
-            tokio::select! {
-                () = commits.urgent() => {}
-                () = self.partition_ownership.replicate_now_notifier.notified() => {}
-                () = tokio::time::sleep(PUSH_BATCHING_DELAY) => {}
-            }
-            // The runtime runs a woken task next, which would give each waiting request its own message. Let
-            // the requests that have already arrived commit their writes first.
-            tokio::task::yield_now().await;
-        }
-    }
-
-    /// Waits until the cluster has a second member, so that a single node does not copy its writes for
-    /// replication. In the meantime, completes all `flush_requests` immediately, because there is nothing to
-    /// send.
-    async fn wait_until_cluster_has_peers(
-        &self,
-        flush_requests: &mut mpsc::UnboundedReceiver<oneshot::Sender<()>>,
-    ) {
-        let mut membership = self.membership.clone();
-        let has_peer = |membership: &Arc<Membership>| {
-            membership.nodes.values().any(|node| node.replica != self.local_origin.replica)
-        };
-        loop {
-            tokio::select! {
-                biased;
-                _ = membership.wait_for(has_peer) => return,
-                Some(barrier) = flush_requests.recv() => drop(barrier.send(())),
-            }
+            self.expire_forwarded_commands();
         }
     }
 

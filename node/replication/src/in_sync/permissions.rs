@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use sojourn_model::session::ReplicaId;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{InSyncMachine, Nodes};
 
@@ -78,6 +79,13 @@ impl InSyncMachine {
 
     pub(crate) fn failover_status(&self) -> FailoverStatus {
         FailoverStatus { reported_count: self.failovers, none_before: self.leased_until() }
+    }
+
+    /// Two nodes with equal hashes agree on which members must apply a write.
+    pub(crate) fn set_and_placement_hash(&self) -> u64 {
+        let members = self.set.members.iter().map(|id| u64::from(id.0));
+        let words = [self.set.number, self.set.is_forced.into()].into_iter().chain(members);
+        words.fold(self.roster.placement_hash, |hash, word| xxh3_64_with_seed(&word.to_le_bytes(), hash))
     }
 
     /// Returns whether a write must wait for `replica`, given whether the replica has acknowledged receiving it.

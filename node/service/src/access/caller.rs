@@ -203,6 +203,12 @@ impl Caller {
         Err(failure)
     }
 
+    /// Returns whether creating or deleting a key needs this node's quota check or audit log.
+    pub(crate) fn has_quota_or_audit_log(&self, namespace: &str) -> bool {
+        self.access_control.audit_log.is_some()
+            || self.client_and_grants().is_some_and(|(_, grants)| grants.quota(namespace).is_some())
+    }
+
     /// Starts the audit entry for a request, which [`Self::finish_audit`] completes. Returns `None` if the
     /// request is not audited.
     ///

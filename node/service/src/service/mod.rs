@@ -73,6 +73,7 @@ impl SessionRequestService {
             replication: replication.clone(),
             access_control,
             record_key_secret: *key_secret,
+            id_cipher: id_cipher.clone(),
             session_id_hash_secrets: session_id_hash_secrets.clone(),
         });
         let retry_detector = Arc::new(RetryDetector::new(coordinator.clone(), replication.clone()));

@@ -44,7 +44,11 @@ impl ReplicationCore {
     }
 
     /// Returns the partition's other replicas in the in-sync set, and whether the write is waiting for each.
-    fn member_replicas(&self, partition: Partition, seq: u64) -> impl Iterator<Item = (ReplicaId, bool)> {
+    pub(crate) fn member_replicas(
+        &self,
+        partition: Partition,
+        seq: u64,
+    ) -> impl Iterator<Item = (ReplicaId, bool)> {
         let me = self.topology.local_origin();
         let members = self.topology.serving_neighbors(partition).filter(|id| self.in_sync().is_member(*id));
         members.map(move |id| {
@@ -54,6 +58,12 @@ impl ReplicationCore {
                 .is_some_and(|peer| peer.link.is_some() && peer.is_entry_delivered(partition, me, seq));
             (id, self.in_sync().must_wait_for(id, has_received))
         })
+    }
+
+    /// Returns whether no entry is waiting to be sent to `peer`.
+    pub(crate) fn has_sent_all_entries(&self, peer: ReplicaId) -> bool {
+        let link = self.peers.get(&peer).and_then(|peer| peer.link.as_ref());
+        link.is_some_and(|link| link.send_queue.front().is_none() && link.catch_up_ranges.is_empty())
     }
 
     /// Returns the member that is to blame for a write's delay. If several replicas are late, the cause is

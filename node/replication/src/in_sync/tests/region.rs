@@ -66,6 +66,8 @@ pub(super) struct Node {
     acks: BTreeMap<u16, u64>,
     /// The write that a client is waiting for: the state that it produced, and the status that it was made under.
     unacknowledged: Option<(VersionVector, FailoverStatus)>,
+    /// The hash that a forwarder of that write would compare with its own.
+    written_under: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -167,7 +169,7 @@ impl Region {
         for (to, message) in outbox {
             self.send(id, to.0, Frame::Message(message));
         }
-        self.acknowledge_if_allowed(id);
+        self.ids().for_each(|id| self.acknowledge_if_allowed(id));
         self.had_two_owners |= self.owners().len() > 1;
         let is_stale = |id| !includes_all_writes(&self.node(id).replica.applied, &self.acknowledged);
         self.had_stale_reader |= self.ids().any(|id| is_stale(id) && self.may_read(id));
@@ -244,6 +246,7 @@ impl Region {
         let node = self.node_mut(id);
         let dot = Dot { origin: node.origin, seq: node.replica.applied.get(&node.origin) + 1 };
         node.replica.applied.merge(dot.into());
+        node.written_under = node.machine.set_and_placement_hash();
         node.unacknowledged = Some((node.replica.applied.clone(), node.machine.failover_status()));
         self.ids().for_each(|to| self.send(id, to, Frame::Writes(dot.into())));
         self.handle(id, Input::Recheck);
@@ -259,9 +262,18 @@ impl Region {
         let dot = Dot { origin: node.origin, seq: state.get(&node.origin) };
         let is_awaited =
             |other| node.machine.must_wait_for(ReplicaId(other), node.acks.get(&other) >= Some(&dot.seq));
+        // Any other node may have forwarded the write, and may already have every receipt that can exist.
+        let has_applied = |id: &ReplicaId| self.node(id.0).replica.applied.get(&dot.origin) >= dot.seq;
+        let is_witnessed = self.ids().any(|forwarder| {
+            let machine = &self.node(forwarder).machine;
+            forwarder != id
+                && machine.members().iter().all(has_applied)
+                && machine.set_and_placement_hash() == node.written_under
+                && self.may_read(forwarder)
+        });
+        let has_all_acks = !self.ids().filter(|other| *other != id).any(is_awaited);
         match status.has_failed_over(self.now, node.machine.failover_status()) {
-            Some(true) => {}
-            Some(false) if !self.ids().filter(|other| *other != id).any(is_awaited) => {
+            has_failed_over if is_witnessed || has_failed_over == Some(false) && has_all_acks => {
                 // Of two acknowledged writes, one must have seen the other.
                 let newest = self.newest_acknowledged.as_ref();
                 if !newest.is_some_and(|(newest, _)| includes_all_writes(newest, &dot.into())) {
@@ -271,6 +283,7 @@ impl Region {
                 self.acknowledged.merge(dot.into());
                 self.acknowledged_at = self.now;
             }
+            Some(true) => {}
             _ => return,
         }
         self.node_mut(id).unacknowledged = None;

@@ -51,27 +51,37 @@ impl SessionIdCipher {
         if id.is_empty() {
             return;
         }
-        let salt: [u8; SALT_BYTES] = self.rng.with(|rng| rng.random());
         // Take the plaintext out first, so that a failure leaves an empty ID instead of an unencrypted one.
-        let (Some(key), mut text) = (self.derive_single_use_key(&salt), std::mem::take(id).into_bytes())
-        else {
-            return;
-        };
-        if key.seal_in_place_append_tag(fixed_nonce(), Aad::empty(), &mut text).is_ok() {
-            *id = format!("{ROTATED_ID_SEPARATOR}{}", URL_SAFE_NO_PAD.encode([&salt[..], &text].concat()));
+        if let Some(encrypted) = self.encrypt(std::mem::take(id).as_bytes()) {
+            *id = format!("{ROTATED_ID_SEPARATOR}{}", URL_SAFE_NO_PAD.encode(encrypted));
         }
+    }
+
+    pub(crate) fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
+        let salt: [u8; SALT_BYTES] = self.rng.with(|rng| rng.random());
+        let mut encrypted = Vec::with_capacity(SALT_BYTES + plain.len() + AES_256_GCM.tag_len());
+        encrypted.extend_from_slice(&salt);
+        encrypted.extend_from_slice(plain);
+        let key = self.derive_single_use_key(&salt)?;
+        let tag =
+            key.seal_in_place_separate_tag(fixed_nonce(), Aad::empty(), &mut encrypted[SALT_BYTES..]).ok()?;
+        encrypted.extend_from_slice(tag.as_ref());
+        Some(encrypted)
+    }
+
+    pub(crate) fn decrypt(&self, encrypted: &[u8]) -> Option<Vec<u8>> {
+        let (salt, text) = encrypted.split_first_chunk::<SALT_BYTES>()?;
+        let mut text = text.to_vec();
+        let key = self.derive_single_use_key(salt)?;
+        let plain_len = key.open_in_place(fixed_nonce(), Aad::empty(), &mut text).ok()?.len();
+        text.truncate(plain_len);
+        Some(text)
     }
 
     fn decrypt_id(&self, id: &mut String) {
         let decrypt = || {
             let bytes = URL_SAFE_NO_PAD.decode(id.strip_prefix(ROTATED_ID_SEPARATOR)?).ok()?;
-            let (salt, text) = bytes.split_first_chunk::<SALT_BYTES>()?;
-            let mut text = text.to_vec();
-            let plain = self
-                .derive_single_use_key(salt)?
-                .open_in_place(fixed_nonce(), Aad::empty(), &mut text)
-                .ok()?;
-            String::from_utf8(plain.to_vec()).ok()
+            String::from_utf8(self.decrypt(&bytes)?).ok()
         };
         if let Some(plain) = decrypt() {
             *id = plain;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
-use sojourn_base::status::Reason;
+use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::RequestMethod;
 use sojourn_model::command::{Command, RedisKeyAction, RedisKeyWrite};
 use sojourn_model::directory::period;
@@ -16,13 +16,14 @@ use sojourn_model::session::{Key, SessionView};
 use sojourn_replication::{Consistency, PartitionOwnershipView};
 use tokio::sync::SemaphorePermit;
 
+use super::accounting::method_of_failed_request;
 use super::write::{KeyWriteOutcome, metrics_label_for_write};
 use super::{
     KeyRequestContext, RedisKeyAccessMode, RedisKeyLimits, RedisKeyService, RedisKeyStatus, RedisKeyView,
     UnacknowledgedWrites,
 };
 use crate::access::Role;
-use crate::coordinator::{AttemptError, AttemptResult, RedisKeyPolicy};
+use crate::coordinator::{AttemptError, AttemptResult, RedisKeyPolicy, RequestPriority};
 use crate::service::RequestPermit;
 
 /// The reason why a single-key Redis request cannot complete synchronously, and must be retried with
@@ -53,15 +54,15 @@ pub enum RedisSlowPathReason {
     FlushDbInProgress,
 }
 
-/// The request methods that a batch counts separately for the metrics. `Get` must come first, because the
-/// count at index 0 is reported as reads, and all other counts as writes.
-const METRIC_METHOD_LABELS: [RequestMethod; 5] = [
-    RequestMethod::Get,
-    RequestMethod::Create,
-    RequestMethod::Update,
-    RequestMethod::Touch,
-    RequestMethod::Revoke,
-];
+/// Who asks for a write.
+#[derive(Clone, Copy)]
+pub(super) enum Requester<'a> {
+    Client(&'a RequestPermit<'a>),
+    /// Another node, which has applied its client's guards.
+    Peer {
+        may_only_update: bool,
+    },
+}
 
 /// State that is loaded once for a series of Redis requests in one namespace that this node can serve without
 /// waiting. It consists of the current time, the namespace's policy, and which partitions this node may read
@@ -69,18 +70,19 @@ const METRIC_METHOD_LABELS: [RequestMethod; 5] = [
 ///
 /// It contains a lock guard, so it must not be held across an `await`.
 pub struct RedisFastPathContext<'k> {
-    service: &'k RedisKeyService,
-    partition_ownership: RwLockReadGuard<'k, PartitionOwnershipView>,
-    policy: RedisKeyPolicy,
+    pub(super) service: &'k RedisKeyService,
+    pub(super) partition_ownership: RwLockReadGuard<'k, PartitionOwnershipView>,
+    pub(super) policy: RedisKeyPolicy,
     context: KeyRequestContext<'k>,
-    started_at: Duration,
+    pub(super) started_at: Duration,
     /// The monotonic time at which the batch's most recent write finished, or at which the batch started if
     /// it has not written yet.
     last_write_at: Duration,
     /// The permit that counts this batch of Redis commands as one in-flight request. It is acquired at the
     /// first write, so that a graceful shutdown waits for the batch.
     in_flight_slot: Option<SemaphorePermit<'k>>,
-    request_counts_by_method: [u32; METRIC_METHOD_LABELS.len()],
+    /// The number of requests that succeeded without anything to wait for.
+    read_count: u32,
 }
 
 impl RedisKeyService {
@@ -105,7 +107,7 @@ impl RedisKeyService {
             started_at,
             last_write_at: started_at,
             in_flight_slot: None,
-            request_counts_by_method: [0; METRIC_METHOD_LABELS.len()],
+            read_count: 0,
         })
     }
 }
@@ -139,13 +141,24 @@ impl RedisFastPathContext<'_> {
     ) -> AttemptResult<(), RedisSlowPathReason> {
         debug_assert_eq!(permit.namespace(), self.context.namespace);
         permit.require_role(if access.may_write { Role::App } else { Role::Read })?;
-        let method = match access.may_write {
-            true => self.attempt_write(permit, key, access, unacknowledged, handler)?,
-            false => self.attempt_read(key, access, handler)?,
+        let attempted = match access.may_write {
+            true => self.attempt_write(Requester::Client(permit), key, access, unacknowledged, handler),
+            false => self.attempt_read(key, access, handler),
         };
-        self.request_counts_by_method
-            [METRIC_METHOD_LABELS.iter().position(|candidate| *candidate == method).unwrap_or(0)] += 1;
-        Ok(())
+        match &attempted {
+            Ok(method) if access.may_write && !unacknowledged.is_empty() => {
+                unacknowledged.requests.add(*method, self.started_at)
+            }
+            Ok(_) => self.read_count += 1,
+            Err(AttemptError::Failed(failure)) => self.service.finish_requests(
+                method_of_failed_request(access.may_write),
+                1,
+                Some(failure),
+                self.started_at,
+            ),
+            Err(AttemptError::MustWait(_)) => {}
+        }
+        attempted.map(drop)
     }
 
     #[inline]
@@ -165,9 +178,9 @@ impl RedisFastPathContext<'_> {
         Ok(RequestMethod::Get)
     }
 
-    fn attempt_write(
+    pub(super) fn attempt_write(
         &mut self,
-        permit: &RequestPermit<'_>,
+        requester: Requester<'_>,
         key: Key,
         access: RedisKeyAccessMode,
         unacknowledged: &mut UnacknowledgedWrites,
@@ -183,12 +196,19 @@ impl RedisFastPathContext<'_> {
         if !service.is_data_format_upgraded() {
             return Err(AttemptError::MustWait(RedisSlowPathReason::OldDataFormatOrHashSecret));
         }
+        if service.fails_without_quorum(&self.policy) {
+            return Err(AttemptError::MustWait(RedisSlowPathReason::NeedsReplicaQuery));
+        }
         // A key that is created before the flush's cutoff time would be flushed too.
         if self.context.now_ms < self.policy.namespace_policy().ended_before_ms {
             return Err(AttemptError::MustWait(RedisSlowPathReason::FlushDbInProgress));
         }
         if self.in_flight_slot.is_none() {
-            self.in_flight_slot = Some(match service.coordinator.acquire_in_flight_slot(permit.priority()) {
+            let priority = match requester {
+                Requester::Client(permit) => permit.priority(),
+                Requester::Peer { .. } => RequestPriority::Normal,
+            };
+            self.in_flight_slot = Some(match service.coordinator.acquire_in_flight_slot(priority) {
                 Ok(slot) => slot,
                 // The node may have been drained since the batch began. The slow path can still forward.
                 Err(failure) if failure.reason() == Reason::NotReady => {
@@ -222,7 +242,19 @@ impl RedisFastPathContext<'_> {
                 return Ok(RequestMethod::Get);
             };
             let method = metrics_label_for_write(&write);
-            let entry = service.authorize_write(permit, key, &write)?;
+            let entry = match requester {
+                Requester::Client(permit) => service.authorize_write(permit, key, &write)?,
+                Requester::Peer { may_only_update: true }
+                    if matches!(method, RequestMethod::Create | RequestMethod::Revoke) =>
+                {
+                    return Err(Failure::new(
+                        Reason::NotGranted,
+                        "the client's node must authorize this write",
+                    )
+                    .into());
+                }
+                Requester::Peer { .. } => None,
+            };
             let applied =
                 service.apply_write(key, &Command::WriteRedisKey(write), &self.policy, unacknowledged);
             let failure = match applied {
@@ -235,7 +267,11 @@ impl RedisFastPathContext<'_> {
                 }
                 Err(failure) => Some(failure),
             };
-            permit.caller().finish_audit(entry, failure.as_ref().map(|failure| failure.reason().as_str()));
+            if let Requester::Client(permit) = requester {
+                permit
+                    .caller()
+                    .finish_audit(entry, failure.as_ref().map(|failure| failure.reason().as_str()));
+            }
             failure.map_or(Ok(method), |failure| Err(AttemptError::Failed(failure)))
         };
         // The read and the write both run under the lock table's mutex, so no other Redis write can come
@@ -297,22 +333,10 @@ impl RedisFastPathContext<'_> {
 }
 
 impl Drop for RedisFastPathContext<'_> {
-    /// Records the batch's metrics. Each request is counted with the batch's mean latency.
+    /// Finishes the batch's reads, whose replies are sent together.
     fn drop(&mut self) {
-        let total: u32 = self.request_counts_by_method.iter().sum();
-        if total == 0 {
-            return;
+        if self.read_count > 0 {
+            self.service.finish_requests(RequestMethod::Get, self.read_count, None, self.started_at);
         }
-        let counters = &self.service.coordinator.counters;
-        let mean = self.service.monotonic_now().saturating_sub(self.started_at) / total;
-        for (method, count) in METRIC_METHOD_LABELS
-            .into_iter()
-            .zip(self.request_counts_by_method)
-            .filter(|(_, count)| *count > 0)
-        {
-            counters.latencies().add_many(method, true, mean, count);
-        }
-        counters.add_served_reads(self.request_counts_by_method[0].into());
-        counters.add_served_writes((total - self.request_counts_by_method[0]).into());
     }
 }

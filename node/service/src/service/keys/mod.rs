@@ -5,17 +5,21 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `attempt` | Runs the handler synchronously on one key, or reports what it must wait for. |
+//! | `commands` | Forwards a single-key write, for its owner to attempt. |
 //! | `transaction` | The slow path: reads or locks the keys at their owners, runs the handler, and commits. |
 //! | `route`, `wire` | Send an operation to a partition's owner. |
 //! | `owner`, `locks` | Run those operations on the owner. |
 //! | `write` | Authorizes, applies and acknowledges writes, for both `attempt` and `owner`. |
+//! | `accounting` | The metrics and spans of all three paths. |
 //! | `record`, `limits`, `name` | The handler's view of a key, the key limits, and the mapping to session IDs. |
 //! | `moved_logins` | Carries a login over to a renamed key. |
 //! | `forwarding` | Runs commands on a new or drained node, which has no partitions. |
 //! | `format`, `legacy` | The switch to data format 6, and keys that were stored in format 5. |
 //! | `scan`, `statistics`, `maintenance` | Operations on whole databases. |
 
+mod accounting;
 mod attempt;
+mod commands;
 mod format;
 mod forwarding;
 mod key_state;
@@ -35,16 +39,19 @@ mod transaction;
 mod wire;
 mod write;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use sojourn_base::status::{Failure, Reason};
-use sojourn_base::telemetry::RequestCounters;
+use sojourn_base::telemetry::{RequestCounters, TraceSampler};
 use sojourn_model::session::{Key, SessionLimits};
 use sojourn_replication::Replication;
 use tokio::sync::{Semaphore, watch};
 
 pub use attempt::{RedisFastPathContext, RedisSlowPathReason};
+#[doc(hidden)]
+pub use commands::CommandRoute;
 pub(crate) use limits::RedisKeyLimits;
 pub use record::{
     JSON_MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE, KeyRequestContext, LiveRedisKey, REDIS_SET_STORAGE_NAME,
@@ -56,8 +63,8 @@ pub use transaction::CommandHandlerOutcome;
 pub use write::UnacknowledgedWrites;
 
 use self::locks::KeyLockTable;
-use super::RequestPermit;
 use super::target::IdHashSecrets;
+use super::{RequestPermit, SessionIdCipher};
 use crate::access::{AccessControl, Caller, Role};
 use crate::coordinator::{Deadline, RequestCoordinator};
 
@@ -80,6 +87,15 @@ pub struct RedisKeyAccessMode {
     pub needs_locks: bool,
 }
 
+/// Unstable. The settings that the released constructors have no parameter for.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RedisKeySettings {
+    /// Whether a write fails if it misses the quorum of its namespace's policy.
+    pub strict_consistency: bool,
+    pub trace_sampler: TraceSampler,
+}
+
 /// The dependencies from which a [`RedisKeyService`] is built.
 pub(super) struct RedisKeyServiceDependencies {
     pub(super) coordinator: Arc<RequestCoordinator>,
@@ -88,6 +104,7 @@ pub(super) struct RedisKeyServiceDependencies {
     /// The secret from which [`Key::derive_for_cluster_wide_record`] derives the storage keys of cluster-wide records, which every
     /// node stores.
     pub(super) record_key_secret: [u8; 32],
+    pub(super) id_cipher: SessionIdCipher,
     pub(super) session_id_hash_secrets: IdHashSecrets,
 }
 
@@ -98,6 +115,8 @@ pub struct RedisKeyService {
     replication: Arc<Replication>,
     access_control: Arc<AccessControl>,
     session_id_hash_secrets: IdHashSecrets,
+    id_cipher: SessionIdCipher,
+    settings: OnceLock<RedisKeySettings>,
     key_locks: KeyLockTable,
     /// The key of the flag record whose existence shows that the cluster has upgraded to data format 6, the
     /// current format for Redis keys.
@@ -116,6 +135,8 @@ impl RedisKeyService {
             key_locks: KeyLockTable::new(parts.coordinator.env.clock.clone()),
             coordinator: parts.coordinator,
             replication: parts.replication,
+            id_cipher: parts.id_cipher,
+            settings: OnceLock::new(),
             access_control: parts.access_control,
             session_id_hash_secrets: parts.session_id_hash_secrets,
             data_format_v6_marker_key: format::key_of_format_upgrade_marker(&parts.record_key_secret),
@@ -127,6 +148,17 @@ impl RedisKeyService {
         keys.replication.set_redis_key_request_handler(&keys);
         keys.spawn_maintenance();
         keys
+    }
+
+    /// Unstable. Sets the settings. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn configure(&self, settings: RedisKeySettings) {
+        self.settings.get_or_init(|| settings);
+    }
+
+    #[inline]
+    fn settings(&self) -> RedisKeySettings {
+        self.settings.get().copied().unwrap_or_default()
     }
 
     /// Returns the node's access control.
@@ -193,22 +225,32 @@ impl RedisKeyService {
         // A drained node cannot forward a flush, which writes to the local copy of the global partition.
         self.coordinator.wall_clock_ms_if_node_ready()?;
         let entry = permit.caller().begin_audit("EndNamespace", permit.namespace())?;
+        let mut unacknowledged = UnacknowledgedWrites::default();
+        unacknowledged.begin_write(&self.replication.partition_owners_and_leases(self.monotonic_now()));
         let revoke = |deadline| self.coordinator.flush_namespace(permit.namespace(), deadline);
         let result = self.coordinator.run_with_in_flight_slot(None, revoke).await;
         permit.caller().finish_audit(entry, result.as_ref().err().map(|failure| failure.reason().as_str()));
         match result {
-            // The flush was applied and continues to replicate. Redis clients have no concept of partial
-            // success.
-            Err(failure) if failure.reason() == Reason::ConsistencyNotReached => Ok(()),
-            result => result.map(drop),
+            Err(failure) if failure.reason() == Reason::ConsistencyNotReached => {
+                self.report_missed_quorum(1)?
+            }
+            result => drop(result?),
         }
+        // The flush is in the global partition, like this key.
+        self.make_reply_wait_for_last_write(self.data_format_v6_marker_key, &mut unacknowledged);
+        self.wait_until_acknowledged(unacknowledged).await
+    }
+
+    fn default_timeout(&self) -> Duration {
+        let config = &self.coordinator.config;
+        Duration::from_millis(config.call_timeout_default_ms.min(config.call_timeout_max_ms))
     }
 
     fn default_deadline(&self) -> Deadline {
         Deadline::after(None, &self.coordinator.config, &*self.coordinator.env.clock)
     }
 
-    fn monotonic_now(&self) -> std::time::Duration {
+    fn monotonic_now(&self) -> Duration {
         self.coordinator.env.clock.monotonic()
     }
 }

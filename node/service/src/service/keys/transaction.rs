@@ -1,12 +1,11 @@
 //! The slow path for Redis requests: reads or locks the keys, calls the handler, and commits its writes.
 //!
-//! The handler runs on the node that the client is connected to, so owners need to know nothing about Redis
-//! commands. A single-key write first runs optimistically against the local replica, and is committed if the
+//! The handler runs on the node that the client is connected to. A single-key write that was not forwarded,
+//! or that its owner declined, first runs optimistically against the local replica, and is committed if the
 //! owner has the same version. Multi-key requests and retries after a conflict first lock their keys at the
 //! owners (two-phase locking), which makes them atomic across the region.
 //!
-//! Most writes in a replicated region take this path, because another node owns their key. Their future is
-//! copied several times before it runs, so the rare waits are boxed to keep it small.
+//! A transaction's future is copied several times before it runs, so the rare waits are boxed to keep it small.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +22,7 @@ use sojourn_model::session::{Key, RedisKeyGeneration, SessionView};
 use sojourn_replication::{GRPC_MESSAGE_TARGET_BYTES, PartitionOwner};
 use tokio::sync::SemaphorePermit;
 
+use super::accounting::method_of_failed_request;
 use super::key_state::TransactionKeyState;
 use super::locks::LOCK_TTL;
 use super::moved_logins::{self, MovedLogins};
@@ -118,18 +118,8 @@ impl RedisKeyService {
             self.coordinator.run_with_priority(permit.priority(), None, transact).await
         };
         let result = execute.await;
-        let counters = &self.coordinator.counters;
-        let method = *result.as_ref().unwrap_or(if access.may_write {
-            &RequestMethod::Update
-        } else {
-            &RequestMethod::Get
-        });
-        counters.latencies().add(method, result.is_ok(), self.monotonic_now().saturating_sub(started_at));
-        match &result {
-            Ok(RequestMethod::Get) => counters.add_served_reads(1),
-            Ok(_) => counters.add_served_write(),
-            Err(failure) => counters.add_error(failure.reason().as_str()),
-        }
+        let method = result.as_ref().copied().unwrap_or(method_of_failed_request(access.may_write));
+        self.finish_requests(method, 1, result.as_ref().err(), started_at);
         result.map(drop)
     }
 }

@@ -10,9 +10,10 @@ use sojourn_replication::{Consistency, PartitionOwnershipView, RegionAck};
 use sojourn_storage::engine::{Durability, EngineError, ExecuteOptions, LoggedWrite, NamespaceUsage};
 
 use super::RedisKeyService;
+use super::accounting::UnfinishedRequests;
 use crate::access::Role;
 use crate::audit::AuditEntry;
-use crate::coordinator::RedisKeyPolicy;
+use crate::coordinator::{Deadline, RedisKeyPolicy};
 use crate::service::RequestPermit;
 
 /// Writes that have been applied on this node but not yet acknowledged. The responses to their requests must
@@ -28,12 +29,34 @@ pub struct UnacknowledgedWrites {
     needs_fsync: bool,
     /// The failover status from before the first write.
     failover_status: FailoverStatus,
+    pub(super) requests: UnfinishedRequests,
 }
 
 impl UnacknowledgedWrites {
     /// Returns whether no write awaits acknowledgment.
     pub fn is_empty(&self) -> bool {
         self.sequence_numbers.is_empty()
+    }
+
+    /// Unstable. Keeps a request's span open until the acknowledgment, if there is one to wait for.
+    #[doc(hidden)]
+    #[inline]
+    pub fn add_span(&mut self, span: tracing::Span) {
+        if !self.is_empty() {
+            self.requests.add_span(span);
+        }
+    }
+
+    /// Returns the writes that the region must apply, and the status from before the first one.
+    pub(super) fn take_writes(&mut self) -> (Vec<(Partition, u64)>, FailoverStatus) {
+        if sojourn_model::injected_bug!(AckSkipsReplicas) {
+            self.sequence_numbers.clear();
+        }
+        (std::mem::take(&mut self.sequence_numbers), self.failover_status)
+    }
+
+    pub(super) fn needs_disk_sync(&self) -> bool {
+        self.needs_fsync || !self.required_confirmations.is_empty()
     }
 
     fn add(&mut self, partition: Partition, logged: LoggedWrite) {
@@ -158,30 +181,42 @@ impl RedisKeyService {
     /// # Errors
     /// Fails if writing or syncing the log fails, or if another node took over before the writes were visible.
     /// They are then applied locally, but may be lost or may not have been atomic.
-    pub async fn wait_until_acknowledged(&self, unacknowledged: UnacknowledgedWrites) -> Result<(), Failure> {
+    pub async fn wait_until_acknowledged(
+        &self,
+        mut unacknowledged: UnacknowledgedWrites,
+    ) -> Result<(), Failure> {
         if unacknowledged.is_empty() {
             return Ok(());
         }
-        let engine = &self.coordinator.engine;
         let deadline = self.default_deadline();
         let timeout = deadline.remaining_wait_time(&*self.coordinator.env.clock);
-        let mut writes = unacknowledged.sequence_numbers;
-        if sojourn_model::injected_bug!(AckSkipsReplicas) {
-            writes.clear();
-        }
+        let (writes, failover_status) = unacknowledged.take_writes();
+        let ack = self.replication.wait_for_region(writes, failover_status, timeout).await;
+        let result = self.wait_for_disks(&unacknowledged, ack, deadline).await;
+        unacknowledged.requests.finish(self, result.as_ref().err());
+        result
+    }
+
+    /// Completes an acknowledgment after the wait for the region.
+    pub(super) async fn wait_for_disks(
+        &self,
+        unacknowledged: &UnacknowledgedWrites,
+        ack: RegionAck,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let engine = &self.coordinator.engine;
         let unknown_outcome = |cause: &str| {
             Err(Failure::new(Reason::TimedOut, format!("{cause}; the write may have been applied")))
         };
-        let is_replicated =
-            match self.replication.wait_for_region(writes, unacknowledged.failover_status, timeout).await {
-                RegionAck::Replicated => true,
-                RegionAck::OnlyLocal => false,
-                // The successor may have acknowledged conflicting writes, even if these have replicated since.
-                RegionAck::FailedOver => return unknown_outcome("another node took over during the write"),
-                RegionAck::TimedOut => {
-                    return unknown_outcome("the region's replicas did not confirm the write");
-                }
-            };
+        let is_replicated = match ack {
+            RegionAck::Replicated => true,
+            RegionAck::OnlyLocal => false,
+            // The successor may have acknowledged conflicting writes, even if these have replicated since.
+            RegionAck::FailedOver => return unknown_outcome("another node took over during the write"),
+            RegionAck::TimedOut => {
+                return unknown_outcome("the region's replicas did not confirm the write");
+            }
+        };
         // If no other replica has the writes in memory, they must at least reach the operating system to
         // survive a process crash.
         if unacknowledged.needs_fsync {
@@ -191,13 +226,30 @@ impl RedisKeyService {
         }
         if !unacknowledged.required_confirmations.is_empty() {
             let wait = deadline.remaining_wait_time(&*self.coordinator.env.clock) / 2;
-            let confirm = |(partition, dot, level)| {
+            let confirm = |&(partition, dot, level)| {
                 self.replication.wait_for_confirmations(partition, dot, level, wait)
             };
-            // Missing confirmations are not an error: the write was applied and continues to replicate, and
-            // Redis clients have no concept of partial success.
-            futures::future::join_all(unacknowledged.required_confirmations.into_iter().map(confirm)).await;
+            let results =
+                futures::future::join_all(unacknowledged.required_confirmations.iter().map(confirm)).await;
+            self.report_missed_quorum(results.iter().filter(|result| result.is_err()).count())?;
         }
         Ok(())
+    }
+
+    /// Counts writes that missed their quorum. By default, they succeed: they were applied and continue to replicate,
+    /// and Redis clients have no concept of partial success.
+    pub(super) fn report_missed_quorum(&self, write_count: usize) -> Result<(), Failure> {
+        self.coordinator.counters.redis().record_missed_quorums(write_count as u64);
+        if write_count == 0 || !self.settings().strict_consistency {
+            return Ok(());
+        }
+        let message = "too few replicas confirmed the write; it was applied and continues to replicate";
+        Err(Failure::new(Reason::ConsistencyNotReached, message))
+    }
+
+    /// Returns whether a write can fail after it was applied. Only a transaction can then replace its reply.
+    pub(super) fn fails_without_quorum(&self, policy: &RedisKeyPolicy) -> bool {
+        self.settings().strict_consistency
+            && policy.default_consistency_and_durability().0 != Consistency::LocalOne
     }
 }

@@ -1,0 +1,147 @@
+//! Describes a single-key write for its owner, runs it there, and applies its side effects at the client's node.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+use sojourn_config::{RedisConfig, WriteAfterDeleteRule};
+use sojourn_model::session::RedisKeyGeneration;
+use sojourn_proto::replication::v1 as pb;
+use sojourn_replication::{ExecutedCommands, RedisCommandHandler};
+use sojourn_service::service::keys::{RedisFastPathContext, UnacknowledgedWrites};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::client::{ClientContext, SharedServerState};
+use super::commands::Command;
+use super::keyspace::{CommitEffects, RecentlyReadKeys, WritePlanner};
+use super::protocol::ProtocolVersion;
+
+/// A larger command runs as a transaction, so that it does not delay the leases that share the link.
+pub(super) const FORWARDED_COMMAND_BYTES_MAX: usize = 64 << 10;
+/// Once a batch's replies have this size, its remaining commands are declined, so that the replies fit a message.
+const REPLY_BYTES_PER_BATCH_MAX: usize = 512 << 10;
+
+pub(super) fn hash_rules(config: &RedisConfig) -> u64 {
+    xxh3_64(format!("{:?}", (&config.namespace, &config.prefixes)).as_bytes())
+}
+
+fn encode_generation(generation: RedisKeyGeneration) -> pb::KeyGeneration {
+    pb::KeyGeneration { epoch: generation.major_version_hlc, renewal: generation.minor_version }
+}
+
+fn decode_generation(generation: pb::KeyGeneration) -> RedisKeyGeneration {
+    RedisKeyGeneration { major_version_hlc: generation.epoch, minor_version: generation.renewal }
+}
+
+impl ClientContext {
+    /// `parts` must be a valid single-key command.
+    pub(super) fn describe_for_owner(&self, parts: &[Bytes], version: ProtocolVersion) -> pb::RedisCommand {
+        let database = self.selected_database;
+        let last_read = self.recently_read_keys.lock().key_generation_at_last_read(database, &parts[1]);
+        pb::RedisCommand {
+            parts: parts.to_vec(),
+            database,
+            is_resp3: version == ProtocolVersion::Resp3,
+            rules_hash: self.server_state.rules_hash,
+            read_generation: last_read.map(encode_generation),
+            wants_events: self.server_state.key_event_notifier.has_subscribers(),
+            ..Default::default()
+        }
+    }
+
+    pub(super) fn apply_effects_of_forwarded_command(&self, name: &[u8], reply: &pb::RedisReply) {
+        if self.server_state.key_rules.write_after_delete_rule(name) == WriteAfterDeleteRule::IfSeenAbsent {
+            let generation = reply.read_generation.map(decode_generation);
+            self.recently_read_keys.lock().record_read(self.selected_database, name, generation);
+        }
+        let name = || Bytes::copy_from_slice(name);
+        self.apply_commit_effects(CommitEffects {
+            deleted_keys: reply.emits_del_event.then(name).into_iter().collect(),
+            expiring_keys: reply.expires_at_ms.map(|at_ms| (name(), at_ms)).into_iter().collect(),
+            ..CommitEffects::default()
+        });
+    }
+}
+
+impl RedisCommandHandler for SharedServerState {
+    fn run_commands(self: Arc<Self>, commands: Vec<pb::RedisCommand>) -> Option<ExecutedCommands> {
+        if commands.iter().any(|command| command.rules_hash != self.rules_hash) {
+            return None;
+        }
+        let mut replies = Vec::with_capacity(commands.len());
+        let mut reply_bytes = 0;
+        let mut unacknowledged = UnacknowledgedWrites::default();
+        for commands in commands.chunk_by(|one, next| one.database == next.database) {
+            let namespace = self.namespace_by_database.get(commands[0].database as usize);
+            let mut batch = namespace.and_then(|namespace| self.key_service.begin_batch(namespace));
+            for command in commands {
+                let batch = batch.as_mut().filter(|_| reply_bytes < REPLY_BYTES_PER_BATCH_MAX);
+                let reply = batch
+                    .and_then(|batch| self.run_command(batch, command, &mut unacknowledged))
+                    .unwrap_or_default();
+                reply_bytes += reply.output.len();
+                replies.push(reply);
+            }
+        }
+        Some(self.key_service.clone().finish_forwarded_commands(replies, unacknowledged))
+    }
+}
+
+impl SharedServerState {
+    /// Returns `None` to decline the command, which has then changed nothing.
+    fn run_command(
+        &self,
+        batch: &mut RedisFastPathContext<'_>,
+        forwarded: &pb::RedisCommand,
+        unacknowledged: &mut UnacknowledgedWrites,
+    ) -> Option<pb::RedisReply> {
+        let (command, key_command) =
+            Command::find_single_key_command(forwarded.parts.first()?, forwarded.parts.len())?;
+        let name = self.key_service.decrypt_key_name(forwarded)?;
+        let mut args: SmallVec<[&[u8]; 6]> = forwarded.parts.iter().map(|part| &**part).collect();
+        args[1] = &name;
+        let _span = (!forwarded.traceparent.is_empty()).then(|| {
+            self.key_service.start_span(command.name_for_audit_log(), &forwarded.traceparent).entered()
+        });
+        let database = forwarded.database;
+        let mut read_history = RecentlyReadKeys::default();
+        read_history.record_read(database, &name, forwarded.read_generation.map(decode_generation));
+        let read_history = Mutex::new(read_history);
+        let mut planner = WritePlanner {
+            key_rules: &self.key_rules,
+            created_key_counts_by_prefix: &self.created_key_counts_by_prefix,
+            recently_read_keys: &read_history,
+            selected_database: database,
+            collects_keyspace_events: forwarded.wants_events,
+            commit_effects: CommitEffects::default(),
+        };
+        let version = if forwarded.is_resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
+        let mut output = Vec::new();
+        let key = batch.derive_key_and_prefetch(&name);
+        let is_discarded =
+            |planner: &WritePlanner<'_>| !planner.commit_effects.rules_that_discarded_writes.is_empty();
+        let effect = batch.attempt_forwarded_command(
+            key,
+            key_command.access,
+            forwarded.may_only_update,
+            unacknowledged,
+            |key_view, context| {
+                let write =
+                    key_command.run_on_key(&args, (key_view, context), &mut planner, version, &mut output);
+                write.filter(|_| !is_discarded(&planner))
+            },
+        )?;
+        // The client's node counts and logs a write that a logout rule discards.
+        (!is_discarded(&planner)).then(|| pb::RedisReply {
+            effect: effect.into(),
+            output: output.into(),
+            read_generation: read_history
+                .lock()
+                .key_generation_at_last_read(database, &name)
+                .map(encode_generation),
+            emits_del_event: !planner.commit_effects.deleted_keys.is_empty(),
+            expires_at_ms: planner.commit_effects.expiring_keys.first().map(|(_, at_ms)| *at_ms),
+        })
+    }
+}

@@ -1,0 +1,61 @@
+//! Queues messages on links. A message that nobody waits for is held back, and shares the packet of the next one.
+
+use bytes::Bytes;
+use sojourn_model::session::ReplicaId;
+use sojourn_proto::replication::v1::frame::Kind;
+
+use super::outgoing::PeerSendQueueItem;
+use super::{OpenLink, ReplicationDriverState};
+use crate::core::{PeerControlMessage, RegionMessage};
+
+impl ReplicationDriverState {
+    pub(super) fn enqueue_on_link(&mut self, to: ReplicaId, outgoing: PeerSendQueueItem) {
+        self.enqueue_with_next_message(to, outgoing);
+        self.release_held_messages(to);
+    }
+
+    pub(super) fn enqueue_with_next_message(&mut self, to: ReplicaId, outgoing: PeerSendQueueItem) {
+        let Some(link) = self.current_link(to) else { return };
+        let is_ack = |item: &PeerSendQueueItem| {
+            matches!(item, PeerSendQueueItem::Message(PeerControlMessage::BatchAck { .. }))
+        };
+        // Acknowledgments are cumulative.
+        if is_ack(&outgoing) {
+            link.held_messages.retain(|held| !is_ack(held));
+        }
+        link.held_messages.push(outgoing);
+    }
+
+    pub(super) fn release_held_messages(&mut self, to: ReplicaId) {
+        let Some(link) = self.current_link(to) else { return };
+        // Close the link if its queue is full. Acknowledgments count the entries on a link, so none may be
+        // dropped silently.
+        if link.held_messages.drain(..).any(|item| link.outgoing_sender.try_send(item).is_err()) {
+            link.close_token.cancel();
+        }
+    }
+
+    /// Asks `peer` for the acknowledgment that it may be holding back.
+    pub(super) fn request_held_ack(&mut self, peer: ReplicaId) {
+        if self.current_link(peer).is_some_and(|link| std::mem::take(&mut link.may_hold_ack)) {
+            self.enqueue_on_link(peer, PeerSendQueueItem::Frame(Kind::UnhurriedBatch(Bytes::new())));
+        }
+    }
+
+    pub(super) fn send_region_message(&mut self, to: ReplicaId, message: RegionMessage) {
+        if self.links.get(&to).is_some_and(|link| link.peer_features.supports_in_sync_sets) {
+            self.enqueue_on_link(to, PeerSendQueueItem::Region(message));
+        } else if let Some(message) = message.into_control_message() {
+            self.enqueue_on_link(to, PeerSendQueueItem::Message(message));
+        }
+    }
+
+    pub(super) fn supports_redis_commands(&self, peer: ReplicaId) -> bool {
+        self.links.get(&peer).is_some_and(|link| link.peer_features.supports_redis_commands)
+    }
+
+    /// The core learns of a new link just after it is registered. Until then, its messages belong to the old one.
+    pub(super) fn current_link(&mut self, peer: ReplicaId) -> Option<&mut OpenLink> {
+        self.links.get_mut(&peer).filter(|link| self.core.link_id(peer) == Some(link.id))
+    }
+}
