@@ -16,9 +16,10 @@ use sojourn_proto::session::v1 as pb;
 use tonic::transport::{Identity, Server, ServerTlsConfig};
 use tonic::{Request, Response, Status};
 
-use crate::support::TestCa;
+use crate::redis::redis_listen_config;
 use crate::support::daemon::{ChildGuard, DaemonFixture, sojournd_command};
 use crate::support::nodes::{TestCluster, free_address, wait_for_stable_cluster, wait_until};
+use crate::support::{RedisClient, TestCa};
 
 const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CLIENT_SPAN_ID: &str = "00f067aa0ba902b7";
@@ -130,6 +131,46 @@ async fn one_trace_covers_request_forwarding_and_cross_region_replication() {
         collector.0.lock().iter().all(|span| span.name != "create"),
         "a request must not be traced unless the caller asks"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forwarded_redis_write_has_spans_at_both_nodes() {
+    let address = free_address();
+    let collector = FakeCollector::default();
+    tokio::spawn(
+        Server::builder()
+            .add_service(TraceServiceServer::new(collector.clone()))
+            .serve(address.parse().unwrap()),
+    );
+    let cluster = TestCluster::new(&[("eu", "eu-1"), ("eu", "eu-2")]);
+    let redis_addresses = [free_address(), free_address()];
+    let mut running = Vec::new();
+    let mut nodes = Vec::new();
+    for (index, redis_address) in redis_addresses.iter().enumerate() {
+        let extra_config = format!(
+            "{}[telemetry]\ntrace_endpoint = 'http://{address}'\ntrace_ratio = 1.0\n",
+            redis_listen_config(redis_address)
+        );
+        let config = cluster.dir().join(format!("{index}.toml"));
+        std::fs::write(&config, cluster.config_text(index, &extra_config)).unwrap();
+        let mut command = sojournd_command(&config);
+        running.push(ChildGuard(
+            command.env("OTEL_BSP_SCHEDULE_DELAY", "50").stderr(Stdio::null()).spawn().unwrap(),
+        ));
+        nodes.push(cluster.connect_to_process(index).await);
+    }
+    wait_for_stable_cluster(&nodes).await;
+    wait_until("the owner's span is a child of the forwarder's", async || {
+        for redis_address in &redis_addresses {
+            RedisClient::connect(redis_address).await.run_when_owned(&["SET", "key", "value"]).await;
+        }
+        let spans = collector.0.lock();
+        let sets = || spans.iter().filter(|span| span.name == "SET");
+        sets().any(|child| {
+            sets().any(|parent| parent.span_id == child.parent_span_id && parent.node != child.node)
+        })
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -102,7 +102,6 @@ impl Model for ProgressModel {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "the documentation quotes the number of states")]
 fn explore(deliveries: u16) {
     let checker = ProgressModel { deliveries }.checker().spawn_dfs().join();
     println!("{deliveries} late deliveries: {} states", checker.unique_state_count());

@@ -114,7 +114,6 @@ impl Model for SafetyModel {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "the documentation quotes the number of states")]
 fn explore(budget: Budget) {
     let checker = SafetyModel(budget).checker().spawn_dfs().join();
     println!("{budget:?}: {} states", checker.unique_state_count());
